@@ -16,12 +16,13 @@ pub mod primary_integrity;
 pub mod primary_uniqueness;
 pub mod total_order;
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use roo_proto::ensemble::{Ensemble, Voting};
 use roo_proto::ids::ServerId;
 
-use crate::fact::Fact;
+use crate::fact::{Entry, Fact};
 
 /// A property that was broken, and how.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -47,6 +48,8 @@ pub struct Invariants {
     pub history_consistency: history_consistency::HistoryConsistency,
     pub durability: durability::Durability,
     pub configuration: configuration::Configuration,
+    /// What each server has delivered since it last began to serve.
+    delivered: BTreeMap<ServerId, Vec<Entry>>,
 }
 
 impl Invariants {
@@ -60,28 +63,15 @@ impl Invariants {
 
     /// Passes a fact to every checker.
     pub fn observe(&mut self, fact: &Fact) -> Result<(), Violation> {
-        let named = |invariant, outcome: Result<(), String>| {
-            outcome.map_err(|what| Violation { invariant, what })
-        };
         named(
             "primary uniqueness (I-1)",
             self.primary_uniqueness.observe(fact),
         )?;
-        named("integrity (I-2)", self.integrity.observe(fact))?;
+        match self.continuation(fact) {
+            Some(facts) => facts.iter().try_for_each(|it| self.observe_order(it))?,
+            None => self.observe_order(fact)?,
+        }
         named("agreement (I-3)", self.agreement.observe(fact))?;
-        named("total order (I-4)", self.total_order.observe(fact))?;
-        named(
-            "local primary order (I-5)",
-            self.local_primary_order.observe(fact),
-        )?;
-        named(
-            "global primary order (I-6)",
-            self.global_primary_order.observe(fact),
-        )?;
-        named(
-            "primary integrity (I-7)",
-            self.primary_integrity.observe(fact),
-        )?;
         named("initial history (I-8)", self.initial_history.observe(fact))?;
         named(
             "commit consistency (I-9)",
@@ -94,6 +84,54 @@ impl Invariants {
         named("durability", self.durability.observe(fact))?;
         named("configuration", self.configuration.observe(fact))
     }
+
+    /// Passes a fact to the checkers that go through a server's history one transaction at a time.
+    fn observe_order(&mut self, fact: &Fact) -> Result<(), Violation> {
+        named("integrity (I-2)", self.integrity.observe(fact))?;
+        named("total order (I-4)", self.total_order.observe(fact))?;
+        named(
+            "local primary order (I-5)",
+            self.local_primary_order.observe(fact),
+        )?;
+        named(
+            "global primary order (I-6)",
+            self.global_primary_order.observe(fact),
+        )?;
+        named(
+            "primary integrity (I-7)",
+            self.primary_integrity.observe(fact),
+        )
+    }
+
+    /// If a server begins to serve with all that it had delivered before, only the rest of its
+    /// history has to be checked. Returns that as deliveries.
+    fn continuation(&mut self, fact: &Fact) -> Option<Vec<Fact>> {
+        match *fact {
+            Fact::Delivered { server, entry, .. } => {
+                self.delivered.entry(server).or_default().push(entry);
+                None
+            }
+            Fact::Serving {
+                server,
+                epoch,
+                ref history,
+            } => {
+                let before = self.delivered.insert(server, history.clone())?;
+                let delivery = |entry: &Entry| Fact::Delivered {
+                    server,
+                    epoch,
+                    entry: *entry,
+                };
+                let rest = history.strip_prefix(before.as_slice())?;
+                Some(rest.iter().map(delivery).collect())
+            }
+            _ => None,
+        }
+    }
+}
+
+fn named(invariant: &'static str, outcome: Result<(), String>) -> Result<(), Violation> {
+    outcome.map_err(|what| Violation { invariant, what })
 }
 
 /// Whether a condition holds for a quorum: for more than half of the voters, or with groups, for
@@ -118,7 +156,7 @@ pub(crate) fn is_quorum(ensemble: &Ensemble, has: impl Fn(ServerId) -> bool) -> 
 }
 
 /// The first position where two histories differ; `None` if one is a prefix of the other.
-pub(crate) fn fork(a: &[crate::fact::Entry], b: &[crate::fact::Entry]) -> Option<usize> {
+pub(crate) fn fork(a: &[Entry], b: &[Entry]) -> Option<usize> {
     a.iter().zip(b).position(|(a, b)| a != b)
 }
 

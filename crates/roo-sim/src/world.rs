@@ -3,6 +3,7 @@
 
 mod disks;
 pub(crate) mod ensembles;
+mod event_queue;
 mod servers;
 mod wires;
 
@@ -30,6 +31,8 @@ use crate::recipes::workload::Shared;
 use crate::rng::Rng;
 use crate::storage::{self};
 use crate::users::{UserEvent, Users};
+
+use event_queue::EventQueue;
 
 /// A scheduled event. Servers are counted from 0. `life` tells one run of a process from the next,
 /// so that events of an earlier run are dropped.
@@ -179,8 +182,7 @@ pub struct World {
     pub rng: Rng,
     /// Virtual time, microseconds.
     pub now: u64,
-    queue: BTreeMap<(u64, u64), SimEvent>,
-    scheduled: u64,
+    queue: EventQueue,
     pub network: Network,
     pub servers: Vec<Process>,
     invariants: Invariants,
@@ -246,8 +248,7 @@ impl World {
         let mut world = Self {
             rng,
             now: 0,
-            queue: BTreeMap::new(),
-            scheduled: 0,
+            queue: EventQueue::default(),
             network: Network::new(count),
             servers,
             invariants: Invariants::new(&first),
@@ -284,18 +285,13 @@ impl World {
 
     /// Schedules an event, `us` microseconds from now.
     pub fn after(&mut self, us: u64, event: SimEvent) {
-        self.scheduled += 1;
-        self.queue.insert((self.now + us, self.scheduled), event);
+        self.queue.push(self.now + us, event);
     }
 
     /// Runs events until the given time or the first violation.
     pub fn run_until(&mut self, until: u64) {
         while self.violation.is_none() {
-            match self.queue.first_key_value() {
-                Some(((at, _), _)) if *at <= until => {}
-                _ => break,
-            }
-            let Some(((at, _), event)) = self.queue.pop_first() else {
+            let Some((at, event)) = self.queue.pop(until) else {
                 break;
             };
             self.now = at;

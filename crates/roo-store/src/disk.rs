@@ -181,8 +181,13 @@ pub fn read_small(disk: &dyn Disk, path: &Path, limit: usize) -> io::Result<Opti
         Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
         Err(error) => return Err(error),
     };
-    let mut content = vec![0; limit];
-    let count = read_full_at(file.as_ref(), 0, &mut content)?;
+    // Most files are far below their limit. The size that a file reports may be wrong.
+    let mut content = vec![0; limit.min(4096)];
+    let mut count = read_full_at(file.as_ref(), 0, &mut content)?;
+    if count == content.len() && count < limit {
+        content.resize(limit, 0);
+        count = read_full_at(file.as_ref(), 0, &mut content)?;
+    }
     content.truncate(count);
     Ok(Some(content))
 }

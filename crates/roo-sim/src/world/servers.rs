@@ -401,8 +401,15 @@ impl World {
             Action::Role(roo_replica::Role::Leading { epoch }) => Some(*epoch),
             _ => None,
         });
+        let epochs = begun.chain(now);
+        let epochs: Vec<u32> = epochs
+            .filter(|epoch| !self.led.contains(&(server, *epoch)))
+            .collect();
+        if epochs.is_empty() {
+            return;
+        }
         let end = zab.status().delivered;
-        for epoch in begun.chain(now) {
+        for epoch in epochs {
             // A set, not the highest epoch: a paused leader may establish its epoch after a later one.
             if self.led.insert((server, epoch)) {
                 let log = self.servers[server].log.iter();
