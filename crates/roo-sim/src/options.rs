@@ -84,6 +84,10 @@ pub struct Options {
     pub batch_us: u64,
     /// How many links between servers carry Apache's packets, per mille.
     pub apache_links: u64,
+    /// Whether leaders count the promises of servers that have lost their disks, as Apache's do.
+    pub leaders_trust_blanks: bool,
+    /// How many voters can't be dialled by learners, even after the storm. Their votes get through.
+    pub firewalls: usize,
     /// The number of zxids in an epoch.
     pub last_counter: u32,
     /// The bug that is put back into every server.
@@ -124,6 +128,8 @@ impl Options {
         if rng.chance(250) {
             options.batch_us = rng.pick(&[100, 1_000, 10_000]);
         }
+        options.leaders_trust_blanks = options.apache_links > 0 && rng.chance(500);
+        options.draw_firewalls(&mut rng);
         options.be_reasonable();
         options
     }
@@ -167,13 +173,28 @@ impl Options {
         }
     }
 
+    /// Whether a minority of the voters is behind firewalls. The others must be able to elect one
+    /// of their own, so the ensemble stays as it is, and no disks are lost.
+    fn draw_firewalls(&mut self, rng: &mut Rng) {
+        let is_simple = !self.is_changing() && self.groups == Groups::Off;
+        if is_simple && self.wipes == 0 && self.rot == 0 && rng.chance(500) {
+            self.firewalls = 1 + rng.index(self.voters / 2);
+            self.are_marked_new = true;
+        }
+    }
+
+    /// Whether learners can't dial this server. Those with the highest ids win most elections.
+    pub const fn is_behind_firewall(&self, server: usize) -> bool {
+        server < self.voters && server + self.firewalls >= self.voters
+    }
+
     /// Whether the ensemble may change, by requests or by configurations.
     pub const fn is_changing(&self) -> bool {
         self.reconfigurations > 0 || self.relistings > 0
     }
 
     /// The same options without reconfigurations, lost disks, groups, local sessions, read-only
-    /// servers, batches, Apache's packets and short epochs.
+    /// servers, batches, Apache's packets, firewalls and short epochs.
     pub const fn plain(mut self) -> Self {
         self.reconfigurations = 0;
         self.relistings = 0;
@@ -186,6 +207,8 @@ impl Options {
         self.read_only_after_ms = None;
         self.batch_us = 0;
         self.apache_links = 0;
+        self.leaders_trust_blanks = false;
+        self.firewalls = 0;
         self.last_counter = u32::MAX;
         self
     }
@@ -281,6 +304,8 @@ impl Options {
             read_only_after_ms: None,
             batch_us: 0,
             apache_links: 0,
+            leaders_trust_blanks: false,
+            firewalls: 0,
             last_counter: u32::MAX,
             bug: None,
         }

@@ -119,6 +119,16 @@ pub const BUGS: &[KnownBug] = &[
         place: BugLocation::Zab(Bug::BlankVotes),
     },
     KnownBug {
+        name: "hasty blank voter",
+        what: "a server that has lost its data helps a server of Apache's that is behind to lead",
+        place: BugLocation::Zab(Bug::HastyBlank),
+    },
+    KnownBug {
+        name: "forgotten firewalls",
+        what: "two servers that can't be reached are elected in turns",
+        place: BugLocation::Zab(Bug::ForgottenFirewall),
+    },
+    KnownBug {
         name: "hasty epochs",
         what: "a leader whose zxids run out begins the next epoch before a quorum has accepted it",
         place: BugLocation::Zab(Bug::HastyEpoch),
@@ -186,6 +196,21 @@ fn options(place: BugLocation, seed: u64) -> Options {
         BugLocation::Zab(Bug::BlankVotes) => Options {
             wipes: 1_000,
             crashes: 2_000,
+            ..without_clients
+        },
+        BugLocation::Zab(Bug::HastyBlank) => Options {
+            voters: 3,
+            wipes: 1_000,
+            crashes: 2_000,
+            partitions: 1_000,
+            apache_links: 1_000,
+            leaders_trust_blanks: true,
+            ..without_clients
+        },
+        BugLocation::Zab(Bug::ForgottenFirewall) => Options {
+            voters: 5,
+            firewalls: 2,
+            rot: 0,
             ..without_clients
         },
         BugLocation::Zab(Bug::RumouredEnsemble) => Options {

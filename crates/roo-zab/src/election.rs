@@ -68,14 +68,16 @@ pub(crate) struct Election {
     /// Notifications that arrived from looking servers while this server wasn't looking. They are
     /// kept because their senders won't repeat them soon.
     asked: BTreeMap<ServerId, Notification>,
-    /// All voters that have sent a notification in this election.
-    heard: BTreeSet<ServerId>,
+    /// The last vote of each voter that is looking for a leader, in any round of this election.
+    heard: BTreeMap<ServerId, Vote>,
     /// Non-voters that were answered since the last broadcast of votes.
     answered: BTreeSet<ServerId>,
     unreachable: BTreeSet<ServerId>,
-    /// A leader that this server couldn't connect to, and until when it doesn't vote for it. The
-    /// votes of a server that can't be reached may still arrive, and it would win each election.
-    avoided: Option<(ServerId, Time)>,
+    /// The leaders that this server couldn't connect to, one after the other. The votes of a server
+    /// that can't be reached may still arrive, and it would win each election.
+    avoided: BTreeSet<ServerId>,
+    /// Until when this server doesn't vote for them.
+    avoided_until: Time,
     interval_ms: u64,
     resend_at: Option<Time>,
     finish_at: Option<Time>,
@@ -95,10 +97,11 @@ impl Election {
             leaders: BTreeMap::new(),
             announced: BTreeMap::new(),
             asked: BTreeMap::new(),
-            heard: BTreeSet::new(),
+            heard: BTreeMap::new(),
             answered: BTreeSet::new(),
             unreachable: BTreeSet::new(),
-            avoided: None,
+            avoided: BTreeSet::new(),
+            avoided_until: Time(0),
             interval_ms: 0,
             resend_at: None,
             finish_at: None,
@@ -152,8 +155,11 @@ impl Election {
         effects: &mut Vec<Effect>,
     ) -> Option<Elected> {
         self.unreachable.remove(&from);
-        if server.membership.is_voter(from) {
-            self.heard.insert(from);
+        let is_looking = notification.state == PeerState::Looking;
+        if server.membership.is_voter(from) && (is_looking || server.rebreak.has(Bug::HastyBlank)) {
+            self.heard.insert(from, notification.vote);
+        } else {
+            self.heard.remove(&from);
         }
         if self.adopt_ensemble(from, &notification, server, effects)
             && let Some(elected) = self.start(server, effects)
@@ -247,15 +253,22 @@ impl Election {
         self.unreachable.insert(peer);
     }
 
-    /// Doesn't vote for this server for some time.
+    /// Doesn't vote for this leader for some time, nor for those that it was elected instead of.
+    /// Otherwise two servers behind a firewall would win in turns.
     pub(crate) fn avoid(&mut self, leader: ServerId, server: &Server) {
-        self.avoided = Some((leader, server.in_ticks(server.config.init_limit)));
+        let attempt_ms = server.ticks_ms(server.config.init_limit);
+        let is_unrelated = server.now.millis_since(self.avoided_until) > attempt_ms;
+        if is_unrelated || server.rebreak.has(Bug::ForgottenFirewall) {
+            self.avoided.clear();
+        }
+        self.avoided.insert(leader);
+        self.avoided_until = server.in_ms(attempt_ms);
     }
 
-    /// Whether this server may vote for another one.
-    fn may_support(&self, id: ServerId, server: &Server) -> bool {
-        let avoided = self.avoided.filter(|(_, until)| *until > server.now);
-        server.membership.may_lead(id) && avoided.is_none_or(|(avoided, _)| avoided != id)
+    /// Whether this server may adopt a vote.
+    fn may_support(&self, vote: Vote, server: &Server) -> bool {
+        let is_avoided = self.avoided_until > server.now && self.avoided.contains(&vote.leader);
+        server.membership.may_lead(vote.leader) && !is_avoided && self.may_cast(vote, server)
     }
 
     pub(crate) fn is_unreachable(&self, peer: ServerId) -> bool {
@@ -353,18 +366,28 @@ impl Election {
         self.conclude(server)
     }
 
-    /// Whether this server may vote. A server without a history waits for notifications from all
-    /// other voters, because one of them may have the history that this server lost. If a quorum
-    /// elects a leader in the meantime, this server follows that leader.
-    fn may_vote(&self, server: &Server) -> bool {
+    /// Whether this server may cast a vote. A server without a history waits for the votes of all
+    /// other voters, because one of them may have the history that this server lost, and only
+    /// supports the latest history among them. If a quorum elects a leader in the meantime, this
+    /// server follows that leader.
+    ///
+    /// Our leaders don't count on such a server, but Apache's do, so its vote must be right.
+    fn may_cast(&self, vote: Vote, server: &Server) -> bool {
+        if !server.is_blank() {
+            return true;
+        }
+        let is_later = |other: &Vote| {
+            server.membership.may_lead(other.leader)
+                && (other.peer_epoch, other.zxid) > (vote.peer_epoch, vote.zxid)
+        };
         let mut others = server.membership.deciding_others();
-        !server.is_blank() || others.all(|id| self.heard.contains(&id))
+        others.all(|id| self.heard.contains_key(&id))
+            && (!self.heard.values().any(is_later) || server.rebreak.has(Bug::HastyBlank))
     }
 
-    /// A blank server votes for the best candidate that it knows, once all other voters have sent
-    /// notifications.
+    /// A blank server votes for the best candidate that it knows, as soon as it may.
     fn vote_at_last(&mut self, server: &Server, effects: &mut Vec<Effect>) {
-        if self.proposal.leader != NO_VOTE || !server.is_blank() || !self.may_vote(server) {
+        if self.proposal.leader != NO_VOTE || !server.is_blank() {
             return;
         }
         let looks = |ballot: &&Ballot| ballot.state == PeerState::Looking;
@@ -373,9 +396,9 @@ impl Election {
             .values()
             .filter(looks)
             .map(|ballot| ballot.vote);
-        let candidates = votes.chain([self.initial_vote(server)]);
+        let candidates = votes.chain([own_vote(server)]);
         let best = candidates
-            .filter(|vote| self.may_support(vote.leader, server))
+            .filter(|vote| self.may_support(*vote, server))
             .max();
         if let Some(best) = best {
             self.propose(best);
@@ -386,8 +409,9 @@ impl Election {
     /// The first vote of a round: for this server itself, or for nobody if it can't lead or can't
     /// vote yet.
     fn initial_vote(&self, server: &Server) -> Vote {
-        if self.may_vote(server) {
-            own_vote(server)
+        let own = own_vote(server);
+        if self.may_cast(own, server) {
+            own
         } else {
             NOBODY
         }
@@ -396,8 +420,7 @@ impl Election {
     /// Whether a vote is better than this server's own. A vote for a server that can't lead never
     /// is.
     fn is_better(&self, vote: Vote, server: &Server) -> bool {
-        self.may_vote(server)
-            && self.may_support(vote.leader, server)
+        self.may_support(vote, server)
             && (vote > self.proposal || !server.membership.may_lead(self.proposal.leader))
     }
 

@@ -44,6 +44,11 @@ pub enum Bug {
     /// Apache ZooKeeper's behaviour: a server that has lost its history votes as if it had never
     /// had one.
     BlankVotes,
+    /// A server that has lost its history votes as soon as it has any notification from each voter,
+    /// and not necessarily for the latest history.
+    HastyBlank,
+    /// A server only avoids the last leader that it couldn't reach.
+    ForgottenFirewall,
     /// A leader whose zxids run out begins the next epoch before a quorum has accepted it.
     HastyEpoch,
     /// A server leads in an ensemble that it only knows from votes, without the record.

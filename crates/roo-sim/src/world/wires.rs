@@ -108,7 +108,8 @@ impl World {
             return;
         }
         let blocked = self.network.is_blocked(dialler.server, target)
-            || self.network.is_blocked(target, dialler.server);
+            || self.network.is_blocked(target, dialler.server)
+            || self.options.is_behind_firewall(target);
         if !self.servers[target].is_up() || blocked {
             let us = if blocked {
                 self.options.tick_ms * 1000
@@ -259,7 +260,10 @@ impl World {
         };
         match apache.receive(side, bytes) {
             Ok(messages) => {
-                for message in messages {
+                for mut message in messages {
+                    if let PeerMessage::Zab(Message::FollowerInfo { is_blank, .. }) = &mut message {
+                        *is_blank &= !self.options.leaders_trust_blanks;
+                    }
                     // An earlier message may have ended the link, or the server.
                     if self.network.find(end.server, end.id).is_some() {
                         self.receive_message(end.server, end.id, message);

@@ -166,6 +166,10 @@ impl Leader {
         if last < Zxid::ZERO {
             return self.drop_learner(link, CloseReason::UnexpectedPacket, server, effects);
         }
+        // Apache's servers don't say whether they are blank. One that has accepted an epoch, but
+        // has never adopted one, may have lost the leader while it received the history.
+        let is_unfinished = learner.accepted_epoch > 0 && current_epoch == Some(0);
+        learner.is_blank |= is_unfinished && !learner.knows_overflows;
         learner.last = last;
         learner.step = LearnerStep::Promised {
             counts: current_epoch.is_some(),

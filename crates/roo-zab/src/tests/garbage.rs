@@ -225,7 +225,7 @@ impl Victim {
             Phase::AwaitUpToDate if self.dice.one_in(2) => Message::UpToDate,
             Phase::AwaitEpochQuorum | Phase::AwaitAcceptedEpoch => follower_info(1),
             Phase::AwaitAckEpochQuorum => Message::AckEpoch {
-                current_epoch: Some(0),
+                current_epoch: Some(1),
                 last_zxid: Zxid::new(1, 1),
             },
             Phase::AwaitSyncQuorum | Phase::Broadcasting => {

@@ -288,6 +288,7 @@ transcripts! {
     three_servers_elect_one_and_a_late_one_joins: "elect",
     a_leader_that_lists_itself_as_0_0_0_0_announces_the_address_that_others_use: "everywhere",
     a_server_that_others_cannot_reach_does_not_win_every_election: "one-way",
+    two_servers_that_others_cannot_reach_do_not_win_in_turns: "one-way-twice",
     a_follower_that_missed_writes_gets_them: "diff",
     outstanding_proposals_precede_newleader: "diff-live",
     writes_go_on_while_a_learner_joins: "join-live",

@@ -1,0 +1,122 @@
+//! Servers without a history: whom they vote for, and what a leader expects of them.
+
+use std::vec::Vec;
+
+use roo_proto::ids::{ServerId, Time, Zxid};
+
+use super::harness::{config, ensemble, follower_info, recovered, started};
+use crate::effect::{FileEffect, LinkEffect};
+use crate::event::EpochKind;
+use crate::message::{LinkId, NO_VOTE, PeerState, Vote};
+use crate::{Effect, Event, Listed, Message, Notification, Recovered, Zab};
+
+/// A notification from one of three servers, with a vote for a history that ends in epoch 1.
+fn notified(from: i64, state: PeerState, round: u64, leader: i64, counter: u32) -> Event {
+    let notification = Notification {
+        vote: Vote {
+            peer_epoch: 1,
+            zxid: Zxid::new(1, counter),
+            leader: ServerId(leader),
+        },
+        round,
+        state,
+        ensemble: ensemble(0, &[1, 2, 3], &[]),
+    };
+    let from = ServerId(from);
+    Event::Notified { from, notification }
+}
+
+fn handle(zab: &mut Zab, events: impl IntoIterator<Item = Event>) -> Vec<Effect> {
+    let mut effects = Vec::new();
+    for event in events {
+        zab.handle(Time(1), event, &mut effects);
+    }
+    effects
+}
+
+/// Server 1, which has lost its disk.
+fn emptied() -> Zab {
+    let recovered = Recovered {
+        accepted_epoch: 0,
+        current_epoch: 0,
+        last_zxid: Zxid::ZERO,
+        ..recovered(ensemble(0, &[1, 2, 3], &[]))
+    };
+    started(config(ServerId(1)), recovered).0
+}
+
+/// The servers that the effects vote for.
+fn candidates(effects: &[Effect]) -> Vec<i64> {
+    let mut all = Vec::new();
+    for effect in effects {
+        if let Effect::Link(LinkEffect::Notify { notification, .. }) = effect
+            && notification.vote.leader != NO_VOTE
+        {
+            all.push(notification.vote.leader.0);
+        }
+    }
+    all.dedup();
+    all
+}
+
+#[test]
+fn a_blank_server_waits_for_the_vote_of_a_server_that_still_leads() {
+    let mut zab = emptied();
+    let behind = notified(2, PeerState::Looking, 1, 2, 3);
+    // A leader's notification has the zxid that it had when it was elected.
+    let leader = notified(3, PeerState::Leading, 1, 3, 1);
+    assert_eq!(candidates(&handle(&mut zab, [behind, leader])), []);
+    let former_leader = notified(3, PeerState::Looking, 2, 3, 9);
+    assert_eq!(candidates(&handle(&mut zab, [former_leader])), [3]);
+}
+
+#[test]
+fn a_blank_server_never_votes_for_a_history_that_it_knows_to_be_behind() {
+    for round_of_latest in [1, 5] {
+        let mut zab = emptied();
+        let behind = notified(2, PeerState::Looking, 5, 2, 3);
+        let latest = notified(3, PeerState::Looking, round_of_latest, 3, 9);
+        let repeated = notified(3, PeerState::Looking, 5, 3, 9);
+        let effects = handle(&mut zab, [behind, latest, repeated]);
+        assert_eq!(candidates(&effects), [3], "round {round_of_latest}");
+    }
+}
+
+/// Server 3 is elected with the vote of server 1, which connects after it has accepted epoch 1.
+/// Returns the leader, the link, and the leader's effects up to LEADERINFO.
+fn elected_by_a_server_of_apaches(listed: Option<Listed>) -> (Zab, LinkId, Vec<Effect>) {
+    let recovered = Recovered {
+        listed,
+        ..recovered(ensemble(0, &[1, 2, 3], &[]))
+    };
+    let (mut zab, _) = started(config(ServerId(3)), recovered);
+    let (link, peer, message) = (LinkId(1), ServerId(1), follower_info(1));
+    let events = [
+        Event::Unreachable { peer: ServerId(2) },
+        notified(1, PeerState::Looking, 1, 3, 3),
+        Event::LinkAccepted { link, peer },
+        Event::Received { link, message },
+        Event::EpochDurable {
+            which: EpochKind::Accepted,
+            epoch: 2,
+        },
+    ];
+    let effects = handle(&mut zab, events);
+    (zab, link, effects)
+}
+
+#[test]
+fn a_server_of_apaches_that_never_had_the_whole_history_is_no_part_of_a_quorum() {
+    let begins_epoch = |current_epoch| {
+        let (mut zab, link, _) = elected_by_a_server_of_apaches(None);
+        let message = Message::AckEpoch {
+            current_epoch: Some(current_epoch),
+            last_zxid: Zxid::ZERO,
+        };
+        let effects = handle(&mut zab, [Event::Received { link, message }]);
+        let adopts = |effect: &Effect| matches!(effect, Effect::File(FileEffect::PersistEpoch { which, .. }) if *which == EpochKind::Current);
+        effects.iter().any(adopts)
+    };
+    assert!(begins_epoch(1));
+    assert!(!begins_epoch(0));
+}
