@@ -124,6 +124,11 @@ pub const BUGS: &[KnownBug] = &[
         place: BugLocation::Zab(Bug::HastyBlank),
     },
     KnownBug {
+        name: "unknown first ensemble",
+        what: "a server that joins has data before it knows the ensemble, and later serves it alone",
+        place: BugLocation::Zab(Bug::UnknownFirstEnsemble),
+    },
+    KnownBug {
         name: "forgotten firewalls",
         what: "two servers that can't be reached are elected in turns",
         place: BugLocation::Zab(Bug::ForgottenFirewall),
@@ -207,6 +212,8 @@ fn options(place: BugLocation, seed: u64) -> Options {
             leaders_trust_blanks: true,
             ..without_clients
         },
+        // Too rare for any options but those of the seed that found it.
+        BugLocation::Zab(Bug::UnknownFirstEnsemble) => Options::draw(seed),
         BugLocation::Zab(Bug::ForgottenFirewall) => Options {
             voters: 5,
             firewalls: 2,

@@ -270,11 +270,11 @@ impl Membership {
         unconfirmed.map_or(&self.current, |unconfirmed| &unconfirmed.written)
     }
 
-    /// The ensemble in force, if a leader has activated it. `None` for the first ensemble, which
-    /// has no record.
+    /// The ensemble in force, if a leader has activated it. Where clients change the ensemble, the
+    /// first one is left out: it's in every server's configuration.
     pub(crate) fn confirmed(&self) -> Option<Arc<Ensemble>> {
-        let is_later = self.version() > 0;
-        is_later.then(|| Arc::clone(self.written()))
+        let is_confirmed = self.version() > 0 || (self.listed.is_some() && self.has_served);
+        is_confirmed.then(|| Arc::clone(self.written()))
     }
 
     /// The proposed ensemble in this server's files.

@@ -81,7 +81,7 @@ pub enum Message {
     /// Leader: its epoch, or the one that it's about to begin.
     LeaderInfo {
         epoch: u32,
-        /// The ensemble in force at the leader, if it has ever changed.
+        /// The ensemble in force at the leader. A new server needs it before it receives any data.
         in_force: Option<Arc<Ensemble>>,
     },
     /// Learner: it has accepted the leader's epoch.

@@ -47,6 +47,8 @@ pub enum Bug {
     /// A server that has lost its history votes as soon as it has any notification from each voter,
     /// and not necessarily for the latest history.
     HastyBlank,
+    /// A server that joins doesn't learn the first ensemble before it has the whole history.
+    UnknownFirstEnsemble,
     /// A server only avoids the last leader that it couldn't reach.
     ForgottenFirewall,
     /// A leader whose zxids run out begins the next epoch before a quorum has accepted it.

@@ -2,14 +2,17 @@
 //! collects a quorum of acknowledgements for it. They also show whether a learner's history is
 //! ahead of the leader's.
 
+use alloc::sync::Arc;
 use alloc::vec::Vec;
 
+use roo_proto::ensemble::Ensemble;
 use roo_proto::ids::{ServerId, Zxid};
 
 use super::{Leader, LeaderStage, LearnerStep};
 use crate::effect::{CloseReason, Effect};
 use crate::event::EpochKind;
 use crate::message::{LinkId, Message};
+use crate::rebreak::Bug;
 use crate::server::{MAX_EPOCH, MAX_EPOCH_LEAD, NextRole, Server};
 
 /// Before a leader steps down because a voter claims a later epoch, the voter must repeat its claim
@@ -136,11 +139,14 @@ impl Leader {
     fn send_epoch(&mut self, link: LinkId, server: &Server, effects: &mut Vec<Effect>) {
         if let Some(learner) = self.learners.get_mut(&link) {
             learner.step = LearnerStep::AwaitAckEpoch;
+            let is_told = |ensemble: &Arc<Ensemble>| {
+                ensemble.version > 0 || !server.rebreak.has(Bug::UnknownFirstEnsemble)
+            };
             effects.push(Effect::Send {
                 link,
                 message: Message::LeaderInfo {
                     epoch: self.epoch,
-                    in_force: server.membership.confirmed(),
+                    in_force: server.membership.confirmed().filter(is_told),
                 },
             });
         }

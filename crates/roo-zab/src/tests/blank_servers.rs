@@ -120,3 +120,19 @@ fn a_server_of_apaches_that_never_had_the_whole_history_is_no_part_of_a_quorum()
     assert!(begins_epoch(1));
     assert!(!begins_epoch(0));
 }
+
+#[test]
+fn a_learner_gets_the_first_ensemble_before_any_data() {
+    let first = ensemble(0, &[1, 2, 3], &[]);
+    let (_, _, effects) = elected_by_a_server_of_apaches(Some(Listed {
+        ensemble: first.clone(),
+        has_served: true,
+    }));
+    let expected = Message::LeaderInfo {
+        epoch: 2,
+        in_force: Some(first),
+    };
+    let tells =
+        |effect: &Effect| matches!(effect, Effect::Send { message, .. } if *message == expected);
+    assert!(effects.iter().any(tells), "{effects:?}");
+}
