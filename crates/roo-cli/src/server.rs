@@ -70,7 +70,8 @@ pub(crate) struct ServerArguments {
     #[arg(long)]
     check: bool,
     /// Print the mode of the server that runs with this configuration, as `zkServer.sh status`; the
-    /// exit code is 1 if it doesn't serve.
+    /// exit code is 1 if it doesn't serve. If the server requires a certificate, use $ROO_CERT or
+    /// else its own.
     #[arg(long, conflicts_with = "check")]
     status: bool,
     /// Write zoo.cfg and myid, unless they exist, from the variables of the official zookeeper

@@ -3,6 +3,7 @@
 
 pub(crate) mod status;
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::future::join_all;
@@ -13,6 +14,7 @@ use roo_proto::ids::ServerId;
 pub(crate) use roo_server::admin::heard::parse_list;
 use roo_server::admin::heard::{client_addresses, id};
 use roo_server::admin::survey::ServerReport;
+use roo_tls::ClientTls;
 
 use crate::connect::{ConnectArguments, Failure};
 
@@ -84,6 +86,14 @@ impl Words {
         Self(Options {
             connect_timeout: ANSWER_LIMIT,
             ..Options::default()
+        })
+    }
+
+    /// Sends words with TLS.
+    pub(crate) fn encrypted(tls: ClientTls) -> Self {
+        Self(Options {
+            tls: Some(Arc::new(tls)),
+            ..Self::plain().0
         })
     }
 

@@ -136,7 +136,8 @@ impl<C> Tls<C> {
     /// All files that the settings name.
     pub fn files(&self) -> Vec<PathBuf> {
         let mut files = Vec::new();
-        for store in [&self.settings.key_store, &self.settings.trust_store] {
+        let it = &self.settings;
+        for store in [&it.key_store, &it.trust_store, &it.local_server] {
             let Some(store) = store else { continue };
             files.push(store.path.clone());
             if let PasswordSource::File(path) = &store.password {
@@ -153,6 +154,7 @@ impl<C> Tls<C> {
 pub(crate) struct Files {
     pub(crate) key_store: Option<StoreFile>,
     pub(crate) trust_store: Option<StoreFile>,
+    pub(crate) local_server: Option<StoreFile>,
     /// The lists of revoked certificates.
     pub(crate) crls: Vec<(PathBuf, Vec<u8>)>,
 }
@@ -186,6 +188,7 @@ impl Files {
         Ok(Self {
             key_store,
             trust_store: read(&settings.trust_store, Role::Trust)?,
+            local_server: read(&settings.local_server, Role::Key)?,
             crls,
         })
     }
@@ -196,7 +199,7 @@ impl Files {
             context.update(&(part.len() as u64).to_be_bytes());
             context.update(part);
         };
-        for store in [&self.key_store, &self.trust_store] {
+        for store in [&self.key_store, &self.trust_store, &self.local_server] {
             let (bytes, password) = store.as_ref().map_or((&[][..], None), |store| {
                 (&store.bytes[..], store.password.as_deref())
             });

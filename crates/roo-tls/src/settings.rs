@@ -12,6 +12,9 @@ pub struct TlsSettings {
     pub key_file: Option<PathBuf>,
     /// The authorities that issue the certificates of others, or the system's if it's absent.
     pub trust_store: Option<StoreSettings>,
+    /// The key store of a server on this machine. Its certificate is trusted, whoever issued it, and
+    /// the system's authorities aren't.
+    pub local_server: Option<StoreSettings>,
     /// The only version of TLS, unless `enabled_protocols` lists some: `TLSv1.3`.
     pub protocol: Option<String>,
     pub enabled_protocols: Vec<String>,
@@ -37,6 +40,7 @@ impl Default for TlsSettings {
             key_store: None,
             key_file: None,
             trust_store: None,
+            local_server: None,
             protocol: None,
             enabled_protocols: Vec::new(),
             cipher_suites: Vec::new(),

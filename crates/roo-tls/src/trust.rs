@@ -34,10 +34,21 @@ impl Trust {
         warnings: &mut Vec<Warning>,
     ) -> Result<Self, TlsError> {
         let crls = revocation_lists(settings, files, warnings)?;
-        let trust = match &files.trust_store {
-            Some(file) => Self::of_store(file, warnings),
-            None => Self::of_system(),
-        }?;
+        let mut trust = match (&files.trust_store, &files.local_server) {
+            (Some(file), _) => Self::of_store(file, warnings)?,
+            (None, None) => Self::of_system()?,
+            (None, Some(_)) => Self {
+                authorities: Arc::new(RootCertStore::empty()),
+                pinned: Vec::new(),
+                subjects: Vec::new(),
+                crls: Vec::new(),
+            },
+        };
+        if let Some(file) = &files.local_server {
+            for key in store::read(file, Role::Key)?.keys {
+                trust.pinned.extend(key.certificates);
+            }
+        }
         Ok(Self { crls, ..trust })
     }
 

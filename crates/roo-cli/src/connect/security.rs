@@ -8,7 +8,7 @@ use std::sync::Arc;
 use clap::Args;
 use roo_client::{Login, Options};
 use roo_sasl::jaas::JaasFile;
-use roo_tls::{ClientTls, PasswordSource, StoreKind, StoreSettings, TlsSettings};
+use roo_tls::{ClientAuth, ClientTls, PasswordSource, StoreKind, StoreSettings, TlsSettings};
 
 use super::{Failure, parse_auth};
 use crate::terminal;
@@ -116,9 +116,20 @@ impl SecurityArguments {
 
     /// Adds TLS, the login and the credentials to the client's options.
     pub(crate) fn apply(&self, options: &mut Options) -> Result<(), Failure> {
-        let variable = |name: &str| std::env::var(name).ok().filter(|text| !text.is_empty());
-        let settings = self.settings(&variable)?;
-        settings.apply(options)
+        self.settings(&variable)?.apply(options)
+    }
+
+    /// TLS for connections to the server on this machine that has the settings `server`. They supply
+    /// what the environment doesn't.
+    pub(crate) fn local_tls(server: &TlsSettings) -> Result<ClientTls, Failure> {
+        let mut tls = Self::default().settings(&variable)?.tls_settings();
+        // Few certificates contain the address on which their server listens.
+        tls.checks_server_names = false;
+        tls.local_server.clone_from(&server.key_store);
+        if server.client_auth == ClientAuth::Need {
+            tls.key_store = tls.key_store.or_else(|| server.key_store.clone());
+        }
+        load_tls(tls)
     }
 
     fn settings(&self, variable: &dyn Fn(&str) -> Option<String>) -> Result<Settings, Failure> {
@@ -157,6 +168,19 @@ impl SecurityArguments {
         }
         Ok(settings)
     }
+}
+
+fn variable(name: &str) -> Option<String> {
+    std::env::var(name).ok().filter(|text| !text.is_empty())
+}
+
+fn load_tls(settings: TlsSettings) -> Result<ClientTls, Failure> {
+    let loaded = ClientTls::load(settings).map_err(|error| Failure::usage(error.to_string()))?;
+    let (tls, warnings) = loaded;
+    for warning in warnings {
+        terminal::complain(format_args!("roo: {warning}"));
+    }
+    Ok(tls)
 }
 
 /// What all sources say together.
@@ -363,22 +387,17 @@ impl Settings {
         self.auth.append(&mut options.auth);
         options.auth = std::mem::take(&mut self.auth);
         if self.is_secure == Some(true) {
-            options.tls = Some(Arc::new(self.client_tls()?));
+            options.tls = Some(Arc::new(load_tls(self.tls_settings())?));
         }
         Ok(())
     }
 
-    fn client_tls(self) -> Result<ClientTls, Failure> {
+    fn tls_settings(self) -> TlsSettings {
         let mut tls = self.tls;
         tls.key_store = self.key_store.settings();
         tls.key_file = self.key;
         tls.trust_store = self.trust_store.settings();
-        let loaded = ClientTls::load(tls).map_err(|error| Failure::usage(error.to_string()))?;
-        let (tls, warnings) = loaded;
-        for warning in warnings {
-            terminal::complain(format_args!("roo: {warning}"));
-        }
-        Ok(tls)
+        tls
     }
 
     fn login(&self) -> Result<Option<Login>, Failure> {

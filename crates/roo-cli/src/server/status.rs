@@ -6,7 +6,7 @@ use std::process::ExitCode;
 
 use roo_server::config::ServerConfig;
 
-use crate::connect::{self, ConnectArguments, Failure};
+use crate::connect::{self, Failure, SecurityArguments};
 use crate::servers::Words;
 use crate::terminal;
 
@@ -23,22 +23,34 @@ pub(super) fn run(config: &ServerConfig) -> ExitCode {
     };
     connect::run(async move {
         let address = reachable(address);
-        let mut arguments = ConnectArguments::default();
-        arguments.security.tls = is_secure;
-        let words = Words::new(&arguments)?;
+        let words = match &config.client_tls.certificates {
+            Some(tls) if is_secure => {
+                Words::encrypted(SecurityArguments::local_tls(tls.settings())?)
+            }
+            _ => Words::plain(),
+        };
         terminal::print(format_args!(
             "Client port found: {}. Client address: {}. Client SSL: {is_secure}.",
             address.port(),
             address.ip()
         ))?;
         let answer = words.ask(&address.to_string(), "srvr").await;
-        let answer = answer.map_err(|why| Failure::failed(format!("{address}: {why}")))?;
+        let answer = answer
+            .map_err(|why| Failure::failed(format!("{address}: {}", with_variables(&why))))?;
         let Some(mode) = answer.lines().find(|line| line.starts_with("Mode: ")) else {
             return Err(Failure::failed(format!("{address}: {}", answer.trim())));
         };
         terminal::print(mode)?;
         Ok(ExitCode::SUCCESS)
     })
+}
+
+/// Adapts the advice in an error to this command, which has no options for TLS.
+fn with_variables(why: &str) -> String {
+    let other = "its log says why. To use another certificate than the server's own, set ROO_CERT";
+    why.replace("with roo: --ca FILE", "set ROO_CA")
+        .replace("with roo: --cert FILE", "set ROO_CERT")
+        .replace("its log says why", other)
 }
 
 /// The address under which this machine reaches a server that listens on `address`.

@@ -6,7 +6,7 @@ use std::path::Path;
 
 use roo_testkit::servers::free_ports;
 
-use crate::support::process::roo;
+use crate::support::process::{Server, configure, roo};
 use crate::support::{Said, Stage, command};
 
 fn cert(dir: &Path, words: &[&str]) -> Said {
@@ -134,6 +134,53 @@ fn every_kind_of_command_speaks_tls_and_can_log_in() {
         ids.contains("x509: CN=alice") && ids.contains("sasl: bob"),
         "{ids}"
     );
+}
+
+#[test]
+fn the_status_of_a_server_with_tls_needs_only_its_configuration() {
+    let dir = tempfile::tempdir().unwrap();
+    let path = dir.path();
+    for pki in ["servers", "clients"] {
+        good(path, &["ca", "--dir", pki]);
+        good(path, &["server", "--dir", pki, "zk1"]);
+    }
+    good(path, &["client", "--dir", "clients", "alice"]);
+    let (shown, secure) = (path.display(), free_ports(1).unwrap()[0]);
+    let start = |trusted: &str| {
+        let tls = format!(
+            "secureClientPort={secure}\nsecureClientPortAddress=127.0.0.1\n\
+             ssl.keyStore.location={shown}/servers/server-zk1.pem\n\
+             ssl.trustStore.location={shown}/{trusted}/ca.pem\n"
+        );
+        fs::write(path.join("tls.cfg"), format!("dataDir={shown}/data\n{tls}")).unwrap();
+        configure(path, &tls);
+        Server::of(path)
+    };
+    let status = |words: &[&str], variables: &[(&str, &str)]| {
+        let mut command = roo();
+        command.args(["server", "--status"]).args(words);
+        Said::of(command.envs(variables.iter().copied()).current_dir(path))
+    };
+    let serves = |said: Said| assert!(said.out.ends_with("Mode: standalone\n"), "{said:?}");
+
+    let server = start("servers");
+    serves(status(&["tls.cfg"], &[]));
+    let other = "-Dzookeeper.ssl.keyStore.location=clients/server-zk1.pem";
+    status(&["tls.cfg", other], &[]).refused(1, "certificate (set ROO_CA)");
+    // The variable doesn't turn on TLS for the other port.
+    let plain = [
+        "zoo.cfg",
+        "--client-port",
+        &server.address.port().to_string(),
+    ];
+    serves(status(&plain, &[("ROO_CA", "servers/ca.pem")]));
+    server.stop();
+
+    let _server = start("clients");
+    serves(status(
+        &["tls.cfg"],
+        &[("ROO_CERT", "clients/client-alice.pem")],
+    ));
 }
 
 #[test]
