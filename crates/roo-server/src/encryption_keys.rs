@@ -11,6 +11,8 @@ use std::time::Duration;
 
 use roo_store::disk::{Disk, OsDisk};
 use roo_store::encryption::{EncryptedDisk, Keys};
+use rustix::io::retry_on_intr;
+use rustix::process::{Pid, WaitId, WaitIdOptions, waitid};
 use thiserror::Error;
 
 use crate::config::ServerConfig;
@@ -140,10 +142,15 @@ fn output(command: &str, time: Duration) -> Result<Vec<u8>, String> {
         .spawn()
         .map_err(|error| format!("cannot be started: {error}"))?;
     let (sender, receiver) = mpsc::channel();
+    let pid = Pid::from_child(&child);
     if let Some(output) = child.stdout.take() {
         thread::spawn(move || {
             let mut text = Vec::new();
             let read = output.take(MAX_BYTES).read_to_end(&mut text);
+            // A command can close its output and keep running. This leaves its status for `wait`,
+            // which also reports errors.
+            let ended = WaitIdOptions::EXITED | WaitIdOptions::NOWAIT;
+            let _ = retry_on_intr(|| waitid(WaitId::Pid(pid), ended));
             // Nobody receives this if the command took too long.
             let _ = sender.send(read.map(|_| text));
         });
@@ -154,7 +161,6 @@ fn output(command: &str, time: Duration) -> Result<Vec<u8>, String> {
         let _ = child.wait();
         return Err(format!("hasn't ended after {} s", time.as_secs()));
     };
-    // Having closed its output, the command is about to end.
     let status = child.wait().map_err(failed)?;
     if !status.success() {
         return Err(format!("failed: {status}; its messages are above"));
@@ -199,7 +205,9 @@ mod tests {
 
     #[test]
     fn a_command_that_hangs_is_ended() {
-        let error = output("exec sleep 1000", Duration::from_millis(50)).unwrap_err();
-        assert!(error.contains("hasn't ended"), "{error}");
+        for command in ["exec sleep 1000", "exec sleep 1000 >&-"] {
+            let error = output(command, Duration::from_millis(50)).unwrap_err();
+            assert!(error.contains("hasn't ended"), "{command}: {error}");
+        }
     }
 }
