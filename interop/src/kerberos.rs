@@ -4,7 +4,7 @@
 use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::Command;
-use std::time::{Duration, SystemTime, UNIX_EPOCH};
+use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
 use anyhow::{Context, Result, ensure};
 use roo_kerberos::initiator::Credential;
@@ -19,7 +19,7 @@ use roo_sasl::{ClientExchange, Step};
 use crate::clients::programs;
 use roo_testkit::apache;
 use roo_testkit::kdc::Kdc;
-use roo_testkit::servers::{Kind, Server, empty_dir, output_of, roo_binary, root};
+use roo_testkit::servers::{Kind, PATIENCE, Server, empty_dir, output_of, pause, roo_binary, root};
 use roo_testkit::session::Session;
 use roo_testkit::wire::{In, Out, code, op};
 
@@ -262,9 +262,18 @@ impl Scene {
         self.kdc.admin(&format!("ktadd -k {path} {SERVICE}\n"))?;
         let cache = self.kdc.kinit(ALICE, &self.alice_keys, "new.cache")?;
         let ticket = self.ticket(&Source::Cache(cache), SERVICE)?;
-        let error = log_in(&mut Session::open(server.address)?, ticket, now()?)?;
-        ensure!(error == code::OK, "the new key doesn't work: {error}");
-        Ok(())
+        let began = Instant::now();
+        loop {
+            let error = log_in(&mut Session::open(server.address)?, ticket.clone(), now()?)?;
+            if error == code::OK {
+                return Ok(());
+            }
+            ensure!(
+                began.elapsed() < PATIENCE,
+                "the new key doesn't work: {error}"
+            );
+            pause(Duration::from_millis(20));
+        }
     }
 }
 

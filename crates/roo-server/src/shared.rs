@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
+use std::sync::mpsc::Sender;
 
 use parking_lot::Mutex;
 use roo_peer::MINOR_WITH_KEEPER;
@@ -20,7 +21,6 @@ use crate::clock::Clock;
 use crate::config::ServerConfig;
 use crate::history_identity::HistoryIdentity;
 use crate::inbox::Inbox;
-use crate::kerberos::KeyTabFile;
 use crate::memory::Memory;
 use crate::metrics::registry::ServerStats;
 use crate::peer_table::PeerTable;
@@ -37,8 +37,8 @@ pub struct Shared {
     pub clients: Clients,
     /// How clients log in; `None` without SASL.
     pub sasl: Option<Arc<SaslServer>>,
-    /// The server's keys for Kerberos, if clients can log in with it.
-    pub key_tab: Option<KeyTabFile>,
+    /// Ends the thread that reloads the keys for Kerberos when it's dropped.
+    pub key_tab: Option<Sender<()>>,
     pub inbox: Arc<Inbox>,
     pub memory: Memory,
     pub clock: Clock,

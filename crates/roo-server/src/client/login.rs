@@ -11,7 +11,7 @@ use roo_proto::ids::{WallTime, Zxid};
 use roo_proto::jute;
 use roo_proto::reply;
 use roo_proto::request::{self, Request, RequestHeader};
-use roo_sasl::{Mechanism, SaslError, SaslServer, ServerExchange, Step};
+use roo_sasl::{SaslError, SaslServer, ServerExchange, Step};
 
 use crate::audit::line::beginning;
 use crate::auth;
@@ -121,11 +121,6 @@ impl Round<'_> {
             None => (ErrorCode::OK, None),
             Some(server) => {
                 self.work += PASSWORD_WORK;
-                if let (Some(kerberos), Some(key_tab)) = (server.kerberos(), &self.shared.key_tab)
-                    && Mechanism::of_first_token(token) == Some(Mechanism::Gssapi)
-                {
-                    key_tab.refresh(&kerberos.acceptor);
-                }
                 let now = self.shared.clock.wall();
                 match step(server, conn, token, now) {
                     Ok(Step::Continue(token)) => (ErrorCode::OK, Some(token)),

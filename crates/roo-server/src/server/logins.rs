@@ -2,6 +2,7 @@
 
 use std::io;
 use std::sync::Arc;
+use std::sync::mpsc::Sender;
 
 use roo_sasl::{SaslServer, Service};
 
@@ -10,8 +11,8 @@ use crate::config::ServerConfig;
 use crate::kerberos::KeyTabFile;
 use crate::thread::spawn;
 
-/// How clients log in, and the key tab if they can use Kerberos.
-pub(super) type Logins = (Option<Arc<SaslServer>>, Option<KeyTabFile>);
+/// How clients log in, and what keeps the key tab's thread running if they can use Kerberos.
+pub(super) type Logins = (Option<Arc<SaslServer>>, Option<Sender<()>>);
 
 pub(super) fn logins(config: &ServerConfig) -> Result<Logins, StartError> {
     let Some(login) = &config.auth.login else {
@@ -31,5 +32,6 @@ pub(super) fn logins(config: &ServerConfig) -> Result<Logins, StartError> {
     // milliseconds per user.
     let prepared = Arc::clone(&server);
     spawn("passwords", move || prepared.prepare())?;
-    Ok((Some(server), key_tab))
+    let watch = key_tab.map(|file| file.watch(Arc::clone(&server)));
+    Ok((Some(server), watch.transpose()?))
 }

@@ -2,7 +2,8 @@
 
 use std::fs;
 use std::net::SocketAddr;
-use std::time::Duration;
+use std::process::Command;
+use std::time::{Duration, Instant};
 
 use roo_kerberos::initiator::Credential;
 use roo_kerberos::issuer::Issuer;
@@ -13,9 +14,10 @@ use roo_proto::op_code;
 use roo_sasl::{ClientExchange, Credentials, Service, Step};
 use roo_server::clock::Clock;
 use roo_server::config::parse::Settings;
+use roo_testkit::servers::pause;
 use roo_testkit::wire::{self, In, Out, code, op};
 
-use crate::client::{Server, metric, next, serve, session};
+use crate::client::{DEADLINE, Server, metric, next, serve, session};
 
 const PROVIDER: &str = "authProvider.1=org.apache.zookeeper.server.auth.SASLAuthenticationProvider";
 const AUTH_FAILED: i32 = -115;
@@ -202,10 +204,27 @@ fn kerberos_keys_can_be_replaced_while_the_server_runs() {
     assert!(client.is_closed());
     // As ktadd does, which keeps the old keys.
     fs::write(&key_tab, [&old_keys, &issuer.key_tab()[2..]].concat()).unwrap();
-    assert_eq!(log_in(&new, 3).0, code::OK);
+    let began = Instant::now();
+    while log_in(&new, 3).0 != code::OK {
+        assert!(began.elapsed() < DEADLINE, "the new key is never used");
+        pause(Duration::from_millis(20));
+    }
     assert_eq!(log_in(&old, 4).0, code::OK);
-    // A damaged file doesn't lock anybody out.
-    fs::write(&key_tab, b"damaged").unwrap();
+    // Logins don't wait for a file whose content doesn't arrive.
+    let pipe = dir.path().join("pipe");
+    assert!(
+        Command::new("mkfifo")
+            .arg(&pipe)
+            .status()
+            .unwrap()
+            .success()
+    );
+    let _writer = fs::File::options()
+        .read(true)
+        .write(true)
+        .open(&pipe)
+        .unwrap();
+    fs::rename(&pipe, &key_tab).unwrap();
     assert_eq!(log_in(&new, 5).0, code::OK);
 }
 
