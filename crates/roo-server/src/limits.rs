@@ -281,6 +281,10 @@ pub const METRIC_NAMESPACES: usize = 256;
 /// Limit: pieces; longer ones count like those above [`METRIC_NAMESPACES`].
 pub const METRIC_NAMESPACE_BYTES: usize = 256;
 
+/// Bytes of a node or an ACL in an uploaded snapshot, unless `jute.maxbuffer` allows more.
+/// Limit: pieces; a longer one fails the restore, which `restore_error_count` counts.
+pub const RESTORED_RECORD_BYTES: usize = 16 * 1024 * 1024;
+
 /// Batches of nodes from a snapshot that are decoded ahead. Limit: pieces.
 pub const DECODED_BATCHES: usize = 8;
 

@@ -420,6 +420,8 @@ pub struct SnapshotReader {
     offset: u64,
     /// The length without compression, or 0 if it's unknown.
     len: u64,
+    /// The most bytes that [`SnapshotReader::peek`] may be asked for.
+    max_record: usize,
 }
 
 impl SnapshotReader {
@@ -444,6 +446,7 @@ impl SnapshotReader {
             checksum: Adler32::new(),
             offset: 0,
             len,
+            max_record: usize::MAX,
         };
         let mut header = [0; HEADER.len()];
         reader.read_exact(&mut header)?;
@@ -477,8 +480,15 @@ impl SnapshotReader {
     /// `least`.
     ///
     /// # Errors
-    /// If the file ends early or can't be read or decompressed.
+    /// If the file ends early or can't be read or decompressed, or an upload has too long a record.
     pub fn peek(&mut self, least: usize) -> Result<&[u8], StoreError> {
+        let most = self.max_record;
+        if least > most {
+            return Err(self.corrupt(format!(
+                "a record has at least {least} bytes, but the limit is {most}: if a node is really \
+                 that large, raise jute.maxbuffer"
+            )));
+        }
         while self.unread.len() < least {
             if !self.read_more()? {
                 return Err(self.corrupt("it ends early"));

@@ -63,7 +63,11 @@ impl Admin {
             .memory
             .left(self.shared.state.read().tree.memory())
             / 2;
-        let reader = SnapshotReader::of(input, name, left);
+        let max_record = self
+            .config
+            .max_record_bytes()
+            .max(limits::RESTORED_RECORD_BYTES);
+        let reader = SnapshotReader::of(input, name, left, max_record);
         let settings = load_settings(&self.config);
         let read = reader.and_then(|reader| loading::read_state(reader, &settings));
         let ReadSnapshot { mut state, trailer } = read.map_err(unusable)?;

@@ -127,6 +127,24 @@ fn a_slow_upload_is_ended() {
 }
 
 #[test]
+fn an_upload_with_a_huge_record_is_refused_before_the_record_is_read() {
+    let (server, snapshot) = restorable(DEADLINE);
+    let huge = i32::MAX;
+    // After the number of sessions: an ACL's scheme, a path, and a node's data.
+    for numbers in [
+        &[0, 1, 0, 1, 1, 31, huge][..],
+        &[0, 0, huge, 0],
+        &[0, 0, 0, huge],
+    ] {
+        let mut upload = snapshot[..16].to_vec();
+        upload.extend(numbers.iter().flat_map(|number| number.to_be_bytes()));
+        let answer = server.send("POST", "/commands/restore", LOGIN, &upload);
+        let text = answer.text();
+        assert!(text.contains("but the limit is 16777216"), "{text}");
+    }
+}
+
+#[test]
 fn uploads_do_not_keep_others_from_using_the_server() {
     let (server, snapshot) = restorable(DEADLINE);
     let _unfinished = begin_restore(&server, snapshot.len());

@@ -24,7 +24,8 @@ impl Read for Bounded {
 
 impl SnapshotReader {
     /// Reads a snapshot that isn't in a file yet, compressed or not, and checks its header. `name`
-    /// stands for the file in errors. `max_bytes` limits the length without compression.
+    /// stands for the file in errors. `max_bytes` limits the length without compression, and
+    /// `max_record` that of a node or an ACL, which is copied several times while it's loaded.
     ///
     /// # Errors
     /// If it can't be read, is too long, or isn't a snapshot.
@@ -32,6 +33,7 @@ impl SnapshotReader {
         mut input: Box<dyn Read + Send>,
         name: &Path,
         max_bytes: u64,
+        max_record: usize,
     ) -> Result<Self, StoreError> {
         let mut begin = [0; SNAPPY_MAGIC.len()];
         input
@@ -54,6 +56,10 @@ impl SnapshotReader {
             input: decompress(input, compression),
             left: max_bytes,
         };
-        Self::begin(Box::new(input), name.to_owned(), 0)
+        let reader = Self::begin(Box::new(input), name.to_owned(), 0)?;
+        Ok(Self {
+            max_record,
+            ..reader
+        })
     }
 }
