@@ -24,6 +24,9 @@ pub(crate) const MESSAGES_BYTES: usize = 256 * 1024 * 1024;
 /// Bytes of a message that must arrive within the server's patience.
 const STEP_BYTES: usize = 256 * 1024;
 
+/// Bytes before each message of gRPC: a flag, and the length.
+const GRPC_HEAD_BYTES: usize = 5;
+
 /// The memory of a message, until this is dropped.
 pub(crate) type Held = Option<OwnedSemaphorePermit>;
 
@@ -44,6 +47,8 @@ struct Part {
     in_step: usize,
     /// Whether the client owes a message.
     is_due: bool,
+    /// Whether a fraction of a KiB needs memory, too.
+    rounds_up: bool,
 }
 
 impl Part {
@@ -58,6 +63,7 @@ impl Part {
             deadline: None,
             in_step: 0,
             is_due: true,
+            rounds_up: false,
         }
     }
 
@@ -76,6 +82,11 @@ impl Arriving {
         (part.bytes, part.in_step, part.is_due) = (0, 0, false);
         (part.deadline, part.owed) = (None, None);
         part.held.take()
+    }
+
+    /// Sets whether messages of less than a KiB need memory, and so may have to wait for it.
+    pub(crate) fn count_small_messages(&self, are_counted: bool) {
+        self.0.lock().rounds_up = are_counted;
     }
 
     /// Leaves out bytes that don't belong to the message.
@@ -97,7 +108,8 @@ impl Arriving {
             .held
             .as_ref()
             .map_or(0, OwnedSemaphorePermit::num_permits);
-        let more = (part.bytes / 1024).saturating_sub(held);
+        let is_rounded = part.rounds_up && !part.bytes.is_multiple_of(1024);
+        let more = (part.bytes / 1024 + usize::from(is_rounded)).saturating_sub(held);
         if more == 0 {
             return;
         }
@@ -143,12 +155,43 @@ impl Arriving {
     }
 }
 
+/// Cuts the frames of a body where gRPC's messages end, so that each message is counted by itself.
+#[derive(Default)]
+struct Cutter {
+    /// What is left of the last frame.
+    rest: Bytes,
+    /// Bytes of the current message's head that have arrived.
+    head: usize,
+    /// Bytes of its content that are missing.
+    missing: u32,
+}
+
+impl Cutter {
+    /// Takes the bytes that belong to the current message.
+    fn next(&mut self) -> Bytes {
+        let head = self.rest.len().min(GRPC_HEAD_BYTES - self.head);
+        for byte in self.rest.iter().take(head) {
+            // The length pushes the flag out.
+            self.missing = self.missing << 8 | u32::from(*byte);
+        }
+        self.head += head;
+        let present = u32::try_from(self.rest.len() - head).unwrap_or(u32::MAX);
+        let content = self.missing.min(present);
+        self.missing -= content;
+        if self.head == GRPC_HEAD_BYTES && self.missing == 0 {
+            self.head = 0;
+        }
+        self.rest.split_to(head + content as usize)
+    }
+}
+
 /// The connection or the body from which a session receives messages.
 pub(crate) struct Limited<S> {
     source: S,
     arriving: Arriving,
     /// Part of a body that waits for memory.
-    frame: Option<Frame<Bytes>>,
+    piece: Option<Bytes>,
+    cutter: Cutter,
     /// The place of the session among all streams.
     _place: Place,
 }
@@ -159,7 +202,8 @@ impl<S> Limited<S> {
         Self {
             source,
             arriving: Arriving(Arc::new(Mutex::new(part))),
-            frame: None,
+            piece: None,
+            cutter: Cutter::default(),
             _place: place,
         }
     }
@@ -197,12 +241,12 @@ impl<S: Body<Data = Bytes, Error = Status> + Unpin> Body for Limited<S> {
         context: &mut Context<'_>,
     ) -> Poll<Option<Result<Frame<Bytes>, Status>>> {
         let refused = |_| Status::deadline_exceeded("the message takes too long");
-        if self.frame.is_none() {
+        if self.piece.is_none() && self.cutter.rest.is_empty() {
             match Pin::new(&mut self.source).poll_frame(context) {
-                Poll::Ready(Some(Ok(frame))) => {
-                    self.arriving.add(frame.data_ref().map_or(0, Bytes::len));
-                    self.frame = Some(frame);
-                }
+                Poll::Ready(Some(Ok(frame))) => match frame.into_data() {
+                    Ok(data) => self.cutter.rest = data,
+                    Err(trailers) => return Poll::Ready(Some(Ok(trailers))),
+                },
                 Poll::Ready(end) => return Poll::Ready(end),
                 Poll::Pending => {
                     let overdue = self.arriving.poll_overdue(context);
@@ -210,8 +254,17 @@ impl<S: Body<Data = Bytes, Error = Status> + Unpin> Body for Limited<S> {
                 }
             }
         }
+        if self.piece.is_none() {
+            let piece = self.cutter.next();
+            self.arriving.add(piece.len());
+            self.piece = Some(piece);
+        }
         let memory = ready!(self.arriving.poll_memory(context)).map_err(refused);
-        Poll::Ready(memory.map(|()| self.frame.take()).transpose())
+        Poll::Ready(
+            memory
+                .map(|()| self.piece.take().map(Frame::data))
+                .transpose(),
+        )
     }
 }
 
@@ -229,6 +282,63 @@ mod tests {
     fn first(memory: &Arc<Semaphore>, patience: Duration) -> Arriving {
         let part = Part::first(memory, &Patience::new(patience));
         Arriving(Arc::new(Mutex::new(part)))
+    }
+
+    /// A message of gRPC that has this length with its head.
+    fn message(length: usize) -> Vec<u8> {
+        let content = length - GRPC_HEAD_BYTES;
+        let mut bytes = vec![0];
+        bytes.extend(u32::try_from(content).unwrap().to_be_bytes());
+        bytes.resize(length, b'a');
+        bytes
+    }
+
+    /// A body with one frame, whose bytes must be ASCII.
+    fn body(frame: Vec<u8>, memory: &Arc<Semaphore>) -> Limited<tonic::body::Body> {
+        Limited {
+            source: tonic::body::Body::new(String::from_utf8(frame).unwrap()),
+            arriving: first(memory, Duration::MAX),
+            piece: None,
+            cutter: Cutter::default(),
+            _place: Places::new(2).take([127, 0, 0, 1].into(), 1).unwrap(),
+        }
+    }
+
+    #[tokio::test]
+    async fn each_message_in_a_frame_holds_its_own_memory() {
+        let memory = Arc::new(Semaphore::new(10));
+        let messages = [
+            (5, false, 0),
+            (2053, false, 2),
+            (1029, false, 1),
+            (5, true, 1),
+            (1029, true, 2),
+        ];
+        let frame = messages.map(|(length, ..)| message(length)).concat();
+        let mut body = body(frame, &memory);
+        for (length, are_small_counted, kib) in messages {
+            body.arriving.count_small_messages(are_small_counted);
+            let frame = poll_fn(|context| Pin::new(&mut body).poll_frame(context));
+            let piece = frame.await.unwrap().unwrap().into_data().unwrap();
+            let held = body.arriving.finish().map_or(0, |held| held.num_permits());
+            assert_eq!((piece.len(), held), (length, kib));
+        }
+    }
+
+    #[test]
+    fn the_ends_of_messages_are_found_wherever_frames_end() {
+        let bytes = [message(300), message(5), message(6)].concat();
+        for size in 1..=bytes.len() {
+            let (mut cutter, mut at, mut ends) = (Cutter::default(), 0, Vec::new());
+            for frame in bytes.chunks(size) {
+                cutter.rest = Bytes::copy_from_slice(frame);
+                while !cutter.rest.is_empty() {
+                    at += cutter.next().len();
+                    ends.extend((cutter.head == 0).then_some(at));
+                }
+            }
+            assert_eq!(ends, [300, 305, 311], "{size}");
+        }
     }
 
     #[tokio::test]
@@ -269,12 +379,7 @@ mod tests {
     async fn a_part_of_a_body_arrives_once_there_is_memory() {
         let memory = Arc::new(Semaphore::new(1));
         let others = Arc::clone(&memory).acquire_owned().await;
-        let mut body = Limited {
-            source: tonic::body::Body::new("a".repeat(1024)),
-            arriving: first(&memory, Duration::MAX),
-            frame: None,
-            _place: Places::new(2).take([127, 0, 0, 1].into(), 1).unwrap(),
-        };
+        let mut body = body(message(1029), &memory);
         let mut frame = pin!(poll_fn(|context| Pin::new(&mut body).poll_frame(context)));
         assert!(frame.as_mut().now_or_never().is_none());
         drop(others);

@@ -30,6 +30,10 @@ const TIMEOUT_MS: u64 = 30_000;
 /// Requests and watches of a session that are in progress. Limit: pieces; the others wait.
 const CALLS_MAX: usize = 1000;
 
+/// Requests and watches in progress from which small requests need memory, too. Limit: pieces; with
+/// fewer, a session keeps working while others occupy all memory.
+const FREE_CALLS: usize = 16;
+
 /// Requests, and the part of the next one.
 type Requests = (Streaming<SessionRequest>, Arriving);
 
@@ -117,6 +121,7 @@ async fn serve(
     let mut calls: FuturesUnordered<BoxFuture<'static, ()>> = FuturesUnordered::new();
     let mut states = client.session_events();
     loop {
+        arriving.count_small_messages(calls.len() >= FREE_CALLS);
         tokio::select! {
             request = requests.message(), if calls.len() < CALLS_MAX => {
                 let SessionRequest { id, request } = match request {
