@@ -35,6 +35,9 @@ struct Arguments {
     /// Leave out seeds in which epochs have 2^32 zxids
     #[arg(long)]
     short_epochs: bool,
+    /// Leave out seeds in which no server is behind a firewall
+    #[arg(long)]
+    firewalls: bool,
     /// Print every event
     #[arg(long)]
     verbose: bool,
@@ -115,6 +118,7 @@ fn main() -> ExitCode {
                     let options = Options::draw(seed);
                     if arguments.apache && options.apache_links == 0
                         || arguments.short_epochs && options.last_counter == u32::MAX
+                        || arguments.firewalls && options.firewalls == 0
                     {
                         continue;
                     }

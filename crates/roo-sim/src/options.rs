@@ -174,10 +174,10 @@ impl Options {
     }
 
     /// Whether a minority of the voters is behind firewalls. The others must be able to elect one
-    /// of their own, so the ensemble stays as it is, and no disks are lost.
+    /// of their own, so the ensemble stays as it is, and none of them may seem to have lost its disk.
     fn draw_firewalls(&mut self, rng: &mut Rng) {
-        let is_simple = !self.is_changing() && self.groups == Groups::Off;
-        if is_simple && self.wipes == 0 && self.rot == 0 && rng.chance(500) {
+        let is_simple = !self.is_changing() && self.groups == Groups::Off && self.apache_links == 0;
+        if is_simple && self.wipes == 0 && self.rot == 0 && rng.chance(700) {
             self.firewalls = 1 + rng.index(self.voters / 2);
             self.are_marked_new = true;
         }

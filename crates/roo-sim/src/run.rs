@@ -126,7 +126,7 @@ pub(crate) fn patience_ms(options: &Options) -> u64 {
     let disk_and_net = options.delay_max_us + options.sync_max_us;
     // The last disk may still have to be replaced.
     let round = if options.wipes > 0 { 2 * round } else { round };
-    (6 + options.firewalls as u64) * round + disk_and_net / 5 + 2_000
+    6 * (1 + options.firewalls as u64) * round + disk_and_net / 5 + 2_000
 }
 
 /// The servers of the ensemble in force; the others needn't serve.

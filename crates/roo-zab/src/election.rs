@@ -11,6 +11,7 @@ use alloc::vec::Vec;
 use roo_proto::ensemble::Ensemble;
 use roo_proto::ids::{ServerId, Time, Zxid};
 
+use crate::avoidance::Avoidance;
 use crate::effect::{Effect, LinkEffect};
 use crate::message::{NO_VOTE, Notification, PeerState, Vote};
 use crate::quorum::is_quorum;
@@ -73,11 +74,7 @@ pub(crate) struct Election {
     /// Non-voters that were answered since the last broadcast of votes.
     answered: BTreeSet<ServerId>,
     unreachable: BTreeSet<ServerId>,
-    /// The leaders that this server couldn't connect to, one after the other. The votes of a server
-    /// that can't be reached may still arrive, and it would win each election.
-    avoided: BTreeSet<ServerId>,
-    /// Until when this server doesn't vote for them.
-    avoided_until: Time,
+    pub(crate) avoidance: Avoidance,
     interval_ms: u64,
     resend_at: Option<Time>,
     finish_at: Option<Time>,
@@ -100,8 +97,7 @@ impl Election {
             heard: BTreeMap::new(),
             answered: BTreeSet::new(),
             unreachable: BTreeSet::new(),
-            avoided: BTreeSet::new(),
-            avoided_until: Time(0),
+            avoidance: Avoidance::new(),
             interval_ms: 0,
             resend_at: None,
             finish_at: None,
@@ -253,21 +249,11 @@ impl Election {
         self.unreachable.insert(peer);
     }
 
-    /// Doesn't vote for this leader for some time, nor for those that it was elected instead of.
-    /// Otherwise two servers behind a firewall would win in turns.
-    pub(crate) fn avoid(&mut self, leader: ServerId, server: &Server) {
-        let attempt_ms = server.ticks_ms(server.config.init_limit);
-        let is_unrelated = server.now.millis_since(self.avoided_until) > attempt_ms;
-        if is_unrelated || server.rebreak.has(Bug::ForgottenFirewall) {
-            self.avoided.clear();
-        }
-        self.avoided.insert(leader);
-        self.avoided_until = server.in_ms(attempt_ms);
-    }
-
     /// Whether this server may adopt a vote.
     fn may_support(&self, vote: Vote, server: &Server) -> bool {
-        let is_avoided = self.avoided_until > server.now && self.avoided.contains(&vote.leader);
+        let is_avoided = self
+            .avoidance
+            .applies_to(vote.leader, &self.unreachable, server);
         server.membership.may_lead(vote.leader) && !is_avoided && self.may_cast(vote, server)
     }
 

@@ -12,6 +12,7 @@ use alloc::vec::Vec;
 
 use roo_proto::ids::{ServerId, Time, Zxid};
 
+use crate::avoidance::Avoidance;
 use crate::config::{Config, Recovered};
 use crate::durable::Log;
 use crate::effect::{CloseReason, Effect, LinkEffect, Role};
@@ -539,11 +540,14 @@ impl Zab {
             Machine::Leading(leader) => leader.close_all(effects),
             Machine::Learning(learner) => {
                 if learner.is_out_of_reach(&self.server) {
-                    self.election.avoid(learner.leader, &self.server);
+                    self.election.avoidance.add(learner.leader, &self.server);
                 }
                 learner.close(CloseReason::RoleChanged, effects);
             }
             Machine::Draining { .. } | Machine::Looking => {}
+        }
+        if self.server.role != Role::Looking {
+            self.election.avoidance = Avoidance::new();
         }
         self.server.announce(Role::Looking, effects);
         self.machine = Machine::Draining { then };
@@ -581,6 +585,7 @@ impl Zab {
             return;
         };
         self.election.stop();
+        self.election.avoidance.on_elected(&self.server);
         self.server.vote = elected.vote;
         self.server.vote_round = elected.round;
         let early_learners = core::mem::take(&mut self.early_learners);

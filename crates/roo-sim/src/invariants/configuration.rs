@@ -97,6 +97,11 @@ impl Configuration {
         self.first.is_some()
     }
 
+    /// Whether any server has accepted an epoch yet.
+    pub fn has_promises(&self) -> bool {
+        self.promised.values().any(|epoch| *epoch > 0)
+    }
+
     /// Each server has its own initial ensemble, but all leaders must lead in the same one.
     fn check_first(&mut self, server: ServerId, ensembles: &[Arc<Ensemble>]) -> Result<(), String> {
         let Some(led) = ensembles.first().filter(|led| led.version == 0) else {

@@ -258,11 +258,14 @@ impl World {
 
     /// Whether the first leader may still be elected with this list in use. Servers whose first
     /// lists have no voter in common would form two ensembles. So could servers marked as new,
-    /// which don't have to hear from everyone before their first election.
+    /// which don't have to hear from everyone before their first election. Once a leader has been
+    /// accepted, it no longer needs everyone either.
     fn may_begin_with(&self, list: &Ensemble) -> bool {
         let mut lists = self.servers.iter().map(|server| &server.storage.listed);
         let has_common_voter = |other: &Ensemble| other.voters().any(|id| list.is_voter(id));
-        !self.options.are_marked_new && lists.all(|other| has_common_voter(other))
+        !self.options.are_marked_new
+            && !self.invariants.configuration.has_promises()
+            && lists.all(|other| has_common_voter(other))
     }
 
     fn list(&mut self, server: usize, list: &Arc<Ensemble>) {
