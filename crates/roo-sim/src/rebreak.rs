@@ -120,7 +120,7 @@ pub const BUGS: &[KnownBug] = &[
     },
     KnownBug {
         name: "hasty blank voter",
-        what: "a server that has lost its data helps a server of Apache's that is behind to lead",
+        what: "a server that has lost its data helps to elect an Apache server that is behind",
         place: BugLocation::Zab(Bug::HastyBlank),
     },
     KnownBug {

@@ -2,8 +2,8 @@
 //! arrive, and it would win every election.
 //!
 //! The others must all stop voting for it at the same time. Otherwise they take turns: one avoids it
-//! while another tries to reach it. So avoiding it lasts for several attempts, and begins again with
-//! each leader that fails meanwhile.
+//! while another tries to reach it. So a leader is avoided for several attempts, and each new failure
+//! restarts the timer.
 
 use alloc::collections::BTreeSet;
 
@@ -48,14 +48,20 @@ impl Avoidance {
         }
     }
 
-    /// Whether not to vote for a server. None is avoided if the others are too few to elect a leader.
+    /// When the timer expires, if it's running.
+    pub(crate) fn ends_at(&self, now: Time) -> Option<Time> {
+        (self.until > now).then_some(self.until)
+    }
+
+    /// Whether a server is avoided. It isn't if too few voters are left to elect another one;
+    /// `may_help` says whether a voter may take part in that.
     pub(crate) fn applies_to(
         &self,
         id: ServerId,
-        unreachable: &BTreeSet<ServerId>,
+        may_help: impl Fn(ServerId) -> bool,
         server: &Server,
     ) -> bool {
-        let remains = |id| !self.leaders.contains(&id) && !unreachable.contains(&id);
+        let remains = |id| !self.leaders.contains(&id) && may_help(id);
         self.until > server.now
             && self.leaders.contains(&id)
             && server.membership.has_quorum(remains)

@@ -78,6 +78,8 @@ pub(crate) struct Election {
     interval_ms: u64,
     resend_at: Option<Time>,
     finish_at: Option<Time>,
+    /// Set while leaders are avoided.
+    reconsider_at: Option<Time>,
 }
 
 impl Election {
@@ -101,11 +103,13 @@ impl Election {
             interval_ms: 0,
             resend_at: None,
             finish_at: None,
+            reconsider_at: None,
         }
     }
 
     pub(crate) fn next_deadline(&self) -> Option<Time> {
-        [self.resend_at, self.finish_at].into_iter().flatten().min()
+        let all = [self.resend_at, self.finish_at, self.reconsider_at];
+        all.into_iter().flatten().min()
     }
 
     /// Starts a new round.
@@ -124,6 +128,7 @@ impl Election {
         self.announced.clear();
         self.interval_ms = server.config.min_notification_ms;
         self.finish_at = None;
+        self.reconsider_at = self.avoidance.ends_at(server.now);
         self.send_all(server, effects);
         let mut elected = self.conclude(server);
         for (from, notification) in core::mem::take(&mut self.asked) {
@@ -139,6 +144,7 @@ impl Election {
     /// Stops the timers of the round.
     pub(crate) const fn stop(&mut self) {
         self.resend_at = None;
+        self.reconsider_at = None;
         self.finish_at = None;
     }
 
@@ -251,10 +257,34 @@ impl Election {
 
     /// Whether this server may adopt a vote.
     fn may_support(&self, vote: Vote, server: &Server) -> bool {
-        let is_avoided = self
-            .avoidance
-            .applies_to(vote.leader, &self.unreachable, server);
+        let may_help = |id| {
+            let supports = |ballot: &Ballot| ballot.vote.leader == vote.leader;
+            !self.unreachable.contains(&id) && !self.received.get(&id).is_some_and(supports)
+        };
+        let is_avoided = self.avoidance.applies_to(vote.leader, may_help, server);
         server.membership.may_lead(vote.leader) && !is_avoided && self.may_cast(vote, server)
+    }
+
+    /// Adopts the best vote of this round if its leader is no longer avoided. The sender may not
+    /// repeat it for a minute.
+    pub(crate) fn reconsider(&mut self, server: &Server, effects: &mut Vec<Effect>) {
+        if self.reconsider_at.is_none() {
+            return;
+        }
+        let votes = self.looking_votes();
+        if let Some(best) = votes.filter(|vote| self.is_better(*vote, server)).max() {
+            self.propose(best);
+            self.send_all(server, effects);
+        }
+    }
+
+    /// The votes of this round from servers that are looking for a leader.
+    fn looking_votes(&self) -> impl Iterator<Item = Vote> {
+        let looks = |ballot: &&Ballot| ballot.state == PeerState::Looking;
+        self.received
+            .values()
+            .filter(looks)
+            .map(|ballot| ballot.vote)
     }
 
     pub(crate) fn is_unreachable(&self, peer: ServerId) -> bool {
@@ -271,6 +301,11 @@ impl Election {
         }
         if server.membership.doubt(server.now, effects) {
             return self.start(server, effects);
+        }
+        if self.reconsider_at.is_some_and(|at| at <= server.now) {
+            self.reconsider(server, effects);
+            self.reconsider_at = None;
+            return self.conclude(server);
         }
         if self.resend_at.is_some_and(|at| at <= server.now) {
             let doubled = self.interval_ms.saturating_mul(2);
@@ -349,6 +384,7 @@ impl Election {
         if is_for_someone {
             self.received.insert(from, ballot);
         }
+        self.reconsider(server, effects);
         self.conclude(server)
     }
 
@@ -376,13 +412,7 @@ impl Election {
         if self.proposal.leader != NO_VOTE || !server.is_blank() {
             return;
         }
-        let looks = |ballot: &&Ballot| ballot.state == PeerState::Looking;
-        let votes = self
-            .received
-            .values()
-            .filter(looks)
-            .map(|ballot| ballot.vote);
-        let candidates = votes.chain([own_vote(server)]);
+        let candidates = self.looking_votes().chain([own_vote(server)]);
         let best = candidates
             .filter(|vote| self.may_support(*vote, server))
             .max();

@@ -1,5 +1,6 @@
 //! Tests with whole servers, on a simulated network and simulated disks.
 
+mod avoidance;
 mod blank_servers;
 mod finding_a_leader;
 mod garbage;

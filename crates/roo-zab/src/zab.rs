@@ -441,6 +441,7 @@ impl Zab {
     fn on_unreachable(&mut self, peer: ServerId, effects: &mut Vec<Effect>) {
         self.election.on_unreachable(peer);
         if matches!(self.machine, Machine::Looking) {
+            self.election.reconsider(&self.server, effects);
             let elected = self.election.conclude(&self.server);
             self.on_elected(elected, effects);
         }

@@ -4,27 +4,11 @@ use std::vec::Vec;
 
 use roo_proto::ids::{ServerId, Time, Zxid};
 
-use super::harness::{config, ensemble, follower_info, recovered, started};
+use super::harness::{config, ensemble, follower_info, notified, recovered, started};
 use crate::effect::{FileEffect, LinkEffect};
 use crate::event::EpochKind;
-use crate::message::{LinkId, NO_VOTE, PeerState, Vote};
-use crate::{Effect, Event, Listed, Message, Notification, Recovered, Zab};
-
-/// A notification from one of three servers, with a vote for a history that ends in epoch 1.
-fn notified(from: i64, state: PeerState, round: u64, leader: i64, counter: u32) -> Event {
-    let notification = Notification {
-        vote: Vote {
-            peer_epoch: 1,
-            zxid: Zxid::new(1, counter),
-            leader: ServerId(leader),
-        },
-        round,
-        state,
-        ensemble: ensemble(0, &[1, 2, 3], &[]),
-    };
-    let from = ServerId(from);
-    Event::Notified { from, notification }
-}
+use crate::message::{LinkId, NO_VOTE, PeerState};
+use crate::{Effect, Event, Listed, Message, Recovered, Zab};
 
 fn handle(zab: &mut Zab, events: impl IntoIterator<Item = Event>) -> Vec<Effect> {
     let mut effects = Vec::new();
@@ -84,7 +68,7 @@ fn a_blank_server_never_votes_for_a_history_that_it_knows_to_be_behind() {
 
 /// Server 3 is elected with the vote of server 1, which connects after it has accepted epoch 1.
 /// Returns the leader, the link, and the leader's effects up to LEADERINFO.
-fn elected_by_a_server_of_apaches(listed: Option<Listed>) -> (Zab, LinkId, Vec<Effect>) {
+fn elected_by_an_apache_server(listed: Option<Listed>) -> (Zab, LinkId, Vec<Effect>) {
     let recovered = Recovered {
         listed,
         ..recovered(ensemble(0, &[1, 2, 3], &[]))
@@ -106,9 +90,9 @@ fn elected_by_a_server_of_apaches(listed: Option<Listed>) -> (Zab, LinkId, Vec<E
 }
 
 #[test]
-fn a_server_of_apaches_that_never_had_the_whole_history_is_no_part_of_a_quorum() {
+fn an_apache_server_that_never_had_the_whole_history_is_no_part_of_a_quorum() {
     let begins_epoch = |current_epoch| {
-        let (mut zab, link, _) = elected_by_a_server_of_apaches(None);
+        let (mut zab, link, _) = elected_by_an_apache_server(None);
         let message = Message::AckEpoch {
             current_epoch: Some(current_epoch),
             last_zxid: Zxid::ZERO,
@@ -124,7 +108,7 @@ fn a_server_of_apaches_that_never_had_the_whole_history_is_no_part_of_a_quorum()
 #[test]
 fn a_learner_gets_the_first_ensemble_before_any_data() {
     let first = ensemble(0, &[1, 2, 3], &[]);
-    let (_, _, effects) = elected_by_a_server_of_apaches(Some(Listed {
+    let (_, _, effects) = elected_by_an_apache_server(Some(Listed {
         ensemble: first.clone(),
         has_served: true,
     }));

@@ -14,7 +14,7 @@ use roo_proto::ids::{ServerId, Time, Zxid};
 
 use crate::effect::{CloseReason, FileEffect, HistoryJob, LinkEffect};
 use crate::event::{EpochKind, History};
-use crate::message::LinkId;
+use crate::message::{LinkId, PeerState, Vote};
 use crate::{Config, Effect, Event, Listed, Message, Notification, Proposal, Recovered, Role, Zab};
 
 /// The contents of a disk.
@@ -254,6 +254,28 @@ pub(super) fn started(config: Config, recovered: Recovered) -> (Zab, Vec<Effect>
     let (mut zab, mut effects) = (Zab::new(config, recovered, Time(0)), Vec::new());
     zab.start(Time(0), &mut effects);
     (zab, effects)
+}
+
+/// A notification from one of three servers, with a vote for a history that ends in epoch 1.
+pub(super) fn notified(
+    from: i64,
+    state: PeerState,
+    round: u64,
+    leader: i64,
+    counter: u32,
+) -> Event {
+    let notification = Notification {
+        vote: Vote {
+            peer_epoch: 1,
+            zxid: Zxid::new(1, counter),
+            leader: ServerId(leader),
+        },
+        round,
+        state,
+        ensemble: ensemble(0, &[1, 2, 3], &[]),
+    };
+    let from = ServerId(from);
+    Event::Notified { from, notification }
 }
 
 /// The first packet of a follower.
