@@ -26,8 +26,8 @@ pub(crate) struct Membership {
     pub(crate) next: Option<Arc<Ensemble>>,
     /// The ensemble in the operator's configuration, unless reconfiguration requests are enabled.
     pub(crate) listed: Option<Arc<Ensemble>>,
-    /// Whether this server has served in `current`. If not, `current` is just the list in its own
-    /// configuration, and the first leader that it follows replaces it.
+    /// Whether this server has served in `current`, or a leader has told it to. If not, `current` is
+    /// just the list in its own configuration, and the first leader that it follows replaces it.
     pub(crate) has_served: bool,
     /// Set while `current` is only known from votes.
     pub(crate) unconfirmed: Option<UnconfirmedEnsemble>,

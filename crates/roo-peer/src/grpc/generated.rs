@@ -253,7 +253,7 @@ pub struct Packets {
 /// Everything that travels on a link; the names of Zab's packets are Java's.
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct Packet {
-    /// With `leader_info`: the ensemble in force at the leader, if it has served in one.
+    /// With `leader_info`: the ensemble in force at the leader, unless the learner must have it already.
     #[prost(message, optional, tag = "27")]
     pub in_force: ::core::option::Option<Ensemble>,
     #[prost(
