@@ -24,7 +24,7 @@ pub(crate) const MESSAGES_BYTES: usize = 256 * 1024 * 1024;
 /// Bytes of a message that must arrive within the server's patience.
 const STEP_BYTES: usize = 256 * 1024;
 
-/// Bytes before each message of gRPC: a flag, and the length.
+/// Bytes before each gRPC message: a flag, and the length.
 const GRPC_HEAD_BYTES: usize = 5;
 
 /// The memory of a message, until this is dropped.
@@ -160,7 +160,7 @@ impl Arriving {
 struct Cutter {
     /// What is left of the last frame.
     rest: Bytes,
-    /// Bytes of the current message's head that have arrived.
+    /// Bytes of the current message's header that have arrived.
     head: usize,
     /// Bytes of its content that are missing.
     missing: u32,
@@ -284,7 +284,7 @@ mod tests {
         Arriving(Arc::new(Mutex::new(part)))
     }
 
-    /// A message of gRPC that has this length with its head.
+    /// A gRPC message that has this length with its header.
     fn message(length: usize) -> Vec<u8> {
         let content = length - GRPC_HEAD_BYTES;
         let mut bytes = vec![0];

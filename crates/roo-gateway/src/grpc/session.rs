@@ -30,8 +30,8 @@ const TIMEOUT_MS: u64 = 30_000;
 /// Requests and watches of a session that are in progress. Limit: pieces; the others wait.
 const CALLS_MAX: usize = 1000;
 
-/// Requests and watches in progress from which small requests need memory, too. Limit: pieces; with
-/// fewer, a session keeps working while others occupy all memory.
+/// With this many requests in progress, small ones need memory too. Limit: pieces; with fewer, a
+/// session keeps working while others occupy all memory.
 const FREE_CALLS: usize = 16;
 
 /// Requests, and the part of the next one.
@@ -119,11 +119,12 @@ async fn serve(
     replies: &Replies,
 ) -> Option<u64> {
     let mut calls: FuturesUnordered<BoxFuture<'static, ()>> = FuturesUnordered::new();
+    let mut watches = FuturesUnordered::new();
     let mut states = client.session_events();
     loop {
         arriving.count_small_messages(calls.len() >= FREE_CALLS);
         tokio::select! {
-            request = requests.message(), if calls.len() < CALLS_MAX => {
+            request = requests.message(), if calls.len() + watches.len() < CALLS_MAX => {
                 let SessionRequest { id, request } = match request {
                     Ok(request) => request?,
                     Err(status) => {
@@ -136,8 +137,9 @@ async fn serve(
                     Some(Ask::Close(_)) => return Some(id),
                     Some(ask) => {
                         let (gateway, client) = (Arc::clone(gateway), client.clone());
+                        let list = if matches!(ask, Ask::Watch(_)) { &mut watches } else { &mut calls };
                         let call = answer(gateway, client, id, (ask, held), replies.clone());
-                        calls.push(call.boxed());
+                        list.push(call.boxed());
                     }
                     None => {
                         let why = "the request is empty, or unknown here";
@@ -146,6 +148,7 @@ async fn serve(
                 }
             }
             Some(()) = calls.next() => {}
+            Some(()) = watches.next() => {}
             state = states.next() => {
                 let state = match state? {
                     SessionState::Connected | SessionState::ConnectedReadOnly => State::Connected,
