@@ -37,7 +37,7 @@ pub struct Shared {
     pub clients: Clients,
     /// How clients log in; `None` without SASL.
     pub sasl: Option<Arc<SaslServer>>,
-    /// Ends the thread that reloads the keys for Kerberos when it's dropped.
+    /// Dropping this stops the thread that reloads the key tab.
     pub key_tab: Option<Sender<()>>,
     pub inbox: Arc<Inbox>,
     pub memory: Memory,

@@ -46,7 +46,7 @@ impl Trust {
         };
         if let Some(file) = &files.local_server {
             for key in store::read(file, Role::Key)?.keys {
-                trust.pinned.extend(key.certificates);
+                trust.pinned.extend(key.certificates.into_iter().next());
             }
         }
         Ok(Self { crls, ..trust })

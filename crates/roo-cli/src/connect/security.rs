@@ -125,6 +125,8 @@ impl SecurityArguments {
         let mut tls = Self::default().settings(&variable)?.tls_settings();
         // Few certificates contain the address on which their server listens.
         tls.checks_server_names = false;
+        // For a few seconds after a renewal, the server still has its old certificate.
+        tls.trust_store = tls.trust_store.or_else(|| server.trust_store.clone());
         tls.local_server.clone_from(&server.key_store);
         if server.client_auth == ClientAuth::Need {
             tls.key_store = tls.key_store.or_else(|| server.key_store.clone());

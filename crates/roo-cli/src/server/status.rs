@@ -47,7 +47,7 @@ pub(super) fn run(config: &ServerConfig) -> ExitCode {
 
 /// Adapts the advice in an error to this command, which has no options for TLS.
 fn with_variables(why: &str) -> String {
-    let other = "its log says why. To use another certificate than the server's own, set ROO_CERT";
+    let other = "its log says why. To use a different certificate, set ROO_CERT";
     why.replace("with roo: --ca FILE", "set ROO_CA")
         .replace("with roo: --cert FILE", "set ROO_CERT")
         .replace("its log says why", other)

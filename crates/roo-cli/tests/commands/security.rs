@@ -166,7 +166,12 @@ fn the_status_of_a_server_with_tls_needs_only_its_configuration() {
     let server = start("servers");
     serves(status(&["tls.cfg"], &[]));
     let other = "-Dzookeeper.ssl.keyStore.location=clients/server-zk1.pem";
-    status(&["tls.cfg", other], &[]).refused(1, "certificate (set ROO_CA)");
+    let stranger = "-Dzookeeper.ssl.trustStore.location=clients/ca.pem";
+    status(&["tls.cfg", other, stranger], &[]).refused(1, "certificate (set ROO_CA)");
+    // The file has a new certificate, and the server doesn't use it yet.
+    good(path, &["server", "--dir", "servers", "zk2"]);
+    let renewed = "-Dzookeeper.ssl.keyStore.location=servers/server-zk2.pem";
+    serves(status(&["tls.cfg", renewed], &[]));
     // The variable doesn't turn on TLS for the other port.
     let plain = [
         "zoo.cfg",
