@@ -43,8 +43,11 @@ pub fn is_valid(path: &str) -> bool {
 /// Whether a node with this path may be loaded from a file: older servers allowed more characters.
 #[must_use]
 pub fn is_loadable(path: &str) -> bool {
-    path.strip_prefix('/')
-        .is_some_and(|rest| rest.split('/').all(|name| !name.is_empty()))
+    let bytes = path.as_bytes();
+    let pairs = bytes.iter().zip(bytes.get(1..).unwrap_or_default());
+    // Without an early exit, the compiler compares many bytes at once.
+    let has_empty_name = pairs.fold(false, |found, (a, b)| found | ((*a == b'/') & (*b == b'/')));
+    path.starts_with('/') && !path.ends_with('/') && !has_empty_name
 }
 
 /// Java checks UTF-16 code units, so the surrogates of characters above U+FFFF are forbidden too.
@@ -58,8 +61,15 @@ const fn is_forbidden(c: char) -> bool {
 /// `/` and an empty name. `None` without a '/'.
 #[must_use]
 pub fn split(path: &str) -> Option<(&str, &str)> {
-    let (parent, name) = path.rsplit_once('/')?;
+    let (parent, name) = split_at_name(path)?;
     Some((if parent.is_empty() { "/" } else { parent }, name))
+}
+
+/// Like [`split`], but the root is the empty string.
+#[must_use]
+pub fn split_at_name(path: &str) -> Option<(&str, &str)> {
+    let at = memchr::memrchr(b'/', path.as_bytes())?;
+    Some((path.get(..at)?, path.get(at + 1..)?))
 }
 
 /// The path of a child.
@@ -134,6 +144,16 @@ mod tests {
         ];
         for path in invalid {
             assert!(!is_valid(path), "{path:?}");
+        }
+    }
+
+    #[test]
+    fn a_loadable_path_has_no_empty_name() {
+        for path in ["/a", "/a/b", "/.", "/a/\u{1}"] {
+            assert!(is_loadable(path), "{path:?}");
+        }
+        for path in ["", "/", "a", "a/b", "//a", "/a/", "/a//b"] {
+            assert!(!is_loadable(path), "{path:?}");
         }
     }
 
