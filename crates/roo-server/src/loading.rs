@@ -84,10 +84,6 @@ impl Source for Stream<'_> {
     fn consume(&mut self, count: usize) {
         self.reader.consume(count);
     }
-
-    fn left(&self) -> u64 {
-        self.reader.left()
-    }
 }
 
 /// Reads a snapshot with functions of the state, which don't know the reader's errors.

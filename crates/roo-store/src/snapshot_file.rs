@@ -418,8 +418,6 @@ pub struct SnapshotReader {
     unread: Range<usize>,
     checksum: Adler32,
     offset: u64,
-    /// The length without compression, or 0 if it's unknown.
-    len: u64,
     /// The most bytes that [`SnapshotReader::peek`] may be asked for.
     max_record: usize,
 }
@@ -431,13 +429,11 @@ impl SnapshotReader {
     /// If the file can't be read or isn't a snapshot.
     pub fn open(disk: &dyn Disk, snapshot: &SnapshotFile) -> Result<Self, StoreError> {
         let path = snapshot.path.clone();
-        let SnapshotContent { reader, len } = content(disk, snapshot)?;
-        let is_plain = snapshot.compression == Compression::Plain;
-        let len = if is_plain { len } else { 0 };
-        Self::begin(decompress(reader, snapshot.compression), path, len)
+        let reader = content(disk, snapshot)?.reader;
+        Self::begin(decompress(reader, snapshot.compression), path)
     }
 
-    fn begin(input: Box<dyn Read + Send>, path: PathBuf, len: u64) -> Result<Self, StoreError> {
+    fn begin(input: Box<dyn Read + Send>, path: PathBuf) -> Result<Self, StoreError> {
         let mut reader = Self {
             path,
             input,
@@ -445,7 +441,6 @@ impl SnapshotReader {
             unread: 0..0,
             checksum: Adler32::new(),
             offset: 0,
-            len,
             max_record: usize::MAX,
         };
         let mut header = [0; HEADER.len()];
@@ -470,17 +465,11 @@ impl SnapshotReader {
         }
     }
 
-    /// About how many bytes are left; 0 if that's unknown.
-    #[must_use]
-    pub const fn left(&self) -> u64 {
-        self.len.saturating_sub(self.offset)
-    }
-
     /// Returns all bytes that have been read but not consumed. Reads more if there are less than
     /// `least`.
     ///
     /// # Errors
-    /// If the file ends early or can't be read or decompressed, or an upload has too long a record.
+    /// If the file ends early or can't be read or decompressed, or a record of an upload is too long.
     pub fn peek(&mut self, least: usize) -> Result<&[u8], StoreError> {
         let most = self.max_record;
         if least > most {

@@ -7,6 +7,7 @@ use alloc::string::String;
 use alloc::sync::Arc;
 use alloc::vec::Vec;
 use core::fmt;
+use core::ops::Range;
 
 use hashbrown::{HashMap, HashTable};
 use roo_proto::acl::{self, Acl};
@@ -38,11 +39,6 @@ pub trait Source: Send {
 
     /// Consumes the first `count` bytes that [`Source::peek`] has returned.
     fn consume(&mut self, count: usize);
-
-    /// About how many bytes are left in all; 0 if that's unknown.
-    fn left(&self) -> u64 {
-        0
-    }
 }
 
 impl Source for &[u8] {
@@ -167,43 +163,37 @@ const DIRECTORIES: usize = 1 << 16;
 /// The numbers of the directories that were needed last, by their paths. The builder has their ids.
 #[derive(Default)]
 struct Directories {
-    numbers: HashTable<u32>,
+    known: HashTable<KnownDirectory>,
     /// All paths, one after the other: separate strings would need more of the processor's cache.
     paths: String,
-    /// The hash and the end of each path.
-    ends: Vec<(u32, usize)>,
+}
+
+struct KnownDirectory {
+    hash: u32,
+    number: u32,
+    /// Its part of [`Directories::paths`].
+    path: Range<usize>,
 }
 
 impl Directories {
     fn number(&mut self, path: &str, hash: u32) -> Directory {
-        let Self {
-            numbers,
-            paths,
-            ends,
-        } = self;
-        let is_wanted = |number: &u32| {
-            let number = *number as usize;
-            let start = number.checked_sub(1).and_then(|before| ends.get(before));
-            let start = start.map_or(0, |(_, end)| *end);
-            let end = ends.get(number).map_or(0, |(_, end)| *end);
-            paths.as_bytes().get(start..end) == Some(path.as_bytes())
+        let Self { known, paths } = self;
+        let is_wanted = |it: &KnownDirectory| {
+            it.hash == hash && paths.as_bytes().get(it.path.clone()) == Some(path.as_bytes())
         };
-        if let Some(number) = numbers.find(spread(hash), is_wanted) {
-            return Directory::Known(*number);
+        if let Some(directory) = known.find(spread(hash), is_wanted) {
+            return Directory::Known(directory.number);
         }
-        if ends.len() == DIRECTORIES {
-            numbers.clear();
+        if known.len() == DIRECTORIES {
+            known.clear();
             paths.clear();
-            ends.clear();
         }
-        let number = u32::try_from(ends.len()).unwrap_or(0);
+        let number = u32::try_from(known.len()).unwrap_or(0);
+        let start = paths.len();
         paths.push_str(path);
-        ends.push((hash, paths.len()));
-        let hash_of = |number: &u32| {
-            let known = ends.get(*number as usize);
-            known.map_or(0, |(hash, _)| spread(*hash))
-        };
-        numbers.insert_unique(spread(hash), number, hash_of);
+        let path = start..paths.len();
+        let directory = KnownDirectory { hash, number, path };
+        known.insert_unique(spread(hash), directory, |it| spread(it.hash));
         Directory::New(number)
     }
 }
@@ -222,8 +212,6 @@ pub struct Nodes {
     paths: String,
     data: Vec<u8>,
     nodes: Vec<Decoded>,
-    /// About how many bytes follow in the snapshot.
-    left: u64,
 }
 
 /// A decoded node. Its path and data begin where those of the node before end.
@@ -275,7 +263,7 @@ impl Nodes {
         // The root has no parent.
         let mut directory = Directory::Known(0);
         if !path.is_empty() {
-            let (parent, name) = path.rsplit_once('/').unwrap_or_default();
+            let (parent, name) = path::split_at_name(&path).unwrap_or_default();
             let hash = context.hasher.hash(parent);
             directory = context.directories.number(parent, hash);
             // The path of a known directory has been checked.
@@ -370,13 +358,9 @@ impl<'s> Decoder<'s> {
                 break;
             }
         }
-        nodes.left = self.input.source.left();
         Ok(!nodes.nodes.is_empty())
     }
 }
-
-/// The number of nodes from which the number of the others is estimated.
-const RESERVE_AFTER: usize = 500_000;
 
 /// Adds the nodes of a snapshot to a state.
 pub struct Builder {
@@ -385,7 +369,6 @@ pub struct Builder {
     /// The directories that were needed last, by their numbers.
     directories: Vec<NodeId>,
     unindexed: Unindexed,
-    has_reserved: bool,
 }
 
 impl Builder {
@@ -394,7 +377,6 @@ impl Builder {
     /// # Errors
     /// If a node's parent doesn't exist.
     pub fn add(&mut self, nodes: &Nodes) -> Result<(), LoadError> {
-        self.reserve(nodes);
         for (decoded, mut new) in nodes.iter() {
             new.acl = self.acl(decoded.acl);
             if new.path.is_empty() {
@@ -409,19 +391,6 @@ impl Builder {
             tree.load(parent, &new, decoded.sums, unindexed);
         }
         Ok(())
-    }
-
-    /// Makes room for all nodes, once enough of them are known to estimate their number.
-    fn reserve(&mut self, nodes: &Nodes) {
-        let count = self.state.tree.node_count();
-        if count > RESERVE_AFTER && !self.has_reserved {
-            self.has_reserved = true;
-            let read = nodes.nodes.first().map_or(0, |node| node.offset);
-            let left = nodes.left / (read / count as u64 + 1);
-            self.state
-                .tree
-                .reserve(count + usize::try_from(left).unwrap_or(0));
-        }
     }
 
     /// The ACL with this key, with another reference.
@@ -485,7 +454,6 @@ pub fn begin_loading(
         acls,
         directories: Vec::new(),
         unindexed: Unindexed::default(),
-        has_reserved: false,
     };
     Ok((decoder, builder))
 }

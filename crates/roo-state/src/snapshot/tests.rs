@@ -205,6 +205,21 @@ fn of_duplicate_nodes_the_last_one_counts_and_children_are_kept() {
 }
 
 #[test]
+fn duplicate_leaves_are_found_among_many_nodes() {
+    let paths: Vec<String> = (0..5_000).map(|n| format!("/{n}")).collect();
+    let mut nodes = vec![("", "", -1, 0)];
+    for data in ["first", "second", "last"] {
+        nodes.extend(paths.iter().map(|path| (&**path, data, -1, 0)));
+    }
+    let state = loaded(&body(&[], &nodes));
+    assert_eq!(state.tree.node_count(), 5_001);
+    for path in &paths {
+        let node = state.tree.find(path).unwrap();
+        assert_eq!(state.tree.data(node), Some(&b"last"[..]), "{path}");
+    }
+}
+
+#[test]
 fn large_directories_can_be_listed_and_changed_after_loading() {
     let paths: Vec<String> = (0..3_000).map(|n| format!("/d/{n}")).collect();
     let mut nodes = vec![("", "", -1, 0), ("/d", "", -1, 0)];

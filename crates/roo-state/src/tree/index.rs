@@ -35,6 +35,11 @@ const fn shard(hash: u32) -> usize {
     (hash >> (32 - SHARD_BITS)) as usize
 }
 
+/// Whether two hashes belong to the same table.
+pub(super) const fn share_table(a: u32, b: u32) -> bool {
+    shard(a) == shard(b)
+}
+
 /// Spreads a hash for use within a shard. The shard is selected by the highest bits of the hash, and
 /// its table uses the lowest and highest bits of the result. The lowest ones depend only on the
 /// lowest bits of the hash, which differ within a shard; the highest ones depend on all bits.
@@ -71,11 +76,19 @@ impl Index {
         }
     }
 
-    /// Makes room for this many nodes in all.
-    pub(super) fn reserve(&mut self, count: usize, nodes: &Slab<Node>) {
-        let each = count >> SHARD_BITS;
-        for shard in &mut self.0 {
-            shard.reserve(each.saturating_sub(shard.len()), rehash(nodes));
+    /// Inserts hashes and slots that all belong to one table, which grows at most once.
+    pub(super) fn extend(
+        &mut self,
+        entries: impl ExactSizeIterator<Item = (u32, u32)>,
+        nodes: &Slab<Node>,
+    ) {
+        let mut entries = entries.peekable();
+        let first = entries.peek().map(|(hash, _)| shard(*hash));
+        if let Some(shard) = first.and_then(|first| self.0.get_mut(first)) {
+            shard.reserve(entries.len(), rehash(nodes));
+            for (hash, slot) in entries {
+                shard.insert_unique(spread(hash), slot, rehash(nodes));
+            }
         }
     }
 }

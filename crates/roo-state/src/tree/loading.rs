@@ -2,17 +2,15 @@
 //!
 //! Inserting them one by one would take long, because the processor would wait for memory most of the
 //! time: the index, the parent and the siblings of a node are all in different places. So nodes are
-//! entered in the index many at a time, one table after the other, and linked at the end.
+//! entered in the index and linked at the end, one table of the index after the other.
 
 use alloc::vec::Vec;
 
+use super::index::share_table;
 use super::node::{LIVE, NONE};
 use super::{NewNode, NodeId, ROOT, Sums, Tree};
 
-/// The number of nodes that are entered in the index at once. They need 8 bytes each.
-const BATCH: usize = 1 << 20;
-
-/// The hashes and slots of nodes that aren't in the index yet, and have no children.
+/// The hashes and slots of nodes that aren't in the index yet, and have no children: 8 bytes each.
 #[derive(Debug, Default)]
 pub(crate) struct Unindexed(Vec<u64>);
 
@@ -22,11 +20,6 @@ const fn split(entry: u64) -> (u32, u32) {
 }
 
 impl Tree {
-    /// Prepares for loading about `count` nodes in all.
-    pub(crate) fn reserve(&mut self, count: usize) {
-        self.index.reserve(count, &self.nodes);
-    }
-
     /// Loads a node. If one occurs twice in a file, the last one counts, and the children stay.
     pub(crate) fn load(
         &mut self,
@@ -44,9 +37,6 @@ impl Tree {
         unindexed
             .0
             .push((u64::from(sums.hash) << 32) | u64::from(id.0));
-        if unindexed.0.len() == BATCH {
-            self.enter_all(unindexed);
-        }
     }
 
     /// The node at a path, among all nodes loaded so far.
@@ -59,9 +49,25 @@ impl Tree {
 
     /// Enters nodes in the index, sorted by their hashes and so by its tables.
     fn enter_all(&mut self, unindexed: &mut Unindexed) {
-        unindexed.0.sort_unstable();
-        for entry in unindexed.0.drain(..) {
-            let (hash, slot) = split(entry);
+        let mut entries = core::mem::take(&mut unindexed.0);
+        entries.sort_unstable();
+        // Only nodes with the same hash can have the same path. Those are looked for before the
+        // tables fill up, when a search ends sooner.
+        let (mut suspects, mut previous) = (Vec::new(), None);
+        entries.retain(|entry| {
+            let (hash, _) = split(*entry);
+            let has_hash = |other| self.nodes.at(other).hash == hash;
+            let is_suspect =
+                previous.replace(hash) == Some(hash) || self.index.find(hash, has_hash).is_some();
+            suspects.extend(is_suspect.then_some(*entry));
+            !is_suspect
+        });
+        let hash_of = |entry: &u64| split(*entry).0;
+        for table in entries.chunk_by(|a, b| share_table(hash_of(a), hash_of(b))) {
+            let entries = table.iter().copied().map(split);
+            self.index.extend(entries, &self.nodes);
+        }
+        for (hash, slot) in suspects.into_iter().map(split) {
             self.enter(hash, slot);
         }
     }

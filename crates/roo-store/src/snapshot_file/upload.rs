@@ -56,7 +56,7 @@ impl SnapshotReader {
             input: decompress(input, compression),
             left: max_bytes,
         };
-        let reader = Self::begin(Box::new(input), name.to_owned(), 0)?;
+        let reader = Self::begin(Box::new(input), name.to_owned())?;
         Ok(Self {
             max_record,
             ..reader
