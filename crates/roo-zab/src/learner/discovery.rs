@@ -1,5 +1,6 @@
 //! Discovery: the learner connects to the leader and accepts its epoch.
 
+use alloc::sync::Arc;
 use alloc::vec::Vec;
 
 use roo_proto::ensemble::Ensemble;
@@ -66,7 +67,10 @@ impl Learner {
         if epoch > MAX_EPOCH || !in_force.as_deref().is_none_or(is_sound) {
             return self.leave(CloseReason::UnexpectedPacket, effects);
         }
-        if let Some(in_force) = in_force {
+        // A server with a history keeps its first ensemble until it has the leader's history: its
+        // own may turn out to belong elsewhere, and its files must then be as they were.
+        let is_needed = |ensemble: &&Arc<Ensemble>| ensemble.version > 0 || !server.has_history();
+        if let Some(in_force) = in_force.as_ref().filter(is_needed) {
             // The leader's history may also contain a newer ensemble that is only proposed. After
             // adopting that history, this server needs quorums of both.
             server.membership.activate(in_force, effects);
