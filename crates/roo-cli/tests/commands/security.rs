@@ -166,7 +166,8 @@ fn the_status_of_a_server_with_tls_needs_only_its_configuration() {
     let server = start("servers");
     serves(status(&["tls.cfg"], &[]));
     let other = "-Dzookeeper.ssl.keyStore.location=clients/server-zk1.pem";
-    let stranger = "-Dzookeeper.ssl.trustStore.location=clients/ca.pem";
+    // A file without the authority.
+    let stranger = "-Dzookeeper.ssl.trustStore.location=clients/client-alice.pem";
     status(&["tls.cfg", other, stranger], &[]).refused(1, "certificate (set ROO_CA)");
     // The file has a new certificate, and the server doesn't use it yet.
     good(path, &["server", "--dir", "servers", "zk2"]);
