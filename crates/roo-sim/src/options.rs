@@ -141,6 +141,12 @@ impl Options {
         let silence = (6 * net + 3 * disk).div_ceil(1000 * self.sync_limit);
         let start = (16 * net + 10 * disk).div_ceil(1000 * self.init_limit);
         self.tick_ms = self.tick_ms.max(silence).max(start);
+        // Otherwise a server that gives up its leader begins new rounds faster than the others can
+        // end one. Real servers wait for 50 ms.
+        let init_ms = self.tick_ms * self.init_limit;
+        if self.finalize_wait_ms >= init_ms {
+            self.finalize_wait_ms = init_ms / 2;
+        }
     }
 
     /// Whether, and how, the ensemble changes.
