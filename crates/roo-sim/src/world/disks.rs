@@ -50,9 +50,12 @@ impl World {
 
     pub(super) fn on_disk(&mut self, server: usize, lane: usize) {
         // The disk finishes even if the process is paused; the process learns of it later.
-        let Ok(done) = self.servers[server].storage.finish(lane) else {
-            self.crash(server);
-            return;
+        let done = match self.servers[server].storage.finish(lane) {
+            Ok(done) => done,
+            Err(error) => {
+                self.say(|_| format!("the disk of server {} fails: {error}", server + 1));
+                return self.crash(server);
+            }
         };
         for done in done {
             match done {
