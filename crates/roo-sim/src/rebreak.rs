@@ -134,6 +134,11 @@ pub const BUGS: &[KnownBug] = &[
         place: BugLocation::Zab(Bug::ForgottenFirewall),
     },
     KnownBug {
+        name: "deep truncation",
+        what: "at TRUNC, a learner must go back before its only snapshot, and exits",
+        place: BugLocation::Zab(Bug::DeepTruncation),
+    },
+    KnownBug {
         name: "hasty epochs",
         what: "a leader whose zxids run out begins the next epoch before a quorum has accepted it",
         place: BugLocation::Zab(Bug::HastyEpoch),
@@ -213,7 +218,7 @@ fn options(place: BugLocation, seed: u64) -> Options {
             ..without_clients
         },
         // Too rare for any options but those of the seed that found it.
-        BugLocation::Zab(Bug::UnknownFirstEnsemble) => Options::draw(seed),
+        BugLocation::Zab(Bug::UnknownFirstEnsemble | Bug::DeepTruncation) => Options::draw(seed),
         BugLocation::Zab(Bug::ForgottenFirewall) => Options {
             voters: 5,
             firewalls: 2,

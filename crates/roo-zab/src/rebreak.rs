@@ -51,6 +51,9 @@ pub enum Bug {
     UnknownFirstEnsemble,
     /// A server only avoids the last leader that it couldn't reach.
     ForgottenFirewall,
+    /// A learner cuts its log before the first zxid of its leader's epoch, although its only
+    /// snapshot has that zxid.
+    DeepTruncation,
     /// A leader whose zxids run out begins the next epoch before a quorum has accepted it.
     HastyEpoch,
     /// A server leads in an ensemble that it only knows from votes, without the record.

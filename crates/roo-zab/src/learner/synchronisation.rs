@@ -36,10 +36,11 @@ impl Learner {
                 self.step = LearnerStage::Syncing;
             }
             Message::Trunc { to } => {
-                self.sync_point = to;
                 if to > server.log.last() || to < Zxid::ZERO {
                     return self.leave(CloseReason::Gap, effects);
                 }
+                let to = self.end_of_truncation(to, server);
+                self.sync_point = to;
                 if to == server.log.last() {
                     self.step = LearnerStage::Syncing;
                 } else {
@@ -72,6 +73,19 @@ impl Learner {
             | Message::Pong { .. } => return self.leave(CloseReason::UnexpectedPacket, effects),
         }
         NextRole::Stay
+    }
+
+    /// Where to cut the log if the leader says `to`. A server with records of the leader's epoch has
+    /// the leader's history before them, so it needn't go back further than the epoch's first zxid.
+    /// It may not be able to, because its only snapshot can have that zxid.
+    fn end_of_truncation(&self, to: Zxid, server: &Server) -> Zxid {
+        let (first, last) = (Zxid::new(self.epoch, 0), server.log.last());
+        let is_of_epoch = last.epoch() == self.epoch && last > first;
+        if is_of_epoch && !server.rebreak.has(Bug::DeepTruncation) {
+            to.max(first)
+        } else {
+            to
+        }
     }
 
     /// Continues after the log has been truncated to `last`.

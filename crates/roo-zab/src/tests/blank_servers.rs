@@ -120,3 +120,34 @@ fn a_learner_gets_the_first_ensemble_before_any_data() {
         |effect: &Effect| matches!(effect, Effect::Send { message, .. } if *message == expected);
     assert!(effects.iter().any(tells), "{effects:?}");
 }
+
+#[test]
+fn a_refilled_server_never_goes_back_before_the_snapshot_of_its_leaders_epoch() {
+    let cuts_after = |last_zxid| {
+        let recovered = Recovered {
+            last_zxid,
+            ..recovered(ensemble(0, &[1, 2, 3], &[]))
+        };
+        let (mut zab, _) = started(config(ServerId(1)), recovered);
+        let link = LinkId(2);
+        let received = |message| Event::Received { link, message };
+        let (epoch, which, in_force) = (3, EpochKind::Accepted, None);
+        let to = Zxid::new(1, 6);
+        let events = [
+            notified(3, PeerState::Leading, 1, 3, 6),
+            notified(2, PeerState::Following, 1, 3, 6),
+            Event::LinkOpened { link },
+            received(Message::LeaderInfo { epoch, in_force }),
+            Event::EpochDurable { which, epoch },
+            received(Message::Trunc { to }),
+        ];
+        handle(&mut zab, events).into_iter().find_map(|effect| {
+            let Effect::File(FileEffect::Truncate { after }) = effect else {
+                return None;
+            };
+            Some(after)
+        })
+    };
+    assert_eq!(cuts_after(Zxid::new(3, 1)), Some(Zxid::new(3, 0)));
+    assert_eq!(cuts_after(Zxid::new(2, 1)), Some(Zxid::new(1, 6)));
+}
