@@ -12,8 +12,8 @@ pub struct TlsSettings {
     pub key_file: Option<PathBuf>,
     /// The authorities that issue the certificates of others, or the system's if it's absent.
     pub trust_store: Option<StoreSettings>,
-    /// The key store of a server on this machine. Its certificate is trusted, whoever issued it, and
-    /// the system's authorities aren't.
+    /// The key store of a server on this machine. Its certificate is trusted regardless of its issuer,
+    /// and the system's authorities aren't.
     pub local_server: Option<StoreSettings>,
     /// The only version of TLS, unless `enabled_protocols` lists some: `TLSv1.3`.
     pub protocol: Option<String>,
