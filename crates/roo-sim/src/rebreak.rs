@@ -144,6 +144,11 @@ pub const BUGS: &[KnownBug] = &[
         place: BugLocation::Zab(Bug::HastyEpoch),
     },
     KnownBug {
+        name: "change between epochs",
+        what: "a change of the ensemble and the next epoch wait for each other",
+        place: BugLocation::Zab(Bug::ChangeBetweenEpochs),
+    },
+    KnownBug {
         name: "rumoured ensembles",
         what: "a server leads in an ensemble that it only knows from votes",
         place: BugLocation::Zab(Bug::RumouredEnsemble),
@@ -218,7 +223,9 @@ fn options(place: BugLocation, seed: u64) -> Options {
             ..without_clients
         },
         // Too rare for any options but those of the seed that found it.
-        BugLocation::Zab(Bug::UnknownFirstEnsemble | Bug::DeepTruncation) => Options::draw(seed),
+        BugLocation::Zab(
+            Bug::UnknownFirstEnsemble | Bug::DeepTruncation | Bug::ChangeBetweenEpochs,
+        ) => Options::draw(seed),
         BugLocation::Zab(Bug::ForgottenFirewall) => Options {
             voters: 5,
             firewalls: 2,

@@ -25,6 +25,7 @@ use crate::effect::{CloseReason, Effect, LinkEffect, Role};
 use crate::event::EpochKind;
 use crate::message::{LinkId, Message, Notification, PeerState};
 use crate::quorum::is_quorum;
+use crate::rebreak::Bug;
 use crate::server::{NextRole, Server};
 use crate::status::LinkStatus;
 use next_epoch::{Invitation, NextEpoch};
@@ -525,6 +526,11 @@ impl Leader {
     /// that have just become observers don't count: they are about to reconnect, and won't
     /// acknowledge proposals then. Java: `Leader.isQuorumSynced`.
     pub(crate) fn is_quorum_synced(&self, ensemble: &Ensemble, server: &Server) -> bool {
+        // A new voter that accepts the next epoch and then reconnects acknowledges nothing in this
+        // one. The change would wait for it, and the next epoch for the change.
+        if self.next_epoch.is_some() && !server.rebreak.has(Bug::ChangeBetweenEpochs) {
+            return false;
+        }
         let current = &server.membership.current;
         is_quorum(ensemble, |id| {
             let is_to_vote = |learner: &LearnerLink| {

@@ -56,6 +56,8 @@ pub enum Bug {
     DeepTruncation,
     /// A leader whose zxids run out begins the next epoch before a quorum has accepted it.
     HastyEpoch,
+    /// A leader proposes another ensemble while it prepares the next epoch.
+    ChangeBetweenEpochs,
     /// A server leads in an ensemble that it only knows from votes, without the record.
     RumouredEnsemble,
 }

@@ -194,6 +194,23 @@ fn a_new_epoch_waits_for_slow_followers_until_few_zxids_are_left() {
 }
 
 #[test]
+fn the_ensemble_does_not_change_while_a_new_epoch_is_prepared() {
+    let mut world = short_epochs(64, &[]);
+    let leader = world.leader().unwrap();
+    let slow = world.running().into_iter().find(|id| *id != leader);
+    world.held_disks.insert(slow.unwrap());
+    for _ in 0..55 {
+        world.propose(leader, "x").unwrap();
+        world.settle();
+    }
+    let alone = ensemble(0, &[leader.0], &[]);
+    assert!(!world.zab(leader).is_in_step(&alone));
+    world.held_disks.clear();
+    world.settle();
+    assert!(world.zab(leader).is_in_step(&alone));
+}
+
+#[test]
 fn without_followers_that_can_change_epochs_the_leader_gives_up_at_the_end() {
     let mut world = short_epochs(16, &[]);
     let leader = world.leader().unwrap();
