@@ -95,7 +95,13 @@ impl World {
             id != self.servers[server].id && disk(id).is_some_and(stays)
         };
         let tolerates = |it: &Ensemble| is_quorum(it, has_all) && is_quorum(it, remains);
-        if !ensembles.into_iter().all(tolerates) {
+        // Voters that haven't heard of the last change wait for the only voter before it.
+        let needs_it = |other: &Process| {
+            let only = [self.servers[server].id];
+            let known = other.zab().filter(|_| in_force.is_voter(other.id));
+            known.is_some_and(|zab| zab.recorded_ensemble().voters().eq(only))
+        };
+        if !ensembles.into_iter().all(tolerates) || self.servers.iter().any(needs_it) {
             return;
         }
         self.crash(server);
