@@ -64,17 +64,19 @@ impl Members {
         servers: &[usize],
         part: Part,
     ) -> Result<String> {
+        let mut parts = self.parts.clone();
         for server in servers {
-            self.parts[*server] = Some(part);
+            parts[*server] = Some(part);
         }
         let lines = whole_lines(ensemble, servers, part).join(",");
-        self.carry_out(ensemble, &Change::joining(&lines))
+        self.carry_out(ensemble, &Change::joining(&lines), parts)
     }
 
     pub(crate) fn remove(&mut self, ensemble: &Ensemble, server: usize) -> Result<String> {
-        self.parts[server] = None;
+        let mut parts = self.parts.clone();
+        parts[server] = None;
         let id = ensemble.members[server].id.to_string();
-        self.carry_out(ensemble, &Change::leaving(&id))
+        self.carry_out(ensemble, &Change::leaving(&id), parts)
     }
 
     /// Sends a complete list of voters, which can also change what a quorum is.
@@ -84,27 +86,33 @@ impl Members {
         servers: &[usize],
         groups: &'static [&'static str],
     ) -> Result<String> {
-        for (index, part) in self.parts.iter_mut().enumerate() {
-            *part = servers.contains(&index).then_some(Part::Participant);
-        }
+        let part = |index| servers.contains(&index).then_some(Part::Participant);
+        let parts = (0..self.parts.len()).map(part).collect();
         self.groups = groups;
         let mut lines = whole_lines(ensemble, servers, Part::Participant);
         lines.extend(groups.iter().map(|line| (*line).to_owned()));
-        self.carry_out(ensemble, &Change::members(&lines.join(",")))
+        self.carry_out(ensemble, &Change::members(&lines.join(",")), parts)
     }
 
     /// Sends a change to one member after the other, and waits until all members have it. Joining
-    /// servers must be in sync with the leader first.
-    fn carry_out(&mut self, ensemble: &Ensemble, change: &Change<'_>) -> Result<String> {
+    /// servers must be in sync with the leader first. `parts` are the roles after the change.
+    fn carry_out(
+        &mut self,
+        ensemble: &Ensemble,
+        change: &Change<'_>,
+        parts: Vec<Option<Part>>,
+    ) -> Result<String> {
+        let before = std::mem::replace(&mut self.parts, parts);
+        // A server that comes back has no client port until the change gives it one.
+        let stays = |server: &usize| before[*server].is_some() && self.parts[*server].is_some();
+        let staying: Vec<usize> = (0..before.len()).filter(stays).collect();
+        ensure!(!staying.is_empty(), "no member stays after {change:?}");
         let began = Instant::now();
         loop {
             self.asked += 1;
-            let server = self.asked % self.parts.len();
-            if self.parts[server].is_none() {
-                continue;
-            }
-            let member = &ensemble.members[server];
-            let mut session = Session::open_soon(member.address())?;
+            let member = &ensemble.members[staying[self.asked % staying.len()]];
+            let server = format!("server {}", member.id);
+            let mut session = Session::open_soon(member.address()).context(server.clone())?;
             session.auth("digest", "super:test")?;
             let reply = match session.reconfig(change) {
                 // Apache's servers close their connections when their role changes, including the
