@@ -193,6 +193,11 @@ impl Oracle {
         self.ended.get(&session).copied()
     }
 
+    /// How many sessions have ended.
+    pub fn ended_sessions(&self) -> usize {
+        self.ended.len()
+    }
+
     /// Checks the reply to a write. It must be committed at that zxid, behind every write that had been
     /// answered when this one was sent.
     pub fn wrote(&mut self, asked: &Asked, zxid: Zxid, code: ErrorCode) -> Result<(), String> {

@@ -108,11 +108,13 @@ fn settle_sessions(world: &mut World) {
         let has_ended = |session| world.oracle.end_of(session).is_some();
         world.oracle.sessions.wrongly_denied(has_ended).next()
     };
-    if wrong(world).is_none() {
-        return;
+    // Every election restarts the timeouts, and short epochs can end before all sessions have.
+    let mut ended = None;
+    while wrong(world).is_some() && ended < Some(world.oracle.ended_sessions()) {
+        ended = Some(world.oracle.ended_sessions());
+        let end = world.now + 2 * world.timeout_ms() * 1000;
+        world.run_until(end);
     }
-    let end = world.now + 2 * world.timeout_ms() * 1000;
-    world.run_until(end);
     if let Some(session) = wrong(world) {
         let what = format!("a client was told that session {session} has ended, which lives");
         world.break_rule("sessions", what);
