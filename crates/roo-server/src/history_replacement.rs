@@ -98,15 +98,25 @@ impl HistoryReplacement {
     }
 
     /// Truncates the log after `after`. If the state includes any of the removed transactions,
-    /// loads it again.
+    /// loads it again. That needs an old enough snapshot and the log (`keeps_log`); without them,
+    /// nothing changes and the server asks the leader for a snapshot.
     ///
     /// # Errors
     /// When the disk fails or the remaining data cannot be loaded. The server must stop then.
-    pub fn truncate(&self, log: &mut LogWriter, after: Zxid) -> Result<(), StoreError> {
+    pub fn truncate(
+        &self,
+        log: &mut LogWriter,
+        after: Zxid,
+        keeps_log: bool,
+    ) -> Result<(), StoreError> {
         let (shared, history) = (&self.shared, &self.shared.ensemble.history);
         let (disk, dir) = (&shared.disk, &shared.dir);
         let had = shared.state.read().last_zxid();
         tracing::info!(%after, %had, "the leader doesn't have the end of this server's log");
+        if !keeps_log || !history_replacement::can_truncate(disk.as_ref(), dir, after)? {
+            self.zab(roo_zab::Event::TruncationFailed);
+            return Ok(());
+        }
         let mut replaced_files = self.replaced_files(after, Reason::Cut)?;
         let load = self.load_settings();
         history.gives_up_logs_behind(Some(after))?;

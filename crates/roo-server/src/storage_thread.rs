@@ -190,11 +190,10 @@ impl MemberFiles {
     fn change(&self, log: &mut LogWriter, effect: FileEffect) -> Result<(), StoreError> {
         match effect {
             FileEffect::PersistEpoch { which, epoch } => self.persist_epoch(which, epoch)?,
-            FileEffect::Truncate { after } if !self.dynamic.keeps_log => fatal(&format!(
-                "the leader doesn't have what follows {after}, and with syncEnabled=false this \
-                 observer cannot go back: start it again"
-            )),
-            FileEffect::Truncate { after } => self.replacement.truncate(log, after)?,
+            FileEffect::Truncate { after } => {
+                let keeps_log = self.dynamic.keeps_log;
+                self.replacement.truncate(log, after, keeps_log)?;
+            }
             FileEffect::PersistNextEnsemble { ensemble } => self.dynamic.remember(&ensemble),
             FileEffect::ForgetNextEnsemble => self.dynamic.forget(),
             FileEffect::Activate { ensemble } => self.dynamic.activate(&ensemble),

@@ -135,7 +135,7 @@ pub const BUGS: &[KnownBug] = &[
     },
     KnownBug {
         name: "deep truncation",
-        what: "at TRUNC, a learner must go back before its only snapshot, and exits",
+        what: "at TRUNC, a learner must go back before its only snapshot, and gives up",
         place: BugLocation::Zab(Bug::DeepTruncation),
     },
     KnownBug {

@@ -458,6 +458,9 @@ impl Storage {
                 let (Some(dir), Some(log)) = (&self.dir, &mut self.log) else {
                     return Err(stopped());
                 };
+                if !history_replacement::can_truncate(&self.disk, dir, after)? {
+                    return Ok(vec![Done::Event(Event::TruncationFailed)]);
+                }
                 let mut nowhere = ReplacedFiles::nowhere();
                 history_replacement::truncate(
                     &self.shared,

@@ -12,7 +12,7 @@ use roo_proto::ids::Zxid;
 use crate::data_dir::DataDir;
 use crate::disk::Disk;
 use crate::error::StoreError;
-use crate::file_name::{SnapshotFile, list_logs, list_snapshots};
+use crate::file_name::{list_logs, list_snapshots};
 use crate::log::writer::LogWriter;
 use crate::replaced_files::{ReplacedDir, ReplacedFiles};
 use crate::snapshot_file::looks_whole;
@@ -32,37 +32,38 @@ pub fn truncate(
     max_payload: usize,
     replaced_files: &mut ReplacedFiles,
 ) -> Result<u64, StoreError> {
-    let (newer, older): (Vec<_>, Vec<_>) = list_snapshots(disk.as_ref(), &dir.snapshots)?
-        .into_iter()
-        .partition(|file| file.zxid > after);
-    if !newer.is_empty() || after > Zxid::ZERO {
-        require_base(disk.as_ref(), dir, &older, after)?;
+    if !can_truncate(disk.as_ref(), dir, after)? {
+        return Err(StoreError::layout(
+            &dir.snapshots,
+            format!("there is no snapshot at or before {after} to go back to"),
+            "move the directory away and let the server copy everything from its ensemble",
+        ));
     }
-    for file in newer {
-        let replaced_files = &mut replaced_files.snapshots;
-        replaced_files.take(disk.as_ref(), &dir.snapshots, &file.path)?;
+    for file in list_snapshots(disk.as_ref(), &dir.snapshots)? {
+        if file.zxid > after {
+            let replaced_files = &mut replaced_files.snapshots;
+            replaced_files.take(disk.as_ref(), &dir.snapshots, &file.path)?;
+        }
     }
     log.truncate(after, max_payload, &mut replaced_files.logs)
 }
 
-/// Requires a snapshot at or before `after`. Without one, the logs would have to go back to the
-/// very beginning, and Apache still wouldn't start from them.
-fn require_base(
-    disk: &dyn Disk,
-    dir: &DataDir,
-    older: &[SnapshotFile],
-    after: Zxid,
-) -> Result<(), StoreError> {
-    for file in older {
-        if !file.temporary && looks_whole(disk, file)? {
-            return Ok(());
+/// Whether [`truncate`] is possible: it requires a snapshot at or before `after`. Without one, the
+/// logs would have to go back to the very beginning, and Apache still wouldn't start from them.
+///
+/// # Errors
+/// If a disk operation fails.
+pub fn can_truncate(disk: &dyn Disk, dir: &DataDir, after: Zxid) -> Result<bool, StoreError> {
+    let snapshots = list_snapshots(disk, &dir.snapshots)?;
+    if after == Zxid::ZERO && snapshots.iter().all(|file| file.zxid <= after) {
+        return Ok(true);
+    }
+    for file in &snapshots {
+        if file.zxid <= after && !file.temporary && looks_whole(disk, file)? {
+            return Ok(true);
         }
     }
-    Err(StoreError::layout(
-        &dir.snapshots,
-        format!("there is no snapshot at or before {after} to go back to"),
-        "move the directory away and let the server copy everything from its ensemble",
-    ))
+    Ok(false)
 }
 
 /// Call this before the leader's snapshot at `zxid` is renamed to its final name: it removes all

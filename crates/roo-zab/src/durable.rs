@@ -142,8 +142,7 @@ impl Log {
         self.delivered = self.delivered.min(last);
     }
 
-    /// With `Bug::Zk5094`, ignore the result of a truncation.
-    pub(crate) fn ignore_truncation(&mut self) {
+    pub(crate) fn on_truncation_failed(&mut self) {
         self.truncating = None;
     }
 

@@ -47,6 +47,8 @@ pub enum CloseReason {
     ConfigAhead,
     /// At least one proposal is missing.
     Gap,
+    /// The learner can't truncate its log as the leader demands, and reconnects for a snapshot.
+    NeedsSnapshot,
     /// The same peer has opened a newer link.
     Replaced,
     /// The peer's older link still works.
@@ -69,6 +71,7 @@ impl fmt::Display for CloseReason {
             Self::StaleEpoch => "its epoch is too old",
             Self::ConfigAhead => "it has a newer list of servers",
             Self::Gap => "a write is missing",
+            Self::NeedsSnapshot => "this server needs a snapshot",
             Self::Replaced => "it has opened a new one",
             Self::StillConnected => "it is already connected",
             Self::TooManyRequests => "it sent too many requests at once",
@@ -148,7 +151,7 @@ pub enum LinkEffect {
 #[derive(Clone, Debug)]
 pub enum FileEffect {
     /// Remove all records after `after` from the log. If the state includes any of them, reload it.
-    /// [`crate::Event::Truncated`] follows.
+    /// [`crate::Event::Truncated`] or [`crate::Event::TruncationFailed`] follows.
     Truncate {
         /// The last zxid to keep.
         after: Zxid,

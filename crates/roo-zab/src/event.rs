@@ -86,6 +86,9 @@ pub enum Event {
         /// The last zxid in the log.
         last: Zxid,
     },
+    /// [`crate::effect::FileEffect::Truncate`] is impossible, because no snapshot is old enough to
+    /// rebuild the state. Log and state are unchanged.
+    TruncationFailed,
     /// [`crate::Effect::InstallSnapshot`] is done and durable: the snapshot has replaced log and
     /// state.
     SnapshotInstalled {

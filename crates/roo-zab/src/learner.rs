@@ -80,6 +80,8 @@ pub(crate) struct Learner {
     noted: Zxid,
     /// The zxid in DIFF, TRUNC or SNAP.
     sync_point: Zxid,
+    /// Set if the log couldn't be truncated to this zxid, so that a snapshot must replace it.
+    replaces_up_to: Option<Zxid>,
     /// The last zxid that this server has acknowledged.
     acked: Zxid,
     /// The ensemble in NEWLEADER.
@@ -104,6 +106,7 @@ impl Learner {
             unseen: Vec::new(),
             noted: Zxid::ZERO,
             sync_point: Zxid::ZERO,
+            replaces_up_to: None,
             acked: Zxid::ZERO,
             ensemble: None,
         };

@@ -51,8 +51,7 @@ pub enum Bug {
     UnknownFirstEnsemble,
     /// A server only avoids the last leader that it couldn't reach.
     ForgottenFirewall,
-    /// A learner cuts its log before the first zxid of its leader's epoch, although its only
-    /// snapshot has that zxid.
+    /// A learner gives up if it must cut its log before its oldest snapshot.
     DeepTruncation,
     /// A leader whose zxids run out begins the next epoch before a quorum has accepted it.
     HastyEpoch,

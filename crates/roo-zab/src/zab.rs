@@ -313,6 +313,7 @@ impl Zab {
                 return self.on_epoch_durable(which, epoch, effects);
             }
             Event::Truncated { last } => return self.on_truncated(last, effects),
+            Event::TruncationFailed => self.on_truncation_failed(effects),
             Event::SnapshotInstalled { link, zxid } => {
                 return self.on_installed(link, zxid, effects);
             }
@@ -377,7 +378,7 @@ impl Zab {
             server, machine, ..
         } = self;
         if server.rebreak.has(Bug::Zk5094) && !matches!(machine, Machine::Learning(_)) {
-            server.log.ignore_truncation();
+            server.log.on_truncation_failed();
             return NextRole::Stay;
         }
         server.log.on_truncated(last);
@@ -385,6 +386,13 @@ impl Zab {
         match machine {
             Machine::Learning(learner) => learner.on_truncated(last, server, effects),
             Machine::Draining { .. } | Machine::Looking | Machine::Leading(_) => NextRole::Stay,
+        }
+    }
+
+    fn on_truncation_failed(&mut self, effects: &mut Vec<Effect>) {
+        self.server.log.on_truncation_failed();
+        if let Machine::Learning(learner) = &mut self.machine {
+            learner.on_truncation_failed(&mut self.server, effects);
         }
     }
 

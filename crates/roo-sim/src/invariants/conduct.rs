@@ -24,6 +24,7 @@ pub fn check(why: CloseReason) -> Result<(), String> {
         | CloseReason::StaleEpoch
         | CloseReason::Replaced
         | CloseReason::StillConnected
+        | CloseReason::NeedsSnapshot
         | CloseReason::Reconfigured => Ok(()),
     }
 }

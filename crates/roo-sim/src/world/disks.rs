@@ -123,6 +123,10 @@ impl World {
                 let server = self.servers[server].id;
                 self.observe(&Fact::Promised { server, epoch });
             }
+            Event::TruncationFailed => {
+                let process = &mut self.servers[server];
+                process.log = process.old_log.take().expect("a truncation was asked for");
+            }
             _ => {}
         }
     }

@@ -23,6 +23,18 @@ impl Learner {
         }));
     }
 
+    /// Replaces the link with a new one to the same leader.
+    pub(super) fn redial(
+        &mut self,
+        why: CloseReason,
+        server: &mut Server,
+        effects: &mut Vec<Effect>,
+    ) {
+        self.close(why, effects);
+        self.step = LearnerStage::Dialling;
+        self.dial(server, effects);
+    }
+
     pub(crate) fn on_opened(&mut self, link: LinkId, server: &Server, effects: &mut Vec<Effect>) {
         if link != self.link || self.step != LearnerStage::Dialling || !self.has_link() {
             return;
@@ -90,10 +102,8 @@ impl Learner {
     /// It has promised not to acknowledge anything in this epoch, and an observer doesn't. Only a
     /// server without a vote gets here: the leader refuses its voters earlier.
     fn observe(&mut self, server: &mut Server, effects: &mut Vec<Effect>) {
-        self.close(CloseReason::Reconfigured, effects);
         self.observer = true;
-        self.step = LearnerStage::Dialling;
-        self.dial(server, effects);
+        self.redial(CloseReason::Reconfigured, server, effects);
     }
 
     /// Sends ACKEPOCH. `current_epoch` is `None` if this server had already accepted the epoch, or a
@@ -105,11 +115,18 @@ impl Learner {
         effects: &mut Vec<Effect>,
     ) {
         self.step = LearnerStage::AwaitSync;
+        // An empty history is the only way to ask for a snapshot. A leader that counts this
+        // acknowledgement must know the real one.
+        self.replaces_up_to.take_if(|_| current_epoch.is_some());
+        let last_zxid = match self.replaces_up_to {
+            Some(_) => Zxid::ZERO,
+            None => server.log.last(),
+        };
         effects.push(Effect::Send {
             link: self.link,
             message: Message::AckEpoch {
                 current_epoch,
-                last_zxid: server.log.last(),
+                last_zxid,
             },
         });
     }

@@ -30,6 +30,12 @@ impl Learner {
         {
             server.log.persist(EpochKind::Current, self.epoch, effects);
         }
+        if let Some(end) = self.replaces_up_to {
+            // An older snapshot would remove records that this server has acknowledged.
+            if !matches!(*message, Message::Snap { zxid } if zxid >= end) {
+                return self.leave(CloseReason::Gap, effects);
+            }
+        }
         match *message {
             Message::Diff { upto } if self.is_of_history(upto) => {
                 self.sync_point = upto;
@@ -39,7 +45,6 @@ impl Learner {
                 if to > server.log.last() || to < Zxid::ZERO {
                     return self.leave(CloseReason::Gap, effects);
                 }
-                let to = self.end_of_truncation(to, server);
                 self.sync_point = to;
                 if to == server.log.last() {
                     self.step = LearnerStage::Syncing;
@@ -75,17 +80,16 @@ impl Learner {
         NextRole::Stay
     }
 
-    /// Where to cut the log if the leader says `to`. A server with records of the leader's epoch has
-    /// the leader's history before them, so it needn't go back further than the epoch's first zxid.
-    /// It may not be able to, because its only snapshot can have that zxid.
-    fn end_of_truncation(&self, to: Zxid, server: &Server) -> Zxid {
-        let (first, last) = (Zxid::new(self.epoch, 0), server.log.last());
-        let is_of_epoch = last.epoch() == self.epoch && last > first;
-        if is_of_epoch && !server.rebreak.has(Bug::DeepTruncation) {
-            to.max(first)
-        } else {
-            to
+    /// Reconnects to ask for a snapshot, because the history can't go back as far as the leader
+    /// demands.
+    pub(crate) fn on_truncation_failed(&mut self, server: &mut Server, effects: &mut Vec<Effect>) {
+        if self.step != LearnerStage::AwaitTruncated || server.rebreak.has(Bug::DeepTruncation) {
+            return;
         }
+        self.replaces_up_to = Some(self.sync_point);
+        self.held.clear();
+        self.deadline = server.in_ticks(server.config.init_limit);
+        self.redial(CloseReason::NeedsSnapshot, server, effects);
     }
 
     /// Continues after the log has been truncated to `last`.

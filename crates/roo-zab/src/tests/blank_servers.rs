@@ -121,33 +121,75 @@ fn a_learner_gets_the_first_ensemble_before_any_data() {
     assert!(effects.iter().any(tells), "{effects:?}");
 }
 
-#[test]
-fn a_refilled_server_never_goes_back_before_the_snapshot_of_its_leaders_epoch() {
-    let cuts_after = |last_zxid| {
-        let recovered = Recovered {
-            last_zxid,
-            ..recovered(ensemble(0, &[1, 2, 3], &[]))
-        };
-        let (mut zab, _) = started(config(ServerId(1)), recovered);
-        let link = LinkId(2);
-        let received = |message| Event::Received { link, message };
-        let (epoch, which, in_force) = (3, EpochKind::Accepted, None);
-        let to = Zxid::new(1, 6);
-        let events = [
-            notified(3, PeerState::Leading, 1, 3, 6),
-            notified(2, PeerState::Following, 1, 3, 6),
+/// Server 1, whose history ends at 2.1, has failed to cut its log to 1.6 for the leader of epoch 3,
+/// and has reconnected. Returns the new link, and the effects of this LEADERINFO on it.
+fn after_a_failed_truncation(later_epoch: u32) -> (Zab, LinkId, Vec<Effect>) {
+    let recovered = Recovered {
+        last_zxid: Zxid::new(2, 1),
+        ..recovered(ensemble(0, &[1, 2, 3], &[]))
+    };
+    let (mut zab, _) = started(config(ServerId(1)), recovered);
+    let invitation = |link, epoch| {
+        let (which, in_force) = (EpochKind::Accepted, None);
+        let message = Message::LeaderInfo { epoch, in_force };
+        [
             Event::LinkOpened { link },
-            received(Message::LeaderInfo { epoch, in_force }),
+            Event::Received { link, message },
             Event::EpochDurable { which, epoch },
-            received(Message::Trunc { to }),
-        ];
-        handle(&mut zab, events).into_iter().find_map(|effect| {
-            let Effect::File(FileEffect::Truncate { after }) = effect else {
+        ]
+    };
+    let (link, to) = (LinkId(2), Zxid::new(1, 6));
+    let message = Message::Trunc { to };
+    let votes = [
+        notified(3, PeerState::Leading, 1, 3, 6),
+        notified(2, PeerState::Following, 1, 3, 6),
+    ];
+    handle(&mut zab, votes.into_iter().chain(invitation(link, 3)));
+    let events = [Event::Received { link, message }, Event::TruncationFailed];
+    let link = handle(&mut zab, events).into_iter().find_map(|effect| {
+        let Effect::Link(LinkEffect::Open { link, .. }) = effect else {
+            return None;
+        };
+        Some(link)
+    });
+    let link = link.expect("it reconnects");
+    let events = invitation(link, later_epoch).into_iter();
+    let effects = handle(&mut zab, events.take(if later_epoch > 3 { 3 } else { 2 }));
+    (zab, link, effects)
+}
+
+#[test]
+fn a_server_that_cannot_cut_its_log_asks_for_a_snapshot_unless_its_history_counts() {
+    let reported = |epoch| {
+        let (.., effects) = after_a_failed_truncation(epoch);
+        effects.into_iter().find_map(|effect| {
+            let Effect::Send { message, .. } = effect else {
                 return None;
             };
-            Some(after)
+            let Message::AckEpoch {
+                current_epoch,
+                last_zxid,
+            } = message
+            else {
+                return None;
+            };
+            Some((current_epoch.is_some(), last_zxid))
         })
     };
-    assert_eq!(cuts_after(Zxid::new(3, 1)), Some(Zxid::new(3, 0)));
-    assert_eq!(cuts_after(Zxid::new(2, 1)), Some(Zxid::new(1, 6)));
+    assert_eq!(reported(3), Some((false, Zxid::ZERO)));
+    assert_eq!(reported(4), Some((true, Zxid::new(2, 1))));
+}
+
+#[test]
+fn a_server_that_has_asked_for_a_snapshot_accepts_none_that_lacks_its_records() {
+    let stays = |message| {
+        let (mut zab, link, _) = after_a_failed_truncation(3);
+        let effects = handle(&mut zab, [Event::Received { link, message }]);
+        let closes = |effect: &Effect| matches!(effect, Effect::Link(LinkEffect::Close { .. }));
+        !effects.iter().any(closes)
+    };
+    let (older, kept) = (Zxid::new(1, 5), Zxid::new(1, 6));
+    assert!(stays(Message::Snap { zxid: kept }));
+    assert!(!stays(Message::Snap { zxid: older }));
+    assert!(!stays(Message::Diff { upto: kept }));
 }

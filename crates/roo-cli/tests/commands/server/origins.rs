@@ -2,8 +2,9 @@
 
 use std::fs;
 use std::path::{Path, PathBuf};
+use std::process::Command;
 
-use roo_testkit::servers::free_ports;
+use roo_testkit::servers::{free_ports, output_of};
 use roo_testkit::session::Session;
 
 use super::data_directory::{assert_has, create};
@@ -126,5 +127,50 @@ fn one_server_grows_to_three() {
     for server in others.iter().chain([&first]) {
         await_true("it serves", || says(server.address, "srvr", "Mode: "));
         assert!(has(server, "/a"));
+    }
+}
+
+#[test]
+fn a_server_whose_only_snapshot_is_ahead_of_its_leader_gets_a_new_one() {
+    let dir = tempfile::tempdir().unwrap();
+    let (one, list) = (dir.path().join("1"), list());
+    let serves = |server: &Server| {
+        await_true("it serves", || says(server.address, "srvr", "Mode: "));
+    };
+    let write = |server: &Server, path| {
+        serves(server);
+        let mut client = Session::open(server.address).unwrap();
+        client.create(path, b"").unwrap();
+        client.close().unwrap();
+    };
+    let start = |name: &str| {
+        let servers = ["2", "3"].map(|id| Server::of(&dir.path().join(name).join(id)));
+        servers.iter().for_each(serves);
+        servers
+    };
+    let others = new_ensemble(&dir.path().join("later"), &list);
+    write(&others[0], "/a");
+    drop(others.map(Server::stop));
+    let mut copy = Command::new("cp");
+    copy.args(["-a", "later", "earlier"]).current_dir(&dir);
+    output_of(&mut copy).unwrap();
+    let others = start("later");
+    write(&others[0], "/b");
+    prepare(&one, 1, &list);
+    let server = Server::of(&one);
+    serves(&server);
+    server.stop();
+    drop(others.map(Server::stop));
+    // The copies lack /b, like a leader that has never received it.
+    for id in [2, 3] {
+        prepare(&dir.path().join(format!("earlier/{id}")), id, &list);
+    }
+    let _others = start("earlier");
+    let server = Server::of(&one);
+    serves(&server);
+    assert!(has(&server, "/a") && !has(&server, "/b"));
+    let ended = server.stop();
+    for words in ["this server needs a snapshot", "To get the old data back"] {
+        assert!(ended.err.contains(words), "{}", ended.err);
     }
 }
