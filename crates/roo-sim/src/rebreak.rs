@@ -139,6 +139,11 @@ pub const BUGS: &[KnownBug] = &[
         place: BugLocation::Zab(Bug::DeepTruncation),
     },
     KnownBug {
+        name: "stranded epoch",
+        what: "a first start never ends, because its only server with an epoch is now an observer",
+        place: BugLocation::Zab(Bug::StrandedEpoch),
+    },
+    KnownBug {
         name: "hasty epochs",
         what: "a leader whose zxids run out begins the next epoch before a quorum has accepted it",
         place: BugLocation::Zab(Bug::HastyEpoch),
@@ -224,7 +229,10 @@ fn options(place: BugLocation, seed: u64) -> Options {
         },
         // Too rare for any options but those of the seed that found it.
         BugLocation::Zab(
-            Bug::UnknownFirstEnsemble | Bug::DeepTruncation | Bug::ChangeBetweenEpochs,
+            Bug::UnknownFirstEnsemble
+            | Bug::DeepTruncation
+            | Bug::StrandedEpoch
+            | Bug::ChangeBetweenEpochs,
         ) => Options::draw(seed),
         BugLocation::Zab(Bug::ForgottenFirewall) => Options {
             voters: 5,

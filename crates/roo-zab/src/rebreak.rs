@@ -53,6 +53,9 @@ pub enum Bug {
     ForgottenFirewall,
     /// A learner gives up if it must cut its log before its oldest snapshot.
     DeepTruncation,
+    /// A leader without data rejects a server without data that has a later epoch, although that
+    /// server can't be elected.
+    StrandedEpoch,
     /// A leader whose zxids run out begins the next epoch before a quorum has accepted it.
     HastyEpoch,
     /// A leader proposes another ensemble while it prepares the next epoch.

@@ -167,7 +167,10 @@ impl Leader {
         };
         let (peer, is_collecting) = (learner.peer, self.stage == LeaderStage::AwaitAckEpochQuorum);
         if is_collecting && current_epoch.is_some_and(|epoch| is_ahead(peer, epoch, last, server)) {
-            return self.drop_learner(link, CloseReason::LearnerAhead, server, effects);
+            if !is_stranded(peer, last, server) {
+                return self.drop_learner(link, CloseReason::LearnerAhead, server, effects);
+            }
+            learner.is_blank = true;
         }
         if last < Zxid::ZERO {
             return self.drop_learner(link, CloseReason::UnexpectedPacket, server, effects);
@@ -221,4 +224,12 @@ fn is_ahead(peer: ServerId, epoch: u32, last: Zxid, server: &Server) -> bool {
     let is_beginning = last.counter() == 0 && last.epoch() <= own.0;
     let is_longer = last > own.1 && !is_beginning && server.membership.decides(peer);
     epoch > own.0 || (epoch == own.0 && is_longer)
+}
+
+/// Whether a learner is ahead only by its epoch, in an ensemble without data, and can't be elected.
+/// That happens if a first start is interrupted and the lists change. Nobody could ever lead such
+/// a learner, so it counts as blank.
+fn is_stranded(peer: ServerId, last: Zxid, server: &Server) -> bool {
+    let is_empty = last == Zxid::ZERO && server.log.last() == Zxid::ZERO;
+    is_empty && !server.membership.may_lead(peer) && !server.rebreak.has(Bug::StrandedEpoch)
 }

@@ -4,7 +4,7 @@ use std::vec::Vec;
 
 use roo_proto::ids::{ServerId, Time, Zxid};
 
-use super::harness::{config, ensemble, follower_info, notified, recovered, started};
+use super::harness::{World, config, ensemble, follower_info, notified, recovered, started};
 use crate::effect::{FileEffect, LinkEffect};
 use crate::event::EpochKind;
 use crate::message::{LinkId, NO_VOTE, PeerState};
@@ -192,4 +192,24 @@ fn a_server_that_has_asked_for_a_snapshot_accepts_none_that_lacks_its_records() 
     assert!(stays(Message::Snap { zxid: kept }));
     assert!(!stays(Message::Snap { zxid: older }));
     assert!(!stays(Message::Diff { upto: kept }));
+}
+
+#[test]
+fn a_first_start_ends_although_the_only_server_with_an_epoch_has_become_an_observer() {
+    let mut world = World::new(config(ServerId(0)));
+    world.lists = true;
+    let (first, second) = (ensemble(0, &[1, 2, 3], &[]), ensemble(0, &[1, 2], &[3]));
+    for id in [1, 2, 3].map(ServerId) {
+        world.add(id, &second);
+        let node = world.nodes.get_mut(&id).unwrap();
+        node.is_new = false;
+        node.disk.accepted = 1;
+        node.disk.current = u32::from(id == ServerId(3));
+        node.disk.next = Some(first.clone());
+    }
+    for id in [1, 2, 3].map(ServerId) {
+        world.start(id);
+    }
+    world.advance(60_000);
+    assert!(world.leader().is_some());
 }
