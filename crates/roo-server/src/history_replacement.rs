@@ -113,14 +113,14 @@ impl HistoryReplacement {
         let (disk, dir) = (&shared.disk, &shared.dir);
         let had = shared.state.read().last_zxid();
         tracing::info!(%after, %had, "the leader doesn't have the end of this server's log");
-        if !keeps_log || !history_replacement::can_truncate(disk.as_ref(), dir, after)? {
+        let load = self.load_settings();
+        let max_record = load.max_record;
+        if !keeps_log || !history_replacement::can_truncate(disk, dir, after, max_record)? {
             self.zab(roo_zab::Event::TruncationFailed);
             return Ok(());
         }
         let mut replaced_files = self.replaced_files(after, Reason::Cut)?;
-        let load = self.load_settings();
         history.gives_up_logs_behind(Some(after))?;
-        let max_record = load.max_record;
         history_replacement::truncate(disk, dir, log, after, max_record, &mut replaced_files)?;
         history.gave_up_behind(Some(after));
         self.log_replaced_files(
@@ -128,13 +128,15 @@ impl HistoryReplacement {
             "changes that the leader doesn't have were cut off. Usually nobody was promised them; \
              `roo log dump` shows them in",
         );
+        let mut last = after;
         if had > after {
             self.drop_state();
             let mut loaded = loading::load(disk, dir, &load)?;
             loading::show_ensemble(&mut loaded.state, &shared.ensemble.current.lock());
+            last = loaded.state.last_zxid();
             shared.state.replace(loaded.state);
         }
-        self.zab(roo_zab::Event::Truncated { last: after });
+        self.zab(roo_zab::Event::Truncated { last });
         Ok(())
     }
 

@@ -458,7 +458,7 @@ impl Storage {
                 let (Some(dir), Some(log)) = (&self.dir, &mut self.log) else {
                     return Err(stopped());
                 };
-                if !history_replacement::can_truncate(&self.disk, dir, after)? {
+                if !history_replacement::can_truncate(&self.shared, dir, after, MAX_PAYLOAD)? {
                     return Ok(vec![Done::Event(Event::TruncationFailed)]);
                 }
                 let mut nowhere = ReplacedFiles::nowhere();

@@ -13,6 +13,7 @@ use crate::data_dir::DataDir;
 use crate::disk::Disk;
 use crate::error::StoreError;
 use crate::file_name::{list_logs, list_snapshots};
+use crate::log::reader::LogReader;
 use crate::log::writer::LogWriter;
 use crate::replaced_files::{ReplacedDir, ReplacedFiles};
 use crate::snapshot_file::looks_whole;
@@ -22,7 +23,7 @@ use crate::snapshot_file::looks_whole;
 /// changes. Returns how many records were copied out of the last remaining log.
 ///
 /// # Errors
-/// If a disk operation fails, or no old enough snapshot exists. In the latter case nothing was
+/// If a disk operation fails, or [`can_truncate`] is false. In the latter case nothing was
 /// changed, and the server needs the leader's snapshot.
 pub fn truncate(
     disk: &Arc<dyn Disk>,
@@ -32,10 +33,10 @@ pub fn truncate(
     max_payload: usize,
     replaced_files: &mut ReplacedFiles,
 ) -> Result<u64, StoreError> {
-    if !can_truncate(disk.as_ref(), dir, after)? {
+    if !can_truncate(disk, dir, after, max_payload)? {
         return Err(StoreError::layout(
             &dir.snapshots,
-            format!("there is no snapshot at or before {after} to go back to"),
+            format!("there is no snapshot at or before {after} from which the logs lead there"),
             "move the directory away and let the server copy everything from its ensemble",
         ));
     }
@@ -48,19 +49,50 @@ pub fn truncate(
     log.truncate(after, max_payload, &mut replaced_files.logs)
 }
 
-/// Whether [`truncate`] is possible: it requires a snapshot at or before `after`. Without one, the
-/// logs would have to go back to the very beginning, and Apache still wouldn't start from them.
+/// Whether [`truncate`] leaves files from which the state at `after` can be rebuilt.
+///
+/// That requires a snapshot at or before `after`. Without one, the logs would have to go back to
+/// the very beginning, and Apache still wouldn't start from them. And if a newer snapshot has to
+/// go, the logs must reach `after`: a snapshot from a leader leaves a gap in them.
 ///
 /// # Errors
 /// If a disk operation fails.
-pub fn can_truncate(disk: &dyn Disk, dir: &DataDir, after: Zxid) -> Result<bool, StoreError> {
-    let snapshots = list_snapshots(disk, &dir.snapshots)?;
-    if after == Zxid::ZERO && snapshots.iter().all(|file| file.zxid <= after) {
-        return Ok(true);
+pub fn can_truncate(
+    disk: &Arc<dyn Disk>,
+    dir: &DataDir,
+    after: Zxid,
+    max_payload: usize,
+) -> Result<bool, StoreError> {
+    let snapshots = list_snapshots(disk.as_ref(), &dir.snapshots)?;
+    let has_newer = snapshots.iter().any(|file| file.zxid > after);
+    let mut base = None;
+    for file in snapshots.iter().filter(|file| file.zxid <= after) {
+        if Some(file.zxid) > base && !file.temporary && looks_whole(disk.as_ref(), file)? {
+            base = Some(file.zxid);
+        }
     }
-    for file in &snapshots {
-        if file.zxid <= after && !file.temporary && looks_whole(disk, file)? {
-            return Ok(true);
+    match base {
+        None => Ok(!has_newer && after == Zxid::ZERO),
+        Some(base) if base == after || !has_newer => Ok(true),
+        Some(base) => match logs_lead(disk, dir, base, after, max_payload) {
+            Err(StoreError::Corrupt { .. }) => Ok(false),
+            other => other,
+        },
+    }
+}
+
+/// Whether the records after the snapshot `base` include `to`. A gap before it is an error.
+fn logs_lead(
+    disk: &Arc<dyn Disk>,
+    dir: &DataDir,
+    base: Zxid,
+    to: Zxid,
+    max_payload: usize,
+) -> Result<bool, StoreError> {
+    let mut log = LogReader::after(Arc::clone(disk), &dir.logs, base, max_payload)?;
+    while let Some(record) = log.next_record()? {
+        if record.zxid >= to {
+            return Ok(record.zxid == to);
         }
     }
     Ok(false)

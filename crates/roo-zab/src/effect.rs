@@ -49,6 +49,8 @@ pub enum CloseReason {
     Gap,
     /// The learner can't truncate its log as the leader demands, and reconnects for a snapshot.
     NeedsSnapshot,
+    /// The learner has asked for a snapshot, but the leader's lacks some of the learner's records.
+    OldSnapshot,
     /// The same peer has opened a newer link.
     Replaced,
     /// The peer's older link still works.
@@ -72,6 +74,7 @@ impl fmt::Display for CloseReason {
             Self::ConfigAhead => "it has a newer list of servers",
             Self::Gap => "a write is missing",
             Self::NeedsSnapshot => "this server needs a snapshot",
+            Self::OldSnapshot => "its snapshot is too old; restart it if this happens again",
             Self::Replaced => "it has opened a new one",
             Self::StillConnected => "it is already connected",
             Self::TooManyRequests => "it sent too many requests at once",

@@ -86,8 +86,8 @@ pub enum Event {
         /// The last zxid in the log.
         last: Zxid,
     },
-    /// [`crate::effect::FileEffect::Truncate`] is impossible, because no snapshot is old enough to
-    /// rebuild the state. Log and state are unchanged.
+    /// [`crate::effect::FileEffect::Truncate`] is impossible, because the state can't be rebuilt
+    /// from the files that would remain. Log and state are unchanged.
     TruncationFailed,
     /// [`crate::Effect::InstallSnapshot`] is done and durable: the snapshot has replaced log and
     /// state.

@@ -25,6 +25,7 @@ pub fn check(why: CloseReason) -> Result<(), String> {
         | CloseReason::Replaced
         | CloseReason::StillConnected
         | CloseReason::NeedsSnapshot
+        | CloseReason::OldSnapshot
         | CloseReason::Reconfigured => Ok(()),
     }
 }

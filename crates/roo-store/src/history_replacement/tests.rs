@@ -257,6 +257,21 @@ fn a_cut_before_the_oldest_snapshot_is_refused_and_changes_nothing() {
     assert_eq!(recovered(&server.disk), (OLD, 9));
 }
 
+#[test]
+fn a_cut_in_a_gap_before_a_leaders_snapshot_is_refused() {
+    let mut server = Server::open(SimDisk::new());
+    server.snapshot(0, OLD).unwrap();
+    server.append(1..4, OLD).unwrap();
+    server.log.roll();
+    server.snapshot(8, OLD).unwrap();
+    server.append(9..12, OLD).unwrap();
+    let can = |after| can_truncate(&server.shared, &server.dir, Zxid(after), MAX).unwrap();
+    let possible: Vec<i64> = (0..12).filter(|after| can(*after)).collect();
+    assert_eq!(possible, [0, 1, 2, 3, 8, 9, 10, 11]);
+    assert!(server.truncate(6).is_err());
+    assert_eq!(recovered(&server.disk), (OLD, 11));
+}
+
 /// A disk on which files can't be moved out of `version-2`.
 struct Odd {
     disk: SimDisk,

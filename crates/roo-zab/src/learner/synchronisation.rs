@@ -30,11 +30,10 @@ impl Learner {
         {
             server.log.persist(EpochKind::Current, self.epoch, effects);
         }
-        if let Some(end) = self.replaces_up_to {
-            // An older snapshot would remove records that this server has acknowledged.
-            if !matches!(*message, Message::Snap { zxid } if zxid >= end) {
-                return self.leave(CloseReason::Gap, effects);
-            }
+        // Anything else would remove records that this server may have acknowledged.
+        let contains = |end| matches!(*message, Message::Snap { zxid } if zxid >= end);
+        if !self.replaces_up_to.is_none_or(contains) {
+            return self.leave(CloseReason::OldSnapshot, effects);
         }
         match *message {
             Message::Diff { upto } if self.is_of_history(upto) => {
