@@ -1,6 +1,9 @@
 //! A simulation of servers, their disks and the network. Everything that can happen next is a
 //! [`Choice`], made in order or at random.
 
+mod effects;
+mod text;
+
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::format;
 use std::string::{String, ToString};
@@ -12,10 +15,12 @@ use bytes::Bytes;
 use roo_proto::ensemble::{Ensemble, Member, MemberRole, PeerAddress, Voting};
 use roo_proto::ids::{ServerId, Time, Zxid};
 
-use crate::effect::{CloseReason, FileEffect, HistoryJob, LinkEffect};
+use crate::effect::FileEffect;
 use crate::event::{EpochKind, History};
 use crate::message::{LinkId, PeerState, Vote};
 use crate::{Config, Effect, Event, Listed, Message, Notification, Proposal, Recovered, Role, Zab};
+pub(super) use text::short;
+use text::{message_text, notice_text};
 
 /// The contents of a disk.
 #[derive(Clone)]
@@ -503,186 +508,6 @@ impl World {
         self.sequence
     }
 
-    fn execute(&mut self, id: ServerId, effects: Vec<Effect>) {
-        for effect in effects {
-            let sequence = self.next_sequence();
-            self.execute_one(id, sequence, effect);
-        }
-    }
-
-    fn execute_one(&mut self, id: ServerId, sequence: u64, effect: Effect) {
-        match effect {
-            Effect::Link(LinkEffect::Notify { to, notification }) => {
-                assert_ne!(to, id, "a notification to oneself");
-                self.notices.insert((id, to), (sequence, notification));
-            }
-            Effect::Link(LinkEffect::Open { link, to }) => {
-                assert_eq!(link.0 % 2, 0, "a dialled link's id is even");
-                self.dials.push_back((sequence, id, link, to));
-            }
-            Effect::Link(LinkEffect::Close { link, why }) => {
-                let is_fault = matches!(why, CloseReason::UnexpectedPacket | CloseReason::Gap);
-                assert!(
-                    !is_fault,
-                    "{} breaks with a server like itself: {why:?}",
-                    id.0
-                );
-                self.close(id, link, &format!("{why:?}"));
-            }
-            Effect::Send { link, message } => {
-                if let Message::AckEpoch { last_zxid, .. } = message {
-                    let last = self.node(id).disk.last();
-                    assert!(last_zxid <= last, "{} promises what it may lose", id.0);
-                }
-                self.send(id, link, Packet::Message(message));
-            }
-            Effect::Deliver { proposal } => self.deliver(id, proposal),
-            Effect::RoleChanged { role } => self.change_role(id, role),
-            Effect::SendSnapshot { link } => {
-                let node = self.nodes.get_mut(&id).unwrap();
-                let zxid = node.state_zxid;
-                let snap = Packet::Message(Message::Snap { zxid });
-                let slices = Packet::Slices(zxid, node.state.clone());
-                let job = Job {
-                    event: Event::SnapshotSent { link, zxid },
-                    packets: Some((link, [snap, slices])),
-                };
-                node.jobs.push_back((sequence, job));
-            }
-            Effect::ReadHistory(HistoryJob { link, from, upto }) => {
-                self.read(id, sequence, link, from, upto)
-            }
-            Effect::InstallSnapshot { link, zxid } => {
-                let node = self.nodes.get_mut(&id).unwrap();
-                assert!(node.installing.is_none(), "two snapshots at once");
-                node.installing = Some((link, zxid));
-            }
-            Effect::LeadershipConfirmed { count } => {
-                self.nodes.get_mut(&id).unwrap().confirmed += count;
-            }
-            Effect::Append { proposal } => self.store(id, sequence, Op::Append(proposal)),
-            Effect::File(effect) => self.store(id, sequence, Op::File(effect)),
-            // Simulated links don't need addresses.
-            Effect::Link(LinkEffect::Connect { .. }) => {}
-        }
-    }
-
-    fn store(&mut self, id: ServerId, sequence: u64, op: Op) {
-        let node = self.nodes.get_mut(&id).unwrap();
-        node.ops.push_back((sequence, op));
-    }
-
-    fn read(&mut self, id: ServerId, sequence: u64, link: LinkId, from: Zxid, upto: Zxid) {
-        let chunk = self.chunk;
-        let node = self.nodes.get_mut(&id).unwrap();
-        let log = &node.disk.history[node.disk.log_from..];
-        let Some(anchor) = log.iter().rposition(|record| record.zxid <= from) else {
-            let history = History::Unavailable;
-            node.jobs.push_back((sequence, Job::read(link, history)));
-            return;
-        };
-        let records: Vec<_> = log[anchor..]
-            .iter()
-            .filter(|record| record.zxid <= upto)
-            .cloned()
-            .collect();
-        let parts = records.chunks(chunk).count();
-        for (at, part) in records.chunks(chunk).enumerate() {
-            let history = History::Records {
-                records: part.to_vec(),
-                end: at + 1 == parts,
-            };
-            node.jobs.push_back((sequence, Job::read(link, history)));
-        }
-    }
-
-    fn send(&mut self, id: ServerId, link: LinkId, packet: Packet) {
-        let sequence = self.next_sequence();
-        let mut pipes = self.pipes.iter_mut();
-        if let Some(pipe) = pipes.find(|pipe| pipe.from == id && pipe.twin == link) {
-            pipe.packets.push_back((sequence, packet));
-        }
-    }
-
-    fn close(&mut self, id: ServerId, link: LinkId, why: &str) {
-        self.log.push(format!("{} closes a link: {why}", id.0));
-        self.send(id, link, Packet::Close);
-        self.dials
-            .retain(|(_, from, dialled, _)| !(*from == id && *dialled == link));
-        self.pipes
-            .retain(|pipe| !(pipe.to == id && pipe.link == link));
-        self.fail_installation(id, link);
-    }
-
-    fn fail_installation(&mut self, id: ServerId, link: LinkId) {
-        let sequence = self.next_sequence();
-        let node = self.nodes.get_mut(&id).unwrap();
-        if node.installing.is_some_and(|(from, _)| from == link) {
-            node.installing = None;
-            node.ops.push_back((sequence, Op::Failed(link)));
-        }
-    }
-
-    fn deliver(&mut self, id: ServerId, proposal: Proposal) {
-        let zxid = proposal.zxid;
-        assert!(
-            self.proposed.contains(&zxid),
-            "integrity: {zxid} was never proposed"
-        );
-        let node = self.nodes.get_mut(&id).unwrap();
-        assert!(zxid > node.state_zxid, "{} delivers {zxid} again", id.0);
-        node.state.push(proposal);
-        node.state_zxid = zxid;
-        self.agree(id);
-    }
-
-    /// Checks a server's state against the agreed history.
-    fn agree(&mut self, id: ServerId) {
-        let state = &self.nodes.get(&id).unwrap().state;
-        let common = state.len().min(self.agreed.len());
-        assert_eq!(
-            zxids(&state[..common]),
-            zxids(&self.agreed[..common]),
-            "agreement: {} holds another history",
-            id.0
-        );
-        assert_eq!(state[..common], self.agreed[..common], "agreement");
-        self.agreed.extend_from_slice(&state[common..]);
-    }
-
-    fn change_role(&mut self, id: ServerId, role: Role) {
-        let node = self.nodes.get_mut(&id).unwrap();
-        node.role = role;
-        self.log.push(format!("{} is {}", id.0, role_text(role)));
-        let epoch = match role {
-            Role::Looking => return,
-            Role::Leading { epoch } | Role::Learning { epoch, .. } => epoch,
-        };
-        assert!(
-            epoch <= node.disk.accepted,
-            "{} serves epoch {epoch} and can write snapshots of it, but has durably accepted only {}",
-            id.0,
-            node.disk.accepted
-        );
-        node.state_zxid = node.state_zxid.max(Zxid::new(epoch, 0));
-        if matches!(role, Role::Leading { .. }) {
-            let first = self.leaders.insert(epoch, id);
-            assert_eq!(first, None, "primary uniqueness: two led epoch {epoch}");
-        }
-        // A leader may find out late that it is established, so it doesn't need transactions from
-        // later epochs.
-        let before = |record: &&Proposal| record.zxid.epoch() < epoch;
-        let needed = self.agreed.iter().filter(before).count();
-        let held = self.node(id).state.len();
-        assert!(
-            held >= needed,
-            "primary integrity: {} serves epoch {epoch} without {:?}",
-            id.0,
-            zxids(&self.agreed[held..needed])
-        );
-        self.agree(id);
-    }
-
     /// Everything that can happen next, oldest first.
     pub(super) fn choices(&self) -> Vec<Choice> {
         let mut all = Vec::new();
@@ -895,88 +720,4 @@ impl World {
 
 pub(super) fn zxids(history: &[Proposal]) -> Vec<Zxid> {
     history.iter().map(|record| record.zxid).collect()
-}
-
-/// Formats a zxid as `epoch.counter`.
-pub(super) fn short(zxid: Zxid) -> String {
-    format!("{}.{}", zxid.epoch(), zxid.counter())
-}
-
-fn role_text(role: Role) -> String {
-    match role {
-        Role::Looking => "looking".to_string(),
-        Role::Leading { epoch } => format!("leading epoch {epoch}"),
-        Role::Learning {
-            leader,
-            epoch,
-            observer,
-            ..
-        } => {
-            let does = if observer { "observing" } else { "following" };
-            format!("{does} {} in epoch {epoch}", leader.0)
-        }
-    }
-}
-
-fn notice_text(from: ServerId, to: ServerId, notice: &Notification) -> String {
-    let vote = notice.vote;
-    let leader = match vote.leader {
-        crate::message::NO_VOTE => "nobody".to_string(),
-        ServerId(id) => id.to_string(),
-    };
-    let zxid = match vote.zxid {
-        Zxid(i64::MIN) => "none".to_string(),
-        zxid => short(zxid),
-    };
-    format!(
-        "E {}>{} {:?} for {leader} ({}, {zxid}) round {} version {:x}",
-        from.0, to.0, notice.state, vote.peer_epoch, notice.round, notice.ensemble.version
-    )
-}
-
-fn message_text(from: ServerId, to: ServerId, message: &Message) -> String {
-    let what = match message {
-        Message::FollowerInfo {
-            accepted_epoch,
-            config_version,
-            observer,
-            ..
-        } => {
-            let name = if *observer {
-                "OBSERVERINFO"
-            } else {
-                "FOLLOWERINFO"
-            };
-            format!("{name} {accepted_epoch}.0 version {config_version:x}")
-        }
-        Message::LeaderInfo { epoch, .. } => format!("LEADERINFO {epoch}.0"),
-        Message::AckEpoch {
-            current_epoch,
-            last_zxid,
-        } => {
-            let epoch = current_epoch.map_or("-1".to_string(), |epoch| epoch.to_string());
-            format!("ACKEPOCH {} epoch {epoch}", short(*last_zxid))
-        }
-        Message::Diff { upto } => format!("DIFF {}", short(*upto)),
-        Message::Trunc { to } => format!("TRUNC {}", short(*to)),
-        Message::Snap { zxid } => format!("SNAP {}", short(*zxid)),
-        Message::Proposal(proposal) => format!("PROPOSAL {}", short(proposal.zxid)),
-        Message::Ack { zxid } => format!("ACK {}", short(*zxid)),
-        Message::Commit { zxid } => format!("COMMIT {}", short(*zxid)),
-        Message::CommitAndActivate { zxid, leader } => {
-            format!("COMMITANDACTIVATE {} leader {}", short(*zxid), leader.0)
-        }
-        Message::Inform(proposal) => format!("INFORM {}", short(proposal.zxid)),
-        Message::InformAndActivate { proposal, leader } => {
-            let zxid = short(proposal.zxid);
-            format!("INFORMANDACTIVATE {zxid} leader {}", leader.0)
-        }
-        Message::NewLeader { epoch, ensemble } => {
-            format!("NEWLEADER {epoch}.0 version {:x}", ensemble.version)
-        }
-        Message::UpToDate => "UPTODATE".to_string(),
-        Message::Ping { zxid, .. } => format!("PING {}", short(*zxid)),
-        Message::Pong { .. } => "PONG".to_string(),
-    };
-    format!("{}>{} {what}", from.0, to.0)
 }
