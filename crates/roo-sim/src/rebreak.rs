@@ -29,6 +29,8 @@ pub enum BugLocation {
     /// In how messages become Apache's packets: an ACK covers all proposals that have arrived,
     /// durable or not.
     Translation,
+    /// In what a server does if it can't truncate its log: it exits.
+    Truncations,
 }
 
 /// A bug that can be put back.
@@ -135,8 +137,8 @@ pub const BUGS: &[KnownBug] = &[
     },
     KnownBug {
         name: "deep truncation",
-        what: "at TRUNC, a learner must go back before its only snapshot, and gives up",
-        place: BugLocation::Zab(Bug::DeepTruncation),
+        what: "at TRUNC, a learner must go back before its only snapshot, and exits",
+        place: BugLocation::Truncations,
     },
     KnownBug {
         name: "stranded epoch",
@@ -229,11 +231,9 @@ fn options(place: BugLocation, seed: u64) -> Options {
         },
         // Too rare for any options but those of the seed that found it.
         BugLocation::Zab(
-            Bug::UnknownFirstEnsemble
-            | Bug::DeepTruncation
-            | Bug::StrandedEpoch
-            | Bug::ChangeBetweenEpochs,
-        ) => Options::draw(seed),
+            Bug::UnknownFirstEnsemble | Bug::StrandedEpoch | Bug::ChangeBetweenEpochs,
+        )
+        | BugLocation::Truncations => Options::draw(seed),
         BugLocation::Zab(Bug::ForgottenFirewall) => Options {
             voters: 5,
             firewalls: 2,

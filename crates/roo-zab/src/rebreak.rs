@@ -51,8 +51,6 @@ pub enum Bug {
     UnknownFirstEnsemble,
     /// A server only avoids the last leader that it couldn't reach.
     ForgottenFirewall,
-    /// A learner gives up if it must cut its log before its oldest snapshot.
-    DeepTruncation,
     /// A leader without data rejects a server without data that has a later epoch, although that
     /// server can't be elected.
     StrandedEpoch,

@@ -59,6 +59,11 @@ impl World {
         };
         for done in done {
             match done {
+                Done::Event(Event::TruncationFailed)
+                    if self.options.bug == Some(BugLocation::Truncations) =>
+                {
+                    self.crash(server);
+                }
                 Done::Event(event) => {
                     self.note_disk(server, &event);
                     self.give(server, event);

@@ -82,7 +82,7 @@ impl Learner {
     /// Reconnects to ask for a snapshot, because the history can't go back as far as the leader
     /// demands.
     pub(crate) fn on_truncation_failed(&mut self, server: &mut Server, effects: &mut Vec<Effect>) {
-        if self.step != LearnerStage::AwaitTruncated || server.rebreak.has(Bug::DeepTruncation) {
+        if self.step != LearnerStage::AwaitTruncated {
             return;
         }
         self.replaces_up_to = Some(self.sync_point);
