@@ -289,6 +289,11 @@ fn is_of_the_ensemble(key: &str, client: ClientPort, listen: Listen) -> bool {
     }
 }
 
+/// Whether the server may remove a key from `zoo.cfg` when it writes a dynamic file.
+pub(super) fn may_move(key: &str) -> bool {
+    is_of_the_ensemble(key, ClientPort::InServerLine, Listen::AllInterfaces)
+}
+
 /// Whether a key describes the members of the ensemble.
 pub(super) fn is_member_key(key: &str) -> bool {
     let key = key.strip_prefix("zookeeper.").unwrap_or(key);

@@ -439,7 +439,12 @@ impl Settings {
             .into_iter()
             .filter(|name| value(old, *name) != value(new, *name));
         // The server itself moves the list of servers to another file.
-        let changed = changed.filter(|name| *name != "dynamicConfigFile");
+        let has_moved =
+            new.contains_key("dynamicConfigFile") && !old.contains_key("dynamicConfigFile");
+        let changed = changed.filter(|name| {
+            let is_moved = has_moved && !new.contains_key(*name) && super::dynamic::may_move(name);
+            !is_moved && *name != "dynamicConfigFile"
+        });
         let (reloaded, others): (Vec<String>, Vec<String>) =
             changed.cloned().partition(|name| keys::reloads(name));
         for name in &reloaded {

@@ -5,7 +5,8 @@ use std::net::SocketAddr;
 
 use roo_testkit::session::Session;
 
-use super::slow_disk::{await_true, says};
+use super::origins::list;
+use super::slow_disk::{await_true, prepare, says};
 use crate::support::process::{Server, configure, signal};
 
 fn accepts_two_clients(address: SocketAddr) -> bool {
@@ -38,4 +39,24 @@ fn a_server_takes_over_new_limits_and_names_what_needs_a_restart() {
     ] {
         assert!(ended.err.contains(line), "{line}: {ended:?}");
     }
+}
+
+#[test]
+fn lines_that_the_server_has_moved_itself_need_no_restart() {
+    let dir = tempfile::tempdir().unwrap();
+    let list = list();
+    let own = list.lines().next().unwrap();
+    prepare(dir.path(), 1, &format!("reconfigEnabled=true\n{own}\n"));
+    let server = Server::of(dir.path());
+    await_true("it has rewritten its zoo.cfg", || {
+        let text = fs::read_to_string(dir.path().join("zoo.cfg")).unwrap();
+        text.contains("dynamicConfigFile=")
+    });
+    signal(server.id(), "HUP");
+    let ended = server.stop();
+    assert!(
+        ended.err.contains("received SIGHUP: no setting"),
+        "{ended:?}"
+    );
+    assert!(!ended.err.contains("without effect"), "{ended:?}");
 }
