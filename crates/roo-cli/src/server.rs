@@ -381,7 +381,8 @@ mod tests {
             (unknown.to_string().as_str(), unknown.exit_code),
             (
                 "--id: id=3: server 3 isn't one of 1, 2: correct the number, or add a server.3 \
-                 line to the configuration of every server",
+                 line to the configuration of every server; if this server was removed, leave it \
+                 stopped",
                 1,
             )
         );

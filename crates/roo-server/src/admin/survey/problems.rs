@@ -97,10 +97,15 @@ fn of_server(view: &View<'_>, report: &ServerReport, heard: &Heard, out: &mut Ve
     }
     let ensemble = heard.member();
     if let Some(list) = ensemble.and_then(|ensemble| ensemble.configured.as_ref()) {
+        let removed = if is_member {
+            ""
+        } else {
+            "; if it was removed, just stop it"
+        };
         out.push(Problem::serious(format!(
             "server {name} lists {list} in its zoo.cfg, which is not the ensemble in force; to \
              change the ensemble, restart the other servers with the same list, otherwise correct \
-             the file and restart server {name}"
+             the file and restart server {name}{removed}"
         )));
     }
     let peers = ensemble.iter().flat_map(|ensemble| &ensemble.peers);

@@ -421,7 +421,7 @@ impl Settings {
         }
         let problem = format!(
             "server {0} isn't one of {known}: correct the number, or add a server.{0} line to the \
-             configuration of every server",
+             configuration of every server; if this server was removed, leave it stopped",
             id.0
         );
         let mut error = match in_file {

@@ -243,7 +243,7 @@ fn myid_must_exist_and_be_a_known_number() {
     assert_eq!(dir.error(&named("")), (nonsense.into(), 2));
     dir.write("myid", "4\n");
     let unknown = "myid: server 4 isn't one of 1, 2, 3: correct the number, or add a server.4 line \
-                   to the configuration of every server";
+                   to the configuration of every server; if this server was removed, leave it stopped";
     assert_eq!(dir.error(&named("")), (unknown.into(), 1));
     fs::remove_file(dir.path("myid")).unwrap();
     fs::create_dir(dir.path("myid")).unwrap();
@@ -461,7 +461,7 @@ fn contradictory_arguments_are_refused() {
     let cases = [
         (
             ["id=9", peers],
-            "-Did: id=9: server 9 isn't one of 1, 2, 3: correct the number, or add a server.9 line to the configuration of every server",
+            "-Did: id=9: server 9 isn't one of 1, 2, 3: correct the number, or add a server.9 line to the configuration of every server; if this server was removed, leave it stopped",
         ),
         (
             ["id=1", "peers=a:2888"],
