@@ -388,7 +388,7 @@ An unknown key causes a warning with the most similar known one.
 Numbers may be hexadecimal, such as `0x400000`.
 Variables that Kubernetes sets for its services, such as `ROO_CLIENT_PORT=tcp://10.0.0.1:2181`, are ignored.
 
-A running server takes over new values of the keys with a `*` when it receives SIGHUP.
+A running server applies new values of the keys with a `*` when it receives SIGHUP.
 The others need a restart.
 
 This page is generated from the tables in `crates/roo-server/src/config`.
