@@ -29,7 +29,7 @@ const ALICE: &str = "alice@EXAMPLE.COM";
 const SECRET: &[u8] = b"only for the owner";
 const BOB: &str = "bob/host1.example.com@EXAMPLE.COM";
 
-/// A login module with a key tab, as Java's clients and servers need it.
+/// A login module with a keytab, as Java's clients and servers need it.
 fn section(name: &str, principal: &str, key_tab: &Path) -> String {
     format!(
         "{name} {{ com.sun.security.auth.module.Krb5LoginModule required useKeyTab=true \
@@ -92,7 +92,7 @@ impl Scene {
         Server::start(kind, &self.directory.join(format!("{kind:?}")), &lines)
     }
 
-    /// A server whose key tab lacks its keys doesn't start.
+    /// A server whose keytab lacks its keys doesn't start.
     fn missing_keys(&self) -> Result<()> {
         let jaas = self.directory.join("missing.conf");
         fs::write(&jaas, section("Server", SERVICE, &self.alice_keys))?;
@@ -101,7 +101,7 @@ impl Scene {
         let mut server = Server::launch(Kind::Roo, &data, 11_000, &[&line])?;
         let status = server.await_end()?;
         let said = server.output();
-        let text = format!("the key tab has no key of {SERVICE}, only of {ALICE}");
+        let text = format!("the keytab has no key of {SERVICE}, only of {ALICE}");
         ensure!(
             status.code() == Some(1) && said.contains(&text),
             "{status}: {said}"
@@ -109,7 +109,7 @@ impl Scene {
         Ok(())
     }
 
-    /// Our client logs in with a key tab, and with the ticket of `kinit`.
+    /// Our client logs in with a keytab, and with the ticket of `kinit`.
     fn our_client(&self, server: &Server) -> Result<()> {
         let cache = self.kdc.kinit(ALICE, &self.alice_keys, "alice.cache")?;
         let key_tab = Source::KeyTab {
@@ -184,7 +184,7 @@ impl Scene {
         Ok(())
     }
 
-    /// Java's client, with a key tab and with a ticket, and kazoo.
+    /// Java's client, with a keytab and with a ticket, and kazoo.
     fn other_clients(&self, server: &Server) -> Result<()> {
         let cache = self.directory.join("kdc/alice.cache");
         let jaas = self.directory.join("client.conf");
@@ -256,7 +256,7 @@ impl Scene {
         Ok(path)
     }
 
-    /// The server reads its key tab again when it changes.
+    /// The server reads its keytab again when it changes.
     fn new_keys(&self, server: &Server) -> Result<()> {
         let path = self.server_keys.display();
         self.kdc.admin(&format!("ktadd -k {path} {SERVICE}\n"))?;

@@ -69,7 +69,7 @@ impl Login {
         Self::with_tickets(Tickets::Cache(cache))
     }
 
-    /// Logs in with Kerberos, with the key of `principal` in a key tab.
+    /// Logs in with Kerberos, with the key of `principal` in a keytab.
     #[must_use]
     pub fn kerberos_key_tab(file: impl Into<PathBuf>, principal: &str) -> Self {
         Self::with_tickets(Tickets::KeyTab {

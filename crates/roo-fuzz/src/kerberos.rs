@@ -14,7 +14,7 @@ use roo_kerberos::random::Random;
 
 use crate::take;
 
-/// A key tab, a credential cache, or `krb5.conf`.
+/// A keytab, a credential cache, or `krb5.conf`.
 pub fn kerberos_files(bytes: &[u8]) {
     if let Ok(keys) = KeyTab::parse(bytes) {
         for name in keys.principals() {
@@ -46,7 +46,7 @@ pub fn kerberos_tokens(bytes: &[u8]) {
         _ => EncryptionType::Aes256Sha1,
     };
     let issuer = Issuer::new(name("zookeeper/a@X"), kind, &mut random);
-    let keys = KeyTab::parse(&issuer.key_tab()).expect("a valid key tab");
+    let keys = KeyTab::parse(&issuer.key_tab()).expect("a valid keytab");
     let acceptor = Acceptor::new(keys, DEFAULT_SKEW);
     assert!(acceptor.accept(bytes, now, &mut random).is_err());
 

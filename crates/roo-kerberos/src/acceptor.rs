@@ -61,8 +61,8 @@ pub enum AcceptError {
     /// The ticket or the session has an encryption type that isn't supported.
     #[error("{0} isn't supported: allow AES for the service and the client in the KDC")]
     WeakEncryption(String),
-    /// The key tab has no key of this type.
-    #[error("the key tab has no {kind} key for a ticket to {service}")]
+    /// The keytab has no key of this type.
+    #[error("the keytab has no {kind} key for a ticket to {service}")]
     NoKey {
         /// The service in the ticket.
         service: Principal,
@@ -71,7 +71,7 @@ pub enum AcceptError {
     },
     /// The ticket is encrypted with another key.
     #[error(
-        "the key tab's key doesn't decrypt a ticket to {service} (key version {}): either it's for \
+        "the keytab's key doesn't decrypt a ticket to {service} (key version {}): either it's for \
          another service, or the service has a newer key", Version(*.version)
     )]
     WrongKey {

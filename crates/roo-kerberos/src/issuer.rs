@@ -1,4 +1,4 @@
-//! Issues tickets and key tabs without a KDC, for tests of services.
+//! Issues tickets and keytabs without a KDC, for tests of services.
 
 use der::Encode as _;
 use der::asn1::{Any, Null};
@@ -36,7 +36,7 @@ impl Issuer {
         }
     }
 
-    /// Uses the newest key in a key tab.
+    /// Uses the newest key in a keytab.
     #[must_use]
     pub fn with_key_of(keys: &KeyTab) -> Option<Self> {
         let (service, key, version) = keys.newest_keys().into_iter().next()?;

@@ -1,4 +1,4 @@
-//! Key tabs: files with the keys of services, made by `ktadd` or `ktpass`.
+//! Keytabs: files with the keys of services, made by `ktadd` or `ktpass`.
 
 use thiserror::Error;
 
@@ -22,14 +22,14 @@ struct Entry {
     key: Option<Key>,
 }
 
-/// Why a key tab can't be used.
+/// Why a keytab can't be used.
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
 pub enum KeyTabError {
-    /// It isn't a key tab, or is damaged.
-    #[error("not a key tab, or damaged at byte {0}")]
+    /// It isn't a keytab, or is damaged.
+    #[error("not a keytab, or damaged at byte {0}")]
     Malformed(usize),
     /// No entry has this name.
-    #[error("the key tab has no key of {principal}, only of {}", names(.others))]
+    #[error("the keytab has no key of {principal}, only of {}", names(.others))]
     NoPrincipal {
         /// The name that's missing.
         principal: Principal,
@@ -38,7 +38,7 @@ pub enum KeyTabError {
     },
     /// All keys of the principal have encryption types that aren't safe anymore.
     #[error(
-        "the key tab has only {} keys of {principal}, which aren't supported: create AES keys, for \
+        "the keytab has only {} keys of {principal}, which aren't supported: create AES keys, for \
          example with kadmin's ktadd -e aes256-cts:normal",
         .kinds.join(" and ")
     )]
@@ -66,7 +66,7 @@ impl KeyTab {
     /// Parses a file.
     ///
     /// # Errors
-    /// If it isn't a key tab, or is damaged.
+    /// If it isn't a keytab, or is damaged.
     pub fn parse(file: &[u8]) -> Result<Self, KeyTabError> {
         let mut rest = Cursor(file);
         let error = |rest: Cursor<'_>| KeyTabError::Malformed(file.len() - rest.0.len());

@@ -14,7 +14,7 @@
 //! - [`credential_cache`][]: files with the tickets that `kinit` gets
 //! - [`login`][]: getting tickets from a KDC; [`krb5_conf`]: where the KDCs are
 //! - [`system`][]: this machine's files, and connections to KDCs
-//! - [`issuer`][]: tickets and key tabs for tests
+//! - [`issuer`][]: tickets and keytabs for tests
 //!
 //! `messages` has the ASN.1 types of RFC 4120.
 

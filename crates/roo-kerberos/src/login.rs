@@ -44,7 +44,7 @@ pub enum LoginError {
     #[error("the KDC sent a malformed answer")]
     Malformed,
     /// The answer can't be decrypted.
-    #[error("the KDC used another key: the client's key tab may be outdated")]
+    #[error("the KDC used another key: the client's keytab may be outdated")]
     WrongKey,
     /// The realms refer to each other.
     #[error("too many realms on the way to {0}")]
@@ -66,7 +66,7 @@ impl From<WrongKey> for LoginError {
 /// Sends a request to a KDC of a realm, and returns its answer.
 pub type Ask<'a> = dyn FnMut(&str, &[u8]) -> Result<Vec<u8>, LoginError> + 'a;
 
-/// Logs in with a key tab. Returns the ticket with which the client gets others.
+/// Logs in with a keytab. Returns the ticket with which the client gets others.
 ///
 /// # Errors
 /// If the KDC doesn't answer or refuses the key.

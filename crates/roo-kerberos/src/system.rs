@@ -77,7 +77,7 @@ pub enum SystemError {
 pub enum Source {
     /// `kinit` has put them into this credential cache.
     Cache(PathBuf),
-    /// The client logs in with a key tab.
+    /// The client logs in with a keytab.
     KeyTab {
         /// The file.
         path: PathBuf,
@@ -104,7 +104,7 @@ pub fn read_file(path: &Path) -> io::Result<Vec<u8>> {
     Ok(bytes)
 }
 
-/// Reads the keys of a principal from a key tab.
+/// Reads the keys of a principal from a keytab.
 ///
 /// # Errors
 /// If the file can't be read, or has no usable key of the principal.

@@ -1,4 +1,4 @@
-//! Clients that log in with Kerberos. The key tab is read again when it changes, so that operators
+//! Clients that log in with Kerberos. The keytab is read again when it changes, so that operators
 //! can replace the server's keys without a restart. A thread of its own does that, because a slow
 //! disk must not stall clients.
 
@@ -22,7 +22,7 @@ use crate::thread::spawn;
 /// Identifies a version of a file: when its content and its permissions were changed, and its size.
 type Version = (SystemTime, (i64, i64), u64);
 
-/// The server's key tab.
+/// The server's keytab.
 #[derive(Debug)]
 pub struct KeyTabFile {
     login: KerberosLogin,
@@ -31,10 +31,10 @@ pub struct KeyTabFile {
 }
 
 impl KeyTabFile {
-    /// Reads the key tab, and the default realm in `krb5.conf`.
+    /// Reads the keytab, and the default realm in `krb5.conf`.
     ///
     /// # Errors
-    /// When the key tab has no usable key of the server.
+    /// When the keytab has no usable key of the server.
     pub fn open(
         login: &KerberosLogin,
         auth: &AuthSettings,
@@ -73,7 +73,7 @@ impl KeyTabFile {
                 if let (Some(kerberos), Some(keys)) = (server.kerberos(), self.new_keys()) {
                     kerberos.acceptor.set_keys(keys);
                     let file = self.login.key_tab.display();
-                    tracing::info!(%file, "read the changed key tab");
+                    tracing::info!(%file, "read the changed keytab");
                 }
             }
         })?;
@@ -87,7 +87,7 @@ impl KeyTabFile {
             return None;
         }
         read_key_tab(&self.login.key_tab, &self.login.principal)
-            .inspect_err(|error| tracing::error!(%error, "the changed key tab isn't used"))
+            .inspect_err(|error| tracing::error!(%error, "the changed keytab isn't used"))
             .ok()
     }
 

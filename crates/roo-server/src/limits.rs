@@ -65,7 +65,7 @@ pub const REFUSALS_LOGGED: u32 = 20;
 /// How often the server looks for new certificates. Limit: pieces.
 pub const CERTIFICATE_INTERVAL: Duration = Duration::from_secs(5);
 
-/// How often the server looks for a new key tab. Until then, it refuses tickets for the new keys.
+/// How often the server looks for a new keytab. Until then, it refuses tickets for the new keys.
 /// Limit: pieces.
 pub const KEY_TAB_INTERVAL: Duration = Duration::from_millis(250);
 

@@ -37,7 +37,7 @@ pub struct Shared {
     pub clients: Clients,
     /// How clients log in; `None` without SASL.
     pub sasl: Option<Arc<SaslServer>>,
-    /// Dropping this stops the thread that reloads the key tab.
+    /// Dropping this stops the thread that reloads the keytab.
     pub key_tab: Option<Sender<()>>,
     pub inbox: Arc<Inbox>,
     pub memory: Memory,

@@ -37,7 +37,7 @@ pub enum StartError {
     /// The keys that encrypt the files are unusable.
     #[error("{0}")]
     Keys(#[from] KeyError),
-    /// The server's key tab for Kerberos is unusable.
+    /// The server's keytab for Kerberos is unusable.
     #[error("{0}")]
     KeyTab(#[from] SystemError),
     /// The operating system refuses to create a thread or an event queue.

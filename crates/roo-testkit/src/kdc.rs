@@ -83,7 +83,7 @@ impl Kdc {
         output_of(admin.args(["-r", REALM]).stdin(File::open(file)?)).map(drop)
     }
 
-    /// Creates principals with random keys. Returns a key tab with all of these.
+    /// Creates principals with random keys. Returns a keytab with all of these.
     pub fn key_tab(&self, name: &str, principals: &[&str]) -> Result<PathBuf> {
         let path = self.directory.join(name);
         let mut commands = String::new();
@@ -100,7 +100,7 @@ impl Kdc {
         Ok(path)
     }
 
-    /// Logs in with a key tab, and stores the ticket in a credential cache.
+    /// Logs in with a keytab, and stores the ticket in a credential cache.
     pub fn kinit(&self, principal: &str, key_tab: &Path, cache: &str) -> Result<PathBuf> {
         let cache = self.directory.join(cache);
         let mut kinit = command(&self.directory, "/usr/bin/kinit");

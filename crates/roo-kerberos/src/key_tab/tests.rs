@@ -56,7 +56,7 @@ fn missing_and_weak_keys_are_explained() {
     let error = keys.of(&name("zookeeper/b@X")).unwrap_err();
     assert_eq!(
         error.to_string(),
-        "the key tab has no key of zookeeper/b@X, only of zookeeper/a@X"
+        "the keytab has no key of zookeeper/b@X, only of zookeeper/a@X"
     );
     // The encryption type comes before the key, which is before the version.
     let kind = file.len() - 4 - 32 - 2 - 2;
@@ -66,7 +66,7 @@ fn missing_and_weak_keys_are_explained() {
     assert!(
         error
             .to_string()
-            .starts_with("the key tab has only arcfour-hmac keys of zookeeper/a@X"),
+            .starts_with("the keytab has only arcfour-hmac keys of zookeeper/a@X"),
         "{error}"
     );
 }

@@ -11,7 +11,7 @@ use crate::config::ServerConfig;
 use crate::kerberos::KeyTabFile;
 use crate::thread::spawn;
 
-/// How clients log in, and what keeps the key tab's thread running if they can use Kerberos.
+/// How clients log in, and what keeps the keytab's thread running if they can use Kerberos.
 pub(super) type Logins = (Option<Arc<SaslServer>>, Option<Sender<()>>);
 
 pub(super) fn logins(config: &ServerConfig) -> Result<Logins, StartError> {

@@ -1,4 +1,4 @@
-//! The section of a JAAS file for Kerberos: the server's principal, and the key tab with its keys.
+//! The section of a JAAS file for Kerberos: the server's principal, and the keytab with its keys.
 //! Java: `com.sun.security.auth.module.Krb5LoginModule`.
 
 use std::collections::BTreeMap;
@@ -13,11 +13,11 @@ use crate::config::auth::KerberosLogin;
 
 /// Stands for the name of this host in a principal, so that all servers can use the same file.
 const THIS_HOST: &str = "_HOST";
-/// The key tab without an option `keyTab`.
+/// The keytab without an option `keyTab`.
 const DEFAULT_KEY_TAB: &str = "/etc/krb5.keytab";
 
 impl Settings {
-    /// Reads the options of the login module, and checks that the key tab has the server's keys.
+    /// Reads the options of the login module, and checks that the keytab has the server's keys.
     pub(super) fn kerberos(
         &self,
         section: &str,
@@ -29,7 +29,7 @@ impl Settings {
         };
         let option = |name: &str| options.get(name).filter(|value| !value.is_empty());
         if !option("useKeyTab").is_some_and(|value| value.eq_ignore_ascii_case("true")) {
-            return fail("a server needs a key tab: set useKeyTab=true and keyTab".into());
+            return fail("a server needs a keytab: set useKeyTab=true and keyTab".into());
         }
         let Some(name) = option("principal") else {
             return fail("set principal=\"zookeeper/HOST@REALM\"".into());
@@ -42,7 +42,7 @@ impl Settings {
         let place = key_tab.display();
         let file = match (self.outside.read)(&key_tab) {
             Ok(file) => file,
-            Err(error) => return fail(format!("cannot read the key tab {place}: {error}")),
+            Err(error) => return fail(format!("cannot read the keytab {place}: {error}")),
         };
         let keys = match KeyTab::parse(&file) {
             Ok(keys) => keys,
@@ -66,7 +66,7 @@ impl Settings {
     }
 }
 
-/// The principal with the same service in the key tab of this host.
+/// The principal with the same service in the keytab of this host.
 fn this_host(keys: &KeyTab, wanted: &Principal) -> Result<Principal, String> {
     let mut own = keys.principals();
     own.retain(|own| {
@@ -76,12 +76,12 @@ fn this_host(keys: &KeyTab, wanted: &Principal) -> Result<Principal, String> {
     });
     match own.as_slice() {
         [own] => Ok(own.clone()),
-        [] => Err(format!("the key tab has no key of {wanted} for any host")),
+        [] => Err(format!("the keytab has no key of {wanted} for any host")),
         several => {
             let several: Vec<String> = several.iter().map(Principal::to_string).collect();
             let several = several.join(", ");
             Err(format!(
-                "the key tab has several keys for {wanted}, so name one: {several}"
+                "the keytab has several keys for {wanted}, so name one: {several}"
             ))
         }
     }
@@ -99,7 +99,7 @@ mod tests {
     use super::*;
     use crate::config::parse::Outside;
 
-    /// A file system with key tabs. The name of each is its service.
+    /// A file system with keytabs. The name of each is its service.
     fn read(path: &Path) -> io::Result<Vec<u8>> {
         let name = path.to_str().unwrap_or_default().trim_start_matches('/');
         let key_tab = |name: &str| {
@@ -147,24 +147,20 @@ mod tests {
         fails(
             "/none",
             "zk/a",
-            "cannot read the key tab /none: entity not found",
+            "cannot read the keytab /none: entity not found",
         );
-        fails(
-            "/text",
-            "zk/a",
-            "/text: not a key tab, or damaged at byte 0",
-        );
+        fails("/text", "zk/a", "/text: not a keytab, or damaged at byte 0");
         fails(
             "/zk a@X",
             "zk//a",
             "\"zk//a\" isn't the name of a principal",
         );
-        let expected = "/zk a@X: the key tab has no key of zk/b@X, only of zk/a@X";
+        let expected = "/zk a@X: the keytab has no key of zk/b@X, only of zk/a@X";
         fails("/zk a@X", "zk/b@X", expected);
-        let expected = "/zk a@X: the key tab has no key of zk/_HOST@Y for any host";
+        let expected = "/zk a@X: the keytab has no key of zk/_HOST@Y for any host";
         fails("/zk a@X", "zk/_HOST@Y", expected);
         let expected =
-            "/two: the key tab has several keys for zk/_HOST, so name one: zk/a@X, zk/b@X";
+            "/two: the keytab has several keys for zk/_HOST, so name one: zk/a@X, zk/b@X";
         fails("/two", "zk/_HOST", expected);
     }
 

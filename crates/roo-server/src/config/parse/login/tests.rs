@@ -63,7 +63,7 @@ fn a_login_that_the_server_cannot_offer_stops_the_start() {
         (
             "java.security.auth.login.config=/jaas.conf\nsasl.serverconfig=Kerberos",
             "zoo.cfg:2: java.security.auth.login.config=/jaas.conf: Kerberos in the section \
-             Kerberos: a server needs a key tab: set useKeyTab=true and keyTab",
+             Kerberos: a server needs a keytab: set useKeyTab=true and keyTab",
         ),
         (
             "java.security.auth.login.config=/jaas.conf\nsasl.serverconfig=Ldap",
