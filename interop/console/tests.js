@@ -107,7 +107,8 @@ export const tests = {
 
   async 'names and data are only text'({ page, open }) {
     await open('#/tree/hostile');
-    const list = page.locator('.children > ul a');
+    // The list of the previous node stays until the new one has arrived.
+    const list = page.locator('.children > ul a[href^="#/tree/hostile/"]');
     await list.first().waitFor();
     const links = await list.evaluateAll((all) => all.map((link) => link.getAttribute('href')));
     assert(links.length > 8, `${links.length} names`);
