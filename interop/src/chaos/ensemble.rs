@@ -71,11 +71,18 @@ pub(super) struct View {
 /// Separates the log lines of consecutive processes.
 const STARTED: &str = "--- started by chaos";
 
+/// How many lines of each log a failure shows.
+const LAST_LINES: usize = 10;
+
+fn is_routine(line: &str) -> bool {
+    line.contains("snapshot written") || line.contains("old snapshots and logs removed")
+}
+
 /// The epoch in which a server currently serves, and whether it leads.
 fn role_of(log: &str) -> Option<(u64, bool)> {
     let life = log.rsplit(STARTED).next()?;
     let says = |line: &&str| {
-        ["this server leads", "this server follows", "no leader"]
+        ["this server leads", "this server follows", "no leader:"]
             .iter()
             .any(|words| line.contains(words))
     };
@@ -176,6 +183,17 @@ impl Ensemble {
     /// What a server has written to stdout and stderr.
     pub(super) fn log(&self, server: usize) -> String {
         fs::read_to_string(self.members[server].log()).unwrap_or_default()
+    }
+
+    /// The last lines of all logs, for a failure on a machine whose files nobody will see.
+    fn log_ends(&self) -> String {
+        let end = |server| {
+            let log = self.log(server);
+            let lines: Vec<&str> = log.lines().filter(|it| !is_routine(it)).collect();
+            let last = lines[lines.len().saturating_sub(LAST_LINES)..].join("\n");
+            format!("\nserver {}:\n{last}", server + 1)
+        };
+        (0..self.size()).map(end).collect()
     }
 
     pub(super) fn pid(&self, server: usize) -> Option<u32> {
@@ -329,7 +347,8 @@ impl Ensemble {
             }
             ensure!(
                 began.elapsed() < PATIENCE,
-                "no leader in {PATIENCE:?}: {view:?}"
+                "no leader in {PATIENCE:?}: {view:?}{}",
+                self.log_ends()
             );
             pause(Duration::from_millis(20));
         }
@@ -346,7 +365,8 @@ impl Ensemble {
             }
             ensure!(
                 began.elapsed() < PATIENCE,
-                "the ensemble is not whole in {PATIENCE:?}: {view:?}"
+                "the ensemble is not whole in {PATIENCE:?}: {view:?}{}",
+                self.log_ends()
             );
             pause(Duration::from_millis(20));
         }
@@ -361,5 +381,19 @@ impl Ensemble {
             self.thaw(server)?;
         }
         self.start_all()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_changes_of_the_role_count() {
+        let follows = "INFO this server follows leader=2 epoch=7 observer=false\n";
+        let warning = "WARN no leader for 3 s although 2 of 3 voting servers are reachable\n";
+        let looks = "WARN no leader: rejecting clients until there is one\n";
+        assert_eq!(role_of(&[follows, warning].concat()), Some((7, false)));
+        assert_eq!(role_of(&[follows, looks].concat()), None);
     }
 }

@@ -25,7 +25,7 @@ impl LeaderlessWarning {
             return;
         };
         let (role, _) = *shared.ensemble.role.lock();
-        if !matches!(role, Role::Looking | Role::ReadOnly) {
+        if !is_leaderless(role) {
             *self = Self::default();
             let ensemble = Arc::clone(&shared.ensemble.current.lock());
             if shared.ensemble.history.settle(me, &ensemble) {
@@ -55,8 +55,16 @@ impl LeaderlessWarning {
         let is_empty = shared.state.read().last_zxid() == Zxid::ZERO;
         let is_blank = is_empty && !shared.ensemble.history.is_settled();
         let text = trouble(&voters, &reached, is_blank, now.millis_since(since));
-        tracing::warn!("{text}");
+        // Catching up holds the state's lock, so the server may have a leader by now.
+        let (role, _) = *shared.ensemble.role.lock();
+        if is_leaderless(role) {
+            tracing::warn!("{text}");
+        }
     }
+}
+
+const fn is_leaderless(role: Role) -> bool {
+    matches!(role, Role::Looking | Role::ReadOnly)
 }
 
 /// Saves the history's identity on a separate thread, because a slow disk must not delay
