@@ -25,7 +25,7 @@ use crate::loading::{self, LoadSettings};
 use crate::peer_inbox::SlicePart;
 use crate::server::load_settings;
 use crate::shared::Shared;
-use crate::snapshot_thread::{remove_replaced, trailer};
+use crate::snapshot_thread::{Purge, remove_replaced, trailer};
 
 /// Truncates or replaces the history.
 pub struct HistoryReplacement {
@@ -79,6 +79,11 @@ impl HistoryReplacement {
         };
         if reason == Reason::Replaced && (leader_has_all(relation, had, upto) || is_empty()?) {
             return Ok(ReplacedFiles::nowhere());
+        }
+        // Autopurge doesn't look at the files once they have been moved.
+        let purge = Purge::of(&self.shared.config.lock());
+        if let Some(purge) = purge.filter(|_| reason == Reason::Replaced) {
+            purge.run(&self.shared);
         }
         let date = stamp(self.shared.clock.wall());
         ReplacedFiles::new(disk, dir, reason, &date)

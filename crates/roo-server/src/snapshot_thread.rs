@@ -88,6 +88,34 @@ impl Purge {
             is_configured: config.is_purge_configured,
         })
     }
+
+    /// Removes the old snapshots and logs, and logs the outcome.
+    pub(crate) fn run(&self, shared: &Shared) {
+        let (disk, dir, history) = (shared.disk.as_ref(), &shared.dir, &shared.ensemble.history);
+        let backup = shared.backup.as_ref();
+        let spared = Spared {
+            upto: history.spared(self.is_configured, shared.clock.wall()),
+            unsaved: backup.map(|backup| backup.unsaved(disk, &dir.logs)),
+        };
+        let Purged { files, unsaved } = match retention::purge(disk, dir, self.retain, spared) {
+            Ok(purged) => purged,
+            Err(error) => {
+                tracing::error!(%error, "cannot remove old snapshots and logs");
+                return;
+            }
+        };
+        if !files.is_empty() {
+            tracing::info!(files = files.len(), "old snapshots and logs removed");
+        }
+        if unsaved > 0 {
+            Counters::add(&shared.stats.counters.unsaved_logs, unsaved);
+            tracing::warn!(
+                logs = unsaved,
+                "old logs were removed before they were saved, to keep space free on the disk: \
+                 moments in them can't be restored. A new snapshot will continue the backup"
+            );
+        }
+    }
 }
 
 /// Makes room on a full disk: removes files that a leader's history replaced more than a day ago.
@@ -141,7 +169,7 @@ impl SnapshotThread {
                 && Instant::now() >= next_purge
             {
                 next_purge = Instant::now() + purge.interval;
-                self.purge(purge);
+                purge.run(&self.shared);
             }
         }
     }
@@ -232,7 +260,7 @@ impl SnapshotThread {
             return true;
         }
         if let Some(purge) = &self.purge {
-            self.purge(purge);
+            purge.run(&self.shared);
         }
         self.remove_replaced();
         let Err(missing) = fits() else {
@@ -314,34 +342,6 @@ impl SnapshotThread {
             bytes,
             fresh: true,
             done: false,
-        }
-    }
-
-    fn purge(&self, purge: &Purge) {
-        let shared = &self.shared;
-        let (disk, dir, history) = (shared.disk.as_ref(), &shared.dir, &shared.ensemble.history);
-        let backup = shared.backup.as_ref();
-        let spared = Spared {
-            upto: history.spared(purge.is_configured, shared.clock.wall()),
-            unsaved: backup.map(|backup| backup.unsaved(disk, &dir.logs)),
-        };
-        let Purged { files, unsaved } = match retention::purge(disk, dir, purge.retain, spared) {
-            Ok(purged) => purged,
-            Err(error) => {
-                tracing::error!(%error, "cannot remove old snapshots and logs");
-                return;
-            }
-        };
-        if !files.is_empty() {
-            tracing::info!(files = files.len(), "old snapshots and logs removed");
-        }
-        if unsaved > 0 {
-            Counters::add(&shared.stats.counters.unsaved_logs, unsaved);
-            tracing::warn!(
-                logs = unsaved,
-                "old logs were removed before they were saved, to keep space free on the disk: \
-                 moments in them can't be restored. A new snapshot will continue the backup"
-            );
         }
     }
 }

@@ -9,7 +9,7 @@ use roo_testkit::session::Session;
 
 use super::data_directory::{assert_has, create};
 use super::slow_disk::{await_true, prepare, says};
-use crate::support::process::{Server, configure};
+use crate::support::process::{Server, configure, signal};
 
 /// The lines of three servers with free ports.
 pub(crate) fn list() -> String {
@@ -111,6 +111,49 @@ fn data_that_may_belong_to_the_ensemble_is_replaced_and_backed_up() {
     fs::rename(kept, again.join("data/version-2")).unwrap();
     configure(&again, "");
     assert_has(&again, "/a");
+}
+
+#[test]
+fn replaced_files_are_purged_before_they_are_kept() {
+    let dir = tempfile::tempdir().unwrap();
+    let lines = "snapCount=2\npreAllocSize=64\nautopurge.purgeInterval=1\nforceSnapshotSync=true\n";
+    let (one, list) = (dir.path().join("1"), list() + lines);
+    let others = new_ensemble(dir.path(), &list);
+    prepare(&one, 1, &list);
+    let server = Server::of(&one);
+    await_true("it follows", || says(server.address, "srvr", "Mode: "));
+    let names = |dir: &Path, prefix: &str| {
+        let entries = fs::read_dir(dir).unwrap();
+        let names = entries.map(|entry| entry.unwrap().file_name().into_string().unwrap());
+        Vec::from_iter(names.filter(|name| name.starts_with(prefix)))
+    };
+    let (data, mut client) = (one.join("data"), Session::open(server.address).unwrap());
+    let mut written = 0;
+    while names(&data.join("version-2"), "snapshot.").len() < 10 {
+        client.create(&format!("/{written}"), b"data").unwrap();
+        written += 1;
+    }
+    // The server misses an election, so it can't be sure that the leader has all of its data.
+    signal(server.id(), "STOP");
+    drop(others.map(Server::stop));
+    let others = ["2", "3"].map(|id| Server::of(&dir.path().join(id)));
+    await_true("it serves", || says(others[0].address, "srvr", "Mode: "));
+    let mut client = Session::open(others[0].address).unwrap();
+    client.create("/later", b"").unwrap();
+    signal(server.id(), "CONT");
+    await_true("it has caught up", || {
+        let found = Session::open(server.address).and_then(|mut client| client.exists("/later"));
+        found.unwrap_or(false)
+    });
+    let kept = data.join(&names(&data, "version-2.replaced-")[0]);
+    // Three remain. One that was being written, and one that was due, may have joined them.
+    let snapshots = names(&kept, "snapshot.");
+    assert!((3..=5).contains(&snapshots.len()), "{snapshots:?}");
+    let again = dir.path().join("again");
+    fs::create_dir_all(again.join("data")).unwrap();
+    fs::rename(kept, again.join("data/version-2")).unwrap();
+    configure(&again, "");
+    assert_has(&again, &format!("/{}", written - 1));
 }
 
 #[test]
