@@ -105,6 +105,8 @@ pub enum Fact {
         server: ServerId,
         history: Vec<Entry>,
     },
+    /// A server has lost its disk.
+    DiskLost { server: ServerId },
     /// A voter's disk holds another transaction.
     Durable { server: ServerId, entry: Entry },
     /// A primary assigned a zxid to a change of the ensemble.

@@ -99,10 +99,8 @@ impl World {
     }
 
     pub(crate) fn on_fault(&mut self, fault: Fault) {
-        if !self.is_stormy {
-            if let Fault::Start { server } = fault {
-                self.start(server);
-            }
+        let is_repair = matches!(fault, Fault::Start { .. } | Fault::Restore { .. });
+        if !self.is_stormy && !is_repair {
             return;
         }
         self.schedule_next(fault.clone());

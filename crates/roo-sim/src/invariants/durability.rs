@@ -21,6 +21,12 @@ pub struct Durability {
     /// disks, because others have them by then.
     settled: BTreeSet<Zxid>,
     disks: BTreeMap<ServerId, Vec<Entry>>,
+    /// Transactions that were on a lost disk, and hadn't been delivered then. The server's
+    /// acknowledgement still counts, because a leader can't know about the loss, but only up to
+    /// the epoch that the server had accepted.
+    lost: Vec<(ServerId, Entry)>,
+    /// The highest epoch that each server has accepted.
+    promised: BTreeMap<ServerId, u32>,
     checked: usize,
     delivered: BTreeMap<ServerId, usize>,
 }
@@ -53,13 +59,28 @@ impl Durability {
                 self.disks.insert(*server, history.clone());
                 Ok(())
             }
+            Fact::Promised { server, epoch } => {
+                let promised = self.promised.entry(*server).or_default();
+                *promised = (*promised).max(*epoch);
+                Ok(())
+            }
+            Fact::DiskLost { server } => {
+                let disk = self.disks.remove(server).unwrap_or_default();
+                let undelivered = disk.into_iter().skip(self.checked);
+                self.lost.extend(undelivered.map(|entry| (*server, entry)));
+                Ok(())
+            }
             Fact::Durable { server, entry } => {
                 self.disks.entry(*server).or_default().push(*entry);
                 Ok(())
             }
             Fact::Serving {
-                server, history, ..
+                server,
+                epoch,
+                history,
             } => {
+                let has_accepted = |id| self.promised.get(&id).is_some_and(|it| it >= epoch);
+                self.lost.retain(|(id, _)| has_accepted(*id));
                 self.delivered.insert(*server, 0);
                 history
                     .iter()
@@ -93,6 +114,7 @@ impl Durability {
         let has = |id| {
             let disk = self.disks.get(&id);
             disk.is_some_and(|disk| disk.get(place) == Some(&entry))
+                || self.lost.contains(&(id, entry))
         };
         require(&self.in_force, has)
             .and_then(|()| match self.changes.get(&entry) {
@@ -112,11 +134,12 @@ impl Durability {
             return Ok(());
         }
         let holds = |entry: Entry| {
-            let disks = &self.disks;
+            let (disks, lost) = (&self.disks, &self.lost);
             move |id| {
                 let place = |disk: &Vec<Entry>| disk.binary_search_by_key(&zxid, |e| e.zxid);
                 let disk = disks.get(&id);
                 disk.is_some_and(|disk| place(disk).is_ok_and(|at| disk[at] == entry))
+                    || lost.contains(&(id, entry))
             }
         };
         let made = self.changes.iter().filter(|(entry, _)| entry.zxid == zxid);
@@ -182,6 +205,35 @@ mod tests {
         };
         invariant.observe(&lost).unwrap();
         assert!(invariant.observe(&delivered).is_err());
+    }
+
+    #[test]
+    fn a_lost_disk_counts_only_for_what_was_on_it() {
+        let later = Entry::new(1, 2, 2);
+        let durable = |server, entry| Fact::Durable {
+            server: ServerId(server),
+            entry,
+        };
+        let delivered = |entry| Fact::Delivered {
+            server: ServerId(1),
+            epoch: 1,
+            entry,
+        };
+        let lost = Fact::DiskLost {
+            server: ServerId(3),
+        };
+        let mut invariant = Durability::new(&ensemble(0, &[1, 2, 3]));
+        for fact in [durable(1, A), durable(1, later), durable(3, A), lost] {
+            invariant.observe(&fact).unwrap();
+        }
+        let in_a_later_epoch = Fact::Serving {
+            server: ServerId(1),
+            epoch: 2,
+            history: vec![A],
+        };
+        assert!(invariant.clone().observe(&in_a_later_epoch).is_err());
+        assert!(invariant.observe(&delivered(A)).is_ok());
+        assert!(invariant.observe(&delivered(later)).is_err());
     }
 
     #[test]

@@ -54,7 +54,12 @@ impl World {
             Ok(done) => done,
             Err(error) => {
                 self.say(|_| format!("the disk of server {} fails: {error}", server + 1));
-                return self.crash(server);
+                self.crash(server);
+                // The repairs at the end of the storm leave the files of running servers alone.
+                if !self.is_stormy && self.damages.contains_key(&server) {
+                    self.after(0, SimEvent::Fault(Fault::Restore { server }));
+                }
+                return;
             }
         };
         for done in done {
@@ -114,6 +119,8 @@ impl World {
         let ticks = self.options.init_limit + self.options.sync_limit;
         let us = ticks * self.options.tick_ms * 2_000;
         self.servers[server].wipe(self.now + us);
+        let id = self.servers[server].id;
+        self.observe(&Fact::DiskLost { server: id });
         self.counts.wipes += 1;
         self.after(us, SimEvent::Fault(Fault::Start { server }));
     }
