@@ -146,6 +146,11 @@ pub const BUGS: &[KnownBug] = &[
         place: BugLocation::Zab(Bug::StrandedEpoch),
     },
     KnownBug {
+        name: "hasty rounds",
+        what: "a server with another list wins and gives up in every round, so no election ends",
+        place: BugLocation::Zab(Bug::HastyRounds),
+    },
+    KnownBug {
         name: "hasty epochs",
         what: "a leader whose zxids run out begins the next epoch before a quorum has accepted it",
         place: BugLocation::Zab(Bug::HastyEpoch),
@@ -231,7 +236,10 @@ fn options(place: BugLocation, seed: u64) -> Options {
         },
         // Too rare for any options but those of the seed that found it.
         BugLocation::Zab(
-            Bug::UnknownFirstEnsemble | Bug::StrandedEpoch | Bug::ChangeBetweenEpochs,
+            Bug::UnknownFirstEnsemble
+            | Bug::StrandedEpoch
+            | Bug::HastyRounds
+            | Bug::ChangeBetweenEpochs,
         )
         | BugLocation::Truncations => Options::draw(seed),
         BugLocation::Zab(Bug::ForgottenFirewall) => Options {

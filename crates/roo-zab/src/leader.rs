@@ -30,6 +30,11 @@ use crate::server::{NextRole, Server};
 use crate::status::LinkStatus;
 use next_epoch::{Invitation, NextEpoch};
 
+/// A leader that is deserted again and again waits twice as long each time before the next round:
+/// up to this many doublings of `finalize_wait_ms`, or of the minimum if that is longer.
+const MAX_BACKOFF_DOUBLINGS: u32 = 5;
+const MIN_BACKOFF_MS: u64 = 50;
+
 /// What the leader waits for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum LeaderStage {
@@ -166,6 +171,8 @@ pub(crate) struct Leader {
     learners: BTreeMap<LinkId, LearnerLink>,
     /// Voters that have voted for another server since this one was elected.
     deserters: BTreeSet<ServerId>,
+    /// When this server starts a new election because of them, unless a quorum has connected.
+    gives_up_at: Option<Time>,
     /// Voters that claim to have accepted a later epoch: the times of the first and the last claim.
     insisting: BTreeMap<ServerId, (Time, Time)>,
     /// When this server stops leading unless the current stage is complete.
@@ -190,6 +197,7 @@ impl Leader {
             epoch: 0,
             learners: BTreeMap::new(),
             deserters: BTreeSet::new(),
+            gives_up_at: None,
             insisting: BTreeMap::new(),
             deadline: server.in_ticks(server.config.init_limit),
             ping_at: server.in_ms(ping_interval_ms(server)),
@@ -207,8 +215,14 @@ impl Leader {
         if self.stage == LeaderStage::Broadcasting {
             self.ping_at
         } else {
-            self.ping_at.min(self.deadline)
+            self.ping_at.min(self.stage_deadline())
         }
+    }
+
+    fn stage_deadline(&self) -> Time {
+        let is_waiting = self.stage == LeaderStage::AwaitEpochQuorum;
+        let earlier = self.gives_up_at.filter(|_| is_waiting);
+        earlier.map_or(self.deadline, |at| at.min(self.deadline))
     }
 
     pub(crate) fn on_accepted(
@@ -334,7 +348,7 @@ impl Leader {
         server: &mut Server,
         effects: &mut Vec<Effect>,
     ) -> NextRole {
-        if self.stage != LeaderStage::Broadcasting && self.deadline <= server.now {
+        if self.stage != LeaderStage::Broadcasting && self.stage_deadline() <= server.now {
             return if let LeaderStage::Retiring { successor } = self.stage {
                 NextRole::Join(successor)
             } else {
@@ -358,7 +372,7 @@ impl Leader {
         &mut self,
         from: ServerId,
         notification: &Notification,
-        server: &Server,
+        server: &mut Server,
     ) -> NextRole {
         if self.stage != LeaderStage::AwaitEpochQuorum {
             return NextRole::Stay;
@@ -373,11 +387,20 @@ impl Leader {
         }
         let may_come =
             |id: ServerId| !self.deserters.contains(&id) || self.has_learner(id, |_| true);
-        if server.membership.has_quorum(may_come) {
-            NextRole::Stay
-        } else {
-            NextRole::Look
+        if server.membership.has_quorum(may_come) || self.gives_up_at.is_some() {
+            return NextRole::Stay;
         }
+        let earlier = server.desertions;
+        server.desertions = earlier.saturating_add(1);
+        if earlier == 0 || server.rebreak.has(Bug::HastyRounds) {
+            return NextRole::Look;
+        }
+        // A server with another list can win every round, with the first vote of a server that
+        // can't lead. Each new round restarts the others' election, so they need time to finish.
+        let step_ms = server.config.finalize_wait_ms.max(MIN_BACKOFF_MS);
+        let wait_ms = step_ms.saturating_mul(1 << earlier.min(MAX_BACKOFF_DOUBLINGS));
+        self.gives_up_at = Some(server.in_ms(wait_ms));
+        NextRole::Stay
     }
 
     /// Closes all links because this server stops leading.

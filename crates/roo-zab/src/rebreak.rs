@@ -54,6 +54,8 @@ pub enum Bug {
     /// A leader without data rejects a server without data that has a later epoch, although that
     /// server can't be elected.
     StrandedEpoch,
+    /// An elected server whose voters turn to another one always starts the next round at once.
+    HastyRounds,
     /// A leader whose zxids run out begins the next epoch before a quorum has accepted it.
     HastyEpoch,
     /// A leader proposes another ensemble while it prepares the next epoch.

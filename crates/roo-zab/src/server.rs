@@ -46,6 +46,8 @@ pub(crate) struct Server {
     pub(crate) claimed_epoch: u32,
     /// How often this server has stepped down because of such a claim.
     pub(crate) yielded: u32,
+    /// How often this server has been elected and then deserted since it last served.
+    pub(crate) desertions: u32,
 }
 
 /// What happens to the current role after an event.

@@ -82,6 +82,7 @@ impl Zab {
                 recovered_epoch,
                 claimed_epoch: 0,
                 yielded: 0,
+                desertions: 0,
                 last_link: 0,
             },
             election: Election::new(),
@@ -419,7 +420,7 @@ impl Zab {
                 self.on_elected(elected, effects);
             }
             Machine::Leading(leader) => {
-                let next = leader.on_notification(from, &notification, &self.server);
+                let next = leader.on_notification(from, &notification, &mut self.server);
                 let state = PeerState::Leading;
                 self.election
                     .answer(from, notification, state, &self.server, effects);

@@ -316,6 +316,7 @@ impl Leader {
         }
         self.stage = LeaderStage::Broadcasting;
         server.vote.peer_epoch = self.epoch;
+        server.desertions = 0;
         server.log.commit(server.log.last());
         let in_history = server.log.deliver(effects);
         // NEWLEADER announced this ensemble, whether it came from a proposal or from votes.

@@ -345,6 +345,7 @@ impl Learner {
     fn on_up_to_date(&mut self, server: &mut Server, effects: &mut Vec<Effect>) -> NextRole {
         self.step = LearnerStage::Following;
         server.vote.peer_epoch = self.epoch;
+        server.desertions = 0;
         for proposal in core::mem::take(&mut self.unlogged) {
             server.append(proposal, effects);
         }

@@ -2,11 +2,12 @@
 
 use std::vec::Vec;
 
-use roo_proto::ids::{ServerId, Zxid};
+use roo_proto::ids::{ServerId, Time, Zxid};
 
-use super::harness::{World, config, ensemble};
-use crate::message::{LinkId, NO_VOTE};
-use crate::{Event, Role};
+use super::harness::{World, config, ensemble, notified, recovered, started};
+use crate::effect::LinkEffect;
+use crate::message::{LinkId, NO_VOTE, PeerState};
+use crate::{Effect, Event, Role};
 
 fn world(voters: &[i64]) -> World {
     World::started(config(NO_VOTE), voters, &[])
@@ -289,4 +290,30 @@ fn a_server_that_promised_a_later_epoch_observes_until_it_gets_a_vote() {
                 ..
             }
     ));
+}
+
+#[test]
+fn a_leader_that_is_deserted_again_lets_the_others_finish_their_round() {
+    let (mut zab, _) = started(config(ServerId(1)), recovered(ensemble(0, &[1, 2], &[])));
+    // The last round in which server 1 has asked for votes.
+    let mut round = 1;
+    let mut handle = |ms, event| {
+        let mut effects = Vec::new();
+        zab.handle(Time(ms), event, &mut effects);
+        for effect in effects {
+            if let Effect::Link(LinkEffect::Notify { notification, .. }) = effect {
+                round = notification.round.max(round);
+            }
+        }
+        round
+    };
+    let mut elect_and_desert = |round| {
+        handle(1, notified(2, PeerState::Looking, round, 1, 9));
+        handle(1, notified(2, PeerState::Looking, round, 3, 10))
+    };
+    assert_eq!(elect_and_desert(1), 2);
+    assert_eq!(elect_and_desert(2), 2);
+    // Twice `finalize_wait_ms`.
+    assert_eq!(handle(400, Event::DeadlineReached), 2);
+    assert_eq!(handle(401, Event::DeadlineReached), 3);
 }
