@@ -175,8 +175,19 @@ fn one_server_grows_to_three() {
 
 #[test]
 fn a_server_whose_only_snapshot_is_ahead_of_its_leader_gets_a_new_one() {
+    rejoin_an_earlier_leader(&list());
+}
+
+#[test]
+fn an_observer_without_a_log_that_is_ahead_of_its_leader_gets_a_new_snapshot() {
+    let list = list().replacen("participant", "observer", 1);
+    rejoin_an_earlier_leader(&format!("{list}syncEnabled=false\n"));
+}
+
+/// Server 1 copies its leader's data, and then joins a leader that lacks the end of it.
+fn rejoin_an_earlier_leader(list: &str) {
     let dir = tempfile::tempdir().unwrap();
-    let (one, list) = (dir.path().join("1"), list());
+    let one = dir.path().join("1");
     let serves = |server: &Server| {
         await_true("it serves", || says(server.address, "srvr", "Mode: "));
     };
@@ -191,7 +202,7 @@ fn a_server_whose_only_snapshot_is_ahead_of_its_leader_gets_a_new_one() {
         servers.iter().for_each(serves);
         servers
     };
-    let others = new_ensemble(&dir.path().join("later"), &list);
+    let others = new_ensemble(&dir.path().join("later"), list);
     write(&others[0], "/a");
     drop(others.map(Server::stop));
     let mut copy = Command::new("cp");
@@ -199,14 +210,14 @@ fn a_server_whose_only_snapshot_is_ahead_of_its_leader_gets_a_new_one() {
     output_of(&mut copy).unwrap();
     let others = start("later");
     write(&others[0], "/b");
-    prepare(&one, 1, &list);
+    prepare(&one, 1, list);
     let server = Server::of(&one);
     serves(&server);
     server.stop();
     drop(others.map(Server::stop));
     // The copies lack /b, like a leader that has never received it.
     for id in [2, 3] {
-        prepare(&dir.path().join(format!("earlier/{id}")), id, &list);
+        prepare(&dir.path().join(format!("earlier/{id}")), id, list);
     }
     let _others = start("earlier");
     let server = Server::of(&one);
