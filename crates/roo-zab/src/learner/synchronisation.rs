@@ -79,6 +79,7 @@ impl Learner {
         NextRole::Stay
     }
 
+    // Compat: C-232
     /// Reconnects to ask for a snapshot, because the history can't go back as far as the leader
     /// demands.
     pub(crate) fn on_truncation_failed(&mut self, server: &mut Server, effects: &mut Vec<Effect>) {
