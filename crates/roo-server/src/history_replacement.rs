@@ -1,6 +1,7 @@
 //! Truncates or replaces this server's history when the leader demands it (TRUNC, SNAP). The
 //! storage thread does this in order with its other work.
 
+use std::path::Path;
 use std::sync::Arc;
 use std::sync::mpsc::Receiver;
 
@@ -9,6 +10,7 @@ use roo_proto::ids::Zxid;
 use roo_replica::event::Event;
 use roo_replica::peer_message::SnapshotPart;
 use roo_state::state::State;
+use roo_store::disk::Disk;
 use roo_store::error::StoreError;
 use roo_store::file_name::list_logs;
 use roo_store::history_replacement;
@@ -97,9 +99,7 @@ impl HistoryReplacement {
         }
         let dirs: Vec<String> = made.iter().map(|dir| dir.display().to_string()).collect();
         tracing::warn!("{what} {}", dirs.join(" and "));
-        if let Err(error) = replaced_files.remove_older(self.shared.disk.as_ref()) {
-            tracing::warn!(%error, "cannot remove files that were put aside earlier");
-        }
+        remove_older(replaced_files, self.shared.disk.as_ref());
     }
 
     /// Truncates the log after `after`. If the state includes any of the removed transactions,
@@ -204,8 +204,8 @@ impl HistoryReplacement {
         history.gave_up_behind(None);
         self.log_replaced_files(
             &replaced,
-            "the leader's data has replaced this server's, which it may not have. To get the old \
-             data back, use a copy of this directory as version-2 of an empty dataDir:",
+            "the leader's data has replaced this server's, which is normal after a change of \
+             leader. If anything is missing, `roo restore` brings it back from the old files in",
         );
         let (mut installed, _) =
             loading::load_snapshot(disk.as_ref(), &file, &self.load_settings())?;
@@ -217,6 +217,19 @@ impl HistoryReplacement {
 
     fn zab(&self, event: roo_zab::Event) {
         self.shared.inbox.push(Input::Event(Event::Zab(event)));
+    }
+}
+
+/// Removes the oldest directories of replaced files if there are too many, and logs that.
+pub(crate) fn remove_older(replaced_files: &ReplacedFiles, disk: &dyn Disk) {
+    let log = |path: &Path| {
+        tracing::info!(
+            "removed {}, because only the newest are kept",
+            path.display()
+        );
+    };
+    if let Err(error) = replaced_files.remove_older(disk, log) {
+        tracing::warn!(%error, "cannot remove files that were put aside earlier");
     }
 }
 

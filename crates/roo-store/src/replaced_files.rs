@@ -291,11 +291,15 @@ impl ReplacedFiles {
     }
 
     /// Removes the oldest directories of this kind if there are too many or they take too much
-    /// space.
+    /// space, and tells `on_removed` about each.
     ///
     /// # Errors
     /// If a directory can't be removed. The others are removed anyway.
-    pub fn remove_older(&self, disk: &dyn Disk) -> Result<(), StoreError> {
+    pub fn remove_older(
+        &self,
+        disk: &dyn Disk,
+        mut on_removed: impl FnMut(&Path),
+    ) -> Result<(), StoreError> {
         let mut outcome = Ok(());
         for replaced_files in [&self.snapshots, &self.logs] {
             let (Some(target), Some(made)) = (&replaced_files.target, replaced_files.made()) else {
@@ -307,7 +311,8 @@ impl ReplacedFiles {
                 let files = disk.list(&path).unwrap_or_default();
                 bytes += files.iter().map(|file| file.len).sum::<u64>();
                 if index + 1 >= self.reason.limit() || bytes > OLDER_BYTES {
-                    outcome = outcome.and(remove_with_files(disk, &path));
+                    let removed = remove_with_files(disk, &path).map(|()| on_removed(&path));
+                    outcome = outcome.and(removed);
                 }
             }
         }

@@ -19,6 +19,7 @@ use thiserror::Error;
 use super::Admin;
 use super::java_text::stamp;
 use crate::disk_space::{self, snapshot_bytes};
+use crate::history_replacement::remove_older;
 use crate::limits;
 use crate::loading::{self, ReadSnapshot};
 use crate::server::load_settings;
@@ -128,9 +129,7 @@ impl Admin {
                 dir.display()
             );
         }
-        if let Err(error) = replaced.remove_older(disk) {
-            tracing::warn!(%error, "cannot remove files that were put aside earlier");
-        }
+        remove_older(&replaced, disk);
         Ok(())
     }
 }

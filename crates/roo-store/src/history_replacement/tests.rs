@@ -104,7 +104,7 @@ impl Server {
             MAX,
             &mut replaced_files,
         )?;
-        replaced_files.remove_older(&self.disk)
+        replaced_files.remove_older(&self.disk, |_| ())
     }
 
     fn install(&mut self, zxid: i64) -> Result<(), StoreError> {
@@ -114,7 +114,7 @@ impl Server {
         before_snapshot(&self.shared, &self.dir, log, zxid, MAX, &mut replaced_files)?;
         let path = writer.finish(Trailer::default())?.path;
         after_snapshot(&self.shared, &self.dir, log, &path, &mut replaced_files)?;
-        replaced_files.remove_older(&self.disk)
+        replaced_files.remove_older(&self.disk, |_| ())
     }
 }
 
@@ -381,12 +381,12 @@ fn a_few_directories_stay_and_the_oldest_goes() {
     let server = Server::open(SimDisk::new());
     for day in 1..=5 {
         let replaced_files = put_aside(&server, Reason::Replaced, &date(day), 100);
-        replaced_files.remove_older(&server.disk).unwrap();
+        replaced_files.remove_older(&server.disk, |_| ()).unwrap();
     }
     // Two directories made in the same second get different names, and each kind has its own limit.
     for _ in 0..2 {
         let replaced_files = put_aside(&server, Reason::Cut, &date(5), 100);
-        replaced_files.remove_older(&server.disk).unwrap();
+        replaced_files.remove_older(&server.disk, |_| ()).unwrap();
     }
     let expected = [
         "version-2.replaced-2026-12-03T100000Z",
@@ -421,7 +421,7 @@ fn directories_of_operators_stay_and_one_that_cannot_go_keeps_no_other() {
     }
     let replaced_files = put_aside(&server, Reason::Replaced, &date(5), 100);
     let error = replaced_files
-        .remove_older(&server.disk)
+        .remove_older(&server.disk, |_| ())
         .unwrap_err()
         .to_string();
     assert!(error.contains(&odd), "{error}");

@@ -83,7 +83,9 @@ fn data_that_may_belong_to_the_ensemble_is_replaced_and_backed_up() {
     fs::remove_file(one.join("data/roo.identity")).unwrap();
     let _others = new_ensemble(dir.path(), &list);
     prepare(&one, 1, &list);
-    // One more old copy than the server keeps; the oldest one cannot be deleted.
+    // Two more old copies than the server keeps; one of them cannot be deleted.
+    let oldest = "version-2.replaced-2000-01-01T000000Z";
+    fs::create_dir(one.join("data").join(oldest)).unwrap();
     for day in 1..=3 {
         let earlier = format!("data/version-2.replaced-2001-01-0{day}T000000Z/notes");
         fs::create_dir_all(one.join(earlier)).unwrap();
@@ -94,7 +96,9 @@ fn data_that_may_belong_to_the_ensemble_is_replaced_and_backed_up() {
     });
     assert!(!has(&server, "/a"));
     let ended = server.stop();
-    assert!(ended.err.contains("To get the old data back"), "{ended:?}");
+    assert!(ended.err.contains("from the old files in"), "{ended:?}");
+    let removal = format!("{oldest}, because only the newest are kept");
+    assert!(ended.err.contains(&removal), "{ended:?}");
     let earlier = "cannot remove files that were put aside earlier";
     assert!(ended.err.contains(earlier), "{ended:?}");
     let identity = fs::read_to_string(one.join("data/roo.identity")).unwrap();
@@ -105,7 +109,7 @@ fn data_that_may_belong_to_the_ensemble_is_replaced_and_backed_up() {
         name.starts_with("version-2.replaced-202")
     });
     let kept = kept.next().unwrap();
-    // Restore the old data as the message explains.
+    // A server starts from the old data.
     let again = dir.path().join("again");
     fs::create_dir_all(again.join("data")).unwrap();
     fs::rename(kept, again.join("data/version-2")).unwrap();
@@ -224,7 +228,7 @@ fn rejoin_an_earlier_leader(list: &str) {
     serves(&server);
     assert!(has(&server, "/a") && !has(&server, "/b"));
     let ended = server.stop();
-    for words in ["this server needs a snapshot", "To get the old data back"] {
+    for words in ["this server needs a snapshot", "from the old files in"] {
         assert!(ended.err.contains(words), "{}", ended.err);
     }
 }
