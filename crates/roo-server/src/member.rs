@@ -143,7 +143,7 @@ fn warn_of_lists(configured: &str, in_force: &Ensemble) {
         in_force = %names(in_force),
         "the configuration lists other servers, addresses, roles or weights than the ensemble in \
          force; the change takes effect when most servers of both lists have restarted with the \
-         new one"
+         new one. If they already have, and this server was removed, stop it"
     );
 }
 

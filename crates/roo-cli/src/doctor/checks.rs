@@ -270,7 +270,8 @@ fn of_peers(name: &str, status: &ServerStatus, all: &Ensemble, findings: &mut Ve
         findings.push(warning(
             format!("server {name} has other servers in zoo.cfg than are in use: {difference}"),
             "a change of the ensemble isn't complete, or the file is out of date",
-            "write the same server.N lines on every server, and restart them one by one",
+            "write the same server.N lines on every server, and restart them one by one; if this \
+             server was removed, just stop it",
         ));
     }
 }
