@@ -117,11 +117,21 @@ fn tell(plan: &Plan) -> Result<(), Failure> {
     if plan.steps.is_empty() {
         return terminal::print("nothing to restore");
     }
+    let changes = match plan.changes.len() {
+        1 => "this change".to_owned(),
+        count => format!("these {count} changes"),
+    };
     terminal::print(format_args!(
-        "nothing was changed yet; to make these {} changes, use --apply={} instead of --dry-run",
-        plan.changes.len(),
+        "nothing was changed yet; to make {changes}, use --apply={} instead of --dry-run",
         plan.id()
     ))
+}
+
+fn made(changes: usize) -> String {
+    match changes {
+        1 => "1 change was made".to_owned(),
+        _ => format!("{changes} changes were made"),
+    }
 }
 
 /// Reads the running ensemble, and compares.
@@ -147,7 +157,7 @@ async fn apply(
     let mut done = 0;
     for _ in 0..ROUNDS_MAX {
         let Err((path, error)) = carry_out(client, &plan, &mut done).await else {
-            return terminal::print(format_args!("restored {top}: {done} changes were made"));
+            return terminal::print(format_args!("restored {top}: {}", made(done)));
         };
         if !is_race(&error) {
             let failure = refused(&error, &path);
@@ -156,8 +166,8 @@ async fn apply(
                 exit => exit,
             };
             let text = format!(
-                "{done} changes were made, then it failed: {failure}; run the command again to \
-                 continue"
+                "{}, then it failed: {failure}; run the command again to continue",
+                made(done)
             );
             return Err(Failure::new(exit, text));
         }
@@ -170,8 +180,9 @@ async fn apply(
     Err(Failure::new(
         Exit::HalfDone,
         format!(
-            "{done} changes were made, but others kept changing {top} during {ROUNDS_MAX} attempts; \
-             run the command again to continue"
+            "{}, but others kept changing {top} during {ROUNDS_MAX} attempts; run the command \
+             again to continue",
+            made(done)
         ),
     ))
 }
