@@ -326,6 +326,9 @@ impl World {
     fn connected(&mut self, at: usize, session: SessionId, password: Vec<u8>) {
         let client = &mut self.clients[at];
         if session == SessionId(0) {
+            if let Some(known) = client.conn.and_then(|conn| self.conns.get(&conn)) {
+                self.oracle.sessions.denial_arrived(known.presented);
+            }
             client.session = session;
             client.password = Vec::new();
             client.watches.clear();

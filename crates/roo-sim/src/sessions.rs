@@ -89,15 +89,20 @@ impl Sessions {
         }
     }
 
-    /// Records that a server told a client that its session has ended.
-    pub fn denied(&mut self, session: SessionId, place: ServerLife) -> Result<(), String> {
+    /// Checks that a server may answer that a session has ended.
+    pub fn denied(&self, session: SessionId, place: ServerLife) -> Result<(), String> {
         if place.is_read_only && self.only_at(session).is_none() {
             return Err(format!(
                 "session {session} is told at {place:?}, which has no leader, that it has ended"
             ));
         }
-        self.denied.insert(session);
         Ok(())
+    }
+
+    /// Records that a client has received that answer. If it's lost, the client keeps using the
+    /// session, and a crash may undo the end.
+    pub fn denial_arrived(&mut self, session: SessionId) {
+        self.denied.insert(session);
     }
 
     /// Sessions that haven't ended although a client was told so.
@@ -251,6 +256,8 @@ mod tests {
     fn fires_when_a_live_session_was_reported_expired() {
         let mut sessions = made_global(Sessions::default());
         sessions.denied(S, place(0, false)).unwrap();
+        assert_eq!(sessions.wrongly_denied(|_| false).next(), None);
+        sessions.denial_arrived(S);
         assert_eq!(sessions.wrongly_denied(|_| false).next(), Some(S));
         assert_eq!(sessions.wrongly_denied(|_| true).next(), None);
     }
