@@ -68,9 +68,12 @@ pub(super) fn counting(scene: &Scene<'_>) -> Result<String> {
     ))
 }
 
-/// getEphemerals for a session with many ephemeral nodes and a prefix that matches none; then the
-/// session is closed.
+/// getEphemerals for a session with many ephemeral nodes and a prefix that matches none; then
+/// another session with ephemeral nodes is closed.
 pub(super) fn ephemerals(scene: &Scene<'_>) -> Result<String> {
+    // The end of a session is one transaction, so everybody waits for it. With all `MANY` nodes,
+    // a debug build needs about as long as the bystander may wait.
+    const ENDED: usize = MANY / 4;
     let mut client = Client::connect(scene.address, &patient())?;
     client.create("/sessions", b"")?;
     fill(&mut client, "/sessions", MANY, 1)?;
@@ -83,10 +86,13 @@ pub(super) fn ephemerals(scene: &Scene<'_>) -> Result<String> {
         0,
     )?;
     let searched = began.elapsed();
+    let mut other = Client::connect(scene.address, &patient())?;
+    other.create("/ending", b"")?;
+    fill(&mut other, "/ending", ENDED, 1)?;
     let began = Instant::now();
-    client.ask(1, -11, &[])?;
+    other.ask(1, -11, &[])?;
     Ok(format!(
-        "{MANY} ephemerals searched {SEARCHES} times in {searched:.1?}, ended in {:.1?}",
+        "{MANY} ephemerals searched {SEARCHES} times in {searched:.1?}, {ENDED} ended in {:.1?}",
         began.elapsed()
     ))
 }
