@@ -151,6 +151,11 @@ pub const BUGS: &[KnownBug] = &[
         place: BugLocation::Zab(Bug::HastyRounds),
     },
     KnownBug {
+        name: "hasty transfers",
+        what: "a server that isn't a voter yet is made leader, fails, and is ahead of every candidate",
+        place: BugLocation::Zab(Bug::HastyTransfer),
+    },
+    KnownBug {
         name: "hasty epochs",
         what: "a leader whose zxids run out begins the next epoch before a quorum has accepted it",
         place: BugLocation::Zab(Bug::HastyEpoch),
@@ -239,6 +244,7 @@ fn options(place: BugLocation, seed: u64) -> Options {
             Bug::UnknownFirstEnsemble
             | Bug::StrandedEpoch
             | Bug::HastyRounds
+            | Bug::HastyTransfer
             | Bug::ChangeBetweenEpochs,
         )
         | BugLocation::Truncations => Options::draw(seed),

@@ -62,7 +62,7 @@ pub enum Event {
     /// The leader's replica needs confirmation that this server still leads.
     ConfirmLeadership,
     /// An operator wants another server to lead, for example before this one is restarted. Ignored
-    /// unless this server leads and `to` is a synchronised voter.
+    /// unless this server leads and `to` is a synchronised voter that could be elected.
     TransferLeadership { to: ServerId },
     /// The time from [`crate::Zab::next_deadline`] has come.
     DeadlineReached,

@@ -45,6 +45,7 @@ pub use config::{Config, Listed, Recovered};
 pub use effect::{Effect, Role};
 pub use event::Event;
 pub use message::{Message, Notification, Proposal};
+pub use quorum::weight;
 pub use status::Status;
 pub use zab::Zab;
 

@@ -21,7 +21,8 @@ pub(crate) fn is_quorum(ensemble: &Ensemble, has: impl Fn(ServerId) -> bool) -> 
 }
 
 /// The weight of a server's vote. A server with weight 0 can't become leader.
-pub(crate) fn weight(ensemble: &Ensemble, id: ServerId) -> u64 {
+#[must_use]
+pub fn weight(ensemble: &Ensemble, id: ServerId) -> u64 {
     if !ensemble.is_voter(id) {
         return 0;
     }

@@ -56,6 +56,8 @@ pub enum Bug {
     StrandedEpoch,
     /// An elected server whose voters turn to another one always starts the next round at once.
     HastyRounds,
+    /// A leader hands over to a server that only votes in the proposed ensemble.
+    HastyTransfer,
     /// A leader whose zxids run out begins the next epoch before a quorum has accepted it.
     HastyEpoch,
     /// A leader proposes another ensemble while it prepares the next epoch.

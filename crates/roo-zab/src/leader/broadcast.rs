@@ -11,6 +11,7 @@ use super::{Leader, LeaderStage, LearnerLink, LearnerStep};
 use crate::effect::{CloseReason, Effect, Role};
 use crate::message::{LinkId, Message, Proposal};
 use crate::quorum::is_quorum;
+use crate::rebreak::Bug;
 use crate::server::{NextRole, Server};
 
 /// How long the learners have to leave a leader that transfers its leadership.
@@ -181,8 +182,12 @@ impl Leader {
         server: &mut Server,
         effects: &mut Vec<Effect>,
     ) {
+        // A server that can't be elected must not begin an epoch: if it failed halfway, it could be
+        // ahead of every candidate.
+        let may_lead = server.membership.may_lead(to)
+            || (server.rebreak.has(Bug::HastyTransfer) && server.membership.is_voter(to));
         if self.stage != LeaderStage::Broadcasting
-            || !server.membership.is_voter(to)
+            || !may_lead
             || !self.has_learner(to, LearnerLink::follows)
         {
             return;

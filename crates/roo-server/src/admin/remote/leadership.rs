@@ -30,8 +30,9 @@ pub(super) fn transfer(context: &mut Context, call: &Call) -> Result<Answer, Str
         ));
     }
     let ensemble = admin.shared.ensemble.current.lock().clone();
-    let can_lead =
-        |link: &&LinkStatus| link.synced && !link.observer && ensemble.is_voter(link.peer);
+    let can_lead = |link: &&LinkStatus| {
+        link.synced && !link.observer && roo_zab::weight(&ensemble, link.peer) > 0
+    };
     let candidates = zab.links.iter().filter(can_lead);
     let to = match call.arguments.get("to") {
         None => candidates
