@@ -204,7 +204,7 @@ impl HistoryReplacement {
         history.gave_up_behind(None);
         self.log_replaced_files(
             &replaced,
-            "the leader's data has replaced this server's, which is normal after a change of \
+            "the leader's data has replaced this server's, which can happen after a change of \
              leader. If anything is missing, `roo restore` brings it back from the old files in",
         );
         let (mut installed, _) =
