@@ -11,7 +11,8 @@ use anyhow::{Context, Result, ensure};
 use roo_testkit::ensemble::Ensemble;
 use roo_testkit::servers::{Kind, free_ports, root};
 
-/// Metrics that have another meaning, or none, in RooKeeper: see docs/metrics.md.
+/// Metrics that have another meaning, or none, in RooKeeper: see
+/// docs/book/src/reference/metrics.md.
 const OTHER_METRICS: &[&str] = &[
     // This includes the servers in /zookeeper/config, whose ports have four or five digits.
     "approximate_data_size",
@@ -166,7 +167,7 @@ fn unmeant(report: &str) -> Vec<String> {
     found
 }
 
-/// Whether docs/compat.md explains this difference.
+/// Whether docs/book/src/reference/differences.md explains this difference.
 fn is_meant(file: &str, line: &str, block: &[&str]) -> bool {
     let Some((sign, text)) = line.split_once(' ') else {
         return false;

@@ -55,7 +55,7 @@ pub(crate) struct BenchArgs {
     /// Measure only curves or parts of the model whose name contains this text
     #[arg(long, value_name = "NAME", requires = "curves")]
     only: Option<String>,
-    /// Write tables and pictures into docs/performance.md and docs/performance/
+    /// Write tables and pictures into docs/internals/benchmarks.md and docs/internals/benchmarks/
     #[arg(long)]
     write: bool,
     /// Number of times that each server is started and measured [default: 3, 2 with --quick, 1 for curves]

@@ -7,7 +7,6 @@ use std::path::{Component, Path, PathBuf};
 
 use anyhow::{Context, Result};
 
-use crate::book::whole_page;
 use crate::root;
 
 /// The directory with the book's pages.
@@ -19,12 +18,11 @@ pub(crate) fn check(files: &[String], errors: &mut Vec<String>) -> Result<()> {
     for name in files.iter().filter(|name| name.ends_with(".md")) {
         let text = read(name)?;
         check_links(name, &text, errors);
-        if name.starts_with(BOOK)
-            || ["ARCHITECTURE.md", "docs/security.md"].contains(&name.as_str())
-        {
+        if name.starts_with(BOOK) || name == "ARCHITECTURE.md" {
             check_names(name, &text, errors);
         }
     }
+    check_places(files, errors);
     let pages: Vec<&str> = files
         .iter()
         .filter_map(|name| name.strip_prefix(BOOK)?.strip_prefix('/'))
@@ -35,10 +33,21 @@ pub(crate) fn check(files: &[String], errors: &mut Vec<String>) -> Result<()> {
     Ok(())
 }
 
+/// Checks that docs/ contains only its index, the book and the pages for contributors.
+fn check_places(files: &[String], errors: &mut Vec<String>) {
+    for name in files.iter().filter_map(|name| name.strip_prefix("docs/")) {
+        if name != "README.md" && !name.starts_with("book/") && !name.starts_with("internals/") {
+            errors.push(format!(
+                "docs/{name}: move it to {BOOK} if it's for users, otherwise to docs/internals"
+            ));
+        }
+    }
+}
+
 /// Checks that every link within the repository leads to an existing file and heading.
 fn check_links(name: &str, text: &str, errors: &mut Vec<String>) {
     let dir = Path::new(name).parent().unwrap_or(Path::new(""));
-    for (line, link) in links(&whole_page(Path::new(name), text)) {
+    for (line, link) in links(text) {
         if link.contains("://") || link.starts_with("mailto:") {
             continue;
         }
@@ -57,7 +66,6 @@ fn check_links(name: &str, text: &str, errors: &mut Vec<String>) {
             errors.push(format!("{name}:{line}: there is no {shown}"));
         } else if !anchor.is_empty() {
             let page = fs::read_to_string(root().join(&target)).unwrap_or_default();
-            let page = whole_page(&target, &page);
             if !anchors(&page).contains(anchor) {
                 errors.push(format!(
                     "{name}:{line}: {shown} has no heading for #{anchor}"
@@ -251,6 +259,14 @@ mod tests {
         check_step(english, "# A\n```\nroo ls /\n```\n# B\n", &mut errors);
         check_step(english, "# A\n## B\n", &mut errors);
         assert_eq!(errors.len(), 3, "{errors:?}");
+    }
+
+    #[test]
+    fn pages_outside_the_two_folders_are_found() {
+        let files = ["docs/README.md", "docs/internals/a.md", "docs/b.md"].map(String::from);
+        let mut errors = Vec::new();
+        check_places(&files, &mut errors);
+        assert_eq!(errors.len(), 1, "{errors:?}");
     }
 
     #[test]

@@ -30,7 +30,7 @@ const HELP: &str = "cargo xtask COMMAND
                            test an ensemble of real processes with faults (docs/internals/chaos.md)
   book [--only PAGE]       build the book into target/book and run its examples
   bench [--quick] [--rows ROW,...] [--rounds N] [--curves] [--write]
-                           compare the performance with Apache ZooKeeper's (docs/performance.md)
+                           compare the performance with Apache ZooKeeper's (docs/internals/benchmarks.md)
   release [--program FILE] [--check]
                            build the packages into target/release-files (docs/internals/release.md)
   instructions [--update]  count the instructions per request, and compare with earlier counts

@@ -396,12 +396,15 @@ fn check_limits(limits: &str, counters: &str, errors: &mut Vec<String>) {
     }
 }
 
+/// The page that lists the deliberate differences from Apache ZooKeeper.
+const DIFFERENCES: &str = "docs/book/src/reference/differences.md";
+
 fn check_documents(files: &[String], errors: &mut Vec<String>) -> Result<()> {
     let read = |name: &str| fs::read_to_string(root().join(name)).unwrap_or_default();
     let (readme, architecture, compat) = (
         read("README.md"),
         read("ARCHITECTURE.md"),
-        read("docs/compat.md"),
+        read(DIFFERENCES),
     );
     for entry in fs::read_dir(root().join("crates"))? {
         let name = entry?.file_name().to_string_lossy().into_owned();
@@ -419,7 +422,7 @@ fn check_documents(files: &[String], errors: &mut Vec<String>) -> Result<()> {
     for row in compat.lines().filter(|line| line.starts_with("| C-")) {
         let id = row.split_whitespace().nth(1).unwrap_or_default();
         if !differences.insert(id) {
-            errors.push(format!("docs/compat.md has two rows {id}"));
+            errors.push(format!("{DIFFERENCES} has two rows {id}"));
         }
     }
     for name in files.iter().filter(|name| name.ends_with(".rs")) {
@@ -433,9 +436,7 @@ fn check_documents(files: &[String], errors: &mut Vec<String>) -> Result<()> {
             let id = rest.split_whitespace().next().unwrap_or_default();
             if name != "xtask/src/tidy.rs" && !compat.contains(&format!("| {id} |")) {
                 let at = at + 1;
-                errors.push(format!(
-                    "{name}:{at}: {id:?} is not a row of docs/compat.md"
-                ));
+                errors.push(format!("{name}:{at}: {id:?} is not a row of {DIFFERENCES}"));
             }
         }
     }

@@ -35,7 +35,8 @@ use signals::Configured;
 
 Every key of zoo.cfg can also be set by -Dzookeeper.KEY=VALUE, or by an environment variable: ROO_ \
 and the key in upper snake case, such as ROO_SNAP_COUNT for snapCount. Arguments take precedence \
-over variables, and variables over the file. docs/configuration.md lists all keys.
+over variables, and variables over the file. The book lists all keys in \
+docs/book/src/reference/configuration.md.
 
 Exit codes:
   0   stopped by a signal, or configuration and data are valid

@@ -6,7 +6,7 @@
 //! reused for another stream or server, or reflected back.
 //!
 //! The secret can be introduced one server at a time. A server that has proved it once must always
-//! prove it, and after all members have, every server must. docs/adr/0026 has the reasons.
+//! prove it, and after all members have, every server must. ADR 0026 has the reasons.
 
 use std::collections::BTreeSet;
 use std::fmt;

@@ -1,6 +1,6 @@
 //! Tests two shells, Apache's zkCli and ours: each runs a script and single commands against each
-//! server. The output must be the same as that of zkCli with Apache ZooKeeper. docs/shell.md lists
-//! the deliberate differences; [`normalise`] removes them.
+//! server. The output must be the same as that of zkCli with Apache ZooKeeper.
+//! docs/book/src/reference/shell.md lists the deliberate differences; [`normalise`] removes them.
 
 use std::collections::BTreeSet;
 use std::fs::{self, File};

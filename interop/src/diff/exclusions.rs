@@ -1,5 +1,5 @@
 //! The requests that the differential test deliberately leaves out. The numbers in brackets are
-//! those of docs/compat.md.
+//! those of docs/book/src/reference/differences.md.
 
 use anyhow::Result;
 

@@ -1,4 +1,4 @@
-//! Updates docs/performance.md and its charts with the results of a run (`--write`). Only the parts
+//! Updates docs/internals/benchmarks.md and its charts with the results of a run (`--write`). Only the parts
 //! between markers are replaced, so the other text stays.
 
 use std::fs;
@@ -12,8 +12,8 @@ use super::table::number;
 use super::{BenchArgs, Run, machine, table};
 use roo_testkit::servers::root;
 
-const PAGE: &str = "docs/performance.md";
-const PICTURES: &str = "docs/performance";
+const PAGE: &str = "docs/internals/benchmarks.md";
+const PICTURES: &str = "docs/internals/benchmarks";
 const END: &str = "<!-- bench: end -->";
 
 /// The circumstances of a run, one sentence per line.

@@ -1,5 +1,5 @@
 //! All configuration keys, including those without effect, and the page that documents them,
-//! docs/configuration.md.
+//! docs/book/src/reference/configuration.md.
 
 pub mod security;
 
@@ -263,7 +263,7 @@ pub fn variable(name: &str) -> String {
     out
 }
 
-/// Generates docs/configuration.md.
+/// Generates docs/book/src/reference/configuration.md.
 #[must_use]
 pub fn page() -> String {
     let mut page = String::from(HEAD);
@@ -425,7 +425,10 @@ mod tests {
 
     #[test]
     fn the_page_is_up_to_date() {
-        let path = concat!(env!("CARGO_MANIFEST_DIR"), "/../../docs/configuration.md");
+        let path = concat!(
+            env!("CARGO_MANIFEST_DIR"),
+            "/../../docs/book/src/reference/configuration.md"
+        );
         if std::env::var_os("UPDATE_EXPECT").is_some() {
             std::fs::write(path, page()).unwrap();
         }

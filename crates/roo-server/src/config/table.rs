@@ -184,7 +184,7 @@ impl Values {
 ///     started: bool = false,
 /// }
 /// keys {
-///     /// What the key does, as shown in docs/configuration.md.
+///     /// What the key does, as shown in docs/book/src/reference/configuration.md.
 ///     "snapCount" => snap_count: u64 = 100000, within(2..);
 ///     /// A key that is read by other code.
 ///     "server.N", "none";

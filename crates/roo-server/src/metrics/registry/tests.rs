@@ -134,7 +134,7 @@ They are always 0 or empty, so that tools find the names that they expect:
 
 ";
 
-/// Generates docs/metrics.md.
+/// Generates docs/book/src/reference/metrics.md.
 fn page() -> String {
     let unused: BTreeSet<&str> = unused::UNUSED.iter().map(|metric| metric.name).collect();
     let settings = MetricsSettings::default();
@@ -168,7 +168,10 @@ fn page() -> String {
 
 #[test]
 fn the_page_is_up_to_date() {
-    let path = concat!(env!("CARGO_MANIFEST_DIR"), "/../../docs/metrics.md");
+    let path = concat!(
+        env!("CARGO_MANIFEST_DIR"),
+        "/../../docs/book/src/reference/metrics.md"
+    );
     if std::env::var_os("UPDATE_EXPECT").is_some() {
         fs::write(path, page()).unwrap();
     }
