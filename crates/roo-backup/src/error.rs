@@ -1,5 +1,6 @@
 //! The errors of backups; each is one clear line for the operator.
 
+use roo_proto::feature::MissingFeature;
 use roo_store::error::StoreError;
 use thiserror::Error;
 use tokio::task::JoinError;
@@ -16,6 +17,9 @@ pub enum BackupError {
         /// What is wrong, and what is allowed.
         problem: String,
     },
+    /// The location is in object storage, which this build can't use.
+    #[error("{0} {missing}", missing = MissingFeature::Cloud)]
+    NoCloud(String),
     /// The file with credentials can't be used.
     #[error("cannot use the credentials in {file}: {problem}")]
     Credentials {

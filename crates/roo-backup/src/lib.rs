@@ -8,7 +8,7 @@
 //! - [`object`][]: the two kinds of objects, whose names say everything about them
 //! - [`location`][]: where a backup is, and the credentials for it
 //! - [`store`][]: uploading, listing, downloading and deleting objects; [`directory`]: writing them
-//!   to a directory
+//!   to a directory; `cloud`: connecting to object storage, with the feature of that name
 //! - [`catalogue`][]: what a backup contains
 //! - [`moment`][]: what to restore; [`plan`]: the objects that are needed for it
 //! - [`mod@write`]: writing a data directory from a plan
@@ -17,6 +17,8 @@
 //! - [`error`][]: the errors
 
 pub mod catalogue;
+#[cfg(feature = "cloud")]
+mod cloud;
 pub mod directory;
 pub mod error;
 pub mod location;

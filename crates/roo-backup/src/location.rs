@@ -84,6 +84,12 @@ impl Location {
             prefix: prefix.trim_matches('/').to_owned(),
         })
     }
+
+    /// Whether this build can use the location: buckets need the feature `cloud`.
+    #[must_use]
+    pub const fn is_supported(&self) -> bool {
+        cfg!(feature = "cloud") || matches!(self, Self::Directory(_))
+    }
 }
 
 impl fmt::Display for Location {
@@ -166,12 +172,14 @@ impl Credentials {
         self
     }
 
-    pub(crate) fn get(&self, name: &str) -> Option<&str> {
+    /// The value of a variable.
+    #[must_use]
+    pub fn get(&self, name: &str) -> Option<&str> {
         self.0.get(name).map(String::as_str)
     }
 
     /// The variables in lower case, as `object_store` expects them.
-    pub(crate) fn options(&self) -> impl Iterator<Item = (String, &str)> {
+    pub fn options(&self) -> impl Iterator<Item = (String, &str)> {
         let options = self.0.iter();
         options.map(|(name, value)| (name.to_ascii_lowercase(), value.as_str()))
     }

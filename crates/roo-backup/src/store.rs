@@ -8,15 +8,11 @@ use std::io;
 use std::iter;
 use std::path::{Path as FilePath, PathBuf};
 use std::sync::Arc;
-use std::time::Duration;
 
 use futures_util::{StreamExt, TryStreamExt, stream};
-use object_store::aws::AmazonS3Builder;
-use object_store::azure::MicrosoftAzureBuilder;
-use object_store::gcp::GoogleCloudStorageBuilder;
 use object_store::local::LocalFileSystem;
 use object_store::path::Path;
-use object_store::{ObjectMeta, ObjectStore, ObjectStoreExt, RetryConfig};
+use object_store::{ObjectMeta, ObjectStore, ObjectStoreExt};
 use roo_proto::ids::Zxid;
 use roo_store::disk::{Disk, DiskFile, OpenMode, OsDisk, read_full_at};
 use roo_store::error::IoContext;
@@ -25,18 +21,13 @@ use tokio::task::spawn_blocking;
 use crate::catalogue::{Catalogue, History};
 use crate::directory::Directory;
 use crate::error::BackupError;
-use crate::location::{Cloud, Credentials, Location};
+use crate::location::{Credentials, Location};
 use crate::object::{Digest, Hasher, LOGS, SNAPSHOTS, Segment, Snapshot};
 
 /// Larger objects are uploaded and downloaded in parts of this size. No more of one is in memory.
 const PART: usize = 8 << 20;
 /// S3 accepts 10,000 parts.
 const MAX_PARTS: u64 = 9_000;
-/// How long one request may take. Slow links need a while for a part.
-const TIMEOUT: &str = "120s";
-/// How long a failed request is repeated. Servers try again anyway.
-const RETRY: Duration = Duration::from_secs(30);
-const RETRIES: usize = 4;
 
 /// A backup.
 #[derive(Clone, Debug)]
@@ -53,7 +44,9 @@ impl Store {
     /// Opens a backup for reading. Doesn't connect to it yet.
     ///
     /// # Errors
-    /// If the directory doesn't exist, or a credential is invalid.
+    /// If the directory doesn't exist, a credential is invalid, or a bucket needs the feature
+    /// `cloud`.
+    #[cfg_attr(not(feature = "cloud"), expect(unused_variables))]
     pub fn open(location: &Location, credentials: &Credentials) -> Result<Self, BackupError> {
         let place = location.to_string();
         let failed = failed("open", &place);
@@ -66,14 +59,17 @@ impl Store {
                     ..Self::new(Arc::new(objects), "", &place)
                 })
             }
+            #[cfg(feature = "cloud")]
             Location::Bucket {
                 cloud,
                 bucket,
                 prefix,
             } => {
-                let objects = connect(*cloud, bucket, credentials).map_err(failed)?;
+                let objects = crate::cloud::connect(*cloud, bucket, credentials).map_err(failed)?;
                 Ok(Self::new(objects, prefix, &place))
             }
+            #[cfg(not(feature = "cloud"))]
+            Location::Bucket { .. } => Err(BackupError::NoCloud(place.clone())),
         }
     }
 
@@ -395,46 +391,6 @@ fn failed(action: &'static str, place: &str) -> impl Fn(object_store::Error) -> 
 
 fn segment(object: &ObjectMeta) -> Option<Segment> {
     Segment::parse(object.location.filename()?, object.size)
-}
-
-/// Connects to a cloud. Variables that it doesn't know are ignored.
-fn connect(
-    cloud: Cloud,
-    bucket: &str,
-    credentials: &Credentials,
-) -> object_store::Result<Arc<dyn ObjectStore>> {
-    let retry = RetryConfig {
-        max_retries: RETRIES,
-        retry_timeout: RETRY,
-        ..RetryConfig::default()
-    };
-    /// The three builders have the same methods but no common trait.
-    macro_rules! build {
-        ($builder:ty, $more:expr) => {{
-            let options = [("timeout".to_owned(), TIMEOUT)].into_iter();
-            let options = options.chain($more).chain(credentials.options());
-            let builder = <$builder>::new().with_url(bucket).with_retry(retry);
-            let with = |builder: $builder, (name, value): (String, &str)| match name.parse() {
-                Ok(key) => builder.with_config(key, value),
-                Err(_) => builder,
-            };
-            Arc::new(options.fold(builder, with).build()?)
-        }};
-    }
-    Ok(match cloud {
-        Cloud::Amazon => {
-            let endpoint = credentials.get("AWS_ENDPOINT_URL_S3");
-            let endpoint = endpoint.or_else(|| credentials.get("AWS_ENDPOINT_URL"));
-            let endpoint = endpoint.or_else(|| credentials.get("AWS_ENDPOINT"));
-            // An operator who writes http:// wants it.
-            let is_plain = endpoint.is_some_and(|endpoint| endpoint.starts_with("http://"));
-            let allow = is_plain.then(|| ("aws_allow_http".to_owned(), "true"));
-            let endpoint = endpoint.map(|endpoint| ("aws_endpoint".to_owned(), endpoint));
-            build!(AmazonS3Builder, allow.into_iter().chain(endpoint))
-        }
-        Cloud::Google => build!(GoogleCloudStorageBuilder, None),
-        Cloud::Azure => build!(MicrosoftAzureBuilder, None),
-    })
 }
 
 /// A file to upload.

@@ -8,6 +8,7 @@ use std::time::Duration;
 use clap::Args;
 use roo_client::hosts::{self, Servers};
 use roo_client::{Client, Error, ErrorKind, Options};
+use roo_proto::feature::MissingFeature;
 
 use crate::terminal;
 pub(crate) use security::SecurityArguments;
@@ -130,6 +131,7 @@ impl ConnectArguments {
     /// connection string is invalid.
     pub(crate) async fn connect(&self) -> Result<Client, Failure> {
         let servers = self.checked()?;
+        self.require_feature(&servers)?;
         let options = Options {
             name_server: name_server()?,
             ..self.options()?
@@ -137,6 +139,21 @@ impl ConnectArguments {
         Client::connect(&servers, options)
             .await
             .map_err(|error| self.unconnected(&error, &servers))
+    }
+
+    /// Refuses `dns-srv://` in a build that can't look up such names.
+    fn require_feature(&self, servers: &str) -> Result<(), Failure> {
+        let is_srv = hosts::parse(servers).is_ok_and(|it| matches!(it.servers, Servers::DnsSrv(_)));
+        if !is_srv || cfg!(feature = "dns-srv") {
+            return Ok(());
+        }
+        let variable = if self.server.is_none() {
+            "ROO_SERVERS="
+        } else {
+            ""
+        };
+        let missing = MissingFeature::DnsSrv;
+        Err(Failure::usage(format!("{variable}{servers} {missing}")))
     }
 
     /// Opens a session for `work`, and closes it afterwards.

@@ -15,6 +15,7 @@
 //! - [`quorum`][]: what the servers of an Apache ensemble send to each other
 //! - [`properties`][]: the syntax of configuration files
 //! - [`chunk_pool`][]: memory for short-lived buffers
+//! - [`feature`][]: the error for an optional part that a build doesn't have
 
 #![warn(missing_docs)]
 #![no_std]
@@ -31,6 +32,7 @@ pub mod chunk_pool;
 pub mod connect;
 pub mod ensemble;
 pub mod error_code;
+pub mod feature;
 pub mod frame;
 pub mod ids;
 pub mod jute;

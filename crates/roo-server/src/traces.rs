@@ -3,17 +3,11 @@
 //! A few writes at a time are followed through the threads of the server. Without any, each step
 //! only checks a counter; without a collector in the configuration, not even that.
 
+use std::io;
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 use std::sync::mpsc::{self, Receiver, SyncSender};
 use std::thread::JoinHandle;
-use std::time::{Duration, SystemTime, UNIX_EPOCH};
-use std::{io, mem};
 
-use opentelemetry::trace::{SpanKind, TraceContextExt as _, Tracer as _, TracerProvider as _};
-use opentelemetry::{Context, KeyValue};
-use opentelemetry_otlp::{SpanExporter, WithExportConfig as _};
-use opentelemetry_sdk::Resource;
-use opentelemetry_sdk::trace::{SdkTracer, SdkTracerProvider};
 use parking_lot::Mutex;
 use roo_proto::ids::{SessionId, Zxid};
 use roo_proto::jute::Reader;
@@ -23,6 +17,31 @@ use crate::clock::Clock;
 use crate::config::traces::TraceSettings;
 use crate::limits;
 use crate::thread::spawn;
+
+#[cfg(feature = "otlp")]
+mod otlp;
+
+/// Without the feature, there is no exporter.
+#[cfg(not(feature = "otlp"))]
+mod otlp {
+    use std::io;
+    use std::sync::mpsc::Receiver;
+
+    use roo_proto::feature::MissingFeature;
+
+    use super::{Clock, Trace};
+
+    pub(super) struct Exporter;
+
+    impl Exporter {
+        pub(super) fn new(_: &str) -> io::Result<Self> {
+            let problem = format!("traces.endpoint {}", MissingFeature::Otlp);
+            Err(io::Error::new(io::ErrorKind::Unsupported, problem))
+        }
+
+        pub(super) fn send(self, _: Clock, _: &Receiver<Trace>) {}
+    }
+}
 
 /// The end of a step of a write.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -39,20 +58,9 @@ pub enum Step {
     Reply,
 }
 
-impl Step {
-    const fn name(self) -> &'static str {
-        match self {
-            Self::Queue => "queue",
-            Self::Prepare => "prepare",
-            Self::Log => "log",
-            Self::Commit => "commit",
-            Self::Reply => "reply",
-        }
-    }
-}
-
 /// A write that is being followed.
 #[derive(Clone, Debug)]
+#[cfg_attr(not(feature = "otlp"), expect(dead_code))]
 struct Trace {
     session: SessionId,
     xid: i32,
@@ -86,22 +94,12 @@ impl Traces {
     /// # Errors
     /// When the exporter or the thread cannot be created.
     pub fn start(settings: &TraceSettings, clock: Clock) -> io::Result<Option<Self>> {
-        let Some(endpoint) = settings.endpoint.as_ref().filter(|_| settings.ratio > 0.0) else {
+        let Some(endpoint) = settings.collector() else {
             return Ok(None);
         };
-        let exporter = SpanExporter::builder()
-            .with_http()
-            .with_endpoint(format!("{endpoint}/v1/traces"))
-            .with_timeout(limits::TRACE_EXPORT)
-            .build()
-            .map_err(io::Error::other)?;
-        let resource = Resource::builder().with_service_name("rookeeper").build();
-        let provider = SdkTracerProvider::builder()
-            .with_batch_exporter(exporter)
-            .with_resource(resource)
-            .build();
+        let exporter = otlp::Exporter::new(endpoint)?;
         let (traces, done) = Self::new(settings.ratio, clock);
-        let thread = spawn("traces", move || send(&provider, clock, &done))?;
+        let thread = spawn("traces", move || exporter.send(clock, &done))?;
         *traces.thread.lock() = Some(thread);
         Ok(Some(traces))
     }
@@ -212,47 +210,6 @@ impl Traces {
             self.current.lock().iter_mut().for_each(note);
         }
     }
-}
-
-fn send(provider: &SdkTracerProvider, clock: Clock, done: &Receiver<Trace>) {
-    let tracer = provider.tracer("rookeeper");
-    for trace in done {
-        let wall = u64::try_from(clock.wall().0).unwrap_or(0);
-        let origin = wall.saturating_mul(1000).saturating_sub(clock.now_us());
-        let at = |us| UNIX_EPOCH + Duration::from_micros(origin.saturating_add(us));
-        record(&tracer, trace, at);
-    }
-    if let Err(error) = provider.shutdown_with_timeout(Duration::from_secs(1)) {
-        tracing::debug!(%error, "some traces were not sent");
-    }
-}
-
-/// Turns a trace into spans: one for the write, and below it one for each step.
-fn record(tracer: &SdkTracer, mut trace: Trace, wall: impl Fn(u64) -> SystemTime) {
-    let mut attributes = vec![KeyValue::new("session", trace.session.to_string())];
-    if let Some(zxid) = trace.zxid {
-        attributes.push(KeyValue::new("zxid", zxid.to_string()));
-    }
-    let whole = tracer
-        .span_builder(op_code::name(trace.op))
-        .with_kind(SpanKind::Server)
-        .with_start_time(wall(trace.began))
-        .with_attributes(attributes)
-        .start(tracer);
-    let context = Context::new().with_span(whole);
-    let mut began = trace.began;
-    let mut ended = mem::take(&mut trace.ended);
-    // The disk and the other servers work at the same time.
-    ended.sort_by_key(|(_, at)| *at);
-    for (step, at) in ended {
-        let mut span = tracer
-            .span_builder(step.name())
-            .with_start_time(wall(began))
-            .start_with_context(tracer, &context);
-        opentelemetry::trace::Span::end_with_timestamp(&mut span, wall(at));
-        began = at;
-    }
-    context.span().end_with_timestamp(wall(began));
 }
 
 #[cfg(test)]

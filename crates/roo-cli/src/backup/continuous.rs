@@ -150,15 +150,19 @@ impl Continuous {
     }
 }
 
+/// Opens a continuous backup for writing.
+pub(super) fn create(url: &str, credentials: Option<&Path>) -> Result<Store> {
+    let location = Location::parse(url)?;
+    Ok(Store::create(&location, &with_variables(credentials)?)?)
+}
+
 /// Saves a snapshot in a continuous backup, beside what servers write there.
 pub(super) fn upload(
-    url: &str,
-    credentials: Option<&Path>,
+    store: &Store,
     file: &Path,
     compression: Option<&str>,
     contents: &Contents,
 ) -> Result<()> {
-    let store = Store::create(&Location::parse(url)?, &with_variables(credentials)?)?;
     let source = SourceFile::open(&OsDisk, file)?;
     let (digest, len) = source.digest()?;
     let snapshot = Snapshot {

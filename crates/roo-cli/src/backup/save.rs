@@ -60,12 +60,12 @@ impl SaveArguments {
         let connect = self.connect.clone().or(before);
         let name = self.target.to_string_lossy();
         let saved = if name.contains("://") {
+            let store = continuous::create(&name, self.credentials.as_deref())?;
             let dir = tempfile::tempdir().context("cannot create a temporary directory")?;
             let file = dir.path().join("snapshot");
             let saved = download(&connect, &file)?;
-            let credentials = self.credentials.as_deref();
             let compression = saved.info.compression.as_deref();
-            continuous::upload(&name, credentials, &file, compression, &saved.contents)?;
+            continuous::upload(&store, &file, compression, &saved.contents)?;
             saved
         } else {
             self.to_file(&connect, is_folder(&name))?

@@ -7,6 +7,7 @@ mod coordination;
 mod doctor;
 mod ensemble;
 mod faults;
+mod features;
 mod migrate;
 mod mirror;
 mod observe;

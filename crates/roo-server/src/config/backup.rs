@@ -18,6 +18,7 @@ settings! {
         /// Directory or URL in which the servers save all changes, so that any moment can be
         /// restored: `s3://BUCKET/PREFIX` (also for MinIO and others), `gs://BUCKET/PREFIX` or
         /// `az://CONTAINER/PREFIX`. Set the same on every server.
+        /// Object storage needs a build with the feature `cloud`.
         "backup.url" => location: Option<Location> = None, location, "none: no backups";
         /// File with the storage's credentials, in lines such as `AWS_ACCESS_KEY_ID=...`. By default,
         /// the server takes these variables from its environment.

@@ -7,6 +7,7 @@ use std::net::{IpAddr, SocketAddr, ToSocketAddrs};
 use std::path::{Path, PathBuf};
 
 use roo_proto::ensemble::{ClientAddress, decimal_host};
+use roo_proto::feature::MissingFeature;
 use roo_store::data_dir::read_my_id;
 use roo_store::disk::OsDisk;
 use roo_store::error::StoreError;
@@ -297,6 +298,7 @@ impl Settings {
         config.client_tls = ClientTlsConfig::read(&self.values)?;
         config.traces = TraceSettings::read(&self.values)?;
         self.check(&config)?;
+        self.require_features(&config)?;
         // Compat: C-206
         config.file_text.clone_from(&self.file_text);
         let published = |(key, setting): (&String, &Setting)| {
@@ -361,6 +363,23 @@ impl Settings {
         if encryption.key_file.is_some() && encryption.key_command.is_some() {
             let problem = "encryption.keyCommand is set, too; remove one of them";
             return Err(self.refusal("encryption.keyFile", problem));
+        }
+        Ok(())
+    }
+
+    /// Refuses settings that need a feature which this build doesn't have.
+    fn require_features(&self, config: &ServerConfig) -> Parsed<()> {
+        // The value is left out, because a URL can contain a password.
+        let refusal = |key, missing: MissingFeature| ConfigError {
+            value: None,
+            ..self.refusal(key, format!("this value {missing}"))
+        };
+        let location = config.backup.location.as_ref();
+        if location.is_some_and(|location| !location.is_supported()) {
+            return Err(refusal("backup.url", MissingFeature::Cloud));
+        }
+        if config.traces.collector().is_some() && !cfg!(feature = "otlp") {
+            return Err(refusal("traces.endpoint", MissingFeature::Otlp));
         }
         Ok(())
     }

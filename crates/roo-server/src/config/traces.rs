@@ -10,9 +10,18 @@ settings! {
     keys {
         /// Address of an OpenTelemetry collector (OTLP over HTTP), such as `http://localhost:4318`.
         /// The server sends it traces of writes, with a span for each step.
+        /// Needs a build with the feature `otlp`.
         "traces.endpoint" => endpoint: Option<String> = None, endpoint, "none: no traces";
         /// Share of the writes that are traced.
         "traces.ratio" => ratio: f64 = 0.01, fraction;
+    }
+}
+
+impl TraceSettings {
+    /// The collector's address, if any writes are traced.
+    #[must_use]
+    pub fn collector(&self) -> Option<&str> {
+        self.endpoint.as_deref().filter(|_| self.ratio > 0.0)
     }
 }
 

@@ -18,6 +18,7 @@ mod remembered_ensemble;
 mod stricter_reads;
 mod tenants;
 mod tls;
+#[cfg(feature = "otlp")]
 mod traces;
 
 use std::fs;

@@ -64,7 +64,8 @@ fn admin_commands_show_no_passwords_in_urls_or_under_misspelled_keys() {
         ("unheardOf=hidden", "***"),
         ("snapCount=1000", "1000"),
     ] {
-        let (config, warnings) = parsed(&format!("dataDir=/d\n{line}\n"));
+        // With a ratio of 0, the endpoint needs no feature.
+        let (config, warnings) = parsed(&format!("dataDir=/d\ntraces.ratio=0\n{line}\n"));
         let config = config.unwrap();
         let key = line.split('=').next().unwrap();
         let property = (format!("zookeeper.{key}"), shown.to_owned());
