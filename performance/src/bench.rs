@@ -6,12 +6,14 @@
 //! The load generator is always `roo bench`; it shares the cores with the server.
 //!
 //! Reading order: `goals` (what is measured and why), `servers` and `load`, the modules that
-//! measure the rows, `figures` (the results), `table` and `page` (the output). `curves` and `model`
-//! are separate measurements.
+//! measure the rows, `figures` (the results), `table`, `page` and `summary` (the output). `curves`
+//! and `model` are separate measurements.
 
 use std::path::{Path, PathBuf};
+use std::process::Command;
 
 use anyhow::{Context as _, Result, ensure};
+use roo_testkit::servers::output_of;
 use serde_json::json;
 
 use figures::{Figures, Spread};
@@ -36,6 +38,7 @@ mod servers;
 mod snapshot;
 mod start;
 mod streams;
+pub(crate) mod summary;
 mod table;
 mod tls;
 
@@ -55,7 +58,7 @@ pub(crate) struct BenchArgs {
     /// Measure only curves or parts of the model whose name contains this text
     #[arg(long, value_name = "NAME", requires = "curves")]
     only: Option<String>,
-    /// Write tables and pictures into docs/internals/benchmarks.md and docs/internals/benchmarks/
+    /// Update the tables and charts in docs/internals/benchmarks.md and in the book
     #[arg(long)]
     write: bool,
     /// Number of times that each server is started and measured [default: 3, 2 with --quick, 1 for curves]
@@ -74,7 +77,7 @@ pub(crate) struct BenchArgs {
     #[arg(long, value_delimiter = ',', default_values_t = Kind::ALL)]
     servers: Vec<Kind>,
     /// The `roo` program to measure, which also generates the load
-    #[arg(long, default_value = "target/release/roo")]
+    #[arg(long, default_value = "target/dist/roo")]
     roo: PathBuf,
     /// Another `roo` program to generate the load
     #[arg(long, value_name = "ROO")]
@@ -87,6 +90,14 @@ pub(crate) struct BenchArgs {
 impl BenchArgs {
     fn generator(&self) -> &Path {
         self.generator.as_deref().unwrap_or(&self.roo)
+    }
+
+    /// The version of the program that is measured.
+    fn version(&self) -> Result<String> {
+        let text = output_of(Command::new(&self.roo).arg("--version"))?;
+        let version = text.split_whitespace().nth(1);
+        let version = version.with_context(|| format!("roo --version printed {text:?}"))?;
+        Ok(version.to_owned())
     }
 
     fn rounds(&self) -> u32 {
@@ -205,12 +216,12 @@ pub(crate) fn run(args: &BenchArgs) -> Result<()> {
     }
     let fsync = Spread::of(&fsyncs).context("no rounds")?;
     table::print(&run, &figures);
-    for line in page::circumstances(args, fsync)? {
-        println!("{line}");
-    }
+    let circumstances = page::circumstances(args, fsync)?;
+    println!("{}", circumstances.join("\n"));
     println!("Every figure: {}", args.out.join("results.json").display());
     if args.write {
-        page::write_goals(&run, &figures, fsync)?;
+        page::write_goals(&run, &figures, &circumstances)?;
+        summary::write(&figures, args.version()?, circumstances)?;
     }
     ensure!(failures == 0, "{failures} times rows could not be measured");
     Ok(())

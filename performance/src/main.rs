@@ -20,6 +20,8 @@ enum Command {
     Console(console::ConsoleArgs),
     /// Measure simulated devices that have sessions over WebSocket.
     Devices(devices::DevicesArgs),
+    /// Redraw the book's table and chart from the results in performance/results.json.
+    Draw,
     /// Count instructions per request, and compare them with the recorded counts.
     Instructions(instructions::InstructionsArgs),
 }
@@ -29,6 +31,7 @@ fn main() -> ExitCode {
         Command::Bench(arguments) => bench::run(&arguments),
         Command::Console(arguments) => console::run(&arguments),
         Command::Devices(arguments) => devices::run(&arguments),
+        Command::Draw => bench::summary::draw(),
         Command::Instructions(arguments) => instructions::run(&arguments),
     };
     match done {

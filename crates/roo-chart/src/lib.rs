@@ -1,8 +1,10 @@
-//! Line charts as SVG text, for `roo bench --svg` and `cargo xtask bench`.
+//! Charts as SVG text, for `roo bench --svg` and `cargo xtask bench`.
 //!
-//! Only lines, two axes (linear or logarithmic) and a legend: no fonts or styles to load, no
+//! Only lines over two axes (linear or logarithmic), and [`bars`]: no fonts or styles to load, no
 //! dependencies. The same figures give the same bytes, so that a committed chart changes only with
 //! its data.
+
+pub mod bars;
 
 use std::fmt::Write as _;
 

@@ -147,8 +147,8 @@ pub(super) fn run(run: &Run<'_>) -> Result<()> {
     };
     println!("{made}\n{text}\n{model}");
     if run.args.write && only.is_empty() {
-        page::put("curves", &format!("{made}\n{text}"))?;
-        page::put("model", &format!("{made}\n\n{model}"))?;
+        page::put(page::PAGE, "curves", &format!("{made}\n{text}"))?;
+        page::put(page::PAGE, "model", &format!("{made}\n\n{model}"))?;
     }
     Ok(())
 }

@@ -1,5 +1,5 @@
-//! Updates docs/internals/benchmarks.md and its charts with the results of a run (`--write`). Only the parts
-//! between markers are replaced, so the other text stays.
+//! Updates docs/internals/benchmarks.md and its charts with the results of a run (`--write`). Only
+//! the parts between markers are replaced, so the other text stays.
 
 use std::fs;
 use std::path::PathBuf;
@@ -12,7 +12,8 @@ use super::table::number;
 use super::{BenchArgs, Run, machine, table};
 use roo_testkit::servers::root;
 
-const PAGE: &str = "docs/internals/benchmarks.md";
+/// The page with the goals and the curves.
+pub(super) const PAGE: &str = "docs/internals/benchmarks.md";
 const PICTURES: &str = "docs/internals/benchmarks";
 const END: &str = "<!-- bench: end -->";
 
@@ -21,7 +22,9 @@ pub(super) fn circumstances(args: &BenchArgs, fsync: Spread) -> Result<Vec<Strin
     let command: Vec<String> = std::env::args().skip(1).collect();
     let mut lines = vec![
         format!(
-            "Measured on {} with `cargo xtask {}`, on {}, which servers and load generator share.",
+            "Version {} was measured on {} with `cargo xtask {}`, on {}, which servers and load \
+             generator share.",
+            args.version()?,
             machine::day()?,
             command.join(" "),
             machine::size()?
@@ -49,8 +52,12 @@ pub(super) fn circumstances(args: &BenchArgs, fsync: Spread) -> Result<Vec<Strin
 }
 
 /// Writes the table of goals and the charts of latency over time.
-pub(super) fn write_goals(run: &Run<'_>, figures: &Figures, fsync: Spread) -> Result<()> {
-    let mut text = circumstances(run.args, fsync)?.join("\n");
+pub(super) fn write_goals(
+    run: &Run<'_>,
+    figures: &Figures,
+    circumstances: &[String],
+) -> Result<()> {
+    let mut text = circumstances.join("\n");
     text += "\n\n";
     text += &table::as_markdown(run, figures);
     let lines = figures.lines();
@@ -64,7 +71,7 @@ pub(super) fn write_goals(run: &Run<'_>, figures: &Figures, fsync: Spread) -> Re
         let picture = draw("set-50x10", &[chart])?;
         text += &format!("\n![Latency of sets over time]({picture})\n");
     }
-    put("goals", &text)
+    put(PAGE, "goals", &text)
 }
 
 /// An axis of a chart.
@@ -81,19 +88,19 @@ pub(super) fn draw(name: &str, charts: &[Chart]) -> Result<String> {
     fs::create_dir_all(&dir).with_context(|| dir.display().to_string())?;
     let path: PathBuf = dir.join(format!("{name}.svg"));
     fs::write(&path, roo_chart::svg(charts)).with_context(|| path.display().to_string())?;
-    Ok(format!("performance/{name}.svg"))
+    Ok(format!("benchmarks/{name}.svg"))
 }
 
 /// Replaces the text between a marker and the next end marker.
-pub(super) fn put(mark: &str, text: &str) -> Result<()> {
-    let path = root().join(PAGE);
-    let page = fs::read_to_string(&path).context(PAGE)?;
-    fs::write(&path, replaced(&page, mark, text)?).context(PAGE)
+pub(super) fn put(page: &'static str, mark: &str, text: &str) -> Result<()> {
+    let path = root().join(page);
+    let old = fs::read_to_string(&path).context(page)?;
+    fs::write(&path, replaced(&old, mark, text).context(page)?).context(page)
 }
 
 fn replaced(page: &str, mark: &str, text: &str) -> Result<String> {
     let begin = format!("<!-- bench: {mark} -->");
-    let missing = || format!("{PAGE} has no lines {begin} and {END}");
+    let missing = || format!("the lines {begin} and {END} are missing");
     let (before, rest) = page.split_once(&begin).with_context(missing)?;
     let (_, after) = rest.split_once(END).with_context(missing)?;
     Ok(format!(

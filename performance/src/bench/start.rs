@@ -26,8 +26,8 @@ pub(super) fn measure(run: &Run<'_>, kind: Kind, figures: &mut Figures) -> Resul
     Ok(())
 }
 
-/// The size of the program in a package. The release build also contains line tables for
-/// backtraces, which aren't loaded into memory.
+/// The size of the program in a package. The build may also contain line tables for backtraces,
+/// which aren't loaded into memory.
 fn stripped_bytes(program: &Path, out: &Path) -> Result<f64> {
     let stripped = out.join("stripped");
     let status = Command::new("strip")
