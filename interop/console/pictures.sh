@@ -1,9 +1,9 @@
 #!/bin/bash
-# Takes the book's pictures of the web console: interop/console/pictures.sh [MINUTES]
+# Takes the pictures of the web console for the book and the README: interop/console/pictures.sh [MINUTES]
 #
 # Starts an ensemble with the nodes and clients of a web shop, lets it run for some minutes, so that the charts have
 # lines, and takes the pictures. All of it has a network of its own, with names and addresses as on real machines.
-# Needs a release build, and the packages that `cargo xtask interop console` has installed.
+# Needs `cargo build --release --bin roo`, and the packages that `cargo xtask interop console` has installed.
 set -euo pipefail
 cd "$(dirname "$0")/../.."
 if [ -z "${OWN_NETWORK:-}" ]; then
