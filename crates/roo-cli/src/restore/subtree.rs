@@ -6,7 +6,7 @@ use std::process::ExitCode;
 
 use clap::Args;
 use roo_client::{Client, CreateOptions, Error, ErrorKind, Multi, NodeKind, Version};
-use roo_proto::path::{QUOTA, ZOOKEEPER, is_under};
+use roo_proto::path::{QUOTA, ZOOKEEPER, is_under, join};
 
 use super::plan::{Action, Plan, Rules, compare, parents};
 use crate::backup::nodes::Nodes;
@@ -284,7 +284,7 @@ impl Batch {
 
     /// Raises the counter of a node by one.
     async fn count(&mut self, client: &Client, path: &str) -> Result<usize, (String, Error)> {
-        let child = format!("{path}/{COUNTED}");
+        let child = join(path, COUNTED);
         let sent = self.reserve(client, 2 * (64 + child.len())).await?;
         let multi = std::mem::take(&mut self.multi);
         self.multi = multi

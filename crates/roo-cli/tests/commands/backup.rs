@@ -80,6 +80,22 @@ fn a_deleted_subtree_comes_back_as_it_was_right_before() {
 }
 
 #[test]
+fn the_root_comes_back_with_its_counter_for_sequential_children() {
+    let (old, new) = (Stage::new(""), Stage::new(""));
+    old.good(&["create", "/gone", ""]);
+    old.good(&["delete", "/gone"]);
+    old.good(&["create", "/app", "kept"]);
+    let backup = old.path().join("data");
+    new.good(&["restore", backup.to_str().unwrap(), "/", "--apply"]);
+    assert_eq!(new.good(&["get", "/app"]).out, "kept\n");
+    let next = |stage: &Stage| {
+        let said = stage.good(&["create", "-s", "/job-", ""]);
+        said.out + &said.err
+    };
+    assert_eq!(next(&new), next(&old));
+}
+
+#[test]
 fn a_subtree_comes_back_while_others_write_to_it() {
     let (stage, zxid) = accident();
     let restore = ["restore", "data", "/app", "--before", &zxid, "--apply"];
