@@ -1,6 +1,7 @@
 //! The names and the data of a queue's nodes.
 
 use bytes::{Buf as _, Bytes};
+use roo_proto::path::join;
 
 use crate::Result;
 
@@ -33,14 +34,14 @@ const END: u8 = 2;
 impl QueueLayout {
     pub(super) fn items(self, path: &str) -> String {
         match self {
-            Self::KazooLocking => format!("{path}/entries"),
+            Self::KazooLocking => join(path, "entries"),
             _ => path.to_owned(),
         }
     }
 
     pub(super) fn locks(self, path: &str) -> String {
         match self {
-            Self::KazooLocking => format!("{path}/taken"),
+            Self::KazooLocking => join(path, "taken"),
             _ => format!("{path}-locks"),
         }
     }
@@ -132,6 +133,12 @@ fn items(mut data: Bytes) -> Option<Vec<Bytes>> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_queue_at_the_root_has_valid_directories() {
+        assert_eq!(QueueLayout::KazooLocking.items("/"), "/entries");
+        assert_eq!(QueueLayout::KazooLocking.locks("/"), "/taken");
+    }
 
     #[test]
     fn items_keep_their_order_after_an_overflow() {
