@@ -188,7 +188,7 @@ impl Bench {
         control.lay_out(&plan.shape)?;
         control.close()?;
         let outcome = body(&plan);
-        if !args.keep && args.root.is_none() && workload != Workload::Fill {
+        if args.deletes_root() && workload != Workload::Fill {
             let cleared = Control::connect(server).and_then(|mut control| {
                 control.clear(&plan.shape.root)?;
                 control.close()
@@ -221,7 +221,7 @@ impl Bench {
         };
         let grown = each.and_then(|name| rss_growth(name, before, spent, report.requests));
         report.extra.extend(grown);
-        if workload == Workload::CreateEphemeral && !args.keep {
+        if workload == Workload::CreateEphemeral && args.deletes_root() {
             // Delete the nodes first: closing a session with very many ephemeral nodes would be one
             // huge transaction.
             Control::connect(&self.targets.servers[0])?.clear(&plan.shape.root)?;

@@ -43,7 +43,7 @@ pub(crate) struct BenchArgs {
     #[arg(long, default_value_t = 100, value_parser = clap::value_parser!(u32).range(1..=10_000))]
     pub(super) multi_ops: u32,
     /// Work below this znode, and keep what exists there
-    #[arg(long, value_name = "PATH")]
+    #[arg(long, value_name = "PATH", value_parser = parse_root)]
     pub(super) root: Option<String>,
     /// Make fill and drain use the directory that list and count read
     #[arg(long)]
@@ -91,4 +91,19 @@ pub(crate) struct BenchArgs {
     /// Run a null server on this port, which sends fixed replies: the upper limit for any server
     #[arg(long, value_name = "PORT")]
     pub(super) null_server: Option<u16>,
+}
+
+impl BenchArgs {
+    /// Whether to delete the run's root afterwards. One that the user chose may have other nodes.
+    pub(super) const fn deletes_root(&self) -> bool {
+        !self.keep && self.root.is_none()
+    }
+}
+
+/// The workloads append their own names, such as `/k`, so the path must not end with a slash.
+fn parse_root(text: &str) -> Result<String, &'static str> {
+    if text == "/" || !roo_proto::path::is_valid(text) {
+        return Err("expected the path of a znode other than the root, such as /bench");
+    }
+    Ok(text.to_owned())
 }

@@ -3,6 +3,7 @@
 
 mod administration;
 mod backup;
+mod bench;
 mod coordination;
 mod doctor;
 mod ensemble;
