@@ -9,6 +9,7 @@ use roo_gateway::roo_client::{self, Client, CreateOptions, ErrorKind, Multi, Nod
 use roo_proto::acl::{Acl, Id};
 use roo_proto::ids::{ServerId, SessionId};
 use roo_replica::event::{ConnId, Event};
+use roo_state::snapshot::SavedNode;
 use serde::{Deserialize, Serialize};
 use tokio::runtime::Handle;
 
@@ -22,6 +23,7 @@ use crate::audit::asked;
 use crate::audit::line::Outcome;
 use crate::inbox::Input;
 use crate::limits;
+use crate::server::load_settings;
 
 /// The bytes of a request besides the data and the path of each node.
 const NODE_BYTES: usize = 64;
@@ -206,6 +208,7 @@ impl Admin {
         if tree.below(top).0 > limits::CONSOLE_DELETED {
             return Err(too_many());
         }
+        let rules = load_settings(&self.config).rules;
         let (mut kept, mut versions) = (Vec::new(), Vec::new());
         let mut left = self.config.jute_max_buffer / 4 * 3;
         for id in std::iter::once(top).chain(tree.descendant_ids(top)) {
@@ -216,15 +219,14 @@ impl Admin {
             if !visitor.may_read(&state, id) {
                 return Err(Refused::NoPermission);
             }
-            let stat = tree.stat(id);
-            versions.push((path.clone(), stat.version));
-            if stat.ephemeral_owner == 0 {
-                kept.push(Kept {
-                    path,
-                    data: tree.data(id).map(Bytes::copy_from_slice),
-                    acl: tree.acls.list(tree.acl_id(id)).into(),
-                });
-            }
+            let node = SavedNode {
+                path: &path,
+                data: tree.data(id),
+                acl: Some(&tree.acls.list(tree.acl_id(id)).into()),
+                owner: tree.owner(id),
+            };
+            kept.extend(Kept::of(&node, &rules));
+            versions.push((path, tree.stat(id).version));
         }
         Ok((kept, versions))
     }
@@ -299,7 +301,7 @@ impl Admin {
             bytes += size;
             let options = CreateOptions {
                 no_data: node.data.is_none(),
-                ..CreateOptions::new(NodeKind::Persistent, or_open(node.acl.to_vec()))
+                ..CreateOptions::new(node.kind, or_open(node.acl.to_vec()))
             };
             multi = multi.create(&node.path, node.data.unwrap_or_default(), options);
         }
@@ -329,6 +331,7 @@ impl Admin {
             return Err(Refused::Unwise(text.into()));
         }
         let missing = comparison.missing();
+        let rules = load_settings(&self.config).rules;
         let mut nodes = Vec::new();
         let mut left = limits::CONSOLE_RESTORED_BYTES;
         let examined = past.examine(self.disk.as_ref(), &mut |node| {
@@ -338,7 +341,7 @@ impl Admin {
             let size = node.data.map_or(0, <[u8]>::len);
             let rest = left.checked_sub(size);
             left = rest.unwrap_or(0);
-            nodes.extend(Kept::of(node));
+            nodes.extend(Kept::of(node, &rules));
             rest.is_some()
         });
         if !examined.map_err(|_| Refused::Damaged)? {

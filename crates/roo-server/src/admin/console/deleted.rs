@@ -4,15 +4,18 @@
 use std::cmp::Reverse;
 use std::path::PathBuf;
 use std::sync::Arc;
+use std::time::Duration;
 
 use bytes::Bytes;
+use roo_gateway::roo_client::NodeKind;
 use roo_proto::acl::Acl;
 use roo_proto::ids::{WallTime, Zxid};
 use roo_proto::op_code;
 use roo_proto::path::split;
 use roo_proto::txn::{CreateTxn, Txn, TxnHeader};
 use roo_state::snapshot::SavedNode;
-use roo_state::state::State;
+use roo_state::state::{Rules, State};
+use roo_state::tree::{self, kind_of};
 use roo_store::error::StoreError;
 use roo_store::file_name::{SnapshotFile, list_snapshots};
 use serde::{Deserialize, Serialize};
@@ -63,20 +66,32 @@ pub(super) struct Kept {
     pub(super) path: String,
     pub(super) data: Option<Bytes>,
     pub(super) acl: Arc<[Acl]>,
+    pub(super) kind: NodeKind,
 }
 
 impl Kept {
-    /// `None` for a node whose ACL isn't in the snapshot.
-    pub(super) fn of(node: &SavedNode<'_>) -> Option<Self> {
+    /// `None` for a node whose ACL isn't in the snapshot, and for an ephemeral node, which its
+    /// session can't get back.
+    pub(super) fn of(node: &SavedNode<'_>, rules: &Rules) -> Option<Self> {
+        let kind = match kind_of(node.owner, rules) {
+            tree::NodeKind::Ephemeral(_) => return None,
+            tree::NodeKind::Persistent => NodeKind::Persistent,
+            tree::NodeKind::Container => NodeKind::Container,
+            tree::NodeKind::Ttl(ms) => {
+                NodeKind::PersistentTtl(Duration::from_millis(ms.unsigned_abs()))
+            }
+        };
         Some(Self {
             path: node.path.to_owned(),
             data: node.data.map(Bytes::copy_from_slice),
             acl: Arc::clone(node.acl?),
+            kind,
         })
     }
 }
 
 fn create(state: &mut State, zxid: Zxid, node: Kept) {
+    let kind = node.kind;
     let node = CreateTxn {
         path: node.path,
         data: node.data,
@@ -87,10 +102,17 @@ fn create(state: &mut State, zxid: Zxid, node: Kept) {
         zxid,
         ..TxnHeader::default()
     };
-    let txn = Txn::Create {
-        op: op_code::CREATE,
-        node,
-        ephemeral: false,
+    let txn = match kind {
+        NodeKind::Container => Txn::CreateContainer(node),
+        NodeKind::PersistentTtl(ttl) => Txn::CreateTtl {
+            node,
+            ttl: i64::try_from(ttl.as_millis()).unwrap_or(i64::MAX),
+        },
+        _ => Txn::Create {
+            op: op_code::CREATE,
+            node,
+            ephemeral: false,
+        },
     };
     state.apply(&header, txn, &mut Vec::new());
 }
@@ -114,6 +136,7 @@ impl Admin {
             path: path.to_owned(),
             data: Some(data),
             acl: [Acl::open()].into(),
+            kind: NodeKind::Persistent,
         };
         let text = serde_json::to_vec(&label).unwrap_or_default();
         create(&mut state, zxid, open(LABEL, text.into()));
@@ -210,10 +233,16 @@ impl Admin {
         let files = self.kept_files();
         let file = files.iter().find(|file| file.zxid.0 == id)?;
         let path = self.label(file)?.path;
+        // If TTL nodes have been turned off since, the server must refuse them. By its own rules,
+        // they would look ephemeral and be left out without a word.
+        let rules = Rules {
+            extended_types: true,
+            ..load_settings(&self.config).rules
+        };
         let mut nodes = Vec::new();
         let read = examine_snapshot(self.disk.as_ref(), file, &mut |node| {
             if roo_proto::path::is_under(node.path, &path) {
-                nodes.extend(Kept::of(node));
+                nodes.extend(Kept::of(node, &rules));
             }
             true
         });

@@ -1,16 +1,21 @@
 //! What the console changes, and how it's undone.
 
-use std::time::{Duration, Instant};
+use std::collections::BTreeMap;
+use std::time::Duration;
 
 use roo_backup::location::Location;
 use roo_proto::op_code;
 use roo_server::config::ServerConfig;
 use roo_server::config::admin::ConsoleMode;
-use roo_testkit::wire::{self, Client, Hello};
+use roo_server::loading::examine_snapshot;
+use roo_store::disk::OsDisk;
+use roo_store::file_name::list_snapshots;
+use roo_testkit::wait::await_true;
+use roo_testkit::wire::{self, Client, Hello, Out};
 use serde_json::{Value, json};
 
 use super::{Browser, start};
-use crate::client::{DEADLINE, Server};
+use crate::client::Server;
 
 fn writing() -> Server {
     start(|config| config.admin.console = ConsoleMode::Write)
@@ -122,6 +127,60 @@ fn nodes_missing_since_a_snapshot_are_brought_back() {
     assert_eq!(browser.get("tree?path=/a/gone")["data"], "MQ==");
 }
 
+/// Takes a snapshot. Returns its name and the owners at and below `/a`, which encode the kinds of
+/// nodes. Clients see 0 for containers and TTL nodes.
+fn save_owners(server: &Server) -> (Value, BTreeMap<String, i64>) {
+    let name = done(&browser(server), "backups/save", &json!({}))["name"].clone();
+    let files = list_snapshots(&OsDisk, &server.dir.path().join("version-2")).unwrap();
+    let file = files
+        .iter()
+        .find(|file| file.path.ends_with(name.as_str().unwrap()));
+    let mut owners = BTreeMap::new();
+    examine_snapshot(&OsDisk, file.unwrap(), &mut |node| {
+        if node.path.starts_with("/a") {
+            owners.insert(node.path.to_owned(), node.owner);
+        }
+        true
+    })
+    .unwrap();
+    (name, owners)
+}
+
+#[test]
+fn containers_and_ttl_nodes_come_back_as_such() {
+    const CONTAINER: i32 = 4;
+    const WITH_TTL: i32 = 5;
+    let server = start(|config| {
+        config.admin.console = ConsoleMode::Write;
+        config.extended_types_enabled = true;
+        config.admin.rate_limit = Duration::ZERO;
+    });
+    let mut client = Client::connect(server.clients, &Hello::default()).unwrap();
+    let container = wire::create("/a", b"", CONTAINER);
+    client
+        .ask(1, op_code::CREATE_CONTAINER, &container)
+        .unwrap();
+    let ttl = Out::default().raw(&wire::create("/a/ttl", b"", WITH_TTL));
+    client
+        .ask(2, op_code::CREATE_TTL, &ttl.long(3_600_000).0)
+        .unwrap();
+    client.create("/a/plain", b"").unwrap();
+    let (name, before) = save_owners(&server);
+    let owners: Vec<i64> = before.values().copied().collect();
+    assert_eq!(owners, [i64::MIN, 0, (0xFF << 56) | 3_600_000]);
+
+    let browser = browser(&server);
+    let delete = json!({ "path": "/a", "name": "a", "nodes": 3 });
+    let undo = json!({ "id": done(&browser, "tree/delete", &delete)["undo"] });
+    assert_eq!(browser.post("undo", &undo).status, 200);
+    assert_eq!(save_owners(&server).1, before, "after the undo");
+
+    done(&browser, "tree/delete", &delete);
+    let restore = json!({ "name": name, "path": "/a", "apply": true });
+    done(&browser, "backups/restore", &restore);
+    assert_eq!(save_owners(&server).1, before, "restored from a snapshot");
+}
+
 /// A server with `/a/gone`, which was deleted, and the change that deleted it.
 fn with_deletion(change: impl FnOnce(&mut ServerConfig)) -> (Server, Value) {
     let server = start(|config| {
@@ -176,10 +235,9 @@ fn nodes_return_from_the_continuous_backup() {
     };
     let (server, deletion) = with_deletion(save);
     let time = deletion["at"].as_i64().unwrap();
-    let began = Instant::now();
-    while Browser::open(&server).get("backups")["last_at"].as_i64() <= Some(time) {
-        assert!(began.elapsed() < DEADLINE);
-    }
+    await_true("the deletion is saved", || {
+        Browser::open(&server).get("backups")["last_at"].as_i64() > Some(time)
+    });
     server.running.stop();
     // This one has no logs from that time.
     let server = start(|config| {
