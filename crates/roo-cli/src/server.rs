@@ -33,6 +33,9 @@ use signals::Configured;
   roo server --id 1 --peers 1=a:2888,2=b:2888,3=c:2888 --data-dir /var/lib/roo
                                       one of three servers, without a file
 
+With a port or a file, the server listens on all addresses, as Apache ZooKeeper does. To accept only \
+clients on this machine, add -DclientPortAddress=127.0.0.1.
+
 Every key of zoo.cfg can also be set by -Dzookeeper.KEY=VALUE, or by an environment variable: ROO_ \
 and the key in upper snake case, such as ROO_SNAP_COUNT for snapCount. Arguments take precedence \
 over variables, and variables over the file. The book lists all keys in \
@@ -60,7 +63,7 @@ pub(crate) struct ServerArguments {
     /// server.N line allows.
     #[arg(long, value_name = "1=HOST:PORT,2=...")]
     peers: Option<String>,
-    /// Port for clients.
+    /// Port for clients, on all addresses unless clientPortAddress is set.
     #[arg(long, value_name = "PORT")]
     client_port: Option<String>,
     /// Directory for snapshots and logs.
@@ -264,6 +267,7 @@ fn serve(config: ServerConfig, mut configured: Configured<'_>) -> ExitCode {
     }
     let data_dir = config.data_dir.clone();
     let format = config.log_format;
+    let is_exposed = configured.settings.is_exposed_implicitly(&config);
     let mut signals = match signals::listen() {
         Ok(signals) => signals,
         Err(error) => {
@@ -278,6 +282,14 @@ fn serve(config: ServerConfig, mut configured: Configured<'_>) -> ExitCode {
             return ExitCode::from(error.exit_code());
         }
     };
+    if let Some(address) = server.address().filter(|_| is_exposed) {
+        tracing::warn!(
+            "port {} is open on all addresses: unless ACLs or a required login prevent it, anybody \
+             who can reach this machine can read and change the data. To accept only local \
+             clients, add -DclientPortAddress=127.0.0.1",
+            address.port()
+        );
+    }
     match format {
         LogFormat::Text => banner(&server, &data_dir),
         LogFormat::Json => tracing::info!(
