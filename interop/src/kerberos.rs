@@ -198,7 +198,7 @@ impl Scene {
             ("Client", "sasl: robert/host1.example.com@EXAMPLE.COM"),
             ("Cache", "sasl: alice@EXAMPLE.COM"),
         ] {
-            let mut java = Command::new("java");
+            let mut java = apache::java();
             java.arg("-cp").arg(apache::class_path()?).args([
                 format!("-Djava.security.auth.login.config={}", jaas.display()),
                 format!(

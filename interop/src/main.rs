@@ -38,6 +38,7 @@ use std::process::ExitCode;
 
 use anyhow::Result;
 use clap::Parser;
+use roo_testkit::servers::recent_logs;
 
 #[derive(Debug, Parser)]
 #[command(name = "interop")]
@@ -140,7 +141,7 @@ fn main() -> ExitCode {
     match run() {
         Ok(()) => ExitCode::SUCCESS,
         Err(error) => {
-            eprintln!("interop: {error:#}");
+            eprintln!("{}interop: {error:#}", recent_logs());
             ExitCode::FAILURE
         }
     }

@@ -15,7 +15,7 @@ use clap::Args;
 
 use roo_testkit::ensemble::{Ensemble, Part};
 use roo_testkit::proxy::Proxy;
-use roo_testkit::servers::{Kind, root};
+use roo_testkit::servers::{Kind, free_ports, root};
 use roo_testkit::session::Session;
 
 /// Arguments of `interop reads`.
@@ -163,16 +163,12 @@ fn slow_down(ensemble: &mut Ensemble, delay: Duration, line: &str) -> Result<Vec
         [slow, own[1], own[2]],
     ];
     for (member, list) in ensemble.members.iter_mut().zip(lists) {
+        let role = Part::Participant.name();
         let servers: Vec<String> = (1..)
             .zip(list)
-            // The election ports aren't used.
-            .map(|(id, at)| {
-                format!(
-                    "server.{id}={at}:{}:{}",
-                    at.port() ^ 1,
-                    Part::Participant.name()
-                )
-            })
+            // The election ports aren't used, but each server listens on its own.
+            .zip(free_ports(list.len())?)
+            .map(|((id, at), election)| format!("server.{id}={at}:{election}:{role}"))
             .collect();
         let mut lines = vec![line];
         lines.extend(roo_testkit::ensemble::LIMITS);

@@ -90,7 +90,8 @@ const ARROWS: &[(&str, &[&str])] = &[
 /// Additional crates that their tests may use.
 const TEST_ARROWS: &[(&str, &[&str])] = &[
     ("roo-cli", &["roo-testkit"]),
-    ("roo-client", &["roo-server"]),
+    ("roo-client", &["roo-server", "roo-testkit"]),
+    ("roo-peer", &["roo-testkit"]),
     ("roo-server", &["roo-client", "roo-testkit"]),
 ];
 

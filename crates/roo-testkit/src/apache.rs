@@ -5,9 +5,10 @@ use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
-use anyhow::{Context, Result, ensure};
+use anyhow::{Context, Result};
 
-use crate::servers::root;
+use crate::cache::{lock, prepare_once};
+use crate::servers::{output_of, root};
 
 /// A release of Apache ZooKeeper, the newest of its minor version.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -101,31 +102,26 @@ fn home(release: Release) -> PathBuf {
 
 /// Downloads a Maven project's runtime libraries once and returns their directory.
 pub fn libraries(dir: &Path, pom: &str) -> Result<PathBuf> {
-    fs::create_dir_all(dir)?;
-    let (pom_file, lib) = (dir.join("pom.xml"), dir.join("lib"));
-    let done = dir.join("complete");
-    if fs::read_to_string(&pom_file).is_ok_and(|old| old == pom) && done.exists() {
-        return Ok(lib);
-    }
-    fs::write(&pom_file, pom)?;
-    let status = Command::new("mvn")
-        .args([
-            "-q",
-            "-B",
-            "dependency:copy-dependencies",
-            "-DoutputDirectory=lib",
-        ])
-        .arg("-DincludeScope=runtime")
-        .current_dir(dir)
-        .status()
-        .context("start mvn: is Maven installed?")?;
-    ensure!(
-        status.success(),
-        "mvn could not fetch the libraries of {}",
-        dir.display()
-    );
-    fs::write(done, "")?;
-    Ok(lib)
+    prepare_once(&dir.join("complete"), pom, || {
+        // Maven doesn't lock its local repository.
+        let _lock = lock(&root().join("target/interop/maven.lock"))?;
+        fs::write(dir.join("pom.xml"), pom)?;
+        let mut maven = Command::new("mvn");
+        maven.args(["-q", "-B", "dependency:copy-dependencies"]);
+        maven.args(["-DoutputDirectory=lib", "-DincludeScope=runtime"]);
+        output_of(maven.current_dir(dir)).map(drop)
+    })?;
+    Ok(dir.join("lib"))
+}
+
+/// Options of a JVM for a test, which is too short to gain from the optimising compiler.
+pub const JVM_OPTIONS: [&str; 2] = ["-XX:TieredStopAtLevel=1", "-XX:+UseSerialGC"];
+
+/// The command `java` with [`JVM_OPTIONS`]. Don't use it to measure speed.
+pub fn java() -> Command {
+    let mut java = Command::new("java");
+    java.args(JVM_OPTIONS);
+    java
 }
 
 /// The class path of the newest release and its shell.
@@ -147,8 +143,9 @@ pub fn class_path_of(release: Release) -> Result<OsString> {
     ]);
     let lib = libraries(&home, &pom)?;
     let conf = home.join("conf");
-    fs::create_dir_all(&conf)?;
-    fs::write(conf.join("logback.xml"), LOGBACK)?;
+    prepare_once(&conf.join("complete"), LOGBACK, || {
+        Ok(fs::write(conf.join("logback.xml"), LOGBACK)?)
+    })?;
     let mut path = OsString::from(lib.join("*"));
     path.push(":");
     path.push(conf);

@@ -12,7 +12,7 @@ use anyhow::{Context, Result, ensure};
 use rustix::process::Pid;
 
 pub use crate::servers::PATIENCE;
-use crate::servers::{Kind, Server, empty_dir, free_ports, pause};
+use crate::servers::{Kind, Server, empty_dir, free_ports, log_end, pause};
 
 /// Ports per server: for learners, for elections and for clients.
 const PORTS: usize = 3;
@@ -323,9 +323,24 @@ impl Ensemble {
             if let Some(leader) = self.find("leader") {
                 return Ok(leader);
             }
-            ensure!(began.elapsed() < PATIENCE, "no leader in {PATIENCE:?}");
+            ensure!(
+                began.elapsed() < PATIENCE,
+                "no leader in {PATIENCE:?}:\n{}",
+                self.log_ends()
+            );
             pause(Duration::from_millis(20));
         }
+    }
+
+    /// The last lines that each running server has written, to explain a failure.
+    pub fn log_ends(&self) -> String {
+        let end =
+            |member: &Member| format!("--- server {}\n{}", member.id, log_end(&member.output()));
+        self.members
+            .iter()
+            .filter(|member| member.runs())
+            .map(end)
+            .collect()
     }
 
     /// Fails if a server has ended by itself or has logged an error.

@@ -1,14 +1,18 @@
 //! Shared code of the tests that run real servers: `servers` starts one server, `ensemble` several,
-//! `apache` downloads releases of Apache ZooKeeper, `kdc` runs Kerberos, `wire` and `session` are clients, `proxy` cuts
-//! connections, and `random` generates reproducible random numbers.
+//! `apache` downloads releases of Apache ZooKeeper, `cache` shares downloads between processes,
+//! `kdc` runs Kerberos, `wire` and `session` are clients, `proxy` cuts connections, `wait` polls,
+//! and `random` generates reproducible random numbers.
 //!
 //! This crate uses none of our other crates, so that a test never relies on the code that it tests.
 
 pub mod apache;
+pub mod cache;
 pub mod ensemble;
 pub mod kdc;
+mod ports;
 pub mod proxy;
 pub mod random;
 pub mod servers;
 pub mod session;
+pub mod wait;
 pub mod wire;

@@ -2,17 +2,17 @@
 
 use std::fs::{self, File};
 use std::io::{Read, Write};
-use std::net::{SocketAddr, TcpListener, TcpStream};
+use std::net::{SocketAddr, TcpStream};
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, ExitStatus, Stdio};
-use std::sync::mpsc;
+use std::sync::{Mutex, PoisonError, mpsc};
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, bail, ensure};
 use rustix::process::{Pid, Signal, kill_process};
 
 use crate::apache::{self, Release};
-use crate::random::{Random, fresh_seed};
+pub use crate::ports::{free_address, free_port, free_ports, free_ports_in};
 
 /// Which server to run.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -101,6 +101,32 @@ pub fn await_child(child: &mut Child, limit: Duration) -> Result<Option<ExitStat
     }
 }
 
+/// The last lines of a log.
+pub fn log_end(log: &str) -> &str {
+    let start = log.rmatch_indices('\n').nth(40);
+    start.map_or(log, |(at, _)| &log[at + 1..])
+}
+
+/// The logs of the servers that this process has started, the latest last.
+static LOGS: Mutex<Vec<PathBuf>> = Mutex::new(Vec::new());
+
+/// The last lines in the logs of the five servers that were started last, to explain a failure.
+pub fn recent_logs() -> String {
+    let logs = LOGS.lock().unwrap_or_else(PoisonError::into_inner);
+    let recent = logs.iter().skip(logs.len().saturating_sub(5));
+    let end = |path: &PathBuf| {
+        let log = fs::read_to_string(path).ok()?;
+        Some(format!("--- {}\n{}", path.display(), log_end(&log)))
+    };
+    recent.filter_map(end).collect()
+}
+
+fn record_log(path: &Path) {
+    let mut logs = LOGS.lock().unwrap_or_else(PoisonError::into_inner);
+    logs.retain(|other| other != path);
+    logs.push(path.to_owned());
+}
+
 /// Timeout for a four-letter word.
 const WORD_LIMIT: Duration = Duration::from_secs(60);
 
@@ -175,39 +201,6 @@ pub struct Server {
     child: Child,
 }
 
-/// Below the ephemeral ports: an outgoing connection must not take the port of a server that hasn't
-/// started yet or is being restarted.
-const PORTS: (u16, u16) = (11_000, 31_000);
-
-/// Returns a free port.
-pub fn free_port() -> Result<u16> {
-    Ok(free_ports(1)?[0])
-}
-
-/// Returns `count` distinct free ports.
-pub fn free_ports(count: usize) -> Result<Vec<u16>> {
-    free_ports_in(PORTS, count)
-}
-
-/// Like [`free_ports`], within these bounds.
-pub fn free_ports_in(bounds: (u16, u16), count: usize) -> Result<Vec<u16>> {
-    let (low, high) = (bounds.0.into(), bounds.1.into());
-    let mut random = Random::new(fresh_seed());
-    // Keep all listeners until the last port is found; otherwise a port could be returned twice.
-    let mut held = Vec::new();
-    for _ in 0..10_000 {
-        if held.len() == count {
-            break;
-        }
-        let port = u16::try_from(random.between(low, high))?;
-        held.extend(TcpListener::bind(("127.0.0.1", port)));
-    }
-    ensure!(held.len() == count, "no free ports in {bounds:?}");
-    held.iter()
-        .map(|listener| Ok(listener.local_addr()?.port()))
-        .collect()
-}
-
 /// Writes the zoo.cfg of a server, and returns its path. `lines` override the defaults.
 pub fn configure(data_dir: &Path, port: u16, lines: &[&str]) -> Result<PathBuf> {
     fs::create_dir_all(data_dir)?;
@@ -261,7 +254,7 @@ impl Server {
         let base = data_dir.with_extension("cfg");
         let command = match kind.release() {
             Some(release) => {
-                let mut java = Command::new("java");
+                let mut java = apache::java();
                 java.arg("-cp").arg(apache::class_path_of(release)?);
                 java.arg("-Dzookeeper.forceSync=no").arg("-Xmx1g");
                 // Releases before 3.8 look for the MBeans of a log library that isn't installed.
@@ -290,6 +283,7 @@ impl Server {
     /// Runs a command that starts a server with this directory and port.
     pub fn run(mut command: Command, kind: Kind, data_dir: &Path, port: u16) -> Result<Self> {
         let log = data_dir.with_extension("log");
+        record_log(&log);
         let output = File::options().create(true).append(true).open(&log)?;
         let child = command
             .stdin(Stdio::null())
@@ -426,8 +420,7 @@ impl Server {
     pub fn stop(mut self) -> Result<()> {
         // It may have ended already.
         let _ = self.signal(Signal::TERM);
-        self.child.wait()?;
-        Ok(())
+        self.await_end().map(drop)
     }
 }
 
@@ -442,14 +435,6 @@ impl Drop for Server {
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    #[test]
-    fn no_port_is_given_twice() {
-        let mut ports = free_ports(20).unwrap();
-        ports.sort_unstable();
-        ports.dedup();
-        assert_eq!(ports.len(), 20);
-    }
 
     #[test]
     fn lines_of_a_test_replace_those_of_every_server() {

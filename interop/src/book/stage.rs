@@ -36,6 +36,13 @@ const NC: &str = "#!/bin/bash
 exec 3<>\"/dev/tcp/$1/$2\" && cat >&3 && cat <&3
 ";
 
+/// Replaces `cargo run` for the examples, which are in the directory `BUILT` already. Cargo would
+/// compile them again with other features, and wait for any other build to finish.
+const CARGO: &str = r#"#!/bin/sh
+[ "$*" = "run --quiet --package roo-examples --bin $6" ] && exec 'BUILT'"$6"
+echo "the test of the book doesn't know: cargo $*"; exit 2
+"#;
+
 /// The environment of one page.
 pub(super) struct Stage {
     dir: PathBuf,
@@ -62,11 +69,8 @@ impl Stage {
         };
         stage.program("roo", &exec(&[&roo_binary().display().to_string()]))?;
         stage.program("nc", NC)?;
-        // Run Cargo in the workspace, whatever the current directory is.
-        let cargo = real("cargo")?;
-        let there = root().display().to_string();
-        let text = format!("#!/bin/sh\ncd '{there}' && exec '{cargo}' \"$@\"\n");
-        stage.program("cargo", &text)?;
+        let built = env::current_exe()?.with_file_name("");
+        stage.program("cargo", &CARGO.replace("BUILT", &built.to_string_lossy()))?;
         Ok(stage)
     }
 
@@ -223,7 +227,10 @@ impl Stage {
     fn apaches_scripts(&self, text: &str) -> Result<()> {
         let java = |main: &str| -> Result<String> {
             let path = apache::class_path()?.to_string_lossy().into_owned();
-            Ok(format!("java -cp '{path}' org.apache.zookeeper.{main}"))
+            let options = apache::JVM_OPTIONS.join(" ");
+            Ok(format!(
+                "java {options} -cp '{path}' org.apache.zookeeper.{main}"
+            ))
         };
         if text.contains("zkCli.sh") {
             // Without this option, messages about the connection would be mixed into the output.
@@ -272,15 +279,6 @@ impl Drop for Stage {
             }
         }
     }
-}
-
-/// The path of the real program that the environment's own version replaces.
-fn real(name: &str) -> Result<String> {
-    let path = env::var_os("PATH").unwrap_or_default();
-    let place = env::split_paths(&path).map(|dir| dir.join(name));
-    let found = place.into_iter().find(|file| file.is_file());
-    let found = found.with_context(|| format!("{name} is not in the PATH"))?;
-    Ok(found.display().to_string())
 }
 
 fn exec(words: &[&str]) -> String {

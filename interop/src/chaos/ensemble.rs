@@ -13,7 +13,7 @@ use std::time::{Duration, Instant};
 use anyhow::{Result, bail, ensure};
 
 use roo_testkit::proxy::Proxy;
-use roo_testkit::servers::{Kind, Server, ask_word_within, free_ports, pause};
+use roo_testkit::servers::{Kind, Server, ask_word_within, free_port, free_ports, pause};
 
 /// How long the ensemble may take to recover after the last fault. It's generous, since the machine
 /// may be busy.
@@ -129,8 +129,12 @@ impl Ensemble {
                     Ok(port)
                 };
                 let peer = reach(*own.0)?;
-                // Servers of ours alone need no election port, and no server listens on this one.
-                let election = if is_mixed { reach(*own.1)? } else { peer ^ 1 };
+                // Servers of ours alone don't use each other's election port, so it needs no relay.
+                let election = if is_mixed || peer == *own.0 {
+                    reach(*own.1)?
+                } else {
+                    free_port()?
+                };
                 let id = other + 1;
                 config.push_str(&format!("server.{id}=127.0.0.1:{peer}:{election}\n"));
                 row.push(relays);

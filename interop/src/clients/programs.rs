@@ -8,6 +8,7 @@ use std::process::Command;
 use anyhow::{Result, ensure};
 
 use roo_testkit::apache;
+use roo_testkit::cache::{lock, prepare_once};
 use roo_testkit::servers::{output_of, root};
 
 /// Runs a program that must print these outcomes, between other lines.
@@ -83,19 +84,23 @@ pub(crate) fn library(name: &str) -> Result<Command> {
 }
 
 fn compile_java(source: &Path, work: &Path, class_path: &OsString, class: &str) -> Result<Command> {
-    let classes = work.join("classes");
-    output_of(
-        Command::new("javac")
-            .arg("-cp")
-            .arg(class_path)
-            .arg("-d")
-            .arg(&classes)
-            .arg(source.join(format!("{class}.java"))),
-    )?;
+    let classes = work.join("classes").join(class);
+    let file = source.join(format!("{class}.java"));
+    // A class may use others beside it.
+    let mut input = class_path.display().to_string();
+    for entry in fs::read_dir(source)? {
+        input += &fs::read_to_string(entry?.path()).unwrap_or_default();
+    }
+    prepare_once(&classes.join("complete"), &input, || {
+        let mut javac = Command::new("javac");
+        javac.args(apache::JVM_OPTIONS.map(|option| format!("-J{option}")));
+        javac.arg("-cp").arg(class_path);
+        output_of(javac.arg("-d").arg(&classes).arg(file)).map(drop)
+    })?;
     let mut all = OsString::from(classes);
     all.push(":");
     all.push(class_path);
-    let mut command = Command::new("java");
+    let mut command = apache::java();
     command.arg("-cp").arg(all).arg(class);
     Ok(command)
 }
@@ -141,6 +146,7 @@ pub(crate) fn python(source: &Path, work: &Path) -> Result<PathBuf> {
 /// The Python of an environment, which is created if necessary. `packages` are arguments of
 /// `pip install`.
 pub(crate) fn environment(create: &[&str], venv: &Path, packages: &[&str]) -> Result<PathBuf> {
+    let _lock = lock(&venv.with_added_extension("lock"))?;
     if !venv.join("bin/pip").exists() {
         output_of(Command::new(create[0]).args(&create[1..]).arg(venv))?;
     }
@@ -249,15 +255,8 @@ fn rust(source: &Path, work: &Path) -> Result<Command> {
     Ok(Command::new(target.join("debug/rust-client")))
 }
 
-/// Our program is an example of the client crate.
+/// Our program is an example of the client crate, which `cargo xtask` has built.
 fn roo(_: &Path, _: &Path) -> Result<Command> {
-    output_of(
-        Command::new("cargo")
-            .args(["build", "--quiet", "--locked", "-p", "roo-client"])
-            .args(["--example", "every_call"])
-            .current_dir(root()),
-    )?;
-    let target = std::env::var_os("CARGO_TARGET_DIR").map(PathBuf::from);
-    let target = target.unwrap_or_else(|| root().join("target"));
-    Ok(Command::new(target.join("debug/examples/every_call")))
+    let program = std::env::current_exe()?.with_file_name("examples/every_call");
+    Ok(Command::new(program))
 }

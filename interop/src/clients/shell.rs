@@ -45,7 +45,7 @@ impl Shell {
     fn command(self, stage: &Stage) -> Result<Command> {
         let mut command = match self {
             Self::ZkCli => {
-                let mut java = Command::new("java");
+                let mut java = apache::java();
                 java.arg("-cp").arg(apache::class_path()?);
                 // zkCli checks this property itself before it creates TTL nodes.
                 java.arg("-Dzookeeper.extendedTypesEnabled=true");

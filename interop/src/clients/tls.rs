@@ -62,7 +62,7 @@ impl Certificates {
 
     /// Asks the server, with Apache's shell and a certificate, who we are.
     pub(super) fn check_identity(&self, address: &str) -> Result<()> {
-        let output = Command::new("java")
+        let output = apache::java()
             .args(self.java_options())
             .arg(format!(
                 "-Dzookeeper.ssl.keyStore.location={}",

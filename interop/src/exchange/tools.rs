@@ -88,7 +88,7 @@ fn roo(words: &[&str], path: &Path) -> Result<String> {
 
 fn java(class: &str, path: &Path) -> Result<String> {
     let class = format!("org.apache.zookeeper.server.{class}");
-    let mut java = Command::new("java");
+    let mut java = apache::java();
     output_of(
         java.arg("-cp")
             .arg(apache::class_path()?)
