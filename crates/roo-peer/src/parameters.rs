@@ -20,6 +20,9 @@ pub struct Parameters {
     pub connect_timeout: Duration,
     /// Timeout for the first frame of a stream, in both directions.
     pub handshake_timeout: Duration,
+    /// How long a RooKeeper server may take to identify itself on its election port. After that, it
+    /// counts as an Apache ZooKeeper server until its answer or a gRPC stream arrives.
+    pub election_answer_timeout: Duration,
     /// How often to probe an idle connection.
     pub keep_alive_interval: Duration,
     /// Timeout for the response to a probe.
@@ -88,6 +91,7 @@ impl Parameters {
             bind_attempts: BindAttempts::Sensible,
             connect_timeout: Duration::from_secs(5),
             handshake_timeout: Duration::from_secs(5),
+            election_answer_timeout: ELECTION_ANSWER,
             keep_alive_interval: Duration::from_secs(2),
             keep_alive_timeout: Duration::from_secs(4),
             max_message_bytes: 16 << 20,
@@ -143,7 +147,7 @@ pub(crate) const RIVALS_WITHIN: Duration = Duration::from_secs(15);
 pub(crate) const STALE_PAUSE: Duration = Duration::from_secs(1);
 /// Timeout for connecting to an election port. A firewall may drop what is sent there.
 pub(crate) const ELECTION_CONNECT: Duration = Duration::from_millis(100);
-/// How long a RooKeeper server may take to identify itself on its election port.
+/// How long to wait for the first bytes of a server that may have nothing to say.
 pub(crate) const ELECTION_ANSWER: Duration = Duration::from_millis(200);
 /// How long an Apache ZooKeeper server with a larger id may take to dial back.
 pub(crate) const ELECTION_DIAL_BACK: Duration = Duration::from_millis(500);

@@ -43,8 +43,8 @@ use crate::grpc::accept::{host, secure};
 use crate::handshake::{Local, Refused};
 use crate::login::OwnLogin;
 use crate::parameters::{
-    BACK_OFF_MAX, BACK_OFF_MIN, ELECTION_ANSWER, ELECTION_CONNECT, ELECTION_DIAL_BACK,
-    UNIDENTIFIED_BYTES, UNKNOWN_KIND,
+    BACK_OFF_MAX, BACK_OFF_MIN, ELECTION_CONNECT, ELECTION_DIAL_BACK, UNIDENTIFIED_BYTES,
+    UNKNOWN_KIND,
 };
 use crate::refusal_log::RefusedPeer;
 use crate::stream::PeerStream;
@@ -215,7 +215,7 @@ async fn connect(
 
 /// Waits for the answer of a member that this server has dialled.
 async fn answer(shared: &Shared, stream: &mut PeerStream, is_kept: bool) -> Answer {
-    let first = first_answer(stream, ELECTION_ANSWER).await;
+    let first = first_answer(stream, shared.parameters.election_answer_timeout).await;
     if is_kept || !matches!(first, Answer::Other(_)) {
         return first;
     }

@@ -34,6 +34,8 @@ use prost::Message as _;
 use roo_proto::ensemble::{ClientAddress, Member, MemberRole, PeerAddress, Voting};
 use roo_proto::ids::{SessionId, Zxid};
 use roo_replica::peer_message::{SnapshotPart, ToLeader, ToLearner};
+use roo_testkit::servers::{PATIENCE, free_port};
+use roo_testkit::wait::{LONG_TIMEOUT, SHORT_TIMEOUT, await_value};
 use roo_zab::Proposal;
 use roo_zab::message::{PeerState, Vote};
 
@@ -44,7 +46,7 @@ use crate::handshake::{Hello, Purpose};
 use crate::message_size;
 use crate::parameters::{BindAttempts, Joiners, Listen, QUESTION_BYTES, QUESTIONS_WAITING};
 
-const DEADLINE: Duration = Duration::from_secs(30);
+const DEADLINE: Duration = PATIENCE;
 
 struct Reports(Mutex<Sender<PeerEvent>>);
 
@@ -127,8 +129,16 @@ fn ensemble(ports: &[(i64, u16)]) -> Ensemble {
 
 fn parameters(id: i64) -> Parameters {
     Parameters {
-        handshake_timeout: Duration::from_millis(500),
+        handshake_timeout: LONG_TIMEOUT,
         ..Parameters::of_server(ServerId(id))
+    }
+}
+
+/// For tests in which no handshake is meant to succeed.
+fn impatient(id: i64) -> Parameters {
+    Parameters {
+        handshake_timeout: Duration::from_millis(500),
+        ..parameters(id)
     }
 }
 
@@ -141,9 +151,9 @@ fn start_with(
     tls: Option<PeerTls>,
 ) -> (PeerLinks, Receiver<PeerEvent>, u16) {
     let (sink, events) = reports();
-    let alone = ensemble(&[(parameters.id.0, 0)]);
+    let port = free_port().unwrap();
+    let alone = ensemble(&[(parameters.id.0, port)]);
     let links = PeerLinks::start(parameters, &alone, tls, sink).unwrap();
-    let port = links.local_addresses()[0].port();
     (links, events, port)
 }
 
@@ -196,7 +206,7 @@ fn port_checks_are_not_logged() {
 
 #[test]
 fn silent_connections_are_closed() {
-    let (_links, events, port) = start(parameters(1));
+    let (_links, events, port) = start(impatient(1));
     let mut stream = TcpStream::connect(("127.0.0.1", port)).unwrap();
     stream.set_read_timeout(Some(DEADLINE)).unwrap();
     stream.read_to_end(&mut Vec::new()).unwrap();
@@ -247,7 +257,11 @@ fn a_member_address_with_another_service_is_reported() {
 #[test]
 fn a_member_that_accepts_and_does_not_answer_is_unreachable() {
     let silent = TcpListener::bind("127.0.0.1:0").unwrap();
-    let (_links, events) = dial(silent.local_addr().unwrap().port());
+    let (links, events, own) = start(impatient(2));
+    links.set_ensemble(&ensemble(&[
+        (1, silent.local_addr().unwrap().port()),
+        (2, own),
+    ]));
     let peer = next!(&events, PeerEvent::Unreachable { peer } => peer);
     assert_eq!(peer, ServerId(1));
 }
@@ -365,7 +379,7 @@ fn closed(event: PeerEvent) -> Option<LinkId> {
 fn a_peer_that_falls_silent_is_noticed_by_probes() {
     let wary = |id| Parameters {
         keep_alive_interval: Duration::from_millis(100),
-        keep_alive_timeout: Duration::from_millis(200),
+        keep_alive_timeout: SHORT_TIMEOUT,
         ..parameters(id)
     };
     let (one, at_one, port) = start(wary(1));
@@ -409,11 +423,11 @@ fn broken_connections_are_noticed_while_reading_is_paused() {
 
 /// Waits until a server listens on the right addresses.
 fn listens(links: &PeerLinks, are_right: impl Fn(&[SocketAddr]) -> bool) {
-    let deadline = Instant::now() + DEADLINE;
-    while !are_right(&links.local_addresses()) {
-        assert!(Instant::now() < deadline, "{:?}", links.local_addresses());
-        thread::yield_now();
-    }
+    await_value(
+        "the addresses",
+        || links.local_addresses(),
+        |found| are_right(found),
+    );
 }
 
 #[test]
@@ -424,12 +438,7 @@ fn a_server_that_moves_is_reached_at_its_new_address() {
     one.set_ensemble(&old);
     two.set_ensemble(&old);
     next!(&at_two, PeerEvent::Reachable { .. });
-    // Find a free port.
-    let free = TcpListener::bind("127.0.0.1:0")
-        .unwrap()
-        .local_addr()
-        .unwrap()
-        .port();
+    let free = free_port().unwrap();
     let new = ensemble(&[(1, free), (2, own)]);
     one.set_ensemble(&new);
     two.set_ensemble(&new);
@@ -508,9 +517,7 @@ fn new_members_that_do_not_know_it_yet_are_answered_on_their_own_stream() {
         ..parameters(1)
     });
     // Nothing listens on this port: the server was added to the ensemble while it was down.
-    let away = TcpListener::bind("127.0.0.1:0").unwrap();
-    let absent = away.local_addr().unwrap().port();
-    drop(away);
+    let absent = free_port().unwrap();
     one.set_ensemble(&ensemble(&[(1, port), (9, absent)]));
     let (sink, at_nine) = reports();
     let joiner = Parameters {

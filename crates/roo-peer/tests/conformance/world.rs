@@ -9,11 +9,13 @@ use roo_peer::tls::{CheckedNames, Credentials, Encryption};
 use roo_peer::{HistoryId, Parameters, PeerEvent, PeerEvents, PeerLinks, PeerTls};
 use roo_proto::ensemble::{Ensemble, Member, MemberRole, PeerAddress};
 use roo_proto::ids::ServerId;
+use roo_testkit::servers::{PATIENCE, free_port};
+use roo_testkit::wait::LONG_TIMEOUT;
 
 use crate::certificates::Trusted;
 
 /// Long enough for any event, even on a slow machine.
-const DEADLINE: Duration = Duration::from_secs(30);
+const DEADLINE: Duration = PATIENCE;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Transport {
@@ -103,21 +105,21 @@ pub(crate) struct Server {
 pub(crate) struct World {
     /// The certificate that all servers have.
     tls: Option<PeerTls>,
-    /// The election port of a new server.
-    election_port: Option<u16>,
+    has_election_ports: bool,
 }
 
 impl World {
     pub(crate) fn new(transport: Transport) -> Self {
         Self {
             tls: (transport == Transport::GrpcOverTls).then(tls),
-            election_port: (transport == Transport::GrpcWithElectionPorts).then_some(0),
+            has_election_ports: transport == Transport::GrpcWithElectionPorts,
         }
     }
 
     /// Starts a server that knows only itself.
     pub(crate) fn server(&self, parameters: Parameters) -> Server {
-        self.server_at(parameters, 0, self.election_port)
+        let port = || free_port().unwrap();
+        self.server_at(parameters, port(), self.has_election_ports.then(port))
     }
 
     /// Starts a server on the port of an old one that has ended.
@@ -133,16 +135,14 @@ impl World {
     ) -> Server {
         let id = parameters.id;
         let inbox = Arc::new(Inbox::default());
-        let mut address = PeerAddress {
+        let address = PeerAddress {
             host: "127.0.0.1".into(),
             peer_port,
             election_port,
         };
         let alone = ensemble_of(&[(id, &address)]);
         let links = PeerLinks::start(parameters, &alone, self.tls.clone(), inbox.clone()).unwrap();
-        address.peer_port = links.local_addresses()[0].port();
-        let election = links.election_addresses();
-        address.election_port = election.first().map(|address| address.port());
+
         Server {
             id,
             inbox,
@@ -179,7 +179,11 @@ fn tls() -> PeerTls {
 }
 
 pub(crate) fn defaults(id: i64) -> Parameters {
-    Parameters::of_server(ServerId(id))
+    Parameters {
+        // These tests open links without an election, which would correct a wrong guess.
+        election_answer_timeout: LONG_TIMEOUT,
+        ..Parameters::of_server(ServerId(id))
+    }
 }
 
 pub(crate) fn ensemble(servers: &[&Server]) -> Ensemble {

@@ -3,12 +3,17 @@
 use roo_proto::quorum::content::{LearnerInfo, PROTOCOL_VERSION};
 use roo_proto::quorum::election::{self, Initial, InitialVersion, ServerState};
 use roo_proto::quorum::packet::{Packet, PacketKind};
+use roo_testkit::wait::await_true;
 
 use super::outsiders::{SECRET, with_secret};
 use super::*;
 
 /// A server's peer port and its election port.
 pub(super) type Ports = (u16, u16);
+
+pub(super) fn free_pair() -> Ports {
+    (free_port().unwrap(), free_port().unwrap())
+}
 
 pub(super) fn ensemble_at(servers: &[(i64, Ports)]) -> Ensemble {
     let members = servers.iter().map(|(id, (peer, election))| {
@@ -33,10 +38,7 @@ pub(super) fn server_at(parameters: Parameters, ports: Ports) -> Server {
     let (sink, events) = reports();
     let alone = ensemble_at(&[(parameters.id.0, ports)]);
     let links = PeerLinks::start(parameters, &alone, None, sink).unwrap();
-    let ports = (
-        links.local_addresses()[0].port(),
-        links.election_addresses()[0].port(),
-    );
+
     Server {
         links,
         events,
@@ -45,7 +47,7 @@ pub(super) fn server_at(parameters: Parameters, ports: Ports) -> Server {
 }
 
 fn server(id: i64) -> Server {
-    server_at(parameters(id), (0, 0))
+    server_at(parameters(id), free_pair())
 }
 
 /// An Apache ZooKeeper server.
@@ -57,11 +59,9 @@ pub(super) struct Apache {
 
 impl Apache {
     pub(super) fn new(id: i64) -> Self {
-        let elections = TcpListener::bind("127.0.0.1:0").unwrap();
-        let election = elections.local_addr().unwrap().port();
         // Nothing listens on the peer port: only leaders do.
-        let peer = TcpListener::bind("127.0.0.1:0").unwrap();
-        let ports = (peer.local_addr().unwrap().port(), election);
+        let ports = free_pair();
+        let elections = TcpListener::bind(("127.0.0.1", ports.1)).unwrap();
         Self {
             id,
             elections,
@@ -225,7 +225,11 @@ pub(super) fn introduce(server: &Server, apache: &Apache) {
 
 #[test]
 fn rookeeper_servers_with_election_ports_use_grpc() {
-    let servers = [1, 2, 3].map(server);
+    let patient = |id| Parameters {
+        election_answer_timeout: LONG_TIMEOUT,
+        ..parameters(id)
+    };
+    let servers = [1, 2, 3].map(|id| server_at(patient(id), free_pair()));
     let all: Vec<_> = (1..).zip(servers.each_ref().map(|it| it.ports)).collect();
     for server in &servers {
         server.links.set_ensemble(&ensemble_at(&all));
@@ -309,7 +313,7 @@ fn a_joiner_with_a_smaller_id_is_dialled_back() {
         joiners,
         ..parameters(2)
     };
-    let (two, one) = (server_at(parameters, (0, 0)), Apache::new(1));
+    let (two, one) = (server_at(parameters, free_pair()), Apache::new(1));
     one.dial(&two).closed();
     let (mut connection, _) = one.accept();
     talk(&two, &one, &mut connection, 1);
@@ -358,7 +362,7 @@ fn a_member_can_be_replaced_by_a_server_of_the_other_kind() {
 
 #[test]
 fn apache_servers_must_be_trusted() {
-    let secret = server_at(with_secret(2, SECRET, &[3]), (0, 0));
+    let secret = server_at(with_secret(2, SECRET, &[3]), free_pair());
     let three = Apache::new(3);
     introduce(&secret, &three);
     three.dial(&secret).closed();
@@ -416,17 +420,13 @@ fn without_apache_servers_nothing_listens_on_the_election_port() {
 
 #[test]
 fn an_election_port_in_use_does_not_stop_the_server() {
-    let taken = TcpListener::bind("127.0.0.1:0").unwrap();
-    let port = taken.local_addr().unwrap().port();
+    let port = free_port().unwrap();
+    let taken = TcpListener::bind(("127.0.0.1", port)).unwrap();
     let alone = ensemble_at(&[(1, (0, port))]);
     let links = PeerLinks::start(parameters(1), &alone, None, reports().0).unwrap();
     assert_eq!(links.election_addresses(), []);
     drop(taken);
-    let deadline = Instant::now() + DEADLINE;
-    while links.election_addresses().is_empty() {
-        assert!(Instant::now() < deadline, "it doesn't try again");
-        thread::yield_now();
-    }
+    await_true("it tries again", || !links.election_addresses().is_empty());
 }
 
 #[test]

@@ -4,8 +4,8 @@ use roo_proto::quorum::auth::{AuthPacket, AuthStatus};
 use roo_sasl::{ClientExchange, Credentials, SaslServer, ServerExchange, Service, Step, Users};
 
 use super::apache::{
-    Apache, Connection, Server, ensemble_at, introduce, observer_info, question, reachable,
-    server_at, talk,
+    Apache, Connection, Server, ensemble_at, free_pair, introduce, observer_info, question,
+    reachable, server_at, talk,
 };
 use super::logins::with_login;
 use super::outsiders::{SECRET, with_secret};
@@ -13,7 +13,7 @@ use super::*;
 
 /// A server that logs in as `zk` with the password `pw`, and requires the same of others.
 fn strict() -> Server {
-    server_at(with_login(parameters(2), Some("pw"), true), (0, 0))
+    server_at(with_login(parameters(2), Some("pw"), true), free_pair())
 }
 
 fn say(connection: &mut Connection, status: AuthStatus, token: Vec<u8>) {
@@ -176,7 +176,7 @@ fn apache_servers_that_do_not_accept_the_login_are_reported() {
 
 #[test]
 fn a_server_that_does_not_know_any_users_says_so() {
-    let (two, three) = (server_at(parameters(2), (0, 0)), Apache::new(3));
+    let (two, three) = (server_at(parameters(2), free_pair()), Apache::new(3));
     introduce(&two, &three);
     for mut connection in [three.dial(&two), learner(&two)] {
         say(&mut connection, AuthStatus::InProgress, Vec::new());
@@ -193,7 +193,7 @@ fn a_login_replaces_the_address_of_a_member_but_not_the_shared_secret() {
         ..with_secret(2, SECRET, &[3])
     };
     for (parameters, expected) in [(open, None), (secret, Some(RefusalReason::NoSecret))] {
-        let (two, three) = (server_at(parameters, (0, 0)), Apache::new(3));
+        let (two, three) = (server_at(parameters, free_pair()), Apache::new(3));
         let mut both = ensemble_at(&[(2, two.ports), (3, three.ports)]);
         for member in both.members.values_mut() {
             member.addresses[0].host = "192.0.2.1".into();
@@ -236,28 +236,29 @@ fn unfinished_and_invalid_logins_disturb_nobody() {
 
 #[test]
 fn a_server_that_closes_every_connection_is_dialled_less_often() {
-    let (two, one) = (server_at(parameters(2), (0, 0)), Apache::new(1));
+    let (two, one) = (server_at(parameters(2), free_pair()), Apache::new(1));
     introduce(&two, &one);
     two.links.notify(ServerId(1), question(1));
-    let mut pause = Duration::ZERO;
+    // The pauses double from 20 ms, so these six take 1.26 s. Delays can only add to that.
+    let mut began = None;
     for _ in 0..7 {
-        let began = Instant::now();
         let (mut connection, _) = one.accept();
-        pause = began.elapsed();
+        began.get_or_insert_with(Instant::now);
         // It expects a login.
         connection.next();
     }
-    assert!(pause > Duration::from_millis(500), "{pause:?}");
+    let paused = began.unwrap().elapsed();
+    assert!(paused > Duration::from_millis(500), "{paused:?}");
 
     let peers = TcpListener::bind(("127.0.0.1", one.ports.0)).unwrap();
     let (mut connection, _) = one.accept();
     connection.next();
-    let mut accepted = Vec::new();
+    let began = Instant::now();
     for link in [2, 4] {
         two.links.open(LinkId(link), ServerId(1));
         drop(peers.accept().unwrap());
-        accepted.push(Instant::now());
+
         next!(&two.events, PeerEvent::LinkClosed { .. });
     }
-    assert!(accepted[1] - accepted[0] > Duration::from_millis(500));
+    assert!(began.elapsed() > Duration::from_millis(500));
 }

@@ -17,13 +17,14 @@ impl PeerEvents for Parrot {
 }
 
 fn parrot() -> (PeerLinks, u16) {
-    let alone = ensemble(&[(1, 0)]);
+    let port = free_port().unwrap();
+    let alone = ensemble(&[(1, port)]);
     let parameters = Parameters {
         joiners: Joiners::Admitted,
         ..parameters(1)
     };
     let links = PeerLinks::start(parameters, &alone, None, Arc::new(Parrot)).unwrap();
-    let port = links.local_addresses()[0].port();
+
     (links, port)
 }
 

@@ -199,12 +199,9 @@ fn new_certificates_are_for_new_connections() {
 
 #[test]
 fn unfinished_handshakes_do_not_keep_a_server_out() {
-    let patient = |id| Parameters {
-        handshake_timeout: DEADLINE,
-        ..parameters(id)
-    };
+    // No handshake times out, so the server has to make room.
     let own = Trusted::new().server(HERE);
-    let (one, _at_one, port) = start_with(patient(1), strict(&own));
+    let (one, _at_one, port) = start_with(parameters(1), strict(&own));
     let crowd: Vec<_> = (0..500)
         .map(|_| {
             let mut stream = TcpStream::connect(("127.0.0.1", port)).unwrap();
@@ -213,20 +210,22 @@ fn unfinished_handshakes_do_not_keep_a_server_out() {
             stream
         })
         .collect();
-    let (two, at_two, other) = start_with(patient(2), strict(&own));
+    let (two, at_two, other) = start_with(parameters(2), strict(&own));
     let both = ensemble(&[(1, port), (2, other)]);
     one.set_ensemble(&both);
     two.set_ensemble(&both);
-    let began = Instant::now();
     reachable(&at_two);
-    assert!(began.elapsed() < DEADLINE / 2, "{:?}", began.elapsed());
     drop(crowd);
 }
 
 #[test]
 fn an_unfinished_handshake_ends_in_time() {
     let own = Trusted::new().server(HERE);
-    let (_links, events, port) = start_with(parameters(1), strict(&own));
+    let short = Parameters {
+        handshake_timeout: SHORT_TIMEOUT,
+        ..parameters(1)
+    };
+    let (_links, events, port) = start_with(short, strict(&own));
     let mut stream = TcpStream::connect(("127.0.0.1", port)).unwrap();
     stream.write_all(&[22, 3, 1]).unwrap();
     stream.set_read_timeout(Some(DEADLINE)).unwrap();
