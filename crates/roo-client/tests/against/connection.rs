@@ -1,6 +1,8 @@
 use std::time::Duration;
 
 use roo_client::{Client, ErrorKind, NodeKind, Options, SessionState, Version, WatchEnd};
+use roo_testkit::servers::free_address;
+use roo_testkit::wait::{LONG_TIMEOUT, SHORT_TIMEOUT};
 use tokio::io::AsyncWriteExt as _;
 use tokio::net::TcpListener;
 
@@ -8,7 +10,7 @@ use crate::server::{Relay, Server, Way, connect, put, soon};
 
 fn hasty() -> Options {
     Options {
-        first_connection_wait: Duration::from_millis(300),
+        first_connection_wait: SHORT_TIMEOUT,
         ..Options::default()
     }
 }
@@ -47,9 +49,7 @@ async fn errors_name_servers_with_another_protocol() {
 
 #[tokio::test]
 async fn errors_name_unresponsive_hosts() {
-    let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
-    let closed = listener.local_addr().unwrap();
-    drop(listener);
+    let closed = free_address().unwrap();
     let hosts = format!("{closed},no-such-host.invalid:2181");
     let error = soon(Client::connect(&hosts, hasty())).await.unwrap_err();
     let text = error.to_string();
@@ -64,7 +64,8 @@ async fn errors_name_unresponsive_hosts() {
 #[tokio::test]
 async fn one_reachable_host_is_enough() {
     let server = Server::start();
-    let hosts = format!("127.0.0.1:1,{},127.0.0.1:2", server.address);
+    let [one, other] = [(); 2].map(|()| free_address().unwrap());
+    let hosts = format!("{one},{},{other}", server.address);
     for _ in 0..5 {
         let client = connect(&hosts, Options::default()).await;
         assert_eq!(client.server(), Some(server.address));
@@ -131,7 +132,7 @@ async fn a_lost_session_ends_everything() {
     let server = Server::start();
     let relay = Relay::start(server.address).await;
     let options = Options {
-        session_timeout: Duration::from_millis(300),
+        session_timeout: SHORT_TIMEOUT,
         ..Options::default()
     };
     let client = connect(&relay.address.to_string(), options).await;
@@ -164,8 +165,11 @@ async fn a_lost_session_ends_everything() {
 #[tokio::test]
 async fn sessions_can_be_resumed_by_another_client() {
     let server = Server::start();
-    let first = server.client().await;
+    let relay = Relay::start(server.address).await;
+    let first = connect(&relay.address.to_string(), Options::default()).await;
     first.create("/e", "", NodeKind::Ephemeral).await.unwrap();
+    // Otherwise the first client would take its session back.
+    relay.set(Way::Cut);
     let credentials = first.credentials();
     assert!(!format!("{credentials:?}").contains("password"));
     let second = server.client_with(Options {
@@ -191,7 +195,11 @@ async fn sessions_can_be_resumed_by_another_client() {
 #[tokio::test]
 async fn the_last_client_dropped_closes_the_session() {
     let server = Server::start();
-    let client = server.client().await;
+    let options = Options {
+        session_timeout: LONG_TIMEOUT,
+        ..Options::default()
+    };
+    let client = server.client_with(options).await;
     let other = server.client().await;
     client.create("/e", "", NodeKind::Ephemeral).await.unwrap();
     let (_, gone) = other.exists_and_watch("/e").await.unwrap();
@@ -249,7 +257,7 @@ async fn calls_respect_the_request_timeout() {
         ..Options::default()
     };
     let client = connect(&relay.address.to_string(), options).await;
-    put(&client, "/a", "").await;
+    put(&server.client().await, "/a", "").await;
     relay.stall().await;
     let error = soon(client.set("/a", "1", Version::Any)).await.unwrap_err();
     assert_eq!(*error.kind(), ErrorKind::TimedOut);

@@ -3,9 +3,11 @@
 use std::net::{Ipv4Addr, SocketAddr, UdpSocket};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::thread;
-use std::time::Duration;
 
+use futures_util::future::join_all;
 use roo_client::{Client, ErrorKind, NodeKind, Options, Result, SessionState};
+use roo_testkit::servers::free_address;
+use roo_testkit::wait::SHORT_TIMEOUT;
 
 use crate::server::{Relay, Server, Way, soon};
 
@@ -59,7 +61,7 @@ impl NameServer {
     fn options(&self) -> Options {
         Options {
             name_server: Some(self.address),
-            first_connection_wait: Duration::from_secs(20),
+
             ..Options::default()
         }
     }
@@ -67,8 +69,7 @@ impl NameServer {
     /// The error of a client with short timeouts.
     async fn refusal(&self) -> String {
         let options = Options {
-            connect_timeout: Duration::from_millis(300),
-            first_connection_wait: Duration::from_millis(400),
+            first_connection_wait: SHORT_TIMEOUT,
             ..self.options()
         };
         let error = connect(options).await.unwrap_err();
@@ -186,8 +187,7 @@ async fn a_target_without_an_address_does_not_affect_the_others() {
 
 #[tokio::test]
 async fn errors_of_the_name_server_are_reported() {
-    let names = NameServer::start(Answer::Silence);
-    for (answer, line) in [
+    let cases = [
         (Answer::Silence, "no name server answers"),
         (Answer::Garbage, "no name server answers"),
         (Answer::Code(NO_SUCH_NAME), "there is no such name"),
@@ -201,22 +201,23 @@ async fn errors_of_the_name_server_are_reported() {
             Answer::Records(vec![(0, 0, ".")]),
             "the name has no such records",
         ),
-    ] {
-        names.set(answer.clone());
+    ];
+    let check = async |(answer, line): (Answer, &str)| {
+        let names = NameServer::start(answer.clone());
         let said = names.refusal().await;
         let line = format!("SRV records of _zk._tcp.test: {line}");
         assert!(said.contains(&line), "{answer:?}: {said}");
-    }
+    };
+    join_all(cases.map(check)).await;
 }
 
 #[tokio::test]
 async fn a_missing_name_server_is_reported() {
-    let socket = UdpSocket::bind((Ipv4Addr::LOCALHOST, 0)).unwrap();
     let names = NameServer {
-        address: socket.local_addr().unwrap(),
+        address: free_address().unwrap(),
         answer: Arc::new(Mutex::new(Answer::Silence)),
     };
-    drop(socket);
+
     let said = names.refusal().await;
     assert!(said.contains("SRV records of _zk._tcp.test: "), "{said}");
 }

@@ -9,8 +9,8 @@ use roo_client::{
     BackOff, Client, ErrorCode, ErrorKind, NodeKind, Options, SessionId, SessionState, Zxid,
 };
 use roo_proto::connect::ConnectResponse;
-use roo_proto::op_code;
-use roo_proto::reply;
+use roo_proto::{op_code, reply};
+use roo_testkit::wait::SHORT_TIMEOUT;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::{TcpListener, TcpStream};
 
@@ -115,7 +115,7 @@ async fn a_server_without_a_quorum_serves_until_one_with_it_is_found() {
 async fn clients_that_write_do_not_accept_a_read_only_server() {
     let player = Player::start().await;
     let options = Options {
-        first_connection_wait: Duration::from_millis(300),
+        first_connection_wait: SHORT_TIMEOUT,
         ..Options::default()
     };
     let error = soon(Client::connect(&player.address.to_string(), options)).await;

@@ -7,6 +7,8 @@ use std::time::Duration;
 use roo_client::{Client, NodeKind, Options, four_letter_word};
 use roo_server::config::ServerConfig;
 use roo_server::server::RunningServer;
+use roo_testkit::servers::PATIENCE;
+use roo_testkit::wait::LONG_TIMEOUT_MS;
 use tempfile::TempDir;
 use tokio::io::{AsyncReadExt as _, copy_bidirectional};
 use tokio::net::{TcpListener, TcpStream};
@@ -15,7 +17,7 @@ use tokio::task::JoinHandle;
 use tokio::time::{Instant, timeout};
 
 /// Longer than any test has to wait.
-const DEADLINE: Duration = Duration::from_secs(20);
+const DEADLINE: Duration = PATIENCE;
 
 /// A server and its directory.
 pub(crate) struct Server {
@@ -40,7 +42,7 @@ impl Server {
             force_sync: false,
             tick_time_ms: 100,
             min_session_timeout_ms: 200,
-            max_session_timeout_ms: 60_000,
+            max_session_timeout_ms: LONG_TIMEOUT_MS,
             extended_types_enabled: true,
             enforce_quota: true,
             four_letter_words: vec!["*".into()],
@@ -72,12 +74,12 @@ impl Server {
             let answer = answer.unwrap();
             let prefix = format!("zk_{name}\t");
             let value = answer.lines().find_map(|line| line.strip_prefix(&prefix));
-            let value = value.unwrap_or_else(|| panic!("mntr does not show {name}"));
-            if value == wanted {
+            // `mntr` leaves out what a busy thread doesn't report at once.
+            if value == Some(wanted) {
                 return;
             }
-            assert!(Instant::now() < until, "{name} stays at {value}");
-            tokio::task::yield_now().await;
+            assert!(Instant::now() < until, "{name} stays at {value:?}");
+            tokio::time::sleep(Duration::from_millis(10)).await;
         }
     }
 }

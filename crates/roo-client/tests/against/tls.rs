@@ -8,6 +8,7 @@ use roo_client::{
     Client, ClientTls, ErrorKind, NodeKind, Options, StoreSettings, TlsSettings, Version,
     four_letter_word,
 };
+use roo_testkit::wait::SHORT_TIMEOUT;
 use roo_tls::pki::{Authority, Validity};
 use roo_tls::{ClientAuth, ServerTls};
 use tempfile::TempDir;
@@ -74,7 +75,7 @@ fn secure(settings: TlsSettings) -> Options {
     let (tls, _) = ClientTls::load(settings).unwrap();
     Options {
         tls: Some(tls.into()),
-        first_connection_wait: Duration::from_secs(10),
+
         ..Options::default()
     }
 }
@@ -211,7 +212,7 @@ async fn a_client_learns_whether_a_port_expects_tls() {
     assert!(text.contains("speaks TLS on this port"), "{text}");
 
     let hasty = Options {
-        first_connection_wait: Duration::from_millis(300),
+        first_connection_wait: SHORT_TIMEOUT,
         ..pki.options()
     };
     let error = soon(Client::connect(&server.address.to_string(), hasty)).await;

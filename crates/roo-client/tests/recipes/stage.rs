@@ -7,13 +7,14 @@ use roo_client::{BackOff, Client, ErrorKind, NodeKind, Options};
 use roo_proto::{jute, op_code};
 use roo_server::config::ServerConfig;
 use roo_server::server::RunningServer;
+use roo_testkit::servers::PATIENCE;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::TcpStream;
 
 use crate::relay::Relay;
 
 /// Longer than any test has to wait.
-const DEADLINE: Duration = Duration::from_secs(60);
+const DEADLINE: Duration = PATIENCE;
 
 /// A server with clients, which stops when it is dropped.
 pub(crate) struct Stage {
@@ -31,6 +32,7 @@ impl Stage {
             data_log_dir: dir.path().to_path_buf(),
             io_threads: 1,
             pre_alloc_size: 0,
+            force_sync: false,
             ..ServerConfig::default()
         };
         let node = RunningServer::start(config).unwrap();
