@@ -11,18 +11,17 @@ use std::net::TcpStream;
 use std::os::fd::AsRawFd;
 use std::path::Path;
 use std::sync::Mutex;
-use std::time::Duration;
 
 use roo_server::server::RunningServer;
+use roo_testkit::servers::PATIENCE;
 use roo_testkit::wire::{Client, Hello};
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
+use socket2::{Domain, Socket, Type};
 
 static LIMIT: Mutex<()> = Mutex::new(());
 
 fn is_ok(stream: &mut TcpStream) {
-    stream
-        .set_read_timeout(Some(Duration::from_secs(20)))
-        .unwrap();
+    stream.set_read_timeout(Some(PATIENCE)).unwrap();
     let mut answer = String::new();
     stream.read_to_string(&mut answer).unwrap();
     assert_eq!(answer, "imok");
@@ -76,8 +75,11 @@ fn a_client_accepted_late_for_lack_of_descriptors_is_served_without_another_even
     let mut first = TcpStream::connect(address).unwrap();
     // Its session shows that both are accepted. It stays, so that no descriptor becomes free.
     let _second = Client::connect(address, &Hello::default()).unwrap();
-    let before = limit_to(1);
-    let mut late = TcpStream::connect(address).unwrap();
+    // Threads of the server open files now and then, and could take the last descriptor.
+    let late = Socket::new(Domain::IPV4, Type::STREAM, None).unwrap();
+    let before = limit_to(0);
+    late.connect(&address.into()).unwrap();
+    let mut late = TcpStream::from(late);
     late.write_all(b"ruok").unwrap();
     // The thread that answers this has already tried to accept the other connection.
     first.write_all(b"ruok").unwrap();

@@ -447,8 +447,8 @@ mod tests {
     fn named_pipes_are_refused_without_blocking() {
         let dir = tempfile::tempdir().unwrap();
         let path = dir.path().join("myid");
-        let made = std::process::Command::new("mkfifo").arg(&path).status();
-        assert!(made.unwrap().success());
+        // A child process would inherit the locks of other tests for a moment.
+        rustix::fs::mkfifoat(rustix::fs::CWD, &path, rustix::fs::Mode::RWXU).unwrap();
         let pipe = OsDisk.open(&path, OpenMode::Read).unwrap();
         pipe.read_at(0, &mut [0]).unwrap_err();
     }

@@ -14,7 +14,7 @@ const UNLIMITED: Rotation = Rotation {
     old_files: 0,
 };
 
-const DEADLINE: Duration = Duration::from_secs(20);
+const DEADLINE: Duration = roo_testkit::servers::PATIENCE;
 
 fn log(on_failure: OnFailure) -> Arc<AuditLog> {
     let settings = AuditSettings {

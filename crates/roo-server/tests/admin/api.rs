@@ -2,12 +2,12 @@
 
 use std::io::{self, BufRead, BufReader, Read, Write};
 use std::net::{SocketAddr, TcpStream};
-use std::time::Duration;
 
 use base64::Engine;
 use base64::prelude::BASE64_STANDARD;
 use roo_sasl::jaas::Login;
 use roo_server::config::auth::SASL;
+use roo_testkit::wait::SHORT_TIMEOUT;
 use roo_testkit::wire::{Client, Hello, op, set};
 use serde_json::{Value, json};
 
@@ -535,7 +535,7 @@ fn other_web_sites_cannot_open_sessions() {
 
 #[test]
 fn an_unfinished_message_ends_the_socket() {
-    let server = Server::start(|config| config.admin.idle_timeout = Duration::from_secs(1));
+    let server = Server::start(|config| config.admin.idle_timeout = SHORT_TIMEOUT);
     let mut socket = Socket::open(&server).0;
     // A text of 100 bytes.
     socket

@@ -7,9 +7,9 @@ mod nodes;
 
 use std::fs::File;
 use std::io::{Read, Write};
-use std::process::Command;
 
 use roo_server::config::ServerConfig;
+use rustix::fs::{CWD, Mode, mkfifoat};
 use serde_json::Value;
 
 use crate::client::{Answer, Server, connect};
@@ -108,8 +108,7 @@ fn searches_in_the_logs_leave_room_for_commands() {
     let server = start(|_| {});
     // Like a log on a slow disk, a pipe blocks its readers.
     let pipe = server.dir.path().join("version-2/log.ff");
-    let made = Command::new("mkfifo").arg(&pipe).status().unwrap();
-    assert!(made.success());
+    mkfifoat(CWD, &pipe, Mode::RWXU).unwrap();
     let search = |_| {
         let mut stream = connect(server.address);
         let request = b"GET /console/api/node?path=/ HTTP/1.1\r\nHost: localhost\r\n\r\n";

@@ -1,13 +1,12 @@
 //! The gRPC service, which shares the port with everything else.
 
-use std::time::Duration;
-
 use bytes::Bytes;
 use http_body_util::{BodyExt, Full};
 use hyper::Request;
 use hyper::client::conn::http2::{Builder, SendRequest, handshake};
 use hyper::header::HeaderMap;
 use hyper_util::rt::{TokioExecutor, TokioIo};
+use roo_testkit::wait::SHORT_TIMEOUT;
 use roo_testkit::wire::{Client, Hello};
 use tokio::net::TcpStream;
 use tokio::time::timeout;
@@ -148,7 +147,7 @@ async fn a_refused_call_says_why() {
 
 #[tokio::test]
 async fn an_answer_that_is_not_read_ends_the_connection() {
-    let server = Server::start(|config| config.admin.idle_timeout = Duration::from_millis(50));
+    let server = Server::start(|config| config.admin.idle_timeout = SHORT_TIMEOUT);
     let socket = TcpStream::connect(server.address).await.unwrap();
     let mut builder = Builder::new(TokioExecutor::new());
     // The client takes no data, but answers pings.

@@ -2,27 +2,28 @@
 
 use std::io::{ErrorKind, Read, Write};
 use std::net::TcpStream;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
+use roo_testkit::wait::{SHORT_TIMEOUT, await_value, concurrently};
 use roo_testkit::wire::{Client, Hello};
 
 use crate::client::{DEADLINE, LOGIN, Server, connect};
 
 fn impatient() -> Server {
-    Server::start(|config| config.admin.idle_timeout = Duration::from_millis(50))
+    Server::start(|config| config.admin.idle_timeout = SHORT_TIMEOUT)
 }
 
 #[test]
 fn an_idle_connection_and_a_slow_request_are_ended() {
     let server = impatient();
-    for begin in ["", "GET /livez HTTP/1.1\r\nHost: "] {
+    concurrently(["", "GET /livez HTTP/1.1\r\nHost: "], |begin| {
         let mut stream = connect(server.address);
         stream.write_all(begin.as_bytes()).unwrap();
         let mut rest = Vec::new();
         // The server may answer that it has waited too long.
         stream.read_to_end(&mut rest).unwrap();
         assert!(!rest.starts_with(b"HTTP/1.1 200"));
-    }
+    });
 }
 
 #[test]
@@ -38,16 +39,15 @@ fn a_client_that_does_not_read_is_disconnected() {
     let request = format!("GET /commands/snapshot HTTP/1.1\r\nHost: localhost\r\n{LOGIN}\r\n");
     stream.write_all(request.as_bytes()).unwrap();
     // Only a closed connection refuses to take more.
-    let began = Instant::now();
-    let refused = loop {
-        assert!(began.elapsed() < DEADLINE, "it stays open");
-        if let Err(error) = stream.write(b"\r\n") {
-            break error.kind();
-        }
+    let write = || {
         // The server still answers others, and takes writes.
         assert_eq!(server.get("/livez").status, 200);
         writer.create("/more", b"").ok();
+        stream.write(b"\r\n")
     };
+    let refused = await_value("the connection ends", write, Result::is_err)
+        .unwrap_err()
+        .kind();
     assert!(matches!(
         refused,
         ErrorKind::ConnectionReset | ErrorKind::BrokenPipe
@@ -118,12 +118,11 @@ fn begin_restore(server: &Server, length: usize) -> TcpStream {
 
 #[test]
 fn a_slow_upload_is_ended() {
-    let (server, snapshot) = restorable(Duration::from_millis(50));
+    let (server, snapshot) = restorable(SHORT_TIMEOUT);
     let mut stream = begin_restore(&server, snapshot.len());
-    // Without the end, nothing is restored.
-    let bytes = &snapshot[..snapshot.len() - 100];
-    let is_refused = bytes.iter().any(|byte| stream.write_all(&[*byte]).is_err());
-    assert!(is_refused, "it may take any time");
+    let mut bytes = snapshot.iter();
+    let write = || stream.write_all(&[*bytes.next().unwrap()]);
+    await_value("the connection ends", write, Result::is_err).unwrap_err();
 }
 
 #[test]

@@ -1,13 +1,12 @@
 //! The answers to admin commands, as JSON. The expected texts are those of Apache ZooKeeper 3.9.5.
 
-use std::time::Instant;
-
 use roo_server::admin::command::{Arguments, COMMANDS};
 use roo_server::config::ServerConfig;
 use roo_server::server::RunningServer;
 use roo_testkit::servers::ask_word;
+use roo_testkit::wait::await_true;
 
-use crate::client::{Client, DEADLINE, serve};
+use crate::client::{Client, serve};
 
 /// Numbers that depend on the moment become `N`.
 fn json(server: &RunningServer, name: &str, changing: &[&str]) -> String {
@@ -36,10 +35,9 @@ fn the_word_peer_shows_the_names_of_nodes_only_if_mntr_does() {
     let mut client = Client::session(address);
     client.ask_for_create(1, "/hidden");
     assert_eq!(client.reply(), (1, 0));
-    let until = Instant::now() + DEADLINE;
-    while !server.admin().status().written.contains_key("hidden") {
-        assert!(Instant::now() < until, "the write isn't counted");
-    }
+    await_true("the write is counted", || {
+        server.admin().status().written.contains_key("hidden")
+    });
     let peer = ask_word(address, "peer").unwrap();
     assert!(
         peer.contains("\"role\"") && !peer.contains("hidden"),
@@ -78,7 +76,7 @@ fn reloaded_settings_are_shown_with_their_new_values() {
 
 #[test]
 fn answers_have_the_fields_and_the_layout_of_the_admin_server() {
-    let (server, address) = serve(|_| {});
+    let (server, address) = serve(|config| config.fsync_warning_threshold_ms = 3_600_000);
     let mut client = Client::session(address);
     client.ask_for_create(1, "/app");
     client.ask_for_exists(2, "/app", true);

@@ -2,14 +2,14 @@
 
 use std::fs;
 use std::io::Write;
-use std::time::Instant;
 
 use roo_proto::admin::{AdminRequest, AdminResponse};
 use roo_server::config::ServerConfig;
+use roo_testkit::wait::{LONG_TIMEOUT_MS, await_true};
 use roo_testkit::wire::{self, Client, Hello, Out, Reply, code, op};
 use serde_json::{Value, json};
 
-use crate::client::{DEADLINE, metric, next, serve, session, start};
+use crate::client::{metric, next, serve, session, start};
 
 fn frame(xid: i32, command: &str, arguments: &[(&str, &str)]) -> Vec<u8> {
     let arguments = arguments.iter();
@@ -202,7 +202,10 @@ fn requests_behind_a_command_wait_for_its_answer() {
 
 #[test]
 fn a_client_that_leaves_before_the_answer_does_no_harm() {
-    let (_server, address) = serve(|_| {});
+    let (_server, address) = serve(|config| {
+        config.min_session_timeout_ms = LONG_TIMEOUT_MS;
+        config.max_session_timeout_ms = LONG_TIMEOUT_MS;
+    });
     let mut other = session(address);
     for _ in 0..100 {
         let mut client = session(address);
@@ -211,15 +214,10 @@ fn a_client_that_leaves_before_the_answer_does_no_harm() {
             .write_all(&frame(1, "session_list", &[]))
             .unwrap();
     }
-    let until = Instant::now() + DEADLINE;
-    while ask(&mut other, "client_list", &[]).unwrap()["clients"]
-        .as_array()
-        .unwrap()
-        .len()
-        > 1
-    {
-        assert!(Instant::now() < until, "connections stay");
-    }
+    await_true("the connections end", || {
+        let list = ask(&mut other, "client_list", &[]).unwrap();
+        list["clients"].as_array().unwrap().len() == 1
+    });
     assert_eq!(metric(address, "outstanding_requests"), 0);
 }
 

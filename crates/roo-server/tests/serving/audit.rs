@@ -11,6 +11,7 @@ use roo_server::config::audit::OnFailure;
 use roo_server::config::{GroupCommit, LogFormat};
 use roo_server::server::RunningServer;
 use roo_testkit::proxy::Proxy;
+use roo_testkit::wait::{SHORT_TIMEOUT_MS, await_true};
 use roo_testkit::wire::{self, Client, Hello, Out, Reply, code, op};
 use serde_json::Value;
 
@@ -68,10 +69,9 @@ struct Run {
 
 impl Run {
     fn await_absence(&mut self, path: &str) {
-        let until = Instant::now() + DEADLINE;
-        while self.ask(op::EXISTS, &wire::read(path)) == code::OK {
-            assert!(Instant::now() < until, "{path} stays");
-        }
+        await_true(&format!("{path} is removed"), || {
+            self.ask(op::EXISTS, &wire::read(path)) != code::OK
+        });
     }
 
     fn ask(&mut self, op: i32, body: &[u8]) -> i32 {
@@ -176,7 +176,7 @@ impl Run {
             "closeSession with two ephemerals" => self.ask(op::CLOSE_SESSION, &[]),
             "another session creates /be, ephemeral" => {
                 let hello = Hello {
-                    timeout: 1000,
+                    timeout: SHORT_TIMEOUT_MS,
                     ..Hello::default()
                 };
                 let mut short = Client::connect(self.address, &hello).unwrap();
@@ -241,6 +241,7 @@ fn the_lines_are_those_of_a_genuine_server() {
         config.audit.is_enabled = true;
         config.extended_types_enabled = true;
         config.min_session_timeout_ms = 1000;
+        config.tick_time_ms = 200;
         config.container_check_interval_ms = 100;
     })
     .unwrap();

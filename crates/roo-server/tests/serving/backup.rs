@@ -2,7 +2,6 @@
 
 use std::fs::{self, File};
 use std::path::Path;
-use std::process::Command;
 use std::sync::{Arc, mpsc};
 use std::thread;
 use std::time::{Duration, Instant};
@@ -13,8 +12,9 @@ use roo_backup::store::Store;
 use roo_proto::ids::Zxid;
 use roo_store::disk::{Disk, OsDisk};
 use roo_testkit::servers::pause;
+use rustix::fs::{CWD, Mode, mkfifoat};
 
-use crate::client::{Client, start, wait_for};
+use crate::client::{Client, DEADLINE, start, wait_for};
 
 /// Restores a moment once it's saved.
 fn restore(backup: &Path, moment: Moment, target: &Path) {
@@ -24,10 +24,7 @@ fn restore(backup: &Path, moment: Moment, target: &Path) {
     runtime.unwrap().block_on(async {
         let began = Instant::now();
         loop {
-            assert!(
-                began.elapsed() < Duration::from_secs(60),
-                "nothing is saved"
-            );
+            assert!(began.elapsed() < DEADLINE, "nothing is saved");
             let Ok(store) = Store::open(&location, &Credentials::default()) else {
                 pause(Duration::from_millis(20));
                 continue;
@@ -74,8 +71,7 @@ fn a_server_stops_although_its_backup_hangs() {
     let dir = tempfile::tempdir().unwrap();
     // Like a file on another machine that is down, a pipe blocks its readers.
     let pipe = dir.path().join("credentials");
-    let made = Command::new("mkfifo").arg(&pipe).status().unwrap();
-    assert!(made.success());
+    mkfifoat(CWD, &pipe, Mode::RWXU).unwrap();
     let (server, _) = start(&dir.path().join("data"), |config| {
         config.backup.location = Some(Location::Directory(dir.path().join("backup")));
         config.backup.credentials_file = Some(pipe.clone());
@@ -88,7 +84,7 @@ fn a_server_stops_although_its_backup_hangs() {
         server.stop();
         done.send(()).unwrap();
     });
-    let outcome = stopped.recv_timeout(Duration::from_secs(60));
+    let outcome = stopped.recv_timeout(DEADLINE);
     drop(writer);
     stop.join().unwrap();
     outcome.expect("the server waits for its backup");

@@ -5,20 +5,21 @@ use std::net::{Shutdown, SocketAddr};
 use std::ops::Deref;
 use std::path::Path;
 use std::thread;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use roo_proto::ids::SessionId;
 use roo_proto::op_code;
 use roo_server::config::ServerConfig;
 use roo_server::server::{RunningServer, StartError};
-use roo_testkit::servers::ask_word;
+use roo_testkit::servers::{PATIENCE, ask_word};
+use roo_testkit::wait::await_value;
 use roo_testkit::wire::{self, Hello, Out, Reply};
 use tempfile::TempDir;
 
 use crate::config;
 
 /// Longer than anything that a test waits for.
-pub(crate) const DEADLINE: Duration = Duration::from_secs(20);
+pub(crate) const DEADLINE: Duration = PATIENCE;
 
 /// Starts a server with its files in `dir`.
 pub(crate) fn start(
@@ -68,24 +69,19 @@ impl Drop for Server {
 
 /// A value of `mntr`, by its name without `zk_`.
 pub(crate) fn metric(address: SocketAddr, name: &str) -> u64 {
-    let answer = ask_word(address, "mntr").unwrap();
     let prefix = format!("zk_{name}\t");
-    let line = answer.lines().find_map(|line| line.strip_prefix(&prefix));
-    line.unwrap_or_else(|| panic!("mntr does not show {name}"))
-        .parse()
-        .unwrap()
+    let ask = || {
+        let answer = ask_word(address, "mntr").unwrap();
+        let value = answer.lines().find_map(|line| line.strip_prefix(&prefix));
+        value.map(|value| value.parse().unwrap())
+    };
+    // `mntr` leaves out what a busy thread doesn't report at once.
+    await_value(name, ask, Option::is_some).unwrap()
 }
 
 /// Waits until a metric has a suitable value.
 pub(crate) fn wait_for(address: SocketAddr, name: &str, fits: impl Fn(u64) -> bool) {
-    let until = Instant::now() + DEADLINE;
-    loop {
-        let value = metric(address, name);
-        if fits(value) {
-            return;
-        }
-        assert!(Instant::now() < until, "{name} stays at {value}");
-    }
+    await_value(name, || metric(address, name), |value| fits(*value));
 }
 
 /// Starts a session.

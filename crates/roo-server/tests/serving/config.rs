@@ -10,6 +10,7 @@ pub(crate) const FREE: SocketAddr = SocketAddr::new(IpAddr::V4(Ipv4Addr::LOCALHO
 
 /// A server with its files in `dir`, on a free port, that answers every four-letter word.
 pub(crate) fn local(dir: &Path) -> ServerConfig {
+    show_log();
     ServerConfig {
         client_address: Some(FREE),
         data_dir: dir.to_path_buf(),
@@ -19,4 +20,10 @@ pub(crate) fn local(dir: &Path) -> ServerConfig {
         four_letter_words: vec!["*".into()],
         ..ServerConfig::default()
     }
+}
+
+/// Adds what servers log to the output of their test, which is shown if it fails.
+pub(crate) fn show_log() {
+    // Another test may have done this already.
+    let _ = tracing_subscriber::fmt().with_test_writer().try_init();
 }

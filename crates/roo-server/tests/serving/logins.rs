@@ -2,8 +2,7 @@
 
 use std::fs;
 use std::net::SocketAddr;
-use std::process::Command;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use roo_kerberos::initiator::Credential;
 use roo_kerberos::issuer::Issuer;
@@ -14,10 +13,11 @@ use roo_proto::op_code;
 use roo_sasl::{ClientExchange, Credentials, Service, Step};
 use roo_server::clock::Clock;
 use roo_server::config::parse::Settings;
-use roo_testkit::servers::pause;
+use roo_testkit::wait::await_true;
 use roo_testkit::wire::{self, In, Out, code, op};
+use rustix::fs::{CWD, Mode, mkfifoat};
 
-use crate::client::{DEADLINE, Server, metric, next, serve, session};
+use crate::client::{Server, metric, next, serve, session};
 
 const PROVIDER: &str = "authProvider.1=org.apache.zookeeper.server.auth.SASLAuthenticationProvider";
 const AUTH_FAILED: i32 = -115;
@@ -204,21 +204,11 @@ fn kerberos_keys_can_be_replaced_while_the_server_runs() {
     assert!(client.is_closed());
     // As ktadd does, which keeps the old keys.
     fs::write(&key_tab, [&old_keys, &issuer.key_tab()[2..]].concat()).unwrap();
-    let began = Instant::now();
-    while log_in(&new, 3).0 != code::OK {
-        assert!(began.elapsed() < DEADLINE, "the new key is never used");
-        pause(Duration::from_millis(20));
-    }
+    await_true("the new key is used", || log_in(&new, 3).0 == code::OK);
     assert_eq!(log_in(&old, 4).0, code::OK);
     // Logins don't wait for a file whose content doesn't arrive.
     let pipe = dir.path().join("pipe");
-    assert!(
-        Command::new("mkfifo")
-            .arg(&pipe)
-            .status()
-            .unwrap()
-            .success()
-    );
+    mkfifoat(CWD, &pipe, Mode::RWXU).unwrap();
     let _writer = fs::File::options()
         .read(true)
         .write(true)

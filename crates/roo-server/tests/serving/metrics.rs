@@ -8,6 +8,7 @@ use roo_server::inbox::Input;
 use roo_server::metrics::prometheus::render;
 use roo_server::server::RunningServer;
 use roo_testkit::servers::ask_word;
+use roo_testkit::wait::await_value;
 
 use crate::client::{Client, serve};
 
@@ -92,14 +93,15 @@ fn each_operation_has_a_histogram() {
 #[test]
 fn metrics_do_not_wait_for_the_thread_that_orders_writes() {
     let (server, _) = serve(|_| {});
-    assert!(value(&server, "roo_replica_delay_seconds") < 0.1);
+    let delay = || value(&server, "roo_replica_delay_seconds");
+    await_value("a prompt answer", delay, |seconds| *seconds < 0.1);
     let (release, released) = mpsc::channel::<()>();
     let block = move |_: &_| released.recv().unwrap_or_default();
     let inbox = &server.admin().shared.inbox;
     inbox.push(Input::Query(Box::new(block)));
     // Two questions, but the second one isn't asked while the first waits.
-    assert!(value(&server, "roo_replica_delay_seconds") >= 0.1);
-    assert!(value(&server, "roo_replica_delay_seconds") >= 0.2);
+    assert!(delay() >= 0.1);
+    assert!(delay() >= 0.2);
     assert!((value(&server, "roo_has_quorum") - 1.0).abs() < f64::EPSILON);
     drop(release);
 }

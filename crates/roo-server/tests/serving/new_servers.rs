@@ -2,14 +2,14 @@
 
 use std::fs;
 use std::net::SocketAddr;
-use std::time::Instant;
 
 use roo_proto::op_code;
 use roo_server::server::RunningServer;
 use roo_testkit::servers::{ask_word, free_ports};
+use roo_testkit::wait::{SHORT_TIMEOUT_MS, await_true, await_value};
 use tempfile::TempDir;
 
-use crate::client::{Client, DEADLINE, metric};
+use crate::client::{Client, metric};
 use crate::remembered_ensemble::{configured, place};
 
 /// Servers 1 to 4; each needs a port for clients and one for the other servers.
@@ -39,7 +39,8 @@ impl Hosts {
         let lines: String = lines.collect();
         let port = self.client_port(id);
         let lines = format!(
-            "{lines}clientPort={port}\nclientPortAddress=127.0.0.1\ntickTime=200\n4lw.commands.whitelist=*"
+            "{lines}clientPort={port}\nclientPortAddress=127.0.0.1\ntickTime=200\n\
+             maxSessionTimeout={SHORT_TIMEOUT_MS}\n4lw.commands.whitelist=*"
         );
         RunningServer::start(configured(self.dirs[id - 1].path(), &lines)).unwrap()
     }
@@ -55,22 +56,16 @@ impl Hosts {
 
     /// Waits until one of the servers 1 to 3 leads.
     fn leader(&self) -> usize {
-        let began = Instant::now();
-        loop {
-            if let Some(leader) = (1..=3).find(|id| self.leads(*id)) {
-                return leader;
-            }
-            assert!(began.elapsed() < DEADLINE, "no server leads");
-        }
+        let find = || (1..=3).find(|id| self.leads(*id));
+        await_value("a leader", find, Option::is_some).unwrap()
     }
 
     /// Waits until a server follows or leads.
     fn await_leader(&self, id: usize) {
         let address = self.address(id);
-        let began = Instant::now();
-        while !ask_word(address, "srvr").is_ok_and(|answer| answer.contains("Mode: ")) {
-            assert!(began.elapsed() < DEADLINE, "server {id} has no leader");
-        }
+        await_true(&format!("server {id} has a leader"), || {
+            ask_word(address, "srvr").is_ok_and(|answer| answer.contains("Mode: "))
+        });
     }
 }
 
@@ -129,10 +124,7 @@ fn sessions_that_their_clients_close_have_not_expired() {
         let counts = (1..=3).map(|id| metric(hosts.address(id), "stale_sessions_expired"));
         counts.sum()
     };
-    let began = Instant::now();
-    while expired() == 0 {
-        assert!(began.elapsed() < DEADLINE, "the silent session stays");
-    }
+    await_true("the silent session expires", || expired() > 0);
     assert!(expired() < 2);
     drop(silent);
     servers.into_iter().for_each(RunningServer::stop);

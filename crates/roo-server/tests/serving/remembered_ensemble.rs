@@ -2,7 +2,6 @@
 
 use std::fs;
 use std::path::Path;
-use std::time::Instant;
 
 use roo_proto::ensemble::Ensemble;
 use roo_proto::ids::ServerId;
@@ -13,8 +12,7 @@ use roo_server::server::RunningServer;
 use roo_store::disk::OsDisk;
 use roo_store::ensemble_file::{self, RememberedEnsembles};
 use roo_testkit::servers::{ask_word, free_ports};
-
-use crate::client::DEADLINE;
+use roo_testkit::wait::await_true;
 
 /// The directory of server `id`.
 pub(crate) fn place(id: i64) -> tempfile::TempDir {
@@ -26,10 +24,11 @@ pub(crate) fn place(id: i64) -> tempfile::TempDir {
 
 /// The configuration with these lines in `zoo.cfg`.
 pub(crate) fn configured(dir: &Path, lines: &str) -> ServerConfig {
+    crate::config::show_log();
     let file = dir.join("zoo.cfg");
     let data = dir.join("data");
     let text = format!(
-        "dataDir={}\ninitLimit=10\nsyncLimit=5\nadmin.enableServer=false\n\
+        "dataDir={}\ninitLimit=300\nsyncLimit=150\nadmin.enableServer=false\n\
          {lines}\n",
         data.display()
     );
@@ -70,10 +69,9 @@ fn a_restored_list_does_not_replace_the_ensemble_in_force() {
         let lines = format!("{list}\nreconfigEnabled={enabled}");
         let node = RunningServer::start(configured(dir.path(), &lines)).unwrap();
         let address = ([127, 0, 0, 1], ports[0]).into();
-        let began = Instant::now();
-        while !ask_word(address, "srvr").is_ok_and(|answer| answer.contains("Mode: leader")) {
-            assert!(began.elapsed() < DEADLINE, "it doesn't serve with {lines}");
-        }
+        await_true(&format!("it leads with {lines}"), || {
+            ask_word(address, "srvr").is_ok_and(|answer| answer.contains("Mode: leader"))
+        });
         node.stop();
     }
 }

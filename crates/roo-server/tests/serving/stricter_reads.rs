@@ -1,9 +1,7 @@
 //! Reads that must see what other servers have acknowledged (`readMode=quorum`).
 
-use std::net::{Ipv4Addr, SocketAddr, TcpListener};
+use std::net::SocketAddr;
 use std::path::Path;
-use std::sync::atomic::{AtomicU8, Ordering};
-use std::time::Instant;
 
 use roo_proto::op_code;
 use roo_replica::ReadMode;
@@ -11,10 +9,11 @@ use roo_server::config::ServerConfig;
 use roo_server::config::parse::Settings;
 use roo_server::server::RunningServer;
 use roo_testkit::proxy::Proxy;
-use roo_testkit::servers::ask_word;
+use roo_testkit::servers::{ask_word, free_address};
+use roo_testkit::wait::await_value;
 use tempfile::TempDir;
 
-use crate::client::{Client, DEADLINE, start};
+use crate::client::{Client, start};
 
 const NO_NODE: i32 = -101;
 const PING: i32 = -2;
@@ -103,23 +102,19 @@ pub(crate) fn start_member(
     start(&dir, configure).unwrap()
 }
 
-/// Addresses for servers 1 to 3. No other program uses this host's ports, so they stay free until the
-/// servers listen there.
+/// Addresses for servers 1 to 3.
 pub(crate) fn free_peers() -> [SocketAddr; 3] {
-    static USED: AtomicU8 = AtomicU8::new(1);
-    let [.., high, low] = std::process::id().to_be_bytes();
-    let own = Ipv4Addr::new(127, high | 1, low, USED.fetch_add(1, Ordering::Relaxed));
-    let held = [(); 3].map(|()| TcpListener::bind((own, 0)).unwrap());
-    held.each_ref().map(|port| port.local_addr().unwrap())
+    [(); 3].map(|()| free_address().unwrap())
 }
 
 /// Waits until a server has this mode.
 pub(crate) fn await_mode(address: SocketAddr, mode: &str) {
-    let until = Instant::now() + DEADLINE;
     let line = format!("Mode: {mode}\n");
-    while !ask_word(address, "srvr").unwrap().contains(&line) {
-        assert!(Instant::now() < until, "no {mode}");
-    }
+    await_value(
+        &line,
+        || ask_word(address, "srvr").unwrap(),
+        |answer| answer.contains(&line),
+    );
 }
 
 /// Waits until the server, which has one I/O thread, has read everything sent before.

@@ -11,22 +11,27 @@ use roo_server::config::ServerConfig;
 use roo_server::config::auth::DigestAlgorithm;
 use roo_server::config::client_limits::ClientLimit;
 use roo_state::quota::ServiceLimits;
+use roo_testkit::wait::{LONG_TIMEOUT_MS, SHORT_TIMEOUT_MS};
 use roo_testkit::wire::{self, Client, Hello, Out, code, op};
 
 use crate::client::{metric, next, serve, wait_for};
 
-/// The timeout of sessions in these tests. Requests wait for at most a third of it.
-const TIMEOUT_MS: i32 = 1500;
-
 fn enforcing(config: &mut ServerConfig) {
     config.enforce_quota = true;
-    config.min_session_timeout_ms = TIMEOUT_MS;
+    config.min_session_timeout_ms = SHORT_TIMEOUT_MS;
+    config.max_session_timeout_ms = LONG_TIMEOUT_MS;
+    config.tick_time_ms = 200;
     config.io_threads = 2;
 }
 
 fn session(address: SocketAddr) -> Client {
+    session_with(address, LONG_TIMEOUT_MS)
+}
+
+/// Requests wait for at most a third of the timeout.
+fn session_with(address: SocketAddr, timeout: i32) -> Client {
     let hello = Hello {
-        timeout: TIMEOUT_MS,
+        timeout,
         ..Hello::default()
     };
     Client::connect(address, &hello).unwrap()
@@ -77,7 +82,7 @@ fn a_greedy_client_gets_its_share_while_a_polite_one_gets_everything() {
     let served = metric(address, "roo_tenant_requests_/greedy") as f64;
     let seconds = began.elapsed().as_secs_f64();
     // Each connection can always send a request per third of its session timeout. One more waits.
-    let pings = GREEDY as f64 * (seconds * 3000.0 / f64::from(TIMEOUT_MS) + 2.0);
+    let pings = GREEDY as f64 * (seconds * 3000.0 / f64::from(LONG_TIMEOUT_MS) + 2.0);
     let most = RATE as f64 * (seconds + 1.0) + pings;
     assert!(served <= most, "{served} of at most {most} in {seconds} s");
     assert!(served >= GREEDY as f64, "all of them continue");
@@ -87,14 +92,16 @@ fn a_greedy_client_gets_its_share_while_a_polite_one_gets_everything() {
 fn a_client_that_waits_longer_than_its_timeout_keeps_its_session() {
     let (_server, address) = serve(enforcing);
     limit(address, &["slow"], "requestsPerSecond=1");
-    let mut client = session(address);
+    let mut client = session_with(address, SHORT_TIMEOUT_MS);
     // The first two are free, and the others wait for more than the timeout.
-    pipeline(&mut client, "/slow", 7);
-    for xid in 1..=7 {
+    pipeline(&mut client, "/slow", 10);
+    for xid in 1..=10 {
         let reply = next(&mut client);
         assert_eq!((reply.xid, reply.error), (xid, code::OK));
     }
-    assert!(metric(address, "roo_tenant_delay_ms_/slow") > u64::from(TIMEOUT_MS.unsigned_abs()));
+    assert!(
+        metric(address, "roo_tenant_delay_ms_/slow") > u64::from(SHORT_TIMEOUT_MS.unsigned_abs())
+    );
     // Writes wait in the same way, and pings don't.
     client
         .send(8, op::SET_DATA, &wire::set("/slow", b"1"))

@@ -2,19 +2,19 @@
 
 use std::fs;
 use std::path::Path;
-use std::time::Instant;
 
 use roo_server::config::admin::ConsoleMode;
 use roo_server::config::parse::Settings;
 use roo_server::server::RunningServer;
 use roo_testkit::servers::free_ports;
+use roo_testkit::wait::await_value;
 use roo_testkit::wire::{Client, Hello};
 use serde_json::{Value, json};
 use tempfile::TempDir;
 
 use super::Browser;
 use super::changes::{browser, done};
-use crate::client::{DEADLINE, Server};
+use crate::client::Server;
 use crate::config::FREE;
 
 /// Starts server `id` of three, whose ports for clients and other servers are given.
@@ -32,7 +32,8 @@ fn start(id: usize, ports: &[u16], dir: TempDir) -> Server {
     });
     let lines: String = lines.collect();
     let text = format!(
-        "dataDir={}\ninitLimit=10\nsyncLimit=5\ntickTime=200\n{lines}",
+        "dataDir={}\ninitLimit=300\nsyncLimit=150\ntickTime=200\nmaxSessionTimeout=60000\n\
+         forceSync=no\n{lines}",
         data.display()
     );
     let running = RunningServer::start(config(place, &text)).unwrap();
@@ -45,6 +46,7 @@ fn start(id: usize, ports: &[u16], dir: TempDir) -> Server {
 }
 
 fn config(place: &Path, text: &str) -> roo_server::config::ServerConfig {
+    crate::config::show_log();
     let file = place.join("zoo.cfg");
     fs::write(&file, text).unwrap();
     let mut settings = Settings::default();
@@ -62,14 +64,7 @@ fn column<'v>(overview: &'v Value, name: &str) -> Vec<&'v str> {
 
 /// Asks until the answer is as expected: on a busy machine, a server may answer too late for a page.
 fn await_answer(browser: &Browser<'_>, call: &str, fits: impl Fn(&Value) -> bool) -> Value {
-    let began = Instant::now();
-    loop {
-        let answer = browser.get(call);
-        if fits(&answer) {
-            return answer;
-        }
-        assert!(began.elapsed() < DEADLINE, "{answer}");
-    }
+    await_value(call, || browser.get(call), fits)
 }
 
 fn start_all() -> Vec<Server> {

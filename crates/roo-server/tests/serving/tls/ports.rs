@@ -4,6 +4,7 @@ use std::io::{Read, Write};
 use std::net::TcpStream;
 
 use roo_testkit::servers::ask_word;
+use roo_testkit::wait::SHORT_TIMEOUT;
 use roo_testkit::wire::{self, Hello, op};
 
 use super::client::{Client, Pki, connect_request};
@@ -87,7 +88,8 @@ fn a_limit_on_handshakes_only_concerns_clients_with_tls() {
 #[test]
 fn an_unfinished_handshake_times_out() {
     let pki = Pki::new();
-    let server = pki.serve(|config| config.sessionless_cnxn_timeout_ms = 50);
+    let server =
+        pki.serve(|config| config.sessionless_cnxn_timeout_ms = SHORT_TIMEOUT.as_secs() * 1000);
     let mut client = Client::open(server.secure, pki.client(Some("alice")));
     let greeting = client.encrypted();
     client

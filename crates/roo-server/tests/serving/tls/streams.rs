@@ -7,6 +7,7 @@ use std::thread;
 
 use roo_server::client::stream::Stream;
 use roo_server::client::transport::{Handshake, Tls};
+use roo_testkit::wait::await_true;
 use roo_testkit::wire::{self, op};
 
 use super::client::{Client, Pki, connect_request};
@@ -131,7 +132,9 @@ fn a_slow_reader_receives_all_replies() {
     }
     client.send(&burst);
     // The server must stop reading, and go on when the client does.
-    while server.metric("roo_connection_write_queue") == 0 {}
+    await_true("the queue is full", || {
+        server.metric("roo_connection_write_queue") > 0
+    });
     for xid in 0..READS {
         let reply = client.reply();
         assert_eq!((reply.xid, reply.error), (xid, 0));
