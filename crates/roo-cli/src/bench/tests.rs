@@ -157,15 +157,17 @@ fn threads_share_the_requests() {
 
 #[test]
 fn an_open_loop_keeps_its_rate() {
+    let bench = Bench::new(args(&null_server(), &["-n", "100", "--rate", "200"]), None).unwrap();
+    assert_eq!(bench.schedule(Workload::Read).interval_ns, Some(5_000_000));
+    let began = std::time::Instant::now();
+    assert_eq!(bench.measure(Workload::Read).unwrap().requests, 100);
+    assert!(began.elapsed().as_millis() >= 99 * 5);
+    // The warm-up doesn't count. A busy machine may send fewer requests, but never more.
     let report = measure(
         Workload::Read,
         &["-t", "0.5", "--warm-up", "0.1", "--rate", "200"],
     );
-    assert!(
-        (90..=110).contains(&report.requests),
-        "{} requests",
-        report.requests
-    );
+    assert!(report.requests <= 100, "{report:?}");
 }
 
 #[test]
@@ -312,7 +314,7 @@ fn closing_server(requests: usize) -> String {
 
 #[test]
 fn closed_connections_are_counted_and_reopened() {
-    let options = ["-t", "0.5", "--warm-up", "0"];
+    let options = ["-n", "1000", "--warm-up", "0"];
     let bench = Bench::new(args(&closing_server(50), &options), None).unwrap();
     let plan = Plan::new(shape(Workload::Read));
     let report = bench.measure_stream(&plan).unwrap();
@@ -339,10 +341,7 @@ fn refused_sessions_are_counted() {
 
 #[test]
 fn the_error_names_a_closed_port() {
-    let free = std::net::TcpListener::bind("127.0.0.1:0")
-        .unwrap()
-        .local_addr()
-        .unwrap();
+    let free = roo_testkit::servers::free_address().unwrap();
     let bench = Bench::new(args(&free.to_string(), &[]), None).unwrap();
     let error = format!("{:#}", bench.measure(Workload::Read).unwrap_err());
     assert!(error.contains(&free.to_string()), "{error}");

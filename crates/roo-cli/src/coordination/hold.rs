@@ -47,9 +47,7 @@ impl HeldNode<'_> {
         asked: impl Future<Output = ()>,
     ) -> Result<Held, Failure> {
         let timeout = self.client.session_timeout();
-        let grace = arguments.grace.min(timeout / 2);
-        // A killed process needs a moment to end.
-        let reserve = grace + timeout / 20;
+        let (grace, reserve) = grace_and_reserve(arguments.grace, timeout);
         let mut program = Program::start(arguments, environment)?;
         let mut signalled = false;
         let mut lost = std::pin::pin!(lost);
@@ -95,6 +93,13 @@ impl HeldNode<'_> {
             Held::Ended { status, .. } | Held::GaveWay(status) => Ok(status),
         }
     }
+}
+
+/// How long a program gets to end by itself, and how long before the session can expire that begins.
+fn grace_and_reserve(wanted: Duration, session_timeout: Duration) -> (Duration, Duration) {
+    let grace = wanted.min(session_timeout / 2);
+    // A killed process needs a moment to end.
+    (grace, grace + session_timeout / 20)
 }
 
 pub(super) async fn nobody_asks() {
@@ -159,4 +164,16 @@ pub(super) fn parse_variable(text: &str) -> Result<OsString, String> {
 /// Whether the timeout is zero, which means to check only once.
 pub(super) fn is_once(timeout: Option<Duration>) -> bool {
     timeout == Some(Duration::ZERO)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_program_is_killed_before_the_session_can_expire() {
+        let ms = Duration::from_millis;
+        assert_eq!(grace_and_reserve(ms(1000), ms(4000)), (ms(1000), ms(1200)));
+        assert_eq!(grace_and_reserve(ms(9000), ms(4000)), (ms(2000), ms(2200)));
+    }
 }

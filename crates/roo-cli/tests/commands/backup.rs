@@ -260,6 +260,14 @@ fn a_restored_ensemble_refuses_servers_with_the_old_data() {
     let ensemble = Ensemble::start(&servers);
     client(&ensemble, &["create", "/a", "before"]);
     client(&ensemble, &["set", "/a", "after"]);
+    // The files of server 1 are restored, and the other two may have been the quorum.
+    let first = ensemble.hosts.split(',').next().unwrap();
+    let synced = Said::of(&mut crate::support::command(
+        first,
+        dir.path(),
+        &["sync", "/a"],
+    ));
+    assert_eq!(synced.code, Some(0), "{synced:?}");
     drop(ensemble);
 
     let restore = |words: &[&str]| {

@@ -7,7 +7,11 @@ mod waiting;
 
 use crate::support::Stage;
 
-/// A server with short session timeouts.
+/// Options for a holder whose session is to expire. A long grace period would leave it too little
+/// time for the server's answers before that.
+const SHORT_SESSION: [&str; 4] = ["--session-timeout", "6s", "--grace", "500ms"];
+
+/// A server that expires sessions promptly.
 fn stage() -> Stage {
-    Stage::new("minSessionTimeout=1000\n")
+    Stage::new("tickTime=500\nmaxSessionTimeout=60000\n")
 }

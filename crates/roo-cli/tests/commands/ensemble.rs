@@ -85,7 +85,7 @@ fn servers_can_be_stopped_and_restarted_from_another_terminal() {
 
     let stopped = ensemble.roo(&["stop"]);
     assert_eq!(stopped.code, Some(0), "{stopped:?}");
-    assert!(ensemble.up.wait().unwrap().success());
+    assert_eq!(ensemble.ended().code, Some(0));
     assert_eq!(ensemble.roo(&["status"]).code, Some(1));
     let five = ensemble.roo(&["up", "5"]);
     assert!(five.err.contains("has 3 servers"), "{five:?}");

@@ -11,14 +11,17 @@ use std::os::unix::fs::symlink;
 use std::path::{Path, PathBuf};
 use std::process::{Child, ChildStdin, Command, Output, Stdio};
 use std::sync::mpsc::{self, Receiver, Sender};
+use std::sync::{Arc, Mutex};
 use std::thread;
 use std::time::Duration;
 
-use process::{Server, configure, roo};
+use process::{Server, configure, keep_port, roo};
+use roo_testkit::servers::{PATIENCE, log_end};
+use roo_testkit::wait::await_true;
 use tempfile::TempDir;
 
 /// Far longer than anything should take.
-pub(crate) const LIMIT: Duration = Duration::from_secs(120);
+pub(crate) const LIMIT: Duration = PATIENCE;
 
 /// `roo` with a command, and with the servers given before it.
 pub(crate) fn command(hosts: &str, dir: &Path, words: &[&str]) -> Command {
@@ -74,7 +77,9 @@ impl Stage {
     /// Starts a server with these lines in zoo.cfg.
     pub(crate) fn new(lines: &str) -> Self {
         let dir = tempfile::tempdir().unwrap();
-        configure(dir.path(), lines);
+        // Commands give a server only seconds for some answers, and a busy disk can take longer.
+        configure(dir.path(), &format!("forceSync=no\n{lines}"));
+        keep_port(dir.path());
         let server = Server::of(dir.path());
         Self {
             hosts: server.address.to_string(),
@@ -95,11 +100,6 @@ impl Stage {
 
     /// Restarts the server with the same port and data.
     pub(crate) fn start(&mut self) {
-        let file = self.path().join("zoo.cfg");
-        let port = self.hosts.rsplit(':').next().unwrap();
-        let text = fs::read_to_string(&file).unwrap();
-        let text = text.replace("clientPort=0", &format!("clientPort={port}"));
-        fs::write(&file, text).unwrap();
         self.server = Some(Server::of(self.path()));
     }
 
@@ -161,11 +161,14 @@ impl From<&Output> for Said {
     }
 }
 
-/// A running process. Dropping it kills the process.
+/// A running process. Dropping it kills the process, and shows its last output if the test fails.
 pub(crate) struct Running {
     child: Child,
     lines: Receiver<String>,
     errors: Receiver<String>,
+    name: String,
+    /// All lines of stdout and stderr so far.
+    log: Arc<Mutex<String>>,
     /// Closing this ends a `cat` or `read` in the process.
     pub(crate) stdin: Option<ChildStdin>,
 }
@@ -177,13 +180,16 @@ impl Running {
         let mut child = command.spawn().unwrap();
         let (line, lines) = mpsc::channel();
         let (error, errors) = mpsc::channel();
-        tell(child.stdout.take().unwrap(), line);
-        tell(child.stderr.take().unwrap(), error);
+        let log = Arc::default();
+        tell(child.stdout.take().unwrap(), line, Arc::clone(&log));
+        tell(child.stderr.take().unwrap(), error, Arc::clone(&log));
         Self {
             stdin: child.stdin.take(),
             child,
             lines,
             errors,
+            name: format!("{:?}", Vec::from_iter(command.get_args())),
+            log,
         }
     }
 
@@ -210,6 +216,11 @@ impl Running {
     /// Waits for a line of stderr that begins with `what`.
     pub(crate) fn complains(&self, what: &str) -> String {
         await_line(&self.errors, what)
+    }
+
+    /// Waits until the process has written this text. Its lines remain unread.
+    pub(crate) fn await_log(&self, text: &str) {
+        await_true(text, || self.log.lock().unwrap().contains(text));
     }
 
     /// Checks that all processes writing to stdout have ended, and that these were the last lines.
@@ -254,12 +265,18 @@ impl Drop for Running {
         // The process may have ended already.
         let _ = self.child.kill();
         let _ = self.child.wait();
+        if thread::panicking()
+            && let Ok(log) = self.log.lock()
+        {
+            eprintln!("--- the last output of {}\n{}", self.name, log_end(&log));
+        }
     }
 }
 
-fn tell(from: impl std::io::Read + Send + 'static, to: Sender<String>) {
+fn tell(from: impl std::io::Read + Send + 'static, to: Sender<String>, log: Arc<Mutex<String>>) {
     thread::spawn(move || {
         for line in BufReader::new(from).lines().map_while(Result::ok) {
+            log.lock().unwrap().extend([&line, "\n"]);
             if to.send(line).is_err() {
                 return;
             }

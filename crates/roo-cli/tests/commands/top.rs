@@ -4,6 +4,7 @@ use std::fs::File;
 use std::io::{BufRead, BufReader, Read, Write};
 use std::process::{Child, Command, Stdio};
 
+use roo_testkit::servers::free_address;
 use rustix::termios::{LocalModes, tcgetattr};
 
 use crate::support::process::{Server, configure, roo, signal, terminal};
@@ -21,9 +22,8 @@ fn reachable_and_unreachable_servers_are_shown() {
     let dir = tempfile::tempdir().unwrap();
     configure(dir.path(), "4lw.commands.whitelist=srvr,mntr\n");
     let server = Server::of(dir.path());
-    // No TCP server listens on this port.
-    let held = std::net::UdpSocket::bind("127.0.0.1:0").unwrap();
-    let hosts = format!("{},{}", server.address, held.local_addr().unwrap());
+
+    let hosts = format!("{},{}", server.address, free_address().unwrap());
     let once = top(&hosts, &["--once"]);
     let shown = once.out;
     assert_eq!(once.code, Some(0), "{shown}");
@@ -90,8 +90,7 @@ fn nohup_keeps_it_running_without_a_terminal() {
 
 #[test]
 fn errors_of_the_display_are_one_line() {
-    let held = std::net::UdpSocket::bind("127.0.0.1:0").unwrap();
-    let hosts = held.local_addr().unwrap().to_string();
+    let hosts = free_address().unwrap().to_string();
     let cases: [(&str, &[&str], i32, &str); 4] = [
         (&hosts, &["--once", "--only-given"], 3, "no server answered"),
         ("a:b", &["--once"], 2, "invalid connect string"),

@@ -1,4 +1,5 @@
-use std::net::TcpListener;
+use roo_testkit::servers::free_address;
+use roo_testkit::wait::concurrently;
 
 use super::stage;
 use crate::support::Said;
@@ -18,17 +19,15 @@ fn commands(path: &str) -> [Vec<&str>; 6] {
 
 #[test]
 fn errors_name_unreachable_servers() {
-    let held = TcpListener::bind("127.0.0.1:0").unwrap();
-    let nobody = held.local_addr().unwrap().to_string();
-    drop(held);
-    for words in commands("/a") {
+    let nobody = free_address().unwrap().to_string();
+    concurrently(commands("/a"), |words| {
         let mut command = roo();
-        command.args(["-s", &nobody, "--connect-timeout", "300ms"]);
+        command.args(["-s", &nobody, "--connect-timeout", "5s"]);
         Said::of(command.args(&words)).refused(3, &format!("roo: cannot connect to {nobody}"));
         let mut command = roo();
         let command = command.args(["-s", "host:port"]).args(&words);
         Said::of(command).refused(2, "invalid connect string");
-    }
+    });
 }
 
 #[test]

@@ -1,4 +1,6 @@
-use super::stage;
+use roo_testkit::wait::await_value;
+
+use super::{SHORT_SESSION, stage};
 use crate::support::{Running, Stage};
 
 /// A candidate whose program prints its name and runs until its stdin is closed.
@@ -12,7 +14,7 @@ fn candidate(stage: &Stage, id: &str, more: &[&str]) -> Running {
         "--fencing-env",
         "TERM_NUMBER",
     ];
-    let soon = ["--session-timeout", "2s", "--pause", "10ms"];
+    let soon = ["--pause", "10ms"];
     let program = ["--", "sh", "-c", &script];
     stage.run(&[&words, &soon as &[&str], more, &program].concat())
 }
@@ -27,13 +29,17 @@ fn candidates(stage: &Stage) -> String {
     stage.good(&["elect", "/leader", "--list"]).out
 }
 
+fn await_candidates(stage: &Stage, expected: &str) {
+    await_value(expected, || candidates(stage), |found| found == expected);
+}
+
 #[test]
 fn another_candidate_leads_when_the_leader_is_killed() {
     let stage = stage();
-    let first = candidate(&stage, "first", &[]);
+    let first = candidate(&stage, "first", &SHORT_SESSION);
     let before = term(&first, "first");
     let second = candidate(&stage, "second", &[]);
-    while candidates(&stage) != "first\nsecond\n" {}
+    await_candidates(&stage, "first\nsecond\n");
     first.signal("KILL");
     first.output_ends(&[]);
     assert!(term(&second, "second") > before);
@@ -46,11 +52,11 @@ fn leaders_hand_over_on_request_and_become_candidates_again() {
     let first = candidate(&stage, "first", &["--again"]);
     let before = term(&first, "first");
     let mut second = candidate(&stage, "second", &[]);
-    while candidates(&stage) != "first\nsecond\n" {}
+    await_candidates(&stage, "first\nsecond\n");
     stage.good(&["elect", "/leader", "--hand-over"]);
     let between = term(&second, "second");
     assert!(between > before);
-    while candidates(&stage) != "second\nfirst\n" {}
+    await_candidates(&stage, "second\nfirst\n");
     // The second candidate has finished.
     drop(second.stdin.take());
     assert_eq!(second.ended().code, Some(0));
@@ -111,14 +117,18 @@ fn a_member_is_listed_while_its_program_runs() {
 #[test]
 fn a_leader_that_lost_its_session_becomes_a_candidate_in_a_new_one() {
     let stage = stage();
-    let first = candidate(&stage, "first", &["--again"]);
+    let first = candidate(
+        &stage,
+        "first",
+        &[&SHORT_SESSION[..], &["--again"]].concat(),
+    );
     let before = term(&first, "first");
     let mut second = candidate(&stage, "second", &[]);
     first.signal("STOP");
     let between = term(&second, "second");
     assert!(between > before);
     first.signal("CONT");
-    while candidates(&stage) != "second\nfirst\n" {}
+    await_candidates(&stage, "second\nfirst\n");
     drop(second.stdin.take());
     assert_eq!(second.ended().code, Some(0));
     assert!(term(&first, "first") > between);

@@ -1,7 +1,11 @@
 use std::fs;
-use std::time::{Duration, Instant};
 
-use super::stage;
+use roo_testkit::proxy::Proxy;
+use roo_testkit::session::Session;
+use roo_testkit::wait::await_true;
+
+use super::{SHORT_SESSION, stage};
+use crate::support::{Running, command};
 
 /// A program that prints "held" and runs until its stdin is closed.
 const HOLD: &[&str] = &["--", "sh", "-c", "echo held; exec cat"];
@@ -64,7 +68,9 @@ fn signals_are_forwarded_to_the_program_and_end_the_wait() {
     assert_eq!(holder.line(), "held");
     let waiter = stage.run(&lock(&["--id", "waiter"], HOLD));
     // Once it's in the queue, it handles signals.
-    while !stage.good(&lock(&["--list"], &[])).out.contains("waiter\n") {}
+    await_true("it waits", || {
+        stage.good(&lock(&["--list"], &[])).out.contains("waiter\n")
+    });
     // Not INT, because shells start background processes with INT ignored.
     waiter.signal("TERM");
     let said = waiter.ended();
@@ -78,12 +84,12 @@ fn signals_are_forwarded_to_the_program_and_end_the_wait() {
 #[test]
 fn killing_the_holder_ends_its_program_and_releases_the_lock() {
     let stage = stage();
-    let soon = &["--session-timeout", "2s"];
+
     // The process that prints "held" must die from the signal. If the shell itself had a trap, it
     // could just have forked, and its child would still have the trap and lose the signal.
     let script =
         "trap '' USR1; (trap - USR1; echo held; exec sleep 1000); echo told; exec sleep 1000";
-    let holder = stage.run(&lock(soon, &["--", "sh", "-c", script]));
+    let holder = stage.run(&lock(&SHORT_SESSION, &["--", "sh", "-c", script]));
     assert_eq!(holder.line(), "held");
     // If the signal is forwarded, the watchdog knows the program too.
     holder.signal("USR1");
@@ -99,24 +105,41 @@ fn killing_the_holder_ends_its_program_and_releases_the_lock() {
 
 #[test]
 fn programs_stop_before_the_session_of_their_lock_can_expire() {
-    let timeout = Duration::from_secs(4);
-    let words = ["--session-timeout", "4s", "--grace", "1s"];
-    let gentle = "trap 'echo stopped; exit 0' TERM; echo held; sleep 1000 & wait";
-    let deaf = "trap '' TERM; echo held; sleep 1000";
-    for (script, last) in [(gentle, "stopped"), (deaf, "")] {
-        let mut stage = stage();
-        let holder = stage.run(&lock(&words, &["--", "sh", "-c", script]));
-        assert_eq!(holder.line(), "held");
-        let killed = Instant::now();
-        stage.kill();
-        let said = holder.ended();
-        let took = killed.elapsed();
-        said.refused(4, "lock /locks/a: no server answers");
-        assert_eq!(said.out, last);
-        // Half a second of tolerance for a busy machine, since the timeout starts at the server's
-        // last reply.
-        assert!(took < timeout + Duration::from_millis(500), "{took:?}");
-    }
+    let stage = stage();
+    let server = stage.hosts.parse().unwrap();
+    let (proxy, mut observer) = (
+        Proxy::start(server).unwrap(),
+        Session::open(server).unwrap(),
+    );
+    let script = "trap 'echo stopped; exit 0' TERM; echo held; sleep 1000 & wait";
+    let words = lock(
+        &["--session-timeout", "10s", "--grace", "5s"],
+        &["--", "sh", "-c", script],
+    );
+    let holder = Running::start(command(&proxy.address.to_string(), stage.path(), &words));
+    assert_eq!(holder.line(), "held");
+    proxy.bar();
+    assert_eq!(holder.line(), "stopped");
+    assert_eq!(
+        observer.children("/locks/a").unwrap().len(),
+        1,
+        "the lock was already free"
+    );
+    holder
+        .ended()
+        .refused(4, "lock /locks/a: no server answers");
+}
+
+#[test]
+fn programs_that_ignore_the_signal_are_killed_when_no_server_answers() {
+    let mut stage = stage();
+    let script = "trap '' TERM; echo held; sleep 1000";
+    let holder = stage.run(&lock(&SHORT_SESSION, &["--", "sh", "-c", script]));
+    assert_eq!(holder.line(), "held");
+    stage.kill();
+    let said = holder.ended();
+    said.refused(4, "lock /locks/a: no server answers");
+    assert_eq!(said.out, "");
 }
 
 #[test]
@@ -147,7 +170,7 @@ fn the_fencing_token_grows() {
 #[test]
 fn a_holder_that_was_suspended_too_long_stops_its_program_when_it_resumes() {
     let stage = stage();
-    let first = stage.run(&lock(&["--session-timeout", "1s"], HOLD));
+    let first = stage.run(&lock(&SHORT_SESSION, HOLD));
     assert_eq!(first.line(), "held");
     let second = stage.run(&lock(&[], HOLD));
     first.signal("STOP");

@@ -2,6 +2,8 @@
 
 use std::fs;
 
+use roo_testkit::servers::free_address;
+
 use super::{host, save};
 use crate::support::{Said, Stage, command};
 
@@ -46,9 +48,7 @@ fn unreachable_servers_are_reported_and_nothing_changes() {
     let stage = Stage::new("");
     let here = host(&stage, "here");
     save(&here, "a", "1");
-    // No TCP server listens on this port.
-    let held = std::net::UdpSocket::bind("127.0.0.1:0").unwrap();
-    let hosts = held.local_addr().unwrap().to_string();
+    let hosts = free_address().unwrap().to_string();
     let words = ["mirror", "push", "here", "/app", "--connect-timeout=300ms"];
     let said = Said::of(&mut command(&hosts, stage.path(), &words));
     said.refused(3, "cannot connect to");

@@ -2,11 +2,13 @@
 
 use std::fs;
 use std::path::{Path, PathBuf};
+use std::time::Instant;
 
 use roo_client::{Client, Multi, MultiRead, Options, ReadResult, Version};
+use roo_testkit::wait::await_value;
 
 use super::{files, host, save};
-use crate::support::{Running, Stage};
+use crate::support::{LIMIT, Running, Stage};
 
 /// Files that must change together. Their depths differ, so they're read at different times.
 const SET: [&str; 2] = ["a", "p/q/r/s/t/u/b"];
@@ -24,7 +26,7 @@ impl Hosts {
         let first = host(stage, "one");
         save(&first, "app.conf", "0");
         let follow = |words: &[&str]| {
-            let rest = ["--follow", "--delete", "--session-timeout=8s"];
+            let rest = ["--follow", "--delete"];
             Running::start(stage.command(&[&["mirror"], words, &rest].concat()))
         };
         let push = follow(&["push", "one", "/app"]);
@@ -88,19 +90,16 @@ fn a_reader_never_sees_half_of_a_set() {
     let pull = Running::start(stage.command(&words));
     pull.says("in sync");
     let there = host(&stage, "there");
-    let (stop, stopped) = std::sync::mpsc::channel::<()>();
+    // The first set has been read before the second one is written.
+    let mut set = read_set(&there).unwrap();
     let reader = std::thread::spawn(move || {
-        let mut seen = std::collections::BTreeSet::new();
-        while stopped.try_recv() == Err(std::sync::mpsc::TryRecvError::Empty) {
-            if let Some(set) = read_set(&there) {
-                assert!(
-                    set.iter().all(|text| *text == set[0]),
-                    "half of a set: {set:?}"
-                );
-                seen.insert(set[0].clone());
-            }
+        let began = Instant::now();
+        assert_eq!(set, ["0", "0"]);
+        while set[0] != ROUNDS.to_string() {
+            assert!(began.elapsed() < LIMIT, "the last set is {set:?}");
+            set = read_set(&there).unwrap_or(set);
+            assert_eq!(set[0], set[1], "half of a set");
         }
-        seen.len()
     });
     let runtime = tokio::runtime::Runtime::new().unwrap();
     runtime.block_on(async {
@@ -113,12 +112,7 @@ fn a_reader_never_sees_half_of_a_set() {
             client.multi(set).await.unwrap();
         }
     });
-    let there = host(&stage, "there");
-    while files(&there)["a"] != ROUNDS.to_string() {
-        pull.says("in sync");
-    }
-    stop.send(()).unwrap();
-    assert!(reader.join().unwrap() > 1);
+    reader.join().unwrap();
 }
 
 #[test]
@@ -152,13 +146,14 @@ fn sets_are_delivered_complete_during_constant_writes() {
         });
     }
     let mut seen = std::collections::BTreeSet::new();
-    for _ in 0..5 {
+    let pull = || {
         stage.good(&["mirror", "pull", "/app", "there"]);
         let set = read_set(&stage.path().join("there")).unwrap();
         assert!(set.iter().all(|text| *text == set[0]), "{set:?}");
         seen.insert(set[0].clone());
-    }
-    assert!(seen.len() > 1, "{seen:?}");
+        seen.len()
+    };
+    await_value("five different sets", pull, |sets| *sets == 5);
 }
 
 #[test]
@@ -177,10 +172,11 @@ fn a_reader_of_the_subtree_never_sees_half_of_a_set() {
         .enable_all()
         .build()
         .unwrap();
-    let hosts = stage.hosts.clone();
+    let client = runtime
+        .block_on(Client::connect(&stage.hosts, Options::default()))
+        .unwrap();
+    let (has_read, first_read) = std::sync::mpsc::sync_channel(1);
     let reader = runtime.spawn(async move {
-        let client = Client::connect(&hosts, Options::default()).await.unwrap();
-        let mut sets = 0;
         loop {
             let nodes = MultiRead::new().get("/app/a").get("/app/b").get("/app/c/d");
             let read = client.multi_read(nodes).await.unwrap();
@@ -190,16 +186,17 @@ fn a_reader_of_the_subtree_never_sees_half_of_a_set() {
             });
             let set: Vec<_> = data.collect();
             assert!(set.iter().all(|data| *data == set[0]), "{set:?}");
-            sets += 1;
+            let _ = has_read.try_send(());
             if *set[0] == *ROUNDS.to_string().as_bytes() {
-                return sets;
+                return;
             }
         }
     });
+    first_read.recv().unwrap();
     for round in 1..=ROUNDS {
         push(round);
     }
-    assert!(runtime.block_on(reader).unwrap() > 1);
+    runtime.block_on(reader).unwrap();
 }
 
 /// Reads the current set as a careful program does: it resolves the link first. Returns `None` if

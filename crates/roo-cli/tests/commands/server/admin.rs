@@ -6,8 +6,8 @@ use std::net::{SocketAddr, TcpStream};
 
 use roo_testkit::servers::free_ports;
 use roo_testkit::session::Session;
+use roo_testkit::wait::await_true;
 
-use super::slow_disk::await_true;
 use crate::support::process::{Server, roo};
 
 /// Sends a request with a login and returns the whole answer.

@@ -6,10 +6,11 @@ use std::os::unix::fs::PermissionsExt as _;
 use std::path::{Path, PathBuf};
 
 use roo_testkit::session::Session;
+use roo_testkit::wait::await_true;
 
 use super::data_directory::{assert_has, create};
 use super::origins::list;
-use super::slow_disk::{await_true, prepare, says};
+use super::slow_disk::{prepare, says};
 use super::starting::{assert_refused, refusal};
 use crate::support::Said;
 use crate::support::process::{Server, configure, roo};

@@ -6,11 +6,12 @@ use std::path::Path;
 use roo_proto::ids::Zxid;
 use roo_testkit::servers::ask_word;
 use roo_testkit::session::Session;
+use roo_testkit::wait::await_true;
 use roo_testkit::wire::{op, set};
 
 use super::data_directory::create;
 use super::origins::list;
-use super::slow_disk::{await_true, prepare, says};
+use super::slow_disk::{prepare, says};
 use crate::support::process::{Server, configure};
 
 /// The epoch of a server's last zxid.

@@ -13,14 +13,15 @@ use std::process::Command;
 use std::sync::Barrier;
 use std::thread;
 
-use roo_testkit::servers::{ask_word, free_ports};
+use roo_testkit::servers::ask_word;
 use roo_testkit::session::Session;
+use roo_testkit::wait::await_true;
 use roo_testkit::wire::{self, code, op};
 
 use super::data_directory::create;
 use super::origins::list;
-use super::slow_disk::{await_true, prepare, says};
-use crate::support::process::{Server, configure, roo};
+use super::slow_disk::{prepare, says};
+use crate::support::process::{Server, configure, keep_port, roo};
 use crate::support::{Said, library};
 
 const CLIENTS: usize = 3;
@@ -195,11 +196,8 @@ fn a_full_disk_acknowledges_nothing_and_stops_the_server() {
 /// Starts a server whose disk is full until the returned file is removed. The server has a fixed
 /// port, so it keeps it when it restarts.
 fn on_a_full_disk(dir: &Path) -> (Server, PathBuf) {
-    let port = free_ports(1).unwrap()[0];
+    keep_port(dir);
     let config = dir.join("zoo.cfg");
-    let text = fs::read_to_string(&config).unwrap();
-    let text = text.replace("clientPort=0", &format!("clientPort={port}"));
-    fs::write(&config, text).unwrap();
     let full = dir.join("full");
     fs::write(&full, "").unwrap();
     let mut command = roo();

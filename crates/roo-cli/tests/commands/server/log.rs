@@ -18,10 +18,10 @@ fn only_stop_signals_stop_the_server() {
     for name in ["HUP", "USR1", "USR2", "QUIT"] {
         signal(server.id(), name);
     }
+    server.await_log("received SIGHUP");
     Session::open(server.address).unwrap();
     let ended = server.stop();
     assert_eq!(ended.code, Some(0), "{ended:?}");
-    assert!(ended.err.contains("received SIGHUP"), "{ended:?}");
 }
 
 /// The fields of all remaining lines.

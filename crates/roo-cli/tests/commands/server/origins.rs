@@ -6,9 +6,10 @@ use std::process::Command;
 
 use roo_testkit::servers::{free_ports, output_of};
 use roo_testkit::session::Session;
+use roo_testkit::wait::await_true;
 
 use super::data_directory::{assert_has, create};
-use super::slow_disk::{await_true, prepare, says};
+use super::slow_disk::{prepare, says};
 use crate::support::process::{Server, configure, signal};
 
 /// The lines of three servers with free ports.
@@ -31,11 +32,9 @@ fn new_ensemble(dir: &Path, list: &str) -> [Server; 2] {
         fs::write(dir.join("data/initialize"), "").unwrap();
         Server::of(&dir)
     });
-    await_true("they have a leader", || {
-        servers
-            .iter()
-            .any(|server| says(server.address, "srvr", "Mode: leader"))
-    });
+    for server in &servers {
+        await_true("it serves", || says(server.address, "srvr", "Mode: "));
+    }
     servers
 }
 

@@ -4,9 +4,10 @@ use std::fs;
 use std::net::SocketAddr;
 
 use roo_testkit::session::Session;
+use roo_testkit::wait::await_true;
 
 use super::origins::list;
-use super::slow_disk::{await_true, prepare, says};
+use super::slow_disk::{prepare, says};
 use crate::support::process::{Server, configure, signal};
 
 fn accepts_two_clients(address: SocketAddr) -> bool {
@@ -24,6 +25,7 @@ fn a_server_takes_over_new_limits_and_names_what_needs_a_restart() {
     let lines = "maxClientCnxns=10\nsnapCount=5000\n4lw.commands.whitelist=ruok\n";
     configure(dir.path(), lines);
     signal(server.id(), "HUP");
+    server.await_log("without effect until the server restarts");
     await_true("the new limit applies", || {
         accepts_two_clients(server.address)
     });
@@ -53,10 +55,7 @@ fn lines_that_the_server_has_moved_itself_need_no_restart() {
         text.contains("dynamicConfigFile=")
     });
     signal(server.id(), "HUP");
+    server.await_log("received SIGHUP: no setting");
     let ended = server.stop();
-    assert!(
-        ended.err.contains("received SIGHUP: no setting"),
-        "{ended:?}"
-    );
     assert!(!ended.err.contains("without effect"), "{ended:?}");
 }

@@ -5,14 +5,14 @@ use std::fs;
 use std::net::SocketAddr;
 use std::os::unix::fs::symlink;
 use std::path::Path;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
-use roo_testkit::servers::{ask_word, free_ports};
+use roo_testkit::servers::{ask_word, free_ports, pause};
 use roo_testkit::session::Session;
+use roo_testkit::wait::await_true;
 use roo_testkit::wire::{create, op};
 
 use super::failing_disk::failing_library;
-use crate::support::LIMIT;
 use crate::support::process::{Server, configure, roo};
 
 /// More writes than may wait for the disk, including those in transit.
@@ -24,13 +24,6 @@ pub(crate) fn prepare(dir: &Path, id: usize, list: &str) {
     fs::create_dir_all(dir.join("data")).unwrap();
     fs::write(dir.join("data/myid"), id.to_string()).unwrap();
     configure(dir, &format!("{lines}{list}"));
-}
-
-pub(crate) fn await_true(what: &str, is_true: impl Fn() -> bool) {
-    let began = Instant::now();
-    while !is_true() {
-        assert!(began.elapsed() < LIMIT, "never: {what}");
-    }
 }
 
 pub(crate) fn says(address: SocketAddr, word: &str, text: &str) -> bool {
@@ -56,32 +49,37 @@ fn slow_writes_without_slow_syncs_cause_a_warning() {
     command.env("FAULT_FROM", &stall).env("FAULT_MET", &met);
     let server = Server::start(command);
     let mut client = Session::open(server.address).unwrap();
-    let complaints = "zk_roo_fsync_threshold_exceed_count\t";
-    let none = format!("{complaints}0\n");
-    assert!(says(server.address, "mntr", &none));
+    // On a busy machine, the session may have been slow, too.
+    let complaints = || {
+        let told = ask_word(server.address, "mntr").unwrap();
+        let name = "zk_roo_fsync_threshold_exceed_count\t";
+        let count = told.lines().find_map(|line| line.strip_prefix(name));
+        count.unwrap().parse::<u64>().unwrap()
+    };
+    let before = complaints();
 
     fs::write(&stall, "").unwrap();
     client.send(1, op::CREATE, &create("/n", b"", 0)).unwrap();
     await_true("the write is held up", || met.exists());
-    let began = Instant::now();
-    await_true("it is for more than 50 ms", || {
-        began.elapsed() > Duration::from_millis(100)
-    });
+    // Longer than both thresholds.
+    pause(Duration::from_millis(100));
     fs::remove_file(&stall).unwrap();
     assert_eq!(client.receive(1).unwrap().error, 0);
-    await_true("it is counted", || {
-        let told = ask_word(server.address, "mntr").unwrap();
-        told.contains(complaints) && !told.contains(&none)
-    });
+    await_true("it is counted", || complaints() > before);
     let ended = server.stop();
     assert_eq!(ended.code, Some(0), "{ended:?}");
-    let line = ended.err.lines().find(|line| line.contains("slow request"));
-    let line = line.unwrap_or_else(|| panic!("no line: {ended:?}"));
-    assert!(line.contains("op=create path=/n"), "{line}");
+    let mut slow = ended
+        .err
+        .lines()
+        .filter(|line| line.contains("slow request"));
+    assert!(
+        slow.any(|line| line.contains("op=create path=/n")),
+        "{ended:?}"
+    );
 }
 
 /// Starts server 1 as the only voter, with server 2 as its observer.
-fn leader_of_an_observer(dir: &Path, lines: &str) -> Server {
+pub(super) fn leader_of_an_observer(dir: &Path, lines: &str) -> Server {
     let ports = free_ports(4).unwrap();
     let list = format!(
         "{lines}server.1=127.0.0.1:{}:{}:participant\nserver.2=127.0.0.1:{}:{}:observer\n",
@@ -142,7 +140,7 @@ fn a_leader_waits_for_an_observer_that_installs_a_snapshot() {
     // The disk stalls as soon as the observer starts writing the snapshot.
     let files = dir.path().join("files");
     symlink(dir.path().join("2/data/version-2"), &files).unwrap();
-    let stall = files.join(format!("roo-tmp-snapshot.{}", zxid.unwrap()));
+    let stall = files.join(format!("roo-tmp-received-snapshot.{}", zxid.unwrap()));
     let observer = observer(dir.path(), &stall);
     await_true("it installs a snapshot", || stall.exists());
 

@@ -5,7 +5,9 @@ use std::io::{Read, Write};
 use std::net::TcpStream;
 use std::time::{Duration, Instant};
 
+use roo_testkit::servers::pause;
 use roo_testkit::session::Session;
+use roo_testkit::wait::{SHORT_TIMEOUT, SHORT_TIMEOUT_MS};
 use roo_testkit::wire::{self, op};
 
 use crate::support::process::{Server, configure, signal};
@@ -15,12 +17,11 @@ fn ask_for(clients: &mut [Session], time: Duration) {
     let began = Instant::now();
     let mut asked = 0;
     while began.elapsed() < time {
-        if began.elapsed() > Duration::from_millis(100) * asked {
-            asked += 1;
-            for client in &mut *clients {
-                client.send(1, op::GET_DATA, &wire::read("/")).unwrap();
-            }
+        asked += 1;
+        for client in &mut *clients {
+            client.send(1, op::GET_DATA, &wire::read("/")).unwrap();
         }
+        pause(Duration::from_millis(100));
     }
     for client in clients {
         for _ in 0..asked {
@@ -32,9 +33,12 @@ fn ask_for(clients: &mut [Session], time: Duration) {
 #[test]
 fn clients_survive_the_suspension_of_their_server() {
     let dir = tempfile::tempdir().unwrap();
-    let lines = "tickTime=400\nmaxSessionTimeout=800\nzookeeper.nio.sessionlessCnxnTimeout=800\n\
-                 4lw.commands.whitelist=ruok\n";
-    configure(dir.path(), lines);
+    let lines = format!(
+        "tickTime=400\nmaxSessionTimeout={SHORT_TIMEOUT_MS}\nforceSync=no\n\
+         zookeeper.nio.sessionlessCnxnTimeout={SHORT_TIMEOUT_MS}\n4lw.commands.whitelist=ruok\n"
+    );
+    configure(dir.path(), &lines);
+    let suspension = SHORT_TIMEOUT + Duration::from_millis(1200);
     let server = Server::of(dir.path());
     let connect = |_| Session::open(server.address).unwrap();
     let mut clients: Vec<Session> = (0..20).map(connect).collect();
@@ -44,11 +48,8 @@ fn clients_survive_the_suspension_of_their_server() {
     late.write_all(b"ruok").unwrap();
     std::thread::scope(|scope| {
         // These requests are answered when the server continues.
-        let asking = scope.spawn(|| ask_for(&mut clients, Duration::from_millis(2500)));
-        let stopped = Instant::now();
-        while stopped.elapsed() < Duration::from_millis(2000) {
-            std::thread::yield_now();
-        }
+        let asking = scope.spawn(|| ask_for(&mut clients, suspension + Duration::from_millis(500)));
+        pause(suspension);
         signal(server.id(), "CONT");
         asking.join().unwrap();
     });

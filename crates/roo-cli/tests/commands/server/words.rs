@@ -1,6 +1,7 @@
 //! Four-letter words of a server without a leader.
 
 use roo_testkit::servers::ask_word;
+use roo_testkit::wait::await_value;
 
 use super::origins::list;
 use super::slow_disk::prepare;
@@ -19,16 +20,19 @@ fn a_server_without_a_leader_answers_words_that_need_none() {
         rest.unwrap_or_else(|| panic!("{word}: {answer}"))
             .to_owned()
     };
-    let metrics = rest("mntr");
-    for shown in [
+    let expected = [
         "zk_server_state\tlooking\n",
         "zk_peer_state\tlooking - ",
         "zk_quorum_size\t3\n",
         "zk_znode_count\t5\n",
         "zk_looking_count\t1\n",
-    ] {
-        assert!(metrics.contains(shown), "{shown}: {metrics}");
-    }
+    ];
+    // `mntr` leaves out what a busy thread doesn't report at once.
+    await_value(
+        "mntr",
+        || rest("mntr"),
+        |metrics| expected.iter().all(|line| metrics.contains(line)),
+    );
     assert!(rest("conf").contains("\nserverId=1\n"));
     assert!(rest("dirs").starts_with("datadir_size: "));
     assert!(rest("srvr").starts_with("Server version: 3.9.5-rookeeper-"));

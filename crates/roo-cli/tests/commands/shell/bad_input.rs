@@ -3,34 +3,36 @@ use std::net::{SocketAddr, TcpListener, TcpStream};
 use std::process::Stdio;
 use std::thread;
 
+use roo_testkit::servers::free_address;
+use roo_testkit::wait::concurrently;
+
 use super::script;
 use crate::support::process::roo;
 use crate::support::{Said, Stage};
 
 fn roo_at(hosts: &str, words: &[&str]) -> Said {
     let mut command = roo();
-    command.args(["-s", hosts, "--connect-timeout", "500ms"]);
+    command.args(["-s", hosts, "--connect-timeout", "5s"]);
     Said::of(command.args(words).env_remove("ROO_SERVERS"))
 }
 
 #[test]
 fn errors_name_unreachable_servers_and_other_protocols() {
-    let held = TcpListener::bind("127.0.0.1:0").unwrap();
-    let nobody = held.local_addr().unwrap().to_string();
-    drop(held);
-    for words in [
+    let nobody = free_address().unwrap().to_string();
+    let commands = [
         &["ls", "/"] as &[&str],
         &["tree"],
         &["shell", "ls", "/"],
         &["shell"],
-    ] {
+    ];
+    concurrently(commands, |words| {
         let said = roo_at(&nobody, words);
         said.refused(
             3,
             &format!("cannot connect to {nobody}: Connection refused"),
         );
         said.refused(3, "check the address, and whether the server is running");
-    }
+    });
     // An HTTP server.
     let web = TcpListener::bind("127.0.0.1:0").unwrap();
     let address = web.local_addr().unwrap().to_string();
@@ -55,18 +57,14 @@ fn names_without_servers_are_reported() {
     let silent = silent.local_addr().unwrap().to_string();
     let ask = |name_server: &str, words: &[&str]| {
         let mut command = roo();
-        command.args([
-            "-s",
-            "dns-srv://_zk._tcp.test/app",
-            "--connect-timeout=500ms",
-        ]);
+        command.args(["-s", "dns-srv://_zk._tcp.test/app", "--connect-timeout=5s"]);
         Said::of(command.args(words).env("ROO_NAME_SERVER", name_server))
     };
-    for words in [&["ls", "/"] as &[&str], &["top", "--once"]] {
+    concurrently([&["ls", "/"] as &[&str], &["top", "--once"]], |words| {
         let line = "SRV records of _zk._tcp.test: no name server answers";
         ask(&silent, words).refused(3, line);
         ask("localhost", words).refused(2, "write IP:PORT");
-    }
+    });
     let said = ask(&silent, &["top", "--once", "--only-given"]);
     said.refused(2, "dns-srv:// names none");
     roo_at("dns-srv://a,b", &["ls", "/"]).refused(2, "invalid connect string");
@@ -251,8 +249,8 @@ fn too_large_requests_are_refused_before_sending() {
 
 /// A proxy that breaks permanently at the first request after the handshake.
 fn breaking(server: SocketAddr) -> SocketAddr {
-    let listener = TcpListener::bind("127.0.0.1:0").unwrap();
-    let address = listener.local_addr().unwrap();
+    let address = free_address().unwrap();
+    let listener = TcpListener::bind(address).unwrap();
     thread::spawn(move || {
         let (mut client, _) = listener.accept().unwrap();
         drop(listener);
@@ -274,7 +272,7 @@ fn frame(stream: &mut TcpStream) -> Vec<u8> {
 
 #[test]
 fn sessions_lost_during_a_command_have_their_own_exit_code() {
-    let stage = Stage::new("tickTime=100\n");
+    let stage = Stage::new("minSessionTimeout=1000\n");
     stage.good(&["create", "/a", "data"]);
     std::fs::write(
         stage.path().join("in.json"),
@@ -306,17 +304,16 @@ fn sessions_lost_during_a_command_have_their_own_exit_code() {
         &["setAcl", "/a", "world:anyone:r"],
         &["delete", "/a"],
     ];
-    for (words, is_write) in reads
-        .iter()
-        .map(|words| (words, false))
-        .chain(writes.iter().map(|words| (words, true)))
-    {
-        let hosts = breaking(stage.hosts.parse().unwrap()).to_string();
+    let reads = reads.iter().map(|words| (words, false));
+    let writes = writes.iter().map(|words| (words, true));
+    let (server, dir) = (stage.hosts.parse().unwrap(), stage.path());
+    concurrently(reads.chain(writes), |(words, is_write)| {
+        let hosts = breaking(server).to_string();
         let mut command = roo();
         command
-            .args(["-s", &hosts, "--session-timeout", "1s"])
+            .args(["-s", &hosts, "--session-timeout", "6s"])
             .args(*words);
-        let said = Said::of(command.current_dir(stage.path()).stdin(Stdio::null()));
+        let said = Said::of(command.current_dir(dir).stdin(Stdio::null()));
         assert_eq!(said.code, Some(4), "{words:?}: {said:?}");
         assert_eq!(said.err.lines().count(), 1, "{words:?}: {said:?}");
         assert_eq!(
@@ -324,7 +321,7 @@ fn sessions_lost_during_a_command_have_their_own_exit_code() {
             is_write,
             "{words:?}: {said:?}"
         );
-    }
+    });
     assert!(!stage.path().join("out.json").exists());
     assert_eq!(stage.good(&["get", "/a"]).out, "data\n");
 }

@@ -2,17 +2,16 @@
 
 use std::fs;
 use std::path::Path;
-use std::process::{Child, Stdio};
-use std::time::Instant;
 
 use roo_testkit::servers::free_ports;
+use roo_testkit::wait::await_value;
 
 use super::process::roo;
-use super::{LIMIT, Said};
+use super::{Running, Said};
 
 /// A running ensemble. Dropping it stops the servers.
 pub(crate) struct Ensemble<'a> {
-    pub(crate) up: Child,
+    up: Option<Running>,
     dir: &'a Path,
     /// The connection string.
     pub(crate) hosts: String,
@@ -29,8 +28,7 @@ impl<'a> Ensemble<'a> {
         let hosts = plan(dir);
         let mut up = roo();
         up.args(["ensemble", "up", "--dir"]).arg(dir).args(words);
-        up.stdout(Stdio::null()).stderr(Stdio::null());
-        let up = up.spawn().unwrap();
+        let up = Some(Running::start(up));
         let ensemble = Self { up, dir, hosts };
         ensemble.await_all();
         ensemble
@@ -49,14 +47,12 @@ impl<'a> Ensemble<'a> {
 
     /// Polls the status until it satisfies `fits`.
     pub(crate) fn await_status(&self, fits: impl Fn(&Said) -> bool) -> Said {
-        let began = Instant::now();
-        loop {
-            let said = self.roo(&["status"]);
-            if fits(&said) {
-                return said;
-            }
-            assert!(began.elapsed() < LIMIT, "{said:?}");
-        }
+        await_value("the status of the ensemble", || self.roo(&["status"]), fits)
+    }
+
+    /// Waits until `roo ensemble up` ends by itself.
+    pub(crate) fn ended(&mut self) -> Said {
+        self.up.take().unwrap().ended()
     }
 
     /// Waits until all servers are in sync.
@@ -82,9 +78,6 @@ impl<'a> Ensemble<'a> {
 impl Drop for Ensemble<'_> {
     fn drop(&mut self) {
         self.roo(&["stop"]);
-        // The process may have ended already.
-        let _ = self.up.kill();
-        let _ = self.up.wait();
     }
 }
 

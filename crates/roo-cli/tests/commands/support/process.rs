@@ -5,6 +5,7 @@ use std::net::SocketAddr;
 use std::path::Path;
 use std::process::Command;
 
+use roo_testkit::servers::free_port;
 use rustix::fs::{Mode, OFlags};
 use rustix::pty::{OpenptFlags, grantpt, openpt, ptsname, unlockpt};
 
@@ -27,6 +28,15 @@ pub(crate) fn configure(dir: &Path, lines: &str) {
         data.display()
     );
     fs::write(dir.join("zoo.cfg"), text).unwrap();
+}
+
+/// Replaces port 0 in the `zoo.cfg` of [`configure`] with a port that the server keeps when it
+/// restarts, and that no other test gets while it's down.
+pub(crate) fn keep_port(dir: &Path) {
+    let file = dir.join("zoo.cfg");
+    let line = format!("clientPort={}", free_port().unwrap());
+    let text = fs::read_to_string(&file).unwrap();
+    fs::write(file, text.replace("clientPort=0", &line)).unwrap();
 }
 
 /// A running server. Dropping it kills the process.
@@ -62,6 +72,11 @@ impl Server {
         self.running.id()
     }
 
+    /// Waits until the server has logged this text.
+    pub(crate) fn await_log(&self, text: &str) {
+        self.running.await_log(text);
+    }
+
     /// Waits until the server ends by itself.
     pub(crate) fn ended(self) -> Said {
         self.running.ended()
@@ -80,7 +95,9 @@ pub(crate) fn terminal() -> (File, File) {
     grantpt(&ours).unwrap();
     unlockpt(&ours).unwrap();
     let name = ptsname(&ours, Vec::new()).unwrap();
-    let theirs = rustix::fs::open(name, OFlags::RDWR | OFlags::NOCTTY, Mode::empty());
+    // Otherwise the servers of other tests would keep the terminal open.
+    let flags = OFlags::RDWR | OFlags::NOCTTY | OFlags::CLOEXEC;
+    let theirs = rustix::fs::open(name, flags, Mode::empty());
     (ours.into(), theirs.unwrap().into())
 }
 
