@@ -63,17 +63,11 @@ impl HistoryThread {
         let (disk, dir) = (&self.shared.disk, &self.shared.dir);
         let config = Arc::clone(&self.shared.config.lock());
         let max_record = config.max_record_bytes();
-        let open = || HistoryReader::open(disk, &dir.logs, job.from, job.upto, max_record);
         let member = config.ensemble.as_ref();
         let factor = member.map_or(0.0, |member| member.snapshot_size_factor);
         let worth = history::worth_reading(disk.as_ref(), &dir.snapshots, factor)?;
-        let Some(measured) = open()? else {
-            return Ok(false);
-        };
-        if worth == 0 || measured.count_bytes(worth)? > worth {
-            return Ok(false);
-        }
-        let Some(mut reader) = open()? else {
+        let reader = HistoryReader::open_complete(disk, dir, job.from, job.upto, max_record, worth);
+        let Some(mut reader) = reader? else {
             return Ok(false);
         };
         loop {

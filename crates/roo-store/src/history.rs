@@ -2,13 +2,15 @@
 //! both should have, which shows whether the other server's history is a prefix of this one. Java:
 //! `FileTxnLog.FileTxnIterator`.
 //!
-//! The log may grow meanwhile: callers only request records that are already durable.
+//! The log may grow meanwhile, and it may lack records that the server has applied: they aren't
+//! written yet, or only a snapshot has them. [`HistoryReader::open_complete`] checks that first.
 
 use std::path::Path;
 use std::sync::Arc;
 
 use roo_proto::ids::Zxid;
 
+use crate::data_dir::DataDir;
 use crate::disk::Disk;
 use crate::error::StoreError;
 use crate::file_name::{list_logs, list_snapshots};
@@ -17,12 +19,14 @@ use crate::log::reader::LogReader;
 /// Up to this many bytes, always send the log rather than a snapshot.
 const ALWAYS_WORTH_READING: u64 = 16 << 20;
 
+/// How many bytes of records are in memory at once while the log is checked.
+const CHECKED_AT_ONCE: usize = 1 << 20;
+
 /// A record's zxid and payload.
 pub type HistoryRecord = (Zxid, Vec<u8>);
 
 pub struct HistoryReader {
     log: LogReader,
-    from: Zxid,
     upto: Zxid,
     /// The last record at or before `from`, until it has been returned.
     anchor: Option<HistoryRecord>,
@@ -32,8 +36,42 @@ pub struct HistoryReader {
 }
 
 impl HistoryReader {
+    // Compat: C-233
+    /// Like [`Self::open`], for another server. Returns `None` unless the log certainly has every
+    /// record up to `upto`, in at most `max_bytes`. That server needs a snapshot then.
+    ///
+    /// # Errors
+    /// If a log cannot be read or is damaged.
+    pub fn open_complete(
+        disk: &Arc<dyn Disk>,
+        dir: &DataDir,
+        from: Zxid,
+        upto: Zxid,
+        max_payload: usize,
+        max_bytes: u64,
+    ) -> Result<Option<Self>, StoreError> {
+        let snapshots = list_snapshots(disk.as_ref(), &dir.snapshots)?;
+        let snapshots = snapshots.iter().filter(|file| !file.temporary);
+        let snapshots: Vec<Zxid> = snapshots.map(|file| file.zxid).collect();
+        let open = || Self::open(disk, &dir.logs, from, upto, max_payload);
+        let Some(mut reader) = open()? else {
+            return Ok(None);
+        };
+        let (mut last, mut bytes) = (None, 0);
+        while !reader.ended {
+            for (zxid, payload) in reader.next_records(CHECKED_AT_ONCE)?.0 {
+                bytes += payload.len() as u64;
+                let before = last.replace(zxid);
+                if bytes > max_bytes || before.is_some_and(|it| may_be_gap(it, zxid, &snapshots)) {
+                    return Ok(None);
+                }
+            }
+        }
+        if last == Some(upto) { open() } else { Ok(None) }
+    }
+
     /// Starts with the last record at or before `from`, and ends with the last one at or before
-    /// `upto`. Returns `None` if the log doesn't go back that far.
+    /// `upto`, which may be long before it. Returns `None` if the log doesn't go back that far.
     ///
     /// # Errors
     /// If a log cannot be read or is damaged.
@@ -52,7 +90,6 @@ impl HistoryReader {
         let log = LogReader::after(Arc::clone(disk), dir, base, max_payload)?;
         let mut reader = Self {
             log,
-            from,
             upto,
             anchor: None,
             pending: None,
@@ -104,27 +141,21 @@ impl HistoryReader {
         }
         Ok((records, self.ended))
     }
+}
 
-    /// Counts the bytes left to read; stops once the count exceeds `limit`.
-    ///
-    /// # Errors
-    /// If a log cannot be read or is damaged.
-    pub fn count_bytes(mut self, limit: u64) -> Result<u64, StoreError> {
-        let mut bytes = 0;
-        loop {
-            let (records, ended) = self.next_records(1 << 20)?;
-            bytes += records.iter().map(|r| r.1.len() as u64).sum::<u64>();
-            if ended || bytes > limit {
-                return Ok(bytes);
-            }
-        }
-    }
-
-    /// The zxid passed to [`HistoryReader::open`].
-    #[must_use]
-    pub const fn from(&self) -> Zxid {
-        self.from
-    }
+/// Whether records may be missing between two neighbours in the log. Within an epoch, [`LogReader`]
+/// notices that, but the first record of an epoch can follow any other. A server leaves such a gap
+/// if it continues from a snapshot that is ahead of its log. So there must be no snapshot between
+/// the two, and none may have been purged there.
+fn may_be_gap(before: Zxid, next: Zxid, snapshots: &[Zxid]) -> bool {
+    let is_between = |snapshot: &Zxid| before < *snapshot && *snapshot < next;
+    let may_be_purged = || {
+        snapshots
+            .iter()
+            .min()
+            .is_some_and(|oldest| before < *oldest)
+    };
+    before.epoch() != next.epoch() && (snapshots.iter().any(is_between) || may_be_purged())
 }
 
 /// How many bytes of log are cheaper to send than the newest snapshot; 0 if logs are never used.
@@ -160,7 +191,9 @@ mod tests {
     use std::path::PathBuf;
 
     use super::*;
+    use crate::file_name::Compression;
     use crate::sim_disk::SimDisk;
+    use crate::snapshot_file::{SnapshotWriter, Trailer};
     use crate::testing::{log_writer, record};
 
     /// A log of three files, with records 1.1 to 1.3, 1.4 to 1.6, and 2.1 to 2.3.
@@ -192,6 +225,69 @@ mod tests {
                 return Some(zxids);
             }
         }
+    }
+
+    /// Whether another server gets this range of [`log`], if there are these snapshots beside it.
+    fn is_sent(snapshots: &[(u32, u32)], from: (u32, u32), upto: (u32, u32)) -> bool {
+        is_sent_within(snapshots, from, upto, u64::MAX)
+    }
+
+    fn is_sent_within(
+        snapshots: &[(u32, u32)],
+        from: (u32, u32),
+        upto: (u32, u32),
+        max_bytes: u64,
+    ) -> bool {
+        let zxid = |(epoch, counter)| Zxid::new(epoch, counter);
+        let (disk, dir) = log();
+        for snapshot in snapshots.iter().copied().map(zxid) {
+            let file =
+                SnapshotWriter::create(Arc::clone(&disk), &dir, snapshot, Compression::Plain);
+            file.unwrap().finish(Trailer::default()).unwrap();
+        }
+        let dir = DataDir {
+            snapshots: dir.clone(),
+            logs: dir,
+            locks: Vec::new(),
+        };
+        let (from, upto) = (zxid(from), zxid(upto));
+        let reader = HistoryReader::open_complete(&disk, &dir, from, upto, 1024, max_bytes);
+        reader.unwrap().is_some()
+    }
+
+    #[test]
+    fn a_complete_log_is_sent_unless_it_is_too_long() {
+        let snapshots = [(0, 0), (1, 4), (1, 6), (2, 1)];
+        assert!(is_sent(&snapshots, (1, 2), (2, 3)));
+        assert!(is_sent(&[], (1, 2), (2, 3)));
+        assert!(!is_sent_within(&snapshots, (1, 2), (2, 3), 100));
+    }
+
+    #[test]
+    fn a_log_that_ends_before_the_requested_zxid_is_not_sent() {
+        for upto in [(2, 4), (3, 0), (1, 9)] {
+            assert!(!is_sent(&[(0, 0)], (1, 2), upto), "{upto:?}");
+        }
+        assert!(!is_sent(&[(0, 0)], (2, 3), (2, 4)));
+    }
+
+    #[test]
+    fn a_log_that_continues_behind_a_snapshot_that_was_ahead_of_it_is_not_sent() {
+        // A leader's snapshot may have the first zxid of its epoch.
+        for ahead in [(1, 9), (2, 0)] {
+            let snapshots = [(0, 0), ahead];
+            for from in [(1, 2), (1, 6), (1, 7)] {
+                assert!(!is_sent(&snapshots, from, (2, 3)), "{ahead:?} {from:?}");
+            }
+            assert!(is_sent(&snapshots, (1, 2), (1, 6)));
+            assert!(is_sent(&snapshots, (2, 1), (2, 3)));
+        }
+    }
+
+    #[test]
+    fn a_change_of_the_epoch_before_the_oldest_snapshot_is_not_sent() {
+        assert!(!is_sent(&[(2, 2)], (1, 5), (2, 3)));
+        assert!(is_sent(&[(2, 2)], (2, 1), (2, 3)));
     }
 
     #[test]

@@ -179,8 +179,8 @@ pub enum FileEffect {
     Activate { ensemble: Arc<Ensemble> },
 }
 
-/// The records that a learner needs: from the last one at or before `from` to the last one at or
-/// before `upto`.
+/// The records that a learner needs: from the last one at or before `from` to `upto`. If the log
+/// may lack any of them, the answer is [`crate::event::History::Unavailable`].
 #[derive(Clone, Copy, Debug)]
 pub struct HistoryJob {
     /// The learner's link.

@@ -25,7 +25,7 @@ pub enum History {
         /// Whether these are the last records, up to the `upto` of the effect.
         end: bool,
     },
-    /// The log doesn't go back far enough, or a snapshot would be cheaper.
+    /// The log may lack some of the records, or a snapshot would be cheaper.
     Unavailable,
 }
 
