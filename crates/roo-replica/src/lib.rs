@@ -19,7 +19,8 @@
 //! - [`read_index`]: linearizable reads on the I/O threads; `rounds`: combines their requests
 //! - [`sessions`]: session expiry; [`session_keys`]: session ids and passwords; `local_sessions`:
 //!   sessions that only one server knows
-//! - `snapshotting`: when to take a snapshot; [`reaper`]: when to delete expired nodes
+//! - `snapshotting`: when to take a snapshot; [`durable_log`]: when to publish it; [`reaper`]: when
+//!   to delete expired nodes
 #![no_std]
 #![forbid(unsafe_code)]
 #![deny(clippy::wildcard_enum_match_arm)]
@@ -29,6 +30,7 @@ extern crate std;
 
 pub mod config;
 mod decider;
+pub mod durable_log;
 pub mod effect;
 pub mod event;
 mod keeper_reply;

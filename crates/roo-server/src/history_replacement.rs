@@ -124,6 +124,7 @@ impl HistoryReplacement {
             self.zab(roo_zab::Event::TruncationFailed);
             return Ok(());
         }
+        let replacement = shared.publisher.begin_replacement();
         let mut replaced_files = self.replaced_files(after, Reason::Cut)?;
         history.gives_up_logs_behind(Some(after))?;
         history_replacement::truncate(disk, dir, log, after, max_record, &mut replaced_files)?;
@@ -141,6 +142,7 @@ impl HistoryReplacement {
             last = loaded.state.last_zxid();
             shared.state.replace(loaded.state);
         }
+        replacement.finish(last);
         self.zab(roo_zab::Event::Truncated { last });
         Ok(())
     }
@@ -188,9 +190,11 @@ impl HistoryReplacement {
         let (disk, dir) = (&shared.disk, &shared.dir);
         let config = Arc::clone(&shared.config.lock());
         let compression = config.snapshot_compression;
-        let mut file = SnapshotWriter::create(Arc::clone(disk), &dir.snapshots, zxid, compression)?;
+        let mut file =
+            SnapshotWriter::create_received(Arc::clone(disk), &dir.snapshots, zxid, compression)?;
         let digest = receive(&slices, &mut file)?;
         drop(slices);
+        let replacement = shared.publisher.begin_replacement();
         let mut replaced = self.replaced_files(zxid, Reason::Replaced)?;
         let max_record = config.max_record_bytes();
         history.gives_up_logs_behind(None)?;
@@ -211,6 +215,7 @@ impl HistoryReplacement {
             loading::load_snapshot(disk.as_ref(), &file, &self.load_settings())?;
         installed.repair_after_load();
         shared.state.replace(installed);
+        replacement.finish(zxid);
         tracing::info!(%zxid, path = %file.path.display(), "the leader's snapshot is installed");
         Ok(())
     }

@@ -5,7 +5,8 @@
 //! the data that the threads share, and [`applied_state`] the order of locks; [`replica_loop`] runs
 //! the replica, with its [`inbox`]; [`client`] has the clients' sockets and serves reads;
 //! [`dispatcher`] sends replies and watch events; [`storage_thread`], [`group_commit`] and
-//! [`snapshot_thread`] write to the disk; [`peer_inbox`], [`peer_table`], [`backlog`],
+//! [`snapshot_thread`] write to the disk, in the order that [`snapshot_publisher`] keeps;
+//! [`peer_inbox`], [`peer_table`], [`backlog`],
 //! [`history_thread`] and [`history_replacement`] handle the other servers; [`auth`] and
 //! [`kerberos`] authenticate clients, [`mod@audit`] records what they change, and
 //! [`certificate_watch`] reloads certificates; [`encryption_keys`] gets the keys for the files;
@@ -51,6 +52,7 @@ pub mod recent_problems;
 pub mod replica_loop;
 pub mod server;
 pub mod shared;
+pub mod snapshot_publisher;
 pub mod snapshot_thread;
 mod start_error;
 pub mod stats;

@@ -298,6 +298,9 @@ pub const SNAPSHOT_WRITE_BYTES: usize = 64 * 1024;
 /// since is as long as the snapshot, a third when it's twice as long, and so on. Limit: pieces.
 pub const SNAPSHOT_PAUSE: Duration = Duration::from_millis(2);
 
+/// How often a snapshot that waits for the log lets its thread do other work. Limit: pieces.
+pub const SNAPSHOT_POLL: Duration = Duration::from_millis(10);
+
 /// Bytes of a snapshot sent to a learner in one message. Limit: pieces.
 pub const SNAPSHOT_PART_BYTES: usize = 256 * 1024;
 

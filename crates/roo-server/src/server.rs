@@ -18,6 +18,7 @@ use roo_peer::secret::Trust;
 use roo_proto::acl::Id;
 use roo_proto::ids::Zxid;
 use roo_replica::Replica;
+use roo_replica::durable_log::DurableLog;
 use roo_state::state::Rules;
 use roo_store::data_dir::{self, DataDir, read_my_id};
 use roo_store::disk::{Disk, DiskLock};
@@ -64,6 +65,7 @@ use crate::peer_inbox::SliceChannel;
 use crate::peer_secret;
 use crate::replica_loop::{ReplicaLoop, RoleTimers};
 use crate::shared::{EnsembleView, Shared};
+use crate::snapshot_publisher::SnapshotPublisher;
 use crate::snapshot_thread::{Purge, SnapshotInput, SnapshotThread, remove_replaced};
 pub use crate::start_error::StartError;
 use crate::storage_thread::{MemberFiles, Storage};
@@ -171,12 +173,15 @@ impl RunningServer {
         let (sasl, key_tab) = logins(&config)?;
         let backup = BackupState::new(&config, loaded.state.last_zxid());
         let traces = Traces::start(&config.traces, clock)?;
+        let epoch = replica.zab().map_or(0, |zab| zab.status().epoch);
+        let log = DurableLog::new(loaded.state.last_zxid(), epoch);
         let config = Arc::new(config);
         let shared = Arc::new(Shared {
             config: Mutex::new(Arc::clone(&config)),
             disk: Arc::clone(&disk),
             dir: Arc::new(dir),
             state: AppliedState::new(loaded.state),
+            publisher: SnapshotPublisher::new(log),
             ensemble: EnsembleView {
                 history: HistoryIdentity::new(disk, &config, identity, nodes)?,
                 is_member: config.ensemble.is_some() && has_room,
@@ -523,7 +528,7 @@ impl Starter {
         // Apache does not start from logs alone, so a new database needs its first snapshot
         // before its first record.
         if fresh && self.has_room {
-            snapshot_thread.write(|| {})?;
+            snapshot_thread.write(|_| {})?;
         }
         self.unmark()?;
         self.warn_of_settings();

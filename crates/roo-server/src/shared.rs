@@ -24,6 +24,7 @@ use crate::inbox::Inbox;
 use crate::memory::Memory;
 use crate::metrics::registry::ServerStats;
 use crate::peer_table::PeerTable;
+use crate::snapshot_publisher::SnapshotPublisher;
 use crate::traces::Traces;
 
 pub struct Shared {
@@ -33,6 +34,7 @@ pub struct Shared {
     /// The directories for logs and snapshots.
     pub dir: Arc<DataDir>,
     pub state: AppliedState,
+    pub publisher: SnapshotPublisher,
     pub ensemble: EnsembleView,
     pub clients: Clients,
     /// How clients log in; `None` without SASL.

@@ -3,8 +3,10 @@
 //!
 //! At full speed, a snapshot would occupy a core and the disk, and clients would wait for both. So
 //! the thread pauses after each part, unless other work is waiting for the snapshot to finish.
+//!
+//! A snapshot gets its final name only when the log has caught up with it
+//! ([`roo_replica::durable_log`]).
 
-use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::sync::mpsc::{Receiver, RecvTimeoutError};
@@ -23,6 +25,7 @@ use roo_store::data_dir::{DataDir, has_room};
 use roo_store::disk::Disk;
 use roo_store::error::StoreError;
 use roo_store::file_name::{SnapshotFile, list_logs};
+use roo_store::log::writer::sync_logs;
 use roo_store::replaced_files;
 use roo_store::retention::{self, Purged, Spared};
 use roo_store::snapshot_file::{SnapshotDigest, SnapshotWriter, Trailer};
@@ -184,7 +187,11 @@ impl SnapshotThread {
     /// Whether an operator still waits for a snapshot. Otherwise, abandoned orders would delay
     /// learners and the server's stop.
     fn is_wanted(&self, operator: &oneshot::Sender<SnapshotFile>) -> bool {
-        !operator.is_closed() && !self.shared.clients.stopping.load(Ordering::SeqCst)
+        !operator.is_closed() && !self.is_stopping()
+    }
+
+    fn is_stopping(&self) -> bool {
+        self.shared.clients.stopping.load(Ordering::SeqCst)
     }
 
     /// Writes a snapshot if it fits on the disk, maybe for an operator. Returns work that arrived in
@@ -210,8 +217,20 @@ impl SnapshotThread {
             (state.last_zxid(), snapshot_bytes(&state))
         };
         let late = || self.log_bytes_after(begin) / bytes.max(1);
-        match self.write(|| pace.pause(&self.inbox, late)) {
-            Ok(file) => {
+        let written = self.write(|pause| match pause {
+            Pause::AfterPart => pace.pause(&self.inbox, late),
+            Pause::ForLog => {
+                // Learners must not depend on this server's log.
+                if let Some(link) = pace.next_learner(&self.inbox) {
+                    self.send_snapshot(link);
+                }
+            }
+        });
+        match written {
+            Ok(None) => tracing::info!(
+                "stopped writing a snapshot: the leader's data replaces it, or the server stops"
+            ),
+            Ok(Some(file)) => {
                 let ms = in_ms(began.elapsed());
                 tracing::info!(path = %file.path.display(), ms, "snapshot written");
                 if let Some(operator) = operator {
@@ -280,26 +299,46 @@ impl SnapshotThread {
         self.shared.state.generation() != generation
     }
 
-    /// Writes a snapshot of the current state, and calls `pause` after each part.
+    /// Writes a snapshot of the current state, and publishes it once the log is durable up to it.
+    /// Returns `None` if the history is replaced or the server stops before that.
     ///
     /// # Errors
     /// When the file cannot be written.
-    pub fn write(&self, mut pause: impl FnMut()) -> Result<SnapshotFile, StoreError> {
+    pub fn write(&self, mut pause: impl FnMut(Pause)) -> Result<Option<SnapshotFile>, StoreError> {
         let began = Instant::now();
         let config = Arc::clone(&self.shared.config.lock());
-        let dir = &self.shared.dir.snapshots;
+        let Shared {
+            disk,
+            dir,
+            publisher,
+            ..
+        } = &*self.shared;
+        let generation = publisher.generation();
         let mut slices = self.begin(limits::SNAPSHOT_WRITE_BYTES);
         let SnapshotMeta { zxid, digest, .. } = slices.meta;
-        let disk = Arc::clone(&self.shared.disk);
-        let mut file = SnapshotWriter::create(disk, dir, zxid, config.snapshot_compression)?;
-        while let Some(bytes) = slices.next().map_err(|StateReplaced| replaced(dir))? {
-            file.write(bytes)?;
-            pause();
+        let compression = config.snapshot_compression;
+        let mut file = SnapshotWriter::create(Arc::clone(disk), &dir.snapshots, zxid, compression)?;
+        loop {
+            match slices.next() {
+                Ok(Some(bytes)) => file.write(bytes)?,
+                Ok(None) => break,
+                Err(StateReplaced) => return Ok(None),
+            }
+            pause(Pause::AfterPart);
         }
-        let with_last_zxid = config.serialize_last_processed_zxid;
-        let file = file.finish(trailer(zxid, digest, with_last_zxid))?;
-        self.shared.stats.snapshot_time.add(in_ms(began.elapsed()));
-        Ok(file)
+        while publisher.must_wait(generation, zxid, limits::SNAPSHOT_POLL) && !self.is_stopping() {
+            pause(Pause::ForLog);
+        }
+        let published = publisher.publish(generation, zxid, || {
+            if !config.force_sync {
+                // Otherwise a power failure could keep the snapshot, but not the log before it.
+                sync_logs(disk.as_ref(), &dir.logs)?;
+            }
+            let file = file.finish(trailer(zxid, digest, config.serialize_last_processed_zxid))?;
+            self.shared.stats.snapshot_time.add(in_ms(began.elapsed()));
+            Ok(file)
+        });
+        published.transpose()
     }
 
     /// Sends the current state to a learner, slice by slice. No more of it is in memory than fits
@@ -355,6 +394,16 @@ pub(crate) fn turn_away(shared: &Shared, links: &PeerLinks, link: LinkId) {
     shared.inbox.push(Input::Event(Event::Zab(event)));
 }
 
+/// Why the writing of a snapshot pauses.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Pause {
+    /// A part has been written.
+    AfterPart,
+    /// All parts have been written, but the log is still behind. The state is free for another
+    /// snapshot.
+    ForLog,
+}
+
 /// How fast a snapshot file is written.
 enum Pace {
     /// With pauses, which get shorter as the log grows, because a start must read all of it. `late` is
@@ -381,6 +430,17 @@ impl Pace {
             Err(RecvTimeoutError::Disconnected) => *self = Self::Hurried(None),
             Ok(input) => *self = Self::Hurried(Some(input)),
         }
+    }
+
+    /// Takes the next work if it's a learner that needs a snapshot. Other work stays next.
+    fn next_learner(&mut self, inbox: &Receiver<SnapshotInput>) -> Option<LinkId> {
+        let waiting = std::mem::replace(self, Self::Hurried(None)).into_waiting();
+        match waiting.or_else(|| inbox.try_recv().ok())? {
+            SnapshotInput::Send { link } => return Some(link),
+            SnapshotInput::Due => {}
+            other => *self = Self::Hurried(Some(other)),
+        }
+        None
     }
 
     fn into_waiting(self) -> Option<SnapshotInput> {
@@ -494,22 +554,16 @@ fn stream(links: &PeerLinks, link: LinkId, slices: &mut Slices<'_>) -> Result<u6
     Ok(length)
 }
 
-fn replaced(dir: &Path) -> StoreError {
-    StoreError::Layout {
-        path: dir.to_owned(),
-        what: "the state was replaced while its snapshot was written".into(),
-        advice: "nothing is lost: the next snapshot is of the new state".into(),
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use std::net::{Ipv4Addr, SocketAddr};
+    use std::path::Path;
     use std::sync::mpsc;
 
     use roo_peer::{Joiners, Parameters};
     use roo_proto::ensemble::Ensemble;
     use roo_proto::ids::ServerId;
+    use roo_store::file_name::list_snapshots;
 
     use super::*;
     use crate::admin::Admin;
@@ -588,6 +642,67 @@ mod tests {
         assert!(!run());
         assert_eq!(written(), before + 1);
         server.stop();
+    }
+
+    /// Writes a snapshot of a state that is ahead of the log, and calls `meanwhile` when it waits.
+    /// Returns whether the snapshot is published in the end.
+    fn is_published(meanwhile: impl Fn(&Shared, Zxid)) -> bool {
+        let dir = tempfile::tempdir().unwrap();
+        let server = start(dir.path());
+        let shared = &server.admin().shared;
+        let zxid = Zxid(7);
+        shared.state.write().set_last_zxid(zxid);
+        let exists = || {
+            let files = list_snapshots(shared.disk.as_ref(), &shared.dir.snapshots).unwrap();
+            files.iter().any(|file| file.zxid == zxid)
+        };
+        let mut has_waited = false;
+        let (_inputs, inbox) = mpsc::sync_channel(1);
+        let written = thread(server.admin(), inbox, None).write(|pause| {
+            assert!(!exists());
+            if pause == Pause::ForLog {
+                has_waited = true;
+                meanwhile(shared, zxid);
+            }
+        });
+        assert!(has_waited);
+        let is_published = written.unwrap().is_some();
+        assert_eq!(exists(), is_published);
+        server.stop();
+        is_published
+    }
+
+    #[test]
+    fn a_snapshot_is_published_when_the_log_reaches_it_however_far_the_state_is_by_then() {
+        assert!(is_published(|shared, zxid| {
+            shared.state.write().set_last_zxid(Zxid(100));
+            shared.publisher.update(|log| log.on_records(zxid));
+        }));
+    }
+
+    #[test]
+    fn a_waiting_snapshot_is_discarded_when_the_history_is_replaced() {
+        assert!(!is_published(|shared, zxid| {
+            shared.publisher.begin_replacement().finish(zxid.next());
+        }));
+    }
+
+    #[test]
+    fn a_waiting_snapshot_is_discarded_when_the_server_stops() {
+        assert!(!is_published(|shared, _| shared.clients.stop()));
+    }
+
+    #[test]
+    fn learners_are_served_while_a_snapshot_waits_and_other_work_is_kept() {
+        let (inputs, inbox) = mpsc::sync_channel(3);
+        let link = LinkId(7);
+        inputs.send(SnapshotInput::Due).unwrap();
+        inputs.send(SnapshotInput::Send { link }).unwrap();
+        inputs.send(SnapshotInput::Take).unwrap();
+        let mut pace = Pace::QUIET;
+        let served = [(); 4].map(|()| pace.next_learner(&inbox));
+        assert_eq!(served, [None, Some(link), None, None]);
+        assert!(matches!(pace.into_waiting(), Some(SnapshotInput::Take)));
     }
 
     #[test]

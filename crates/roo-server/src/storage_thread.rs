@@ -212,6 +212,7 @@ impl MemberFiles {
         if which == EpochKind::Current {
             // From now on, the server has a history.
             dir.remove_initialize(disk)?;
+            shared.publisher.update(|log| log.on_current_epoch(epoch));
         }
         let event = roo_zab::Event::EpochDurable { which, epoch };
         shared.inbox.push(Input::Event(Event::Zab(event)));
@@ -267,6 +268,8 @@ impl LogSyncer {
                     self.commit()?;
                     self.unwritten_bytes
                         .fetch_sub(record.len(), Ordering::SeqCst);
+                    // A snapshot for an operator must not wait for a log that is never written.
+                    shared.publisher.update(|log| log.on_records(zxid));
                     let event = Event::LogDurable { upto: zxid };
                     self.shared.inbox.push(Input::Event(event));
                 }
@@ -351,6 +354,7 @@ impl LogSyncer {
                 times.add(now.millis_since(queued));
             }
             self.unwritten_bytes.fetch_sub(durable, Ordering::SeqCst);
+            self.shared.publisher.update(|log| log.on_records(upto));
             self.note_durable(upto);
             if let Some(backup) = &self.shared.backup {
                 backup.has_grown(durable as u64);

@@ -199,8 +199,32 @@ impl SnapshotWriter {
         zxid: Zxid,
         compression: Compression,
     ) -> Result<Self, StoreError> {
+        Self::create_as("", disk, dir, zxid, compression)
+    }
+
+    /// Like [`Self::create`], for a leader's snapshot. It has another temporary name, because the
+    /// server may still be writing a snapshot of its own with the same zxid.
+    ///
+    /// # Errors
+    /// If a disk operation fails.
+    pub fn create_received(
+        disk: Arc<dyn Disk>,
+        dir: &Path,
+        zxid: Zxid,
+        compression: Compression,
+    ) -> Result<Self, StoreError> {
+        Self::create_as("received-", disk, dir, zxid, compression)
+    }
+
+    fn create_as(
+        prefix: &str,
+        disk: Arc<dyn Disk>,
+        dir: &Path,
+        zxid: Zxid,
+        compression: Compression,
+    ) -> Result<Self, StoreError> {
         let name = snapshot_name(zxid, compression);
-        let path = dir.join(format!("{TEMPORARY_PREFIX}{name}"));
+        let path = dir.join(format!("{TEMPORARY_PREFIX}{prefix}{name}"));
         let file = disk.open(&path, OpenMode::Create).at("create", &path)?;
         let file = Output::begin(disk.as_ref(), FileStream::new(file), zxid).at("write", &path)?;
         let file = BufWriter::with_capacity(BUFFER, file);

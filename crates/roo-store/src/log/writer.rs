@@ -3,7 +3,7 @@
 //! After a failed write or sync, the writer refuses all further work: it can't know what reached
 //! the disk without reading it again.
 
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use roo_proto::ids::Zxid;
@@ -11,7 +11,7 @@ use roo_proto::ids::Zxid;
 use crate::disk::{Disk, OpenMode};
 use crate::encryption::FileCipher;
 use crate::error::{IoContext, StoreError};
-use crate::file_name::log_name;
+use crate::file_name::{LogFile, list_logs, log_name};
 use crate::log::append_file::AppendFile;
 use crate::log::sealing::{begin_log, sealed};
 use crate::log::truncate::truncate;
@@ -81,6 +81,19 @@ struct OpenLog {
     has_new_zeros: bool,
     /// The first zxid, until the file's name is durable.
     new: Option<Zxid>,
+}
+
+/// Makes the logs of a directory durable, although their writer doesn't sync them
+/// ([`LogOptions::force_sync`]).
+///
+/// # Errors
+/// If a disk operation fails.
+pub fn sync_logs(disk: &dyn Disk, dir: &Path) -> Result<(), StoreError> {
+    for LogFile { path, .. } in list_logs(disk, dir)? {
+        let mut file = disk.open(&path, OpenMode::Read).at("open", &path)?;
+        file.sync_data().at("sync", &path)?;
+    }
+    disk.sync_dir(dir).at("sync", dir)
 }
 
 pub struct LogWriter {

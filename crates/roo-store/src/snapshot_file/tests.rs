@@ -197,3 +197,15 @@ fn a_large_snapshot_is_synced_while_it_is_written() {
         "{durable} of {written} bytes would survive"
     );
 }
+
+#[test]
+fn a_discarded_snapshot_leaves_a_received_one_with_the_same_zxid_alone() {
+    let disk: Arc<dyn Disk> = Arc::new(SimDisk::new());
+    let (dir, plain) = (Path::new("/d"), Compression::Plain);
+    disk.create_dir_all(dir).unwrap();
+    let own = SnapshotWriter::create(Arc::clone(&disk), dir, Zxid(1), plain).unwrap();
+    let received = SnapshotWriter::create_received(Arc::clone(&disk), dir, Zxid(1), plain).unwrap();
+    drop(own);
+    let file = received.finish(Trailer::default()).unwrap();
+    assert!(looks_whole(disk.as_ref(), &file).unwrap());
+}
