@@ -55,6 +55,12 @@ pub struct Options {
     pub snapshots: u64,
     /// Whether epoch files are written concurrently with the log, not in one order with it.
     pub epochs_apart: bool,
+    /// Whether snapshots are written concurrently with the log, as in the server. Only the seeds of
+    /// some known bugs were found without that.
+    pub snapshots_apart: bool,
+    /// Whether snapshots are published without waiting for the log, as by version 0.2.0 and by
+    /// Apache's server. The logs then get the gaps that their directories may have.
+    pub early_snapshots: bool,
     pub segment_bytes: u64,
     /// Whether logs and snapshots are encrypted; never drawn.
     pub are_files_encrypted: bool,
@@ -130,6 +136,8 @@ impl Options {
         }
         options.leaders_trust_blanks = options.apache_links > 0 && rng.chance(500);
         options.draw_firewalls(&mut rng);
+        // If such a snapshot is damaged, nothing has the records in the gap.
+        options.early_snapshots = options.rot == 0 && rng.chance(150);
         options.be_reasonable();
         options
     }
@@ -200,7 +208,7 @@ impl Options {
     }
 
     /// The same options without reconfigurations, lost disks, groups, local sessions, read-only
-    /// servers, batches, Apache's packets, firewalls and short epochs.
+    /// servers, batches, Apache's packets, firewalls, short epochs and early snapshots.
     pub const fn plain(mut self) -> Self {
         self.reconfigurations = 0;
         self.relistings = 0;
@@ -216,6 +224,7 @@ impl Options {
         self.leaders_trust_blanks = false;
         self.firewalls = 0;
         self.last_counter = u32::MAX;
+        self.early_snapshots = false;
         self
     }
 
@@ -296,6 +305,8 @@ impl Options {
             are_marked_new: true,
             snapshots: rate(rng, &[300, 2_000]),
             epochs_apart: rng.chance(300),
+            snapshots_apart: true,
+            early_snapshots: false,
             segment_bytes: rng.pick(&[0, 300, 2_000]),
             are_files_encrypted: false,
             reconfigurations: 0,

@@ -245,6 +245,9 @@ impl Process {
         state: Option<State>,
         acts: &mut Vec<Action>,
     ) {
+        self.storage.publishes_early =
+            options.early_snapshots || options.bug == Some(BugLocation::Publication);
+        self.storage.trusts_log = options.bug == Some(BugLocation::Histories);
         self.applied.clone_from(&found.entries);
         self.log.clone_from(&found.entries);
         self.durable.clone_from(&found.entries);

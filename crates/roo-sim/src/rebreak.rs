@@ -31,6 +31,10 @@ pub enum BugLocation {
     Translation,
     /// In what a server does if it can't truncate its log: it exits.
     Truncations,
+    /// In when snapshots are published: without waiting for the log.
+    Publication,
+    /// In how the log is read for a learner: whatever it has counts as complete.
+    Histories,
 }
 
 /// A bug that can be put back.
@@ -49,6 +53,11 @@ pub const BUGS: &[KnownBug] = &[
         name: "ZOOKEEPER-2355",
         what: "at DIFF the learner counts everything up to the packet's zxid as received",
         place: BugLocation::Zab(Bug::Zk2355),
+    },
+    KnownBug {
+        name: "ZOOKEEPER-2418",
+        what: "a leader whose snapshot was ahead of its log sends a learner that log, with its gap",
+        place: BugLocation::Histories,
     },
     KnownBug {
         name: "ZOOKEEPER-3023",
@@ -190,6 +199,11 @@ pub const BUGS: &[KnownBug] = &[
         what: "on links with Apache's packets, an ACK also covers proposals that aren't durable",
         place: BugLocation::Translation,
     },
+    KnownBug {
+        name: "early snapshots",
+        what: "a snapshot is published before the log is durable up to it",
+        place: BugLocation::Publication,
+    },
 ];
 
 /// Finds a seed that fails with the bug and passes without it: `known` if it still does, otherwise
@@ -247,7 +261,22 @@ fn options(place: BugLocation, seed: u64) -> Options {
             | Bug::HastyTransfer
             | Bug::ChangeBetweenEpochs,
         )
-        | BugLocation::Truncations => Options::draw(seed),
+        | BugLocation::Truncations => Options {
+            snapshots_apart: false,
+            ..Options::draw(seed)
+        },
+        BugLocation::Publication => with_clients,
+        BugLocation::Histories => Options {
+            voters: 5,
+            early_snapshots: true,
+            force_snapshot_sync: false,
+            snapshots: 20_000,
+            sync_stall: 200,
+            crashes: 2_000,
+            crash_all: 500,
+            rot: 0,
+            ..without_clients
+        },
         BugLocation::Zab(Bug::ForgottenFirewall) => Options {
             voters: 5,
             firewalls: 2,

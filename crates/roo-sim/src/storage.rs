@@ -1,6 +1,7 @@
 //! One server's disk and its storage thread. The thread appends all waiting records in one write
-//! and syncs once; epoch files, truncations and snapshots take their turn in between. roo-store
-//! writes the files; records and snapshots contain the simulator's entries.
+//! and syncs once; epoch files and truncations take their turn in between. Snapshots have a lane of
+//! their own, so they can overtake the log. roo-store writes the files; records and snapshots
+//! contain the simulator's entries.
 
 use std::collections::VecDeque;
 use std::hash::Hasher;
@@ -13,6 +14,7 @@ use roo_proto::ensemble::Ensemble;
 use roo_proto::ids::Zxid;
 use roo_proto::jute;
 use roo_proto::txn::{self, Txn, TxnHeader};
+use roo_replica::durable_log::{DurableLog, Generation, Publication};
 use roo_replica::peer_message::proposal_of;
 use roo_store::data_dir::DataDir;
 use roo_store::disk::Disk;
@@ -36,6 +38,11 @@ use roo_zab::{Event, Proposal};
 use crate::fact::{Entry, FactHasher};
 
 const ROOT: &str = "/d";
+
+/// The number of lanes: one for the log, one for epochs if they are apart, and one for snapshots.
+pub const LANES: usize = 3;
+/// The lane of snapshots.
+pub const SNAPSHOT_LANE: usize = 2;
 
 /// The longest record that can be read.
 const MAX_PAYLOAD: usize = 1 << 16;
@@ -173,7 +180,7 @@ pub enum Job {
     /// Read old records.
     History(HistoryJob),
     /// Write a snapshot of the applied state, and perhaps purge old files.
-    Snapshot(Zxid, Vec<u8>),
+    Snapshot(Generation, Zxid, Vec<u8>),
 }
 
 /// The result of a job.
@@ -185,6 +192,8 @@ pub enum Done {
     Reloaded(Event, RecoveredHistory),
     /// The ensemble of this version is in force, and that is durable.
     Activated(i64),
+    /// A snapshot with these entries has its final name.
+    Published(Vec<Entry>),
 }
 
 pub struct Storage {
@@ -194,8 +203,14 @@ pub struct Storage {
     dir: Option<DataDir>,
     log: Option<LogWriter>,
     options: LogOptions,
-    /// The waiting jobs: all of them in the first lane, or epochs in the second.
-    pub lanes: [VecDeque<Job>; 2],
+    /// The waiting jobs.
+    pub lanes: [VecDeque<Job>; LANES],
+    /// Decides when snapshots are published.
+    pub durable_log: DurableLog,
+    /// Whether snapshots don't wait for the log.
+    pub publishes_early: bool,
+    /// The bug of ZOOKEEPER-2418: learners get whatever the log has.
+    pub trusts_log: bool,
     /// The state of a new server.
     initial: Vec<u8>,
     /// The ensemble that the server's configuration lists.
@@ -203,7 +218,7 @@ pub struct Storage {
     /// Whether the ensemble may change.
     is_changing: bool,
     /// The jobs that each lane is working on.
-    pub busy: [Vec<Job>; 2],
+    pub busy: [Vec<Job>; LANES],
 }
 
 impl std::fmt::Debug for Storage {
@@ -232,11 +247,14 @@ impl Storage {
                 force_sync: true,
                 direct: true,
             },
-            lanes: [VecDeque::new(), VecDeque::new()],
+            lanes: Default::default(),
+            durable_log: DurableLog::new(Zxid::ZERO, 0),
+            publishes_early: false,
+            trusts_log: false,
             initial,
             listed,
             is_changing,
-            busy: [Vec::new(), Vec::new()],
+            busy: Default::default(),
         }
     }
 
@@ -250,8 +268,8 @@ impl Storage {
     pub fn stop(&mut self) {
         self.dir = None;
         self.log = None;
-        self.lanes = [VecDeque::new(), VecDeque::new()];
-        self.busy = [Vec::new(), Vec::new()];
+        self.lanes = Default::default();
+        self.busy = Default::default();
     }
 
     /// Starts a process on this disk.
@@ -275,6 +293,7 @@ impl Storage {
         let (found, snapshot, replayed) = self.load()?;
         let logs = &self.opened()?.logs;
         recovery::settle(&self.disk, logs, Some(&snapshot), &replayed)?;
+        self.durable_log = DurableLog::new(found.last, found.epochs.current);
         Ok(found)
     }
 
@@ -380,9 +399,21 @@ impl Storage {
         written.map(|file| file.path)
     }
 
+    fn publication(&self, generation: Generation, zxid: Zxid) -> Publication {
+        match self.durable_log.publication(generation, zxid) {
+            Publication::Wait if self.publishes_early => Publication::Publish,
+            publication => publication,
+        }
+    }
+
     /// Takes the next job of a lane if it's idle; consecutive appends are written together.
     pub fn begin(&mut self, lane: usize) -> Result<bool, StoreError> {
-        if !self.busy[lane].is_empty() {
+        let waits_for_log = matches!(
+            self.lanes[lane].front(),
+            Some(Job::Snapshot(generation, zxid, _))
+                if self.publication(*generation, *zxid) == Publication::Wait
+        );
+        if waits_for_log || !self.busy[lane].is_empty() {
             return Ok(false);
         }
         let Some(first) = self.lanes[lane].pop_front() else {
@@ -420,6 +451,7 @@ impl Storage {
         });
         if let Some(upto) = last {
             self.writer()?.sync()?;
+            self.durable_log.on_records(upto);
             return Ok(vec![Done::Event(Event::LogDurable { upto })]);
         }
         match jobs.into_iter().next() {
@@ -427,12 +459,15 @@ impl Storage {
             Some(Job::File(effect)) => self.change_files(effect),
             Some(Job::Install(link, zxid, body)) => self.install(link, zxid, &body),
             Some(Job::History(job)) => self.history(job),
-            Some(Job::Snapshot(zxid, body)) => {
+            Some(Job::Snapshot(generation, zxid, body)) => {
+                if self.publication(generation, zxid) != Publication::Publish {
+                    return Ok(Vec::new());
+                }
                 self.write_snapshot(zxid, &body)?;
                 self.writer()?.roll();
                 let spared = retention::Spared::default();
                 retention::purge(&self.disk, self.opened()?, retention::MIN_RETAINED, spared)?;
-                Ok(Vec::new())
+                Ok(vec![Done::Published(entries_of(&body))])
             }
         }
     }
@@ -452,6 +487,9 @@ impl Storage {
                     EpochKind::Current => EpochFile::Current,
                 };
                 epoch_file::store(&self.disk, &self.opened()?.snapshots, file, epoch)?;
+                if which == EpochKind::Current {
+                    self.durable_log.on_current_epoch(epoch);
+                }
                 Ok(vec![Done::Event(Event::EpochDurable { which, epoch })])
             }
             FileEffect::Truncate { after } => {
@@ -471,6 +509,7 @@ impl Storage {
                     &mut nowhere,
                 )?;
                 let (found, ..) = self.load()?;
+                self.durable_log.on_replaced(found.last);
                 let event = Event::Truncated { last: found.last };
                 Ok(vec![Done::Reloaded(event, found)])
             }
@@ -509,15 +548,21 @@ impl Storage {
         };
         history_replacement::after_snapshot(&self.shared, dir, log, &path, &mut nowhere)?;
         let (found, ..) = self.load()?;
+        self.durable_log.on_replaced(zxid);
         let event = Event::SnapshotInstalled { link, zxid };
         Ok(vec![Done::Reloaded(event, found)])
     }
 
     fn history(&mut self, job: HistoryJob) -> Result<Vec<Done>, StoreError> {
         let HistoryJob { link, from, upto } = job;
-        let logs = &self.opened()?.logs;
+        let (disk, dir) = (&self.shared, self.opened()?);
         let part = |history| Done::Event(Event::HistoryRead { link, history });
-        let reader = match HistoryReader::open(&self.shared, logs, from, upto, MAX_PAYLOAD) {
+        let reader = if self.trusts_log {
+            HistoryReader::open(disk, &dir.logs, from, upto, MAX_PAYLOAD)
+        } else {
+            HistoryReader::open_complete(disk, dir, from, upto, MAX_PAYLOAD, u64::MAX)
+        };
+        let reader = match reader {
             Ok(reader) => reader,
             // Only old records are damaged: otherwise this server wouldn't have started.
             Err(error) if error.is_corrupt() => None,

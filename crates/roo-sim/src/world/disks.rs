@@ -15,13 +15,13 @@ use crate::full_server::FullServer;
 use crate::invariants::is_quorum;
 use crate::process::Process;
 use crate::rebreak::BugLocation;
-use crate::storage::{self, Done, Job, RecoveredHistory};
+use crate::storage::{self, Done, Job, LANES, RecoveredHistory, SNAPSHOT_LANE};
 
 use super::{SimEvent, World};
 
 impl World {
     pub(super) fn start_disk(&mut self, server: usize) {
-        for lane in 0..2 {
+        for lane in 0..LANES {
             match self.servers[server].storage.begin(lane) {
                 Ok(false) => {}
                 Ok(true) => {
@@ -74,6 +74,7 @@ impl World {
                     self.give(server, event);
                 }
                 Done::Activated(version) => self.servers[server].safe_version = version,
+                Done::Published(entries) => self.check_published(server, &entries),
                 Done::Reloaded(event, found) => {
                     self.reloaded(server, event, &found);
                 }
@@ -83,6 +84,20 @@ impl World {
             }
         }
         self.start_disk(server);
+    }
+
+    /// Checks that a snapshot only contains what is durable in its server's log.
+    fn check_published(&mut self, server: usize, entries: &[Entry]) {
+        let process = &self.servers[server];
+        if !self.options.early_snapshots && !process.durable.starts_with(entries) {
+            let what = format!(
+                "server {} publishes a snapshot up to {:?}, but its log is durable up to {:?}",
+                process.id.0,
+                entries.last(),
+                process.durable.last()
+            );
+            self.break_rule("store", what);
+        }
     }
 
     /// Lets a server lose its disk, if the ensemble can tolerate that. Everything committed must be
@@ -256,8 +271,13 @@ impl World {
             let (zxid, count) = process.fuzzy.take().unwrap_or(full_server);
             let applied = process.applied.get(..count).unwrap_or_default();
             let body = storage::snapshot_body(zxid, applied, &state);
-            let job = Job::Snapshot(zxid, body);
-            process.storage.lanes[0].push_back(job);
+            let job = Job::Snapshot(process.storage.durable_log.generation(), zxid, body);
+            let lane = if self.options.snapshots_apart {
+                SNAPSHOT_LANE
+            } else {
+                0
+            };
+            process.storage.lanes[lane].push_back(job);
             self.start_disk(server);
         }
     }
