@@ -7,6 +7,7 @@ mod encryption;
 mod epochs;
 mod failing_disk;
 mod log;
+mod log_gaps;
 mod origins;
 mod reload;
 mod slow_disk;

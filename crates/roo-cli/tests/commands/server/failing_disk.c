@@ -1,11 +1,13 @@
 /* Stands before the C library (LD_PRELOAD) and is a disk that fails, from the moment on at which
  * the file $FAULT_FROM exists: "sync" fails every sync (EIO), "space" is a full disk (ENOSPC), of
  * which the first write still gets one half of its bytes (or blocks), with "stall" syncs take until
- * the file is gone, and with "stall writes" writes do, of which the first makes $FAULT_MET. */
+ * the file is gone, with "stall logs" only those of logs do, and with "stall writes" writes do, of
+ * which the first makes $FAULT_MET. */
 #define _GNU_SOURCE
 #include <dlfcn.h>
 #include <errno.h>
 #include <fcntl.h>
+#include <stdio.h>
 #include <stdlib.h>
 #include <string.h>
 #include <unistd.h>
@@ -58,13 +60,19 @@ int ftruncate64(int fd, off64_t length) { return grow("ftruncate64", fd, length)
 
 int ftruncate(int fd, off_t length) { return grow("ftruncate", fd, length); }
 
+static int is_log(int fd) {
+    char link[32], path[4096] = {0};
+    snprintf(link, sizeof link, "/proc/self/fd/%d", fd);
+    return readlink(link, path, sizeof path - 1) > 0 && strstr(path, "/version-2/log.");
+}
+
 static int sync_file(const char *name, int fd) {
     int (*next)(int) = dlsym(RTLD_NEXT, name);
     if (broken("sync")) {
         errno = EIO;
         return -1;
     }
-    while (broken("stall"))
+    while (broken("stall") || (broken("stall logs") && is_log(fd)))
         usleep(1000);
     return next(fd);
 }

@@ -53,8 +53,17 @@ fn names(address: SocketAddr) -> Vec<String> {
 
 #[test]
 fn a_snapshot_waits_for_a_stalled_log() {
+    assert_snapshot_waits(LINES);
+}
+
+#[test]
+fn a_snapshot_syncs_a_log_that_is_otherwise_never_synced() {
+    assert_snapshot_waits(&format!("{LINES}forceSync=no\n"));
+}
+
+fn assert_snapshot_waits(lines: &str) {
     let dir = tempfile::tempdir().unwrap();
-    let leader = serving(leader_of_an_observer(dir.path(), LINES));
+    let leader = serving(leader_of_an_observer(dir.path(), lines));
     let (two, stall) = (dir.path().join("2"), dir.path().join("stall"));
     let mut command = roo();
     command.arg("server").arg(two.join("zoo.cfg"));
