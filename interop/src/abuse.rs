@@ -2,7 +2,8 @@
 //! a normal client (the bystander) reads, writes and connects, and must be served in time. The
 //! server must also stay below a memory limit and log no errors.
 //!
-//! This isn't a benchmark: the limits are generous, since the machine may be busy.
+//! The bystander's waits are compared with a control in the same run: the time that a server takes
+//! to create many nodes. So the limits suit slow and fast machines, and debug and release builds.
 
 mod bystander;
 mod crowds;
@@ -22,7 +23,7 @@ use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 
 use bystander::Bystander;
 use roo_testkit::servers::{Kind, Server, empty_dir, free_port, memory_of, pause, root};
-use roo_testkit::wire::Hello;
+use roo_testkit::wire::{Client, Hello};
 
 /// Arguments of `interop abuse`.
 #[derive(Args, Debug)]
@@ -35,12 +36,12 @@ pub(crate) struct AbuseArgs {
     only: Option<String>,
 }
 
-/// How long the bystander may wait for a reply or a handshake while thousands of clients connect.
-const PAUSE_IN_CROWDS: Duration = Duration::from_secs(30);
+/// How long the bystander may wait for a reply or a handshake while thousands of clients connect,
+/// as a multiple of the control.
+const WAIT_IN_CROWDS: f64 = 6.0;
 
-/// The same limit while a single client causes load. Without limits on requests, the wait was up to
-/// 14 s.
-const PAUSE: Duration = Duration::from_secs(1);
+/// The same limit while a single client causes load.
+const WAIT: f64 = 0.2;
 
 /// The test says little with fewer connections than this; in CI (if `CI` is set) it fails.
 const LEAST_CONNECTIONS: usize = 4_000;
@@ -107,8 +108,8 @@ struct Abuse {
     memory_limit: u64,
     /// An additional line for zoo.cfg.
     line: &'static str,
-    /// Limit for the bystander's longest wait.
-    pause_limit: Duration,
+    /// Limit for the bystander's longest wait, as a multiple of the control.
+    wait_limit: f64,
     /// Runs the abuse, checks the server's replies, and returns a summary for the report.
     commit: Commit,
 }
@@ -121,7 +122,7 @@ const fn by_crowd(name: &'static str, memory_limit: u64, commit: Commit) -> Abus
         name,
         memory_limit,
         line: HANDSHAKE_LIMIT,
-        pause_limit: PAUSE_IN_CROWDS,
+        wait_limit: WAIT_IN_CROWDS,
         commit,
     }
 }
@@ -129,7 +130,7 @@ const fn by_crowd(name: &'static str, memory_limit: u64, commit: Commit) -> Abus
 /// An abuse by a few clients.
 const fn by_few(name: &'static str, memory_limit: u64, commit: Commit) -> Abuse {
     Abuse {
-        pause_limit: PAUSE,
+        wait_limit: WAIT,
         ..by_crowd(name, memory_limit, commit)
     }
 }
@@ -175,10 +176,12 @@ pub(crate) fn run(args: &AbuseArgs) -> Result<()> {
     };
     let chosen: Vec<&Abuse> = ABUSES.iter().filter(is_chosen).collect();
     ensure!(!chosen.is_empty(), "no abuse has that name");
+    let control = measure_control()?;
+    println!("control: {} nodes created in {control:.1?}", work::MANY);
     let mut failed = 0;
     println!("abuse              seconds  slowest reply ms  handshake ms   peak MB  (limit)");
     for abuse in chosen {
-        match endure(abuse, connections) {
+        match endure(abuse, connections, control) {
             Ok(line) => println!("{line}"),
             Err(error) => {
                 failed += 1;
@@ -215,8 +218,20 @@ fn allowed_connections(wanted: usize) -> Result<usize> {
     Ok(allowed)
 }
 
+/// How long a new server without other clients takes to create many nodes.
+fn measure_control() -> Result<Duration> {
+    let work = root().join("target/interop/abuse");
+    empty_dir(&work)?;
+    let server = Server::start(Kind::Roo, &work.join("data"), LINES)?;
+    let mut client = Client::connect(server.address, &patient())?;
+    client.create("/control", b"")?;
+    let began = Instant::now();
+    work::fill(&mut client, "/control", work::MANY, 0)?;
+    Ok(began.elapsed())
+}
+
 /// Runs one kind of abuse against a new server; returns its line of the table.
-fn endure(abuse: &Abuse, connections: usize) -> Result<String> {
+fn endure(abuse: &Abuse, connections: usize, control: Duration) -> Result<String> {
     let work = root().join("target/interop/abuse");
     empty_dir(&work)?;
     let port = free_port()?;
@@ -247,9 +262,10 @@ fn endure(abuse: &Abuse, connections: usize) -> Result<String> {
         ("reply", account.slowest_reply),
         ("handshake", account.slowest_handshake),
     ] {
+        let limit = control.mul_f64(abuse.wait_limit);
         ensure!(
-            took < abuse.pause_limit,
-            "the bystander waited {took:?} for a {what}"
+            took < limit,
+            "the bystander waited {took:?} for a {what}, and the limit is {limit:?}"
         );
     }
     ensure!(

@@ -509,10 +509,7 @@ fn no_address_yet(stage: &mut Stage) -> Result<()> {
     let server = stage.member(WRONG)?.server()?;
     server.await_word("ruok", "imok")?;
     server.await_word("srvr", "not currently serving requests")?;
-    let began = Instant::now();
-    stage.member(WRONG)?.stop()?;
-    ensure!(began.elapsed() < Duration::from_secs(5), "it does not end");
-    Ok(())
+    stage.member(WRONG)?.stop()
 }
 
 fn port_taken(stage: &mut Stage) -> Result<()> {

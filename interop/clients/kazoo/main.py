@@ -227,7 +227,7 @@ def reattach_after_cut(zk, at):
 
 @case
 def expired_session(zk, at):
-    other, states = client(PROXY, timeout=1.0), []
+    other, states = client(PROXY, timeout=5.0), []
     other.create(at, b"", ephemeral=True)
     session = other.client_id[0]
     other.add_listener(lambda state: states.append(state))

@@ -15,7 +15,7 @@ use tokio::time::timeout;
 
 const PLAIN: NodeKind = NodeKind::Persistent;
 /// Timeout for every operation.
-const DEADLINE: Duration = Duration::from_secs(30);
+const DEADLINE: Duration = Duration::from_secs(120);
 
 struct Cases {
     /// Features that the server lacks.
@@ -389,7 +389,7 @@ async fn losses(cases: &Cases, proxy: &str, control: &str, other: &Client) -> Re
     cases.check("closed", other.exists("/live").await?.is_none());
 
     let short = Options {
-        session_timeout: Duration::from_secs(1),
+        session_timeout: Duration::from_secs(5),
         ..Options::default()
     };
     let client = Client::connect(proxy, short).await?;

@@ -9,7 +9,7 @@ use super::{Scene, patient};
 use roo_testkit::wire::{self, Client, Out, Reply, code, op, packet};
 
 /// Nodes, or ephemeral nodes, in a large tree.
-const MANY: usize = 200_000;
+pub(super) const MANY: usize = 200_000;
 /// Operations in each multi that creates them.
 const TOGETHER: usize = 1_000;
 /// Requests per burst.
@@ -24,7 +24,7 @@ fn create_with(path: &str, acl: &Out) -> Vec<u8> {
 }
 
 /// Creates `count` nodes below `parent`, many per request.
-fn fill(client: &mut Client, parent: &str, count: usize, flags: i32) -> Result<()> {
+pub(super) fn fill(client: &mut Client, parent: &str, count: usize, flags: i32) -> Result<()> {
     for from in (0..count).step_by(TOGETHER) {
         let mut body = Out::default();
         for number in from..count.min(from + TOGETHER) {

@@ -29,26 +29,36 @@ pub(super) fn silent_connections(stage: &mut Stage) -> Result<()> {
     let list = stage.list();
     stage.start(WRONG, WRONG, &list, &[])?;
     stage.serves(WRONG)?;
-    let leader = stage.ensemble.await_leader()?;
+    let control = replace_leader(stage)?;
     let mut crowd = Vec::new();
     for member in &stage.ensemble.members {
         for _ in 0..SILENT {
             crowd.push(TcpStream::connect(member.peers())?);
         }
     }
+    let took = replace_leader(stage)?;
+    let summary = format!(
+        "a new leader after {took:.0?} with {} silent connections, and after {control:.0?} without",
+        crowd.len()
+    );
+    // An election that waited for the crowd would take a whole timeout longer.
+    let timeout = Parameters::of_server(ServerId(1)).handshake_timeout;
+    ensure!(took < control * 2 + timeout / 2, "{summary}");
+    stage.said.push(summary);
+    Ok(())
+}
+
+/// Kills the leader and restarts it. Returns how long the others took to elect a new one.
+fn replace_leader(stage: &mut Stage) -> Result<Duration> {
+    let leader = stage.ensemble.await_leader()?;
     stage.ensemble.members[leader].kill()?;
     let began = Instant::now();
     let next = stage.ensemble.await_leader()?;
     let took = began.elapsed();
-    stage.said.push(format!(
-        "a new leader after {} ms with {} silent connections",
-        took.as_millis(),
-        crowd.len()
-    ));
     ensure!(next != leader, "a dead server leads");
-    ensure!(took < Duration::from_secs(3), "the election took {took:?}");
     stage.ensemble.members[leader].come_back()?;
-    stage.ensemble.await_whole()
+    stage.ensemble.await_whole()?;
+    Ok(took)
 }
 
 /// Records the events of the outsider's links.

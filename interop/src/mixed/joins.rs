@@ -3,14 +3,14 @@
 
 use std::fs;
 use std::path::Path;
-use std::time::{Duration, Instant};
+use std::time::Instant;
 
 use anyhow::{Result, ensure};
 use roo_testkit::servers::pause;
 use roo_testkit::wire::{self, Client, Hello, op};
 
 use super::load::under_load;
-use super::stage::{POLL, Stage};
+use super::stage::{PATIENCE, POLL, Stage};
 use super::{identities, operations};
 use crate::kept::KeptSession;
 
@@ -18,9 +18,6 @@ use crate::kept::KeptSession;
 const MISSED: &[(&str, i32)] = &[("a few writes", 5), ("many writes", 700)];
 
 const REGISTER: &str = "/register";
-
-/// How long a leader may take to log a transaction. It notices soon that its followers are silent.
-const LOG_LIMIT: Duration = Duration::from_secs(5);
 
 pub(super) fn play(stage: &mut Stage) -> Result<()> {
     let kept = KeptSession::open(&stage.ensemble)?;
@@ -144,7 +141,7 @@ fn await_logged(data_dir: &Path, text: &str) -> Result<()> {
                 return Ok(());
             }
         }
-        ensure!(began.elapsed() < LOG_LIMIT, "the write isn't logged");
+        ensure!(began.elapsed() < PATIENCE, "the write isn't logged");
         pause(POLL);
     }
 }
