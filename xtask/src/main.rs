@@ -2,6 +2,7 @@
 #![allow(clippy::print_stdout)]
 
 mod book;
+mod build;
 mod ci;
 mod documents;
 mod fuzz;
@@ -15,9 +16,11 @@ use std::process::{Command, ExitCode};
 
 use anyhow::{Context, Result, bail, ensure};
 
+use build::Features;
+
 const HELP: &str = "cargo xtask COMMAND
 
-  ci [--all] [STEP ...]    test the tree: about 10 minutes; --all runs every test, as CI does
+  ci [--all] [STEP ...]    test the tree; --all runs every test, as CI does
   fix                      format the code and apply the lints' fixes
   tidy                     check the rules that no lint knows
   gen [--check]            generate code from .proto files
@@ -50,7 +53,8 @@ fn main() -> ExitCode {
         "gen" => gen_code::run(rest),
         "tidy" => tidy::run(),
         "interop" => interop(rest),
-        "bench" | "chaos" | "instructions" => interop(&arguments),
+        "chaos" => interop(&arguments),
+        "bench" | "instructions" => measure(&arguments),
         "fuzz" => fuzz::run(rest),
         "book" => book::run(rest),
         "release" => release::run(rest),
@@ -108,13 +112,7 @@ pub(crate) fn output(program: &str, arguments: &[&str]) -> Result<String> {
 fn fix() -> Result<()> {
     run(
         "cargo",
-        &[
-            "clippy",
-            "--fix",
-            "--allow-dirty",
-            "--workspace",
-            "--all-targets",
-        ],
+        &["clippy", "--fix", "--allow-dirty", "--all-targets"],
         &[],
     )?;
     run("cargo", &["fmt", "--all"], &[])
@@ -122,22 +120,27 @@ fn fix() -> Result<()> {
 
 /// Builds the server and runs one kind of test against it.
 pub(crate) fn interop(arguments: &[impl AsRef<str>]) -> Result<()> {
-    // Only measurements need the release build, because link-time optimisation takes minutes.
-    let (package, profile) = match arguments.first().map(AsRef::as_ref) {
-        Some("bench" | "instructions") => ("performance", "release"),
-        _ => ("interop", "dev"),
+    let arguments: Vec<&str> = arguments.iter().map(AsRef::as_ref).collect();
+    // This test needs object storage. The others share their build with `cargo test`.
+    let features = match arguments.first() {
+        Some(&"backup") => Features::Full,
+        _ => Features::Default,
     };
-    let build = ["build", "--profile", profile, "--package", "roo-cli"];
-    run("cargo", &build, &[])?;
-    let program = root().join("target/release/roo");
-    let is_chosen = std::env::var_os("ROO").is_some();
-    let program = program
-        .to_str()
-        .filter(|_| profile == "release" && !is_chosen);
-    let variables: Vec<_> = program.map(|path| ("ROO", path)).into_iter().collect();
-    let mut call = vec!["run", "--quiet", "--package", package, "--"];
-    call.extend(arguments.iter().map(AsRef::as_ref));
-    run("cargo", &call, &variables)
+    build::programs(features)?;
+    build::run_built("interop", &arguments, &[])
+}
+
+/// Runs a benchmark with the program that packages contain, or with the one that `ROO` names.
+fn measure(arguments: &[String]) -> Result<()> {
+    let arguments: Vec<&str> = arguments.iter().map(String::as_str).collect();
+    build::programs(Features::Default)?;
+    if std::env::var_os("ROO").is_some() {
+        return build::run_built("performance", &arguments, &[]);
+    }
+    run("cargo", build::DIST, &[])?;
+    let program = build::program("dist", "roo");
+    let variables = [("ROO", release::text(&program)?)];
+    build::run_built("performance", &arguments, &variables)
 }
 
 /// Builds the simulator with all assertions enabled. The known bugs for `--rebreak` are always

@@ -16,7 +16,7 @@ use std::path::{Path, PathBuf};
 
 use anyhow::{Context, Result, bail, ensure};
 
-use crate::{output, root};
+use crate::{build, output, root};
 
 const HELP: &str = "cargo xtask release [--program FILE] [--check | --test-package]
 
@@ -96,21 +96,14 @@ fn build() -> Result<PathBuf> {
     );
     crate::run(
         "cargo",
-        &[
-            "build",
-            "--release",
-            "--locked",
-            "--package=roo-cli",
-            "--target",
-            TARGET,
-        ],
+        &[build::DIST, &["--locked", "--target", TARGET]].concat(),
         // The names of functions stay, but their lines would double the size.
         &[
             ("RUSTFLAGS", &flags),
-            ("CARGO_PROFILE_RELEASE_STRIP", "debuginfo"),
+            ("CARGO_PROFILE_DIST_STRIP", "debuginfo"),
         ],
     )?;
-    Ok(root().join("target").join(TARGET).join("release/roo"))
+    Ok(root().join("target").join(TARGET).join("dist/roo"))
 }
 
 impl Release {

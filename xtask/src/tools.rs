@@ -104,6 +104,13 @@ pub(crate) static HELM: Tool = Tool {
         "micromamba create -p ~/helm -c conda-forge kubernetes-helm && PATH=$PATH:~/helm/bin",
     ),
 };
+/// A program rather than a dependency, because it would add about a hundred crates and a licence
+/// that the product doesn't accept.
+pub(crate) static MDBOOK: Tool = Tool {
+    name: "mdBook",
+    check: &["mdbook", "--version"],
+    source: Source::Other("cargo install --locked mdbook"),
+};
 pub(crate) static PACKAGING: Tool = Tool {
     name: "Debian's packaging (as root)",
     check: &[
@@ -131,6 +138,7 @@ pub(crate) static TOOLS: &[&Tool] = &[
     &PROMETHEUS,
     &MINIO,
     &HELM,
+    &MDBOOK,
 ];
 
 impl Tool {

@@ -34,6 +34,7 @@ pub(super) fn write(release: &Release, dir: &Path) -> Result<()> {
             "metadata",
             "--format-version=1",
             "--locked",
+            "--features=roo-cli/full",
             "--filter-platform",
             TARGET,
         ],

@@ -1,0 +1,56 @@
+//! How the other commands build the workspace and find its programs.
+//!
+//! Cargo chooses the features of a dependency from all selected packages. So every command selects
+//! the whole workspace: with `--package`, many crates would be compiled again.
+
+use std::path::PathBuf;
+
+use anyhow::Result;
+
+use crate::release::text;
+use crate::root;
+
+/// Which optional parts of `roo` a build contains.
+#[derive(Clone, Copy, Debug)]
+pub(crate) enum Features {
+    /// None, as in `cargo run` and `cargo test`.
+    Default,
+    /// All of them, as in packages.
+    Full,
+}
+
+impl Features {
+    /// The arguments that select them in Cargo.
+    pub(crate) const fn arguments(self) -> &'static [&'static str] {
+        match self {
+            Self::Default => &[],
+            Self::Full => &["--features=roo-cli/full"],
+        }
+    }
+}
+
+/// Cargo's arguments for the program in packages and benchmarks. It selects one package, so that
+/// the program gets no features that only the tools need.
+pub(crate) const DIST: &[&str] = &[
+    "build",
+    "--profile=dist",
+    "--package=roo-cli",
+    "--features=full",
+];
+
+/// Builds all programs for debugging: the server, the test programs and the examples.
+pub(crate) fn programs(features: Features) -> Result<()> {
+    let call = ["build", "--bins", "--examples"];
+    crate::run("cargo", &[&call, features.arguments()].concat(), &[])
+}
+
+/// The path of a program in a directory of `target`, such as `debug`.
+pub(crate) fn program(directory: &str, name: &str) -> PathBuf {
+    root().join("target").join(directory).join(name)
+}
+
+/// Runs a program that has been built for debugging. Unlike `cargo run`, this doesn't wait for other
+/// builds.
+pub(crate) fn run_built(name: &str, arguments: &[&str], variables: &[(&str, &str)]) -> Result<()> {
+    crate::run(text(&program("debug", name))?, arguments, variables)
+}

@@ -1,0 +1,278 @@
+//! The steps of `cargo xtask ci`: what each one runs, what it needs, and when it may run.
+
+use anyhow::Result;
+
+use crate::build::{self, Features};
+use crate::tools::{
+    C_CLIENT, CHROMIUM, CLIPPY, GO, HELM, JAVA, KERBEROS, MAVEN, MDBOOK, MINIO, NODE, OPENSSL,
+    PACKAGING, PROMETHEUS, PYTHON, RUSTFMT, Tool,
+};
+use crate::{book, release, tidy};
+
+/// How much of a step to run.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Size {
+    Short,
+    Full,
+}
+
+impl Size {
+    /// The arguments for this size.
+    const fn pick<'a>(self, short: &'a [&'a str], full: &'a [&'a str]) -> &'a [&'a str] {
+        match self {
+            Self::Short => short,
+            Self::Full => full,
+        }
+    }
+
+    /// The short run shares its build with `cargo test`; the full run tests what packages contain.
+    const fn features(self) -> Features {
+        match self {
+            Self::Short => Features::Default,
+            Self::Full => Features::Full,
+        }
+    }
+}
+
+/// When a step runs.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Group {
+    /// First, since the other steps use what it builds.
+    Build,
+    /// Keeps the CPU busy. These steps run one at a time and at the lowest priority, in the time
+    /// that the parallel ones spend waiting.
+    Background,
+    /// Mostly waits for servers, so several of these steps run side by side.
+    Parallel,
+    /// Measures time, so it runs last, with nothing beside it.
+    Exclusive,
+}
+
+pub(super) struct Step {
+    pub(super) name: &'static str,
+    pub(super) group: Group,
+    /// Whether it's part of the short run.
+    pub(super) is_short: bool,
+    /// If one of these is missing, the step is skipped.
+    pub(super) needs: &'static [&'static Tool],
+    /// If one of these is missing, a part of the step is skipped.
+    pub(super) uses: &'static [&'static Tool],
+    pub(super) run: fn(Size) -> Result<()>,
+}
+
+const fn step(
+    name: &'static str,
+    needs: &'static [&'static Tool],
+    run: fn(Size) -> Result<()>,
+) -> Step {
+    Step {
+        name,
+        group: Group::Parallel,
+        is_short: true,
+        needs,
+        uses: &[],
+        run,
+    }
+}
+
+impl Step {
+    const fn only_full(self) -> Self {
+        Self {
+            is_short: false,
+            ..self
+        }
+    }
+
+    const fn group(self, group: Group) -> Self {
+        Self { group, ..self }
+    }
+
+    const fn uses(self, uses: &'static [&'static Tool]) -> Self {
+        Self { uses, ..self }
+    }
+}
+
+/// Apache ZooKeeper itself, from Maven Central.
+const APACHE: &[&Tool] = &[&JAVA, &MAVEN];
+const APACHE_AND_PYTHON: &[&Tool] = &[&JAVA, &MAVEN, &PYTHON];
+
+/// The steps of a group start in this order. Long ones come first, so that none is left running by
+/// itself at the end.
+pub(super) static STEPS: &[Step] = &[
+    step("build", &[], |size| {
+        cargo("build", size.features(), &["--all-targets"], &[])
+    })
+    .group(Group::Build),
+    // `cargo test` must have checked its build before a background step locks `target/debug`.
+    step("simulation", &[], simulation).group(Group::Background),
+    step("format", &[&RUSTFMT], |_| {
+        crate::run("cargo", &["fmt", "--all", "--check"], &[])
+    })
+    .group(Group::Background),
+    step("tidy", &[], |_| tidy::run()).group(Group::Background),
+    step("lints", &[&CLIPPY], |size| {
+        let strict = ["--all-targets", "--", "--deny", "warnings"];
+        cargo("clippy", size.features(), &strict, &[])
+    })
+    .group(Group::Background),
+    step("docs", &[], |size| {
+        let strict = [("RUSTDOCFLAGS", "--deny warnings")];
+        cargo("doc", size.features(), &["--no-deps"], &strict)
+    })
+    .group(Group::Background),
+    // The other steps of the full run have all features, but `cargo run` has none.
+    step("no features", &[&CLIPPY], |_| {
+        let strict = ["--bin", "roo", "--", "--deny", "warnings"];
+        cargo("clippy", Features::Default, &strict, &[])
+    })
+    .group(Group::Background)
+    .only_full(),
+    step("tests", &[], tests),
+    step("book", &[], book_examples)
+        .uses(&[&JAVA, &MAVEN, &PYTHON, &GO, &NODE, &C_CLIENT, &OPENSSL]),
+    step("clients", &[], clients).uses(&[&JAVA, &MAVEN, &PYTHON, &GO, &NODE, &C_CLIENT]),
+    step("mixed", APACHE, mixed).only_full(),
+    step("api", &[&PYTHON, &GO], |_| interop("api", &["--seed", "1"])).only_full(),
+    step("chaos", &[], |size| {
+        let minutes = size.pick(&["--minutes", "0.5"], &["--minutes", "2"]);
+        interop("chaos", &[minutes, &["--seed", "1"]].concat())
+    }),
+    step("package", &[&PACKAGING], |_| {
+        release::life_cycle::run(&build::program("debug", "roo"))
+    })
+    .only_full(),
+    // The rounds are short enough for each configuration to have one.
+    step("differential", APACHE, |size| {
+        let short = ["--ops", "3300", "--round", "300", "--seed", "1"];
+        let full = ["--ops", "11000", "--round", "1000", "--seed", "1"];
+        interop("diff", size.pick(&short, &full))
+    }),
+    step("ensembles", APACHE, |_| {
+        let servers = ["--ensemble", "3", "--ours", "3"];
+        let length = ["--ops", "2000", "--round", "250", "--seed", "1"];
+        interop("diff", &[&length[..], &servers[..]].concat())
+    })
+    .only_full(),
+    step("versions", APACHE, |_| interop("versions", &[])).only_full(),
+    step("console", &[&NODE, &CHROMIUM], |_| interop("console", &[])),
+    step("kafka", APACHE, |_| interop("kafka", &[])).only_full(),
+    step("recipes", APACHE_AND_PYTHON, |size| {
+        interop("recipes", size.pick(&["--server", "ensemble"], &[]))
+    }),
+    step("directories", APACHE, |size| {
+        interop("exchange", size.pick(&["--rounds", "2"], &[]))
+    }),
+    step("clickhouse", APACHE_AND_PYTHON, |_| {
+        interop("clickhouse", &[])
+    })
+    .only_full(),
+    step("libraries", APACHE, |_| interop("libraries", &[])).only_full(),
+    step("wrong ensembles", &[], |_| interop("ensemble-errors", &[])),
+    step("backup", &[&MINIO], |_| interop("backup", &[])).only_full(),
+    step("monitoring", &[&PROMETHEUS], |_| interop("monitoring", &[])),
+    step("kerberos", &[&JAVA, &MAVEN, &PYTHON, &KERBEROS], |_| {
+        interop("kerberos", &[])
+    }),
+    step("stores", &[&JAVA, &OPENSSL], |_| interop("stores", &[])),
+    step("quorums", &[], |_| interop("quorums", &[])),
+    step("reconfig", &[], |_| interop("reconfig", &[])),
+    step("peer TLS", &[], |_| interop("peer-tls", &[])),
+    step("chart", &[&HELM], |_| interop("chart", &[])),
+    step("logins", APACHE_AND_PYTHON, |_| interop("logins", &[])),
+    step("reads", &[], |_| interop("reads", &["--rounds", "20"])),
+    step("words", &[&PYTHON], |_| interop("ops", &[])),
+    step("website", &[&MDBOOK], |_| book::build()),
+    step("abuse", &[], |_| interop("abuse", &[]))
+        .group(Group::Exclusive)
+        .only_full(),
+];
+
+/// Runs a command of Cargo on the whole workspace.
+fn cargo(
+    command: &str,
+    features: Features,
+    arguments: &[&str],
+    variables: &[(&str, &str)],
+) -> Result<()> {
+    let call = [&[command], features.arguments(), arguments].concat();
+    crate::run("cargo", &call, variables)
+}
+
+fn interop(kind: &str, arguments: &[&str]) -> Result<()> {
+    build::run_built("interop", &[&[kind], arguments].concat(), &[])
+}
+
+fn tests(size: Size) -> Result<()> {
+    // Most of the time, a test waits for a server.
+    let cores = std::thread::available_parallelism()?.get();
+    let threads = format!("--test-threads={}", cores + 2);
+    let arguments = ["--no-fail-fast", "--", &threads];
+    cargo("test", size.features(), &arguments, &[])
+}
+
+fn simulation(size: Size) -> Result<()> {
+    let seeds = if size == Size::Short { "300" } else { "1500" };
+    crate::sim(&["--seed", "1", "--seeds", seeds])?;
+    crate::sim(&["--recipes", "--seed", "1", "--seeds", "60"])?;
+    crate::sim(&["--rebreak", "--check"])
+}
+
+/// Lets servers of both kinds lead followers and observers of both kinds, and replaces Apache's
+/// servers by ours and back while clients write.
+fn mixed(_: Size) -> Result<()> {
+    interop("mixed", &["--kinds", "jjrrojo", "--only", "syncs"])?;
+    interop("mixed", &["--kinds", "rrr", "--only", "replacement"])
+}
+
+/// Tests the clients whose languages are installed. The short run only uses a RooKeeper ensemble,
+/// which demands more of a client than a single server.
+fn clients(size: Size) -> Result<()> {
+    let needs: &[(&str, &[&Tool])] = &[
+        ("java", APACHE),
+        ("curator", APACHE),
+        ("kazoo", &[&PYTHON]),
+        ("c", &[&C_CLIENT]),
+        ("go", &[&GO]),
+        ("node", &[&NODE]),
+        ("rust", &[]),
+        ("roo", &[]),
+        ("shell", APACHE),
+    ];
+    let has_apache = APACHE.iter().all(|tool| tool.is_installed());
+    let is_full = size == Size::Full && has_apache;
+    let installed = needs.iter().filter(|(name, tools)| {
+        (is_full || *name != "shell") && tools.iter().all(|tool| tool.is_installed())
+    });
+    let names: Vec<&str> = installed.map(|(name, _)| *name).collect();
+    let server = if is_full { "all" } else { "ensemble" };
+    interop("clients", &["--server", server, "--only", &names.join(",")])?;
+    let speak_tls = |name: &&str| ["java", "curator", "kazoo", "go"].contains(name);
+    let names: Vec<&str> = names.into_iter().filter(speak_tls).collect();
+    if names.is_empty() {
+        return Ok(());
+    }
+    interop("clients", &["--server", "tls", "--only", &names.join(",")])
+}
+
+/// Tests every page except those that need a missing program.
+fn book_examples(_: Size) -> Result<()> {
+    let programs: &[(&str, &[&Tool])] = &[
+        ("zkCli.sh", APACHE),
+        ("zkServer.sh", APACHE),
+        ("mvn", APACHE),
+        ("python3", &[&PYTHON]),
+        ("go", &[&GO]),
+        ("node", &[&NODE]),
+        ("npm", &[&NODE]),
+        ("cc", &[&C_CLIENT]),
+        ("openssl", &[&OPENSSL]),
+    ];
+    let missing = programs
+        .iter()
+        .filter(|(_, tools)| !tools.iter().all(|tool| tool.is_installed()));
+    let names: Vec<&str> = missing.map(|(name, _)| *name).collect();
+    if names.is_empty() {
+        return interop("book", &[]);
+    }
+    interop("book", &["--without", &names.join(",")])
+}
