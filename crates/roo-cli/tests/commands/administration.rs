@@ -28,7 +28,9 @@ fn operators_see_and_end_connections_and_sessions_of_the_whole_ensemble() {
     holder.says("held");
 
     // One address is enough.
-    let clients = json(hosts[0], &["client", "list", "--json"]);
+    let mut clients = json(hosts[0], &["client", "list", "--json"]);
+    // `roo ensemble up` may be sending a four-letter word.
+    clients.retain(|client| !client["session"].is_null());
     assert_eq!(clients.len(), 1, "{clients:?}");
     assert_eq!(clients[0]["server"], "3");
     let id = clients[0]["session"].as_str().unwrap();

@@ -22,7 +22,7 @@ const DEADLINE: Duration = PATIENCE;
 /// A server and its directory.
 pub(crate) struct Server {
     pub(crate) address: SocketAddr,
-    _node: RunningServer,
+    node: Option<RunningServer>,
     _dir: TempDir,
 }
 
@@ -52,7 +52,7 @@ impl Server {
         let node = RunningServer::start(config).unwrap();
         Self {
             address: node.address().unwrap(),
-            _node: node,
+            node: Some(node),
             _dir: dir,
         }
     }
@@ -80,6 +80,15 @@ impl Server {
             }
             assert!(Instant::now() < until, "{name} stays at {value:?}");
             tokio::time::sleep(Duration::from_millis(10)).await;
+        }
+    }
+}
+
+impl Drop for Server {
+    /// A server that can't write to its directory would end the process with all tests.
+    fn drop(&mut self) {
+        if let Some(node) = self.node.take() {
+            node.stop();
         }
     }
 }

@@ -11,7 +11,7 @@ use roo_testkit::wait::SHORT_TIMEOUT;
 use roo_testkit::wire::{Client, Hello, op, set};
 use serde_json::{Value, json};
 
-use crate::client::{Answer, DEADLINE, Server, connect};
+use crate::client::{Answer, DEADLINE, Server, connect, large_data};
 
 const JSON: &str = "Content-Type: application/json\r\n";
 
@@ -546,7 +546,7 @@ fn an_unfinished_message_ends_the_socket() {
     socket.read_to_end(&mut rest).unwrap();
 }
 
-/// A server that waits for ever for its clients, with the node `/large`: its data is more than the buffers
+/// A server that waits for ever for its clients, with the node `/large`: its JSON is more than the buffers
 /// of a connection hold, and a few answers with it take all the memory for answers.
 fn patient() -> Server {
     let server = Server::start(|config| {
@@ -554,7 +554,7 @@ fn patient() -> Server {
         config.jute_max_buffer = 63 << 20;
     });
     let mut writer = Client::connect(server.clients, &Hello::default()).unwrap();
-    writer.create("/large", &[b'x'; 16 << 20]).unwrap();
+    writer.create("/large", &large_data()).unwrap();
     server
 }
 

@@ -3,6 +3,8 @@
 use std::collections::BTreeMap;
 use std::io::{Read, Write};
 use std::net::{SocketAddr, TcpStream};
+use std::ops::Deref;
+use std::thread;
 use std::time::Duration;
 
 use roo_server::config::ServerConfig;
@@ -18,9 +20,14 @@ pub(crate) const DEADLINE: Duration = PATIENCE;
 /// The login of a client with every permission, unless an ACL says otherwise.
 pub(crate) const LOGIN: &str = "Authorization: digest ann:secret\r\n";
 
+/// Data that takes 16 MiB in JSON, where each of these bytes becomes `\u0001`.
+pub(crate) fn large_data() -> Vec<u8> {
+    vec![1; (16 << 20) / 6 + 1]
+}
+
 /// A running server.
 pub(crate) struct Server {
-    pub(crate) running: RunningServer,
+    pub(crate) running: Running,
     pub(crate) address: SocketAddr,
     pub(crate) clients: SocketAddr,
     pub(crate) dir: TempDir,
@@ -36,7 +43,7 @@ impl Server {
         Self {
             address: running.admin_address().unwrap(),
             clients: running.address().unwrap(),
-            running,
+            running: running.into(),
             dir,
         }
     }
@@ -52,6 +59,38 @@ impl Server {
 
     pub(crate) fn send(&self, method: &str, target: &str, headers: &str, body: &[u8]) -> Answer {
         exchange(connect(self.address), method, target, headers, body)
+    }
+}
+
+/// Stops a server before its directory is deleted: a server that can't write ends the process.
+pub(crate) struct Running(Option<RunningServer>);
+
+impl Running {
+    pub(crate) fn stop(self) {
+        drop(self);
+    }
+}
+
+impl From<RunningServer> for Running {
+    fn from(server: RunningServer) -> Self {
+        Self(Some(server))
+    }
+}
+
+impl Deref for Running {
+    type Target = RunningServer;
+
+    fn deref(&self) -> &RunningServer {
+        self.0.as_ref().unwrap()
+    }
+}
+
+impl Drop for Running {
+    fn drop(&mut self) {
+        // After a failure, the server might never stop.
+        if let Some(server) = self.0.take_if(|_| !thread::panicking()) {
+            server.stop();
+        }
     }
 }
 

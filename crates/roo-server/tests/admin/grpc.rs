@@ -11,7 +11,7 @@ use roo_testkit::wire::{Client, Hello};
 use tokio::net::TcpStream;
 use tokio::time::timeout;
 
-use crate::client::{DEADLINE, Server};
+use crate::client::{DEADLINE, Server, large_data};
 
 async fn connect(server: &Server) -> SendRequest<Full<Bytes>> {
     let socket = TcpStream::connect(server.address).await.unwrap();
@@ -168,7 +168,7 @@ async fn answers_that_are_not_read_do_not_delay_others() {
         config.jute_max_buffer = 63 << 20;
     });
     let mut writer = Client::connect(server.clients, &Hello::default()).unwrap();
-    writer.create("/large", &[b'x'; 16 << 20]).unwrap();
+    writer.create("/large", &large_data()).unwrap();
     let socket = TcpStream::connect(server.address).await.unwrap();
     let mut builder = Builder::new(TokioExecutor::new());
     builder.initial_stream_window_size(0);

@@ -4,6 +4,9 @@ use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::path::Path;
 
 use roo_server::config::ServerConfig;
+use tracing::Level;
+use tracing_subscriber::fmt::TestWriter;
+use tracing_subscriber::fmt::writer::MakeWriterExt;
 
 /// Any free port.
 pub(crate) const FREE: SocketAddr = SocketAddr::new(IpAddr::V4(Ipv4Addr::LOCALHOST), 0);
@@ -24,6 +27,13 @@ pub(crate) fn local(dir: &Path) -> ServerConfig {
 
 /// Adds what servers log to the output of their test, which is shown if it fails.
 pub(crate) fn show_log() {
+    // Errors bypass the capture, since a fatal one ends the process with all tests.
+    let writer = std::io::stderr
+        .with_max_level(Level::ERROR)
+        .or_else(TestWriter::new);
     // Another test may have done this already.
-    let _ = tracing_subscriber::fmt().with_test_writer().try_init();
+    let _ = tracing_subscriber::fmt()
+        .with_ansi(false)
+        .with_writer(writer)
+        .try_init();
 }

@@ -120,6 +120,8 @@ fn exporters_can_pass_the_names_in_mntr_to_prometheus() {
 fn mntr_has_prometheus_names_and_values_with_its_provider() {
     let (_server, address) = serve(|config| {
         config.metrics.provider = MetricsProvider::Prometheus;
+        config.metrics.host = "127.0.0.1".into();
+        config.metrics.port = 0;
     });
     let answer = ask_word(address, "mntr").unwrap();
     let lines: Vec<&str> = answer.lines().collect();

@@ -7,6 +7,7 @@ use std::path::{Path, PathBuf};
 
 use roo_testkit::session::Session;
 use roo_testkit::wait::await_true;
+use roo_testkit::wire::{self, op};
 
 use super::data_directory::{assert_has, create};
 use super::origins::list;
@@ -276,7 +277,11 @@ fn servers_get_data_from_an_encrypted_leader_and_encrypt_it_themselves() {
     third.stop();
     let mut client = Session::open(first.address).unwrap();
     for count in 0..600 {
-        client.create(&format!("/later-node-{count}"), b"").unwrap();
+        let body = wire::create(&format!("/later-node-{count}"), b"", 0);
+        client.send(count, op::CREATE, &body).unwrap();
+    }
+    for count in 0..600 {
+        assert_eq!(client.receive(count).unwrap().error, 0);
     }
     let third = Server::of(three);
     assert!(has(&third, "/later-node-599"));

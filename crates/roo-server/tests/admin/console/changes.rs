@@ -235,7 +235,8 @@ fn nodes_return_from_the_continuous_backup() {
     };
     let (server, deletion) = with_deletion(save);
     let time = deletion["at"].as_i64().unwrap();
-    await_true("the deletion is saved", || {
+    await_true("a change after the deletion is saved", || {
+        server.send("PUT", "/v1/nodes/later", "", b"");
         Browser::open(&server).get("backups")["last_at"].as_i64() > Some(time)
     });
     server.running.stop();

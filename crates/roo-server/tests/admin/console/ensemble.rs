@@ -40,7 +40,7 @@ fn start(id: usize, ports: &[u16], dir: TempDir) -> Server {
     Server {
         address: running.admin_address().unwrap(),
         clients: running.address().unwrap(),
-        running,
+        running: running.into(),
         dir,
     }
 }
