@@ -32,12 +32,11 @@ use tokio::task::spawn_blocking;
 
 use self::pace::Backlog;
 use crate::config::ServerConfig;
-use crate::limits;
-use crate::member;
 use crate::metrics::registry::Counters;
 use crate::shared::Shared;
 use crate::snapshot_thread::SnapshotInput;
 use crate::thread::spawn;
+use crate::{limits, member};
 
 /// The highest nice value.
 const LOWEST_PRIORITY: i32 = 19;
@@ -172,7 +171,9 @@ impl BackupThread {
 
     fn run(self, location: &Location, stop: oneshot::Receiver<()>) {
         // Clients come first. The runtime's other threads inherit this.
-        if let Err(error) = setpriority_process(None, LOWEST_PRIORITY) {
+        if self.config.backup.has_low_priority
+            && let Err(error) = setpriority_process(None, LOWEST_PRIORITY)
+        {
             tracing::debug!(%error, "the backup has the same priority as clients");
         }
         let runtime = match Builder::new_current_thread().enable_all().build() {

@@ -13,7 +13,11 @@ use super::table::settings;
 settings! {
     /// The settings for continuous backups.
     #[derive(Clone, Debug, PartialEq, Eq)]
-    pub struct BackupSettings {}
+    pub struct BackupSettings {
+        /// Whether the backup only gets the CPU time that others leave. Tests turn this off, so
+        /// that other programs can't starve it.
+        has_low_priority: bool = true,
+    }
     keys {
         /// Directory or URL in which the servers save all changes, so that any moment can be
         /// restored: `s3://BUCKET/PREFIX` (also for MinIO and others), `gs://BUCKET/PREFIX` or

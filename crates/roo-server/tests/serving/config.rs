@@ -4,6 +4,7 @@ use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::path::Path;
 
 use roo_server::config::ServerConfig;
+use roo_server::config::backup::BackupSettings;
 use tracing::Level;
 use tracing_subscriber::fmt::TestWriter;
 use tracing_subscriber::fmt::writer::MakeWriterExt;
@@ -21,6 +22,10 @@ pub(crate) fn local(dir: &Path) -> ServerConfig {
         io_threads: 1,
         pre_alloc_size: 0,
         four_letter_words: vec!["*".into()],
+        backup: BackupSettings {
+            has_low_priority: false,
+            ..BackupSettings::default()
+        },
         ..ServerConfig::default()
     }
 }
