@@ -100,6 +100,7 @@ int unlinkat(int dir, const char *path, int flags) {
 }
 
 int fsync(int fd) {
-    int (*next)(int) = NEXT("fsync");
-    return refused(FREES) ? -1 : next(fd);
+    /* Only the process fails, not the machine, so waiting for the disk would prove nothing. */
+    (void)fd;
+    return refused(FREES) ? -1 : 0;
 }
