@@ -7,6 +7,7 @@ mod new_replica;
 use std::hash::{BuildHasher, RandomState};
 use std::io;
 use std::net::SocketAddr;
+use std::ops::ControlFlow;
 use std::sync::Arc;
 use std::sync::mpsc::{self, Receiver, Sender, SyncSender};
 use std::thread::{self, JoinHandle};
@@ -528,7 +529,7 @@ impl Starter {
         // Apache does not start from logs alone, so a new database needs its first snapshot
         // before its first record.
         if fresh && self.has_room {
-            snapshot_thread.write(|_| {})?;
+            snapshot_thread.write(|_| ControlFlow::Continue(()))?;
         }
         self.unmark()?;
         self.warn_of_settings();

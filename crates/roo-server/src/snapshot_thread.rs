@@ -7,6 +7,7 @@
 //! A snapshot gets its final name only when the log has caught up with it
 //! ([`roo_replica::durable_log`]).
 
+use std::ops::ControlFlow;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::sync::mpsc::{Receiver, RecvTimeoutError};
@@ -42,6 +43,11 @@ use crate::limits;
 use crate::metrics::registry::Counters;
 use crate::shared::Shared;
 use crate::stats::in_ms;
+
+/// A log that keeps a snapshot waiting for this long counts as stalled. Other work then no longer
+/// waits for that snapshot: learners are served, and operators are refused, so that they can turn to
+/// another server.
+const LOG_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Work for the snapshot thread.
 #[derive(Debug)]
@@ -217,19 +223,30 @@ impl SnapshotThread {
             (state.last_zxid(), snapshot_bytes(&state))
         };
         let late = || self.log_bytes_after(begin) / bytes.max(1);
-        let written = self.write(|pause| match pause {
-            Pause::AfterPart => pace.pause(&self.inbox, late),
-            Pause::ForLog => {
-                // Learners must not depend on this server's log.
-                if let Some(link) = pace.next_learner(&self.inbox) {
-                    self.send_snapshot(link);
+        let mut is_stalled = false;
+        let written = self.write(|pause| {
+            match pause {
+                Pause::AfterPart => pace.pause(&self.inbox, late),
+                Pause::ForLog { waited } if waited < LOG_TIMEOUT => {}
+                Pause::ForLog { .. } => {
+                    if !std::mem::replace(&mut is_stalled, true) {
+                        tracing::warn!(
+                            "a snapshot has waited {LOG_TIMEOUT:?} for the log: check the disk of \
+                             {}. Requests for snapshots fail until the log has caught up",
+                            self.shared.dir.logs.display()
+                        );
+                    }
+                    if !is_due {
+                        return ControlFlow::Break(());
+                    }
+                    if let Some(link) = pace.next_learner(&self.inbox) {
+                        self.send_snapshot(link);
+                    }
                 }
             }
+            ControlFlow::Continue(())
         });
         match written {
-            Ok(None) => tracing::info!(
-                "stopped writing a snapshot: the leader's data replaces it, or the server stops"
-            ),
             Ok(Some(file)) => {
                 let ms = in_ms(began.elapsed());
                 tracing::info!(path = %file.path.display(), ms, "snapshot written");
@@ -238,23 +255,31 @@ impl SnapshotThread {
                     let _ = operator.send(file);
                 }
             }
-            // The file may have been removed together with the old state's other files.
-            Err(error) if self.is_replaced(generation) => {
-                tracing::info!(%error, "stopped writing a snapshot: the leader's data replaces it");
-            }
-            Err(error) => {
-                self.shared.state.write().abort_snapshot();
-                Counters::inc(&self.shared.stats.counters.snapshot_error_count);
-                tracing::error!(%error, "cannot write a snapshot; the log still holds everything");
-                if error.is_full() {
-                    self.remove_replaced();
-                }
-            }
+            Ok(None) if is_stalled && !is_due => {}
+            Ok(None) => tracing::info!(
+                "stopped writing a snapshot: the leader's data replaces it, or the server stops"
+            ),
+            Err(error) => self.on_write_error(&error, generation),
         }
         if is_due {
             self.shared.inbox.push(Input::Event(Event::SnapshotEnded));
         }
         pace.into_waiting()
+    }
+
+    /// `generation` is that of the state when the snapshot began.
+    fn on_write_error(&self, error: &StoreError, generation: u64) {
+        // The file may have been removed together with the old state's other files.
+        if self.is_replaced(generation) {
+            tracing::info!(%error, "stopped writing a snapshot: the leader's data replaces it");
+            return;
+        }
+        self.shared.state.write().abort_snapshot();
+        Counters::inc(&self.shared.stats.counters.snapshot_error_count);
+        tracing::error!(%error, "cannot write a snapshot; the log still holds everything");
+        if error.is_full() {
+            self.remove_replaced();
+        }
     }
 
     /// The size of the logs that begin after a zxid, as far as it's known.
@@ -300,11 +325,14 @@ impl SnapshotThread {
     }
 
     /// Writes a snapshot of the current state, and publishes it once the log is durable up to it.
-    /// Returns `None` if the history is replaced or the server stops before that.
+    /// Returns `None` if the history is replaced, the server stops or `pause` gives up before that.
     ///
     /// # Errors
     /// When the file cannot be written.
-    pub fn write(&self, mut pause: impl FnMut(Pause)) -> Result<Option<SnapshotFile>, StoreError> {
+    pub fn write(
+        &self,
+        mut pause: impl FnMut(Pause) -> ControlFlow<()>,
+    ) -> Result<Option<SnapshotFile>, StoreError> {
         let began = Instant::now();
         let config = Arc::clone(&self.shared.config.lock());
         let Shared {
@@ -324,10 +352,14 @@ impl SnapshotThread {
                 Ok(None) => break,
                 Err(StateReplaced) => return Ok(None),
             }
-            pause(Pause::AfterPart);
+            let _ = pause(Pause::AfterPart);
         }
+        let complete = Instant::now();
         while publisher.must_wait(generation, zxid, limits::SNAPSHOT_POLL) && !self.is_stopping() {
-            pause(Pause::ForLog);
+            let waited = complete.elapsed();
+            if pause(Pause::ForLog { waited }).is_break() {
+                break;
+            }
         }
         let published = publisher.publish(generation, zxid, || {
             if !config.force_sync {
@@ -400,8 +432,8 @@ pub enum Pause {
     /// A part has been written.
     AfterPart,
     /// All parts have been written, but the log is still behind. The state is free for another
-    /// snapshot.
-    ForLog,
+    /// snapshot. This is the only pause that can give up.
+    ForLog { waited: Duration },
 }
 
 /// How fast a snapshot file is written.
@@ -432,13 +464,21 @@ impl Pace {
         }
     }
 
-    /// Takes the next work if it's a learner that needs a snapshot. Other work stays next.
+    /// Takes work until it finds a learner that needs a snapshot. Operators are refused, and the rest
+    /// is kept for later.
     fn next_learner(&mut self, inbox: &Receiver<SnapshotInput>) -> Option<LinkId> {
-        let waiting = std::mem::replace(self, Self::Hurried(None)).into_waiting();
-        match waiting.or_else(|| inbox.try_recv().ok())? {
-            SnapshotInput::Send { link } => return Some(link),
-            SnapshotInput::Due => {}
-            other => *self = Self::Hurried(Some(other)),
+        let first = std::mem::replace(self, Self::Hurried(None)).into_waiting();
+        for input in first.into_iter().chain(inbox.try_iter()) {
+            match input {
+                SnapshotInput::Send { link } => return Some(link),
+                SnapshotInput::Due | SnapshotInput::TakeFor(_) => {}
+                // One more snapshot does for all that are ordered meanwhile.
+                SnapshotInput::Take => *self = Self::Hurried(Some(input)),
+                SnapshotInput::Stop => {
+                    *self = Self::Hurried(Some(input));
+                    break;
+                }
+            }
         }
         None
     }
@@ -564,6 +604,7 @@ mod tests {
     use roo_proto::ensemble::Ensemble;
     use roo_proto::ids::ServerId;
     use roo_store::file_name::list_snapshots;
+    use tokio::sync::oneshot::error::TryRecvError;
 
     use super::*;
     use crate::admin::Admin;
@@ -660,10 +701,11 @@ mod tests {
         let (_inputs, inbox) = mpsc::sync_channel(1);
         let written = thread(server.admin(), inbox, None).write(|pause| {
             assert!(!exists());
-            if pause == Pause::ForLog {
+            if pause != Pause::AfterPart {
                 has_waited = true;
                 meanwhile(shared, zxid);
             }
+            ControlFlow::Continue(())
         });
         assert!(has_waited);
         let is_published = written.unwrap().is_some();
@@ -693,15 +735,30 @@ mod tests {
     }
 
     #[test]
-    fn learners_are_served_while_a_snapshot_waits_and_other_work_is_kept() {
-        let (inputs, inbox) = mpsc::sync_channel(3);
+    fn an_operator_is_refused_if_the_log_stalls() {
+        let dir = tempfile::tempdir().unwrap();
+        let server = start(dir.path());
+        server.admin().shared.state.write().set_last_zxid(Zxid(7));
+        let (_inputs, inbox) = mpsc::sync_channel(1);
+        let (order, mut file) = oneshot::channel();
+        thread(server.admin(), inbox, None).take_snapshot(Some(order));
+        assert_eq!(file.try_recv().err(), Some(TryRecvError::Closed));
+        server.stop();
+    }
+
+    #[test]
+    fn no_work_keeps_learners_waiting_for_a_stalled_log() {
+        let (inputs, inbox) = mpsc::sync_channel(5);
         let link = LinkId(7);
+        let (order, mut file) = oneshot::channel();
         inputs.send(SnapshotInput::Due).unwrap();
-        inputs.send(SnapshotInput::Send { link }).unwrap();
+        inputs.send(SnapshotInput::TakeFor(order)).unwrap();
         inputs.send(SnapshotInput::Take).unwrap();
+        inputs.send(SnapshotInput::Send { link }).unwrap();
         let mut pace = Pace::QUIET;
-        let served = [(); 4].map(|()| pace.next_learner(&inbox));
-        assert_eq!(served, [None, Some(link), None, None]);
+        let served = [(); 2].map(|()| pace.next_learner(&inbox));
+        assert_eq!(served, [Some(link), None]);
+        assert_eq!(file.try_recv().err(), Some(TryRecvError::Closed));
         assert!(matches!(pace.into_waiting(), Some(SnapshotInput::Take)));
     }
 
