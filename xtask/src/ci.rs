@@ -2,7 +2,7 @@
 //!
 //! | call | runs |
 //! |---|---|
-//! | `cargo xtask ci` | the most useful tests |
+//! | `cargo xtask ci` | the steps that need nothing but Rust and a C compiler |
 //! | `cargo xtask ci --all` | every step at full size and with all features; `.ci/run` calls this |
 //! | `cargo xtask ci STEP ...` | these steps |
 //!
@@ -40,7 +40,7 @@ pub(crate) fn run(arguments: &[String]) -> Result<()> {
     };
     let mut steps = choose(&names, size)?;
     let missing = tools::missing();
-    let left_out = left_out(&steps, &missing);
+    let left_out = left_out(&steps, size, &missing);
     if std::env::var("CI").is_ok_and(|value| value == "true") && !left_out.is_empty() {
         bail!("CI=true allows no step to be left out\n{left_out}");
     }
@@ -59,7 +59,9 @@ pub(crate) fn run(arguments: &[String]) -> Result<()> {
     let passed = outcomes.len() - failed.len();
     println!("{left_out}{passed} passed, {} failed", failed.len());
     if size == Size::Short && names.is_empty() {
-        println!("cargo xtask ci --all runs more steps, and some of these for longer");
+        println!(
+            "cargo xtask ci --all also tests with Apache ZooKeeper, other clients and a browser"
+        );
     }
     let failed: Vec<&str> = failed.iter().map(|outcome| outcome.name).collect();
     ensure!(failed.is_empty(), "failed: {}", failed.join(", "));
@@ -68,19 +70,12 @@ pub(crate) fn run(arguments: &[String]) -> Result<()> {
 
 /// The named steps, or those of this size. The build is included if a step uses it.
 fn choose(names: &[&String], size: Size) -> Result<Vec<&'static Step>> {
-    let mut chosen = Vec::new();
-    for name in names {
-        let step = find(name)?;
-        ensure!(
-            step.is_short || size == Size::Full,
-            "{name} is only part of the full run: use cargo xtask ci --all {name:?}"
-        );
-        chosen.push(step);
-    }
+    let chosen = names.iter().map(|name| find(name));
+    let chosen: Vec<&Step> = chosen.collect::<Result<_>>()?;
     let needs_build = chosen.iter().any(|step| step.group != Group::Background);
     let is_chosen = |step: &&Step| {
         if names.is_empty() {
-            return step.is_short || size == Size::Full;
+            return step.is_short() || size == Size::Full;
         }
         chosen.iter().any(|it| it.name == step.name) || (needs_build && step.group == Group::Build)
     };
@@ -99,7 +94,7 @@ fn find(name: &str) -> Result<&'static Step> {
 }
 
 /// Lists the steps that are skipped because of missing programs, and how to install these.
-fn left_out(steps: &[&Step], missing: &[&'static Tool]) -> String {
+fn left_out(steps: &[&Step], size: Size, missing: &[&'static Tool]) -> String {
     let mut lines = String::new();
     let mut lacking: Vec<&Tool> = Vec::new();
     for tool in missing {
@@ -107,7 +102,7 @@ fn left_out(steps: &[&Step], missing: &[&'static Tool]) -> String {
             .iter()
             .filter_map(|step| {
                 let is_needed = step.needs.contains(tool);
-                let is_used = step.uses.contains(tool);
+                let is_used = size == Size::Full && step.uses.contains(tool);
                 let name = step.name;
                 (is_needed.then(|| name.to_owned()))
                     .or_else(|| is_used.then(|| format!("parts of {name}")))
@@ -140,13 +135,12 @@ pub(crate) fn step(arguments: &[String]) -> Result<()> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::tools::{CLIPPY, GO, PACKAGING};
+    use crate::tools::{CLIPPY, GO, PACKAGING, RUSTFMT};
 
     #[test]
     fn missing_programs_are_listed_with_the_steps_that_need_them() {
-        let steps = choose(&[], Size::Short).unwrap();
-        // Only a step of the full run needs Debian's packaging.
-        let text = left_out(&steps, &[&CLIPPY, &GO, &PACKAGING]);
+        let steps = ["lints", "book", "clients"].map(|name| find(name).unwrap());
+        let text = left_out(&steps, Size::Full, &[&CLIPPY, &GO, &PACKAGING]);
         assert_eq!(
             text,
             "Left out, because a program is missing:\n  \
@@ -157,17 +151,19 @@ mod tests {
              apt-get install --no-install-recommends golang-go    (on Debian)\n\n"
         );
         let steps = choose(&[], Size::Full).unwrap();
-        assert!(left_out(&steps, &[&PACKAGING]).contains("package"));
-        assert_eq!(left_out(&steps, &[]), "");
+        assert!(left_out(&steps, Size::Full, &[&PACKAGING]).contains("package"));
+        assert_eq!(left_out(&steps, Size::Full, &[]), "");
     }
 
     #[test]
-    fn the_short_run_needs_only_cargo_and_git() {
+    fn the_short_run_needs_only_rust() {
         let steps = choose(&[], Size::Short).unwrap();
-        let possible = steps.iter().filter(|step| step.needs.is_empty());
-        let names: Vec<&str> = possible.map(|step| step.name).collect();
+        let is_other = |tool: &&Tool| ![&RUSTFMT, &CLIPPY].contains(tool);
+        let others: Vec<_> = tools::TOOLS.iter().copied().filter(is_other).collect();
+        assert_eq!(left_out(&steps, Size::Short, &others), "");
+        let names: Vec<&str> = steps.iter().map(|step| step.name).collect();
         for name in ["tests", "simulation", "clients", "book", "chaos"] {
-            assert!(names.contains(&name), "{name} needs {names:?}");
+            assert!(names.contains(&name), "{name} is not in {names:?}");
         }
     }
 
@@ -178,9 +174,7 @@ mod tests {
             Ok::<Vec<_>, String>(steps.iter().map(|step| step.name).collect())
         };
         assert_eq!(chosen("tidy", Size::Short).unwrap(), ["tidy"]);
-        assert_eq!(chosen("backup", Size::Full).unwrap(), ["build", "backup"]);
-        let error = chosen("backup", Size::Short).unwrap_err();
-        assert!(error.contains("cargo xtask ci --all \"backup\""), "{error}");
+        assert_eq!(chosen("kafka", Size::Short).unwrap(), ["build", "kafka"]);
         let error = chosen("nonsense", Size::Short).unwrap_err();
         assert!(error.contains("no step is called \"nonsense\""), "{error}");
     }

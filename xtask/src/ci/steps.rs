@@ -17,12 +17,10 @@ pub(super) enum Size {
 }
 
 impl Size {
-    /// The arguments for this size.
-    const fn pick<'a>(self, short: &'a [&'a str], full: &'a [&'a str]) -> &'a [&'a str] {
-        match self {
-            Self::Short => short,
-            Self::Full => full,
-        }
+    /// Whether a part of a step that uses these programs runs.
+    fn can_use(self, tools: &[&Tool]) -> bool {
+        let can_use = |tool: &&Tool| self == Self::Full && tool.is_installed();
+        tools.iter().all(can_use)
     }
 
     /// The short run shares its build with `cargo test`; the full run tests what packages contain.
@@ -44,18 +42,18 @@ pub(super) enum Group {
     Background,
     /// Mostly waits for servers, so several of these steps run side by side.
     Parallel,
-    /// Measures time, so it runs last, with nothing beside it.
+    /// Depends on time, so it runs last, with nothing beside it.
     Exclusive,
 }
 
 pub(super) struct Step {
     pub(super) name: &'static str,
     pub(super) group: Group,
-    /// Whether it's part of the short run.
-    pub(super) is_short: bool,
+    /// Whether it's too long for the short run, or only concerns the full one.
+    only_full: bool,
     /// If one of these is missing, the step is skipped.
     pub(super) needs: &'static [&'static Tool],
-    /// If one of these is missing, a part of the step is skipped.
+    /// If one of these is missing, a part of the step is skipped. The short run always skips it.
     pub(super) uses: &'static [&'static Tool],
     pub(super) run: fn(Size) -> Result<()>,
 }
@@ -68,7 +66,7 @@ const fn step(
     Step {
         name,
         group: Group::Parallel,
-        is_short: true,
+        only_full: false,
         needs,
         uses: &[],
         run,
@@ -76,9 +74,15 @@ const fn step(
 }
 
 impl Step {
+    /// Whether it's part of the short run, which needs nothing but Rust and a C compiler.
+    pub(super) fn is_short(&self) -> bool {
+        let is_rust = |tool: &&Tool| [&RUSTFMT, &CLIPPY].contains(tool);
+        !self.only_full && self.needs.iter().all(is_rust)
+    }
+
     const fn only_full(self) -> Self {
         Self {
-            is_short: false,
+            only_full: true,
             ..self
         }
     }
@@ -131,44 +135,37 @@ pub(super) static STEPS: &[Step] = &[
     step("book", &[], book_examples)
         .uses(&[&JAVA, &MAVEN, &PYTHON, &GO, &NODE, &C_CLIENT, &OPENSSL]),
     step("clients", &[], clients).uses(&[&JAVA, &MAVEN, &PYTHON, &GO, &NODE, &C_CLIENT]),
-    step("mixed", APACHE, mixed).only_full(),
-    step("api", &[&PYTHON, &GO], |_| interop("api", &["--seed", "1"])).only_full(),
+    step("mixed", APACHE, mixed),
+    step("api", &[&PYTHON, &GO], |_| interop("api", &["--seed", "1"])),
     step("chaos", &[], |size| {
-        let minutes = size.pick(&["--minutes", "0.5"], &["--minutes", "2"]);
-        interop("chaos", &[minutes, &["--seed", "1"]].concat())
+        let minutes = if size == Size::Short { "0.5" } else { "2" };
+        interop("chaos", &["--minutes", minutes, "--seed", "1"])
     }),
     step("package", &[&PACKAGING], |_| {
         release::life_cycle::run(&build::program("debug", "roo"))
-    })
-    .only_full(),
+    }),
     // The rounds are short enough for each configuration to have one.
-    step("differential", APACHE, |size| {
-        let short = ["--ops", "3300", "--round", "300", "--seed", "1"];
-        let full = ["--ops", "11000", "--round", "1000", "--seed", "1"];
-        interop("diff", size.pick(&short, &full))
+    step("differential", APACHE, |_| {
+        interop(
+            "diff",
+            &["--ops", "11000", "--round", "1000", "--seed", "1"],
+        )
     }),
     step("ensembles", APACHE, |_| {
         let servers = ["--ensemble", "3", "--ours", "3"];
         let length = ["--ops", "2000", "--round", "250", "--seed", "1"];
         interop("diff", &[&length[..], &servers[..]].concat())
-    })
-    .only_full(),
-    step("versions", APACHE, |_| interop("versions", &[])).only_full(),
+    }),
+    step("versions", APACHE, |_| interop("versions", &[])),
     step("console", &[&NODE, &CHROMIUM], |_| interop("console", &[])),
-    step("kafka", APACHE, |_| interop("kafka", &[])).only_full(),
-    step("recipes", APACHE_AND_PYTHON, |size| {
-        interop("recipes", size.pick(&["--server", "ensemble"], &[]))
-    }),
-    step("directories", APACHE, |size| {
-        interop("exchange", size.pick(&["--rounds", "2"], &[]))
-    }),
+    step("kafka", APACHE, |_| interop("kafka", &[])),
+    step("recipes", APACHE_AND_PYTHON, |_| interop("recipes", &[])),
+    step("directories", APACHE, |_| interop("exchange", &[])),
     step("clickhouse", APACHE_AND_PYTHON, |_| {
         interop("clickhouse", &[])
-    })
-    .only_full(),
-    step("libraries", APACHE, |_| interop("libraries", &[])).only_full(),
+    }),
+    step("libraries", APACHE, |_| interop("libraries", &[])),
     step("wrong ensembles", &[], |_| interop("ensemble-errors", &[])),
-    step("backup", &[&MINIO], |_| interop("backup", &[])).only_full(),
     step("monitoring", &[&PROMETHEUS], |_| interop("monitoring", &[])),
     step("kerberos", &[&JAVA, &MAVEN, &PYTHON, &KERBEROS], |_| {
         interop("kerberos", &[])
@@ -182,6 +179,8 @@ pub(super) static STEPS: &[Step] = &[
     step("reads", &[], |_| interop("reads", &["--rounds", "20"])),
     step("words", &[&PYTHON], |_| interop("ops", &[])),
     step("website", &[&MDBOOK], |_| book::build()),
+    // The thread that saves backups has the lowest priority, so other steps would starve it.
+    step("backup", &[&MINIO], |_| crate::interop(&["backup"])).group(Group::Exclusive),
     step("abuse", &[], |_| interop("abuse", &[]))
         .group(Group::Exclusive)
         .only_full(),
@@ -224,8 +223,8 @@ fn mixed(_: Size) -> Result<()> {
     interop("mixed", &["--kinds", "rrr", "--only", "replacement"])
 }
 
-/// Tests the clients whose languages are installed. The short run only uses a RooKeeper ensemble,
-/// which demands more of a client than a single server.
+/// Tests the clients whose languages are installed, with a RooKeeper ensemble and, if possible, with
+/// Apache ZooKeeper.
 fn clients(size: Size) -> Result<()> {
     let needs: &[(&str, &[&Tool])] = &[
         ("java", APACHE),
@@ -238,13 +237,13 @@ fn clients(size: Size) -> Result<()> {
         ("roo", &[]),
         ("shell", APACHE),
     ];
-    let has_apache = APACHE.iter().all(|tool| tool.is_installed());
-    let is_full = size == Size::Full && has_apache;
-    let installed = needs.iter().filter(|(name, tools)| {
-        (is_full || *name != "shell") && tools.iter().all(|tool| tool.is_installed())
-    });
-    let names: Vec<&str> = installed.map(|(name, _)| *name).collect();
-    let server = if is_full { "all" } else { "ensemble" };
+    let usable = needs.iter().filter(|(_, tools)| size.can_use(tools));
+    let names: Vec<&str> = usable.map(|(name, _)| *name).collect();
+    let server = if size.can_use(APACHE) {
+        "all"
+    } else {
+        "ensemble"
+    };
     interop("clients", &["--server", server, "--only", &names.join(",")])?;
     let speak_tls = |name: &&str| ["java", "curator", "kazoo", "go"].contains(name);
     let names: Vec<&str> = names.into_iter().filter(speak_tls).collect();
@@ -255,7 +254,7 @@ fn clients(size: Size) -> Result<()> {
 }
 
 /// Tests every page except those that need a missing program.
-fn book_examples(_: Size) -> Result<()> {
+fn book_examples(size: Size) -> Result<()> {
     let programs: &[(&str, &[&Tool])] = &[
         ("zkCli.sh", APACHE),
         ("zkServer.sh", APACHE),
@@ -267,9 +266,7 @@ fn book_examples(_: Size) -> Result<()> {
         ("cc", &[&C_CLIENT]),
         ("openssl", &[&OPENSSL]),
     ];
-    let missing = programs
-        .iter()
-        .filter(|(_, tools)| !tools.iter().all(|tool| tool.is_installed()));
+    let missing = programs.iter().filter(|(_, tools)| !size.can_use(tools));
     let names: Vec<&str> = missing.map(|(name, _)| *name).collect();
     if names.is_empty() {
         return interop("book", &[]);
