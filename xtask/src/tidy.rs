@@ -70,12 +70,13 @@ const ARROWS: &[(&str, &[&str])] = &[
             "roo-client",
         ],
     ),
+    ("roo-bench", &["roo-chart", "roo-proto", "roo-tls"]),
     ("roo-examples", &["roo-client"]),
     (
         "roo-cli",
         &[
             "roo-backup",
-            "roo-chart",
+            "roo-bench",
             "roo-proto",
             "roo-state",
             "roo-store",
@@ -89,6 +90,7 @@ const ARROWS: &[(&str, &[&str])] = &[
 
 /// Additional crates that their tests may use.
 const TEST_ARROWS: &[(&str, &[&str])] = &[
+    ("roo-bench", &["roo-testkit"]),
     ("roo-cli", &["roo-testkit"]),
     ("roo-client", &["roo-server", "roo-testkit"]),
     ("roo-peer", &["roo-testkit"]),

@@ -79,7 +79,7 @@ enum Command {
     /// Make keys for encrypted logs and snapshots, or encrypt existing files.
     Encryption(encryption::EncryptionArguments),
     /// Measure the performance of a server.
-    Bench(bench::BenchArgs),
+    Bench(roo_bench::BenchArgs),
     /// Keep a directory of files and a subtree in sync, once or continuously.
     Mirror(mirror::MirrorArguments),
     /// Show whether an ensemble serves, and the status of each server.

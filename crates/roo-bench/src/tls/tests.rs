@@ -3,6 +3,7 @@
 use std::net::SocketAddr;
 use std::path::Path;
 use std::sync::Arc;
+use std::time::UNIX_EPOCH;
 
 use roo_tls::pki::{Authority, Validity};
 use roo_tls::{ClientTls, PasswordSource, ServerTls, StoreKind, StoreSettings, TlsSettings};
@@ -14,7 +15,7 @@ use super::super::{Bench, Workload};
 
 /// The settings of a server and of a client that trust each other.
 fn settings(dir: &Path) -> [TlsSettings; 2] {
-    let validity = Validity::days(crate::cert::now(), 1);
+    let validity = Validity::days(UNIX_EPOCH + UNIX_EPOCH.elapsed().unwrap(), 1);
     let authority = Authority::create("CA", validity).unwrap();
     let store = |name: &str, text: &str| {
         let path = dir.join(name);

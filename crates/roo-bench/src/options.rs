@@ -7,14 +7,14 @@ use super::workload::Workload;
 
 /// Measure the performance of a ZooKeeper server
 #[derive(Clone, Debug, clap::Args)]
-pub(crate) struct BenchArgs {
+pub struct BenchArgs {
     /// Workloads to run, one after another
     #[arg(value_name = "WORKLOAD", default_value = "read", num_args = 1..)]
     pub(super) workloads: Vec<Workload>,
     /// Servers, over which the connections are spread [default: $ROO_SERVERS or 127.0.0.1:2181]
     #[arg(short, long, visible_alias = "server", value_name = "HOST:PORT,...")]
     #[arg(value_delimiter = ',')]
-    pub(super) servers: Vec<String>,
+    pub servers: Vec<String>,
     /// Number of connections, each with its own session
     #[arg(short, long, default_value_t = 50, value_parser = clap::value_parser!(u32).range(1..))]
     pub(super) connections: u32,
@@ -90,7 +90,7 @@ pub(crate) struct BenchArgs {
     pub(super) json: bool,
     /// Run a null server on this port, which sends fixed replies: the upper limit for any server
     #[arg(long, value_name = "PORT")]
-    pub(super) null_server: Option<u16>,
+    pub null_server: Option<u16>,
 }
 
 impl BenchArgs {

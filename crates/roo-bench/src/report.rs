@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::io::{self, Write};
 
 use hdrhistogram::Histogram;
-use roo_client::ErrorCode;
+use roo_proto::error_code::ErrorCode;
 use serde::Serialize;
 
 use super::clock::seconds;

@@ -1,0 +1,522 @@
+//! `roo bench`: a load generator for any ZooKeeper server, and a null server to measure the load
+//! generator's own limit.
+//!
+//! The generator must not be the bottleneck. It uses few threads and non-blocking sockets, encodes
+//! each request once and then only patches it, and reads only the headers of replies. So it checks
+//! nothing but the length, xid and error code of a reply; the differential test checks the rest.
+//!
+//! It's a crate of its own so that it's optimised even in builds in which `roo-cli` isn't.
+//!
+//! Reading order: `workload` (what is sent), `worker` (when), `connection`, `wire` and `tls` (how),
+//! `tally`, `timeline` and `report` (results), `sessions` and `fanout` (two loads that aren't a
+//! stream of requests), `control` (creates and deletes the nodes), `null_server`.
+
+use std::io::{BufRead as _, BufReader, Write};
+use std::net::{SocketAddr, ToSocketAddrs as _};
+use std::path::Path;
+use std::process::{Command, ExitCode, Stdio};
+use std::sync::Arc;
+use std::sync::mpsc::{self, RecvTimeoutError};
+use std::time::Duration;
+
+use anyhow::{Context as _, Result, anyhow, bail, ensure};
+use roo_tls::ClientTls;
+use rustls::pki_types::ServerName;
+
+use clock::now_ns;
+use control::Control;
+use process::Usage;
+use report::{Latency, Report, ResourceUsage};
+use sessions::{SessionPool, Targets, close_all, keep_all, open_all};
+use tally::{Tally, TallyOptions};
+use tls::Target;
+use worker::{LoadConnection, Schedule};
+use workload::{Plan, Shape, Source, Workload};
+
+pub use options::BenchArgs;
+
+mod clock;
+mod connection;
+mod control;
+mod fanout;
+mod null_server;
+mod options;
+mod process;
+mod report;
+mod sessions;
+mod tally;
+#[cfg(test)]
+mod tests;
+mod timeline;
+mod tls;
+mod wire;
+mod worker;
+mod workload;
+
+/// Runs a null server on a port of 127.0.0.1 until the process ends, and writes its address to `out`.
+///
+/// # Errors
+/// If the port can't be bound or a socket fails.
+pub fn serve_null(args: &BenchArgs, port: u16, out: &mut dyn Write) -> Result<()> {
+    let address = SocketAddr::from(([127, 0, 0, 1], port));
+    let answers = null_server::Answers {
+        value_size: args.value_size,
+        children: args.children.unwrap_or(10),
+        multi_ops: args.multi_ops,
+    };
+    let server = null_server::NullServer::bind(address, answers)?;
+    writeln!(out, "{NULL_SERVER_SAYS}{}", server.local_addr()?)?;
+    out.flush()?;
+    server.serve()
+}
+
+/// Runs the workloads against `args.servers`, which must not be empty, and writes their results to
+/// `out`. The exit code is a failure if a request has failed.
+///
+/// # Errors
+/// If the arguments are invalid, or a server can't be reached.
+pub fn run(
+    args: BenchArgs,
+    tls: Option<Arc<ClientTls>>,
+    mut out: &mut dyn Write,
+) -> Result<ExitCode> {
+    let bench = Bench::new(args, tls)?;
+    if !bench.args.json {
+        Report::write_table_head(&mut out)?;
+    }
+    let mut failed = false;
+    for &workload in &bench.args.workloads {
+        let mut report = bench.measure(workload).with_context(|| workload.name())?;
+        if bench.args.beside_null && workload.has_null_answers() {
+            report.null = Some(bench.measure_null(workload)?.beside(&report));
+        }
+        failed |= report.has_errors();
+        if let Some(path) = &bench.args.svg {
+            bench.draw(path, &report)?;
+        }
+        if bench.args.json {
+            writeln!(out, "{}", serde_json::to_string(&report)?)?;
+        } else {
+            report.write_table_line(&mut out)?;
+        }
+        out.flush()?;
+    }
+    Ok(if failed {
+        ExitCode::FAILURE
+    } else {
+        ExitCode::SUCCESS
+    })
+}
+
+/// Default number of nodes for `fill` and of sessions for `sessions`.
+const FILL_DEFAULT: u64 = 100_000;
+const SESSIONS_DEFAULT: u64 = 1_000;
+const SECONDS_DEFAULT: f64 = 5.0;
+/// Larger values wouldn't fit into a server's default request limit.
+const VALUE_SIZE_MAX: usize = 64 << 20;
+const NULL_SERVER_SAYS: &str = "null server on ";
+/// Stands for "no time limit"; small enough not to overflow when added to the clock.
+const FOREVER_S: f64 = 1e6;
+
+struct Bench {
+    args: BenchArgs,
+    targets: Targets,
+}
+
+/// The resource usage until now.
+#[derive(Clone, Copy)]
+struct Sample {
+    now_ns: u64,
+    generator_cpu_ns: u64,
+    server: Usage,
+}
+
+impl Bench {
+    fn new(args: BenchArgs, tls: Option<Arc<ClientTls>>) -> Result<Self> {
+        ensure!(
+            args.value_size <= VALUE_SIZE_MAX,
+            "--value-size is at most {VALUE_SIZE_MAX}"
+        );
+        ensure!(
+            args.rate.is_none_or(|rate| rate > 0.0),
+            "--rate must be above 0"
+        );
+        let servers = args
+            .servers
+            .iter()
+            .map(|server| resolve(server, tls.as_deref()))
+            .collect::<Result<Vec<_>>>()?;
+        let from = args.from.clone();
+        let targets = Targets { servers, from };
+        Ok(Self { args, targets })
+    }
+
+    fn measure(&self, workload: Workload) -> Result<Report> {
+        match workload {
+            Workload::Sessions => self.measure_sessions(),
+            Workload::WatchFanout => self.on_znodes(workload, |plan| self.measure_fanout(plan)),
+            _ => self.on_znodes(workload, |plan| self.measure_stream(plan)),
+        }
+    }
+
+    /// Creates the nodes, runs `body`, and deletes the nodes even if `body` fails.
+    fn on_znodes(
+        &self,
+        workload: Workload,
+        body: impl FnOnce(&Plan) -> Result<Report>,
+    ) -> Result<Report> {
+        let args = &self.args;
+        let keys = if workload == Workload::SingleHotGet {
+            1
+        } else {
+            args.keys
+        };
+        let children = args.children.unwrap_or_else(|| workload.children_default());
+        let own_root = || format!("/bench-{}", std::process::id());
+        let plan = Plan::new(Shape {
+            workload,
+            root: args.root.clone().unwrap_or_else(own_root),
+            connections: args.connections,
+            keys,
+            children,
+            value_size: args.value_size,
+            multi_ops: args.multi_ops,
+            flat: args.flat,
+            tables: args.tables,
+            first: args.first,
+        });
+        let server = &self.targets.servers[0];
+        let mut control = Control::connect(server)?;
+        control.lay_out(&plan.shape)?;
+        control.close()?;
+        let outcome = body(&plan);
+        if args.deletes_root() && workload != Workload::Fill {
+            let cleared = Control::connect(server).and_then(|mut control| {
+                control.clear(&plan.shape.root)?;
+                control.close()
+            });
+            return outcome.and_then(|report| cleared.context("clear up").map(|()| report));
+        }
+        outcome
+    }
+
+    fn measure_stream(&self, plan: &Plan) -> Result<Report> {
+        let args = &self.args;
+        let workload = plan.shape.workload;
+        let before = process::usage(&args.server_pid)?;
+        let connections = open_all(&self.targets, args.connections, args.session_timeout_ms)?;
+        let mut lanes: Vec<LoadConnection<'_>> = (0..)
+            .zip(connections)
+            .map(|(i, connection)| {
+                LoadConnection::new(connection, Source::new(plan, i), i as usize)
+            })
+            .collect();
+        let (tally, spent) = self.drive(&mut lanes, self.schedule(workload))?;
+        if let Some(path) = &args.samples {
+            write_samples(path, &tally)?;
+        }
+        let mut report = Report::new(workload, args, &tally, spent);
+        let each = match workload {
+            Workload::Fill => Some("rss_bytes_per_znode"),
+            Workload::Watches => Some("rss_bytes_per_watch"),
+            _ => None,
+        };
+        let grown = each.and_then(|name| rss_growth(name, before, spent, report.requests));
+        report.extra.extend(grown);
+        if workload == Workload::CreateEphemeral && args.deletes_root() {
+            // Delete the nodes first: closing a session with very many ephemeral nodes would be one
+            // huge transaction.
+            Control::connect(&self.targets.servers[0])?.clear(&plan.shape.root)?;
+        }
+        let mut connections: Vec<_> = lanes.into_iter().map(|lane| lane.connection).collect();
+        if workload == Workload::Watches {
+            let hold_ns = clock::ns(args.seconds.unwrap_or(0.0));
+            report.disconnects += keep_all(&mut connections, now_ns() + hold_ns)?;
+        }
+        close_all(connections)?;
+        Ok(report)
+    }
+
+    /// Runs the same load against a null server.
+    fn measure_null(&self, workload: Workload) -> Result<Report> {
+        let children = self.args.children;
+        let children = children.unwrap_or_else(|| workload.children_default());
+        let mut child = Command::new(std::env::current_exe().context("find this program")?)
+            .args(["bench", "--null-server", "0"])
+            .args(["--value-size", &self.args.value_size.to_string()])
+            .args(["--children", &children.to_string()])
+            .args(["--multi-ops", &self.args.multi_ops.to_string()])
+            .stdout(Stdio::piped())
+            .spawn()
+            .context("start a null server")?;
+        let measured = || -> Result<Report> {
+            let mut line = String::new();
+            let said = child
+                .stdout
+                .as_mut()
+                .context("the output of a null server")?;
+            BufReader::new(said).read_line(&mut line)?;
+            let address = line.trim().strip_prefix(NULL_SERVER_SAYS);
+            let args = BenchArgs {
+                servers: vec![address.context("a null server says no address")?.to_owned()],
+                server_pid: vec![child.id()],
+                samples: None,
+                svg: None,
+                ..self.args.clone()
+            };
+            Self::new(args, None)?.measure(workload)
+        }();
+        // The null server runs until it's killed.
+        child.kill().context("end a null server")?;
+        child.wait().context("end a null server")?;
+        measured.context("beside a null server")
+    }
+
+    fn draw(&self, path: &Path, report: &Report) -> Result<()> {
+        let stem = path.file_stem().unwrap_or_default().to_string_lossy();
+        let path = match self.args.workloads.len() {
+            1 => path.to_owned(),
+            _ => path.with_file_name(format!("{stem}-{}.svg", report.workload)),
+        };
+        let title = format!(
+            "{}, {} connections x depth {}",
+            report.workload, report.connections, report.depth
+        );
+        let slices = report.timeline.as_deref().unwrap_or_default();
+        std::fs::write(&path, timeline::picture(&title, slices))
+            .with_context(|| format!("cannot write {}", path.display()))
+    }
+
+    /// Runs the workers on their threads while this thread samples the server's resource usage.
+    fn drive(
+        &self,
+        lanes: &mut [LoadConnection<'_>],
+        schedule: Schedule,
+    ) -> Result<(Tally, ResourceUsage)> {
+        let workers = (self.args.threads as usize).min(lanes.len());
+        std::thread::scope(|scope| {
+            let (done, workers_done) = mpsc::channel();
+            let (mut lanes, mut unsent) = (lanes, schedule.requests_max);
+            for left in (1..=workers).rev() {
+                let done = done.clone();
+                let (own, others) = lanes.split_at_mut(lanes.len().div_ceil(left));
+                lanes = others;
+                let schedule = Schedule {
+                    requests_max: unsent.div_ceil(left as u64),
+                    ..schedule
+                };
+                unsent -= schedule.requests_max;
+                scope.spawn(move || {
+                    // The receiver is gone if another worker has failed.
+                    let tally =
+                        worker::drive(own, schedule, &self.targets, self.args.session_timeout_ms);
+                    let _ = done.send(tally);
+                });
+            }
+            let mut meter = Meter {
+                workers_done,
+                workers,
+                tallies: Vec::new(),
+            };
+            meter.wait_until(schedule.measure_from_ns)?;
+            let from = self.sample()?;
+            meter.wait_until(schedule.end_ns)?;
+            let mut to = self.sample()?;
+            to.now_ns = to.now_ns.min(schedule.end_ns).max(from.now_ns);
+            meter.wait_until(u64::MAX)?;
+            let mut tally = Tally::new(schedule.kept, schedule.measure_from_ns)?;
+            for part in meter.tallies {
+                tally.add(part)?;
+            }
+            Ok((tally, self.spent(from, to)))
+        })
+    }
+
+    fn sample(&self) -> Result<Sample> {
+        Ok(Sample {
+            now_ns: now_ns(),
+            generator_cpu_ns: process::own_cpu_ns()?,
+            server: process::usage(&self.args.server_pid)?,
+        })
+    }
+
+    fn spent(&self, from: Sample, to: Sample) -> ResourceUsage {
+        let cpu_ns = to.server.cpu_ns.saturating_sub(from.server.cpu_ns);
+        let server = Usage {
+            cpu_ns,
+            ..to.server
+        };
+        ResourceUsage {
+            elapsed_ns: to.now_ns - from.now_ns,
+            generator_cpu_ns: to.generator_cpu_ns - from.generator_cpu_ns,
+            server: (!self.args.server_pid.is_empty()).then_some(server),
+        }
+    }
+
+    fn schedule(&self, workload: Workload) -> Schedule {
+        let args = &self.args;
+        let (requests, seconds) = match workload {
+            Workload::Fill | Workload::Drain => {
+                (args.requests.or(Some(FILL_DEFAULT)), args.seconds)
+            }
+            // Each connection stops by itself; -t sets how long the connections are kept.
+            Workload::Watches => (Some(u64::MAX), None),
+            _ => (args.requests, args.seconds),
+        };
+        let warm_up = if requests.is_some() {
+            0.0
+        } else {
+            args.warm_up.max(0.0)
+        };
+        let default = if requests.is_some() {
+            FOREVER_S
+        } else {
+            SECONDS_DEFAULT
+        };
+        let seconds = seconds.unwrap_or(default).clamp(0.0, FOREVER_S);
+        let start_ns = now_ns();
+        let measure_from_ns = start_ns + clock::ns(warm_up);
+        let threads = f64::from(args.threads.min(args.connections));
+        Schedule {
+            start_ns,
+            measure_from_ns,
+            end_ns: measure_from_ns + clock::ns(seconds),
+            requests_max: requests.unwrap_or(u64::MAX),
+            depth: args.depth as usize,
+            interval_ns: args.rate.map(|rate| clock::ns(threads / rate)),
+            kept: self.kept(),
+        }
+    }
+
+    fn kept(&self) -> TallyOptions {
+        TallyOptions {
+            samples: self.args.samples.is_some(),
+            timeline: self.args.timeline || self.args.svg.is_some(),
+        }
+    }
+
+    fn measure_fanout(&self, plan: &Plan) -> Result<Report> {
+        let args = &self.args;
+        let mut connections =
+            open_all(&self.targets, args.connections + 1, args.session_timeout_ms)?;
+        let schedule = self.schedule(plan.shape.workload);
+        let mut fanout = fanout::Fanout::new(&mut connections, &plan.shape)?;
+        fanout.run(schedule.measure_from_ns, u64::MAX)?;
+        fanout.count_from_here(schedule.kept)?;
+        let from = self.sample()?;
+        fanout.run(schedule.end_ns, schedule.requests_max)?;
+        let spent = self.spent(from, self.sample()?);
+        let (tally, each) = fanout.end()?;
+        let mut report = Report::new(plan.shape.workload, args, &tally, spent);
+        let each = Latency::of(&each);
+        report.extra.insert("each_event_p50_us", each.p50_us);
+        report.extra.insert("each_event_p99_us", each.p99_us);
+        close_all(connections)?;
+        Ok(report)
+    }
+
+    fn measure_sessions(&self) -> Result<Report> {
+        let args = &self.args;
+        let count = args.requests.unwrap_or(SESSIONS_DEFAULT);
+        let hold_ns = clock::ns(args.seconds.unwrap_or(SECONDS_DEFAULT));
+        let mut crowd = SessionPool::new(self.targets.clone())?;
+        let before = self.sample()?;
+        crowd.open(usize::try_from(count)?, args.session_timeout_ms)?;
+        let opened = self.sample()?;
+        let spent = self.spent(before, opened);
+        let opening = std::mem::replace(&mut crowd.tally, Tally::new(TallyOptions::default(), 0)?);
+        crowd.hold(opened.now_ns + hold_ns)?;
+        let held = self.spent(opened, self.sample()?);
+        let mut report = Report::new(Workload::Sessions, args, &opening, spent);
+        report.connections = u32::try_from(count).unwrap_or(u32::MAX);
+        report.extra.extend(rss_growth(
+            "rss_bytes_per_session",
+            before.server,
+            spent,
+            report.requests,
+        ));
+        if let Some(held) = held.server {
+            let percent = 100.0 * clock::seconds(held.cpu_ns) / clock::seconds(hold_ns).max(1e-9);
+            report
+                .extra
+                .insert("server_cpu_percent_while_idle", percent);
+        }
+        if !crowd.tally.reads.is_empty() {
+            let pings = Latency::of(&crowd.tally.reads);
+            report.extra.insert("ping_p50_us", pings.p50_us);
+            report.extra.insert("ping_p99_us", pings.p99_us);
+        }
+        let closing_ns = now_ns();
+        crowd.close()?;
+        let closing = clock::seconds(now_ns() - closing_ns);
+        report.extra.insert("close_seconds", closing);
+        Ok(report)
+    }
+}
+
+/// Waits until given times, but stops early if the workers end.
+struct Meter {
+    workers_done: mpsc::Receiver<Result<Tally>>,
+    workers: usize,
+    tallies: Vec<Tally>,
+}
+
+impl Meter {
+    /// Waits until `moment_ns` or until all workers are done; fails when a worker has failed.
+    fn wait_until(&mut self, moment_ns: u64) -> Result<()> {
+        while self.tallies.len() < self.workers {
+            let pause = Duration::from_nanos(moment_ns.saturating_sub(now_ns()));
+            match self.workers_done.recv_timeout(pause) {
+                Ok(tally) => self.tallies.push(tally?),
+                Err(RecvTimeoutError::Timeout) => return Ok(()),
+                Err(RecvTimeoutError::Disconnected) => bail!("a thread of the generator died"),
+            }
+        }
+        Ok(())
+    }
+}
+
+#[expect(clippy::cast_precision_loss, reason = "for people to read")]
+fn rss_growth(
+    name: &'static str,
+    before: Usage,
+    spent: ResourceUsage,
+    count: u64,
+) -> Option<(&'static str, f64)> {
+    let grown = spent.server?.rss_bytes as f64 - before.rss_bytes as f64;
+    Some((name, grown / count.max(1) as f64))
+}
+
+fn write_samples(path: &Path, tally: &Tally) -> Result<()> {
+    let file =
+        std::fs::File::create(path).with_context(|| format!("cannot create {}", path.display()))?;
+    let mut file = std::io::BufWriter::new(file);
+    writeln!(file, "received_ns,latency_ns")?;
+    for sample in tally.samples.iter().flatten() {
+        writeln!(file, "{},{}", sample.received_ns, sample.latency_ns)?;
+    }
+    file.flush()
+        .with_context(|| format!("cannot write {}", path.display()))
+}
+
+fn resolve(server: &str, tls: Option<&ClientTls>) -> Result<Target> {
+    let with_port = if server.contains(':') {
+        server.to_owned()
+    } else {
+        format!("{server}:2181")
+    };
+    let address = with_port
+        .to_socket_addrs()
+        .with_context(|| format!("cannot resolve {server}"))?
+        .next()
+        .ok_or_else(|| anyhow!("{server} has no address"))?;
+    let name = with_port.rsplit_once(':').map_or("", |(name, _)| name);
+    let name = name.trim_matches(['[', ']']).to_owned();
+    let tls = tls.map(|tls| {
+        let name = ServerName::try_from(name);
+        let name = name.with_context(|| format!("{server} can't be in a certificate"))?;
+        anyhow::Ok((tls.config(), name))
+    });
+    let tls = tls.transpose()?;
+    Ok(Target { address, tls })
+}
