@@ -76,6 +76,11 @@ pub(crate) static OPENSSL: Tool = Tool {
     check: &["openssl", "version"],
     source: Source::Debian("openssl"),
 };
+pub(crate) static CURL: Tool = Tool {
+    name: "curl",
+    check: &["curl", "--version"],
+    source: Source::Debian("curl"),
+};
 pub(crate) static PROMETHEUS: Tool = Tool {
     name: "Prometheus",
     check: &["promtool", "--version"],
@@ -133,6 +138,7 @@ pub(crate) static TOOLS: &[&Tool] = &[
     &CHROMIUM,
     &C_CLIENT,
     &OPENSSL,
+    &CURL,
     &KERBEROS,
     &PACKAGING,
     &PROMETHEUS,

@@ -4,8 +4,8 @@ use anyhow::Result;
 
 use crate::build::{self, Features};
 use crate::tools::{
-    C_CLIENT, CHROMIUM, CLIPPY, GO, HELM, JAVA, KERBEROS, MAVEN, MDBOOK, MINIO, NODE, OPENSSL,
-    PACKAGING, PROMETHEUS, PYTHON, RUSTFMT, Tool,
+    C_CLIENT, CHROMIUM, CLIPPY, CURL, GO, HELM, JAVA, KERBEROS, MAVEN, MDBOOK, MINIO, NODE,
+    OPENSSL, PACKAGING, PROMETHEUS, PYTHON, RUSTFMT, Tool,
 };
 use crate::{book, release, tidy};
 
@@ -132,8 +132,9 @@ pub(super) static STEPS: &[Step] = &[
     .group(Group::Background)
     .only_full(),
     step("tests", &[], tests),
-    step("book", &[], book_examples)
-        .uses(&[&JAVA, &MAVEN, &PYTHON, &GO, &NODE, &C_CLIENT, &OPENSSL]),
+    step("book", &[], book_examples).uses(&[
+        &JAVA, &MAVEN, &PYTHON, &GO, &NODE, &C_CLIENT, &OPENSSL, &CURL,
+    ]),
     step("clients", &[], clients).uses(&[&JAVA, &MAVEN, &PYTHON, &GO, &NODE, &C_CLIENT]),
     step("mixed", APACHE, mixed),
     step("api", &[&PYTHON, &GO], |_| interop("api", &["--seed", "1"])),
@@ -265,6 +266,7 @@ fn book_examples(size: Size) -> Result<()> {
         ("npm", &[&NODE]),
         ("cc", &[&C_CLIENT]),
         ("openssl", &[&OPENSSL]),
+        ("curl", &[&CURL]),
     ];
     let missing = programs.iter().filter(|(_, tools)| !size.can_use(tools));
     let names: Vec<&str> = missing.map(|(name, _)| *name).collect();
