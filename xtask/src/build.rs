@@ -44,9 +44,10 @@ pub(crate) fn programs(features: Features) -> Result<()> {
     crate::run("cargo", &[&call, features.arguments()].concat(), &[])
 }
 
-/// The path of a program in a directory of `target`, such as `debug`.
+/// The path of a program in a subdirectory of Cargo's target directory, such as `debug`.
 pub(crate) fn program(directory: &str, name: &str) -> PathBuf {
-    root().join("target").join(directory).join(name)
+    let target = std::env::var_os("CARGO_TARGET_DIR").unwrap_or_else(|| "target".into());
+    root().join(target).join(directory).join(name)
 }
 
 /// Runs a program that has been built for debugging. Unlike `cargo run`, this doesn't wait for other
