@@ -165,9 +165,9 @@ fn an_open_loop_keeps_its_rate() {
     // The warm-up doesn't count. A busy machine may send fewer requests, but never more.
     let report = measure(
         Workload::Read,
-        &["-t", "0.5", "--warm-up", "0.1", "--rate", "200"],
+        &["-t", "3", "--warm-up", "1", "--rate", "200"],
     );
-    assert!(report.requests <= 100, "{report:?}");
+    assert!((1..=600).contains(&report.requests), "{report:?}");
 }
 
 #[test]

@@ -15,13 +15,12 @@ use super::page::Exchange;
 use super::pattern;
 use crate::clients::programs;
 use roo_testkit::apache;
-use roo_testkit::servers::{await_child, empty_dir, free_ports_in, pause, roo_binary, root};
+use roo_testkit::servers::{
+    PATIENCE, await_child, empty_dir, free_ports_in, pause, roo_binary, root,
+};
 
 /// Timeout for a command. It's long, because the first use of a client's package downloads it.
 const LIMIT: Duration = Duration::from_secs(300);
-
-/// How long to wait for an expected output.
-const PATIENCE: Duration = Duration::from_secs(60);
 
 /// Client and server ports used in the pages.
 const KNOWN_PORTS: &[u16] = &[

@@ -61,7 +61,6 @@ impl NameServer {
     fn options(&self) -> Options {
         Options {
             name_server: Some(self.address),
-
             ..Options::default()
         }
     }

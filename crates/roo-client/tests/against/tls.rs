@@ -75,7 +75,6 @@ fn secure(settings: TlsSettings) -> Options {
     let (tls, _) = ClientTls::load(settings).unwrap();
     Options {
         tls: Some(tls.into()),
-
         ..Options::default()
     }
 }

@@ -84,7 +84,6 @@ fn signals_are_forwarded_to_the_program_and_end_the_wait() {
 #[test]
 fn killing_the_holder_ends_its_program_and_releases_the_lock() {
     let stage = stage();
-
     // The process that prints "held" must die from the signal. If the shell itself had a trap, it
     // could just have forked, and its child would still have the trap and lose the signal.
     let script =
@@ -136,10 +135,20 @@ fn programs_that_ignore_the_signal_are_killed_when_no_server_answers() {
     let script = "trap '' TERM; echo held; sleep 1000";
     let holder = stage.run(&lock(&SHORT_SESSION, &["--", "sh", "-c", script]));
     assert_eq!(holder.line(), "held");
+    // The control: a holder with a longer session, whose program notes when it's stopped.
+    let stopped = stage.path().join("stopped");
+    let script = format!("trap 'touch {stopped:?}; exit' TERM; echo held; sleep 1000 & wait");
+    let options = ["--session-timeout", "20s", "--grace", "1s"];
+    let program = ["--", "sh", "-c", &script];
+    let control = stage.run(&[&["lock", "/locks/b"], &options[..], &program].concat());
+    assert_eq!(control.line(), "held");
     stage.kill();
     let said = holder.ended();
+    assert!(!stopped.exists(), "the program was killed too late");
     said.refused(4, "lock /locks/a: no server answers");
     assert_eq!(said.out, "");
+    control.ended();
+    assert!(stopped.exists());
 }
 
 #[test]

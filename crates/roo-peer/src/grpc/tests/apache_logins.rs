@@ -248,7 +248,7 @@ fn a_server_that_closes_every_connection_is_dialled_less_often() {
         connection.next();
     }
     let paused = began.unwrap().elapsed();
-    assert!(paused > Duration::from_millis(500), "{paused:?}");
+    assert!(paused > Duration::from_millis(1200), "{paused:?}");
 
     let peers = TcpListener::bind(("127.0.0.1", one.ports.0)).unwrap();
     let (mut connection, _) = one.accept();
@@ -257,7 +257,6 @@ fn a_server_that_closes_every_connection_is_dialled_less_often() {
     for link in [2, 4] {
         two.links.open(LinkId(link), ServerId(1));
         drop(peers.accept().unwrap());
-
         next!(&two.events, PeerEvent::LinkClosed { .. });
     }
     assert!(began.elapsed() > Duration::from_millis(500));
