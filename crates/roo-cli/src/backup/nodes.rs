@@ -45,8 +45,8 @@ impl Nodes {
     pub(crate) async fn of_server(client: &Client, top: &str) -> Result<Self, Failure> {
         let mut nodes = BTreeMap::new();
         client.sync(top).await?;
-        if client.exists(top).await?.is_some() {
-            let tree = Walk::new(client, top).children().await;
+        let tree = Walk::new(client, top).children().await;
+        if tree.exists() {
             let paths = tree.paths()?;
             nodes_with_acls(client, &paths, |whole| {
                 nodes.insert(whole.path.clone(), whole);

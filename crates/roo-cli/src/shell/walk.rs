@@ -114,6 +114,12 @@ struct Found {
 }
 
 impl Tree {
+    /// Whether the root existed when it was read.
+    pub(crate) fn exists(&self) -> bool {
+        let root = self.nodes.get(&self.root);
+        !matches!(root, Some(Err(error)) if *error.kind() == ErrorKind::NoNode)
+    }
+
     /// The names of a node's children, sorted.
     pub(crate) fn names(&self, path: &str) -> Result<&[String], Failure> {
         match self.nodes.get(path) {
