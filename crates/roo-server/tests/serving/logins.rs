@@ -17,7 +17,7 @@ use roo_testkit::wait::await_true;
 use roo_testkit::wire::{self, In, Out, code, op};
 use rustix::fs::{CWD, Mode, mkfifoat};
 
-use crate::client::{Server, metric, next, serve, session};
+use crate::client::{Server, next, serve, session, wait_for};
 
 const PROVIDER: &str = "authProvider.1=org.apache.zookeeper.server.auth.SASLAuthenticationProvider";
 const AUTH_FAILED: i32 = -115;
@@ -231,7 +231,7 @@ fn a_failed_login_ends_the_connection() {
     assert_eq!(bob.log_in("bob", "bobsecret"), code::OK);
     assert_eq!(bob.sasl(b""), (AUTH_FAILED, None));
     assert!(bob.is_closed());
-    assert_eq!(metric(address, "auth_failed_count"), 3);
+    wait_for(address, "auth_failed_count", |n| n == 3);
 }
 
 #[test]
@@ -244,7 +244,7 @@ fn clients_can_stay_after_a_failed_login() {
     }
     assert_eq!(eve.ids(), ["ip:127.0.0.1"]);
     // The repetitions aren't logged.
-    assert_eq!(metric(address, "auth_failed_count"), 1);
+    wait_for(address, "auth_failed_count", |n| n == 1);
 }
 
 #[test]
@@ -343,7 +343,7 @@ fn clients_of_other_ensembles_are_turned_away() {
     assert!(client.is_closed());
     for count in ["success", "skip", "fail"] {
         let name = format!("ensemble_auth_{count}");
-        assert_eq!(metric(address, &name), 1);
+        wait_for(address, &name, |n| n == 1);
     }
 }
 

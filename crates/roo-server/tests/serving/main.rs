@@ -22,6 +22,7 @@ mod tls;
 mod traces;
 
 use std::fs;
+use std::net::SocketAddr;
 use std::time::Duration;
 
 use client::{Client, metric, serve, start, wait_for};
@@ -37,7 +38,7 @@ const PAIRS: GroupCommit = GroupCommit {
 };
 
 /// Two clients whose sessions are created by the same sync.
-fn two_clients(address: std::net::SocketAddr) -> (Client, Client) {
+fn two_clients(address: SocketAddr) -> (Client, Client) {
     let (mut a, mut b) = (Client::connect(address), Client::connect(address));
     a.ask_for_session();
     b.ask_for_session();
@@ -74,7 +75,7 @@ fn a_waiting_write_is_dropped_when_its_client_disconnects() {
     assert!(b.is_silent(), "it waits");
     b.hang_up();
     assert_eq!(b.receive(), None);
-    assert_eq!(metric(address, "stale_requests_dropped"), 1);
+    wait_for(address, "stale_requests_dropped", |n| n == 1);
     assert!(a.is_silent(), "the batch is not full");
     // Another session's record fills the batch.
     let mut c = Client::connect(address);
@@ -126,8 +127,8 @@ fn handshakes_without_a_token_are_refused_by_all_threads_together() {
         client.receive().is_some()
     });
     assert_eq!(answered.count(), 2);
-    assert_shown(
-        &ask_word(address, "mntr").unwrap(),
+    await_shown(
+        address,
         &[
             ("connection_rejected", 2),
             ("cnt_connection_token_deficit", 4),
@@ -156,12 +157,11 @@ fn an_empty_directory_needs_confirmation_where_data_is_expected() {
     server.stop();
 }
 
-/// Checks these lines of `mntr`.
-fn assert_shown(mntr: &str, lines: &[(&str, u64)]) {
+/// Waits for these lines of `mntr`.
+/// A thread may count a request after the client has its reply.
+fn await_shown(address: SocketAddr, lines: &[(&str, u64)]) {
     for (name, value) in lines {
-        let prefix = format!("zk_{name}\t");
-        let shown = mntr.lines().find_map(|line| line.strip_prefix(&prefix));
-        assert_eq!(shown, Some(value.to_string().as_str()), "{name}");
+        wait_for(address, name, |shown| shown == *value);
     }
 }
 
@@ -188,9 +188,8 @@ fn mntr_counts_every_stage_of_requests() {
     b.receive().expect("the watch event");
     a.receive().expect("the watch event");
     assert_eq!(a.reply(), (2, 0));
-    let mntr = ask_word(address, "mntr").unwrap();
-    assert_shown(
-        &mntr,
+    await_shown(
+        address,
         &[
             ("cnt_readlatency", 2),
             // Two sessions and a node.
@@ -220,8 +219,8 @@ fn mntr_counts_every_stage_of_requests() {
     }
     server.stop();
     let (server, address) = start(dir.path(), |_| {}).unwrap();
-    assert_shown(
-        &ask_word(address, "mntr").unwrap(),
+    await_shown(
+        address,
         &[
             ("sum_startup_txns_loaded", 3),
             ("cnt_startup_snap_load_time", 1),

@@ -189,8 +189,8 @@ fn the_watches_of_a_subtree_are_limited_on_all_connections_together() {
         other.ask(-8, op::SET_WATCHES, &again.0).unwrap().error,
         code::OK
     );
-    assert_eq!(metric(address, "roo_tenant_watches_/app"), 5);
-    assert_eq!(metric(address, "roo_tenant_watches_refused_/app"), 4);
+    wait_for(address, "roo_tenant_watches_/app", |n| n == 5);
+    wait_for(address, "roo_tenant_watches_refused_/app", |n| n == 4);
     drop(other);
     wait_for(address, "roo_tenant_watches_/app", |n| n < 3);
     assert_eq!(watch(&mut one, "/app/b"), code::NO_NODE);

@@ -69,8 +69,8 @@ fn clients_without_a_valid_certificate_are_refused_and_counted() {
     assert!(is_refused(&server, pki.client(None)));
     assert!(is_refused(&server, pki.client_with(Some(&stranger))));
     assert!(is_refused(&server, pki.client_with(Some(&expired))));
-    assert_eq!(server.metric("unsuccessful_handshake"), 3);
-    assert_eq!(server.metric("auth_failed_count"), 3);
+    server.wait_for("unsuccessful_handshake", 3);
+    server.wait_for("auth_failed_count", 3);
     server.wait_for("outstanding_tls_handshake", 0);
 }
 

@@ -25,7 +25,7 @@ fn each_port_refuses_clients_of_the_other() {
     plain.write_all(&connect_request()).unwrap();
     // An alert at most, and no session.
     assert!(rest(&mut plain).len() < 10);
-    assert_eq!(server.metric("unsuccessful_handshake"), 1);
+    server.wait_for("unsuccessful_handshake", 1);
     let mut secure = Client::open(server.plain, pki.client(Some("alice")));
     let greeting = secure.encrypted();
     secure.socket.write_all(&greeting).unwrap();
@@ -62,7 +62,7 @@ fn connections_beyond_the_limit_on_handshakes_are_closed() {
     server.wait_for("outstanding_tls_handshake", 1);
     let mut refused = TcpStream::connect(server.secure).unwrap();
     assert!(rest(&mut refused).is_empty());
-    assert_eq!(server.metric("tls_handshake_exceeded"), 1);
+    server.wait_for("tls_handshake_exceeded", 1);
     drop(slow);
     server.wait_for("outstanding_tls_handshake", 0);
     Client::connect(server.secure, pki.client(Some("alice")));
@@ -82,7 +82,7 @@ fn a_limit_on_handshakes_only_concerns_clients_with_tls() {
     let greeting = early.encrypted();
     early.socket.write_all(&greeting).unwrap();
     assert!(rest(&mut early.socket).is_empty());
-    assert_eq!(server.metric("tls_handshake_exceeded"), 1);
+    server.wait_for("tls_handshake_exceeded", 1);
 }
 
 #[test]
@@ -98,5 +98,5 @@ fn an_unfinished_handshake_times_out() {
         .unwrap();
     // An alert at most.
     assert!(rest(&mut client.socket).len() < 10);
-    assert_eq!(server.metric("sessionless_connections_expired"), 1);
+    server.wait_for("sessionless_connections_expired", 1);
 }
