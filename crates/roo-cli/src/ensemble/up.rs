@@ -366,14 +366,10 @@ impl Runner<'_> {
             match inbox.recv()? {
                 Event::Line(id, line) => self.screen.server(id, &line),
                 Event::Status(status) => self.screen.status(status),
-                Event::Signal(SIGUSR1) => {
-                    // Signals may arrive in another order than they were sent. So the server to
-                    // start may have ended without `reap` having noticed.
+                // A request to start a server may come before or after the end of its last process.
+                Event::Signal(SIGUSR1 | SIGCHLD) => {
                     failed += self.reap()?;
                     self.start_requested();
-                }
-                Event::Signal(SIGCHLD) => {
-                    failed += self.reap()?;
                     if self.children.is_empty() && failed > 0 {
                         self.drain(inbox);
                         self.screen.end();
@@ -408,7 +404,12 @@ impl Runner<'_> {
     }
 
     fn start_requested(&mut self) {
-        let ids: Vec<u16> = self.state.servers.iter().map(|server| server.id).collect();
+        // A process stops running before it can be reaped. Its request stays until then.
+        let is_ending = |server: &&Server| {
+            self.children.contains_key(&server.id) && !self.folder.is_running(server)
+        };
+        let others = self.state.servers.iter().filter(|it| !is_ending(it));
+        let ids: Vec<u16> = others.map(|server| server.id).collect();
         for id in ids {
             if self.folder.take_request(id) && !self.children.contains_key(&id) {
                 self.screen.say(&format!("starting server {id}"));

@@ -31,6 +31,17 @@ fn another_server_leads_when_asked() {
 }
 
 #[test]
+fn a_request_to_start_a_server_may_come_before_its_last_process_is_reaped() {
+    let dir = tempfile::tempdir().unwrap();
+    let ensemble = Ensemble::start(dir.path());
+    let request = dir.path().join("start.1");
+    std::fs::write(&request, "").unwrap();
+    assert_eq!(ensemble.roo(&["kill", "1"]).code, Some(0));
+    roo_testkit::wait::await_true("the request is taken", || !request.exists());
+    ensemble.await_all();
+}
+
+#[test]
 fn servers_can_be_stopped_and_restarted_from_another_terminal() {
     let dir = tempfile::tempdir().unwrap();
     let mut ensemble = Ensemble::start_with(dir.path(), &["--tls"]);
