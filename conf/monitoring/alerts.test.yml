@@ -67,6 +67,59 @@ tests:
           - exp_labels: {severity: critical, job: rookeeper}
             exp_annotations: *no_quorum
 
+  # A server repairs itself twice, and then takes long. Another one finds that writes were lost.
+  - interval: 1m
+    input_series:
+      - series: 'roo_recovering{instance="zk1"}'
+        values: '0x4 1 0x3 1x10'
+      - series: 'roo_damage_findings{instance="zk1"}'
+        values: '0x4 1 2x3 3x10'
+      - series: 'roo_disk_failing{instance="zk1"}'
+        values: '0x9 1x10'
+      - series: 'roo_lost_commits{instance="zk1"}'
+        values: '0x20'
+      - series: 'roo_lost_commits{instance="zk2"}'
+        values: '_x10 1x10'
+    alert_rule_test:
+      - alertname: RooKeeperDamageFound
+        eval_time: 4m
+      - alertname: RooKeeperDamageFound
+        eval_time: 8m
+        exp_alerts:
+          - exp_labels: {severity: warning, instance: zk1}
+            exp_annotations:
+              summary: The server zk1 has found damage in its data.
+              runbook: operations/alerts.html#rookeeperdamagefound
+      - alertname: RooKeeperDamageFound
+        eval_time: 11m
+      - alertname: RooKeeperDiskFailing
+        eval_time: 8m
+      - alertname: RooKeeperDiskFailing
+        eval_time: 11m
+        exp_alerts:
+          - exp_labels: {severity: critical, instance: zk1}
+            exp_annotations:
+              summary: The server zk1 keeps finding damage, so its disk is failing.
+              runbook: operations/alerts.html#rookeeperdiskfailing
+      - alertname: RooKeeperRecovering
+        eval_time: 11m
+      - alertname: RooKeeperRecovering
+        eval_time: 16m
+        exp_alerts:
+          - exp_labels: {severity: warning, instance: zk1}
+            exp_annotations:
+              summary: The server zk1 is still recovering its data.
+              runbook: operations/alerts.html#rookeeperrecovering
+      - alertname: RooKeeperWritesLost
+        eval_time: 5m
+      - alertname: RooKeeperWritesLost
+        eval_time: 15m
+        exp_alerts:
+          - exp_labels: {severity: critical, instance: zk2}
+            exp_annotations:
+              summary: The server zk2 had acknowledged writes that its leader lacks.
+              runbook: operations/alerts.html#rookeeperwriteslost
+
   # Two ensembles don't cover for each other.
   - interval: 1m
     input_series:
@@ -121,7 +174,7 @@ tests:
         values: '0+60000x30'
       - series: 'fsynctime_count{instance="zk1"}'
         values: '0+300x30'
-      - series: 'digest_mismatches_count{instance="zk1"}'
+      - series: 'roo_digest_mismatch{instance="zk1"}'
         values: '0x5 1x15'
       - series: 'snapshot_error_count{instance="zk1"}'
         values: '0x5 1x15'
@@ -147,7 +200,7 @@ tests:
         exp_alerts:
           - exp_labels: {severity: critical, instance: zk1}
             exp_annotations:
-              summary: The data of zk1 differs from that of the other servers.
+              summary: The data of zk1 differs from that of another server, and no majority has decided.
               runbook: operations/alerts.html#rookeeperdatadiffers
       - alertname: RooKeeperSnapshotsFail
         eval_time: 10m

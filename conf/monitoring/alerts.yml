@@ -58,12 +58,47 @@ groups:
           runbook: operations/alerts.html#rookeeperelections
 
       - alert: RooKeeperDataDiffers
-        expr: digest_mismatches_count > 0
+        expr: roo_digest_mismatch == 1
+        for: 2m
         labels:
           severity: critical
         annotations:
-          summary: The data of {{ $labels.instance }} differs from that of the other servers.
+          summary: The data of {{ $labels.instance }} differs from that of another server, and no majority has decided.
           runbook: operations/alerts.html#rookeeperdatadiffers
+
+      - alert: RooKeeperDamageFound
+        expr: roo_damage_findings > 0 unless roo_disk_failing == 1
+        labels:
+          severity: warning
+        annotations:
+          summary: The server {{ $labels.instance }} has found damage in its data.
+          runbook: operations/alerts.html#rookeeperdamagefound
+
+      - alert: RooKeeperRecovering
+        expr: roo_recovering == 1
+        for: 5m
+        labels:
+          severity: warning
+        annotations:
+          summary: The server {{ $labels.instance }} is still recovering its data.
+          runbook: operations/alerts.html#rookeeperrecovering
+
+      - alert: RooKeeperDiskFailing
+        expr: roo_disk_failing == 1
+        labels:
+          severity: critical
+        annotations:
+          summary: The server {{ $labels.instance }} keeps finding damage, so its disk is failing.
+          runbook: operations/alerts.html#rookeeperdiskfailing
+
+      # This happens right after a start, so Prometheus may never see the counter at 0.
+      - alert: RooKeeperWritesLost
+        expr: roo_lost_commits > 0
+        labels:
+          severity: critical
+        annotations:
+          summary: The server {{ $labels.instance }} had acknowledged writes that its leader lacks.
+          runbook: operations/alerts.html#rookeeperwriteslost
 
       - alert: RooKeeperDiskAlmostFull
         expr: roo_disk_free_bytes / roo_disk_size_bytes < 0.1

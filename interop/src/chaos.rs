@@ -27,6 +27,7 @@ use anyhow::{Context, Result, anyhow, ensure};
 use clap::Args;
 
 use crate::mixed::{Kinds, logs};
+use crate::spec::trace;
 use ensemble::{Ensemble, Links, PATIENCE};
 use ledger::Ledger;
 use nemesis::FAULTS;
@@ -67,6 +68,9 @@ pub(crate) struct ChaosArgs {
     /// Only measure how a follower rejoins an ensemble with this many znodes
     #[arg(long, value_name = "ZNODES", num_args = 0..=1, default_missing_value = "1000000")]
     recovery: Option<u64>,
+    /// Let the servers log their steps, and validate them against the specification with TLC
+    #[arg(long, conflicts_with_all = ["kinds", "soak"])]
+    trace: bool,
     /// Keep logs and data directories after a successful run, too
     #[arg(long)]
     keep: bool,
@@ -92,7 +96,7 @@ impl ChaosArgs {
     }
 }
 
-/// Lines of zoo.cfg: dead links are closed after 2 s, and snapshots are frequent.
+/// Lines of zoo.cfg: dead links are closed after 2 s, and snapshots and scrubbing are frequent.
 const LINES: &[&str] = &[
     "tickTime=500",
     "initLimit=20",
@@ -101,6 +105,7 @@ const LINES: &[&str] = &[
     "snapCount=2000",
     "commitLogCount=300",
     "preAllocSize=1024",
+    "scrub.intervalMs=3000",
 ];
 
 /// Time between two faults of a long run.
@@ -114,6 +119,9 @@ const LAST: &str = "/chaos/last";
 /// How an Apache server complains about gRPC. Our servers try it if something else accepts connections
 /// for a server that isn't running, as the proxies of this test do.
 const GRPC_REFUSED: &str = "Unreasonable length = 774901002";
+
+/// What a server repeats at every start after several disk faults.
+const FAILING_DISK: &str = "the disk is failing";
 
 /// Runs the test.
 pub(crate) fn run(args: &ChaosArgs) -> Result<()> {
@@ -169,6 +177,9 @@ impl Campaign {
     fn new(args: &ChaosArgs, seed: u64, dir: &Path) -> Result<Self> {
         let dice = Random::new(seed);
         let ensemble = Ensemble::prepare(dir, &args.servers()?, Links::Relayed, LINES)?;
+        for server in (0..ensemble.size()).filter(|_| args.trace) {
+            ensemble.configure(server, &format!("logLevel={}\n", trace::LOG_LEVEL))?;
+        }
         let mut access = Access::plain(&ensemble.clients());
         let mut soak = None;
         if args.soak {
@@ -229,6 +240,10 @@ impl Campaign {
         );
         println!("{}", self.scene.recipes.figures());
         self.examine_logs()?;
+        if args.trace {
+            let logs = (0..self.ensemble.size()).map(|server| self.ensemble.log(server));
+            trace::validate_logs(&logs.collect::<Vec<_>>())?;
+        }
         let Some(soak) = &self.soak else {
             return Ok(());
         };
@@ -314,8 +329,9 @@ impl Campaign {
     /// Checks that no server has logged an error about itself.
     fn examine_logs(&self) -> Result<()> {
         for server in 0..self.ensemble.size() {
-            let (_, mut errors) = logs::after_faults(&self.ensemble.log(server));
-            errors.retain(|error| !error.contains(GRPC_REFUSED));
+            let log = self.ensemble.log_without_disk_faults(server);
+            let (_, mut errors) = logs::after_faults(&log);
+            errors.retain(|error| !error.contains(GRPC_REFUSED) && !error.contains(FAILING_DISK));
             ensure!(errors.is_empty(), "server {} says: {errors:?}", server + 1);
         }
         Ok(())

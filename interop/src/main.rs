@@ -13,6 +13,7 @@ mod clients;
 mod console;
 mod diff;
 mod digests;
+mod disk_faults;
 mod ensemble_errors;
 mod exchange;
 mod kafka;
@@ -28,6 +29,7 @@ mod quorums;
 mod reads;
 mod recipes;
 mod reconfig;
+mod spec;
 mod stores;
 mod suites;
 mod systems;
@@ -63,6 +65,8 @@ enum Command {
     Console(console::ConsoleArgs),
     /// Run random operations on RooKeeper and Apache ZooKeeper, and compare all replies.
     Diff(diff::DiffArgs),
+    /// Damage each file of a server in each way, and check that no acknowledged write is lost.
+    DiskFaults(disk_faults::DiskFaultsArgs),
     /// Misconfigure ensembles: the affected server must report it, and the others must go on.
     EnsembleErrors(ensemble_errors::ErrorsArgs),
     /// Open the same data directory with RooKeeper and Apache ZooKeeper in turn.
@@ -91,6 +95,8 @@ enum Command {
     Recipes(recipes::RecipesArgs),
     /// Reconfigure an ensemble while clients write.
     Reconfig(reconfig::ReconfigArgs),
+    /// Check the TLA+ specifications with TLC, or validate traces against them.
+    Spec(spec::SpecArgs),
     /// Read key stores made by keytool and openssl.
     Stores,
     /// Run the test suites of client libraries.
@@ -115,6 +121,7 @@ fn run() -> Result<()> {
         Command::Clients(arguments) => clients::run(&arguments),
         Command::Console(arguments) => console::run(&arguments),
         Command::Diff(arguments) => diff::run(&arguments),
+        Command::DiskFaults(arguments) => disk_faults::run(&arguments),
         Command::EnsembleErrors(arguments) => ensemble_errors::run(&arguments),
         Command::Exchange(arguments) => exchange::run(&arguments),
         Command::Kafka => kafka::run(),
@@ -129,6 +136,7 @@ fn run() -> Result<()> {
         Command::Reads(arguments) => reads::run(&arguments),
         Command::Recipes(arguments) => recipes::run(&arguments),
         Command::Reconfig(arguments) => reconfig::run(&arguments),
+        Command::Spec(arguments) => spec::run(&arguments),
         Command::Stores => stores::run(),
         Command::Suites(arguments) => suites::run(&arguments),
         Command::Systems(arguments) => systems::run(&arguments),

@@ -24,13 +24,14 @@ const HELP: &str = "cargo xtask COMMAND
   fix                      format the code and apply the lints' fixes
   tidy                     check the rules that no lint knows
   gen [--check]            generate code from .proto files
-  sim [--seeds N] [--seed S] [--minutes M] [--rebreak [--check]] [--exhaustive]
+  sim [--seeds N] [--seed S] [--minutes M] [--rebreak [--check]]
                            simulate ensembles with faults (docs/internals/simulation.md)
   fuzz [--minutes N] [TARGET]
                            feed random bytes to the decoders (docs/internals/fuzzing.md)
   interop KIND             test with real servers and clients: `cargo xtask interop --help`
   chaos [--minutes N] [--servers N | --kinds jjr] [--seed S]
                            test an ensemble of real processes with faults (docs/internals/chaos.md)
+  spec [--large]           check the TLA+ specifications with TLC (docs/internals/specification.md)
   book [--only PAGE]       build the book into target/book and run its examples
   bench [--quick] [--rows ROW,...] [--rounds N] [--curves] [--write]
                            compare the performance with Apache ZooKeeper's (docs/internals/benchmarks.md)
@@ -53,7 +54,7 @@ fn main() -> ExitCode {
         "gen" => gen_code::run(rest),
         "tidy" => tidy::run(),
         "interop" => interop(rest),
-        "chaos" => interop(&arguments),
+        "chaos" | "spec" => interop(&arguments),
         "bench" | "instructions" => measure(&arguments),
         "fuzz" => fuzz::run(rest),
         "book" => book::run(rest),

@@ -12,6 +12,7 @@ use roo_proto::op_code;
 use roo_proto::quorum::content::{self, LearnerInfo, LearnerRequest, Revalidate, Revalidated};
 use roo_proto::quorum::packet::{Packet, PacketDecoder, PacketKind};
 use roo_proto::quorum::snapshot_stream::SnapshotScanner;
+use roo_proto::recovery::Witnessed;
 use roo_proto::txn;
 use roo_replica::peer_message::{
     ForwardedRequest, PeerMessage, SnapshotPart, ToLeader, ToLearner, proposal_of,
@@ -181,6 +182,7 @@ impl Followed {
         }
         self.pings.push_back((self.round, zxid));
         Message::Ping {
+            witnessed: Witnessed::new(),
             round: self.round,
             zxid,
         }
@@ -309,6 +311,8 @@ impl Followed {
                 put(PacketKind::Revalidate, NONE, Some(data.encode()), out);
             }
             ToLeader::Touched { sessions } => self.touched.extend(sessions),
+            // Only a leader that has asked for digests gets these.
+            ToLeader::Digest { .. } | ToLeader::DigestMismatch => {}
             ToLeader::ReadIndex { id } => {
                 let cxid = self.reads.ask(id);
                 encode_request(internal(self.reads.session, cxid, op_code::DELETE), out);

@@ -11,6 +11,7 @@ use roo_proto::quorum::packet::{Packet, PacketDecoder, PacketKind};
 use roo_proto::quorum::snapshot_stream::SIGNATURE;
 use roo_replica::peer_message::{ForwardedRequest, PeerMessage, SnapshotPart, ToLeader, ToLearner};
 use roo_zab::Message;
+use roo_zab::Standing;
 
 use crate::order::AnswerOrder;
 use crate::{Translator, Untranslatable, own, put};
@@ -75,7 +76,12 @@ impl Following {
                     accepted_epoch,
                     config_version: info.map_or(0, |info| info.config_version),
                     observer: packet.kind == PacketKind::ObserverInfo,
-                    is_blank: accepted_epoch == 0,
+                    standing: if accepted_epoch == 0 {
+                        Standing::Recovering
+                    } else {
+                        Standing::Intact
+                    },
+                    knows_recovery: false,
                     listed: None,
                     knows_overflows: false,
                 })
@@ -178,7 +184,7 @@ impl Following {
                 self.is_up_to_date = true;
                 (PacketKind::UpToDate, Zxid(-1), None)
             }
-            Message::Ping { round, zxid } => {
+            Message::Ping { round, zxid, .. } => {
                 if self.pings.len() >= MAX_PINGS {
                     return Err(Untranslatable::Unanswered);
                 }
@@ -254,7 +260,12 @@ impl Translator for Following {
                 let data = Revalidated { session, valid }.encode();
                 put(PacketKind::Revalidate, Zxid(-1), Some(data), out);
             }
-            PeerMessage::ToLearner(ToLearner::ReadIndexed { .. }) | PeerMessage::ToLeader(_) => {
+            PeerMessage::ToLearner(
+                ToLearner::ReadIndexed { .. }
+                | ToLearner::DigestRequest { .. }
+                | ToLearner::DigestVerdict { .. },
+            )
+            | PeerMessage::ToLeader(_) => {
                 return Err(Untranslatable::Unknown);
             }
         }

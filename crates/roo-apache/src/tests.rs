@@ -8,10 +8,12 @@ use roo_proto::ensemble::Ensemble;
 use roo_proto::ids::{ServerId, SessionId, Zxid};
 use roo_proto::op_code;
 use roo_proto::quorum::packet::PacketKind;
+use roo_proto::recovery::Witnessed;
 use roo_replica::peer_message::{
     ForwardedRequest, PeerMessage, SnapshotPart, ToLeader, ToLearner, proposal_of,
 };
 use roo_zab::Message;
+use roo_zab::Standing;
 
 use crate::{Followed, Following, Translator, Untranslatable, put};
 
@@ -99,7 +101,8 @@ fn a_learner_synchronises() {
         accepted_epoch: 1,
         config_version: -1,
         observer: false,
-        is_blank: true,
+        standing: Standing::MayHavePromised,
+        knows_recovery: false,
         listed: Some(ensemble()),
         knows_overflows: false,
     };
@@ -107,7 +110,8 @@ fn a_learner_synchronises() {
         accepted_epoch: 1,
         config_version: 0,
         observer: false,
-        is_blank: false,
+        standing: Standing::Intact,
+        knows_recovery: false,
         listed: None,
         knows_overflows: false,
     };
@@ -213,7 +217,13 @@ fn a_snapshot_ends_with_its_checksum() {
 fn only_pings_after_the_synchronisation_are_answered() {
     let mut pair = Pair::new();
     let zxid = Zxid::new(2, 0);
-    let ping = |round| PeerMessage::Zab(Message::Ping { round, zxid });
+    let ping = |round| {
+        PeerMessage::Zab(Message::Ping {
+            round,
+            zxid,
+            witnessed: Witnessed::new(),
+        })
+    };
     // The leader's third ping is the first that counts.
     assert_eq!(pair.tell_learner(ping(1)).len(), 1);
     assert_eq!(pair.tell_learner(ping(2)).len(), 1);

@@ -6,6 +6,7 @@ use alloc::sync::Arc;
 use alloc::vec::Vec;
 
 use roo_proto::ensemble::Ensemble;
+use roo_proto::ids::Zxid;
 use roo_proto::quorum::election::{self, MAX_NOTIFICATION, ServerState};
 use roo_zab::Notification;
 use roo_zab::message::{NO_VOTE, PeerState, Vote};
@@ -84,6 +85,8 @@ pub fn to_zab(
     };
     let ensemble = config.and_then(|text| Ensemble::parse(&text).ok());
     Ok(Notification {
+        had: None,
+        witnessed: Zxid::ZERO,
         vote: Vote {
             peer_epoch,
             zxid,

@@ -3,6 +3,7 @@
 
 mod bundle;
 pub(crate) mod checks;
+mod damage;
 pub(crate) mod examine;
 
 use std::path::PathBuf;

@@ -233,7 +233,6 @@ pub(crate) fn settings() -> LoadSettings {
         },
         hash_seed: 1,
         max_record: MAX_RECORD,
-        trust_empty: false,
     }
 }
 

@@ -20,6 +20,7 @@ mod observe;
 mod other_tools;
 mod ping;
 mod quota;
+mod recover;
 mod restore;
 mod server;
 mod servers;
@@ -76,6 +77,8 @@ enum Command {
   roo restore /backup /app --at '10m ago' --apply
   roo restore /backup --new-ensemble /restored --at '2026-12-23 14:05'")]
     Restore(Box<restore::RestoreArguments>),
+    /// Let a server with damaged data go on with what is left, which can lose writes.
+    Recover(recover::RecoverArguments),
     /// Make keys for encrypted logs and snapshots, or encrypt existing files.
     Encryption(encryption::EncryptionArguments),
     /// Measure the performance of a server.
@@ -197,6 +200,7 @@ fn main() -> ExitCode {
         command if before.is_given() => Err(out_of_place(command.is_some()).into()),
         None => print_help(),
         Some(Command::Server(arguments)) => return server::run(&arguments),
+        Some(Command::Recover(arguments)) => return recover::run(arguments),
         Some(Command::Cert(arguments)) => cert::run(&arguments),
         Some(Command::Log(arguments)) => files::logs(&arguments),
         Some(Command::Snapshot(arguments)) => files::snapshots(&arguments),

@@ -22,6 +22,7 @@ const COMMANDS: &[(&[&str], &str)] = &[
     (&["load"], "import"),
     (&["election"], "elect"),
     (&["benchmark", "perf"], "bench"),
+    (&["repair"], "recover"),
 ];
 
 /// The command that is called `name` in other tools.

@@ -49,6 +49,28 @@ Exit codes:
   4   cannot listen on admin.serverPort or metricsProvider.httpPort
   14  cannot listen for the other servers, after 10 s if the port is in use")]
 pub(crate) struct ServerArguments {
+    #[command(flatten)]
+    config: ConfigArguments,
+    /// Check the configuration and the data, and exit without starting a server. Nothing is changed,
+    /// so the server may be running.
+    #[arg(long)]
+    check: bool,
+    /// Print the mode of the server that runs with this configuration, as `zkServer.sh status`; the
+    /// exit code is 1 if it doesn't serve. If the server requires a certificate, use $ROO_CERT or
+    /// else its own.
+    #[arg(long, conflicts_with = "check")]
+    status: bool,
+    /// Format of log lines: text or json.
+    #[arg(long, value_name = "FORMAT")]
+    log_format: Option<String>,
+    /// Log level: error, warn, info, debug or trace.
+    #[arg(long, value_name = "LEVEL")]
+    log_level: Option<String>,
+}
+
+/// The arguments that say how a server is configured.
+#[derive(Args, Debug, Default)]
+pub(crate) struct ConfigArguments {
     /// Configuration file, or port and data directory, then tickTime and maxClientCnxns.
     #[arg(value_name = "ZOO.CFG | PORT DATADIR")]
     what: Vec<String>,
@@ -69,35 +91,29 @@ pub(crate) struct ServerArguments {
     /// Directory for snapshots and logs.
     #[arg(long, value_name = "DIR")]
     data_dir: Option<String>,
-    /// Check the configuration and the data, and exit without starting a server. Nothing is changed,
-    /// so the server may be running.
-    #[arg(long)]
-    check: bool,
-    /// Print the mode of the server that runs with this configuration, as `zkServer.sh status`; the
-    /// exit code is 1 if it doesn't serve. If the server requires a certificate, use $ROO_CERT or
-    /// else its own.
-    #[arg(long, conflicts_with = "check")]
-    status: bool,
     /// Write zoo.cfg and myid, unless they exist, from the variables of the official zookeeper
     /// image: ZOO_MY_ID, ZOO_SERVERS, ZOO_CFG_EXTRA and so on.
     #[arg(long, conflicts_with = "what")]
     container: bool,
-    /// Format of log lines: text or json.
-    #[arg(long, value_name = "FORMAT")]
-    log_format: Option<String>,
-    /// Log level: error, warn, info, debug or trace.
-    #[arg(long, value_name = "LEVEL")]
-    log_level: Option<String>,
+}
+
+impl From<ConfigArguments> for ServerArguments {
+    fn from(config: ConfigArguments) -> Self {
+        Self {
+            config,
+            ..Self::default()
+        }
+    }
 }
 
 impl ServerArguments {
     /// The arguments for a configuration file, and settings that take precedence over it.
     pub(crate) fn for_file(file: &Path, define: Vec<String>) -> Self {
-        Self {
+        Self::from(ConfigArguments {
             what: vec![file.display().to_string()],
             define,
-            ..Self::default()
-        }
+            ..ConfigArguments::default()
+        })
     }
 }
 
@@ -165,16 +181,21 @@ fn check(config: ServerConfig) -> ExitCode {
     }
 }
 
+/// The configuration that a server would have, without its warnings.
+pub(crate) fn read_config(arguments: ConfigArguments) -> Result<ServerConfig, ConfigError> {
+    configure(&mut Settings::default(), &arguments.into())
+}
+
 fn configure(
     settings: &mut Settings,
     arguments: &ServerArguments,
 ) -> Result<ServerConfig, ConfigError> {
     settings.java_variables(std::env::vars_os());
-    if arguments.container {
+    if arguments.config.container {
         let file = Container::here().prepare(&mut settings.warnings)?;
         settings.read_file(&file)?;
     }
-    match arguments.what.as_slice() {
+    match arguments.config.what.as_slice() {
         [] => {}
         [word] if let Some(problem) = not_a_file(word) => {
             return Err(ConfigError::at(word, problem));
@@ -183,14 +204,14 @@ fn configure(
         bare => settings.bare_arguments(bare)?,
     }
     settings.environment(std::env::vars_os())?;
-    for define in &arguments.define {
+    for define in &arguments.config.define {
         settings.argument(define)?;
     }
     for (argument, key, value) in [
-        ("--id", "id", &arguments.id),
-        ("--peers", "peers", &arguments.peers),
-        ("--client-port", "clientPort", &arguments.client_port),
-        ("--data-dir", "dataDir", &arguments.data_dir),
+        ("--id", "id", &arguments.config.id),
+        ("--peers", "peers", &arguments.config.peers),
+        ("--client-port", "clientPort", &arguments.config.client_port),
+        ("--data-dir", "dataDir", &arguments.config.data_dir),
         ("--log-format", "logFormat", &arguments.log_format),
         ("--log-level", "logLevel", &arguments.log_level),
     ] {
@@ -358,24 +379,20 @@ fn banner(server: &RunningServer, data_dir: &Path) {
 mod tests {
     use super::*;
 
-    fn configured(arguments: ServerArguments) -> Result<ServerConfig, ConfigError> {
-        configure(&mut Settings::default(), &arguments)
-    }
-
     fn text(text: &str) -> Option<String> {
         Some(text.into())
     }
 
     #[test]
     fn arguments_name_an_ensemble_without_a_file() {
-        let arguments = ServerArguments {
+        let arguments = ConfigArguments {
             id: text("2"),
             peers: text("1=a:2888,2=b:2888,3=c:2888"),
             client_port: text("2185"),
             data_dir: text("/nowhere"),
-            ..ServerArguments::default()
+            ..ConfigArguments::default()
         };
-        let config = configured(arguments).unwrap();
+        let config = read_config(arguments).unwrap();
         assert_eq!(config.client_address.unwrap().port(), 2185);
         assert_eq!(config.data_dir.to_str(), Some("/nowhere"));
         assert_eq!(config.ensemble.as_ref().unwrap().me.0, 2);
@@ -383,13 +400,13 @@ mod tests {
 
     #[test]
     fn errors_name_the_argument_and_an_unlisted_server_exits_with_1() {
-        let arguments = |id| ServerArguments {
+        let arguments = |id| ConfigArguments {
             id: text(id),
             peers: text("1=a:2888,2=b:2888"),
             data_dir: text("/nowhere"),
-            ..ServerArguments::default()
+            ..ConfigArguments::default()
         };
-        let unknown = configured(arguments("3")).unwrap_err();
+        let unknown = read_config(arguments("3")).unwrap_err();
         assert_eq!(
             (unknown.to_string().as_str(), unknown.exit_code),
             (
@@ -399,7 +416,7 @@ mod tests {
                 1,
             )
         );
-        let nonsense = configured(arguments("x")).unwrap_err();
+        let nonsense = read_config(arguments("x")).unwrap_err();
         assert_eq!(nonsense.to_string(), "--id: id=x: expected a whole number");
     }
 
@@ -412,11 +429,11 @@ mod tests {
             ("no.cfg", "cannot read the configuration file"),
         ];
         for (word, advice) in cases {
-            let arguments = ServerArguments {
+            let arguments = ConfigArguments {
                 what: vec![word.into()],
-                ..ServerArguments::default()
+                ..ConfigArguments::default()
             };
-            let error = configured(arguments).unwrap_err().to_string();
+            let error = read_config(arguments).unwrap_err().to_string();
             assert!(error.contains(advice), "{error}");
         }
     }
@@ -424,26 +441,26 @@ mod tests {
     #[test]
     fn examples_are_configurations_without_a_warning() {
         let example = concat!(env!("CARGO_MANIFEST_DIR"), "/../../conf/zoo.cfg.ensemble");
-        let arguments = ServerArguments {
+        let arguments = ConfigArguments {
             what: vec![example.into()],
             id: text("2"),
             data_dir: text("/nowhere"),
-            ..ServerArguments::default()
+            ..ConfigArguments::default()
         };
         let mut settings = Settings::default();
-        let config = configure(&mut settings, &arguments).unwrap();
+        let config = configure(&mut settings, &arguments.into()).unwrap();
         assert_eq!(settings.warnings, Vec::<String>::new());
         let member = config.ensemble.as_ref().unwrap();
         assert_eq!((member.me.0, member.ensemble.members.len()), (2, 3));
         assert!(config.allows_word("peer"));
 
         let single = concat!(env!("CARGO_MANIFEST_DIR"), "/../../conf/zoo.cfg");
-        let arguments = ServerArguments {
+        let arguments = ConfigArguments {
             what: vec![single.into()],
-            ..ServerArguments::default()
+            ..ConfigArguments::default()
         };
         let mut settings = Settings::default();
-        let config = configure(&mut settings, &arguments).unwrap();
+        let config = configure(&mut settings, &arguments.into()).unwrap();
         assert_eq!(settings.warnings, Vec::<String>::new());
         assert!(config.client_address.unwrap().ip().is_loopback());
     }

@@ -17,6 +17,7 @@ const ROLES = {
   observer: 'Observer',
   standalone: 'Alone',
   looking: 'Electing',
+  recovering: 'Recovering',
   'read-only': 'Read-only',
   unreachable: 'Unreachable',
 };

@@ -165,7 +165,6 @@ pub fn snapshot_file(bytes: &[u8]) {
         rules: rules(),
         hash_seed: 1,
         max_record: MAX_RECORD,
-        trust_empty: false,
     };
     for file in list_snapshots(&disk, Path::new(DIR)).unwrap_or_default() {
         // The server checks this first; the tool doesn't.

@@ -23,7 +23,11 @@ pub(crate) fn of(message: &PeerMessage) -> usize {
         PeerMessage::ToLeader(ToLeader::Touched { sessions }) => sessions.len() * 20,
         PeerMessage::Snapshot(SnapshotPart::End { .. })
         | PeerMessage::ToLeader(
-            ToLeader::Sync | ToLeader::Revalidate { .. } | ToLeader::ReadIndex { .. },
+            ToLeader::Sync
+            | ToLeader::Revalidate { .. }
+            | ToLeader::ReadIndex { .. }
+            | ToLeader::Digest { .. }
+            | ToLeader::DigestMismatch,
         )
         | PeerMessage::ToLearner(_) => 0,
     }

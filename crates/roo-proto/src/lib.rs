@@ -42,6 +42,7 @@ pub mod pages;
 pub mod path;
 pub mod properties;
 pub mod quorum;
+pub mod recovery;
 pub mod reply;
 pub mod request;
 pub mod stat;

@@ -18,7 +18,7 @@ pub struct DurableLog {
     generation: Generation,
 }
 
-/// Changes whenever the history is truncated or replaced, after which a zxid says nothing about an
+/// Changes whenever the history is replaced, after which a zxid says nothing about an
 /// earlier state.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Generation(u64);
@@ -55,7 +55,12 @@ impl DurableLog {
         self.current_epoch = self.current_epoch.max(epoch);
     }
 
-    /// The history has been truncated or replaced, in the files and in the state, and ends at `last`.
+    /// The log has been truncated to `last`. No state contains the removed records.
+    pub fn on_truncated(&mut self, last: Zxid) {
+        self.last = self.last.min(last);
+    }
+
+    /// The history has been replaced, in the files and in the state, and ends at `last`.
     pub const fn on_replaced(&mut self, last: Zxid) {
         self.last = last;
         self.generation.0 += 1;

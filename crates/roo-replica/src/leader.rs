@@ -94,6 +94,8 @@ impl Leader {
             ToLeader::ReadIndex { id } => {
                 self.on_read_index(Requester::Learner { link, peer, id }, server);
             }
+            ToLeader::Digest { zxid, digest } => server.digests.on_answer(link, peer, zxid, digest),
+            ToLeader::DigestMismatch => server.digests.on_mismatch(),
         }
     }
 

@@ -166,6 +166,8 @@ impl Learner {
         }
         match message {
             ToLearner::SyncDone => self.syncs_done += 1,
+            // The replica handles these in any role.
+            ToLearner::DigestRequest { .. } | ToLearner::DigestVerdict { .. } => {}
             ToLearner::ReadIndexed { id, zxid } => {
                 if server.rounds.answer(id, zxid) {
                     self.begin_round(server);
@@ -195,6 +197,9 @@ fn on_revalidated(waiting: Handshake, valid: bool, after: Zxid, server: &mut Ser
         timeout_ms,
         ..
     } = waiting;
+    if server.digests.refuses_clients() {
+        return server.close(conn, CloseReason::NotServing);
+    }
     if valid {
         // An earlier connection may have resumed the session in the meantime.
         let older = server.sessions.find(session).and_then(|t| t.owner);

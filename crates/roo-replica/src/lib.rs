@@ -16,11 +16,12 @@
 //!   wait. `keeper_reply` answers writes of ClickHouse Keeper's clients.
 //! - `server`: the state that all roles share; `decider`: the state for deciding writes
 //! - `leader` and `learner`: the two ends of a link; `requests`: limits for learners
+//! - `digests`: finds out which server has a wrong tree
 //! - [`read_index`]: linearizable reads on the I/O threads; `rounds`: combines their requests
 //! - [`sessions`]: session expiry; [`session_keys`]: session ids and passwords; `local_sessions`:
 //!   sessions that only one server knows
 //! - `snapshotting`: when to take a snapshot; [`durable_log`]: when to publish it; [`reaper`]: when
-//!   to delete expired nodes
+//!   to delete expired nodes; [`backlog`]: when to make the leader wait for the disk
 #![no_std]
 #![forbid(unsafe_code)]
 #![deny(clippy::wildcard_enum_match_arm)]
@@ -28,8 +29,10 @@ extern crate alloc;
 #[cfg(test)]
 extern crate std;
 
+pub mod backlog;
 pub mod config;
 mod decider;
+mod digests;
 pub mod durable_log;
 pub mod effect;
 pub mod event;

@@ -64,6 +64,14 @@ pub enum ToLeader {
         /// The learner's number for the request.
         id: u64,
     },
+    /// The answer to `DigestRequest`.
+    Digest {
+        zxid: Zxid,
+        /// `None` if digests are disabled.
+        digest: Option<u64>,
+    },
+    /// The learner's tree doesn't match a record. Only for a leader that has sent `DigestRequest`.
+    DigestMismatch,
 }
 
 /// A client's request that its server forwards to the leader.
@@ -100,6 +108,23 @@ pub enum ToLearner {
         id: u64,
         zxid: Zxid,
     },
+    /// A request for the digest at this zxid. Only for a learner with `knows_recovery`, which gets
+    /// the first one before UPTODATE.
+    DigestRequest { zxid: Zxid },
+    /// The result for the learner's digest at this zxid. Another one follows if later answers change
+    /// it.
+    DigestVerdict { zxid: Zxid, verdict: Verdict },
+}
+
+/// The result of comparing a server's digest with the others'.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Verdict {
+    /// It's that of a quorum or, as long as no quorum agrees, that of the leader.
+    Confirmed,
+    /// It differs, but no quorum agrees, or a server is connected that can't compare digests.
+    Disputed,
+    /// A quorum has another one. The server must replace its data.
+    Diverged,
 }
 
 /// Restores the proposal from a record in the log.

@@ -117,6 +117,12 @@ impl Replica {
         }
     }
 
+    /// See [`Zab::take_steps`].
+    pub fn take_steps(&mut self) -> Vec<roo_zab::trace::Step> {
+        let zab = self.server.zab.as_deref_mut();
+        zab.map(Zab::take_steps).unwrap_or_default()
+    }
+
     /// The Zab state machine; `None` without an ensemble.
     #[must_use]
     pub fn zab(&self) -> Option<&Zab> {
@@ -128,6 +134,19 @@ impl Replica {
     #[must_use]
     pub fn is_replacing(&self) -> bool {
         self.zab().is_some_and(Zab::is_replacing)
+    }
+
+    /// Notes that the tree didn't match the digest in this server's files. Under a leader that
+    /// compares digests, it refuses clients until its tree is confirmed or replaced.
+    pub fn suspect_tree(&mut self) {
+        self.server.digests.suspect(Zxid::ZERO);
+    }
+
+    /// Whether this server serves although digests differ: its own and the leader's, or on a leader
+    /// also a learner's. That lasts only if no quorum can decide.
+    #[must_use]
+    pub const fn has_digest_mismatch(&self) -> bool {
+        self.role().serves() && self.server.digests.has_mismatch()
     }
 
     /// Why this leader can't propose the ensemble that enough servers list in their configurations.
@@ -198,6 +217,7 @@ impl Replica {
         core::mem::swap(&mut self.server.effects, effects);
         let passed_ms = now.millis_since(core::mem::replace(&mut self.server.now, now));
         self.server.wall = wall;
+        self.server.digests.is_enabled = state.rules.digest;
         if passed_ms > 2 * self.beat_ms() {
             self.on_standstill(passed_ms);
         }
@@ -213,8 +233,16 @@ impl Replica {
             self.dispatch(event, state);
             self.execute_zab();
         }
+        self.compare_digests(state);
         self.server.rounds.show(state, &mut self.server.effects);
         core::mem::swap(&mut self.server.effects, effects);
+    }
+
+    pub(crate) fn compare_digests(&mut self, state: &State) {
+        if self.server.digests.has_work() {
+            self.server.compare_digests(state);
+            self.execute_zab();
+        }
     }
 
     fn is_resting(&self) -> bool {
@@ -260,23 +288,35 @@ impl Replica {
                     self.server.take_snapshot();
                 }
             }
-            Event::Zab(event) => server.zab_event(event),
+            Event::Zab(event) => {
+                if matches!(event, roo_zab::Event::SnapshotInstalled { .. }) {
+                    server.digests.on_installed();
+                }
+                server.zab_event(event);
+            }
             Event::FromLearner { link, message } => {
                 // If this server doesn't lead, Zab tells the learner so.
                 if let Machine::Leading(leader) = &mut self.machine {
                     leader.on_message(link, message, state, server);
                 }
             }
-            Event::FromLeader { link, message } => {
-                if let Machine::Learning(learner) = &mut self.machine {
-                    if matches!(message, ToLearner::SyncDone) {
-                        // What the leader has committed before must be applied first.
-                        self.ready.push_back(Ready::SyncDone { link });
-                    } else {
-                        learner.on_message(link, message, server);
-                    }
-                }
+            Event::FromLeader { link, message } => self.on_leader_message(link, message),
+        }
+    }
+
+    fn on_leader_message(&mut self, link: LinkId, message: ToLearner) {
+        let server = &mut self.server;
+        match (message, &mut self.machine) {
+            (ToLearner::DigestRequest { zxid }, _) => server.on_digest_request(link, zxid),
+            (ToLearner::DigestVerdict { zxid, verdict }, _) => {
+                server.on_verdict(link, zxid, verdict);
             }
+            // What the leader has committed before must be applied first.
+            (ToLearner::SyncDone, Machine::Learning(_)) => {
+                self.ready.push_back(Ready::SyncDone { link });
+            }
+            (_, Machine::Learning(learner)) => learner.on_message(link, message, server),
+            (_, _) => {}
         }
     }
 
@@ -288,6 +328,7 @@ impl Replica {
         }
         if let Machine::Leading(leader) = &mut self.machine {
             leader.change_ensemble(state, server);
+            server.digests.on_deadline(server.now);
         }
         self.serve_reads_at_last();
         let zab_deadline = self.zab().and_then(Zab::next_deadline);

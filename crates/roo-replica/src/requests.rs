@@ -26,7 +26,10 @@ pub(crate) fn request_size(message: &ToLeader) -> usize {
         }
         ToLeader::Sync | ToLeader::ReadIndex { .. } => REQUEST_BYTES,
         // The leader answers these immediately.
-        ToLeader::Revalidate { .. } | ToLeader::Touched { .. } => 0,
+        ToLeader::Revalidate { .. }
+        | ToLeader::Touched { .. }
+        | ToLeader::Digest { .. }
+        | ToLeader::DigestMismatch => 0,
     }
 }
 

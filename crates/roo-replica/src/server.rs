@@ -16,6 +16,7 @@ use roo_zab::event::EpochKind;
 use roo_zab::message::LinkId;
 
 use crate::config::Config;
+use crate::digests::Digests;
 use crate::effect::{ClientEffect, CloseReason, Effect};
 use crate::event::{ConnId, Ordered};
 use crate::peer_message::PeerMessage;
@@ -112,6 +113,7 @@ pub(crate) struct Server {
     pub(crate) snapshotting: Snapshotting,
     /// The rounds of linearizable reads, which wait for the leader's answers.
     pub(crate) rounds: Rounds,
+    pub(crate) digests: Digests,
     /// `None` without an ensemble.
     pub(crate) zab: Option<Box<Zab>>,
     /// Effects for the shell.
@@ -131,6 +133,7 @@ impl Server {
             in_flight: VecDeque::new(),
             snapshotting,
             rounds: Rounds::new(),
+            digests: Digests::default(),
             zab,
             effects: Vec::new(),
             zab_effects: Vec::new(),

@@ -1,5 +1,6 @@
 //! Tests of a single server of an ensemble. The test plays the other servers.
 
+mod digests;
 mod ending;
 mod leader;
 mod learner;
@@ -21,9 +22,11 @@ use roo_proto::error_code::ErrorCode;
 use roo_proto::ids::{ServerId, SessionId, Time, WallTime, Zxid};
 use roo_proto::jute;
 use roo_proto::op_code;
+use roo_proto::recovery::Witnessed;
 use roo_proto::txn::{self, Txn, TxnDigest, TxnHeader};
 use roo_state::prepare::PrepareRules;
 use roo_state::state::{Change, Rules, State};
+use roo_zab::Standing;
 use roo_zab::config::{Config as ZabConfig, Listed, Recovered};
 use roo_zab::effect::{FileEffect, LinkEffect};
 use roo_zab::message::{LinkId, PeerState, Vote};
@@ -103,10 +106,14 @@ fn zab(me: ServerId, listed: Option<Arc<Ensemble>>) -> Zab {
     let recovered = Recovered {
         accepted_epoch: 0,
         current_epoch: 0,
-        last_zxid: Zxid::ZERO,
+        applied: Zxid::ZERO,
+        unapplied: Vec::new(),
+        commit_mark: Zxid::ZERO,
         ensemble: ensemble(),
         next_ensemble: None,
-        is_new: true,
+        recovering: None,
+        is_forced: false,
+        witnessed: Witnessed::new(),
         listed: listed.map(|ensemble| Listed {
             ensemble,
             has_served: true,
@@ -219,6 +226,8 @@ impl Server {
                 round: 1,
                 state,
                 ensemble: ensemble(),
+                had: None,
+                witnessed: Zxid::ZERO,
             };
             self.zab(roo_zab::Event::Notified { from, notification });
         }
@@ -270,6 +279,8 @@ impl Server {
             round: 1,
             state: PeerState::Looking,
             ensemble: ensemble(),
+            had: None,
+            witnessed: Zxid::ZERO,
         };
         let (from, link) = (ServerId(2), LinkId(1));
         this.zab(roo_zab::Event::Notified { from, notification });
@@ -279,7 +290,8 @@ impl Server {
             accepted_epoch: 0,
             config_version: 0,
             observer: false,
-            is_blank: false,
+            standing: Standing::Intact,
+            knows_recovery: true,
             listed,
             knows_overflows: false,
         });

@@ -11,6 +11,7 @@ mod ensemble;
 pub mod environment;
 pub mod four_letter_word;
 pub mod guessing;
+pub mod health;
 pub mod heard;
 pub mod http;
 pub mod java_text;
@@ -26,6 +27,7 @@ mod sessions;
 pub mod status;
 pub mod survey;
 mod text;
+pub mod waiting;
 mod watches;
 pub mod words;
 

@@ -3,7 +3,7 @@
 //!
 //! In reading order: [`table`] declares settings; the settings themselves are here and in
 //! [`admin`], [`mod@audit`], [`auth`], [`backup`], [`client_limits`], [`client_tls`], [`throttling`],
-//! [`encryption`], [`traces`] and [`mod@ensemble`]; `read` parses their values; [`keys`] lists and documents all keys;
+//! [`encryption`], [`scrub`], [`traces`] and [`mod@ensemble`]; `read` parses their values; [`keys`] lists and documents all keys;
 //! [`properties`] reads the file; [`parse`] builds a [`ServerConfig`]; [`dynamic`] manages the files
 //! that record changes of the ensemble.
 
@@ -23,6 +23,7 @@ pub mod peer_login;
 pub mod peer_tls;
 pub mod properties;
 pub(crate) mod read;
+pub mod scrub;
 pub mod table;
 pub mod throttling;
 pub mod traces;
@@ -49,6 +50,7 @@ use read::{
     directory, flag, hours, kib, limit, list, millis, one_of, raised_to, within, yes_or_no,
 };
 use table::settings;
+use scrub::ScrubSettings;
 use throttling::{ConnectionThrottle, RequestThrottle};
 use traces::TraceSettings;
 
@@ -100,6 +102,8 @@ settings! {
         audit: AuditSettings = AuditSettings::default(),
         /// Continuous backups.
         backup: BackupSettings = BackupSettings::default(),
+        /// Regular checks of the files.
+        scrub: ScrubSettings = ScrubSettings::default(),
         /// How metrics are exported.
         metrics: MetricsSettings = MetricsSettings::default(),
         /// How files are encrypted.

@@ -447,7 +447,8 @@ impl Deliveries for Dispatcher<'_> {
 
     fn digest_mismatch(&mut self, zxid: Zxid, expected: u64, actual: u64) {
         Counters::inc(&self.shared.stats.counters.digest_mismatches_count);
-        tracing::error!(%zxid, expected, actual, "the digest of the tree differs from the one in the transaction");
+        // This repeats with every record. The replica's loop logs a warning.
+        tracing::debug!(%zxid, expected, actual, "the digest of the tree differs from the one in the transaction");
     }
 }
 

@@ -19,6 +19,7 @@ use roo_store::disk::Disk;
 use roo_store::error::StoreError;
 use roo_store::file_name::{list_logs, list_snapshots};
 use roo_store::identity::{self, Identity, Start};
+use roo_store::scrub::UncachedDisk;
 
 use crate::clock::Clock;
 use crate::config::ServerConfig;
@@ -63,7 +64,7 @@ pub fn check(
 fn warn_of_missing_logs(logs: &Path, newest: &Path) {
     tracing::warn!(
         "there are snapshots, but no logs with later changes: if Apache's server kept them \
-         elsewhere, stop this server, delete roo.identity in dataDir, the log.* files in {}, and \
+         elsewhere, stop this server, delete roo.identity in dataDir, roo.state and the log.* files in {}, and \
          all snapshots newer than {}, and set dataLogDir; what was written since this start is \
          lost then",
         logs.display(),
@@ -82,13 +83,18 @@ fn begin(
     identity: &mut Identity,
     is_member: bool,
     nodes: usize,
+    has_state: bool,
 ) -> Result<(), StoreError> {
-    let before = (identity.is_settled, identity.is_alone);
+    let before = identity.clone();
+    if has_state {
+        // `roo.state` says from now on what the logs must contain.
+        (identity.has_state, identity.log) = (true, None);
+    }
     if is_member && identity.is_alone {
         identity.is_settled = nodes > SYSTEM_NODES;
     }
     identity.is_alone = !is_member && !identity.is_settled;
-    if before != (identity.is_settled, identity.is_alone) {
+    if before != *identity {
         match identity::write(disk, data_dir, identity) {
             // With a full disk, this server only serves reads, and the next start writes the file.
             Err(error) if error.is_full() => {}
@@ -132,7 +138,8 @@ pub enum Relation {
 }
 
 impl HistoryIdentity {
-    /// Creates the identity of a server whose data has this number of nodes.
+    /// Creates the identity of a server whose data has this number of nodes. `has_state` says whether
+    /// there is a `roo.state`.
     ///
     /// # Errors
     /// When the file cannot be written.
@@ -141,10 +148,18 @@ impl HistoryIdentity {
         config: &ServerConfig,
         mut identity: Identity,
         nodes: usize,
+        has_state: bool,
     ) -> Result<Self, StoreError> {
         let data_dir = config.data_dir.clone();
         let is_member = config.ensemble.is_some();
-        begin(disk.as_ref(), &data_dir, &mut identity, is_member, nodes)?;
+        begin(
+            disk.as_ref(),
+            &data_dir,
+            &mut identity,
+            is_member,
+            nodes,
+            has_state,
+        )?;
         let own = HistoryId {
             id: identity.history,
             is_settled: identity.is_settled,
@@ -280,30 +295,13 @@ impl HistoryIdentity {
         Ok(())
     }
 
-    /// Records the name of a new log before anything in it is acknowledged. If the log is missing
-    /// later, the server refuses to start.
-    pub fn has_new_log(&self, log: Zxid) {
-        let noted = self.change(&mut self.file.lock(), |it| it.log = Some(log));
-        // The log itself is safe, so a warning is enough.
-        if let Err(error) = noted {
-            tracing::warn!(
-                %error,
-                "cannot note the name of the new log: if somebody removes the log, the next start \
-                 doesn't notice"
-            );
-        }
-    }
-
-    /// Records that the logs after `after` are about to be removed; `None` means all logs. From now
-    /// on, the server starts without them.
+    /// See [`identity::repair`].
     ///
     /// # Errors
-    /// When the file cannot be written. The logs must not be removed then.
-    pub fn gives_up_logs_behind(&self, after: Option<Zxid>) -> Result<(), StoreError> {
-        // Write even if nothing changes: an earlier, failed write may have reached the disk.
-        self.change(&mut self.file.lock(), |identity| {
-            identity.log = identity.log.filter(|log| Some(*log) <= after);
-        })
+    /// When a file is inaccessible or cannot be written.
+    pub fn repair(&self, dir: &DataDir, found: &mut Vec<String>) -> Result<(), StoreError> {
+        let disk = UncachedDisk::new(Arc::clone(&self.disk), |_| Ok(()));
+        identity::repair(&disk, dir, &self.file.lock(), found)
     }
 
     /// See [`spared`].

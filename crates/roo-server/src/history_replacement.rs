@@ -7,16 +7,16 @@ use std::sync::mpsc::Receiver;
 
 use crc32fast::Hasher;
 use roo_proto::ids::Zxid;
+use roo_proto::recovery::Cause;
 use roo_replica::event::Event;
 use roo_replica::peer_message::SnapshotPart;
 use roo_state::state::State;
 use roo_store::disk::Disk;
 use roo_store::error::StoreError;
 use roo_store::file_name::list_logs;
-use roo_store::history_replacement;
-use roo_store::log::writer::LogWriter;
 use roo_store::replaced_files::{Reason, ReplacedFiles};
 use roo_store::snapshot_file::SnapshotWriter;
+use roo_store::store::Store;
 use roo_zab::message::LinkId;
 
 use crate::admin::java_text::stamp;
@@ -64,12 +64,19 @@ impl HistoryReplacement {
 
     /// Where to keep the files that the leader's history replaces. They aren't kept if the leader
     /// has everything in them, because this server was only behind, or if they contain nothing.
-    fn replaced_files(&self, upto: Zxid, reason: Reason) -> Result<ReplacedFiles, StoreError> {
+    fn replaced_files(
+        &self,
+        store: &Store,
+        upto: Zxid,
+        reason: Reason,
+    ) -> Result<ReplacedFiles, StoreError> {
         let (disk, dir) = (self.shared.disk.as_ref(), &self.shared.dir);
-        let (had, is_untouched) = {
-            let state = self.shared.state.read();
-            (state.last_zxid(), state.is_untouched())
-        };
+        let is_untouched = self.shared.state.read().is_untouched();
+        let had = store.last();
+        let is_trusted = store
+            .health()
+            .recovering
+            .is_none_or(|it| it.cause == Cause::Empty);
         let history = &self.shared.ensemble.history;
         let relation = history.relation();
         let drops = had > upto || reason == Reason::Replaced;
@@ -79,7 +86,9 @@ impl HistoryReplacement {
         let is_empty = || -> Result<bool, StoreError> {
             Ok(is_untouched && list_logs(disk, &dir.logs)?.is_empty())
         };
-        if reason == Reason::Replaced && (leader_has_all(relation, had, upto) || is_empty()?) {
+        if reason == Reason::Replaced
+            && ((is_trusted && leader_has_all(relation, had, upto)) || is_empty()?)
+        {
             return Ok(ReplacedFiles::nowhere());
         }
         // Autopurge doesn't look at the files once they have been moved.
@@ -91,59 +100,24 @@ impl HistoryReplacement {
         ReplacedFiles::new(disk, dir, reason, &date)
     }
 
-    /// Logs where the replaced files are kept, and removes those kept earlier.
-    fn log_replaced_files(&self, replaced_files: &ReplacedFiles, what: &str) {
-        let made = replaced_files.made();
-        if made.is_empty() {
-            return;
-        }
-        let dirs: Vec<String> = made.iter().map(|dir| dir.display().to_string()).collect();
-        tracing::warn!("{what} {}", dirs.join(" and "));
-        remove_older(replaced_files, self.shared.disk.as_ref());
-    }
-
-    /// Truncates the log after `after`. If the state includes any of the removed transactions,
-    /// loads it again. That needs an old enough snapshot and the log (`keeps_log`); without them,
-    /// nothing changes and the server asks the leader for a snapshot.
+    /// Truncates the log after `after`.
     ///
     /// # Errors
-    /// When the disk fails or the remaining data cannot be loaded. The server must stop then.
-    pub fn truncate(
-        &self,
-        log: &mut LogWriter,
-        after: Zxid,
-        keeps_log: bool,
-    ) -> Result<(), StoreError> {
-        let (shared, history) = (&self.shared, &self.shared.ensemble.history);
-        let (disk, dir) = (&shared.disk, &shared.dir);
-        let had = shared.state.read().last_zxid();
-        tracing::info!(%after, %had, "the leader doesn't have the end of this server's log");
-        let load = self.load_settings();
-        let max_record = load.max_record;
-        if !keeps_log || !history_replacement::can_truncate(disk, dir, after, max_record)? {
-            self.zab(roo_zab::Event::TruncationFailed);
-            return Ok(());
-        }
-        let replacement = shared.publisher.begin_replacement();
-        let mut replaced_files = self.replaced_files(after, Reason::Cut)?;
-        history.gives_up_logs_behind(Some(after))?;
-        history_replacement::truncate(disk, dir, log, after, max_record, &mut replaced_files)?;
-        history.gave_up_behind(Some(after));
-        self.log_replaced_files(
-            &replaced_files,
+    /// When the disk fails. The server must stop then.
+    pub fn truncate(&self, store: &mut Store, after: Zxid) -> Result<(), StoreError> {
+        let shared = &self.shared;
+        tracing::info!(%after, had = %store.last(), "the leader doesn't have the end of this server's log");
+        let mut replaced = self.replaced_files(store, after, Reason::Cut)?;
+        shared.publisher.update(|log| log.on_truncated(after));
+        store.truncate(after, &mut replaced)?;
+        shared.ensemble.history.gave_up_behind(Some(after));
+        log_replaced_files(
+            &replaced,
+            shared.disk.as_ref(),
             "changes that the leader doesn't have were cut off. Usually nobody was promised them; \
              `roo log dump` shows them in",
         );
-        let mut last = after;
-        if had > after {
-            self.drop_state();
-            let mut loaded = loading::load(disk, dir, &load)?;
-            loading::show_ensemble(&mut loaded.state, &shared.ensemble.current.lock());
-            last = loaded.state.last_zxid();
-            shared.state.replace(loaded.state);
-        }
-        replacement.finish(last);
-        self.zab(roo_zab::Event::Truncated { last });
+        self.zab(roo_zab::Event::Truncated { last: after });
         Ok(())
     }
 
@@ -153,12 +127,12 @@ impl HistoryReplacement {
     /// When the disk fails or the written snapshot cannot be loaded. The server must stop then.
     pub fn install(
         &self,
-        log: &mut LogWriter,
+        store: &mut Store,
         link: LinkId,
         zxid: Zxid,
         slices: Option<Receiver<SlicePart>>,
     ) -> Result<(), StoreError> {
-        match self.try_install(log, zxid, slices) {
+        match self.try_install(store, zxid, slices) {
             Ok(()) => {
                 self.zab(roo_zab::Event::SnapshotInstalled { link, zxid });
                 Ok(())
@@ -181,7 +155,7 @@ impl HistoryReplacement {
 
     fn try_install(
         &self,
-        log: &mut LogWriter,
+        store: &mut Store,
         zxid: Zxid,
         slices: Option<Receiver<SlicePart>>,
     ) -> Result<(), NotInstalled> {
@@ -195,19 +169,16 @@ impl HistoryReplacement {
         let digest = receive(&slices, &mut file)?;
         drop(slices);
         let replacement = shared.publisher.begin_replacement();
-        let mut replaced = self.replaced_files(zxid, Reason::Replaced)?;
-        let max_record = config.max_record_bytes();
-        history.gives_up_logs_behind(None)?;
-        history_replacement::before_snapshot(disk, dir, log, zxid, max_record, &mut replaced)?;
-        let with_last_zxid = config.serialize_last_processed_zxid;
-        let file = file.finish(trailer(zxid, digest, with_last_zxid))?;
+        let mut replaced = self.replaced_files(store, zxid, Reason::Replaced)?;
         // Drop the state before its files, so that the snapshot thread can tell why its file is
         // missing.
         self.drop_state();
-        history_replacement::after_snapshot(disk, dir, log, &file.path, &mut replaced)?;
+        let trailer = trailer(zxid, digest, config.serialize_last_processed_zxid);
+        let file = store.install(zxid, &mut replaced, || file.finish(trailer))?;
         history.gave_up_behind(None);
-        self.log_replaced_files(
+        log_replaced_files(
             &replaced,
+            disk.as_ref(),
             "the leader's data has replaced this server's, which can happen after a change of \
              leader. If anything is missing, `roo restore` brings it back from the old files in",
         );
@@ -225,8 +196,14 @@ impl HistoryReplacement {
     }
 }
 
-/// Removes the oldest directories of replaced files if there are too many, and logs that.
-pub(crate) fn remove_older(replaced_files: &ReplacedFiles, disk: &dyn Disk) {
+/// Logs where replaced files are kept, and removes the oldest such directories if there are too many.
+pub(crate) fn log_replaced_files(replaced_files: &ReplacedFiles, disk: &dyn Disk, what: &str) {
+    let made = replaced_files.made();
+    if made.is_empty() {
+        return;
+    }
+    let dirs: Vec<String> = made.iter().map(|dir| dir.display().to_string()).collect();
+    tracing::warn!("{what} {}", dirs.join(" and "));
     let log = |path: &Path| {
         tracing::info!(
             "removed {}, because only the newest are kept",

@@ -48,6 +48,9 @@ impl HistoryThread {
             }
             Err(error) => {
                 tracing::error!(%error, "cannot read the log for a learner; sending a snapshot");
+                if error.is_damage() {
+                    self.shared.scrub.request();
+                }
             }
         }
         self.deliver(job.link, History::Unavailable);

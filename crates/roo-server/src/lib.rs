@@ -6,10 +6,11 @@
 //! the replica, with its [`inbox`]; [`client`] has the clients' sockets and serves reads;
 //! [`dispatcher`] sends replies and watch events; [`storage_thread`], [`group_commit`] and
 //! [`snapshot_thread`] write to the disk, in the order that [`snapshot_publisher`] keeps;
-//! [`peer_inbox`], [`peer_table`], [`backlog`],
+//! [`peer_inbox`], [`peer_table`],
 //! [`history_thread`] and [`history_replacement`] handle the other servers; [`auth`] and
 //! [`kerberos`] authenticate clients, [`mod@audit`] records what they change, and
 //! [`certificate_watch`] reloads certificates; [`encryption_keys`] gets the keys for the files;
+//! [`scrub_thread`] checks and repairs them;
 //! [`backup`] saves changes elsewhere; [`disk_space`] warns of full disks; [`mod@traces`] follows
 //! single writes; [`recent_problems`] keeps errors for operators, and [`admin`] answers them;
 //! `gateway` gives sessions to clients that use HTTP; [`metrics`] has all metrics; [`stats`],
@@ -19,7 +20,6 @@ pub mod admin;
 pub mod applied_state;
 pub mod audit;
 pub mod auth;
-pub mod backlog;
 pub mod backup;
 pub mod certificate_watch;
 pub mod client;
@@ -50,6 +50,7 @@ pub mod queue;
 pub mod rare_warning;
 pub mod recent_problems;
 pub mod replica_loop;
+pub mod scrub_thread;
 pub mod server;
 pub mod shared;
 pub mod snapshot_publisher;

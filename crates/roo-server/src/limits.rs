@@ -356,6 +356,16 @@ pub const FIRST_PURGE_AFTER_MS: i64 = 24 * 3_600_000;
 /// notice that data is missing. Limit: pieces.
 pub const REPLACED_STAYS_MS: i64 = 24 * 3_600_000;
 
+/// When the first scrub begins after the start, and the next one after an interruption. Limit:
+/// pieces.
+pub const FIRST_SCRUB_AFTER: Duration = Duration::from_secs(60);
+
+/// When the next scrub begins after one that couldn't read or repair the files. Limit: pieces.
+pub const SCRUB_RETRY_AFTER: Duration = Duration::from_secs(600);
+
+/// How long a repair waits until the end of the log is committed. Limit: pieces.
+pub const SCRUB_COMMIT_TIMEOUT: Duration = Duration::from_secs(60);
+
 /// The server removes unsaved logs when less of the disk is free, in percent. Limit: pieces.
 pub const UNSAVED_LOGS_FREE: u64 = 10;
 
@@ -404,8 +414,15 @@ pub const WARN_INTERVAL_MS: u64 = 60_000;
 /// How long a server may be without a leader before it logs a warning, in ms. Limit: pieces.
 pub const LEADERLESS_MS: u64 = 3_000;
 
+/// How often a server looks for the file of `roo recover`, in ms. Limit: pieces.
+pub const HEALTH_INTERVAL_MS: u64 = 500;
+
 /// Bytes of committed transactions kept in memory for learners that reconnect. Limit: pieces.
 pub const COMMIT_LOG_BYTES: usize = 64 * 1024 * 1024;
+
+/// Bytes of records that a start leaves unapplied because they may not be committed. Older ones are
+/// applied. Limit: pieces.
+pub const UNAPPLIED_BYTES: usize = 64 << 20;
 
 /// Minimum time without a leader before a server serves reads, in ms. Limit: pieces.
 pub const READ_ONLY_AFTER_MS: u64 = 2000;

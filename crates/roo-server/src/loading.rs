@@ -10,16 +10,19 @@ use std::time::Instant;
 
 use roo_proto::ensemble::Ensemble;
 use roo_proto::ids::Zxid;
+use roo_proto::recovery::{Cause, Recovering};
 use roo_proto::txn::{self, DIGEST_VERSION};
 use roo_state::snapshot::{self, LoadError, Nodes, SavedNode, Source, SourceError};
-use roo_state::state::{Rules, State};
+use roo_state::state::{Change, Rules, State};
 use roo_store::data_dir::DataDir;
 use roo_store::disk::Disk;
-use roo_store::error::{REPLACE, StoreError};
+use roo_store::error::StoreError;
 use roo_store::file_name::SnapshotFile;
-use roo_store::recovery::{self, Replayed};
+use roo_store::recovery::{self, Loader, Opened, Replayed};
 use roo_store::snapshot_file::{SnapshotReader, Trailer};
+use roo_store::store::Store;
 
+use crate::history_replacement::log_replaced_files;
 use crate::limits;
 use crate::metrics::registry::ServerStats;
 use crate::stats::in_ms;
@@ -34,18 +37,13 @@ pub struct LoadSettings {
     pub hash_seed: u64,
     /// Longest record of a log, bytes.
     pub max_record: usize,
-    /// Whether to accept logs without a snapshot (`snapshot.trust.empty`).
-    pub trust_empty: bool,
 }
 
 /// A state and where it came from.
 #[derive(Debug)]
 pub struct Loaded {
     pub state: State,
-    /// The snapshot it was loaded from, if any.
-    pub snapshot: Option<Zxid>,
-    /// The log replayed after it.
-    pub replayed: Replayed,
+    pub opened: Opened,
     /// Digests that did not match.
     pub mismatches: u64,
     /// Time to load the snapshot and to replay the log, in ms.
@@ -58,8 +56,8 @@ impl Loaded {
         let (snapshot_ms, log_ms) = self.took_ms;
         stats.dbinittime.add(snapshot_ms.saturating_add(log_ms));
         stats.startup_snap_load_time.add(snapshot_ms);
-        if self.snapshot.is_some() {
-            stats.startup_txns_loaded.add(self.replayed.records);
+        if self.opened.snapshot.is_some() {
+            stats.startup_txns_loaded.add(self.opened.replayed.records);
             stats.startup_txns_load_time.add(log_ms);
         }
         let mismatches = &stats.counters.digest_mismatches_count;
@@ -218,102 +216,86 @@ pub fn load_snapshot(
     file: &SnapshotFile,
     settings: &LoadSettings,
 ) -> Result<(State, Zxid), StoreError> {
+    let read = read_checked(disk, file, settings)?;
+    let comparable_after = read.comparable_after();
+    Ok((read.state, comparable_after))
+}
+
+fn read_checked(
+    disk: &dyn Disk,
+    file: &SnapshotFile,
+    settings: &LoadSettings,
+) -> Result<ReadSnapshot, StoreError> {
     let read = read_snapshot(disk, file, settings)?;
     if read.digest_matches() == Some(false) {
         let path = file.path.display();
         tracing::warn!(%path, "the snapshot's digest doesn't match its data");
     }
-    let comparable_after = read.comparable_after();
-    Ok((read.state, comparable_after))
+    Ok(read)
 }
 
-/// Loads the state from a directory. An empty directory gives the state of a new server.
+/// Loads the state from a directory, and opens it for writing. An empty directory gives the state
+/// of a new server.
 ///
 /// # Errors
-/// When acknowledged writes may be missing. The server must not start then.
+/// See [`recovery::open`]. The server must not start then.
 pub fn load(
     disk: &Arc<dyn Disk>,
     dir: &DataDir,
     settings: &LoadSettings,
-) -> Result<Loaded, StoreError> {
-    let found = recovery::snapshots(disk.as_ref(), &dir.snapshots)?;
-    for file in &found.unfinished {
-        tracing::warn!(path = %file.path.display(), "unfinished snapshot ignored");
-    }
-    let mut rejected: Vec<(&SnapshotFile, StoreError)> = Vec::new();
-    for file in &found.candidates {
-        let began = Instant::now();
-        match load_snapshot(disk.as_ref(), file, settings) {
-            Ok((state, comparable_after)) => {
-                let snapshot_ms = in_ms(began.elapsed());
-                let loaded = replay(disk, &dir.logs, settings, state, comparable_after)?;
-                let last = loaded.replayed.last;
-                if let Some((newer, error)) = rejected.into_iter().find(|(r, _)| r.zxid > last) {
-                    tracing::error!(
-                        "{} cannot be used and the log ends before it, at {last}",
-                        newer.path.display()
-                    );
-                    return Err(error);
-                }
-                found.refuse_lost_end(last)?;
-                settle(disk.as_ref(), dir, Some(file), &loaded)?;
-                return Ok(Loaded {
-                    snapshot: Some(file.zxid),
-                    took_ms: (snapshot_ms, loaded.took_ms.1),
-                    ..loaded
-                });
-            }
-            Err(error) if error.is_corrupt() => {
-                tracing::warn!(%error, "snapshot rejected, trying an older one");
-                rejected.push((file, error));
-            }
-            Err(error) => return Err(error),
-        }
-    }
-    if let Some((_, error)) = rejected.into_iter().next() {
-        return Err(error);
-    }
-    // Compat: C-231
-    // Apache's servers before 3.5 wrote no snapshot at the first start, but a log that begins with
-    // the first transaction needs none.
-    let first = recovery::first_record(disk.as_ref(), &dir.logs, settings.max_record)?;
-    if first.is_some_and(|first| first != Zxid(1)) && !settings.trust_empty {
-        let cut = found.unfinished.iter().find(|file| !file.temporary);
-        return Err(StoreError::Layout {
-            path: dir.snapshots.clone(),
-            what: match cut {
-                Some(file) => format!(
-                    "there is no complete snapshot, but there are log records; {} is cut short",
-                    file.path.display()
-                ),
-                None => "there is no snapshot, but there are log records".into(),
-            },
-            advice: format!(
-                "put the missing snapshot back; if you can't: {REPLACE}; if there never was one, \
-                 start once with snapshot.trust.empty=true"
-            ),
-        });
-    }
+    store: &recovery::Settings,
+) -> Result<(Store, Loaded), StoreError> {
+    let began = Instant::now();
     let state = State::new(settings.rules.clone(), settings.hash_seed);
-    let loaded = replay(disk, &dir.logs, settings, state, Zxid::ZERO)?;
-    found.refuse_lost_end(loaded.replayed.last)?;
-    settle(disk.as_ref(), dir, None, &loaded)?;
-    Ok(loaded)
+    let mut loader = TreeLoader::new(settings, state, Zxid::ZERO);
+    let (store, opened) = recovery::open(disk, dir, store, &mut loader)?;
+    log_findings(&opened, disk.as_ref());
+    let log_ms = in_ms(began.elapsed()).saturating_sub(loader.snapshot_ms);
+    let loaded = Loaded {
+        state: loader.state,
+        opened,
+        mismatches: loader.mismatches,
+        took_ms: (loader.snapshot_ms, log_ms),
+    };
+    Ok((store, loaded))
 }
 
-/// Makes the files safe to continue from, and logs what was wrong with them.
-fn settle(
-    disk: &dyn Disk,
-    dir: &DataDir,
-    snapshot: Option<&SnapshotFile>,
-    loaded: &Loaded,
-) -> Result<(), StoreError> {
-    let snapshot = snapshot.map(|file| file.path.as_path());
-    recovery::settle(disk, &dir.logs, snapshot, &loaded.replayed)?;
-    for warning in &loaded.replayed.warnings {
+/// Logs what was wrong with the files, and what was done about it.
+fn log_findings(opened: &Opened, disk: &dyn Disk) {
+    for path in &opened.unfinished {
+        tracing::warn!(path = %path.display(), "unfinished snapshot ignored");
+    }
+    for warning in &opened.replayed.warnings {
         tracing::warn!("{warning}");
     }
-    Ok(())
+    for problem in &opened.repaired {
+        tracing::warn!("{problem}; nothing is lost, because other files make up for it");
+    }
+    for (cause, problem) in &opened.doubts {
+        if cause.is_fault() {
+            tracing::error!("{problem}");
+        } else {
+            tracing::warn!("{problem}");
+        }
+    }
+    if let Some(kept) = &opened.kept {
+        log_replaced_files(
+            kept,
+            disk,
+            "the damaged files, and those after them, were moved to",
+        );
+    }
+    let last = opened.replayed.last;
+    match opened.recovering {
+        Some(Recovering { cause, had }) if cause != Cause::Empty => tracing::warn!(
+cause = cause.name(), %last, %had,
+"this server is recovering: it gets what it lacks from the leader, and doesn't count \
+             towards a quorum until then"),
+        None if opened.is_forced || !opened.doubts.is_empty() => {
+            tracing::warn!(%last, "going on with the data that is left, as `roo recover` has ordered")
+        }
+        Some(_) | None => {}
+    }
 }
 
 /// Replays the logs in `logs` onto a state. Nothing on disk is changed.
@@ -324,47 +306,92 @@ pub fn replay(
     disk: &Arc<dyn Disk>,
     logs: &Path,
     settings: &LoadSettings,
-    mut state: State,
+    state: State,
     comparable_after: Zxid,
-) -> Result<Loaded, StoreError> {
-    let began = Instant::now();
-    let mut changes = Vec::new();
-    let mut mismatches = 0;
+) -> Result<(State, Replayed), StoreError> {
     let from = state.last_zxid();
-    let mut apply = |zxid: Zxid, payload: &[u8]| {
+    let mut loader = TreeLoader::new(settings, state, comparable_after);
+    let mut apply = |zxid, payload: &[u8]| loader.apply(zxid, payload);
+    let replayed = recovery::replay(disk, logs, from, settings.max_record, &mut apply)?;
+    loader.finish();
+    Ok((loader.state, replayed))
+}
+
+/// Builds the state from a snapshot and records, and compares it with their digests.
+struct TreeLoader<'a> {
+    settings: &'a LoadSettings,
+    state: State,
+    /// See [`ReadSnapshot::comparable_after`].
+    comparable_after: Zxid,
+    /// The digest that the state should have now, if that is known.
+    expected: Option<u64>,
+    mismatches: u64,
+    snapshot_ms: u64,
+    changes: Vec<Change>,
+}
+
+impl<'a> TreeLoader<'a> {
+    const fn new(settings: &'a LoadSettings, state: State, comparable_after: Zxid) -> Self {
+        Self {
+            settings,
+            state,
+            comparable_after,
+            expected: None,
+            mismatches: 0,
+            snapshot_ms: 0,
+            changes: Vec::new(),
+        }
+    }
+
+    fn matches(&self) -> bool {
+        self.expected
+            .is_none_or(|digest| digest == self.state.digest())
+    }
+}
+
+impl Loader for TreeLoader<'_> {
+    fn load_snapshot(&mut self, disk: &dyn Disk, file: &SnapshotFile) -> Result<Zxid, StoreError> {
+        let began = Instant::now();
+        let read = read_checked(disk, file, self.settings)?;
+        self.expected = read
+            .digest_matches()
+            .and(read.trailer.digest)
+            .map(|it| it.digest);
+        self.comparable_after = read.comparable_after();
+        self.state = read.state;
+        self.snapshot_ms = in_ms(began.elapsed());
+        Ok(self.comparable_after)
+    }
+
+    fn apply(&mut self, zxid: Zxid, payload: &[u8]) -> Result<(), String> {
         let (header, txn, digest) = txn::decode_record(payload).map_err(|e| e.to_string())?;
-        changes.clear();
-        state.apply(&header, txn, &mut changes);
-        if let Some(digest) = digest
-            && settings.rules.digest
-            && digest.version == DIGEST_VERSION
-            && zxid > comparable_after
-            && digest.tree_digest.cast_unsigned() != state.digest()
-        {
-            mismatches += 1;
-            if mismatches == 1 {
+        self.changes.clear();
+        self.state.apply(&header, txn, &mut self.changes);
+        let is_comparable = self.settings.rules.digest && zxid > self.comparable_after;
+        let digest = digest.filter(|digest| is_comparable && digest.version == DIGEST_VERSION);
+        self.expected = digest.map(|digest| digest.tree_digest.cast_unsigned());
+        if !self.matches() {
+            self.mismatches += 1;
+            if self.mismatches == 1 {
                 tracing::warn!(%zxid, "the log's digest doesn't match the data");
             }
         }
         Ok(())
-    };
-    let replayed = recovery::replay(disk, logs, from, settings.max_record, &mut apply)?;
-    let orphans = state.repair_after_load();
-    if !orphans.is_empty() {
-        tracing::warn!(
-            sessions = orphans.len(),
-            "removed the ephemeral nodes of unknown sessions"
-        );
     }
-    let ms = in_ms(began.elapsed());
-    tracing::debug!(records = replayed.records, ms, last = %replayed.last, "log replayed");
-    Ok(Loaded {
-        state,
-        snapshot: None,
-        replayed,
-        mismatches,
-        took_ms: (0, ms),
-    })
+
+    /// Only the last digest counts: a real difference lasts, and Apache's are wrong at times.
+    fn finish(&mut self) -> bool {
+        let matched = self.matches();
+        let orphans = self.state.repair_after_load();
+        if !orphans.is_empty() {
+            tracing::warn!(
+                sessions = orphans.len(),
+                "removed the ephemeral nodes of unknown sessions"
+            );
+        }
+        // The last start may have removed them before it wrote the later records.
+        matched || self.matches()
+    }
 }
 
 /// Writes the ensemble in force to /zookeeper/config, where clients read it, because a snapshot may

@@ -13,13 +13,14 @@ use roo_peer::secret::Trust;
 use roo_peer::{Joiners, Listen, Parameters, PeerEvents, PeerLinks};
 use roo_proto::ensemble::{Ensemble, Member, MemberRole, text_version};
 use roo_proto::ids::{ServerId, Time};
+use roo_proto::recovery::Cause;
+use roo_replica::peer_message::proposal_of;
 use roo_replica::{Config as ReplicaConfig, LocalSessions, Replica};
-use roo_state::state::State;
-use roo_store::data_dir::DataDir;
 use roo_store::disk::Disk;
 use roo_store::ensemble_file::{self, RememberedEnsembles};
-use roo_store::epoch_file;
 use roo_store::error::StoreError;
+use roo_store::recovery::Opened;
+use roo_store::store::Store;
 use roo_zab::Zab;
 use roo_zab::config::{Config as ZabConfig, Listed, Recovered};
 
@@ -41,7 +42,13 @@ use crate::shared::Shared;
 /// When the file cannot be read, or the configuration makes a member serve alone.
 // Compat: C-100
 pub fn recall(config: &mut ServerConfig, disk: &dyn Disk) -> Result<(), StoreError> {
-    let known = ensemble_file::load(disk, &config.data_dir)?;
+    let known = match ensemble_file::load(disk, &config.data_dir) {
+        // The store finds that, too, and the member learns the ensemble while it recovers.
+        Err(error) if error.is_damage() && config.ensemble.is_some() => {
+            RememberedEnsembles::default()
+        }
+        known => known?,
+    };
     let Some(member) = &mut config.ensemble else {
         return match known.in_force {
             Some(ensemble) if ensemble.voters().count() > 1 => Err(left_alone(config, &ensemble)),
@@ -215,26 +222,27 @@ pub fn reachable(listed: Option<&Ensemble>, ensemble: &Ensemble) -> Ensemble {
 }
 
 /// Creates the replica of a member, which then looks for a leader.
-///
-/// # Errors
-/// When the epoch files cannot be read, or contradict the history.
 pub fn replica(
     config: &ServerConfig,
     member: &EnsembleConfig,
     mut replica: ReplicaConfig,
-    disk: &dyn Disk,
-    dir: &DataDir,
-    state: &State,
+    opened: Opened,
     now: Time,
-) -> Result<Replica, StoreError> {
-    let epochs = epoch_file::load(disk, &dir.snapshots, state.last_zxid())?;
+) -> Replica {
+    let unapplied = opened.unapplied.into_iter();
     let recovered = Recovered {
-        accepted_epoch: epochs.accepted,
-        current_epoch: epochs.current,
-        last_zxid: state.last_zxid(),
+        accepted_epoch: opened.epochs.accepted,
+        current_epoch: opened.epochs.current,
+        applied: opened.applied,
+        unapplied: unapplied
+            .map(|(zxid, record)| proposal_of(zxid, record.into()))
+            .collect(),
+        commit_mark: opened.commit_mark,
         ensemble: Arc::new(member.ensemble.clone()),
         next_ensemble: member.next_ensemble.clone().map(Arc::new),
-        is_new: dir.has_initialize(disk)?,
+        recovering: opened.recovering,
+        is_forced: opened.is_forced,
+        witnessed: opened.witnessed,
         listed: member.listed.clone().map(|listed| Listed {
             ensemble: Arc::new(listed),
             has_served: member.has_served,
@@ -251,8 +259,15 @@ pub fn replica(
     // Java: `ReadOnlyZooKeeperServer` waits as long.
     let patience_ms = config.tick_time_ms.max(limits::READ_ONLY_AFTER_MS);
     replica.read_only_after_ms = member.read_only_mode.then_some(patience_ms);
-    let zab = Zab::new(zab_config(config, member), recovered, now);
-    Ok(Replica::member(replica, zab, now))
+    let mut zab = Zab::new(zab_config(config, member), recovered, now);
+    if tracing::enabled!(target: "roo_zab::trace", tracing::Level::TRACE) {
+        zab.enable_trace();
+    }
+    let mut replica = Replica::member(replica, zab, now);
+    if opened.doubts.iter().any(|it| it.0 == Cause::Mismatch) {
+        replica.suspect_tree();
+    }
+    replica
 }
 
 /// The ensemble in force when the server starts; empty for a standalone server.
@@ -418,21 +433,21 @@ pub struct DynamicFiles {
 
 impl DynamicFiles {
     /// Records a proposed ensemble, before its transaction can be durable.
-    pub fn remember(&self, ensemble: &Ensemble) {
+    pub fn remember(&self, store: &mut Store, ensemble: &Ensemble) {
         self.write(|files| files.persist_next(ensemble));
-        self.recollect(|known| known.proposed = Some(ensemble.clone()));
+        must(store.change_ensembles(|known| known.proposed = Some(ensemble.clone())));
     }
 
     /// Removes a proposed ensemble that will never be in force, before any later transaction can be
     /// durable.
-    pub fn forget(&self) {
+    pub fn forget(&self, store: &mut Store) {
         self.write(ConfigFiles::forget_next);
-        self.recollect(|known| known.proposed = None);
+        must(store.change_ensembles(|known| known.proposed = None));
     }
 
     /// Records the ensemble in force, before any later transaction can be durable, and accepts
     /// clients at the address in this server's line.
-    pub fn activate(&self, ensemble: &Ensemble) {
+    pub fn activate(&self, store: &mut Store, ensemble: &Ensemble) {
         let own = &self.configured;
         if own.is_guest && ensemble.is_voter(own.me) {
             fatal(&format!(
@@ -442,7 +457,7 @@ impl DynamicFiles {
             ));
         }
         self.write(|files| files.activate(ensemble, own.me));
-        self.recollect(|known| known.activate(ensemble));
+        must(store.change_ensembles(|known| known.activate(ensemble)));
         if !self.keeps_log && ensemble.is_voter(own.me) {
             fatal(
                 "this server votes in the ensemble from now on, and as an observer with \
@@ -460,13 +475,6 @@ impl DynamicFiles {
     pub fn admit(&self, ensemble: &Ensemble) {
         let known = reachable(self.configured.listed.as_ref(), ensemble);
         self.listener.follow(&known, self.configured.me);
-    }
-
-    /// Changes the file that remembers the ensembles, beside `myid`.
-    fn recollect(&self, change: impl FnOnce(&mut RememberedEnsembles)) {
-        let data_dir = self.shared.config.lock().data_dir.clone();
-        let disk = self.shared.disk.as_ref();
-        must(ensemble_file::change(disk, &data_dir, change));
     }
 
     fn write(&self, write: impl FnOnce(&ConfigFiles) -> Result<(), WriteError>) {

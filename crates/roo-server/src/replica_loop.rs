@@ -13,6 +13,7 @@ use roo_peer::Permit;
 use roo_proto::error_code::ErrorCode;
 use roo_proto::ids::Time;
 use roo_proto::op_code;
+use roo_replica::backlog::{Backlog, StorageQueue, brings_record};
 use roo_replica::effect::{ClientEffect, Deliveries, Effect};
 use roo_replica::event::Event;
 use roo_replica::event::ReadIndexRequest;
@@ -24,7 +25,6 @@ use roo_zab::effect::{CloseReason, FileEffect, HistoryJob, LinkEffect};
 use roo_zab::event::EpochKind;
 use roo_zab::message::{LinkId, Message, PeerState};
 
-use crate::backlog::{Backlog, brings_record};
 use crate::client::io_thread::Sockets;
 use crate::dispatcher::Dispatcher;
 use crate::group_commit::AdaptiveGroupCommit;
@@ -56,7 +56,7 @@ pub struct ReplicaLoop {
     pub sockets: Vec<Arc<Mutex<Sockets>>>,
     pub timers: RoleTimers,
     /// Holds back the leader while it sends records faster than the disk writes them.
-    pub backlog: Backlog,
+    pub backlog: Backlog<Permit>,
     pub group_commit: AdaptiveGroupCommit,
 }
 
@@ -71,6 +71,8 @@ pub struct RoleTimers {
     stale: Option<Time>,
     /// When the server last logged that a client has seen newer data than this server has.
     lost_data: Option<Time>,
+    /// When the server last logged that digests differ.
+    mismatch: Option<Time>,
     /// The last reason why this leader could not propose the listed ensemble.
     refused_lists: Option<ErrorCode>,
 }
@@ -100,6 +102,7 @@ impl ReplicaLoop {
             self.execute(&mut effects, &mut handover);
             self.measure_election();
             let rests = self.replica.can_commit() && self.commit(&mut effects, &mut handover);
+            self.report_mismatch();
             for input in handover.after_commit.drain(..) {
                 self.snapshot(input);
             }
@@ -117,7 +120,7 @@ impl ReplicaLoop {
             if self.handle(&mut batch, &mut effects) {
                 return;
             }
-            self.backlog.release(self.unwritten_bytes());
+            self.backlog.release(self.storage_queue());
             if queued > 0 {
                 let stats = &shared.stats;
                 stats.prep_queue_size.add(queued as u64);
@@ -279,20 +282,37 @@ impl ReplicaLoop {
         }
     }
 
+    /// Publishes whether digests differ, and repeats a warning while they do.
+    fn report_mismatch(&mut self) {
+        let (shared, has_mismatch) = (&self.shared, self.replica.has_digest_mismatch());
+        if shared.has_digest_mismatch.load(Ordering::Relaxed) != has_mismatch {
+            shared
+                .has_digest_mismatch
+                .store(has_mismatch, Ordering::Relaxed);
+        }
+        let lately = |said| shared.clock.now().millis_since(said) < limits::WARN_INTERVAL_MS;
+        if has_mismatch && !self.timers.mismatch.is_some_and(lately) {
+            self.timers.mismatch = Some(shared.clock.now());
+            tracing::warn!(
+                "digests differ: this server's data, or another's, is wrong. If a majority of the \
+                 servers agrees, the others repair themselves; if this warning repeats, see \
+                 `roo status`"
+            );
+        }
+    }
+
     /// Keeps the permit of a received record until the disk has caught up.
     fn hold_back(&mut self, permit: Permit) {
-        if self.backlog.keep(permit, self.unwritten_bytes()) {
+        if self.backlog.keep(permit, self.storage_queue()) {
             Counters::inc(&self.shared.stats.counters.storage_queue);
         }
     }
 
-    /// Bytes of records that aren't durable yet. While the log is being replaced, nothing can be
-    /// written, so this returns the maximum.
-    fn unwritten_bytes(&self) -> usize {
-        if self.replica.is_replacing() {
-            return usize::MAX;
+    fn storage_queue(&self) -> StorageQueue {
+        StorageQueue {
+            bytes: self.storage.unwritten_bytes.load(Ordering::SeqCst),
+            is_replacing: self.replica.is_replacing(),
         }
-        self.storage.unwritten_bytes.load(Ordering::SeqCst)
     }
 
     /// Reports to the replica which sessions have been active.
@@ -308,6 +328,9 @@ impl ReplicaLoop {
     }
 
     fn execute(&mut self, effects: &mut Vec<Effect>, handover: &mut Handover) {
+        for step in self.replica.take_steps() {
+            tracing::trace!(target: "roo_zab::trace", "step {step}");
+        }
         if effects.is_empty() {
             return;
         }
@@ -401,6 +424,15 @@ impl ReplicaLoop {
             tracing::warn!(
                 "{} sent more requests at once than the protocol allows, so its connection was \
                  closed: upgrade it to the version of its leader",
+                self.end_of(link)
+            );
+            return;
+        }
+        if why == CloseReason::LostCommits {
+            Counters::inc(&self.shared.stats.counters.lost_commits);
+            tracing::error!(
+                "{} lacks writes that this server knows were acknowledged: they were lost while \
+                 this server was away. It takes the leader's data, and keeps its own files aside",
                 self.end_of(link)
             );
             return;

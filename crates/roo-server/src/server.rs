@@ -1,8 +1,10 @@
 //! The composition root: opens the directory, loads the state, starts the threads, and runs the
 //! loop around the replica.
 
+mod data;
 mod logins;
 mod new_replica;
+pub mod recover;
 
 use std::hash::{BuildHasher, RandomState};
 use std::io;
@@ -16,17 +18,15 @@ use mio::{Poll, Waker};
 use parking_lot::Mutex;
 use roo_peer::PeerLinks;
 use roo_peer::secret::Trust;
-use roo_proto::acl::Id;
-use roo_proto::ids::Zxid;
 use roo_replica::Replica;
+use roo_replica::backlog::Backlog;
 use roo_replica::durable_log::DurableLog;
-use roo_state::state::Rules;
-use roo_store::data_dir::{self, DataDir, read_my_id};
+use roo_store::data_dir::{self, DataDir};
 use roo_store::disk::{Disk, DiskLock};
 use roo_store::error::StoreError;
-use roo_store::identity::{self, Identity};
+use roo_store::identity::Identity;
 use roo_store::retention::{self, Spared};
-use roo_store::trial_disk::TrialDisk;
+use roo_store::store::Store;
 use roo_zab::effect::HistoryJob;
 use tokio::sync::oneshot;
 
@@ -38,7 +38,6 @@ use crate::applied_state::AppliedState;
 use crate::audit::AuditLog;
 use crate::audit::line::Outcome;
 use crate::audit::writer::AuditThread;
-use crate::backlog::Backlog;
 use crate::backup::{BackupState, BackupThread};
 use crate::certificate_watch;
 use crate::client::io_handle::IoHandle;
@@ -47,7 +46,6 @@ use crate::client::listener::{ClientListener, ClientPorts};
 use crate::client::port::Port;
 use crate::client::registry::Clients;
 use crate::clock::Clock;
-use crate::config::auth::SASL;
 use crate::config::dynamic::ConfigFiles;
 use crate::config::{ServerConfig, keys};
 use crate::encryption_keys;
@@ -58,13 +56,12 @@ use crate::history_replacement::HistoryReplacement;
 use crate::history_thread::HistoryThread;
 use crate::inbox::Input;
 use crate::limits;
-use crate::loading::{self, LoadSettings, Loaded};
 use crate::member::{self, DynamicFiles, Peers};
 use crate::memory::Memory;
 use crate::metrics::registry::ServerStats;
 use crate::peer_inbox::SliceChannel;
-use crate::peer_secret;
 use crate::replica_loop::{ReplicaLoop, RoleTimers};
+use crate::scrub_thread::{ScrubState, ScrubThread};
 use crate::shared::{EnsembleView, Shared};
 use crate::snapshot_publisher::SnapshotPublisher;
 use crate::snapshot_thread::{Purge, SnapshotInput, SnapshotThread, remove_replaced};
@@ -72,6 +69,9 @@ pub use crate::start_error::StartError;
 use crate::storage_thread::{MemberFiles, Storage};
 use crate::thread::spawn;
 use crate::traces::Traces;
+pub(crate) use data::load_settings;
+pub use data::{CheckedData, check_data};
+use data::{Found, open_dir};
 use logins::logins;
 use new_replica::replica;
 
@@ -161,21 +161,34 @@ impl RunningServer {
         let Found {
             trust,
             identity,
+            store,
             loaded,
-        } = Found::read(&mut config, &disk, &dir, clock)?;
-        let (snapshot_due, fresh) = (loaded.replayed.records > 0, is_fresh(&loaded));
+        } = Found::read(&mut config, &disk, &dir, clock, true)?;
+        let (snapshot_due, fresh) = (
+            loaded.opened.replayed.records > 0,
+            loaded.opened.snapshot.is_none(),
+        );
+        let last = loaded.opened.replayed.last;
         let (polls, io) = io_parts(config.io_threads)?;
         let purge = Purge::of(&config);
         let has_room = has_room(disk.as_ref(), &dir, purge.as_ref(), &identity, clock)?;
-        let replica = replica(&config, &disk, &dir, &loaded.state, clock, has_room)?;
         let stats = ServerStats::default();
         loaded.account(&stats);
+        let replica = replica(
+            &config,
+            &disk,
+            &dir,
+            &loaded.state,
+            loaded.opened,
+            clock,
+            has_room,
+        )?;
         let nodes = loaded.state.tree.node_count();
         let (sasl, key_tab) = logins(&config)?;
-        let backup = BackupState::new(&config, loaded.state.last_zxid());
+        let backup = BackupState::new(&config, last);
         let traces = Traces::start(&config.traces, clock)?;
         let epoch = replica.zab().map_or(0, |zab| zab.status().epoch);
-        let log = DurableLog::new(loaded.state.last_zxid(), epoch);
+        let log = DurableLog::new(last, epoch);
         let config = Arc::new(config);
         let shared = Arc::new(Shared {
             config: Mutex::new(Arc::clone(&config)),
@@ -183,8 +196,17 @@ impl RunningServer {
             dir: Arc::new(dir),
             state: AppliedState::new(loaded.state),
             publisher: SnapshotPublisher::new(log),
+            health: Mutex::new(store.health().clone()),
+            scrub: ScrubState::default(),
+            has_digest_mismatch: false.into(),
             ensemble: EnsembleView {
-                history: HistoryIdentity::new(disk, &config, identity, nodes)?,
+                history: HistoryIdentity::new(
+                    disk,
+                    &config,
+                    identity,
+                    nodes,
+                    store.has_state_file(),
+                )?,
                 is_member: config.ensemble.is_some() && has_room,
                 role: Mutex::new((replica.role(), clock.now())),
                 current: Mutex::new(member::in_force(&config)),
@@ -209,7 +231,7 @@ impl RunningServer {
             trust,
             has_room,
         };
-        starter.start(ports, polls, replica, fresh, snapshot_due)
+        starter.start(ports, polls, replica, store, fresh, snapshot_due)
     }
 
     /// The address for clients.
@@ -294,6 +316,7 @@ impl RunningServer {
         if let Some(audit) = &self.audit {
             audit.log.server("serverStop", Outcome::Invoked);
         }
+        self.shared.scrub.stop();
         self.shared.inbox.push(Input::Stop);
         join(self.replica_thread);
         if let Some(links) = &self.links {
@@ -325,73 +348,6 @@ impl RunningServer {
     }
 }
 
-fn open_dir(config: &ServerConfig, disk: &dyn Disk) -> Result<DataDir, StoreError> {
-    let (data_dir, logs) = (&config.data_dir, &config.data_log_dir);
-    let member = config.ensemble.as_ref();
-    // An observer can't become the leader. A standalone server may start from a restored snapshot.
-    if member.is_some_and(|member| member.ensemble.is_voter(member.me)) {
-        identity::require_apaches_logs(disk, data_dir, logs)?;
-    }
-    DataDir::open(disk, data_dir, logs, config.datadir_autocreate)
-}
-
-/// What a server finds in its directories.
-struct Found {
-    trust: Option<Trust>,
-    identity: Identity,
-    loaded: Loaded,
-}
-
-impl Found {
-    /// Reads the files, and remembers the ensemble that they name.
-    fn read(
-        config: &mut ServerConfig,
-        disk: &Arc<dyn Disk>,
-        dir: &DataDir,
-        clock: Clock,
-    ) -> Result<Self, StartError> {
-        read_my_id(disk.as_ref(), &config.data_dir)?;
-        member::recall(config, disk.as_ref())?;
-        let trust = peer_secret::load(disk, config)?;
-        let identity = history_identity::check(disk.as_ref(), dir, clock, config)?;
-        let loaded = load(disk, dir, config)?;
-        let is_marked = || dir.has_initialize(disk.as_ref());
-        if is_fresh(&loaded) && !config.db_autocreate && !is_marked()? {
-            return Err(unexpectedly_empty(dir, config).into());
-        }
-        Ok(Self {
-            trust,
-            identity,
-            loaded,
-        })
-    }
-}
-
-/// The data that a server would start with.
-#[derive(Clone, Copy, Debug)]
-pub struct CheckedData {
-    pub nodes: usize,
-    pub sessions: usize,
-    /// The last change.
-    pub last: Zxid,
-}
-
-/// Reads the files as a start does. Changes nothing, so it can be used while the server runs.
-///
-/// # Errors
-/// When a file is inaccessible or damaged, or something is missing.
-pub fn check_data(mut config: ServerConfig) -> Result<CheckedData, StartError> {
-    let disk: Arc<dyn Disk> = Arc::new(TrialDisk::new(encryption_keys::disk(&config)?));
-    let dir = open_dir(&config, disk.as_ref())?;
-    dir.check_writable()?;
-    let Found { loaded, .. } = Found::read(&mut config, &disk, &dir, Clock::new())?;
-    Ok(CheckedData {
-        nodes: loaded.state.tree.node_count(),
-        sessions: loaded.state.sessions().len(),
-        last: loaded.state.last_zxid(),
-    })
-}
-
 /// Creates an event queue and a shared handle for each I/O thread. 0 means one thread per core.
 fn io_parts(io_threads: usize) -> io::Result<(Vec<Poll>, Vec<Arc<IoHandle>>)> {
     let io_threads = match io_threads {
@@ -411,56 +367,6 @@ fn io_parts(io_threads: usize) -> io::Result<(Vec<Poll>, Vec<Arc<IoHandle>>)> {
 fn join(thread: JoinHandle<()>) {
     if thread.join().is_err() {
         tracing::error!("a thread of the server panicked");
-    }
-}
-
-fn load(disk: &Arc<dyn Disk>, dir: &DataDir, config: &ServerConfig) -> Result<Loaded, StoreError> {
-    let mut loaded = loading::load(disk, dir, &load_settings(config))?;
-    if let Some(member) = &config.ensemble {
-        loading::show_ensemble(&mut loaded.state, &member.ensemble);
-    }
-    Ok(loaded)
-}
-
-fn is_fresh(loaded: &Loaded) -> bool {
-    loaded.snapshot.is_none() && loaded.replayed.records == 0
-}
-
-// Compat: C-19 Apache's server would start at zxid -1.
-fn unexpectedly_empty(dir: &DataDir, config: &ServerConfig) -> StoreError {
-    StoreError::Layout {
-        path: dir.snapshots.clone(),
-        what: "it has no database, and db.autocreate=false forbids creating one".into(),
-        // With `initialize`, an empty server votes, and could elect one that lacks writes.
-        advice: if config.ensemble.is_some() {
-            "is the disk mounted? If the data is lost, start once with db.autocreate=true, and the \
-             server copies everything from the others. Only if this ensemble has never held data, \
-             create a file named initialize in dataDir instead"
-        } else {
-            "restore the missing database; to create a new one, create a file named initialize in \
-             dataDir"
-        }
-        .into(),
-    }
-}
-
-pub(crate) fn load_settings(config: &ServerConfig) -> LoadSettings {
-    LoadSettings {
-        rules: Rules {
-            extended_types: config.extended_types_enabled,
-            emulate_353_ttl: config.emulate_353_ttl_nodes,
-            enforce_quota: config.enforce_quota,
-            digest: config.digest_enabled,
-            skip_acl: config.skip_acl,
-            any_sasl_user: config
-                .auth
-                .any_sasl_user
-                .as_ref()
-                .map(|id| Id::new(SASL, id)),
-        },
-        hash_seed: random(),
-        max_record: config.max_record_bytes(),
-        trust_empty: config.snapshot_trust_empty,
     }
 }
 
@@ -512,12 +418,13 @@ impl Starter {
         ports: ClientPorts,
         polls: Vec<Poll>,
         replica: Replica,
+        store: Store,
         fresh: bool,
         snapshot_due: bool,
     ) -> Result<RunningServer, StartError> {
         let (address, secure_address) = (ports.address(Port::Client), ports.address(Port::Secure));
         let member_files = self.member_files(address);
-        let storage = Arc::new(Storage::new(Arc::clone(&self.shared), member_files));
+        let storage = Arc::new(Storage::new(Arc::clone(&self.shared), store, member_files));
         let ensemble = self.config.ensemble.as_ref().filter(|_| self.has_room);
         let connect =
             |ensemble| member::connect(&self.config, ensemble, self.trust.clone(), &self.shared);
@@ -544,7 +451,7 @@ impl Starter {
         let replica_thread =
             self.spawn_replica(replica, &storage, &snapshots, sockets, peers, history)?;
         threads.push(spawn("snapshots", move || snapshot_thread.run())?);
-        // Only on a standalone server: a member may still have to truncate its latest transactions.
+        // Only on a standalone server: a member's state may have transactions that aren't committed.
         if snapshot_due && links.is_none() && self.has_room {
             // The channel is empty, since no other thread uses it yet.
             let _ = snapshots.try_send(SnapshotInput::Take);
@@ -557,6 +464,7 @@ impl Starter {
             })?);
         }
         let certificates = certificate_watch::start(&self.shared, &self.config, &mut threads)?;
+        self.spawn_scrub(&storage, &snapshots, &mut threads)?;
         let backup = self.backup_thread(&snapshots);
         let backup = backup.start(self.has_room, &mut threads)?;
         Ok(RunningServer {
@@ -663,6 +571,25 @@ impl Starter {
         }
     }
 
+    /// Starts the thread that checks the files, if this server writes any.
+    fn spawn_scrub(
+        &self,
+        storage: &Arc<Storage>,
+        snapshots: &SyncSender<SnapshotInput>,
+        threads: &mut Vec<JoinHandle<()>>,
+    ) -> io::Result<()> {
+        if self.has_room && member::keeps_log(&self.config) {
+            let thread = ScrubThread {
+                shared: Arc::clone(&self.shared),
+                storage: Arc::clone(storage),
+                snapshots: snapshots.clone(),
+                settings: self.config.scrub.clone(),
+            };
+            threads.push(spawn("scrub", move || thread.run())?);
+        }
+        Ok(())
+    }
+
     /// Starts the thread that reads the log for learners, if this server may have any.
     fn spawn_history(
         &self,
@@ -747,7 +674,7 @@ impl Starter {
             keeps_log: member::keeps_log(&self.config),
             sockets,
             timers: RoleTimers::default(),
-            backlog: Backlog::default(),
+            backlog: Backlog::new(limits::STORAGE_QUEUE_BYTES),
             group_commit: AdaptiveGroupCommit::default(),
         };
         spawn("replica", move || {

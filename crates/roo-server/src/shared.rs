@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
+use std::sync::atomic::AtomicBool;
 use std::sync::mpsc::Sender;
 
 use parking_lot::Mutex;
@@ -12,6 +13,7 @@ use roo_replica::Role;
 use roo_sasl::SaslServer;
 use roo_store::data_dir::DataDir;
 use roo_store::disk::Disk;
+use roo_store::health::Health;
 
 use crate::applied_state::AppliedState;
 use crate::audit::{Audit, AuditLog};
@@ -24,6 +26,7 @@ use crate::inbox::Inbox;
 use crate::memory::Memory;
 use crate::metrics::registry::ServerStats;
 use crate::peer_table::PeerTable;
+use crate::scrub_thread::ScrubState;
 use crate::snapshot_publisher::SnapshotPublisher;
 use crate::traces::Traces;
 
@@ -35,6 +38,12 @@ pub struct Shared {
     pub dir: Arc<DataDir>,
     pub state: AppliedState,
     pub publisher: SnapshotPublisher,
+    /// Whether this server is recovering, and the damage that it has found. The storage thread
+    /// keeps this up to date.
+    pub health: Mutex<Health>,
+    pub scrub: ScrubState,
+    /// See [`roo_replica::Replica::has_digest_mismatch`].
+    pub has_digest_mismatch: AtomicBool,
     pub ensemble: EnsembleView,
     pub clients: Clients,
     /// How clients log in; `None` without SASL.

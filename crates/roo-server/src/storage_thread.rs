@@ -11,17 +11,17 @@ use std::time::{Duration, Instant};
 use bytes::Bytes;
 use parking_lot::Mutex;
 use roo_proto::ids::{Time, Zxid};
+use roo_proto::recovery::{Cause, Recovering, Witnessed};
 use roo_replica::event::Event;
-use roo_store::epoch_file::{self, EpochFile};
+use roo_store::epoch_file::EpochFile;
 use roo_store::error::StoreError;
-use roo_store::log::record::encode_record;
-use roo_store::log::writer::{LogOptions, LogWriter};
+use roo_store::store::Store;
 use roo_zab::effect::FileEffect;
 use roo_zab::event::EpochKind;
 use roo_zab::message::LinkId;
 
 use crate::config::GroupCommit;
-use crate::fatal::fatal;
+use crate::fatal::{fatal, wrong_data};
 use crate::history_replacement::HistoryReplacement;
 use crate::inbox::Input;
 use crate::limits;
@@ -79,8 +79,8 @@ pub struct Storage {
 impl Storage {
     /// `member` has the other files of an ensemble member.
     #[must_use]
-    pub fn new(shared: Arc<Shared>, member: Option<MemberFiles>) -> Self {
-        let syncer = LogSyncer::new(shared, member);
+    pub fn new(shared: Arc<Shared>, store: Store, member: Option<MemberFiles>) -> Self {
+        let syncer = LogSyncer::new(shared, store, member);
         Self {
             queue: BatchQueue::default(),
             owed: AtomicUsize::new(0),
@@ -112,6 +112,18 @@ impl Storage {
     pub fn write_soon(&self, batch: &mut Vec<StorageInput>) {
         self.owed.fetch_add(batch.len(), Ordering::AcqRel);
         self.queue.push_all(batch);
+    }
+
+    /// Uses the store between two batches, when all its records are durable.
+    pub fn with_store<T>(&self, work: impl FnOnce(&mut Store) -> T) -> T {
+        // The replica's thread mustn't wait for the lock to write a batch itself.
+        self.owed.fetch_add(1, Ordering::AcqRel);
+        let mut syncer = self.syncer.lock();
+        let result = work(&mut syncer.store);
+        syncer.publish_health();
+        drop(syncer);
+        self.owed.fetch_sub(1, Ordering::AcqRel);
+        result
     }
 
     /// Stops the storage thread after it has synced all records.
@@ -163,7 +175,9 @@ impl Storage {
 /// Writes and syncs the log.
 struct LogSyncer {
     shared: Arc<Shared>,
-    writer: LogWriter,
+    store: Store,
+    /// The commit mark and what was witnessed, until the records before them are durable.
+    progress: Option<(Zxid, Witnessed)>,
     /// When to sync the log.
     group_commit: GroupCommit,
     /// A sync that takes longer causes a warning.
@@ -187,50 +201,80 @@ pub struct MemberFiles {
 
 impl MemberFiles {
     /// Changes the files. All earlier records are already durable.
-    fn change(&self, log: &mut LogWriter, effect: FileEffect) -> Result<(), StoreError> {
+    fn change(&self, store: &mut Store, effect: FileEffect) -> Result<(), StoreError> {
         match effect {
-            FileEffect::PersistEpoch { which, epoch } => self.persist_epoch(which, epoch)?,
-            FileEffect::Truncate { after } => {
-                let keeps_log = self.dynamic.keeps_log;
-                self.replacement.truncate(log, after, keeps_log)?;
-            }
-            FileEffect::PersistNextEnsemble { ensemble } => self.dynamic.remember(&ensemble),
-            FileEffect::ForgetNextEnsemble => self.dynamic.forget(),
-            FileEffect::Activate { ensemble } => self.dynamic.activate(&ensemble),
+            FileEffect::PersistEpoch { which, epoch } => self.persist_epoch(store, which, epoch)?,
+            FileEffect::BeginRecovery(recovering) => self.begin_recovery(store, recovering),
+            FileEffect::RecordProgress {
+                commit_mark,
+                witnessed,
+            } => store.record_progress(commit_mark, witnessed)?,
+            FileEffect::Truncate { after } => self.replacement.truncate(store, after)?,
+            FileEffect::PersistNextEnsemble { ensemble } => self.dynamic.remember(store, &ensemble),
+            FileEffect::ForgetNextEnsemble => self.dynamic.forget(store),
+            FileEffect::Activate { ensemble } => self.dynamic.activate(store, &ensemble),
         }
         Ok(())
     }
 
-    fn persist_epoch(&self, which: EpochKind, epoch: u32) -> Result<(), StoreError> {
+    fn persist_epoch(
+        &self,
+        store: &mut Store,
+        which: EpochKind,
+        epoch: u32,
+    ) -> Result<(), StoreError> {
         let shared = &self.replacement.shared;
-        let (disk, dir) = (shared.disk.as_ref(), &shared.dir);
+        let recovering = store.health().recovering;
         if which == EpochKind::Current {
             // A server that has a leader's epoch must also have the number of its history.
             shared.ensemble.history.save()?;
         }
-        epoch_file::store(disk, &dir.snapshots, file_of(which), epoch)?;
+        store.persist_epoch(file_of(which), epoch)?;
         if which == EpochKind::Current {
-            // From now on, the server has a history.
-            dir.remove_initialize(disk)?;
             shared.publisher.update(|log| log.on_current_epoch(epoch));
+            shared.health.lock().clone_from(store.health());
+            if let Some(Recovering { cause, .. }) = recovering.filter(|it| it.cause != Cause::Empty)
+            {
+                tracing::info!(cause = cause.name(), last = %store.last(), "this server has recovered, and counts towards quorums again");
+            }
         }
         let event = roo_zab::Event::EpochDurable { which, epoch };
         shared.inbox.push(Input::Event(Event::Zab(event)));
         Ok(())
     }
+
+    fn begin_recovery(&self, store: &mut Store, recovering: Recovering) {
+        let finding = if recovering.cause == Cause::Divergence {
+            "the data differs from that of most other servers, according to the digests".to_owned()
+        } else {
+            format!(
+                "the files have been rolled back: the log ends with {}, but another server knows that it had {}",
+                store.last(),
+                recovering.had.zxid
+            )
+        };
+        let now = self.replacement.shared.clock.wall();
+        if let Err(error) = store.begin_recovery(recovering, &finding, now) {
+            wrong_data(&error.to_string());
+        }
+        if store.health().recovering.map(|it| it.cause) == Some(Cause::Empty) {
+            tracing::info!(had = %recovering.had.zxid, "this server's data directory has been emptied");
+        } else {
+            tracing::error!(
+                cause = recovering.cause.name(),
+                "{finding}. This server is recovering: it gets the right data from the leader, and \
+                 doesn't count towards a quorum until then"
+            );
+        }
+    }
 }
 
 impl LogSyncer {
-    fn new(shared: Arc<Shared>, member: Option<MemberFiles>) -> Self {
+    fn new(shared: Arc<Shared>, store: Store, member: Option<MemberFiles>) -> Self {
         let config = Arc::clone(&shared.config.lock());
-        let options = LogOptions {
-            preallocate: config.pre_alloc_size,
-            size_limit: config.txn_log_size_limit,
-            force_sync: config.force_sync,
-            direct: config.direct_io,
-        };
         Self {
-            writer: LogWriter::new(Arc::clone(&shared.disk), shared.dir.logs.clone(), options),
+            store,
+            progress: None,
             group_commit: config.group_commit,
             warning_threshold: Duration::from_millis(config.fsync_warning_threshold_ms),
             member,
@@ -281,45 +325,70 @@ impl LogSyncer {
                     queue_times.add(now.millis_since(queued));
                     self.group.queued.push(queued);
                     self.group.add(zxid, &record);
+                    self.store.append(zxid, &record);
                     if self.group_commit.is_full(self.group.records) {
                         self.commit()?;
                     }
                 }
                 StorageInput::Roll => {
-                    self.group.write(&mut self.writer)?;
-                    self.writer.roll();
+                    self.write()?;
+                    self.store.roll()?;
                 }
                 StorageInput::Stop => stop = true,
-                StorageInput::File(effect) => {
-                    self.commit()?;
-                    match &self.member {
-                        Some(member) => member.change(&mut self.writer, effect)?,
-                        None => self.raise_epoch(&effect)?,
-                    }
-                }
-                StorageInput::Install { link, zxid, slices } => {
-                    self.commit()?;
-                    if let Some(MemberFiles { replacement, .. }) = &self.member {
-                        replacement.install(&mut self.writer, link, zxid, slices)?;
-                        self.note_durable(zxid);
-                    }
-                }
+                // This mustn't cost a sync of its own.
+                StorageInput::File(FileEffect::RecordProgress {
+                    commit_mark,
+                    witnessed,
+                }) => self.progress = Some((commit_mark, witnessed)),
+                StorageInput::File(effect) => self.change_files(effect)?,
+                StorageInput::Install { link, zxid, slices } => self.install(link, zxid, slices)?,
             }
         }
         self.commit()?;
+        if stop {
+            self.store.close()?;
+        }
         Ok(stop)
     }
 
-    /// Raises an epoch that a standalone server has from its time in an ensemble.
-    fn raise_epoch(&self, effect: &FileEffect) -> Result<(), StoreError> {
-        let (disk, dir) = (self.shared.disk.as_ref(), &self.shared.dir.snapshots);
-        if let FileEffect::PersistEpoch { which, epoch } = effect {
-            let file = file_of(*which);
-            if epoch_file::read(disk, dir, file)?.is_some_and(|older| older < *epoch) {
-                epoch_file::store(disk, dir, file, *epoch)?;
+    fn change_files(&mut self, effect: FileEffect) -> Result<(), StoreError> {
+        self.commit()?;
+        match (&self.member, effect) {
+            (Some(member), effect) => member.change(&mut self.store, effect)?,
+            (None, FileEffect::PersistEpoch { which, epoch }) => {
+                self.store.persist_epoch(file_of(which), epoch)?
             }
+            (None, _) => {}
         }
+        self.publish_health();
         Ok(())
+    }
+
+    fn install(
+        &mut self,
+        link: LinkId,
+        zxid: Zxid,
+        slices: Option<Receiver<SlicePart>>,
+    ) -> Result<(), StoreError> {
+        self.commit()?;
+        if let Some(MemberFiles { replacement, .. }) = &self.member {
+            replacement.install(&mut self.store, link, zxid, slices)?;
+            self.note_durable(zxid);
+        }
+        self.publish_health();
+        Ok(())
+    }
+
+    fn publish_health(&self) {
+        self.shared.health.lock().clone_from(self.store.health());
+    }
+
+    /// Writes the records of the group that aren't written yet.
+    fn write(&mut self) -> Result<(), StoreError> {
+        if self.group.last.is_some() {
+            self.group.began.get_or_insert_with(Instant::now);
+        }
+        self.store.write()
     }
 
     fn keeps_log(&self) -> bool {
@@ -329,8 +398,8 @@ impl LogSyncer {
 
     /// Syncs the group and reports that it's durable.
     fn commit(&mut self) -> Result<(), StoreError> {
+        self.write()?;
         let stats = &self.shared.stats;
-        self.group.write(&mut self.writer)?;
         // With direct I/O, the writes already wait for the disk, so the measured time includes
         // them.
         let began = self.group.began.take().unwrap_or_else(Instant::now);
@@ -339,15 +408,13 @@ impl LogSyncer {
         if let Some(upto) = self.group.last.take() {
             let written = Instant::now();
             stats.sync_process_time.add(in_ms(written - began));
-            let syncs_zeros = self.writer.syncs_zeros();
-            self.writer.sync()?;
+            let syncs_zeros = self.store.syncs_zeros();
+            self.store.sync()?;
             if !syncs_zeros {
                 self.is_quick = began.elapsed() <= limits::QUICK_SYNC;
             }
             self.account(began.elapsed(), records as u64);
-            if let Some(log) = self.writer.take_new_log() {
-                self.shared.ensemble.history.has_new_log(log);
-            }
+
             let now = self.shared.clock.now();
             let mut times = Runs::of(&stats.sync_queue_and_flush_time);
             for queued in self.group.queued.drain(..) {
@@ -367,7 +434,10 @@ impl LogSyncer {
                 .inbox
                 .push(Input::Event(Event::LogDurable { upto }));
         }
-        Ok(())
+        match self.progress.take() {
+            Some((commit_mark, witnessed)) => self.store.record_progress(commit_mark, witnessed),
+            None => Ok(()),
+        }
     }
 
     fn note_durable(&self, upto: Zxid) {
@@ -409,32 +479,16 @@ struct Group {
     record_bytes: usize,
     /// When the first of them was written.
     began: Option<Instant>,
-    /// The first record that hasn't been written yet.
-    first: Option<Zxid>,
+
     last: Option<Zxid>,
     /// When each record was queued.
     queued: Vec<Time>,
-    /// The records that haven't been written yet.
-    bytes: Vec<u8>,
 }
 
 impl Group {
-    fn add(&mut self, zxid: Zxid, record: &[u8]) {
-        self.first.get_or_insert(zxid);
+    const fn add(&mut self, zxid: Zxid, record: &[u8]) {
         self.last = Some(zxid);
         self.records += 1;
         self.record_bytes += record.len();
-        encode_record(&mut self.bytes, record);
-    }
-
-    fn write(&mut self, writer: &mut LogWriter) -> Result<(), StoreError> {
-        if let Some(first) = self.first.take() {
-            self.began.get_or_insert_with(Instant::now);
-            writer.append(first, &self.bytes)?;
-        }
-        self.bytes.clear();
-        // Don't keep the memory of a huge batch forever.
-        self.bytes.shrink_to(16 << 20);
-        Ok(())
     }
 }

@@ -8,11 +8,15 @@ use std::sync::Arc;
 
 use roo_proto::connect::session_password;
 use roo_proto::ids::SessionId;
+use roo_proto::ids::WallTime;
 use roo_server::loading::{LoadSettings, Loaded, load};
 use roo_state::state::{Rules, State};
 use roo_store::data_dir::DataDir;
 use roo_store::disk::{Disk, OsDisk};
 use roo_store::error::StoreError;
+use roo_store::identity::Evidence;
+use roo_store::log::writer::LogOptions;
+use roo_store::recovery;
 use serde_json::{Value, json};
 
 fn golden() -> PathBuf {
@@ -41,9 +45,18 @@ fn open(dir: &Path) -> Result<Loaded, StoreError> {
         },
         hash_seed: 1,
         max_record: 2 << 20,
-        trust_empty: false,
     };
-    load(&disk, &data_dir, &settings)
+    let store = recovery::Settings {
+        member: None,
+        log: LogOptions::default(),
+        max_payload: settings.max_record,
+        max_unapplied_bytes: 0,
+        trust_empty: false,
+        evidence: Evidence::default(),
+        now: WallTime(0),
+        date: String::new(),
+    };
+    load(&disk, &data_dir, &settings, &store).map(|(_, loaded)| loaded)
 }
 
 fn hex(bytes: &[u8]) -> String {
@@ -164,6 +177,7 @@ fn a_torn_tail_is_reported_with_its_size() {
     let copy = copy("torn-tail");
     let loaded = open(copy.path()).unwrap();
     let warnings: Vec<String> = loaded
+        .opened
         .replayed
         .warnings
         .iter()
@@ -181,10 +195,13 @@ fn a_torn_tail_is_cut_once_and_only_where_the_server_starts() {
     for name in ["torn-tail", "torn-in-padding"] {
         let copy = copy(name);
         let first = open(copy.path()).unwrap();
-        assert_eq!(first.replayed.warnings.len(), 1, "{name}");
+        assert_eq!(first.opened.replayed.warnings.len(), 1, "{name}");
         let second = open(copy.path()).unwrap();
-        assert_eq!(second.replayed.warnings, [], "{name}");
-        assert_eq!(second.replayed.last, first.replayed.last, "{name}");
+        assert_eq!(second.opened.replayed.warnings, [], "{name}");
+        assert_eq!(
+            second.opened.replayed.last, first.opened.replayed.last,
+            "{name}"
+        );
         assert_eq!(second.state.digest(), first.state.digest(), "{name}");
     }
     let copy = copy("torn-tail");

@@ -1,12 +1,12 @@
 //! Faults: what goes wrong, when, and how it's repaired.
 
 use std::io;
-use std::path::{Path, PathBuf};
 
 use roo_zab::Event;
+use roo_zab::message::PeerState;
 
-use crate::options::Groups;
-use crate::world::{Damage, SimEvent, World};
+use crate::invariants::is_quorum;
+use crate::world::{SimEvent, World};
 
 /// A fault or its repair. Servers are counted from 0.
 #[derive(Clone, Debug)]
@@ -29,10 +29,16 @@ pub enum Fault {
     Skew,
     /// A disk fails after a few more steps, which ends its process.
     DiskFailure,
-    /// A byte changes on the disk of a stopped process.
+    /// A disk does nothing for a while.
+    Stall,
+    /// A server's files are damaged silently.
     Rot,
-    /// The damaged file is restored from a backup.
-    Restore { server: usize },
+    /// A server's tree changes without a transaction.
+    WrongTree,
+    /// A server's files are copied, so that they can come back later.
+    Copy,
+    /// A process crashes, unless it has done so already.
+    End { server: usize, life: u64 },
     /// A server loses its disk, and comes back with an empty one.
     Wipe,
     /// A server writes a snapshot and purges old files.
@@ -55,12 +61,15 @@ impl World {
             Fault::Reset,
             Fault::Skew,
             Fault::DiskFailure,
+            Fault::Stall,
             Fault::Rot,
+            Fault::Copy,
             Fault::Snapshot,
             Fault::Reconfigure,
             Fault::Relist,
             Fault::Wipe,
             Fault::Transfer,
+            Fault::WrongTree,
         ] {
             self.schedule_next(fault);
         }
@@ -75,7 +84,10 @@ impl World {
             Fault::Reset => options.resets,
             Fault::Skew => options.skews,
             Fault::DiskFailure => options.disk_failures,
+            Fault::Stall => options.stalls,
             Fault::Rot => options.rot,
+            Fault::WrongTree => options.wrong_trees,
+            Fault::Copy if options.rot > 0 => 2_000,
             Fault::Snapshot => options.snapshots,
             Fault::Reconfigure => options.reconfigurations,
             // Apache's packets have no room for the list in a learner's configuration.
@@ -86,7 +98,8 @@ impl World {
             Fault::Start { .. }
             | Fault::Resume { .. }
             | Fault::Heal { .. }
-            | Fault::Restore { .. } => 0,
+            | Fault::Copy
+            | Fault::End { .. } => 0,
         }
     }
 
@@ -99,8 +112,7 @@ impl World {
     }
 
     pub(crate) fn on_fault(&mut self, fault: Fault) {
-        let is_repair = matches!(fault, Fault::Start { .. } | Fault::Restore { .. });
-        if !self.is_stormy && !is_repair {
+        if !self.is_stormy && !matches!(fault, Fault::Start { .. }) {
             return;
         }
         self.schedule_next(fault.clone());
@@ -122,16 +134,7 @@ impl World {
                     self.reset_link(link);
                 }
             }
-            Fault::Skew => {
-                let server = self.rng.index(self.servers.len());
-                let rate = self.rng.between(800, 1250);
-                let now = self.now;
-                self.servers[server].clock.set_rate(now, rate);
-                let day_ms = 86_400_000;
-                let ahead = self.rng.below(2 * day_ms).cast_signed() - day_ms.cast_signed();
-                self.servers[server].wall_ahead_ms = ahead;
-                self.rearm(server);
-            }
+            Fault::Skew => self.skew(),
             Fault::DiskFailure => {
                 let server = self.rng.index(self.servers.len());
                 let kind = self
@@ -142,9 +145,16 @@ impl World {
                 disk.fail_from(disk.steps() + step, kind);
             }
             Fault::Rot => self.rot(),
-            Fault::Restore { server } => {
-                self.restore(server);
-                self.start(server);
+            Fault::WrongTree => self.change_tree(),
+            Fault::Stall => {
+                let server = self.victim();
+                self.servers[server].stalled_until = self.now + self.rng.below(2_000_000);
+            }
+            Fault::Copy => self.copy_files(),
+            Fault::End { server, life } => {
+                if self.servers[server].life == life {
+                    self.crash(server);
+                }
             }
             Fault::Snapshot => self.take_snapshot(),
             Fault::Reconfigure => self.reconfigure(),
@@ -160,6 +170,17 @@ impl World {
         }
     }
 
+    fn skew(&mut self) {
+        let server = self.rng.index(self.servers.len());
+        let rate = self.rng.between(800, 1250);
+        let now = self.now;
+        self.servers[server].clock.set_rate(now, rate);
+        let day_ms = 86_400_000;
+        let ahead = self.rng.below(2 * day_ms).cast_signed() - day_ms.cast_signed();
+        self.servers[server].wall_ahead_ms = ahead;
+        self.rearm(server);
+    }
+
     fn begin_crash(&mut self) {
         if self.rng.chance(self.options.crash_all) {
             for server in 0..self.servers.len() {
@@ -172,11 +193,13 @@ impl World {
             self.crash(server);
         } else if self.servers[server].is_up() {
             self.servers[server].crash_in = Some(self.rng.below(10));
+        } else {
+            self.end_on_disk(server);
         }
     }
 
     /// Any server, but the leader more often, because it has the most to lose.
-    fn victim(&mut self) -> usize {
+    pub(crate) fn victim(&mut self) -> usize {
         match self.leader() {
             Some(leader) if self.rng.chance(300) => leader,
             _ => self.rng.index(self.servers.len()),
@@ -254,84 +277,68 @@ impl World {
         self.resume_links();
     }
 
-    /// Damages a disk. Only a minority of the voters may have damaged disks at a time: more could
-    /// lose everything.
-    fn rot(&mut self) {
-        let damaged = self.servers.iter().filter(|s| s.is_damaged).count();
-        let server = self.rng.index(self.servers.len());
-        let is_candidate = !self.servers[server].is_up() && !self.servers[server].is_damaged;
-        if !is_candidate || (damaged + 1) * 2 > self.options.voters {
-            return;
-        }
-        if self.options.groups != Groups::Off && !self.is_whole_without(server) {
-            return;
-        }
-        // The epoch files have no checksum: in Apache's format, damage to them can't be detected.
-        let files = self.servers[server].storage.disk.files();
-        let has_checksums = |path: &Path| {
-            let name = path.file_name().and_then(|name| name.to_str());
-            name.is_some_and(|name| name.starts_with("log.") || name.starts_with("snapshot."))
-        };
-        let files: Vec<_> = files
-            .into_iter()
-            .filter(|(path, content)| !content.is_empty() && has_checksums(path))
-            .collect();
-        if files.is_empty() {
-            return;
-        }
-        let (path, content) = &files[self.rng.index(files.len())];
-        let at = self.rng.index(content.len());
-        let mask = 1 << self.rng.below(8);
-        let mut content = content.clone();
-        content[at] ^= mask;
-        self.servers[server].storage.disk.flip(path, at, mask);
-        self.servers[server].is_damaged = true;
-        let path = path.clone();
-        let damage = Damage {
-            path,
-            at,
-            mask,
-            content,
-        };
-        self.damages.insert(server, damage);
-        let us = self.rng.below(self.options.down_max_ms * 3_000);
-        self.after(us, SimEvent::Fault(Fault::Restore { server }));
-    }
-
-    /// Restores a damaged file, unless it has changed since.
-    fn restore(&mut self, server: usize) {
-        if self.servers[server].is_up() {
-            return;
-        }
-        let Some(damage) = self.damages.get(&server) else {
-            return;
-        };
-        let disk = &self.servers[server].storage.disk;
-        let is_same = |(path, content): &(PathBuf, Vec<u8>)| {
-            *path == damage.path && *content == damage.content
-        };
-        if disk.files().iter().any(is_same) {
-            disk.flip(&damage.path, damage.at, damage.mask);
-            self.servers[server].is_damaged = false;
-            self.damages.remove(&server);
-        }
-    }
-
     fn take_snapshot(&mut self) {
         let server = self.rng.index(self.servers.len());
         self.snapshot(server);
     }
 
-    /// Ends the storm: repairs everything and starts every server.
+    /// After the storm, breaks servers until the next [`Self::calm`]: as many as leave a quorum of
+    /// intact ones, or fewer. Returns them.
+    pub fn break_minority(&mut self) -> Vec<usize> {
+        let mut broken = Vec::new();
+        for _ in 0..self.servers.len() {
+            let server = self.victim();
+            let remains = |id| {
+                let at = self.position(id);
+                at.filter(|at| *at != server && !broken.contains(at))
+                    .is_some_and(|at| self.is_intact(at) && self.servers[at].health.has_served)
+            };
+            if !broken.contains(&server)
+                && is_quorum(self.invariants.durability.in_force(), remains)
+            {
+                broken.push(server);
+                self.break_server(server);
+            }
+        }
+        broken
+    }
+
+    fn break_server(&mut self, server: usize) {
+        let process = &mut self.servers[server];
+        // A leader whose disk hangs doesn't step down yet.
+        let follows = process
+            .zab()
+            .is_some_and(|zab| zab.state() != PeerState::Leading);
+        match self.rng.below(4) {
+            0 if follows => process.stalled_until = u64::MAX,
+            1 if process.is_up() => process.paused = true,
+            2 => {
+                let others = (0..self.servers.len()).filter(|other| *other != server);
+                let ways = others.flat_map(|other| [(server, other), (other, server)]);
+                let ways: Vec<_> = ways.collect();
+                for (from, to) in &ways {
+                    self.network.block(*from, *to);
+                }
+                self.notice(&ways, false);
+            }
+            _ => {
+                process.back_at = u64::MAX;
+                self.crash(server);
+            }
+        }
+    }
+
+    /// Ends the storm: repairs everything except files, and starts every server.
     pub fn calm(&mut self) {
         self.is_stormy = false;
         self.network.unblock_all();
-        for server in 0..self.servers.len() {
-            self.restore(server);
-        }
         let now = self.now;
         for server in 0..self.servers.len() {
-            self.servers[server].crash_in = None;
+            let process = &mut self.servers[server];
+            (process.crash_in, process.stalled_until) = (None, 0);
+            if process.back_at == u64::MAX {
+                process.back_at = 0;
+            }
             self.servers[server].clock.set_rate(now, 1000);
             let disk = &self.servers[server].storage.disk;
             disk.fail_from(u64::MAX, io::ErrorKind::Other);

@@ -34,7 +34,7 @@ use roo_zab::{Proposal, Zab};
 use crate::options::Options;
 use crate::oracle::{Changed, TxnEffect};
 use crate::rebreak::BugLocation;
-use crate::storage::RecoveredHistory;
+use crate::storage::Loaded;
 
 /// Longest string or buffer in a request.
 const MAX_FIELD: usize = 1 << 16;
@@ -89,6 +89,10 @@ pub struct FullServer {
     needs_read_index: bool,
     read_indexes: ReadIndexRequests,
     bug: Option<BugLocation>,
+    /// Whether all trees must have the same digests.
+    checks_digests: bool,
+    /// Whether it has sent a learner a tree that clients had changed.
+    pub has_sent_snapshot: bool,
     effects: Vec<Effect>,
 }
 
@@ -105,7 +109,10 @@ fn snapshot_of(state: &mut State) -> Vec<u8> {
 }
 
 /// Rebuilds the state from a snapshot and the records after it; also returns what each record did.
-pub fn rebuild(found: &RecoveredHistory) -> Result<(State, Vec<(Zxid, TxnEffect)>), String> {
+pub fn rebuild(
+    found: &Loaded,
+    checks_digests: bool,
+) -> Result<(State, Vec<(Zxid, TxnEffect)>), String> {
     let mut source = &found.state[..];
     let mut state = snapshot::load(&mut source, Rules::default(), HASH_SEED)
         .map_err(|error| error.to_string())?;
@@ -117,7 +124,7 @@ pub fn rebuild(found: &RecoveredHistory) -> Result<(State, Vec<(Zxid, TxnEffect)
         changes.clear();
         let op = txn.op();
         let applied = state.apply(&header, txn, &mut changes);
-        if let Some(digest) = digest
+        if let Some(digest) = digest.filter(|_| checks_digests)
             && digest.tree_digest.cast_unsigned() != state.digest()
         {
             return Err(format!(
@@ -128,7 +135,7 @@ pub fn rebuild(found: &RecoveredHistory) -> Result<(State, Vec<(Zxid, TxnEffect)
         let mut effect = TxnEffect::new(&header, op, applied.error);
         changes.retain(is_of_clients);
         effect.changes = changes.iter().map(|c| changed(&state, c)).collect();
-        effect.digest = (!changes.is_empty()).then(|| state.digest());
+        effect.digest = (checks_digests && !changes.is_empty()).then(|| state.digest());
         effects.push((header.zxid, effect));
     }
     let orphans = state.repair_after_load();
@@ -188,6 +195,8 @@ impl FullServer {
             needs_read_index: false,
             read_indexes: ReadIndexRequests::new(0),
             bug: options.bug,
+            checks_digests: options.wrong_trees == 0,
+            has_sent_snapshot: false,
             effects: Vec::new(),
         }
     }
@@ -215,6 +224,9 @@ impl FullServer {
     ) {
         if self.bug == Some(BugLocation::Syncs) {
             events.sort_by_key(|event| !answers_sync(event));
+        }
+        if self.bug == Some(BugLocation::Verdicts) {
+            events.retain(|event| !is_verdict(event));
         }
         let mut effects = std::mem::take(&mut self.effects);
         for event in events {
@@ -244,6 +256,7 @@ impl FullServer {
                 acts,
                 changes: Vec::new(),
                 digest: None,
+                checks_digests: self.checks_digests,
                 begin,
             };
             self.replica
@@ -286,6 +299,7 @@ impl FullServer {
                 acts.push(Action::Zab(roo_zab::Effect::InstallSnapshot { link, zxid }));
             }
             Effect::SendSnapshot { link } => {
+                self.has_sent_snapshot |= !self.state.is_untouched();
                 acts.push(Action::Zab(roo_zab::Effect::SendSnapshot { link }));
             }
             Effect::ReadHistory(job) => acts.push(Action::Zab(roo_zab::Effect::ReadHistory(job))),
@@ -364,6 +378,16 @@ const fn answers_sync(event: &Event) -> bool {
     )
 }
 
+const fn is_verdict(event: &Event) -> bool {
+    matches!(
+        event,
+        Event::FromLeader {
+            message: ToLearner::DigestVerdict { .. },
+            ..
+        }
+    )
+}
+
 /// In half of the seeds, session passwords are derived from a secret.
 fn session_keys(seed: u64, me: i64, life: u64) -> SessionKeys {
     let mut bytes = [0; 32];
@@ -406,6 +430,7 @@ struct Sink<'a> {
     acts: &'a mut Vec<Action>,
     changes: Vec<Changed>,
     digest: Option<u64>,
+    checks_digests: bool,
     /// Where in `acts` the actions of the current transaction begin.
     begin: usize,
 }
@@ -414,7 +439,7 @@ impl Deliveries for Sink<'_> {
     fn changed(&mut self, state: &State, zxid: Zxid, change: &Change) {
         if is_of_clients(change) {
             self.changes.push(changed(state, change));
-            self.digest = Some(state.digest());
+            self.digest = self.checks_digests.then(|| state.digest());
         }
         for session in state.sessions_with_ephemerals() {
             if !state.sessions().contains_key(&session) {
@@ -521,8 +546,10 @@ impl Deliveries for Sink<'_> {
     }
 
     fn digest_mismatch(&mut self, zxid: Zxid, expected: u64, actual: u64) {
-        let what = format!("the digest at {zxid} is {actual:x}, {expected:x} was prepared");
-        self.acts.push(Action::Broken(what));
+        if self.checks_digests {
+            let what = format!("the digest at {zxid} is {actual:x}, {expected:x} was prepared");
+            self.acts.push(Action::Broken(what));
+        }
     }
 }
 

@@ -6,14 +6,15 @@
 //! seed; [`world`], the clock and the event queue; [`network`], links and election messages;
 //! [`apache_link`], links that carry Apache's packets;
 //! [`storage`], a server's disk and its storage thread; [`process`], one server; [`faults`], what
-//! goes wrong; [`fact`], what the checkers see; [`invariants`], the checkers; [`run`], a seed from
-//! its options to its verdict; [`exhaustive`], every order of a few events instead of random runs;
+//! goes wrong; [`damage`], disks that lie;
+//! [`fact`], what the checkers see; [`invariants`], the checkers; [`run`], a seed from
+//! its options to its verdict;
 //! [`users`], processes that run the real client; [`recipes`], what they do with it, and its
-//! checkers; [`rebreak`], known bugs that must be found.
+//! checkers; [`rebreak`], known bugs that must be found; [`traces`], runs for the specification.
 
 pub mod apache_link;
 pub mod clients;
-pub mod exhaustive;
+pub mod damage;
 pub mod fact;
 pub mod faults;
 pub mod full_server;
@@ -28,5 +29,7 @@ pub mod rng;
 pub mod run;
 pub mod sessions;
 pub mod storage;
+pub mod traces;
 pub mod users;
 pub mod world;
+mod wrong_tree;

@@ -2,13 +2,14 @@
 #![allow(clippy::print_stdout)]
 
 use std::collections::BTreeMap;
+use std::ops::Range;
+use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Mutex, PoisonError};
-use std::time::{Duration, Instant};
+use std::time::Instant;
 
 use clap::Parser;
-use roo_sim::exhaustive::{Budget, options, search};
 use roo_sim::options::Options;
 use roo_sim::recipes;
 use roo_sim::run::{Verdict, run};
@@ -47,6 +48,9 @@ struct Arguments {
     /// Make each known mistake of users in turn, and report the first seed that reveals it
     #[arg(long)]
     naive: bool,
+    /// Write the seeds' traces to this directory, for `cargo xtask spec --traces`
+    #[arg(long, value_name = "DIR")]
+    traces: Option<PathBuf>,
     /// Put each known bug back, find a seed that reveals it (the recorded one, or the first of
     /// --seeds), and update the table in docs/internals/simulation.md
     #[cfg(feature = "rebreak")]
@@ -56,17 +60,6 @@ struct Arguments {
     #[cfg(feature = "rebreak")]
     #[arg(long)]
     check: bool,
-    /// Try every run with at most this many disruptions, for each number up to --disruptions
-    #[arg(long)]
-    exhaustive: bool,
-    #[arg(long, default_value_t = 2)]
-    disruptions: u32,
-    #[arg(long, default_value_t = 3)]
-    crashes: u32,
-    #[arg(long, default_value_t = 3)]
-    partitions: u32,
-    #[arg(long, default_value_t = 0)]
-    delays: u32,
 }
 
 impl Arguments {
@@ -92,12 +85,12 @@ fn main() -> ExitCode {
     if arguments.naive {
         return naive(&arguments);
     }
-    if arguments.exhaustive {
-        return exhaustive(&arguments);
-    }
     let clock = std::time::UNIX_EPOCH.elapsed().map_or(1, |d| d.as_secs());
     let first = arguments.seed.unwrap_or(clock * 1_000_000);
     println!("seeds from {first}");
+    if let Some(dir) = &arguments.traces {
+        return traces(dir, first..first + arguments.seeds());
+    }
     let began = Instant::now();
     let next = AtomicU64::new(0);
     let seeds = AtomicU64::new(0);
@@ -135,9 +128,10 @@ fn main() -> ExitCode {
     let minutes = began.elapsed().as_secs_f64() / 60.0;
     let total = total.into_inner().unwrap_or_else(PoisonError::into_inner);
     println!(
-        "{seeds} seeds in {:.1} s, {:.0} a minute; {total:?}",
+        "{seeds} seeds in {:.1} s, {:.0} a minute, {:.0} events a second; {total:?}",
         minutes * 60.0,
-        seeds as f64 / minutes
+        seeds as f64 / minutes,
+        total.happenings as f64 / minutes / 60.0
     );
     let done = done.into_inner().unwrap_or_else(PoisonError::into_inner);
     if arguments.recipes {
@@ -148,6 +142,16 @@ fn main() -> ExitCode {
     } else {
         ExitCode::SUCCESS
     }
+}
+
+fn traces(dir: &Path, seeds: Range<u64>) -> ExitCode {
+    // A panic isn't a verdict here, so it must be shown.
+    drop(std::panic::take_hook());
+    if let Err(error) = roo_sim::traces::write(dir, seeds) {
+        eprintln!("cannot write traces to {}: {error}", dir.display());
+        return ExitCode::FAILURE;
+    }
+    ExitCode::SUCCESS
 }
 
 /// Finds the first seed, from 1, that reveals each deliberate mistake.
@@ -187,48 +191,6 @@ fn run_seed(
         println!("{options:#?}");
     }
     run(options, arguments.verbose)
-}
-
-fn exhaustive(arguments: &Arguments) -> ExitCode {
-    let began = Instant::now();
-    let limit = arguments.minutes;
-    let end = limit.map(|minutes| began + Duration::from_secs(60 * minutes));
-    for disruptions in 1..=arguments.disruptions {
-        let budget = Budget {
-            crashes: arguments.crashes,
-            partitions: arguments.partitions,
-            delays: arguments.delays,
-            disruptions,
-        };
-        let outcome = search(&options(), budget, end);
-        println!(
-            "at most {disruptions} disruptions: {} states, {} runs to the end, {} to a state seen \
-             before, {} steps, {}, {:.0} s",
-            outcome.states,
-            outcome.runs,
-            outcome.seen_before,
-            outcome.steps,
-            if outcome.is_complete {
-                "complete"
-            } else {
-                "NOT complete"
-            },
-            began.elapsed().as_secs_f64()
-        );
-        if let Some((violation, path)) = outcome.violation {
-            println!(
-                "{}: {}\n  {}",
-                violation.invariant,
-                violation.what,
-                path.join("\n  ")
-            );
-            return ExitCode::FAILURE;
-        }
-        if !outcome.is_complete {
-            break;
-        }
-    }
-    ExitCode::SUCCESS
 }
 
 /// Puts back each known bug, finds a seed that reveals it, and updates the table. With `--check`,

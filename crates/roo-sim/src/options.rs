@@ -5,6 +5,7 @@
 use roo_proto::ensemble::MemberRole;
 use roo_replica::LocalSessions;
 
+use crate::damage::Damage;
 use crate::rebreak::BugLocation;
 use crate::rng::Rng;
 
@@ -37,6 +38,8 @@ pub struct Options {
     pub crashes: u64,
     /// How many crashes stop all servers at once, per mille.
     pub crash_all: u64,
+    /// How many crashes only kill the process, so that the page cache survives, per mille.
+    pub kills: u64,
     pub down_max_ms: u64,
     pub pauses: u64,
     pub pause_max_ms: u64,
@@ -45,7 +48,18 @@ pub struct Options {
     pub sync_max_us: u64,
     pub sync_stall: u64,
     pub disk_failures: u64,
+    /// Disks that stop working for up to two seconds.
+    pub stalls: u64,
+    /// Silent damage to files; see [`crate::damage`].
     pub rot: u64,
+    /// Changes of a tree without a transaction. The digests of records may then differ.
+    pub wrong_trees: u64,
+    /// The only kind of silent damage; never drawn.
+    pub only_damage: Option<Damage>,
+    /// Whether the servers record their steps; see [`crate::traces`]. Never drawn.
+    pub is_traced: bool,
+    /// Whether a minority stays broken for a while after the storm.
+    pub has_lasting_faults: bool,
     /// Disks that are replaced by empty ones.
     pub wipes: u64,
     /// Transfers of the leadership that an operator requests.
@@ -53,11 +67,10 @@ pub struct Options {
     /// Whether every server is marked as new when it starts for the first time.
     pub are_marked_new: bool,
     pub snapshots: u64,
-    /// Whether epoch files are written concurrently with the log, not in one order with it.
-    pub epochs_apart: bool,
-    /// Whether snapshots are written concurrently with the log, as in the server. Only the seeds of
-    /// some known bugs were found without that.
-    pub snapshots_apart: bool,
+    /// How many bytes of records after the commit mark a start leaves unapplied.
+    pub max_unapplied_bytes: usize,
+    /// How many bytes of records may wait for a learner's disk before the leader has to wait.
+    pub backlog_bytes: usize,
     /// Whether snapshots are published without waiting for the log, as by version 0.2.0 and by
     /// Apache's server. The logs then get the gaps that their directories may have.
     pub early_snapshots: bool,
@@ -138,6 +151,8 @@ impl Options {
         options.draw_firewalls(&mut rng);
         // If such a snapshot is damaged, nothing has the records in the gap.
         options.early_snapshots = options.rot == 0 && rng.chance(150);
+        options.draw_storage(&mut rng);
+        options.draw_wrong_trees(&mut rng);
         options.be_reasonable();
         options
     }
@@ -179,6 +194,28 @@ impl Options {
         self.spare_role = Some(rng.pick(&roles));
     }
 
+    /// How processes end, and how slow disks get.
+    fn draw_storage(&mut self, rng: &mut Rng) {
+        self.kills = rng.pick(&[0, 500, 500, 900]);
+        self.stalls = rng.pick(&[0, 0, 0, 200]);
+        self.backlog_bytes = rng.pick(&[0, 500, usize::MAX, usize::MAX]);
+        self.has_lasting_faults = !self.is_changing() && self.firewalls == 0 && rng.chance(700);
+        if self.read_only_after_ms.is_some() {
+            self.max_unapplied_bytes = 0;
+        }
+    }
+
+    /// Whether trees change. No other fault may then take a server out of the majority, or keep it
+    /// from comparing digests.
+    fn draw_wrong_trees(&mut self, rng: &mut Rng) {
+        let is_whole = self.rot == 0 && self.wipes == 0;
+        let is_simple = !self.is_changing() && self.apache_links == 0 && self.firewalls == 0;
+        if self.clients > 0 && is_whole && is_simple {
+            self.wrong_trees = rng.pick(&[0, 300, 1_000]);
+            self.has_lasting_faults &= self.wrong_trees == 0;
+        }
+    }
+
     /// Whether servers lose their disks.
     fn draw_wipes(&mut self, rng: &mut Rng) {
         self.are_marked_new = rng.chance(500);
@@ -207,12 +244,16 @@ impl Options {
         self.reconfigurations > 0 || self.relistings > 0
     }
 
-    /// The same options without reconfigurations, lost disks, groups, local sessions, read-only
-    /// servers, batches, Apache's packets, firewalls, short epochs and early snapshots.
+    /// The same options without reconfigurations, lost or damaged disks, lasting faults, groups, local
+    /// sessions, read-only servers, batches, Apache's packets, firewalls, short epochs and early
+    /// snapshots.
     pub const fn plain(mut self) -> Self {
         self.reconfigurations = 0;
         self.relistings = 0;
         self.wipes = 0;
+        self.rot = 0;
+        self.wrong_trees = 0;
+        self.has_lasting_faults = false;
         self.transfers = 0;
         self.are_marked_new = true;
         self.spares = 0;
@@ -226,13 +267,6 @@ impl Options {
         self.last_counter = u32::MAX;
         self.early_snapshots = false;
         self
-    }
-
-    /// Whether epochs have their own storage lane. An ensemble that changes has files that must be
-    /// written in one order with the log, and with the epochs. So must the epochs themselves, if one
-    /// follows another without an election.
-    pub const fn are_epochs_apart(&self) -> bool {
-        self.epochs_apart && !self.is_changing() && self.last_counter == u32::MAX
     }
 
     /// The rate of partitions and the duration of the longest, in ms. Only a server that is cut off
@@ -291,6 +325,7 @@ impl Options {
             partition_max_ms: rng.pick(&[50, 300, 2_000]),
             crashes: rate(rng, &[200, 600, 2_000]),
             crash_all: rng.pick(&[0, 0, 100, 300]),
+            kills: 0,
             down_max_ms: rng.pick(&[10, 200, 2_000]),
             pauses: rate(rng, &[100, 500]),
             pause_max_ms: rng.pick(&[20, 300, 2_000]),
@@ -299,13 +334,18 @@ impl Options {
             sync_max_us: sync_min_us * rng.pick(&[1, 5, 20]) + rng.pick(&[0, 200, 5_000]),
             sync_stall: rng.pick(&[0, 0, 5, 20]),
             disk_failures: rate(rng, &[50, 200]),
-            rot: rate(rng, &[50]),
+            stalls: 0,
+            rot: rate(rng, &[300, 1_000, 3_000]),
+            wrong_trees: 0,
+            only_damage: None,
+            is_traced: false,
+            has_lasting_faults: false,
             wipes: 0,
             transfers: 0,
             are_marked_new: true,
             snapshots: rate(rng, &[300, 2_000]),
-            epochs_apart: rng.chance(300),
-            snapshots_apart: true,
+            max_unapplied_bytes: rng.pick(&[0, 100, usize::MAX, usize::MAX, usize::MAX]),
+            backlog_bytes: usize::MAX,
             early_snapshots: false,
             segment_bytes: rng.pick(&[0, 300, 2_000]),
             are_files_encrypted: false,

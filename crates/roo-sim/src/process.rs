@@ -7,7 +7,9 @@ use std::sync::Arc;
 
 use roo_proto::ensemble::Ensemble;
 use roo_proto::ids::{ServerId, Time, Zxid};
+use roo_replica::backlog::{Backlog, StorageQueue};
 use roo_replica::event::Event as ReplicaEvent;
+use roo_replica::peer_message::proposal_of;
 use roo_state::state::State;
 use roo_store::encryption::Keys;
 use roo_store::sim_disk::SimDisk;
@@ -16,11 +18,12 @@ use roo_zab::effect::Role;
 use roo_zab::message::LinkId;
 use roo_zab::{Effect, Event, Zab};
 
+use crate::damage::DiskHealth;
 use crate::fact::Entry;
-use crate::full_server::{self, Action, FullServer};
+use crate::full_server::{Action, FullServer};
 use crate::options::Options;
 use crate::rebreak::BugLocation;
-use crate::storage::{RecoveredHistory, Storage};
+use crate::storage::{Found, Storage};
 
 /// A clock that runs too fast or too slow: local time is a linear function of the world's time.
 #[derive(Clone, Copy, Debug)]
@@ -106,14 +109,18 @@ pub struct Process {
     pub subject: Option<Subject>,
     /// Whether the process is paused; whatever arrives then has to wait.
     pub paused: bool,
-    /// Whether the disk is damaged, so that the process may refuse to start.
-    pub is_damaged: bool,
-    /// Whether the operator has marked the server as new.
-    pub is_new: bool,
-    /// Whether the server has lost its disk and hasn't served since.
-    pub is_emptied: bool,
-    /// The process doesn't start before this moment, because its disk is being replaced.
+    /// What has happened to its files.
+    pub health: DiskHealth,
+    /// The disk finishes no job before this moment.
+    pub stalled_until: u64,
+    /// The process doesn't start before this moment.
     pub back_at: u64,
+    /// Holds permits while the disk is behind.
+    pub backlog: Backlog<Arc<()>>,
+    /// The link to the leader, and its receive budget: each clone is a permit that is in use.
+    pub budget: (LinkId, Arc<()>),
+    /// Whether packets wait for a permit.
+    pub is_throttled: bool,
     /// Events that arrived while the process was paused.
     pub inbox: VecDeque<Event>,
     /// Events that a full server handles together.
@@ -146,8 +153,8 @@ pub struct Process {
     pub receiving: BTreeMap<LinkId, Receiving>,
     /// Snapshots being sent.
     pub sending: BTreeMap<LinkId, Sending>,
-    /// The storage lane that writes epochs.
-    pub epoch_lane: usize,
+    /// The latest epoch that is durably accepted.
+    pub promised: u32,
     /// The version of the ensemble that is durably in force.
     pub safe_version: i64,
     /// What the checkers were last told about ensembles: the run of the process, the versions in
@@ -163,25 +170,17 @@ impl Process {
             life: 0,
             subject: None,
             paused: false,
-            is_damaged: false,
-            is_new: options.are_marked_new,
-            is_emptied: false,
+            health: DiskHealth::new(options.are_marked_new),
+            stalled_until: 0,
             back_at: 0,
+            backlog: Backlog::new(options.backlog_bytes),
+            budget: (LinkId(0), Arc::default()),
+            is_throttled: false,
             inbox: VecDeque::new(),
             batch: Vec::new(),
             clock,
             wall_ahead_ms: 0,
-            storage: Storage::new(
-                disk(options),
-                options.segment_bytes,
-                if options.clients > 0 {
-                    full_server::initial_state()
-                } else {
-                    Vec::new()
-                },
-                first,
-                options.is_changing(),
-            ),
+            storage: Storage::new(disk(options), id, options, first),
             next_accepted: 1,
             crash_in: None,
             role: Role::Looking,
@@ -194,7 +193,7 @@ impl Process {
             fuzzy: None,
             receiving: BTreeMap::new(),
             sending: BTreeMap::new(),
-            epoch_lane: usize::from(options.are_epochs_apart()),
+            promised: 0,
             safe_version: 0,
             told: None,
         }
@@ -210,6 +209,15 @@ impl Process {
         match self.subject.as_ref()? {
             Subject::Zab(zab) => Some(zab),
             Subject::FullServer(full_server) => full_server.replica.zab(),
+        }
+    }
+
+    /// See [`Zab::take_steps`].
+    pub fn take_steps(&mut self) -> Vec<roo_zab::trace::Step> {
+        match &mut self.subject {
+            Some(Subject::Zab(zab)) => zab.take_steps(),
+            Some(Subject::FullServer(full_server)) => full_server.replica.take_steps(),
+            None => Vec::new(),
         }
     }
 
@@ -236,36 +244,55 @@ impl Process {
         }
     }
 
+    /// What waits for the disk.
+    pub fn storage_queue(&self) -> StorageQueue {
+        StorageQueue {
+            bytes: self.storage.unwritten_bytes,
+            is_replacing: self.zab().is_some_and(Zab::is_replacing),
+        }
+    }
+
+    /// The ensemble with which the server starts.
+    pub fn ensemble_in(&self, found: &Found) -> Arc<Ensemble> {
+        let in_force = found.ensembles.in_force.clone();
+        in_force.map_or_else(|| Arc::clone(&self.storage.listed), Arc::new)
+    }
+
     /// Starts the process with what its disk holds.
     pub fn boot(
         &mut self,
-        found: &RecoveredHistory,
+        found: Found,
         options: &Options,
         now: Time,
         state: Option<State>,
         acts: &mut Vec<Action>,
     ) {
-        self.storage.publishes_early =
-            options.early_snapshots || options.bug == Some(BugLocation::Publication);
-        self.storage.trusts_log = options.bug == Some(BugLocation::Histories);
-        self.applied.clone_from(&found.entries);
-        self.log.clone_from(&found.entries);
-        self.durable.clone_from(&found.entries);
+        let ensemble = self.ensemble_in(&found);
+        self.log = found.history();
+        self.durable.clone_from(&self.log);
+        self.applied = found.loaded.entries;
         self.old_log = None;
-        self.state_zxid = found.last;
-        self.role = Role::Looking;
-        self.deadline = None;
+        let opened = found.opened;
+        self.state_zxid = opened.applied;
+        self.promised = opened.epochs.accepted;
+        self.safe_version = ensemble.version;
         let listed = (options.relistings > 0).then(|| Listed {
             ensemble: Arc::clone(&self.storage.listed),
-            has_served: found.has_served,
+            has_served: found.ensembles.in_force.is_some(),
         });
+        let unapplied = opened.unapplied.into_iter();
+        let unapplied = unapplied.map(|(zxid, record)| proposal_of(zxid, record.into()));
         let recovered = Recovered {
-            accepted_epoch: found.epochs.accepted,
-            current_epoch: found.epochs.current,
-            last_zxid: found.last,
-            ensemble: Arc::clone(&found.ensemble),
-            next_ensemble: found.next_ensemble.clone(),
-            is_new: self.is_new,
+            accepted_epoch: opened.epochs.accepted,
+            current_epoch: opened.epochs.current,
+            applied: opened.applied,
+            unapplied: unapplied.collect(),
+            commit_mark: opened.commit_mark,
+            ensemble,
+            next_ensemble: found.ensembles.proposed.map(Arc::new),
+            recovering: opened.recovering,
+            is_forced: opened.is_forced,
+            witnessed: opened.witnessed,
             listed,
         };
         let recovered = if options.bug == Some(BugLocation::Ensembles) {
@@ -279,6 +306,9 @@ impl Process {
             recovered
         };
         let mut zab = Zab::new(config(self.id, options), recovered, now);
+        if options.is_traced {
+            zab.enable_trace();
+        }
         #[cfg(feature = "rebreak")]
         if let Some(BugLocation::Zab(bug)) = options.bug {
             zab.set_rebreak(roo_zab::rebreak::Rebreak::with(bug));
@@ -295,20 +325,6 @@ impl Process {
         self.subject = Some(Subject::FullServer(Box::new(full_server)));
     }
 
-    /// Replaces the disk with an empty one; the process must be down.
-    pub fn wipe(&mut self, back_at: u64) {
-        self.storage.wipe();
-        self.log.clear();
-        self.durable.clear();
-        self.applied.clear();
-        self.old_log = None;
-        self.safe_version = 0;
-        self.is_damaged = false;
-        self.is_new = false;
-        self.is_emptied = true;
-        self.back_at = back_at;
-    }
-
     /// Ends the process; its disk stays as it is.
     pub fn stop(&mut self) {
         self.subject = None;
@@ -323,6 +339,8 @@ impl Process {
         self.receiving.clear();
         self.sending.clear();
         self.storage.stop();
+        self.backlog.release(self.storage_queue());
+        self.is_throttled = false;
     }
 }
 

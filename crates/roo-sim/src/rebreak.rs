@@ -4,13 +4,14 @@
 
 pub mod table;
 
+use roo_store::rebreak::Bug as StoreBug;
 use roo_zab::rebreak::Bug;
 
 #[cfg(feature = "rebreak")]
 use roo_proto::ensemble::MemberRole;
 
 #[cfg(feature = "rebreak")]
-use crate::{invariants::Violation, options::Options, run::run};
+use crate::{damage::Damage, invariants::Violation, options::Options, run::run};
 
 /// Where a bug is put back.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -24,13 +25,15 @@ pub enum BugLocation {
     Answers,
     /// In the order in which a learner handles messages: answers to `sync` come first.
     Syncs,
+    /// In what a learner does with the verdict on its digest: nothing.
+    Verdicts,
     /// In how a server remembers its ensemble: at each start, it counts votes by its configuration.
     Ensembles,
     /// In how messages become Apache's packets: an ACK covers all proposals that have arrived,
     /// durable or not.
     Translation,
-    /// In what a server does if it can't truncate its log: it exits.
-    Truncations,
+    /// In roo-store.
+    Store(StoreBug),
     /// In when snapshots are published: without waiting for the log.
     Publication,
     /// In how the log is read for a learner: whatever it has counts as complete.
@@ -135,34 +138,9 @@ pub const BUGS: &[KnownBug] = &[
         place: BugLocation::Zab(Bug::HastyBlank),
     },
     KnownBug {
-        name: "unknown first ensemble",
-        what: "a server that joins has data before it knows the ensemble, and later serves it alone",
-        place: BugLocation::Zab(Bug::UnknownFirstEnsemble),
-    },
-    KnownBug {
         name: "forgotten firewalls",
         what: "two servers that can't be reached are elected in turns",
         place: BugLocation::Zab(Bug::ForgottenFirewall),
-    },
-    KnownBug {
-        name: "deep truncation",
-        what: "at TRUNC, a learner must go back before its only snapshot, and exits",
-        place: BugLocation::Truncations,
-    },
-    KnownBug {
-        name: "stranded epoch",
-        what: "a first start never ends, because its only server with an epoch is now an observer",
-        place: BugLocation::Zab(Bug::StrandedEpoch),
-    },
-    KnownBug {
-        name: "hasty rounds",
-        what: "a server with another list wins and gives up in every round, so no election ends",
-        place: BugLocation::Zab(Bug::HastyRounds),
-    },
-    KnownBug {
-        name: "hasty transfers",
-        what: "a server that isn't a voter yet is made leader, fails, and is ahead of every candidate",
-        place: BugLocation::Zab(Bug::HastyTransfer),
     },
     KnownBug {
         name: "hasty epochs",
@@ -170,19 +148,14 @@ pub const BUGS: &[KnownBug] = &[
         place: BugLocation::Zab(Bug::HastyEpoch),
     },
     KnownBug {
-        name: "change between epochs",
-        what: "a change of the ensemble and the next epoch wait for each other",
-        place: BugLocation::Zab(Bug::ChangeBetweenEpochs),
-    },
-    KnownBug {
-        name: "rumoured ensembles",
-        what: "a server leads in an ensemble that it only knows from votes",
-        place: BugLocation::Zab(Bug::RumouredEnsemble),
-    },
-    KnownBug {
         name: "hasty syncs",
         what: "a sync is answered before the commits that arrive with the answer are applied",
         place: BugLocation::Syncs,
+    },
+    KnownBug {
+        name: "ignored mismatch",
+        what: "a learner whose digest differs from a quorum's keeps its tree",
+        place: BugLocation::Verdicts,
     },
     KnownBug {
         name: "late reads",
@@ -203,6 +176,51 @@ pub const BUGS: &[KnownBug] = &[
         name: "early snapshots",
         what: "a snapshot is published before the log is durable up to it",
         place: BugLocation::Publication,
+    },
+    KnownBug {
+        name: "ignored witness",
+        what: "a server whose disk was rolled back ignores what the others have witnessed",
+        place: BugLocation::Zab(Bug::IgnoredWitness),
+    },
+    KnownBug {
+        name: "refused snapshot",
+        what: "a learner that can't truncate refuses an old snapshot, and asks again for ever",
+        place: BugLocation::Zab(Bug::RefusedSnapshot),
+    },
+    KnownBug {
+        name: "unchained epochs",
+        what: "the first record of an epoch may follow any other, so a lost log isn't noticed",
+        place: BugLocation::Store(StoreBug::UnchainedEpochs),
+    },
+    KnownBug {
+        name: "unverified epochs",
+        what: "the same if `roo.state` is lost, too",
+        place: BugLocation::Store(StoreBug::UnverifiedEpochs),
+    },
+    KnownBug {
+        name: "no durable mark",
+        what: "a log that has lost its end looks complete",
+        place: BugLocation::Store(StoreBug::NoDurableMark),
+    },
+    KnownBug {
+        name: "trusted copy",
+        what: "an old copy of a directory counts like the original",
+        place: BugLocation::Store(StoreBug::TrustedCopy),
+    },
+    KnownBug {
+        name: "refused reordering",
+        what: "a write of which only a later sector has survived a power failure counts as damage",
+        place: BugLocation::Store(StoreBug::RefusedReordering),
+    },
+    KnownBug {
+        name: "revived changes",
+        what: "truncated records come back with an old copy of their file",
+        place: BugLocation::Store(StoreBug::RevivedChanges),
+    },
+    KnownBug {
+        name: "unsynced ensemble",
+        what: "after a kill, a start relies on a `roo.ensemble` that a power failure can still undo",
+        place: BugLocation::Store(StoreBug::UnsyncedEnsemble),
     },
 ];
 
@@ -228,7 +246,7 @@ fn violation(place: BugLocation, seed: u64) -> Option<Violation> {
 
 /// The options of a seed, with what the bug needs.
 #[cfg(feature = "rebreak")]
-fn options(place: BugLocation, seed: u64) -> Options {
+pub(crate) fn options(place: BugLocation, seed: u64) -> Options {
     let plain = Options::draw(seed).plain();
     let without_clients = Options {
         clients: 0,
@@ -253,18 +271,6 @@ fn options(place: BugLocation, seed: u64) -> Options {
             leaders_trust_blanks: true,
             ..without_clients
         },
-        // Too rare for any options but those of the seed that found it.
-        BugLocation::Zab(
-            Bug::UnknownFirstEnsemble
-            | Bug::StrandedEpoch
-            | Bug::HastyRounds
-            | Bug::HastyTransfer
-            | Bug::ChangeBetweenEpochs,
-        )
-        | BugLocation::Truncations => Options {
-            snapshots_apart: false,
-            ..Options::draw(seed)
-        },
         BugLocation::Publication => with_clients,
         BugLocation::Histories => Options {
             voters: 5,
@@ -283,25 +289,24 @@ fn options(place: BugLocation, seed: u64) -> Options {
             rot: 0,
             ..without_clients
         },
-        BugLocation::Zab(Bug::RumouredEnsemble) => Options {
-            reconfigurations: 3_000,
-            spares: 2,
-            wipes: 1_000,
-            crashes: 2_000,
-            ..without_clients
-        },
         BugLocation::Zab(Bug::HastyEpoch) => Options {
             last_counter: 16,
             partitions: 3_000,
             ..without_clients
         },
-        BugLocation::Zab(_) => without_clients,
+        BugLocation::Zab(_) | BugLocation::Store(_) => storage_options(place, without_clients),
         BugLocation::Snapshots => Options {
             snap_count: 10,
             ..with_clients
         },
         BugLocation::Answers => Options {
             quorum_reads: true,
+            clients: 5,
+            batch_us: 10_000,
+            ..with_clients
+        },
+        BugLocation::Verdicts => Options {
+            wrong_trees: 1_000,
             ..with_clients
         },
         BugLocation::Syncs => Options {
@@ -318,5 +323,98 @@ fn options(place: BugLocation, seed: u64) -> Options {
             apache_links: 1_000,
             ..without_clients
         },
+    }
+}
+
+/// The options for a bug that needs certain faults of disks, or a fault during a short write.
+#[cfg(feature = "rebreak")]
+fn storage_options(place: BugLocation, plain: Options) -> Options {
+    let restless = restless(plain.clone());
+    let damaged = |damage| Options {
+        rot: 3_000,
+        only_damage: Some(damage),
+        crashes: 2_000,
+        ..plain.clone()
+    };
+    match place {
+        BugLocation::Store(StoreBug::UnchainedEpochs | StoreBug::UnverifiedEpochs) => {
+            damaged(Damage::LostFile)
+        }
+        BugLocation::Store(StoreBug::NoDurableMark) => damaged(Damage::CutFile),
+        BugLocation::Store(StoreBug::TrustedCopy) => damaged(Damage::OldDirectory),
+        BugLocation::Store(StoreBug::RevivedChanges) => Options {
+            rot: 10_000,
+            only_damage: Some(Damage::OldFile),
+            partitions: 3_000,
+            kills: 1_000,
+            segment_bytes: 0,
+            ..restless
+        },
+        BugLocation::Store(StoreBug::UnsyncedEnsemble) => Options {
+            reconfigurations: 3_000,
+            disk_failures: 800,
+            crashes: 4_000,
+            kills: 500,
+            ..restless
+        },
+        BugLocation::Store(StoreBug::RefusedReordering) => Options {
+            burst: 30,
+            crashes: 3_000,
+            ..restless
+        },
+        BugLocation::Zab(Bug::IgnoredWitness) => damaged(Damage::Rollback),
+        BugLocation::Zab(Bug::Zk4643) => Options {
+            resets: 10_000,
+            crashes: 5_000,
+            crash_all: 300,
+            ..restless
+        },
+        BugLocation::Zab(Bug::Zk4712 | Bug::Zk5094) => Options {
+            resets: 10_000,
+            partitions: 3_000,
+            sync_stall: 200,
+            ..restless
+        },
+        BugLocation::Zab(Bug::RefusedSnapshot) => Options {
+            duration_ms: 1_500,
+            proposals: 30_000,
+            has_lasting_faults: true,
+            max_unapplied_bytes: 100,
+            crashes: 8_000,
+            crash_all: 300,
+            partitions: 3_000,
+            ..restless
+        },
+        _ => plain,
+    }
+}
+
+/// Three voters with short timeouts and slow disks, so that many elections fit into a run.
+#[cfg(feature = "rebreak")]
+const fn restless(plain: Options) -> Options {
+    Options {
+        voters: 3,
+        observers: 0,
+        duration_ms: 6_000,
+        proposals: 10_000,
+        burst: 3,
+        tick_ms: 24,
+        init_limit: 10,
+        sync_limit: 2,
+        finalize_wait_ms: 10,
+        min_notification_ms: 20,
+        max_notification_ms: 200,
+        connect_retry_ms: 10,
+        commit_log_count: 500,
+        force_snapshot_sync: false,
+        snapshots: 0,
+        delay_min_us: 200,
+        delay_max_us: 3_000,
+        sync_min_us: 1_000,
+        sync_max_us: 10_000,
+        down_max_ms: 200,
+        partition_max_ms: 300,
+        kills: 0,
+        ..plain
     }
 }

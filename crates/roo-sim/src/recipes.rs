@@ -36,6 +36,9 @@ pub struct Outcome {
 pub fn options(seed: u64) -> Options {
     let mut options = Options::draw(seed);
     options.clients = 1;
+    options.wrong_trees = 0;
+    // Users write so much that the packets which back-pressure holds back take long to simulate.
+    options.backlog_bytes = usize::MAX;
     options.duration_ms = options.duration_ms.min(6_000);
     options
 }
@@ -109,7 +112,7 @@ fn run_world(seed: u64, plan: Plan, is_verbose: bool) -> World {
 
 fn storm_and_calm(world: &mut World, shared: &Shared) {
     world.run_until(world.options.duration_ms * 1000);
-    if world.violation.is_some() {
+    if world.has_ended() {
         return;
     }
     world.calm();
@@ -117,7 +120,7 @@ fn storm_and_calm(world: &mut World, shared: &Shared) {
     // Sessions of dead users must expire, and every user must get its turn in each line.
     let bound_ms = crate::run::patience_ms(&world.options) * 4 + world.options.tick_ms * 15 * 8;
     let end = world.now + bound_ms * 1000;
-    while world.violation.is_none() && !world.are_users_finished() {
+    while !world.has_ended() && !world.are_users_finished() {
         let next = world.now + 20_000;
         world.run_until(next);
         if world.now > end && world.violation.is_none() {

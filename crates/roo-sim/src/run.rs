@@ -1,9 +1,10 @@
 //! Runs a seed: first a storm of faults, then calm. No invariant may ever break during the storm;
-//! in the calm, every server must serve within a bounded time, and all of them the same data.
+//! in the calm, every server must serve within a bounded time, and all of them the same data. In
+//! some seeds, the others must do that first while a minority stays broken.
 
 use std::panic::{AssertUnwindSafe, catch_unwind};
 
-use crate::invariants::Violation;
+use crate::invariants::{Violation, is_quorum};
 use crate::options::Options;
 use crate::process::Process;
 use crate::world::{Counts, World};
@@ -56,18 +57,23 @@ pub(crate) fn judge(seed: u64, play: impl FnOnce() -> World) -> Verdict {
     })
 }
 
-fn storm_and_calm(world: &mut World) {
+pub(crate) fn storm_and_calm(world: &mut World) {
     world.run_until(world.options.duration_ms * 1000);
-    if world.violation.is_some() {
+    if world.options.has_lasting_faults && !world.has_ended() {
+        world.calm();
+        serve_without_minority(world);
+    }
+    if world.has_ended() {
         return;
     }
     world.calm();
+    world.await_right_trees();
     let bound_ms = patience_ms(&world.options);
     let began = world.now;
     let end = began + bound_ms * 1000;
     let mut asked = None;
     let before: Vec<u64> = world.clients.iter().map(|client| client.done).collect();
-    while world.violation.is_none() {
+    while !world.has_ended() {
         let next = world.now + 20_000;
         world.run_until(next);
         world.settle_lists();
@@ -81,9 +87,7 @@ fn storm_and_calm(world: &mut World) {
                     .and_then(|at| world.servers[at].applied.last().copied());
             }
         }
-        let has = |server: &&Process| {
-            !server.is_up() || asked.is_some_and(|entry| server.applied.contains(&entry))
-        };
+        let has = |server: &&Process| asked.is_some_and(|entry| server.applied.contains(&entry));
         if asked.is_some()
             && members(world).iter().all(has)
             && serves(world)
@@ -91,13 +95,72 @@ fn storm_and_calm(world: &mut World) {
         {
             return settle_sessions(world);
         }
-        if world.now > end && world.violation.is_none() {
-            world.violation = Some(Violation {
-                invariant: "liveness",
-                what: describe(world, bound_ms),
-            });
+        if world.now > end {
+            time_out(world, &[], bound_ms);
         }
     }
+}
+
+/// Breaks a minority. All other servers must serve, including those with damaged files.
+fn serve_without_minority(world: &mut World) {
+    let broken = world.break_minority();
+    if broken.is_empty() {
+        return;
+    }
+    world.counts.reach("lasting faults");
+    let others: Vec<usize> = (0..world.servers.len())
+        .filter(|server| !broken.contains(server))
+        .collect();
+    let bound_ms = patience_ms(&world.options);
+    let end = world.now + bound_ms * 1000;
+    // By then, servers that follow a broken leader have noticed.
+    let silence_us = (world.options.sync_limit + 2) * world.options.tick_ms * 1000;
+    world.run_until(world.now + silence_us);
+    let mut asked = None;
+    while !world.has_ended() {
+        world.run_until(world.now + 20_000);
+        let leader = world.leader().filter(|leader| others.contains(leader));
+        let epoch = leader.and_then(|leader| world.servers[leader].epoch());
+        let others = || others.iter().map(|server| &world.servers[*server]);
+        if let Some(leader) = leader.filter(|_| others().all(|it| it.epoch() == epoch)) {
+            // Clients may all be waiting at the broken servers.
+            let has = |it: &Process| asked.is_some_and(|entry| it.applied.contains(&entry));
+            if !world.clients.is_empty() || others().all(has) {
+                return;
+            }
+            asked = asked.or_else(|| world.propose(leader));
+        } else {
+            asked = None;
+        }
+        if world.now > end {
+            time_out(world, &broken, bound_ms);
+        }
+    }
+}
+
+/// Ends a run whose servers don't serve. That is a violation, unless faults have left no quorum of
+/// servers that trust their files: the ensemble may then wait for an operator.
+fn time_out(world: &mut World, broken: &[usize], bound_ms: u64) {
+    if waits_for_operator(world, broken) {
+        world.counts.reach("waits for an operator");
+        world.is_beyond_model = true;
+    }
+    let what = format!("{}; broken: {broken:?}", describe(world, bound_ms));
+    world.break_rule("liveness", what);
+}
+
+fn waits_for_operator(world: &World, broken: &[usize]) -> bool {
+    let trusts = |id| {
+        let at = world.position(id).filter(|at| !broken.contains(at));
+        at.is_some_and(|at| world.servers[at].health.recovering.is_none())
+    };
+    let has_faults = !broken.is_empty() || world.servers.iter().any(|it| it.health.is_damaged);
+    let in_force = world.invariants.durability.in_force();
+    let known = world.servers.iter().filter_map(Process::zab);
+    let mut proposed = known
+        .map(|zab| zab.last_seen_ensemble())
+        .filter(|it| it.version > in_force.version);
+    has_faults && (!is_quorum(in_force, trusts) || proposed.any(|it| !is_quorum(it, trusts)))
 }
 
 /// Checks that sessions really end if clients were told so. At worst they still have to time out.
@@ -110,7 +173,10 @@ fn settle_sessions(world: &mut World) {
     };
     // Every election restarts the timeouts, and short epochs can end before all sessions have.
     let mut ended = None;
-    while wrong(world).is_some() && ended < Some(world.oracle.ended_sessions()) {
+    while wrong(world).is_some()
+        && !world.has_ended()
+        && ended < Some(world.oracle.ended_sessions())
+    {
         ended = Some(world.oracle.ended_sessions());
         let end = world.now + 2 * world.timeout_ms() * 1000;
         world.run_until(end);
@@ -126,8 +192,9 @@ pub(crate) fn patience_ms(options: &Options) -> u64 {
     let election = options.max_notification_ms + options.finalize_wait_ms;
     let round = (options.init_limit + options.sync_limit) * options.tick_ms + election;
     let disk_and_net = options.delay_max_us + options.sync_max_us;
-    // The last disk may still have to be replaced.
-    let round = if options.wipes > 0 { 2 * round } else { round };
+    // A server may have to wait until its forgotten promises have expired.
+    let is_lossy = options.wipes > 0 || options.rot > 0;
+    let round = if is_lossy { 2 * round } else { round };
     6 * (1 + options.firewalls as u64) * round + disk_and_net / 5 + 2_000
 }
 
@@ -140,15 +207,13 @@ fn members(world: &World) -> Vec<&Process> {
     world.servers.iter().filter(is_member).collect()
 }
 
-/// Whether every member of the ensemble in force that can run serves in the leader's epoch.
+/// Whether every member of the ensemble in force serves in the leader's epoch.
 fn serves(world: &World) -> bool {
     let Some(leader) = world.leader() else {
         return false;
     };
     let epoch = world.servers[leader].epoch();
-    members(world)
-        .iter()
-        .all(|server| (!server.is_up() && server.is_damaged) || server.epoch() == epoch)
+    members(world).iter().all(|server| server.epoch() == epoch)
 }
 
 /// Whether every client has had another write answered since then.
@@ -164,10 +229,11 @@ fn describe(world: &World, bound_ms: u64) -> String {
     for server in &world.servers {
         let phase = server.zab().map(|zab| zab.status().phase);
         text.push_str(&format!(
-            " {}: {:?} {:?} applied {};",
+            " {}: {:?} {:?} {:?} applied {};",
             server.id.0,
             server.role,
             phase,
+            server.health.recovering,
             server.applied.len()
         ));
     }
@@ -237,6 +303,28 @@ mod tests {
             crashes += verdict.counts.crashes;
         }
         assert!(crashes > 5, "{crashes}");
+    }
+
+    #[test]
+    fn damaged_servers_repair_themselves_while_a_minority_stays_broken() {
+        let mut counts = Counts::default();
+        for seed in 1..=30 {
+            let mut options = Options::draw(seed).plain();
+            (options.duration_ms, options.clients) = (3_000, 0);
+            (options.rot, options.has_lasting_faults) = (3_000, true);
+            let verdict = run(options, false);
+            assert_eq!(verdict.violation, None, "seed {seed}");
+            counts.add(&verdict.counts);
+        }
+        for branch in [
+            "damage",
+            "copy",
+            "disk rolled back",
+            "repaired",
+            "lasting faults",
+        ] {
+            assert!(counts.reached.contains_key(branch), "{branch}: {counts:?}");
+        }
     }
 
     /// The leader is paused for longer than a session timeout, and no follower leaves it.

@@ -1,17 +1,16 @@
 //! One server's disk and its storage thread. The thread appends all waiting records in one write
-//! and syncs once; epoch files and truncations take their turn in between. Snapshots have a lane of
-//! their own, so they can overtake the log. roo-store writes the files; records and snapshots
+//! and syncs once; other changes take their turn in between. Snapshots have a lane of their own, so
+//! they can overtake the log. roo-store decides everything about the files; records and snapshots
 //! contain the simulator's entries.
 
 use std::collections::VecDeque;
 use std::hash::Hasher;
-use std::io;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::sync::Arc;
 
 use bytes::Bytes;
 use roo_proto::ensemble::Ensemble;
-use roo_proto::ids::Zxid;
+use roo_proto::ids::{ServerId, WallTime, Zxid};
 use roo_proto::jute;
 use roo_proto::txn::{self, Txn, TxnHeader};
 use roo_replica::durable_log::{DurableLog, Generation, Publication};
@@ -19,30 +18,35 @@ use roo_replica::peer_message::proposal_of;
 use roo_store::data_dir::DataDir;
 use roo_store::disk::Disk;
 use roo_store::ensemble_file::{self, RememberedEnsembles};
-use roo_store::epoch_file::{self, EpochFile, Epochs};
+use roo_store::epoch_file::EpochFile;
 use roo_store::error::StoreError;
-use roo_store::file_name::Compression;
+use roo_store::file_name::{Compression, SnapshotFile};
 use roo_store::history::HistoryReader;
-use roo_store::log::record::encode_record;
-use roo_store::log::writer::{LogOptions, LogWriter};
-use roo_store::recovery::Replayed;
-use roo_store::replaced_files::ReplacedFiles;
+use roo_store::identity::Evidence;
+use roo_store::log::writer::LogOptions;
+use roo_store::recovery::{self, Loader, Opened, Settings};
+use roo_store::replaced_files::{Reason, ReplacedFiles};
+use roo_store::retention;
 use roo_store::sim_disk::SimDisk;
 use roo_store::snapshot_file::{SnapshotReader, SnapshotWriter, Trailer};
-use roo_store::{history_replacement, recovery, retention};
+use roo_store::store::Store;
 use roo_zab::effect::{FileEffect, HistoryJob};
 use roo_zab::event::{EpochKind, History};
 use roo_zab::message::LinkId;
 use roo_zab::{Event, Proposal};
 
 use crate::fact::{Entry, FactHasher};
+use crate::full_server;
+use crate::options::Options;
+use crate::rebreak::BugLocation;
 
-const ROOT: &str = "/d";
+/// `dataDir`.
+pub const ROOT: &str = "/d";
 
-/// The number of lanes: one for the log, one for epochs if they are apart, and one for snapshots.
-pub const LANES: usize = 3;
+/// The number of lanes: one for the log, and one for snapshots.
+pub const LANES: usize = 2;
 /// The lane of snapshots.
-pub const SNAPSHOT_LANE: usize = 2;
+pub const SNAPSHOT_LANE: usize = 1;
 
 /// The longest record that can be read.
 const MAX_PAYLOAD: usize = 1 << 16;
@@ -147,25 +151,81 @@ pub fn entries_of(body: &[u8]) -> Vec<Entry> {
         .collect()
 }
 
-/// What a server recovers from its disk when it starts.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct RecoveredHistory {
-    /// The whole history.
+/// What roo-store has loaded: a snapshot, and the records that it has applied.
+#[derive(Clone, Debug, Default)]
+pub struct Loaded {
+    /// All transactions in the snapshot and the records.
     pub entries: Vec<Entry>,
-    /// The last zxid, which may be the beginning of an epoch without any entry.
-    pub last: Zxid,
-    /// The epoch files.
-    pub epochs: Epochs,
     /// The state in the snapshot, and its zxid.
     pub state: Vec<u8>,
     pub base: Zxid,
     /// The records after the snapshot.
     pub records: Vec<Vec<u8>>,
+}
+
+impl Loader for Loaded {
+    fn load_snapshot(&mut self, disk: &dyn Disk, file: &SnapshotFile) -> Result<Zxid, StoreError> {
+        let body = read_body(disk, file)?;
+        self.entries = entries_of(&body);
+        self.state = state_of(&body).to_vec();
+        self.base = file.zxid;
+        Ok(file.zxid)
+    }
+
+    fn apply(&mut self, _: Zxid, payload: &[u8]) -> Result<(), String> {
+        self.entries.push(entry_of(payload));
+        self.records.push(payload.to_vec());
+        Ok(())
+    }
+
+    fn finish(&mut self) -> bool {
+        true
+    }
+}
+
+fn read_body(disk: &dyn Disk, file: &SnapshotFile) -> Result<Vec<u8>, StoreError> {
+    let mut reader = SnapshotReader::open(disk, file)?;
+    let mut body = vec![0; 16];
+    reader.read_exact(&mut body)?;
+    // Each part ends with the number of items in the next one.
+    for (item_len, next_len) in [(16, 8), (1, 0)] {
+        let begin = body.len();
+        let count = usize::try_from(number(&body[begin - 8..])).unwrap_or(usize::MAX);
+        if count > 1 << 20 {
+            return Err(reader.corrupt("unreasonable length"));
+        }
+        body.resize(begin + count * item_len + next_len, 0);
+        reader.read_exact(&mut body[begin..])?;
+    }
+    reader.finish()?;
+    Ok(body)
+}
+
+fn finish_snapshot(writer: SnapshotWriter, zxid: Zxid) -> Result<SnapshotFile, StoreError> {
+    writer.finish(Trailer {
+        digest: None,
+        last_zxid: Some(zxid),
+    })
+}
+
+/// What a server finds on its disk when it starts.
+#[derive(Debug)]
+pub struct Found {
+    pub loaded: Loaded,
+    pub opened: Opened,
     /// The ensemble in force, and a proposed one.
-    pub ensemble: Arc<Ensemble>,
-    pub next_ensemble: Option<Arc<Ensemble>>,
-    /// Whether `ensemble` comes from a file, not from the server's configuration.
-    pub has_served: bool,
+    pub ensembles: RememberedEnsembles,
+}
+
+impl Found {
+    /// The whole history, applied or not.
+    pub fn history(&self) -> Vec<Entry> {
+        let unapplied = self.opened.unapplied.iter();
+        let applied = self.loaded.entries.iter().copied();
+        applied
+            .chain(unapplied.map(|(_, payload)| entry_of(payload)))
+            .collect()
+    }
 }
 
 /// A job for the storage thread; the jobs of a lane run in order.
@@ -173,7 +233,7 @@ pub struct RecoveredHistory {
 pub enum Job {
     /// Append a record.
     Append(Proposal),
-    /// Truncate the log, or write an epoch or an ensemble.
+    /// Truncate the log, or change a small file.
     File(FileEffect),
     /// Replace all data with a leader's snapshot.
     Install(LinkId, Zxid, Vec<u8>),
@@ -183,42 +243,58 @@ pub enum Job {
     Snapshot(Generation, Zxid, Vec<u8>),
 }
 
+impl Job {
+    /// Whether the job shares a sync with its neighbours.
+    const fn is_batched(&self) -> bool {
+        matches!(
+            self,
+            Self::Append(_) | Self::File(FileEffect::RecordProgress { .. })
+        )
+    }
+}
+
 /// The result of a job.
 #[derive(Clone, Debug)]
 pub enum Done {
     /// An event for the Zab core.
     Event(Event),
-    /// The history was truncated or replaced; the state must be reloaded from it.
-    Reloaded(Event, RecoveredHistory),
+    /// A leader's snapshot has replaced the history, and must replace the state.
+    Installed(LinkId, Loaded),
     /// The ensemble of this version is in force, and that is durable.
     Activated(i64),
     /// A snapshot with these entries has its final name.
     Published(Vec<Entry>),
 }
 
+/// The files of a running process.
+#[derive(Debug)]
+struct Files {
+    dir: DataDir,
+    store: Store,
+}
+
 pub struct Storage {
     /// The disk; it outlives the process.
     pub disk: SimDisk,
     shared: Arc<dyn Disk>,
-    dir: Option<DataDir>,
-    log: Option<LogWriter>,
-    options: LogOptions,
+    files: Option<Files>,
+    settings: Settings,
     /// The waiting jobs.
     pub lanes: [VecDeque<Job>; LANES],
     /// Decides when snapshots are published.
     pub durable_log: DurableLog,
     /// Whether snapshots don't wait for the log.
-    pub publishes_early: bool,
+    publishes_early: bool,
     /// The bug of ZOOKEEPER-2418: learners get whatever the log has.
-    pub trusts_log: bool,
+    trusts_log: bool,
     /// The state of a new server.
     initial: Vec<u8>,
     /// The ensemble that the server's configuration lists.
     pub listed: Arc<Ensemble>,
-    /// Whether the ensemble may change.
-    is_changing: bool,
     /// The jobs that each lane is working on.
     pub busy: [Vec<Job>; LANES],
+    /// The size of the records that aren't durable yet.
+    pub unwritten_bytes: usize,
 }
 
 impl std::fmt::Debug for Storage {
@@ -229,174 +305,111 @@ impl std::fmt::Debug for Storage {
 
 impl Storage {
     /// Uses an empty disk.
-    pub fn new(
-        disk: SimDisk,
-        segment_bytes: u64,
-        initial: Vec<u8>,
-        listed: Arc<Ensemble>,
-        is_changing: bool,
-    ) -> Self {
-        Self {
-            shared: Arc::new(disk.clone()),
-            disk,
-            dir: None,
-            log: None,
-            options: LogOptions {
+    pub fn new(disk: SimDisk, me: ServerId, options: &Options, listed: Arc<Ensemble>) -> Self {
+        if options.are_marked_new {
+            disk.replace(&Path::new(ROOT).join("initialize"), Some(&[]));
+        }
+        let settings = Settings {
+            member: Some(me),
+            log: LogOptions {
                 preallocate: 512,
-                size_limit: segment_bytes,
+                size_limit: options.segment_bytes,
                 force_sync: true,
                 direct: true,
             },
+            max_payload: MAX_PAYLOAD,
+            max_unapplied_bytes: options.max_unapplied_bytes,
+            trust_empty: false,
+            evidence: Evidence::default(),
+            now: WallTime(0),
+            date: "2026-01-01T000000Z".to_owned(),
+        };
+        let initial = (options.clients > 0).then(full_server::initial_state);
+        Self {
+            shared: Arc::new(disk.clone()),
+            disk,
+            files: None,
+            settings,
             lanes: Default::default(),
             durable_log: DurableLog::new(Zxid::ZERO, 0),
-            publishes_early: false,
-            trusts_log: false,
-            initial,
+            publishes_early: options.early_snapshots
+                || options.bug == Some(BugLocation::Publication),
+            trusts_log: options.bug == Some(BugLocation::Histories),
+            initial: initial.unwrap_or_default(),
             listed,
-            is_changing,
             busy: Default::default(),
+            unwritten_bytes: 0,
         }
+    }
+
+    /// Replaces the disk; the process must be down.
+    pub fn replace_disk(&mut self, disk: SimDisk) {
+        self.shared = Arc::new(disk.clone());
+        self.disk = disk;
+    }
+
+    /// What `roo.identity` would say about the disk.
+    pub const fn evidence(&mut self) -> &mut Evidence {
+        &mut self.settings.evidence
     }
 
     /// Replaces the disk with an empty one.
     pub fn wipe(&mut self) {
-        self.disk = SimDisk::new().with_keys(self.disk.keys().cloned());
-        self.shared = Arc::new(self.disk.clone());
+        self.replace_disk(SimDisk::new().with_keys(self.disk.keys().cloned()));
+        self.settings.evidence = Evidence::default();
     }
 
     /// Discards everything that ends with the process.
     pub fn stop(&mut self) {
-        self.dir = None;
-        self.log = None;
+        self.files = None;
         self.lanes = Default::default();
         self.busy = Default::default();
+        self.unwritten_bytes = 0;
     }
 
     /// Starts a process on this disk.
-    pub fn start(&mut self) -> Result<RecoveredHistory, StoreError> {
+    pub fn start(&mut self) -> Result<Found, StoreError> {
+        // A server stops for good if it finds damage too often within an hour.
+        self.settings.now.0 += 3_600_000;
         let root = Path::new(ROOT);
         let dir = DataDir::open(&self.disk, root, root, true)?;
-        let found = recovery::snapshots(&self.disk, &dir.snapshots)?;
-        let is_new = found.candidates.is_empty()
-            && recovery::first_record(&self.disk, &dir.logs, MAX_PAYLOAD)?.is_none();
-        self.log = Some(LogWriter::new(
-            Arc::clone(&self.shared),
-            dir.logs.clone(),
-            self.options,
-        ));
-        self.dir = Some(dir);
-        if is_new {
-            found.refuse_lost_end(Zxid::ZERO)?;
-            let body = snapshot_body(Zxid::ZERO, &[], &self.initial);
-            self.write_snapshot(Zxid::ZERO, &body)?;
+        let mut loaded = Loaded {
+            state: self.initial.clone(),
+            ..Loaded::default()
+        };
+        let (store, opened) = recovery::open(&self.shared, &dir, &self.settings, &mut loaded)?;
+        if store.has_state_file() {
+            let evidence = &mut self.settings.evidence;
+            (evidence.had_state, evidence.is_copy) = (true, false);
         }
-        let (found, snapshot, replayed) = self.load()?;
-        let logs = &self.opened()?.logs;
-        recovery::settle(&self.disk, logs, Some(&snapshot), &replayed)?;
-        self.durable_log = DurableLog::new(found.last, found.epochs.current);
-        Ok(found)
+        self.files = Some(Files { dir, store });
+        if opened.snapshot.is_none() {
+            self.write_snapshot(Zxid::ZERO, &snapshot_body(Zxid::ZERO, &[], &self.initial))?;
+        }
+        if let Some(kept) = &opened.kept {
+            kept.remove_older(&self.disk, |_| {})?;
+        }
+        self.durable_log = DurableLog::new(opened.replayed.last, opened.epochs.current);
+        Ok(Found {
+            loaded,
+            opened,
+            ensembles: ensemble_file::load(&self.disk, root)?,
+        })
     }
 
-    /// Loads the history from the disk.
-    fn load(&self) -> Result<(RecoveredHistory, PathBuf, Replayed), StoreError> {
-        let dir = self.opened()?;
-        let mut rejected: Vec<(Zxid, StoreError)> = Vec::new();
-        let snapshots = recovery::snapshots(&self.disk, &dir.snapshots)?;
-        for file in &snapshots.candidates {
-            let body = match self.read_body(file) {
-                Ok(body) => body,
-                Err(error) if error.is_corrupt() => {
-                    rejected.push((file.zxid, error));
-                    continue;
-                }
-                Err(error) => return Err(error),
-            };
-            let mut entries = entries_of(&body);
-            let mut records = Vec::new();
-            let mut apply = |_: Zxid, payload: &[u8]| {
-                entries.push(entry_of(payload));
-                records.push(payload.to_vec());
-                Ok(())
-            };
-            let logs = &dir.logs;
-            let replayed =
-                recovery::replay(&self.shared, logs, file.zxid, MAX_PAYLOAD, &mut apply)?;
-            let lost = |(zxid, _): &(Zxid, StoreError)| *zxid > replayed.last;
-            if let Some((_, error)) = rejected.into_iter().find(lost) {
-                return Err(error);
-            }
-            let last = replayed.last;
-            snapshots.refuse_lost_end(last)?;
-            let epochs = epoch_file::load(&self.disk, &dir.snapshots, last)?;
-            let known = if self.is_changing {
-                ensemble_file::load(&self.disk, Path::new(ROOT))?
-            } else {
-                RememberedEnsembles::default()
-            };
-            let in_force = known.in_force.map(Arc::new);
-            let found = RecoveredHistory {
-                entries,
-                last,
-                epochs,
-                state: state_of(&body).to_vec(),
-                base: file.zxid,
-                records,
-                has_served: in_force.is_some(),
-                ensemble: in_force.unwrap_or_else(|| Arc::clone(&self.listed)),
-                next_ensemble: known.proposed.map(Arc::new),
-            };
-            return Ok((found, file.path.clone(), replayed));
-        }
-        Err(rejected.into_iter().next().map_or_else(
-            || StoreError::Layout {
-                path: dir.snapshots.clone(),
-                what: "there is no snapshot".into(),
-                advice: String::new(),
-            },
-            |(_, error)| error,
-        ))
+    fn dir(&self) -> &DataDir {
+        &self.files.as_ref().expect("the process runs").dir
     }
 
-    fn read_body(&self, file: &roo_store::file_name::SnapshotFile) -> Result<Vec<u8>, StoreError> {
-        let mut reader = SnapshotReader::open(&self.disk, file)?;
-        let mut body = vec![0; 16];
-        reader.read_exact(&mut body)?;
-        let count = usize::try_from(u64::from_be_bytes([
-            body[8], body[9], body[10], body[11], body[12], body[13], body[14], body[15],
-        ]));
-        let count = count.unwrap_or(usize::MAX);
-        if count > 1 << 20 {
-            return Err(reader.corrupt("unreasonable number of entries"));
-        }
-        let mut rest = vec![0; count * 16 + 8];
-        reader.read_exact(&mut rest)?;
-        let length = usize::try_from(number(rest.get(count * 16..).unwrap_or_default()));
-        let length = length.unwrap_or(usize::MAX);
-        if length > 1 << 24 {
-            return Err(reader.corrupt("unreasonable length of the state"));
-        }
-        let mut state = vec![0; length];
-        reader.read_exact(&mut state)?;
-        rest.extend_from_slice(&state);
-        reader.finish()?;
-        body.extend_from_slice(&rest);
-        Ok(body)
+    fn store(&mut self) -> &mut Store {
+        &mut self.files.as_mut().expect("the process runs").store
     }
 
-    fn opened(&self) -> Result<&DataDir, StoreError> {
-        self.dir.as_ref().ok_or_else(stopped)
-    }
-
-    fn write_snapshot(&self, zxid: Zxid, body: &[u8]) -> Result<PathBuf, StoreError> {
-        let dir = &self.opened()?.snapshots;
-        let mut writer =
-            SnapshotWriter::create(Arc::clone(&self.shared), dir, zxid, Compression::Plain)?;
+    fn write_snapshot(&self, zxid: Zxid, body: &[u8]) -> Result<(), StoreError> {
+        let (disk, dir) = (Arc::clone(&self.shared), &self.dir().snapshots);
+        let mut writer = SnapshotWriter::create(disk, dir, zxid, Compression::Plain)?;
         writer.write(body)?;
-        let written = writer.finish(Trailer {
-            digest: None,
-            last_zxid: Some(zxid),
-        });
-        written.map(|file| file.path)
+        finish_snapshot(writer, zxid).map(|_| ())
     }
 
     fn publication(&self, generation: Generation, zxid: Zxid) -> Publication {
@@ -404,6 +417,12 @@ impl Storage {
             Publication::Wait if self.publishes_early => Publication::Publish,
             publication => publication,
         }
+    }
+
+    /// Queues a record.
+    pub fn append(&mut self, proposal: Proposal) {
+        self.unwritten_bytes += proposal.txn.len();
+        self.lanes[0].push_back(Job::Append(proposal));
     }
 
     /// Takes the next job of a lane if it's idle; consecutive appends are written together.
@@ -416,180 +435,144 @@ impl Storage {
         if waits_for_log || !self.busy[lane].is_empty() {
             return Ok(false);
         }
-        let Some(first) = self.lanes[lane].pop_front() else {
-            return Ok(false);
-        };
-        let is_append = matches!(first, Job::Append(_));
-        self.busy[lane].push(first);
-        while is_append && matches!(self.lanes[lane].front(), Some(Job::Append(_))) {
-            self.busy[lane].extend(self.lanes[lane].pop_front());
-        }
-        let mut bytes = Vec::new();
-        let mut start = None;
-        for job in &self.busy[lane] {
-            if let Job::Append(proposal) = job {
-                start.get_or_insert(proposal.zxid);
-                encode_record(&mut bytes, &proposal.txn);
+        let mut has_records = false;
+        while let Some(job) = self.lanes[lane].pop_front_if(|job| job.is_batched()) {
+            match job {
+                // Without a sync, this takes no time.
+                Job::File(effect) if !has_records => _ = self.change_files(effect)?,
+                job => {
+                    if let Job::Append(proposal) = &job {
+                        self.store().append(proposal.zxid, &proposal.txn);
+                        has_records = true;
+                    }
+                    self.busy[lane].push(job);
+                }
             }
         }
-        if let Some(start) = start {
-            self.writer()?.append(start, &bytes)?;
+        if has_records {
+            self.store().write()?;
+        } else {
+            self.busy[lane].extend(self.lanes[lane].pop_front());
         }
-        Ok(true)
-    }
-
-    fn writer(&mut self) -> Result<&mut LogWriter, StoreError> {
-        self.log.as_mut().ok_or_else(stopped)
+        Ok(!self.busy[lane].is_empty())
     }
 
     /// Completes the jobs of a lane.
     pub fn finish(&mut self, lane: usize) -> Result<Vec<Done>, StoreError> {
         let jobs = std::mem::take(&mut self.busy[lane]);
-        let last = jobs.iter().rev().find_map(|job| match job {
-            Job::Append(proposal) => Some(proposal.zxid),
-            _ => None,
-        });
-        if let Some(upto) = last {
-            self.writer()?.sync()?;
+        let mut done = Vec::new();
+        if matches!(jobs.first(), Some(Job::Append(_))) {
+            self.store().sync()?;
+            let upto = self.store().last();
             self.durable_log.on_records(upto);
-            return Ok(vec![Done::Event(Event::LogDurable { upto })]);
+            done.push(Done::Event(Event::LogDurable { upto }));
         }
-        match jobs.into_iter().next() {
-            None | Some(Job::Append(_)) => Ok(Vec::new()),
-            Some(Job::File(effect)) => self.change_files(effect),
-            Some(Job::Install(link, zxid, body)) => self.install(link, zxid, &body),
-            Some(Job::History(job)) => self.history(job),
-            Some(Job::Snapshot(generation, zxid, body)) => {
-                if self.publication(generation, zxid) != Publication::Publish {
-                    return Ok(Vec::new());
+        for job in jobs {
+            match job {
+                Job::Append(proposal) => self.unwritten_bytes -= proposal.txn.len(),
+                Job::File(effect) => done.extend(self.change_files(effect)?),
+                Job::Install(link, zxid, body) => done.push(self.install(link, zxid, &body)?),
+                Job::History(job) => self.history(job, &mut done),
+                Job::Snapshot(generation, zxid, body) => {
+                    if self.publication(generation, zxid) == Publication::Publish {
+                        self.publish(zxid, &body)?;
+                        done.push(Done::Published(entries_of(&body)));
+                    }
                 }
-                self.write_snapshot(zxid, &body)?;
-                self.writer()?.roll();
-                let spared = retention::Spared::default();
-                retention::purge(&self.disk, self.opened()?, retention::MIN_RETAINED, spared)?;
-                Ok(vec![Done::Published(entries_of(&body))])
             }
         }
+        Ok(done)
     }
 
-    fn change_ensembles(
-        &self,
-        change: impl FnOnce(&mut RememberedEnsembles),
-    ) -> Result<(), StoreError> {
-        ensemble_file::change(&self.disk, Path::new(ROOT), change)
+    fn publish(&mut self, zxid: Zxid, body: &[u8]) -> Result<(), StoreError> {
+        self.write_snapshot(zxid, body)?;
+        self.store().roll()?;
+        let spared = retention::Spared::default();
+        // The server only logs a failed purge.
+        _ = retention::purge(&self.disk, self.dir(), retention::MIN_RETAINED, spared);
+        Ok(())
     }
 
-    fn change_files(&mut self, effect: FileEffect) -> Result<Vec<Done>, StoreError> {
+    fn change_files(&mut self, effect: FileEffect) -> Result<Option<Done>, StoreError> {
+        let now = self.settings.now;
+        let store = self.store();
         match effect {
             FileEffect::PersistEpoch { which, epoch } => {
                 let file = match which {
                     EpochKind::Accepted => EpochFile::Accepted,
                     EpochKind::Current => EpochFile::Current,
                 };
-                epoch_file::store(&self.disk, &self.opened()?.snapshots, file, epoch)?;
+                store.persist_epoch(file, epoch)?;
                 if which == EpochKind::Current {
                     self.durable_log.on_current_epoch(epoch);
                 }
-                Ok(vec![Done::Event(Event::EpochDurable { which, epoch })])
+                return Ok(Some(Done::Event(Event::EpochDurable { which, epoch })));
             }
+            FileEffect::BeginRecovery(recovering) => {
+                store.begin_recovery(recovering, recovering.cause.name(), now)?;
+            }
+            FileEffect::RecordProgress {
+                commit_mark,
+                witnessed,
+            } => store.record_progress(commit_mark, witnessed)?,
             FileEffect::Truncate { after } => {
-                let (Some(dir), Some(log)) = (&self.dir, &mut self.log) else {
-                    return Err(stopped());
-                };
-                if !history_replacement::can_truncate(&self.shared, dir, after, MAX_PAYLOAD)? {
-                    return Ok(vec![Done::Event(Event::TruncationFailed)]);
-                }
-                let mut nowhere = ReplacedFiles::nowhere();
-                history_replacement::truncate(
-                    &self.shared,
-                    dir,
-                    log,
-                    after,
-                    MAX_PAYLOAD,
-                    &mut nowhere,
-                )?;
-                let (found, ..) = self.load()?;
-                self.durable_log.on_replaced(found.last);
-                let event = Event::Truncated { last: found.last };
-                Ok(vec![Done::Reloaded(event, found)])
+                let date = &self.settings.date;
+                let mut replaced = ReplacedFiles::new(&self.disk, self.dir(), Reason::Cut, date)?;
+                self.durable_log.on_truncated(after);
+                self.store().truncate(after, &mut replaced)?;
+                replaced.remove_older(&self.disk, |_| {})?;
+                return Ok(Some(Done::Event(Event::Truncated { last: after })));
             }
             FileEffect::PersistNextEnsemble { ensemble } => {
-                let ensemble = Ensemble::clone(&ensemble);
-                self.change_ensembles(|known| known.proposed = Some(ensemble))?;
-                Ok(Vec::new())
+                store
+                    .change_ensembles(|known| known.proposed = Some(Ensemble::clone(&ensemble)))?;
             }
             FileEffect::ForgetNextEnsemble => {
-                self.change_ensembles(|known| known.proposed = None)?;
-                Ok(Vec::new())
+                store.change_ensembles(|known| known.proposed = None)?;
             }
             FileEffect::Activate { ensemble } => {
-                self.change_ensembles(|known| known.activate(&ensemble))?;
-                Ok(vec![Done::Activated(ensemble.version)])
+                store.change_ensembles(|known| known.activate(&ensemble))?;
+                return Ok(Some(Done::Activated(ensemble.version)));
             }
         }
+        Ok(None)
     }
 
-    fn install(&mut self, link: LinkId, zxid: Zxid, body: &[u8]) -> Result<Vec<Done>, StoreError> {
-        let (Some(dir), Some(log)) = (&self.dir, &mut self.log) else {
-            return Err(stopped());
-        };
-        let mut nowhere = ReplacedFiles::nowhere();
-        history_replacement::before_snapshot(
-            &self.shared,
-            dir,
-            log,
-            zxid,
-            MAX_PAYLOAD,
-            &mut nowhere,
-        )?;
-        let path = self.write_snapshot(zxid, body)?;
-        let (Some(dir), Some(log)) = (&self.dir, &mut self.log) else {
-            return Err(stopped());
-        };
-        history_replacement::after_snapshot(&self.shared, dir, log, &path, &mut nowhere)?;
-        let (found, ..) = self.load()?;
+    fn install(&mut self, link: LinkId, zxid: Zxid, body: &[u8]) -> Result<Done, StoreError> {
+        let (disk, dir) = (Arc::clone(&self.shared), &self.dir().snapshots);
+        let mut writer = SnapshotWriter::create_received(disk, dir, zxid, Compression::Plain)?;
+        writer.write(body)?;
+        let mut replaced = ReplacedFiles::nowhere();
+        let publish = || finish_snapshot(writer, zxid);
+        let file = self.store().install(zxid, &mut replaced, publish)?;
+        let mut loaded = Loaded::default();
+        loaded.load_snapshot(&self.disk, &file)?;
         self.durable_log.on_replaced(zxid);
-        let event = Event::SnapshotInstalled { link, zxid };
-        Ok(vec![Done::Reloaded(event, found)])
+        Ok(Done::Installed(link, loaded))
     }
 
-    fn history(&mut self, job: HistoryJob) -> Result<Vec<Done>, StoreError> {
+    /// Reads records for a learner. If that fails, the learner gets a snapshot.
+    fn history(&self, job: HistoryJob, done: &mut Vec<Done>) {
         let HistoryJob { link, from, upto } = job;
-        let (disk, dir) = (&self.shared, self.opened()?);
-        let part = |history| Done::Event(Event::HistoryRead { link, history });
-        let reader = if self.trusts_log {
+        let (disk, dir) = (&self.shared, self.dir());
+        let mut part = |history| done.push(Done::Event(Event::HistoryRead { link, history }));
+        let mut reader = if self.trusts_log {
             HistoryReader::open(disk, &dir.logs, from, upto, MAX_PAYLOAD)
         } else {
             HistoryReader::open_complete(disk, dir, from, upto, MAX_PAYLOAD, u64::MAX)
         };
-        let reader = match reader {
-            Ok(reader) => reader,
-            // Only old records are damaged: otherwise this server wouldn't have started.
-            Err(error) if error.is_corrupt() => None,
-            Err(error) => return Err(error),
-        };
-        let Some(mut reader) = reader else {
-            return Ok(vec![part(History::Unavailable)]);
-        };
-        let mut done = Vec::new();
-        loop {
-            let (found, end) = reader.next_records(200)?;
+        while let Ok(Some(reader)) = &mut reader
+            && let Ok((found, end)) = reader.next_records(200)
+        {
             let records = found
                 .into_iter()
                 .map(|(zxid, payload)| proposal_of(zxid, Bytes::from(payload)));
             let records = records.collect();
-            done.push(part(History::Records { records, end }));
+            part(History::Records { records, end });
             if end {
-                return Ok(done);
+                return;
             }
         }
-    }
-}
-
-fn stopped() -> StoreError {
-    StoreError::Io {
-        path: PathBuf::from(ROOT),
-        op: "use",
-        source: Arc::new(io::Error::other("the process is gone")),
+        part(History::Unavailable);
     }
 }

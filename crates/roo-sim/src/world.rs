@@ -5,10 +5,10 @@ mod disks;
 pub(crate) mod ensembles;
 mod event_queue;
 mod servers;
+mod starts;
 mod wires;
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
-use std::path::PathBuf;
 use std::sync::Arc;
 
 use bytes::Bytes;
@@ -129,7 +129,7 @@ pub enum SimEvent {
 }
 
 /// How often things happened, for the report and to check that seeds exercise them.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Counts {
     pub happenings: u64,
     pub proposals: u64,
@@ -138,7 +138,6 @@ pub struct Counts {
     /// Epochs that began without an election.
     pub renewed_epochs: u64,
     pub crashes: u64,
-    pub wipes: u64,
     pub truncations: u64,
     pub snapshots_installed: u64,
     pub histories_read: u64,
@@ -149,18 +148,19 @@ pub struct Counts {
     pub read_only_answers: u64,
     pub answers_of_leaders: u64,
     pub apache_links: u64,
+    /// Rare branches, by name.
+    pub reached: BTreeMap<&'static str, u64>,
 }
 
 impl Counts {
     /// Adds the counts of another run.
-    pub const fn add(&mut self, other: &Self) {
+    pub fn add(&mut self, other: &Self) {
         self.happenings += other.happenings;
         self.proposals += other.proposals;
         self.committed += other.committed;
         self.epochs += other.epochs;
         self.renewed_epochs += other.renewed_epochs;
         self.crashes += other.crashes;
-        self.wipes += other.wipes;
         self.truncations += other.truncations;
         self.snapshots_installed += other.snapshots_installed;
         self.histories_read += other.histories_read;
@@ -171,6 +171,14 @@ impl Counts {
         self.read_only_answers += other.read_only_answers;
         self.answers_of_leaders += other.answers_of_leaders;
         self.apache_links += other.apache_links;
+        for (branch, count) in &other.reached {
+            *self.reached.entry(branch).or_default() += count;
+        }
+    }
+
+    /// Counts a rare branch.
+    pub fn reach(&mut self, branch: &'static str) {
+        *self.reached.entry(branch).or_default() += 1;
     }
 }
 
@@ -185,7 +193,7 @@ pub struct World {
     queue: EventQueue,
     pub network: Network,
     pub servers: Vec<Process>,
-    invariants: Invariants,
+    pub(crate) invariants: Invariants,
     /// The first violation.
     pub violation: Option<Violation>,
     pub counts: Counts,
@@ -195,6 +203,8 @@ pub struct World {
     pub next_entry: u64,
     /// A hash over everything that happened: equal for equal runs.
     pub trace: u64,
+    /// What the servers have done, with [`Options::is_traced`].
+    pub steps: Vec<roo_zab::trace::Step>,
     /// Whether to print every event.
     pub is_verbose: bool,
     /// The clients, their connections, and the model that checks their replies.
@@ -209,8 +219,8 @@ pub struct World {
     led: BTreeSet<(usize, u32)>,
     /// Whether clients have stopped sending requests.
     pub is_quiet: bool,
-    /// The damage on each server's disk.
-    pub damages: BTreeMap<usize, Damage>,
+    /// Whether the faults have gone beyond what the protocol promises to tolerate. That ends the run.
+    pub is_beyond_model: bool,
     /// Processes that run the real client.
     pub users: Users,
     /// The list of servers that the operator wants in every configuration.
@@ -219,22 +229,14 @@ pub struct World {
     pub recipes: Option<Arc<Shared>>,
 }
 
-/// A damaged byte.
-#[derive(Clone, Debug)]
-pub struct Damage {
-    /// The file.
-    pub path: PathBuf,
-    /// The offset of the byte.
-    pub at: usize,
-    /// The bits that were flipped.
-    pub mask: u8,
-    /// The content of the file after the damage.
-    pub content: Vec<u8>,
-}
-
 impl World {
     /// Creates the world of a seed, with every server about to start.
     pub fn new(options: Options) -> Self {
+        #[cfg(feature = "rebreak")]
+        roo_store::rebreak::set(match options.bug {
+            Some(crate::rebreak::BugLocation::Store(bug)) => Some(bug),
+            _ => None,
+        });
         let mut rng = Rng::new(options.seed);
         let count = options.voters + options.observers + options.spares;
         let first = Arc::new(ensembles::first(&options));
@@ -257,6 +259,7 @@ impl World {
             is_stormy: true,
             next_entry: 1,
             trace: 0,
+            steps: Vec::new(),
             is_verbose: false,
             clients: vec![Client::default(); options.clients],
             conns: BTreeMap::new(),
@@ -265,7 +268,7 @@ impl World {
             next_conn: 1,
             led: BTreeSet::new(),
             is_quiet: false,
-            damages: BTreeMap::new(),
+            is_beyond_model: false,
             users: Users::default(),
             plan: None,
             recipes: None,
@@ -288,9 +291,14 @@ impl World {
         self.queue.push(self.now + us, event);
     }
 
-    /// Runs events until the given time or the first violation.
+    /// Whether the run has ended early.
+    pub const fn has_ended(&self) -> bool {
+        self.violation.is_some() || self.is_beyond_model
+    }
+
+    /// Runs events until the given time, unless the run ends early.
     pub fn run_until(&mut self, until: u64) {
-        while self.violation.is_none() {
+        while !self.has_ended() {
             let Some((at, event)) = self.queue.pop(until) else {
                 break;
             };
@@ -343,7 +351,7 @@ impl World {
 
     /// Passes a fact to the invariant checkers.
     pub fn observe(&mut self, fact: &Fact) {
-        if self.violation.is_none()
+        if !self.has_ended()
             && let Err(violation) = self.invariants.observe(fact)
         {
             self.violation = Some(violation);
@@ -352,7 +360,7 @@ impl World {
 
     /// Records a violation, unless there already is one.
     pub fn break_rule(&mut self, invariant: &'static str, what: String) {
-        if self.violation.is_none() {
+        if !self.has_ended() {
             self.violation = Some(Violation { invariant, what });
         }
     }

@@ -256,15 +256,11 @@ impl State {
             // are deleted with the upper ones.
             let paths: Vec<String> = self.ephemerals(*session).collect();
             for path in paths {
-                let Some(node) = self.tree.find(&path) else {
-                    continue;
-                };
-                if let Some(parent) = self.tree.parent(node) {
-                    let zxid = self.last_zxid.0;
-                    self.tree
-                        .change_stat(parent, |stat| stat.pzxid = stat.pzxid.max(zxid));
+                // The parent keeps its pzxid: servers load at different zxids, and must end up with
+                // the same digest.
+                if let Some(node) = self.tree.find(&path) {
+                    self.tree.remove(node);
                 }
-                self.tree.remove(node);
             }
         }
         // After deleting ephemeral nodes, because in a damaged file a system node can be one.

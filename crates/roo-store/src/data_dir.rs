@@ -1,6 +1,8 @@
 //! Opens and locks the data directory. Java: `FileTxnSnapLog`.
 
+use std::fs::{self, Permissions};
 use std::io;
+use std::os::unix::fs::{MetadataExt as _, PermissionsExt as _, fchown};
 use std::path::{Path, PathBuf};
 
 use rustix::fs::{Access, access};
@@ -15,6 +17,8 @@ use crate::small_file;
 pub const VERSION_DIR: &str = "version-2";
 /// An operator creates this file to confirm that a directory is meant to be empty.
 const INITIALIZE_FILE: &str = "initialize";
+/// `roo recover` creates this file in `dataDir`: the next start trusts whatever data is left.
+pub const FORCE_FILE: &str = "roo.recover";
 /// Locked while a server runs; Apache ignores it.
 pub(crate) const LOCK_FILE: &str = "roo.lock";
 /// Maximum length of `myid`.
@@ -65,6 +69,38 @@ impl DataDir {
             logs,
             locks,
         })
+    }
+
+    /// The same directories, for a user that doesn't hold their locks.
+    #[must_use]
+    pub fn without_locks(&self) -> Self {
+        Self {
+            snapshots: self.snapshots.clone(),
+            logs: self.logs.clone(),
+            locks: Vec::new(),
+        }
+    }
+
+    /// `dataDir`.
+    #[must_use]
+    pub fn root(&self) -> &Path {
+        self.snapshots.parent().unwrap_or(&self.snapshots)
+    }
+
+    /// Whether there is a [`FORCE_FILE`].
+    ///
+    /// # Errors
+    /// If this can't be determined.
+    pub fn has_force_mark(&self, disk: &dyn Disk) -> Result<bool, StoreError> {
+        Ok(small_file::read(disk, &self.root().join(FORCE_FILE), 1)?.is_some())
+    }
+
+    /// Removes the [`FORCE_FILE`], which is valid for one start.
+    ///
+    /// # Errors
+    /// If it cannot be removed.
+    pub fn remove_force_mark(&self, disk: &dyn Disk) -> Result<(), StoreError> {
+        small_file::remove(disk, &self.root().join(FORCE_FILE))
     }
 
     // Compat: C-55 Apache's server looks only in dataLogDir, but its own script creates the file
@@ -135,6 +171,38 @@ impl DataDir {
         };
         Ok((size(&self.snapshots)?, size(&self.logs)?))
     }
+}
+
+/// Whether a server is running in this `dataDir`.
+///
+/// # Errors
+/// If this can't be determined.
+pub fn is_in_use(disk: &dyn Disk, data_dir: &Path) -> Result<bool, StoreError> {
+    let path = data_dir.join(LOCK_FILE);
+    // Locking would create the file, perhaps for another user than the server's.
+    let exists = small_file::read(disk, &path, 1)?.is_some();
+    Ok(exists && disk.lock(&path).at("lock", &path)?.is_none())
+}
+
+/// Creates the [`FORCE_FILE`] in the real file system, unless it exists. The server can read and
+/// remove it, even if this process belongs to root.
+///
+/// # Errors
+/// If it cannot be created.
+pub fn create_force_mark(data_dir: &Path) -> Result<(), StoreError> {
+    let path = data_dir.join(FORCE_FILE);
+    // This doesn't follow a link that the server's user may have put there.
+    let file = match fs::File::create_new(&path) {
+        Err(error) if error.kind() == io::ErrorKind::AlreadyExists => return Ok(()),
+        created => created.at("create", &path)?,
+    };
+    let readable = Permissions::from_mode(0o644);
+    file.set_permissions(readable).at("create", &path)?;
+    if let Ok(dir) = fs::metadata(data_dir.join(VERSION_DIR)) {
+        // Only root may do this, and it only matters in a directory with the sticky bit.
+        let _ = fchown(&file, Some(dir.uid()), Some(dir.gid()));
+    }
+    Ok(())
 }
 
 /// Whether `bytes` more bytes fit into a directory. Writes them to find out: file systems reserve

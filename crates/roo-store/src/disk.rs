@@ -14,6 +14,9 @@ use roo_proto::ids::WallTime;
 
 use crate::encryption::Keys;
 
+/// The unit that a disk writes atomically, in bytes.
+pub const SECTOR: usize = 512;
+
 /// How a file is opened.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum OpenMode {
@@ -82,7 +85,7 @@ pub trait Disk: Send + Sync {
     fn create_dir_all(&self, dir: &Path) -> io::Result<()>;
     /// Removes an empty directory.
     fn remove_dir(&self, dir: &Path) -> io::Result<()>;
-    /// A string that identifies a directory: it stays the same across restarts but differs for a
+    /// A string that identifies a file or directory: it stays the same across restarts but differs for a
     /// copy, as far as the file system can tell.
     fn place(&self, _dir: &Path) -> io::Result<String> {
         Ok(String::new())
@@ -115,6 +118,8 @@ pub trait DiskFile: Send {
     }
     /// Hints that this part will be read soon.
     fn will_read(&self, _offset: u64, _len: u64) {}
+    /// Asks the system to drop the file from the page cache, so that the next reads reach the disk.
+    fn drop_cache(&self) {}
     /// The block size for direct I/O, in bytes; `None` if writes go through the page cache. Offset,
     /// length and memory address of each write must be multiples of it.
     fn block(&self) -> Option<usize> {
@@ -400,6 +405,12 @@ impl DiskFile for OsFile {
             std::num::NonZeroU64::new(len),
             Advice::WillNeed,
         );
+    }
+
+    #[cfg(target_os = "linux")]
+    fn drop_cache(&self) {
+        // Only a hint: the system keeps pages that aren't written yet.
+        let _ = rustix::fs::fadvise(&self.file, 0, None, rustix::fs::Advice::DontNeed);
     }
 
     fn block(&self) -> Option<usize> {

@@ -27,7 +27,7 @@ pub use self::keys::{KeyId, Keys, generate};
 
 use self::keys::Key;
 use crate::disk::{Disk, OpenMode, read_full_at};
-use crate::error::{IoContext, REPLACE, StoreError};
+use crate::error::{IoContext, REPAIR, StoreError};
 use crate::file_name::zxid_in_name;
 
 /// What an encrypted file begins with. The last character is the version of the format.
@@ -126,7 +126,7 @@ impl FileCipher {
             file: path.to_path_buf(),
             offset: 0,
             what: what.to_owned(),
-            advice: REPLACE.to_owned(),
+            advice: REPAIR.to_owned(),
         };
         let derived = Self::derive(key, content, header).ok();
         let Some((cipher, _)) = derived.filter(|(_, check)| header[CHECK..] == *check) else {

@@ -30,7 +30,22 @@ pub struct RememberedEnsembles {
     pub proposed: Option<Ensemble>,
 }
 
+/// The versions of [`RememberedEnsembles`]. Only forgetting a proposed ensemble lowers them.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
+pub struct Versions {
+    pub in_force: Option<i64>,
+    pub proposed: Option<i64>,
+}
+
 impl RememberedEnsembles {
+    pub(crate) fn versions(&self) -> Versions {
+        let version = |ensemble: &Ensemble| ensemble.version;
+        Versions {
+            in_force: self.in_force.as_ref().map(version),
+            proposed: self.proposed.as_ref().map(version),
+        }
+    }
+
     /// Notes which ensemble is in force now. A later one may already be proposed, and its
     /// transaction on disk.
     pub fn activate(&mut self, ensemble: &Ensemble) {
@@ -55,8 +70,14 @@ pub fn load(disk: &dyn Disk, data_dir: &Path) -> Result<RememberedEnsembles, Sto
     let Some(bytes) = small_file::read(disk, &path, MAX_TEXT)? else {
         return Ok(RememberedEnsembles::default());
     };
-    let text = String::from_utf8_lossy(&bytes);
-    parse(&text).map_err(|what| StoreError::layout(&path, what, ADVICE))
+    let text = small_file::without_optional_checksum(&bytes);
+    let text = text.ok_or_else(|| "the checksum doesn't match the content".to_owned());
+    text.and_then(parse).map_err(|what| StoreError::Corrupt {
+        file: path,
+        offset: 0,
+        what,
+        advice: ADVICE.into(),
+    })
 }
 
 /// Parses the text of the file.
@@ -103,21 +124,7 @@ pub fn store(
             text.push_str(&format!("{section}\n{}\n", ensemble.to_text()));
         }
     }
-    small_file::replace(disk, &path(data_dir), text.as_bytes())
-}
-
-/// Durably changes what the file says.
-///
-/// # Errors
-/// If a disk operation fails, as for [`load`] and [`store`].
-pub fn change(
-    disk: &dyn Disk,
-    data_dir: &Path,
-    change: impl FnOnce(&mut RememberedEnsembles),
-) -> Result<(), StoreError> {
-    let mut known = load(disk, data_dir)?;
-    change(&mut known);
-    store(disk, data_dir, &known)
+    small_file::replace(disk, &path(data_dir), &small_file::with_checksum(&text))
 }
 
 #[cfg(test)]

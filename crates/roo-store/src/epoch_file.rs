@@ -37,7 +37,7 @@ impl EpochFile {
 }
 
 /// The content of both files.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Epochs {
     /// The highest epoch promised.
     pub accepted: u32,
@@ -45,27 +45,33 @@ pub struct Epochs {
     pub current: u32,
 }
 
-/// Reads the epochs of a server whose history ends with `last`, and creates missing files. A
-/// missing epoch is taken from the history: the directory is new or was a standalone server's.
-///
-/// Compat: C-50 if the history reaches into an accepted epoch that isn't in `currentEpoch` yet, a
-/// learner stopped between the two writes. It has everything its leader started the epoch with, so
-/// it adopts the epoch. The exception is a `currentEpoch` of 0: that learner had no history of its
-/// own, and may have received only a part of its leader's.
+impl Epochs {
+    /// The epochs of a server whose history ends with `last`.
+    ///
+    /// Compat: C-50 if the history reaches into an accepted epoch that isn't in `currentEpoch` yet, a
+    /// learner stopped between the two writes. It has everything its leader started the epoch with,
+    /// so it adopts the epoch. The exception is a `currentEpoch` of 0: that learner had no history of
+    /// its own, and may have received only a part of its leader's.
+    pub(crate) fn reaching(self, last: Zxid) -> Self {
+        let current = if self.current == 0 {
+            0
+        } else {
+            self.current.max(last.epoch())
+        };
+        Self { current, ..self }
+    }
+}
+
+/// Reads the epochs in a directory without `roo.state`, whose history ends with `last`. A missing
+/// epoch is taken from the history: the directory is new or was a standalone server's.
 ///
 /// # Errors
-/// If a file can't be read or written, doesn't contain an epoch, or contradicts the other one or
-/// the history.
-pub fn load(disk: &dyn Disk, dir: &Path, last: Zxid) -> Result<Epochs, StoreError> {
+/// If a file can't be read, doesn't contain an epoch, or contradicts the other one or the history.
+pub fn infer(disk: &dyn Disk, dir: &Path, last: Zxid) -> Result<Epochs, StoreError> {
     let accepted_file = read(disk, dir, EpochFile::Accepted)?;
     let current_file = read(disk, dir, EpochFile::Current)?;
     let accepted = accepted_file.unwrap_or(last.epoch());
-    let is_partial = current_file == Some(0) && accepted > 0;
-    let current = if is_partial {
-        0
-    } else {
-        current_file.unwrap_or(0).max(last.epoch())
-    };
+    let current = current_file.unwrap_or(last.epoch());
     if accepted < last.epoch() {
         return Err(StoreError::layout(
             &dir.join(EpochFile::Accepted.name()),
@@ -80,13 +86,23 @@ pub fn load(disk: &dyn Disk, dir: &Path, last: Zxid) -> Result<Epochs, StoreErro
             ADVICE,
         ));
     }
-    if accepted_file != Some(accepted) {
-        store(disk, dir, EpochFile::Accepted, accepted)?;
+    Ok(Epochs { accepted, current }.reaching(last))
+}
+
+/// Durably replaces the files that are missing, damaged or different.
+///
+/// # Errors
+/// If a disk operation fails.
+pub fn store_both(disk: &dyn Disk, dir: &Path, epochs: Epochs) -> Result<(), StoreError> {
+    for (file, epoch) in [
+        (EpochFile::Accepted, epochs.accepted),
+        (EpochFile::Current, epochs.current),
+    ] {
+        if read(disk, dir, file).ok().flatten() != Some(epoch) {
+            store(disk, dir, file, epoch)?;
+        }
     }
-    if current_file != Some(current) {
-        store(disk, dir, EpochFile::Current, current)?;
-    }
-    Ok(Epochs { accepted, current })
+    Ok(())
 }
 
 const ADVICE: &str = "the files in this directory don't belong together: restore all of them \
@@ -128,6 +144,11 @@ pub fn store(disk: &dyn Disk, dir: &Path, file: EpochFile, epoch: u32) -> Result
 
 #[cfg(test)]
 mod tests {
+    fn load(disk: &dyn Disk, dir: &Path, last: Zxid) -> Result<Epochs, StoreError> {
+        let epochs = infer(disk, dir, last)?;
+        store_both(disk, dir, epochs).map(|()| epochs)
+    }
+
     use std::io;
     use std::path::PathBuf;
 

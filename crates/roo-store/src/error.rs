@@ -4,15 +4,15 @@ use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
+use rustix::io::Errno;
 use thiserror::Error;
 
 use crate::encryption::KeyId;
 
-/// What to do about data that can't be repaired. Server and tools say it, so it fits servers that are
-/// alone as well.
-pub const REPLACE: &str = "if all other servers of its ensemble are in sync, move this server's \
-                           version-2 directories away, and it gets the data from its leader; \
-                           otherwise restore them from a backup";
+/// What to do about damaged data. Server and tools say it, so it fits every kind of server.
+pub const REPAIR: &str = "a member of an ensemble repairs itself from the others when it starts; \
+                          for a standalone server, restore a backup, or run `roo recover` to go on \
+                          with the changes that are left";
 
 /// A failure of the store. Cheap to clone, because after a failure the log writer returns the same
 /// error on every call.
@@ -83,6 +83,46 @@ impl StoreError {
     #[must_use]
     pub const fn is_corrupt(&self) -> bool {
         matches!(self, Self::Corrupt { .. })
+    }
+
+    /// Whether a file is damaged, or the device or the file system reports that it can't read it.
+    #[must_use]
+    pub fn is_damage(&self) -> bool {
+        // File systems report their own checksum failures as `EBADMSG` or `EUCLEAN`.
+        const EUCLEAN: i32 = 117;
+        let unreadable = [
+            Errno::IO.raw_os_error(),
+            Errno::BADMSG.raw_os_error(),
+            EUCLEAN,
+        ];
+        match self {
+            Self::Io { source, .. } => source
+                .raw_os_error()
+                .is_some_and(|code| unreadable.contains(&code)),
+            other => other.is_corrupt(),
+        }
+    }
+
+    /// The file or directory.
+    #[must_use]
+    pub fn path(&self) -> &Path {
+        match self {
+            Self::Io { path, .. } | Self::Locked { path, .. } | Self::Layout { path, .. } => path,
+            Self::Corrupt { file, .. } | Self::NoKey { file, .. } => file,
+        }
+    }
+
+    /// The message without its advice, for a server that deals with the problem itself.
+    #[must_use]
+    pub fn problem(&self) -> String {
+        let path = self.path().display();
+        match self {
+            Self::Corrupt { offset, what, .. } => {
+                format!("{path} is damaged at byte {offset}: {what}")
+            }
+            Self::Layout { what, .. } => format!("{path}: {what}"),
+            Self::Io { .. } | Self::NoKey { .. } | Self::Locked { .. } => self.to_string(),
+        }
     }
 
     /// Whether the disk is full, or this user's quota is used up.

@@ -15,6 +15,8 @@ use crate::disk::Disk;
 use crate::error::StoreError;
 use crate::file_name::{list_logs, list_snapshots};
 use crate::log::reader::LogReader;
+use crate::predecessors::Continuity;
+use crate::state_file::StoredState;
 
 /// Up to this many bytes, always send the log rather than a snapshot.
 const ALWAYS_WORTH_READING: u64 = 16 << 20;
@@ -50,9 +52,7 @@ impl HistoryReader {
         max_payload: usize,
         max_bytes: u64,
     ) -> Result<Option<Self>, StoreError> {
-        let snapshots = list_snapshots(disk.as_ref(), &dir.snapshots)?;
-        let snapshots = snapshots.iter().filter(|file| !file.temporary);
-        let snapshots: Vec<Zxid> = snapshots.map(|file| file.zxid).collect();
+        let predecessors = StoredState::read_predecessors(disk.as_ref(), &dir.snapshots)?;
         let open = || Self::open(disk, &dir.logs, from, upto, max_payload);
         let Some(mut reader) = open()? else {
             return Ok(None);
@@ -62,7 +62,8 @@ impl HistoryReader {
             for (zxid, payload) in reader.next_records(CHECKED_AT_ONCE)?.0 {
                 bytes += payload.len() as u64;
                 let before = last.replace(zxid);
-                if bytes > max_bytes || before.is_some_and(|it| may_be_gap(it, zxid, &snapshots)) {
+                let follows = |before| predecessors.check(before, zxid) == Continuity::Complete;
+                if bytes > max_bytes || predecessors.excludes(zxid) || !before.is_none_or(follows) {
                     return Ok(None);
                 }
             }
@@ -143,21 +144,6 @@ impl HistoryReader {
     }
 }
 
-/// Whether records may be missing between two neighbours in the log. Within an epoch, [`LogReader`]
-/// notices that, but the first record of an epoch can follow any other. A server leaves such a gap
-/// if it continues from a snapshot that is ahead of its log. So there must be no snapshot between
-/// the two, and none may have been purged there.
-fn may_be_gap(before: Zxid, next: Zxid, snapshots: &[Zxid]) -> bool {
-    let is_between = |snapshot: &Zxid| before < *snapshot && *snapshot < next;
-    let may_be_purged = || {
-        snapshots
-            .iter()
-            .min()
-            .is_some_and(|oldest| before < *oldest)
-    };
-    before.epoch() != next.epoch() && (snapshots.iter().any(is_between) || may_be_purged())
-}
-
 /// How many bytes of log are cheaper to send than the newest snapshot; 0 if logs are never used.
 /// Java: `ZKDatabase.calculateTxnLogSizeLimit`, which counts preallocated bytes too.
 ///
@@ -191,9 +177,8 @@ mod tests {
     use std::path::PathBuf;
 
     use super::*;
-    use crate::file_name::Compression;
     use crate::sim_disk::SimDisk;
-    use crate::snapshot_file::{SnapshotWriter, Trailer};
+    use crate::state_file::StateFile;
     use crate::testing::{log_writer, record};
 
     /// A log of three files, with records 1.1 to 1.3, 1.4 to 1.6, and 2.1 to 2.3.
@@ -227,23 +212,24 @@ mod tests {
         }
     }
 
-    /// Whether another server gets this range of [`log`], if there are these snapshots beside it.
-    fn is_sent(snapshots: &[(u32, u32)], from: (u32, u32), upto: (u32, u32)) -> bool {
-        is_sent_within(snapshots, from, upto, u64::MAX)
+    /// Whether another server gets this range of [`log`], if epoch 2 follows `predecessor`.
+    fn is_sent(predecessor: Option<(u32, u32)>, from: (u32, u32), upto: (u32, u32)) -> bool {
+        is_sent_within(predecessor, from, upto, u64::MAX)
     }
 
     fn is_sent_within(
-        snapshots: &[(u32, u32)],
+        predecessor: Option<(u32, u32)>,
         from: (u32, u32),
         upto: (u32, u32),
         max_bytes: u64,
     ) -> bool {
         let zxid = |(epoch, counter)| Zxid::new(epoch, counter);
         let (disk, dir) = log();
-        for snapshot in snapshots.iter().copied().map(zxid) {
-            let file =
-                SnapshotWriter::create(Arc::clone(&disk), &dir, snapshot, Compression::Plain);
-            file.unwrap().finish(Trailer::default()).unwrap();
+        if let Some(predecessor) = predecessor {
+            let mut state = StoredState::default();
+            state.predecessors.insert(2, zxid(predecessor));
+            let saved = StateFile::new(&dir).save(disk.as_ref(), &mut state);
+            saved.unwrap();
         }
         let dir = DataDir {
             snapshots: dir.clone(),
@@ -257,37 +243,42 @@ mod tests {
 
     #[test]
     fn a_complete_log_is_sent_unless_it_is_too_long() {
-        let snapshots = [(0, 0), (1, 4), (1, 6), (2, 1)];
-        assert!(is_sent(&snapshots, (1, 2), (2, 3)));
-        assert!(is_sent(&[], (1, 2), (2, 3)));
-        assert!(!is_sent_within(&snapshots, (1, 2), (2, 3), 100));
+        assert!(is_sent(Some((1, 6)), (1, 2), (2, 3)));
+        assert!(!is_sent_within(Some((1, 6)), (1, 2), (2, 3), 100));
     }
 
     #[test]
     fn a_log_that_ends_before_the_requested_zxid_is_not_sent() {
         for upto in [(2, 4), (3, 0), (1, 9)] {
-            assert!(!is_sent(&[(0, 0)], (1, 2), upto), "{upto:?}");
+            assert!(!is_sent(Some((1, 6)), (1, 2), upto), "{upto:?}");
         }
-        assert!(!is_sent(&[(0, 0)], (2, 3), (2, 4)));
+        assert!(!is_sent(Some((1, 6)), (2, 3), (2, 4)));
     }
 
     #[test]
-    fn a_log_that_continues_behind_a_snapshot_that_was_ahead_of_it_is_not_sent() {
+    fn a_log_that_lacks_the_end_of_an_epoch_is_not_sent() {
         // A leader's snapshot may have the first zxid of its epoch.
-        for ahead in [(1, 9), (2, 0)] {
-            let snapshots = [(0, 0), ahead];
+        for predecessor in [Some((1, 9)), Some((2, 0))] {
             for from in [(1, 2), (1, 6), (1, 7)] {
-                assert!(!is_sent(&snapshots, from, (2, 3)), "{ahead:?} {from:?}");
+                assert!(
+                    !is_sent(predecessor, from, (2, 3)),
+                    "{predecessor:?} {from:?}"
+                );
             }
-            assert!(is_sent(&snapshots, (1, 2), (1, 6)));
-            assert!(is_sent(&snapshots, (2, 1), (2, 3)));
+            assert!(is_sent(predecessor, (1, 2), (1, 6)));
+            assert!(is_sent(predecessor, (2, 1), (2, 3)));
         }
     }
 
     #[test]
-    fn a_change_of_the_epoch_before_the_oldest_snapshot_is_not_sent() {
-        assert!(!is_sent(&[(2, 2)], (1, 5), (2, 3)));
-        assert!(is_sent(&[(2, 2)], (2, 1), (2, 3)));
+    fn an_old_copy_of_a_log_with_truncated_records_is_not_sent() {
+        assert!(!is_sent(Some((1, 5)), (1, 2), (2, 3)));
+    }
+
+    #[test]
+    fn a_change_of_the_epoch_with_an_unknown_predecessor_is_not_sent() {
+        assert!(!is_sent(None, (1, 5), (2, 3)));
+        assert!(is_sent(None, (2, 1), (2, 3)));
     }
 
     #[test]

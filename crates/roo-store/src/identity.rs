@@ -15,9 +15,9 @@ use roo_proto::ids::Zxid;
 use crate::data_dir::{DataDir, LOCK_FILE, VERSION_DIR};
 use crate::disk::{Disk, OpenMode};
 use crate::epoch_file::EpochFile;
-use crate::error::{IoContext, REPLACE, StoreError};
-use crate::file_name::{LogFile, list_logs, list_snapshots, log_name};
-use crate::log::reader::FileReader;
+use crate::error::{IoContext, REPAIR, StoreError};
+use crate::file_name::{LogFile, list_logs, list_snapshots};
+use crate::recovery::last_zxid;
 use crate::small_file;
 
 /// The name of the file.
@@ -45,7 +45,9 @@ pub struct Identity {
     pub since_ms: i64,
     /// The newest file at that time, by the zxid in its name.
     pub found: Option<Zxid>,
-    /// The newest log with a durable record, by the zxid in its name. `None` if no log is required.
+    /// Whether the directory has had a `roo.state`. Version 0.2.0 removes this key.
+    pub has_state: bool,
+    /// The newest log with a durable record, by the zxid in its name. Only version 0.2.0 sets it.
     pub log: Option<Zxid>,
     /// The same number is stored in `dataDir` and next to the logs. It changes when the logs move,
     /// so that logs left behind no longer match.
@@ -64,6 +66,54 @@ enum Logs {
     Pending,
     /// In this directory, whose file has the same number.
     At(PathBuf),
+}
+
+/// What the file says about a directory, in case `roo.state` is missing.
+#[derive(Clone, Debug, Default)]
+pub struct Evidence {
+    /// There is no such file.
+    pub is_missing: bool,
+    /// The file was damaged, and has been removed.
+    pub damage: Option<StoreError>,
+    /// The directory isn't the one that the last server used.
+    pub is_copy: bool,
+    /// See [`Identity::has_state`].
+    pub had_state: bool,
+    /// See [`Identity::log`].
+    pub newest_log: Option<Zxid>,
+}
+
+/// Reads the evidence, before [`check`] renews the file. If `repairs` is set, removes damaged files,
+/// so that [`check`] creates new ones.
+///
+/// # Errors
+/// If a disk operation fails, or a file is damaged and `repairs` isn't set.
+pub fn evidence(disk: &dyn Disk, dir: &DataDir, repairs: bool) -> Result<Evidence, StoreError> {
+    let mut evidence = Evidence::default();
+    let mut remove = |error: StoreError| {
+        if !repairs || !error.is_damage() {
+            return Err(error);
+        }
+        small_file::remove(disk, error.path())?;
+        evidence.damage = Some(error);
+        Ok(())
+    };
+    if Roots::of(disk, dir)?.logs.is_some()
+        && let Err(error) = read_pair(disk, &dir.logs)
+    {
+        remove(error)?;
+    }
+    match read(disk, dir.root()) {
+        Ok(Some(identity)) => {
+            let place = disk.place(&dir.snapshots).at("examine", &dir.snapshots)?;
+            evidence.is_copy = place != identity.place;
+            evidence.had_state = identity.has_state;
+            evidence.newest_log = identity.log;
+        }
+        Ok(None) => evidence.is_missing = true,
+        Err(error) => remove(error)?,
+    }
+    Ok(evidence)
 }
 
 /// Inputs from the environment.
@@ -151,16 +201,6 @@ fn is_newer(disk: &dyn Disk, there: Option<&LogFile>, here: Option<&LogFile>) ->
     }
 }
 
-/// The last readable zxid in a log.
-fn last_zxid(disk: &dyn Disk, log: &LogFile) -> Option<Zxid> {
-    let mut reader = FileReader::open(disk, &log.path, usize::MAX).ok()?;
-    let mut last = None;
-    while let Ok(Some(record)) = reader.next_record() {
-        last = Some(record.zxid);
-    }
-    last
-}
-
 /// Refuses the data of a member of an Apache ensemble without its logs: a new `zoo.cfg` may lack its
 /// `dataLogDir`. If that happens on a majority of the servers, they elect a leader without the
 /// latest changes.
@@ -197,7 +237,7 @@ pub fn require_apaches_logs(
             "Apache's server left snapshots, but its logs with the latest changes aren't here",
             format!(
                 "set dataLogDir as in its zoo.cfg, and check that the disk is mounted. If the logs \
-                 are gone for good: {REPLACE}. If nothing was ever written to the ensemble, move \
+                 are gone for good: {REPAIR}. If nothing was ever written to the ensemble, move \
                  version-2 away on all servers"
             ),
         ));
@@ -232,6 +272,7 @@ pub fn check(disk: &dyn Disk, dir: &DataDir, start: Start) -> Result<Identity, S
         is_alone: false,
         since_ms: start.now_ms,
         found: files.newest,
+        has_state: false,
         log: None,
         pair: start.random[1],
         logs: Logs::Here,
@@ -239,13 +280,6 @@ pub fn check(disk: &dyn Disk, dir: &DataDir, start: Start) -> Result<Identity, S
         moves: 0,
     });
     let place = disk.place(&dir.snapshots).at("examine", &dir.snapshots)?;
-    if !identity.has_newest_log(disk, &dir.logs)? {
-        // Without snapshots, or in a copy, the operator has emptied or restored the directory.
-        if files.has_snapshots && !identity.is_copy(&place) {
-            return Err(newest_log_missing(&dir.logs, &identity, roots.data));
-        }
-        identity.log = None;
-    }
     identity.arrive(place, found.is_none(), files.newest, start.now_ms);
     // The directory may have been emptied, or its files replaced with a leader's history.
     identity.found = identity.found.min(files.newest);
@@ -264,12 +298,7 @@ pub fn check(disk: &dyn Disk, dir: &DataDir, start: Start) -> Result<Identity, S
         if !unless_full(write(disk, roots.data, &identity))? {
             return Ok(identity);
         }
-        let text = format!("{HEADING}pair={:016x}\n", identity.pair);
-        if !unless_full(small_file::replace(
-            disk,
-            &dir.logs.join(FILE),
-            text.as_bytes(),
-        ))? {
+        if !unless_full(write_pair(disk, &dir.logs, identity.pair))? {
             return Ok(identity);
         }
     }
@@ -299,6 +328,7 @@ pub fn begin_history(
         is_alone: false,
         since_ms: start.now_ms,
         found: Some(snapshot),
+        has_state: false,
         log: None,
         pair: start.random[0],
         // The server may have another directory for its logs.
@@ -319,33 +349,6 @@ fn unless_full(written: Result<(), StoreError>) -> Result<bool, StoreError> {
 }
 
 impl Identity {
-    /// Whether the newest log, or a later one written by another version, is there and has a
-    /// record.
-    fn has_newest_log(&self, disk: &dyn Disk, logs: &Path) -> Result<bool, StoreError> {
-        let Some(newest) = self.log else {
-            return Ok(true);
-        };
-        for log in list_logs(disk, logs)? {
-            if log.zxid < newest {
-                continue;
-            }
-            let reader = FileReader::open(disk, &log.path, usize::MAX);
-            match reader.and_then(|mut reader| Ok(reader.next_record()?.is_some())) {
-                Ok(false) => {}
-                // Loading the log will report the damage.
-                Err(error) if error.is_corrupt() => return Ok(true),
-                has_record => return has_record,
-            }
-        }
-        Ok(false)
-    }
-
-    /// Whether this directory is a copy of the one that the last server used. If the directory
-    /// seems to move at every start, the answer is no.
-    fn is_copy(&self, place: &str) -> bool {
-        place != self.place && self.moves < MAX_MOVES
-    }
-
     /// Records the current location of the directory.
     fn arrive(&mut self, place: String, is_new: bool, newest: Option<Zxid>, now_ms: i64) {
         if is_new {
@@ -404,6 +407,9 @@ impl Identity {
             self.moves,
             self.since_ms,
         );
+        if self.has_state {
+            text.push_str("state=true\n");
+        }
         for (key, zxid) in [("found", self.found), ("log", self.log)] {
             if let Some(zxid) = zxid {
                 let _ = writeln!(text, "{key}={:x}", zxid.0);
@@ -430,6 +436,7 @@ impl Identity {
             is_alone: value("alone").unwrap_or("false").parse().ok()?,
             since_ms: value("since")?.parse().ok()?,
             found: zxid("found")?,
+            has_state: value("state").is_some(),
             log: zxid("log")?,
             pair: number("pair")?,
             logs: match value("logs")? {
@@ -456,7 +463,7 @@ pub fn read(disk: &dyn Disk, data_dir: &Path) -> Result<Option<Identity>, StoreE
     let Some(bytes) = small_file::read(disk, &path, MAX_CONTENT)? else {
         return Ok(None);
     };
-    let identity = Identity::parse(&String::from_utf8_lossy(&bytes));
+    let identity = small_file::without_optional_checksum(&bytes).and_then(Identity::parse);
     identity.map(Some).ok_or_else(|| unreadable(&path))
 }
 
@@ -465,18 +472,21 @@ fn read_pair(disk: &dyn Disk, logs: &Path) -> Result<Option<u64>, StoreError> {
     let Some(bytes) = small_file::read(disk, &path, MAX_CONTENT)? else {
         return Ok(None);
     };
-    let text = String::from_utf8_lossy(&bytes);
+    let text = small_file::without_optional_checksum(&bytes).unwrap_or_default();
     let pair = text.lines().find_map(|line| line.strip_prefix("pair="));
     let pair = pair.and_then(|digits| u64::from_str_radix(digits, 16).ok());
     pair.map(Some).ok_or_else(|| unreadable(&path))
 }
 
 fn unreadable(path: &Path) -> StoreError {
-    StoreError::layout(
-        path,
-        "the file is damaged",
-        "restore it from a backup, or delete it if dataDir and dataLogDir are the right ones",
-    )
+    StoreError::Corrupt {
+        file: path.to_owned(),
+        offset: 0,
+        what: "it's incomplete, or the checksum doesn't match".into(),
+        advice:
+            "restore it from a backup, or delete it if dataDir and dataLogDir are the right ones"
+                .into(),
+    }
 }
 
 /// Writes the identity into `dataDir`.
@@ -484,7 +494,42 @@ fn unreadable(path: &Path) -> StoreError {
 /// # Errors
 /// If a disk operation fails.
 pub fn write(disk: &dyn Disk, data_dir: &Path, identity: &Identity) -> Result<(), StoreError> {
-    small_file::replace(disk, &data_dir.join(FILE), identity.text().as_bytes())
+    small_file::replace(
+        disk,
+        &data_dir.join(FILE),
+        &small_file::with_checksum(&identity.text()),
+    )
+}
+
+/// Writes the files of a running server again if they are damaged or missing, and adds what was
+/// wrong to `found`.
+///
+/// # Errors
+/// If a file is inaccessible or can't be written.
+pub fn repair(
+    disk: &dyn Disk,
+    dir: &DataDir,
+    identity: &Identity,
+    found: &mut Vec<String>,
+) -> Result<(), StoreError> {
+    // The other values may be old, because a full disk is tolerated when they change.
+    let own = |it: &Identity| (it.history, it.is_settled);
+    let matches = read(disk, dir.root()).map(|it| it.as_ref().map(own) == Some(own(identity)));
+    if small_file::needs_repair(&dir.root().join(FILE), matches, found)? {
+        write(disk, dir.root(), identity)?;
+    }
+    if matches!(identity.logs, Logs::At(_)) {
+        let matches = read_pair(disk, &dir.logs).map(|pair| pair == Some(identity.pair));
+        if small_file::needs_repair(&dir.logs.join(FILE), matches, found)? {
+            write_pair(disk, &dir.logs, identity.pair)?;
+        }
+    }
+    Ok(())
+}
+
+fn write_pair(disk: &dyn Disk, logs: &Path, pair: u64) -> Result<(), StoreError> {
+    let text = format!("{HEADING}pair={pair:016x}\n");
+    small_file::replace(disk, &logs.join(FILE), &small_file::with_checksum(&text))
 }
 
 /// Refuses to start if files are missing: the directory of an unmounted disk looks empty, and
@@ -537,7 +582,8 @@ fn refuse_missing(
     }
     match &found.logs {
         _ if !files.has_snapshots => Ok(()),
-        Logs::At(old) if *old == roots.canonical => Err(StoreError::layout(
+        // If there are logs, `roo.state` shows whether they are complete.
+        Logs::At(old) if *old == roots.canonical && !files.has_logs => Err(StoreError::layout(
             logs,
             format!(
                 "the logs that belong to the snapshots in {} are missing (there is no {FILE})",
@@ -589,27 +635,11 @@ fn logs_left_behind(logs: &Path, old: &Path, identity: &Path) -> StoreError {
     )
 }
 
-fn newest_log_missing(logs: &Path, identity: &Identity, data: &Path) -> StoreError {
-    let name = identity.log.map(log_name).unwrap_or_default();
-    let identity = data.join(FILE);
-    StoreError::layout(
-        logs,
-        format!("the newest log of this server, {name}, is missing or empty"),
-        format!(
-            "is the disk mounted? If the file was moved, renamed or compressed, put it back. If \
-             you have restored a backup, delete {}. {}",
-            identity.display(),
-            without_logs(&identity)
-        ),
-    )
-}
-
 /// Advice for an operator who removed the logs on purpose.
 fn without_logs(identity: &Path) -> String {
     format!(
-        "If the logs are gone for good, a standalone server starts from its last snapshot once {} \
-         is deleted; in an ensemble, empty version-2 in both directories instead, and the server \
-         copies everything from the others",
+        "If the logs are gone for good, delete {}: a member of an ensemble then copies what it \
+         lacks from the others, and a standalone server needs `roo recover`",
         identity.display()
     )
 }

@@ -10,7 +10,9 @@
 //! - [`file_name`][]: the names of logs and snapshots
 //! - [`log`] and [`snapshot_file`]: their formats; [`encryption`]: both encrypted
 //! - [`data_dir`][]: opening and locking the directories
-//! - [`recovery`][]: what a server starts from
+//! - [`state_file`][]: what the other files must contain, with [`predecessors`] and [`health`]
+//! - [`recovery`][]: what a server starts from, and whether it can trust that
+//! - [`store`][]: the changes of a running server; [`scrub`]: checking its files
 //! - [`history_replacement`][]: giving up a part of the history; [`replaced_files`]: keeping its
 //!   files
 //! - [`history`][]: reading the log for another server
@@ -20,7 +22,7 @@
 //! - [`retention`][]: purging old files; [`rewriting`]: encrypting or decrypting existing ones
 //! - [`small_file`][]: replacing small files atomically; [`rotated_file`]: appending to a file of
 //!   limited size
-//! - [`error`][]: the errors
+//! - [`error`][]: the errors; [`rebreak`][]: known bugs, for the simulator
 
 mod aligned_buffer;
 pub mod data_dir;
@@ -30,18 +32,24 @@ pub mod ensemble_file;
 pub mod epoch_file;
 pub mod error;
 pub mod file_name;
+pub mod health;
 pub mod history;
 pub mod history_replacement;
 pub mod identity;
 pub mod log;
+pub mod predecessors;
+pub mod rebreak;
 pub mod recovery;
 pub mod replaced_files;
 pub mod retention;
 pub mod rewriting;
 pub mod rotated_file;
+pub mod scrub;
 pub mod sim_disk;
 pub mod small_file;
 pub mod snapshot_file;
+pub mod state_file;
+pub mod store;
 #[cfg(test)]
 mod testing;
 pub mod trial_disk;

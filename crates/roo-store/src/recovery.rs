@@ -1,25 +1,102 @@
-//! Finds what a server starts from: the newest usable snapshot, and the log records after it.
+//! Finds what a server starts from, and whether it can trust that.
 //!
-//! The caller calls [`snapshots`] to list the candidates, newest first, loads the first one that
-//! can be read completely, and then calls [`replay`] to apply the logs after it. None of this
-//! changes anything on disk. Once the caller has decided to start from this state, it calls
-//! [`settle`]. In some doubtful cases Apache only logs a warning, but [`replay`] fails, because
-//! starting would lose acknowledged writes: if a record is missing between the snapshot and the
-//! log, or if the log ends before an unusable snapshot.
+//! [`open()`] loads the newest usable snapshot and the records after it, compares them with
+//! `roo.state`, and returns the [`crate::store::Store`] that continues the history. Tools that only
+//! read use [`snapshots`] and [`replay`].
+
+mod open;
+mod scan;
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use roo_proto::ids::Zxid;
+use roo_proto::ids::{ServerId, WallTime, Zxid};
+use roo_proto::recovery::{Cause, Recovering, Witnessed};
 
+pub use self::open::open;
 use crate::disk::{Disk, OpenMode};
-use crate::error::{IoContext, REPLACE, StoreError};
-use crate::file_name::{SnapshotFile, list_logs, list_snapshots};
-use crate::log::reader::{FileReader, LogReader, LogWarning};
+use crate::epoch_file::Epochs;
+use crate::error::{IoContext, REPAIR, StoreError};
+use crate::file_name::{LogFile, SnapshotFile, list_logs, list_snapshots};
+use crate::history::HistoryRecord;
+use crate::identity::Evidence;
+use crate::log::reader::{FileReader, LogReader, LogWarning, Record};
+use crate::log::writer::LogOptions;
+use crate::replaced_files::ReplacedFiles;
 use crate::snapshot_file::looks_whole;
 
 /// Maximum number of candidates. Java: `FileSnap.findNValidSnapshots(100)`.
 const MAX_CANDIDATES: usize = 100;
+
+/// Builds a state from snapshots and records, which the store doesn't interpret. It begins with the
+/// state of a new server.
+pub trait Loader {
+    /// Replaces the state, unless the snapshot is unusable. Returns the zxid up to which records
+    /// must be applied to make it consistent: Apache's server changes its tree while it writes one.
+    ///
+    /// # Errors
+    /// If the file is damaged or can't be read.
+    fn load_snapshot(&mut self, disk: &dyn Disk, file: &SnapshotFile) -> Result<Zxid, StoreError>;
+
+    /// Applies the next record.
+    ///
+    /// # Errors
+    /// Why it can't be decoded.
+    fn apply(&mut self, zxid: Zxid, payload: &[u8]) -> Result<(), String>;
+
+    /// Completes the state. Returns false if it doesn't match the last digest in the files.
+    fn finish(&mut self) -> bool;
+}
+
+/// How to open a data directory.
+#[derive(Clone, Debug)]
+pub struct Settings {
+    /// This server's id; `None` for a standalone server.
+    pub member: Option<ServerId>,
+    pub log: LogOptions,
+    /// The longest record, in bytes.
+    pub max_payload: usize,
+    /// How many bytes of records after the commit mark may stay unapplied; 0 applies all.
+    pub max_unapplied_bytes: usize,
+    /// Whether to accept logs without a snapshot (`snapshot.trust.empty`).
+    pub trust_empty: bool,
+    /// What `roo.identity` says.
+    pub evidence: Evidence,
+    pub now: WallTime,
+    /// The same time for the name of a directory, as in `2026-12-26T120000Z`.
+    pub date: String,
+}
+
+/// What a start has found.
+#[derive(Debug)]
+pub struct Opened {
+    /// The snapshot that was loaded. Without one, the caller must write one before the first record,
+    /// because Apache's server doesn't start from logs alone.
+    pub snapshot: Option<Zxid>,
+    /// Snapshots that were ignored because they are incomplete.
+    pub unfinished: Vec<PathBuf>,
+    /// The records after the snapshot, applied or not.
+    pub replayed: Replayed,
+    /// The zxid of the state.
+    pub applied: Zxid,
+    /// The records after it.
+    pub unapplied: Vec<HistoryRecord>,
+    /// Zeros for a standalone server.
+    pub epochs: Epochs,
+    /// The history is committed up to here; at most `applied`.
+    pub commit_mark: Zxid,
+    pub witnessed: Witnessed,
+    /// Also set if an earlier recovery isn't complete.
+    pub recovering: Option<Recovering>,
+    /// Whether an operator has ended a recovery, and no epoch has been adopted since.
+    pub is_forced: bool,
+    /// The reasons for not trusting the files that this start has found.
+    pub doubts: Vec<(Cause, String)>,
+    /// Damage that other files have made up for.
+    pub repaired: Vec<String>,
+    /// Where damaged files have gone.
+    pub kept: Option<ReplacedFiles>,
+}
 
 /// The snapshots of a directory.
 #[derive(Debug, Default)]
@@ -31,32 +108,27 @@ pub struct Snapshots {
 }
 
 impl Snapshots {
-    /// Refuses to start if the log, whose last record is `last`, has lost its end. A snapshot is
-    /// only started after its transactions are in the log. So an unfinished snapshot is harmless,
-    /// unless it's newer than the end of the log. Then it was complete, perhaps a leader's, and has
-    /// been damaged.
-    ///
-    /// # Errors
-    /// `Corrupt` if acknowledged writes may be missing.
-    pub fn refuse_lost_end(&self, last: Zxid) -> Result<(), StoreError> {
+    /// The snapshot that shows that the log, whose last record is `last`, has lost its end, and its
+    /// zxid. A snapshot is only started after its transactions are in the log. So an unfinished one
+    /// is harmless, unless it's newer than the end of the log. Then it was complete, perhaps a
+    /// leader's, and has been damaged.
+    fn lost_end(&self, last: Zxid) -> Option<(Zxid, StoreError)> {
         // No record has the first zxid of an epoch. Apache's server may have been stopped while it
         // wrote a snapshot with this zxid, but then it has an older one.
         let is_empty = self.candidates.is_empty() && last == Zxid::ZERO;
         let lost = |file: &&SnapshotFile| {
             !file.temporary && file.zxid > last && (is_empty || file.zxid.counter() > 0)
         };
-        match self.unfinished.iter().find(lost) {
-            None => Ok(()),
-            Some(file) => Err(StoreError::Corrupt {
-                file: file.path.clone(),
-                offset: file.len,
-                what: format!("it is cut short, and the log ends before it, at {last}"),
-                advice: format!(
-                    "changes are missing: put back the log, or an intact copy of this file; if you \
-                     can't: {REPLACE}"
-                ),
-            }),
-        }
+        let file = self.unfinished.iter().find(lost)?;
+        let error = StoreError::Corrupt {
+            file: file.path.clone(),
+            offset: file.len,
+            what: format!("it is cut short, and the log ends before it, at {last}"),
+            advice: format!(
+                "put back the log, or an intact copy of this file; if you can't: {REPAIR}"
+            ),
+        };
+        Some((file.zxid, error))
     }
 }
 
@@ -67,7 +139,15 @@ impl Snapshots {
 pub fn snapshots(disk: &dyn Disk, dir: &Path) -> Result<Snapshots, StoreError> {
     let mut found = Snapshots::default();
     for file in list_snapshots(disk, dir)? {
-        if looks_whole(disk, &file)? {
+        // Loading it reports what is wrong with an unreadable file.
+        let is_candidate = looks_whole(disk, &file).or_else(|error| {
+            if error.is_damage() {
+                Ok(true)
+            } else {
+                Err(error)
+            }
+        });
+        if is_candidate? {
             if found.candidates.len() < MAX_CANDIDATES {
                 found.candidates.push(file);
             }
@@ -93,6 +173,16 @@ pub fn first_record(
         }
     }
     Ok(None)
+}
+
+/// The last readable zxid in a log.
+pub(crate) fn last_zxid(disk: &dyn Disk, log: &LogFile) -> Option<Zxid> {
+    let mut reader = FileReader::open(disk, &log.path, usize::MAX).ok()?;
+    let mut last = None;
+    while let Ok(Some(record)) = reader.next_record() {
+        last = Some(record.zxid);
+    }
+    last
 }
 
 /// The result of a replay.
@@ -124,14 +214,7 @@ pub fn replay(
 ) -> Result<Replayed, StoreError> {
     let mut reader = LogReader::after(Arc::clone(disk), dir, after, max_payload)?;
     while let Some(record) = reader.next_record()? {
-        if let Err(what) = apply(record.zxid, record.payload) {
-            return Err(StoreError::Corrupt {
-                file: record.file.to_path_buf(),
-                offset: record.offset,
-                what,
-                advice: format!("nothing was changed; `roo log dump` shows the records; {REPLACE}"),
-            });
-        }
+        apply(record.zxid, record.payload).map_err(|what| undecodable(&record, &what))?;
     }
     Ok(Replayed {
         records: reader.records(),
@@ -139,6 +222,20 @@ pub fn replay(
         files: reader.opened().to_vec(),
         warnings: reader.warnings().to_vec(),
     })
+}
+
+/// The checksum of such a record is right, so a later version may have written it.
+fn undecodable(record: &Record<'_>, what: &str) -> StoreError {
+    StoreError::Corrupt {
+        file: record.file.to_path_buf(),
+        offset: record.offset,
+        what: what.to_owned(),
+        advice:
+            "nothing was changed; `roo log dump` shows the records. If a later version wrote them, \
+         use that; otherwise restore a backup, or in an ensemble whose other servers are in \
+         sync, move this server's version-2 directories away"
+                .into(),
+    }
 }
 
 /// Makes the recovered state durable, before anything is acknowledged on top of it.

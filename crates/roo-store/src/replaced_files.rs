@@ -20,20 +20,25 @@ pub enum Reason {
     /// The leader lacks the end of this history: that part moves to `version-2.cut-DATE`. It is
     /// usually small and was never acknowledged.
     Cut,
+    /// The files are damaged, or come after damage: they move to `version-2.damaged-DATE`.
+    Damaged,
 }
 
 impl Reason {
+    const ALL: [Self; 3] = [Self::Replaced, Self::Cut, Self::Damaged];
+
     const fn word(self) -> &'static str {
         match self {
             Self::Replaced => "replaced",
             Self::Cut => "cut",
+            Self::Damaged => "damaged",
         }
     }
 
     /// How many of these directories to keep.
     const fn limit(self) -> usize {
         match self {
-            Self::Replaced => 3,
+            Self::Replaced | Self::Damaged => 3,
             Self::Cut => 8,
         }
     }
@@ -86,8 +91,29 @@ fn kept(disk: &dyn Disk, dir: &Path, reason: Reason) -> Vec<PathBuf> {
 /// All directories that servers created for files of `dir`.
 pub(crate) fn directories(disk: &dyn Disk, dir: &Path) -> Vec<PathBuf> {
     let dir = disk.canonical(dir).unwrap_or_else(|_| dir.to_path_buf());
-    let kinds = [Reason::Replaced, Reason::Cut];
-    kinds.map(|kind| kept(disk, &dir, kind)).concat()
+    Reason::ALL.map(|kind| kept(disk, &dir, kind)).concat()
+}
+
+/// The names of the directories with damaged or replaced files from `date` or later.
+#[must_use]
+pub fn names_since(disk: &dyn Disk, dir: &DataDir, date: &str) -> Vec<String> {
+    let is_wanted = |name: &&str| {
+        let dates = [Reason::Damaged, Reason::Replaced].map(|reason| date_of(name, reason));
+        dates.into_iter().flatten().any(|made| made >= date)
+    };
+    let paths = [&dir.snapshots, &dir.logs].map(|dir| directories(disk, dir));
+    let names = paths
+        .iter()
+        .flatten()
+        .filter_map(|path| path.file_name()?.to_str());
+    let names: BTreeSet<&str> = names.filter(is_wanted).collect();
+    names.into_iter().map(str::to_owned).collect()
+}
+
+/// Whether a file is in a directory that a server has created for damaged files.
+pub(crate) fn is_known_as_damaged(file: &Path) -> bool {
+    let name = file.parent().and_then(|dir| dir.file_name()?.to_str());
+    name.is_some_and(|name| date_of(name, Reason::Damaged).is_some())
 }
 
 fn remove_with_files(disk: &dyn Disk, dir: &Path) -> Result<(), StoreError> {
@@ -105,7 +131,7 @@ pub fn remove_before(disk: &dyn Disk, dir: &DataDir, date: &str) -> Vec<PathBuf>
     let mut removed = Vec::new();
     for dir in [&dir.snapshots, &dir.logs] {
         let dir = disk.canonical(dir).unwrap_or_else(|_| dir.clone());
-        for reason in [Reason::Replaced, Reason::Cut] {
+        for reason in Reason::ALL {
             let is_old = |path: &PathBuf| {
                 let name = path.file_name().and_then(|name| name.to_str());
                 let made = name.and_then(|name| date_of(name, reason));
@@ -319,3 +345,6 @@ impl ReplacedFiles {
         outcome
     }
 }
+
+#[cfg(test)]
+mod tests;

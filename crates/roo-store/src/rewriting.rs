@@ -4,6 +4,8 @@
 
 use std::path::{Path, PathBuf};
 
+use roo_proto::ids::Zxid;
+
 use crate::data_dir::DataDir;
 use crate::disk::Disk;
 use crate::encryption::{KeyId, Keys, key_of};
@@ -38,7 +40,10 @@ pub fn stored_files(disk: &dyn Disk, dirs: &[PathBuf]) -> Result<Vec<StoredFile>
             match key_of(disk, &path) {
                 // Purged meanwhile.
                 Err(error) if error.is_missing() => {}
-                key => files.push(StoredFile { key: key?, path }),
+                key => files.push(StoredFile {
+                    key: key.map_err(with_advice)?,
+                    path,
+                }),
             }
         }
     }
@@ -62,6 +67,23 @@ fn with_replaced(disk: &dyn Disk, dirs: &[PathBuf]) -> Vec<PathBuf> {
 /// # Errors
 /// If a file is damaged, its key is missing, or a disk operation fails. That file is unchanged.
 pub fn rewrite(disk: &dyn Disk, dir: &DataDir) -> Result<Vec<PathBuf>, StoreError> {
+    rewrite_all(disk, dir).map_err(with_advice)
+}
+
+/// Files that a server has moved aside as damaged need no repair. Skipping them would leave data
+/// in plain text, or encrypted with a key that is being retired.
+fn with_advice(error: StoreError) -> StoreError {
+    if !error.is_damage() || !replaced_files::is_known_as_damaged(error.path()) {
+        return error;
+    }
+    StoreError::layout(
+        error.path(),
+        "the server has moved this file aside, and it's too damaged to be read",
+        "the server doesn't need its directory: delete that, or move it elsewhere, and try again",
+    )
+}
+
+fn rewrite_all(disk: &dyn Disk, dir: &DataDir) -> Result<Vec<PathBuf>, StoreError> {
     let newest = disk.keys().and_then(Keys::newest);
     let mut rewritten = Vec::new();
     for dir in with_replaced(disk, &[dir.snapshots.clone(), dir.logs.clone()]) {
@@ -114,7 +136,7 @@ fn copy_log(disk: &dyn Disk, log: &LogFile, target: &Path) -> Result<bool, Store
     if reader.ending() == Some(&FileEnd::Blank) {
         return Ok(false);
     }
-    copy_records(disk, &mut reader, log.zxid, target)?;
+    copy_records(disk, &mut reader, log.zxid..=Zxid(i64::MAX), target)?;
     Ok(true)
 }
 

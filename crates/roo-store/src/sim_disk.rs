@@ -1,12 +1,14 @@
-//! An in-memory file system that loses unsynced data in a crash, tears writes, and fails on demand.
-//! For tests and the simulator.
+//! An in-memory file system that loses unsynced data in a crash, tears writes, and fails or damages
+//! files on demand. For tests and the simulator.
 
 use std::collections::BTreeMap;
 use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
-use crate::disk::{DirEntry, Disk, DiskFile, DiskLock, OpenMode, Space};
+use rustix::io::Errno;
+
+use crate::disk::{DirEntry, Disk, DiskFile, DiskLock, OpenMode, SECTOR, Space};
 use crate::encryption::Keys;
 
 /// What a crash does to unsynced writes.
@@ -29,6 +31,8 @@ struct Inode {
     durable: Vec<u8>,
     /// The changes since the last sync.
     pending: Vec<Change>,
+    /// The offset of a sector that can't be read.
+    bad_sector: Option<usize>,
 }
 
 #[derive(Clone, Debug)]
@@ -82,6 +86,30 @@ impl Inode {
                 Change::Write(..) | Change::Len(_) => {}
             }
         }
+        self.content.clone_from(&self.durable);
+    }
+
+    /// Simulates a power failure: each sector, and the length, has any value that it has had since
+    /// the last sync.
+    fn lose_sectors(&mut self, survives: &mut dyn FnMut() -> bool) {
+        let (mut cached, mut len) = (self.durable.clone(), self.durable.len());
+        for change in std::mem::take(&mut self.pending) {
+            Self::apply(&mut cached, &change, usize::MAX);
+            if survives() {
+                len = cached.len();
+            }
+            let Change::Write(offset, bytes) = change else {
+                continue;
+            };
+            let offset = usize::try_from(offset).unwrap_or(0);
+            self.durable.resize(self.durable.len().max(cached.len()), 0);
+            let sectors = self.durable.chunks_mut(SECTOR).zip(cached.chunks(SECTOR));
+            let written = sectors.take((offset + bytes.len()).div_ceil(SECTOR));
+            for (old, new) in written.skip(offset / SECTOR).filter(|_| survives()) {
+                old[..new.len()].copy_from_slice(new);
+            }
+        }
+        self.durable.resize(len, 0);
         self.content.clone_from(&self.durable);
     }
 
@@ -229,22 +257,60 @@ impl SimDisk {
         self.with_state(state)
     }
 
-    /// Simulates a crash in place. Each file keeps a random prefix of its unsynced changes, and
-    /// perhaps a part of the next one; so do the names. `below` returns a number below its
-    /// argument. Clears injected failures.
+    /// Simulates a power failure in place. Each file keeps any of its unsynced sectors, and the names
+    /// keep a prefix of their changes. `below` returns a number below its argument; zeros lose
+    /// everything. Clears injected failures.
     pub fn crash(&self, below: &mut dyn FnMut(usize) -> usize) {
         let mut state = self.state();
-        state.crash(&mut |inode: &Inode| {
-            let changes = &inode.pending;
-            let whole = below(changes.len() + 1);
-            let torn = match changes.get(whole) {
-                Some(Change::Write(_, bytes)) => below(bytes.len() + 1),
-                Some(Change::Len(_)) | None => 0,
-            };
-            (whole, torn)
-        });
+        for inode in &mut state.inodes {
+            if !inode.pending.is_empty() {
+                let tenths = [0, 5, 8, 10][below(4)];
+                inode.lose_sectors(&mut || below(10) < tenths);
+            }
+        }
         let kept = below(state.name_changes.len() + 1);
         state.keep_names(kept);
+        (state.steps, state.fail_at) = (0, None);
+    }
+
+    /// Whether a step has failed because of [`Self::fail_from`].
+    #[must_use]
+    pub fn has_failed(&self) -> bool {
+        let state = self.state();
+        state.fail_at.is_some_and(|(at, _)| state.steps > at)
+    }
+
+    /// Makes a file's content durable, as the operating system does after a while, and then changes
+    /// it in place.
+    pub fn rewrite(&self, path: &Path, change: impl FnOnce(&mut Vec<u8>)) {
+        if let Some(inode) = self.state().inode(path) {
+            inode.sync();
+            change(&mut inode.durable);
+            inode.content.clone_from(&inode.durable);
+        }
+    }
+
+    /// Durably removes a file, or puts another one in its place. A process that has the old one open
+    /// doesn't notice.
+    pub fn replace(&self, path: &Path, content: Option<&[u8]>) {
+        let mut state = self.state();
+        let new = content.map(|content| {
+            state.inodes.push(Inode {
+                content: content.to_vec(),
+                durable: content.to_vec(),
+                ..Inode::default()
+            });
+            (path.to_path_buf(), state.inodes.len() - 1)
+        });
+        state.rename(Some(path.to_path_buf()), new);
+        state.keep_names(usize::MAX);
+    }
+
+    /// Makes reading the sector that contains `offset` fail with `EIO`.
+    pub fn make_unreadable(&self, path: &Path, offset: usize) {
+        if let Some(inode) = self.state().inode(path) {
+            inode.bad_sector = Some(offset - offset % SECTOR);
+        }
     }
 
     /// All files and their content, as programs see them.
@@ -285,6 +351,10 @@ impl DiskState {
         }
         self.steps = 0;
         self.fail_at = None;
+    }
+
+    fn inode(&mut self, path: &Path) -> Option<&mut Inode> {
+        self.inodes.get_mut(*self.names.get(path)?)
     }
 
     fn keep_names(&mut self, count: usize) {
@@ -422,8 +492,11 @@ impl Disk for SimDisk {
         Ok(())
     }
 
-    fn place(&self, _dir: &Path) -> io::Result<String> {
-        Ok(self.state().place.clone())
+    fn place(&self, path: &Path) -> io::Result<String> {
+        let state = self.state();
+        let place = &state.place;
+        let inode = state.names.get(path);
+        Ok(inode.map_or_else(|| place.clone(), |inode| format!("{place}:{inode}")))
     }
 
     fn canonical(&self, path: &Path) -> io::Result<PathBuf> {
@@ -451,10 +524,14 @@ impl SimFile {
         if let Some(inode) = state.inodes.get_mut(self.inode) {
             match (failed, change) {
                 (Ok(()), change) => inode.change(change),
-                // A failed write may have written some of its bytes.
-                (Err(error), Change::Write(offset, bytes)) => {
-                    let half = bytes.get(..bytes.len() / 2).unwrap_or_default().to_vec();
-                    inode.change(Change::Write(offset, half));
+                // A failed write may have written some of its sectors.
+                (Err(error), Change::Write(offset, mut bytes)) => {
+                    let middle = offset + bytes.len() as u64 / 2;
+                    let written = (middle - middle % SECTOR as u64).saturating_sub(offset);
+                    bytes.truncate(usize::try_from(written).unwrap_or(0));
+                    if !bytes.is_empty() {
+                        inode.change(Change::Write(offset, bytes));
+                    }
                     return Err(error);
                 }
                 (Err(error), Change::Len(_)) => return Err(error),
@@ -475,15 +552,18 @@ impl DiskFile for SimFile {
 
     fn read_at(&self, offset: u64, buffer: &mut [u8]) -> io::Result<usize> {
         let state = self.disk.state();
-        let content = match state.inodes.get(self.inode) {
-            Some(inode) => inode.content.as_slice(),
-            None => &[],
+        let (content, bad_sector) = match state.inodes.get(self.inode) {
+            Some(inode) => (inode.content.as_slice(), inode.bad_sector),
+            None => (&[][..], None),
         };
         let from = usize::try_from(offset)
             .unwrap_or(usize::MAX)
             .min(content.len());
         let rest = content.get(from..).unwrap_or_default();
         let n = rest.len().min(buffer.len());
+        if n > 0 && bad_sector.is_some_and(|at| at < from + n && from < at + SECTOR) {
+            return Err(Errno::IO.into());
+        }
         if let (Some(place), Some(bytes)) = (buffer.get_mut(..n), rest.get(..n)) {
             place.copy_from_slice(bytes);
         }

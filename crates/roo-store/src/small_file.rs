@@ -8,12 +8,75 @@ use crate::error::{IoContext, StoreError};
 /// Java: `AtomicFileOutputStream.TMP_EXTENSION`.
 const TEMPORARY: &str = ".tmp";
 
+/// The beginning of a line with the CRC-32 of everything after it. Older versions read it as a
+/// comment.
+const CHECKSUM: &[u8] = b"# checksum ";
+/// The length of that line.
+pub(crate) const CHECKSUM_LEN: usize = CHECKSUM.len() + 9;
+
+/// Fills `digits` with a number in hexadecimal.
+pub(crate) fn put_hex(digits: &mut [u8], mut number: u64) {
+    for digit in digits.iter_mut().rev() {
+        *digit = b"0123456789abcdef"[(number & 0xF) as usize];
+        number >>= 4;
+    }
+}
+
+pub(crate) fn checksum_line(content: &[u8]) -> [u8; CHECKSUM_LEN] {
+    let mut line = [b'\n'; CHECKSUM_LEN];
+    line[..CHECKSUM.len()].copy_from_slice(CHECKSUM);
+    put_hex(
+        &mut line[CHECKSUM.len()..][..8],
+        crc32fast::hash(content).into(),
+    );
+    line
+}
+
+/// A text behind a line with its checksum.
+pub(crate) fn with_checksum(text: &str) -> Vec<u8> {
+    [&checksum_line(text.as_bytes()), text.as_bytes()].concat()
+}
+
+/// The text from [`with_checksum`]; `None` if it's damaged.
+pub(crate) fn without_checksum(bytes: &[u8]) -> Option<&str> {
+    let (line, text) = bytes.split_at_checked(CHECKSUM_LEN)?;
+    str::from_utf8(text)
+        .ok()
+        .filter(|_| line == checksum_line(text))
+}
+
+/// The same for a file that has no checksum if an older version has written it.
+pub(crate) fn without_optional_checksum(bytes: &[u8]) -> Option<&str> {
+    if bytes.starts_with(CHECKSUM) {
+        without_checksum(bytes)
+    } else {
+        str::from_utf8(bytes).ok()
+    }
+}
+
 /// Reads a file, or its first `limit` bytes; `None` without the file.
 ///
 /// # Errors
 /// If the file cannot be read.
 pub fn read(disk: &dyn Disk, path: &Path, limit: usize) -> Result<Option<Vec<u8>>, StoreError> {
     read_small(disk, path, limit).at("read", path)
+}
+
+/// Whether a file must be written again, given whether it `matches` what was written. If so, adds
+/// the reason to `found`.
+pub(crate) fn needs_repair(
+    path: &Path,
+    matches: Result<bool, StoreError>,
+    found: &mut Vec<String>,
+) -> Result<bool, StoreError> {
+    let path = path.display();
+    found.push(match matches {
+        Ok(true) => return Ok(false),
+        Ok(false) => format!("{path} is missing, or isn't what the server has written"),
+        Err(error) if error.is_damage() => error.problem(),
+        Err(error) => return Err(error),
+    });
+    Ok(true)
 }
 
 /// Durably replaces the content of a file.

@@ -18,7 +18,7 @@ use simd_adler32::Adler32;
 
 use crate::disk::{Disk, DiskFile, OpenMode, ReadAhead, read_full_at};
 use crate::encryption::{self, Content, FileCipher, Keys};
-use crate::error::{IoContext, REPLACE, StoreError};
+use crate::error::{IoContext, REPAIR, StoreError};
 use crate::file_name::{Compression, SnapshotFile, TEMPORARY_PREFIX, snapshot_name};
 use crate::snapshot_file::sealed::{OpeningReader, SealingWriter, has_end, opened_len};
 use crate::snapshot_file::snappy::{SnappyReader, SnappyWriter};
@@ -412,6 +412,23 @@ fn decompress(input: Box<dyn Read + Send>, compression: Compression) -> Box<dyn 
     }
 }
 
+/// Whether a snapshot's content breaks off, as if its writer had been stopped. Unlike
+/// [`looks_whole`], this reads all of it, so it also works for compressed ones.
+pub(crate) fn ends_early(disk: &dyn Disk, snapshot: &SnapshotFile) -> bool {
+    let Ok(content) = content(disk, snapshot) else {
+        return false;
+    };
+    let mut input = decompress(content.reader, snapshot.compression);
+    let mut end = Vec::new();
+    loop {
+        match input.by_ref().take(BUFFER as u64).read_to_end(&mut end) {
+            Ok(0) => return end != SEAL_END,
+            Ok(_) => end = end.split_off(end.len().saturating_sub(SEAL_END.len())),
+            Err(error) => return error.kind() == io::ErrorKind::UnexpectedEof,
+        }
+    }
+}
+
 /// Durably copies a snapshot to another file, which is encrypted if new files are.
 pub(crate) fn copy(
     disk: &dyn Disk,
@@ -484,7 +501,7 @@ impl SnapshotReader {
             what: what.into(),
             advice: format!(
                 "nothing was changed; without it, the server starts from an older snapshot, if there \
-                 is one and the logs reach back to it; otherwise, {REPLACE}"
+                 is one and the logs reach back to it; otherwise, {REPAIR}"
             ),
         }
     }

@@ -1,5 +1,9 @@
 //! What the tests of several modules need.
 
+pub(crate) mod faults;
+pub(crate) mod hooked_disk;
+pub(crate) mod server;
+
 use std::path::Path;
 use std::sync::Arc;
 

@@ -17,6 +17,9 @@ pub struct TrialDisk {
     disk: Arc<dyn Disk>,
     /// Files that were written, or `None` for those that were removed.
     changed: Mutex<BTreeMap<PathBuf, Option<Content>>>,
+    /// Files that were only renamed, with their paths on the other disk and their lengths. They may
+    /// be large, or unreadable.
+    renamed: Mutex<BTreeMap<PathBuf, (PathBuf, u64)>>,
     dirs: Mutex<Vec<PathBuf>>,
 }
 
@@ -31,12 +34,20 @@ impl TrialDisk {
         Self {
             disk,
             changed: Mutex::default(),
+            renamed: Mutex::default(),
             dirs: Mutex::default(),
         }
     }
 
     fn change(&self, path: &Path, content: Option<Content>) {
+        locked(&self.renamed).remove(path);
         locked(&self.changed).insert(path.to_owned(), content);
+    }
+
+    /// Where the other disk has a file that wasn't written.
+    fn original(&self, path: &Path) -> PathBuf {
+        let renamed = locked(&self.renamed);
+        renamed.get(path).map_or(path, |(from, _)| from).to_owned()
     }
 
     /// The file in memory, if it was changed. A removed file is an error.
@@ -53,7 +64,7 @@ impl TrialDisk {
         if let Some(content) = self.changed(path)? {
             return Ok(content);
         }
-        let file = self.disk.open(path, OpenMode::Read)?;
+        let file = self.disk.open(&self.original(path), OpenMode::Read)?;
         let size = usize::try_from(file.size()?).map_err(io::Error::other)?;
         let mut bytes = vec![0; size];
         let read = read_full_at(file.as_ref(), 0, &mut bytes)?;
@@ -82,6 +93,17 @@ impl Disk for TrialDisk {
             }
             listed => listed?,
         };
+        for (path, (_, len)) in locked(&self.renamed).iter() {
+            let name = path.file_name().and_then(|name| name.to_str());
+            if let Some(name) = name.filter(|_| path.parent() == Some(dir)) {
+                entries.retain(|entry| entry.name != name);
+                entries.push(DirEntry {
+                    name: name.to_owned(),
+                    len: *len,
+                    is_dir: false,
+                });
+            }
+        }
         let changed = locked(&self.changed);
         entries.retain(|entry| !changed.contains_key(&dir.join(&entry.name)));
         for (path, content) in changed
@@ -103,7 +125,7 @@ impl Disk for TrialDisk {
     fn open(&self, path: &Path, mode: OpenMode) -> io::Result<Box<dyn DiskFile>> {
         let content = match mode {
             OpenMode::Read => match self.changed(path)? {
-                None => return self.disk.open(path, mode),
+                None => return self.disk.open(&self.original(path), mode),
                 Some(content) => content,
             },
             OpenMode::Create | OpenMode::CreateDirect => {
@@ -117,15 +139,21 @@ impl Disk for TrialDisk {
     }
 
     fn rename(&self, from: &Path, to: &Path) -> io::Result<()> {
-        let content = self.copied(from)?;
-        self.change(to, Some(content));
+        if let Some(content) = self.changed(from)? {
+            self.change(to, Some(content));
+        } else {
+            let original = self.original(from);
+            let len = self.disk.open(&original, OpenMode::Read)?.size()?;
+            locked(&self.changed).remove(to);
+            locked(&self.renamed).insert(to.to_owned(), (original, len));
+        }
         self.change(from, None);
         Ok(())
     }
 
     fn remove(&self, path: &Path) -> io::Result<()> {
         if self.changed(path)?.is_none() {
-            self.disk.open(path, OpenMode::Read)?;
+            self.disk.open(&self.original(path), OpenMode::Read)?;
         }
         self.change(path, None);
         Ok(())
@@ -146,10 +174,10 @@ impl Disk for TrialDisk {
     }
 
     fn place(&self, dir: &Path) -> io::Result<String> {
-        if self.was_created(dir) {
+        if self.was_created(dir) || self.changed(dir)?.is_some() {
             return Ok(String::new());
         }
-        self.disk.place(dir)
+        self.disk.place(&self.original(dir))
     }
 
     fn space(&self, dir: &Path) -> io::Result<Option<Space>> {

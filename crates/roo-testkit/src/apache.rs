@@ -28,6 +28,13 @@ pub const NEWEST: Release = Release {
     lacks: &[],
 };
 
+/// The first release of the next minor version, whose changes RooKeeper doesn't have yet.
+pub const NEXT: Release = Release {
+    version: "3.10.0",
+    logback: "1.3.15",
+    lacks: &[],
+};
+
 /// Older releases that our client must also work with, oldest first.
 pub const OLDER: [Release; 4] = [
     Release {

@@ -3,6 +3,7 @@
 //!
 //! This module contains no clients and no proxies.
 
+use std::ffi::OsString;
 use std::fs;
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
@@ -117,8 +118,15 @@ impl Member {
 
     /// Restarts the server on its existing data.
     pub fn come_back(&mut self) -> Result<()> {
+        self.come_back_with(&[])
+    }
+
+    /// Like [`Member::come_back`], with these environment variables.
+    pub fn come_back_with(&mut self, environment: &[(&str, OsString)]) -> Result<()> {
         ensure!(self.server.is_none(), "server {} runs", self.id);
-        let server = Server::launch_again(self.kind, &self.data_dir, self.ports[2])?;
+        let mut command = Server::command(self.kind, &self.data_dir)?;
+        command.envs(environment.iter().cloned());
+        let server = Server::run(command, self.kind, &self.data_dir, self.ports[2])?;
         self.server = Some(server);
         Ok(())
     }

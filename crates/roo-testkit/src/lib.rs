@@ -1,12 +1,13 @@
 //! Shared code of the tests that run real servers: `servers` starts one server, `ensemble` several,
 //! `apache` downloads releases of Apache ZooKeeper, `cache` shares downloads between processes,
-//! `kdc` runs Kerberos, `wire` and `session` are clients, `proxy` cuts connections, `wait` polls,
-//! and `random` generates reproducible random numbers.
+//! `kdc` runs Kerberos, `wire` and `session` are clients, `proxy` cuts connections, `disk` damages
+//! files, `wait` polls, and `random` generates reproducible random numbers.
 //!
 //! This crate uses none of our other crates, so that a test never relies on the code that it tests.
 
 pub mod apache;
 pub mod cache;
+pub mod disk;
 pub mod ensemble;
 pub mod kdc;
 mod ports;

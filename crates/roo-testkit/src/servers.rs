@@ -251,6 +251,11 @@ impl Server {
     /// Like [`Server::launch`], but with the existing zoo.cfg, which the server may have rewritten.
     /// Settings that Apache ZooKeeper reads only from system properties are taken from this file.
     pub fn launch_again(kind: Kind, data_dir: &Path, port: u16) -> Result<Self> {
+        Self::run(Self::command(kind, data_dir)?, kind, data_dir, port)
+    }
+
+    /// The command that starts a server with the existing zoo.cfg of this directory.
+    pub fn command(kind: Kind, data_dir: &Path) -> Result<Command> {
         let base = data_dir.with_extension("cfg");
         let command = match kind.release() {
             Some(release) => {
@@ -277,7 +282,7 @@ impl Server {
                 roo
             }
         };
-        Self::run(command, kind, data_dir, port)
+        Ok(command)
     }
 
     /// Runs a command that starts a server with this directory and port.

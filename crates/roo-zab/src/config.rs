@@ -1,9 +1,13 @@
 //! The operator's settings, and the state recovered from disk.
 
 use alloc::sync::Arc;
+use alloc::vec::Vec;
 
 use roo_proto::ensemble::Ensemble;
 use roo_proto::ids::{ServerId, Zxid};
+use roo_proto::recovery::{Recovering, Witnessed};
+
+use crate::message::Proposal;
 
 /// The operator's settings. Times are in milliseconds.
 #[derive(Clone, Debug)]
@@ -50,14 +54,23 @@ pub struct Recovered {
     pub accepted_epoch: u32,
     /// The epoch whose leader's history this server has adopted (`currentEpoch`).
     pub current_epoch: u32,
-    /// The last durable zxid. The recovered state includes everything up to it, committed or not.
-    pub last_zxid: Zxid,
+    /// The zxid of the recovered state.
+    pub applied: Zxid,
+    /// The durable records after `applied`, which may not be committed.
+    pub unapplied: Vec<Proposal>,
+    /// The history is known to be committed up to here; at most `applied`.
+    pub commit_mark: Zxid,
     /// The ensemble in force.
     pub ensemble: Arc<Ensemble>,
     /// An ensemble that was proposed and may not have been activated (`.dynamic.next`).
     pub next_ensemble: Option<Arc<Ensemble>>,
-    /// Whether the operator has declared this server as new, so that an empty history isn't a loss.
-    pub is_new: bool,
+    /// Set if the files can't be trusted.
+    pub recovering: Option<Recovering>,
+    /// Whether an operator has ended a recovery, and accepted that writes may be lost. Until it
+    /// adopts an epoch, the server ignores what others have witnessed.
+    pub is_forced: bool,
+    /// What this server has witnessed of the other voters.
+    pub witnessed: Witnessed,
     /// The server list in the operator's configuration, unless clients can change the ensemble
     /// (`reconfigEnabled`).
     pub listed: Option<Listed>,

@@ -10,6 +10,7 @@ use alloc::vec::Vec;
 
 use roo_proto::ensemble::Ensemble;
 use roo_proto::ids::Zxid;
+use roo_proto::recovery::{Cause, Position, Recovering};
 
 use crate::config::{Config, Recovered};
 use crate::effect::{Effect, FileEffect};
@@ -26,11 +27,18 @@ pub(crate) struct Log {
     pub(crate) durable: Zxid,
     /// The last record that is known to be committed, or that was in the recovered state.
     pub(crate) committed: Zxid,
+    /// The same without records that were only in the recovered state or in a leader's snapshot.
+    pub(crate) commit_mark: Zxid,
     /// The last record delivered to the state.
     pub(crate) delivered: Zxid,
     /// The durable epochs.
     pub(crate) accepted_epoch: u32,
     pub(crate) current_epoch: u32,
+    pub(crate) recovering: Option<Recovering>,
+    /// Whether the current epoch that is being written ends `recovering`.
+    is_adopting: bool,
+    /// See [`Recovered::is_forced`].
+    is_forced: bool,
     epochs_on_their_way: BTreeSet<(EpochKind, u32)>,
     truncating: Option<Zxid>,
     installing: Option<LinkId>,
@@ -38,11 +46,19 @@ pub(crate) struct Log {
 
 impl Log {
     pub(crate) fn new(recovered: &Recovered) -> Self {
+        let mut window = Window::new(recovered.applied);
+        for record in &recovered.unapplied {
+            window.push(record.clone());
+        }
         Self {
-            window: Window::new(recovered.last_zxid),
-            durable: recovered.last_zxid,
-            committed: recovered.last_zxid,
-            delivered: recovered.last_zxid,
+            durable: window.last(),
+            window,
+            committed: recovered.applied,
+            commit_mark: recovered.commit_mark,
+            delivered: recovered.applied,
+            recovering: recovered.recovering,
+            is_adopting: false,
+            is_forced: recovered.is_forced,
             accepted_epoch: recovered.accepted_epoch,
             current_epoch: recovered.current_epoch,
             epochs_on_their_way: BTreeSet::new(),
@@ -56,6 +72,36 @@ impl Log {
         self.window.last()
     }
 
+    pub(crate) fn position(&self) -> Position {
+        Position {
+            epoch: self.current_epoch,
+            zxid: self.last(),
+        }
+    }
+
+    /// Whether only a snapshot can repair this server's tree.
+    pub(crate) fn has_diverged(&self) -> bool {
+        self.recovering
+            .is_some_and(|it| it.cause == Cause::Divergence)
+    }
+
+    /// Whether another voter's word that this server had `witnessed` is new evidence of a loss.
+    pub(crate) fn is_rolled_back(&self, witnessed: Zxid) -> bool {
+        let known = self.recovering.map(|it| it.had).unwrap_or_default();
+        !self.is_forced && self.position().max(known) < Position::of(witnessed)
+    }
+
+    /// Stops vouching for the history until this server adopts an epoch.
+    pub(crate) fn begin_recovery(&mut self, recovering: Recovering, effects: &mut Vec<Effect>) {
+        self.distrust(recovering);
+        effects.push(Effect::File(FileEffect::BeginRecovery(recovering)));
+    }
+
+    fn distrust(&mut self, recovering: Recovering) {
+        self.recovering = Some(recovering.after(self.recovering));
+        self.is_adopting = false;
+    }
+
     /// Whether all writes are durable.
     pub(crate) fn is_settled(&self, rebreak: Rebreak) -> bool {
         let appended = self.durable == self.last() || rebreak.has(Bug::Zk4712);
@@ -64,7 +110,7 @@ impl Log {
         appended && truncated && installed && self.epochs_on_their_way.is_empty()
     }
 
-    /// Whether the state is being replaced, after a truncation or by the leader's snapshot.
+    /// Whether the log is being truncated, or replaced by the leader's snapshot.
     pub(crate) const fn is_replacing(&self) -> bool {
         self.truncating.is_some() || self.installing.is_some()
     }
@@ -100,6 +146,7 @@ impl Log {
             self.last()
         );
         self.committed = self.committed.max(upto);
+        self.commit_mark = self.commit_mark.max(upto);
     }
 
     /// Delivers all committed transactions to the state. Returns the newest ensemble among them.
@@ -127,22 +174,33 @@ impl Log {
             .trim(config.commit_log_count, config.commit_log_bytes, keep);
     }
 
+    /// Where the history ends if a leader demands that it end with `to`. `None` if the state
+    /// includes later records, or the history doesn't contain `to`.
+    pub(crate) fn truncation_point(&self, to: Zxid) -> Option<Zxid> {
+        // No record has the first zxid of an epoch. It stands for the history before that epoch,
+        // which every later leader has.
+        if to < self.delivered {
+            return (self.delivered.counter() == 0).then_some(self.delivered);
+        }
+        let point = self.window.at_or_before(to)?;
+        (point == to || to.counter() == 0).then_some(point)
+    }
+
     pub(crate) fn truncate(&mut self, after: Zxid, effects: &mut Vec<Effect>) {
         assert!(self.truncating.is_none(), "a second truncation");
         self.truncating = Some(after);
         effects.push(Effect::File(FileEffect::Truncate { after }));
     }
 
-    /// The log has been truncated to `last`, and the state reloaded if necessary.
+    /// The log has been truncated to `last`.
     pub(crate) fn on_truncated(&mut self, last: Zxid) {
         self.truncating = None;
-        self.window.truncate(last);
+        self.window.truncate(last.max(self.delivered));
         self.durable = self.last();
-        self.committed = self.committed.min(last);
-        self.delivered = self.delivered.min(last);
     }
 
-    pub(crate) fn on_truncation_failed(&mut self) {
+    /// With `Bug::Zk5094`, the result of a truncation is ignored.
+    pub(crate) fn forget_truncation(&mut self) {
         self.truncating = None;
     }
 
@@ -155,6 +213,12 @@ impl Log {
     /// The snapshot has replaced log and state.
     pub(crate) fn on_installed(&mut self, zxid: Zxid) {
         self.installing = None;
+        if zxid < self.last() {
+            self.distrust(Recovering {
+                cause: Cause::OldSnapshot,
+                had: self.position(),
+            });
+        }
         self.restart_at(zxid);
     }
 
@@ -163,6 +227,7 @@ impl Log {
         self.window = Window::new(zxid);
         self.durable = zxid;
         self.committed = zxid;
+        self.commit_mark = Zxid::ZERO;
         self.delivered = zxid;
     }
 
@@ -172,6 +237,7 @@ impl Log {
 
     pub(crate) fn persist(&mut self, which: EpochKind, epoch: u32, effects: &mut Vec<Effect>) {
         self.epochs_on_their_way.insert((which, epoch));
+        self.is_adopting |= which == EpochKind::Current;
         effects.push(Effect::File(FileEffect::PersistEpoch { which, epoch }));
     }
 
@@ -179,7 +245,13 @@ impl Log {
         self.epochs_on_their_way.remove(&(which, epoch));
         match which {
             EpochKind::Accepted => self.accepted_epoch = self.accepted_epoch.max(epoch),
-            EpochKind::Current => self.current_epoch = self.current_epoch.max(epoch),
+            EpochKind::Current => {
+                self.current_epoch = self.current_epoch.max(epoch);
+                if core::mem::take(&mut self.is_adopting) {
+                    self.recovering = None;
+                    self.is_forced = false;
+                }
+            }
         }
     }
 

@@ -5,6 +5,7 @@ use core::fmt;
 
 use roo_proto::ensemble::Ensemble;
 use roo_proto::ids::{ServerId, Zxid};
+use roo_proto::recovery::{Recovering, Witnessed};
 
 use crate::event::EpochKind;
 use crate::message::{LinkId, Message, Notification, Proposal};
@@ -49,8 +50,8 @@ pub enum CloseReason {
     Gap,
     /// The learner can't truncate its log as the leader demands, and reconnects for a snapshot.
     NeedsSnapshot,
-    /// The learner has asked for a snapshot, but the leader's lacks some of the learner's records.
-    OldSnapshot,
+    /// The same, because the leader lacks committed records: acknowledged writes have been lost.
+    LostCommits,
     /// The same peer has opened a newer link.
     Replaced,
     /// The peer's older link still works.
@@ -74,7 +75,7 @@ impl fmt::Display for CloseReason {
             Self::ConfigAhead => "it has a newer list of servers",
             Self::Gap => "a write is missing",
             Self::NeedsSnapshot => "this server needs a snapshot",
-            Self::OldSnapshot => "its snapshot is too old; restart it if this happens again",
+            Self::LostCommits => "it lacks writes that were acknowledged",
             Self::Replaced => "it has opened a new one",
             Self::StillConnected => "it is already connected",
             Self::TooManyRequests => "it sent too many requests at once",
@@ -97,7 +98,8 @@ pub enum Effect {
     /// Change a file, in order with the records of the log.
     File(FileEffect),
     /// Receive the slices that follow `Snap`. Once they are complete and durable, replace log and
-    /// state. [`crate::Event::SnapshotInstalled`] or [`crate::Event::SnapshotFailed`] follows.
+    /// state; if the snapshot is behind the log, first write down that this server is recovering.
+    /// [`crate::Event::SnapshotInstalled`] or [`crate::Event::SnapshotFailed`] follows.
     InstallSnapshot {
         link: LinkId,
         /// The zxid in the `Snap` packet.
@@ -153,17 +155,27 @@ pub enum LinkEffect {
 /// Changes to files, except for appended records.
 #[derive(Clone, Debug)]
 pub enum FileEffect {
-    /// Remove all records after `after` from the log. If the state includes any of them, reload it.
-    /// [`crate::Event::Truncated`] or [`crate::Event::TruncationFailed`] follows.
+    /// Remove all records after `after` from the log. The state includes none of them.
+    /// [`crate::Event::Truncated`] follows.
     Truncate {
         /// The last zxid to keep.
         after: Zxid,
     },
-    /// Write an epoch file. [`crate::Event::EpochDurable`] follows.
+    /// Write an epoch. The current epoch also ends a recovery, in the same write.
+    /// [`crate::Event::EpochDurable`] follows.
     PersistEpoch {
         which: EpochKind,
         /// The new value of the file.
         epoch: u32,
+    },
+    /// Write down that this server is recovering.
+    BeginRecovery(Recovering),
+    /// Write down how far the ensemble has come, without a sync. Earlier records must be durable
+    /// first.
+    RecordProgress {
+        /// This server's history is committed up to here.
+        commit_mark: Zxid,
+        witnessed: Witnessed,
     },
     /// Write a proposed ensemble to `.dynamic.next`. This must be durable before the ensemble's
     /// record is, and before any epoch that is written later.

@@ -10,6 +10,7 @@ use alloc::vec::Vec;
 
 use roo_proto::ensemble::Ensemble;
 use roo_proto::ids::{ServerId, Time, Zxid};
+use roo_proto::recovery::Position;
 
 use crate::avoidance::Avoidance;
 use crate::effect::{Effect, LinkEffect};
@@ -69,8 +70,9 @@ pub(crate) struct Election {
     /// Notifications that arrived from looking servers while this server wasn't looking. They are
     /// kept because their senders won't repeat them soon.
     asked: BTreeMap<ServerId, Notification>,
-    /// The last vote of each voter that is looking for a leader, in any round of this election.
-    heard: BTreeMap<ServerId, Vote>,
+    /// The last vote of each voter that is looking for a leader, in any round of this election,
+    /// and its [`Notification::had`].
+    heard: BTreeMap<ServerId, (Vote, Option<Position>)>,
     /// Non-voters that were answered since the last broadcast of votes.
     answered: BTreeSet<ServerId>,
     unreachable: BTreeSet<ServerId>,
@@ -159,7 +161,8 @@ impl Election {
         self.unreachable.remove(&from);
         let is_looking = notification.state == PeerState::Looking;
         if server.membership.is_voter(from) && (is_looking || server.rebreak.has(Bug::HastyBlank)) {
-            self.heard.insert(from, notification.vote);
+            self.heard
+                .insert(from, (notification.vote, notification.had));
         } else {
             self.heard.remove(&from);
         }
@@ -330,8 +333,7 @@ impl Election {
                     .is_some_and(|ballot| ballot.agrees(&own))
         };
         let is_candidate = server.membership.may_lead(self.proposal.leader)
-            && (server.membership.is_covered_by(self.proposal.zxid)
-                || server.rebreak.has(Bug::RumouredEnsemble));
+            && server.membership.is_covered_by(self.proposal.zxid);
         if !is_candidate || !server.membership.has_quorum(agrees) {
             self.finish_at = None;
             return None;
@@ -388,28 +390,54 @@ impl Election {
         self.conclude(server)
     }
 
-    /// Whether this server may cast a vote. A server without a history waits for the votes of all
-    /// other voters, because one of them may have the history that this server lost, and only
-    /// supports the latest history among them. If a quorum elects a leader in the meantime, this
-    /// server follows that leader.
+    /// The voters from which this server has no notification in this election.
+    pub(crate) fn missing_voters(&self, server: &Server) -> impl Iterator<Item = ServerId> {
+        let others = server.membership.deciding_others();
+        others.filter(|id| !self.heard.contains_key(id))
+    }
+
+    /// The voters that are recovering, and how far they had come.
+    pub(crate) fn recovering_voters(&self) -> impl Iterator<Item = (ServerId, Position)> {
+        let heard = self.heard.iter();
+        heard.filter_map(|(id, (_, had))| Some((*id, (*had)?)))
+    }
+
+    /// Whether this server may cast a vote. One that is recovering waits for all other voters,
+    /// because any of them may have what it has lost, and only supports a history that lacks nothing
+    /// that a voter has or had. If a quorum elects a leader in the meantime, it follows that leader.
     ///
     /// Our leaders don't count on such a server, but Apache's do, so its vote must be right.
     fn may_cast(&self, vote: Vote, server: &Server) -> bool {
-        if !server.is_blank() {
+        let Some(recovering) = server.recovering() else {
             return true;
-        }
-        let is_later = |other: &Vote| {
-            server.membership.may_lead(other.leader)
-                && (other.peer_epoch, other.zxid) > (vote.peer_epoch, vote.zxid)
         };
-        let mut others = server.membership.deciding_others();
-        others.all(|id| self.heard.contains_key(&id))
-            && (!self.heard.values().any(is_later) || server.rebreak.has(Bug::HastyBlank))
+        let votes = self
+            .heard
+            .values()
+            .map(|(vote, _)| (vote.leader, vote.position()));
+        let mut known = votes
+            .chain(self.recovering_voters())
+            .chain([(server.me(), recovering.had)]);
+        let is_later =
+            |(id, position)| server.membership.may_lead(id) && position > vote.position();
+        self.missing_voters(server).next().is_none()
+            && (!known.any(is_later) || server.rebreak.has(Bug::HastyBlank))
+            && (vote.leader != server.me() || self.is_last_resort(server))
     }
 
-    /// A blank server votes for the best candidate that it knows, as soon as it may.
+    /// Whether this recovering server may lead: its tree isn't known to be wrong, and the intact
+    /// voters aren't a quorum. Apache's servers and version 0.2.0 don't say if they are empty.
+    fn is_last_resort(&self, server: &Server) -> bool {
+        let is_intact = |id| {
+            let heard = self.heard.get(&id);
+            heard.is_some_and(|(vote, had)| had.is_none() && vote.peer_epoch > 0)
+        };
+        !server.log.has_diverged() && !server.membership.has_quorum(is_intact)
+    }
+
+    /// A recovering server votes for the best candidate that it knows, as soon as it may.
     fn vote_at_last(&mut self, server: &Server, effects: &mut Vec<Effect>) {
-        if self.proposal.leader != NO_VOTE || !server.is_blank() {
+        if self.proposal.leader != NO_VOTE || server.recovering().is_none() {
             return;
         }
         let candidates = self.looking_votes().chain([own_vote(server)]);
@@ -630,6 +658,8 @@ impl Election {
                 round,
                 state,
                 ensemble: Arc::clone(&server.membership.current),
+                had: server.recovering().map(|it| it.had),
+                witnessed: server.witnessed.get(&to).copied().unwrap_or_default(),
             },
         }));
     }

@@ -80,15 +80,13 @@ pub enum Event {
         /// The new value of the file.
         epoch: u32,
     },
-    /// [`crate::effect::FileEffect::Truncate`] is done and durable. The log ends at the requested
-    /// zxid, and so does the state (or earlier).
+    /// [`crate::effect::FileEffect::Truncate`] is done and durable.
     Truncated {
         /// The last zxid in the log.
         last: Zxid,
     },
-    /// [`crate::effect::FileEffect::Truncate`] is impossible, because the state can't be rebuilt
-    /// from the files that would remain. Log and state are unchanged.
-    TruncationFailed,
+    /// A quorum has another tree than this server, whose data must be replaced.
+    Diverged,
     /// [`crate::Effect::InstallSnapshot`] is done and durable: the snapshot has replaced log and
     /// state.
     SnapshotInstalled {

@@ -50,21 +50,13 @@ impl Window {
         self.records.range(start..)
     }
 
-    /// The last zxid before `zxid`, if the window still has it.
-    fn before(&self, zxid: Zxid) -> Option<Zxid> {
-        let end = self.records.partition_point(|record| record.zxid < zxid);
+    /// The last zxid that isn't after `zxid`, if the window still has it.
+    pub(crate) fn at_or_before(&self, zxid: Zxid) -> Option<Zxid> {
+        let end = self.records.partition_point(|record| record.zxid <= zxid);
         match end.checked_sub(1) {
             Some(at) => self.records.get(at).map(|record| record.zxid),
-            None => (self.base < zxid).then_some(self.base),
+            None => (self.base <= zxid).then_some(self.base),
         }
-    }
-
-    fn contains(&self, zxid: Zxid) -> bool {
-        zxid == self.base
-            || self
-                .records
-                .binary_search_by_key(&zxid, |record| record.zxid)
-                .is_ok()
     }
 
     pub(crate) fn push(&mut self, record: Proposal) {
@@ -74,10 +66,6 @@ impl Window {
 
     /// Drops all records after `last`, the new end of the log.
     pub(crate) fn truncate(&mut self, last: Zxid) {
-        if last < self.base {
-            *self = Self::new(last);
-            return;
-        }
         while self.records.back().is_some_and(|record| record.zxid > last) {
             let dropped = self.records.pop_back().map_or(0, |record| record.txn.len());
             self.bytes = self.bytes.saturating_sub(dropped);
@@ -118,54 +106,54 @@ pub(crate) enum Plan {
     Snapshot,
 }
 
+/// What a leader knows about a learner's history.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct LearnerHistory {
+    pub(crate) last: Zxid,
+    /// See [`crate::Message::FollowerInfo`].
+    pub(crate) knows_recovery: bool,
+}
+
 /// Decides how to bring a learner up to date. `end` is the last committed zxid (or the end of the
-/// initial history, while that is being adopted), `delivered` is the zxid that a snapshot would
-/// have, and `learner` is the learner's last zxid. Java: `LearnerHandler.syncFollower`.
+/// initial history, while that is being adopted), and `delivered` is the zxid that a snapshot would
+/// have. Java: `LearnerHandler.syncFollower`.
 pub(crate) fn plan(
     window: &Window,
     end: Zxid,
     delivered: Zxid,
-    learner: Zxid,
+    learner: LearnerHistory,
     force_snapshot: bool,
 ) -> Plan {
+    let last = learner.last;
     // A snapshot older than the learner's history could remove committed records from it.
-    if force_snapshot && delivered >= learner {
+    if force_snapshot && delivered >= last {
         return Plan::Snapshot;
     }
-    if learner == end {
-        return Plan::Diff { after: learner };
+    if last == end {
+        return Plan::Diff { after: last };
     }
-    if learner == Zxid::ZERO || end == Zxid::ZERO {
+    if last == Zxid::ZERO || (end == Zxid::ZERO && !learner.knows_recovery) {
         return Plan::Snapshot;
     }
-    if learner > end {
-        return if learner.counter() == 0 {
-            // The first zxid of an epoch stands for the whole history before that epoch.
-            Plan::Diff { after: learner }
-        } else {
-            Plan::Trunc { to: end }
-        };
-    }
-    if learner < window.base() {
-        return Plan::ReadLog;
-    }
-    if window.contains(learner) {
-        return Plan::Diff { after: learner };
-    }
-    match (window.before(learner), window.after(learner).next()) {
-        (Some(before), Some(next)) => diverged(learner, before, next.zxid),
-        _ => Plan::Snapshot,
+    match window.at_or_before(last) {
+        Some(common) => from_common_point(learner, common.min(end), end),
+        None => Plan::ReadLog,
     }
 }
 
-/// Decides for a learner whose last zxid isn't in the history. `before` and `next` are the
-/// neighbouring zxids in the history.
-pub(crate) fn diverged(learner: Zxid, before: Zxid, next: Zxid) -> Plan {
-    if learner.counter() == 0 {
-        Plan::Diff { after: learner }
-    } else if next.epoch() == learner.epoch() {
-        Plan::Trunc { to: before }
+/// Decides for a learner, given the last zxid of the leader's history, which ends with `end`, that
+/// isn't after the learner's last one.
+pub(crate) fn from_common_point(learner: LearnerHistory, common: Zxid, end: Zxid) -> Plan {
+    // The first zxid of an epoch stands for the whole history before that epoch.
+    if common == learner.last || learner.last.counter() == 0 {
+        Plan::Diff {
+            after: learner.last,
+        }
+    } else if learner.knows_recovery || common == end {
+        Plan::Trunc { to: common }
     } else {
+        // Apache's leaders don't truncate across epochs either: the learner's snapshots may contain
+        // what it would have to remove.
         Plan::Snapshot
     }
 }

@@ -8,6 +8,7 @@
 //!
 //! Java: `Leader`, `LearnerHandler`.
 
+mod admission;
 mod broadcast;
 mod discovery;
 mod lists;
@@ -23,9 +24,9 @@ use roo_proto::ids::{ServerId, Time, Zxid};
 
 use crate::effect::{CloseReason, Effect, LinkEffect, Role};
 use crate::event::EpochKind;
-use crate::message::{LinkId, Message, Notification, PeerState};
+use crate::history::LearnerHistory;
+use crate::message::{LinkId, Message, Notification, PeerState, Standing};
 use crate::quorum::is_quorum;
-use crate::rebreak::Bug;
 use crate::server::{NextRole, Server};
 use crate::status::LinkStatus;
 use next_epoch::{Invitation, NextEpoch};
@@ -68,6 +69,10 @@ enum LearnerStep {
     Promised {
         counts: bool,
     },
+    /// The other voters to answer this round of pings, because the learner is recovering.
+    AwaitAdmission {
+        round: u64,
+    },
     ReadingLog(LogProgress),
     /// The end of a snapshot transfer.
     SendingSnapshot,
@@ -90,8 +95,9 @@ struct LogProgress {
 struct LearnerLink {
     peer: ServerId,
     observer: bool,
-    /// The learner has no history, and may have lost one.
-    is_blank: bool,
+    standing: Standing,
+    /// Whether it had connected, like all other voters, before this leader chose its epoch.
+    is_early: bool,
     /// The ensemble in the learner's configuration.
     listed: Option<Arc<Ensemble>>,
     step: LearnerStep,
@@ -100,8 +106,8 @@ struct LearnerLink {
     /// Whether it has been invited to the next epoch.
     invitation: Invitation,
     accepted_epoch: u32,
-    /// The learner's last zxid when it connected.
-    last: Zxid,
+    /// The learner's history when it connected.
+    history: LearnerHistory,
     /// Records after this zxid must stay in memory until the learner is synchronised.
     pin: Option<Zxid>,
     /// The last zxid that the learner's ACK of NEWLEADER covers.
@@ -120,13 +126,17 @@ impl LearnerLink {
         Self {
             peer,
             observer: false,
-            is_blank: false,
+            standing: Standing::Intact,
+            is_early: false,
             listed: None,
             step: LearnerStep::AwaitInfo,
             knows_overflows: false,
             invitation: Invitation::None,
             accepted_epoch: 0,
-            last: Zxid::ZERO,
+            history: LearnerHistory {
+                last: Zxid::ZERO,
+                knows_recovery: false,
+            },
             pin: None,
             synced_to: Zxid::ZERO,
             acked: Zxid::ZERO,
@@ -284,15 +294,17 @@ impl Leader {
                     accepted_epoch,
                     config_version,
                     observer,
-                    is_blank,
+                    standing,
                     listed,
                     knows_overflows,
+                    knows_recovery,
                 },
                 LearnerStep::AwaitInfo,
             ) => {
                 learner.knows_overflows = knows_overflows;
                 learner.observer = observer;
-                learner.is_blank = is_blank;
+                learner.standing = standing;
+                learner.history.knows_recovery = knows_recovery;
                 learner.listed = listed;
                 learner.accepted_epoch = accepted_epoch;
                 self.on_info(link, config_version, server, effects)
@@ -313,6 +325,7 @@ impl Leader {
             (Message::Ack { zxid }, LearnerStep::Live) => self.on_ack(link, zxid, server, effects),
             (Message::Pong { round }, LearnerStep::AwaitNewLeaderAck | LearnerStep::Live) => {
                 self.on_pong(link, round, server, effects);
+                self.admit_waiting(server, effects);
                 NextRole::Stay
             }
             (_, _) => self.drop_learner(link, CloseReason::UnexpectedPacket, server, effects),
@@ -360,7 +373,9 @@ impl Leader {
         }
         self.ping_at = server.in_ms(ping_interval_ms(server));
         self.drop_silent(server, effects).then(|| {
-            self.ping(server, effects);
+            let witnessed = self.witnessed(server);
+            server.record_progress(&witnessed, effects);
+            self.ping(&witnessed, server, effects);
             self.renew_epoch(server, effects)
         })
     }
@@ -392,7 +407,7 @@ impl Leader {
         }
         let earlier = server.desertions;
         server.desertions = earlier.saturating_add(1);
-        if earlier == 0 || server.rebreak.has(Bug::HastyRounds) {
+        if earlier == 0 {
             return NextRole::Look;
         }
         // A server with another list can win every round, with the first vote of a server that
@@ -420,6 +435,7 @@ impl Leader {
             observer: learner.observer,
             synced: learner.is_live(),
             acked: learner.acked,
+            knows_recovery: learner.history.knows_recovery,
         })
     }
 
@@ -500,6 +516,7 @@ impl Leader {
                 | LearnerStep::AwaitEpoch
                 | LearnerStep::AwaitAckEpoch
                 | LearnerStep::Promised { .. }
+                | LearnerStep::AwaitAdmission { .. }
                 | LearnerStep::ReadingLog(_)
                 | LearnerStep::AwaitNewLeaderAck => longer,
             };
@@ -551,7 +568,7 @@ impl Leader {
     pub(crate) fn is_quorum_synced(&self, ensemble: &Ensemble, server: &Server) -> bool {
         // A new voter that accepts the next epoch and then reconnects acknowledges nothing in this
         // one. The change would wait for it, and the next epoch for the change.
-        if self.next_epoch.is_some() && !server.rebreak.has(Bug::ChangeBetweenEpochs) {
+        if self.next_epoch.is_some() {
             return false;
         }
         let current = &server.membership.current;
@@ -575,25 +592,20 @@ impl Leader {
         membership.has_quorum(|id| id == server.me() || self.has_learner(id, &fulfils))
     }
 
-    /// Whether enough voters fulfil a condition to establish an epoch: a quorum of servers that
-    /// still have their history, or all voters. A blank server doesn't count towards the quorum: it
-    /// may have acknowledged writes that this leader doesn't have, or accepted another leader's
-    /// epoch, and lost both.
+    /// Whether enough voters fulfil a condition to establish an epoch: a quorum of intact servers,
+    /// or all voters. A recovering server may have acknowledged writes that this leader doesn't
+    /// have, or accepted another leader's epoch, and lost both. So may this one.
     fn may_settle(&self, server: &Server, fulfils: impl Fn(&LearnerLink) -> bool) -> bool {
-        let link = |id| {
-            let mut learners = self.learners.values();
-            learners.find(|learner| learner.peer == id && fulfils(learner))
-        };
-        let remembers = |id| {
-            if id == server.me() {
-                !server.is_blank()
-            } else {
-                link(id).is_some_and(|learner| !learner.is_blank)
-            }
-        };
-        let membership = &server.membership;
-        membership.has_quorum(remembers)
-            || membership.deciding_others().all(|id| link(id).is_some())
+        let is_intact =
+            |learner: &LearnerLink| learner.standing == Standing::Intact && fulfils(learner);
+        (server.recovering().is_none() && self.has_quorum(server, is_intact))
+            || self.has_all_voters(server, fulfils)
+    }
+
+    /// Whether all other voters are learners that fulfil a condition.
+    fn has_all_voters(&self, server: &Server, fulfils: impl Fn(&LearnerLink) -> bool) -> bool {
+        let mut others = server.membership.deciding_others();
+        others.all(|id| self.has_learner(id, &fulfils))
     }
 
     /// Drops records that no learner needs any more.

@@ -80,8 +80,8 @@ pub(crate) struct Learner {
     noted: Zxid,
     /// The zxid in DIFF, TRUNC or SNAP.
     sync_point: Zxid,
-    /// Set if the log couldn't be truncated to this zxid, so that a snapshot must replace it.
-    replaces_up_to: Option<Zxid>,
+    /// Whether this server can't truncate its history as the leader has demanded.
+    cannot_truncate: bool,
     /// The last zxid that this server has acknowledged.
     acked: Zxid,
     /// The ensemble in NEWLEADER.
@@ -106,7 +106,7 @@ impl Learner {
             unseen: Vec::new(),
             noted: Zxid::ZERO,
             sync_point: Zxid::ZERO,
-            replaces_up_to: None,
+            cannot_truncate: false,
             acked: Zxid::ZERO,
             ensemble: None,
         };
@@ -278,6 +278,11 @@ impl Learner {
     pub(crate) fn is_out_of_reach(&self, server: &Server) -> bool {
         let is_late = self.deadline <= server.in_ticks(server.config.init_limit / 2);
         self.step == LearnerStage::Dialling && is_late
+    }
+
+    /// Whether only a snapshot can bring this server up to date.
+    fn needs_snapshot(&self, server: &Server) -> bool {
+        self.cannot_truncate || server.log.has_diverged()
     }
 
     /// Whether there is a link, open or being opened.

@@ -15,6 +15,7 @@
 //! - `history`: how to bring a learner up to date
 //! - `quorum`: the definition of a quorum
 //! - [`status`][]: monitoring
+//! - [`trace`][]: steps that are checked against the specification
 //! - [`rebreak`][]: known bugs, for tests
 #![no_std]
 #![forbid(unsafe_code)]
@@ -39,12 +40,13 @@ pub mod rebreak;
 mod reconfig_view;
 mod server;
 pub mod status;
+pub mod trace;
 pub mod zab;
 
 pub use config::{Config, Listed, Recovered};
 pub use effect::{Effect, Role};
 pub use event::Event;
-pub use message::{Message, Notification, Proposal};
+pub use message::{Message, Notification, Proposal, Standing};
 pub use quorum::weight;
 pub use status::Status;
 pub use zab::Zab;

@@ -6,6 +6,7 @@ use alloc::sync::Arc;
 use bytes::Bytes;
 use roo_proto::ensemble::Ensemble;
 use roo_proto::ids::{ServerId, Zxid};
+use roo_proto::recovery::{Position, Witnessed};
 
 /// The id of an ordered stream of messages to a peer. Ids are never reused.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -44,6 +45,17 @@ pub struct Vote {
     pub leader: ServerId,
 }
 
+impl Vote {
+    /// The position of the proposed leader.
+    #[must_use]
+    pub const fn position(self) -> Position {
+        Position {
+            epoch: self.peer_epoch,
+            zxid: self.zxid,
+        }
+    }
+}
+
 /// The leader in the vote of a server without a candidate (Java: `Long.MIN_VALUE`).
 pub const NO_VOTE: ServerId = ServerId(i64::MIN);
 
@@ -58,6 +70,22 @@ pub struct Notification {
     pub state: PeerState,
     /// The ensemble in force at the sender.
     pub ensemble: Arc<Ensemble>,
+    /// If the sender is recovering, the latest position that it's known to have reached.
+    pub had: Option<Position>,
+    /// A committed zxid that the receiver is known to have had on disk, or zero.
+    pub witnessed: Zxid,
+}
+
+/// Whether a leader can count on a learner.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+pub enum Standing {
+    /// It has everything that it has acknowledged and promised.
+    Intact,
+    /// It may not have.
+    Recovering,
+    /// The same, and it has started so recently that a candidate may still count a promise that
+    /// it has forgotten.
+    MayHavePromised,
 }
 
 /// A packet between a learner and its leader. The names are Java's.
@@ -70,13 +98,15 @@ pub enum Message {
         config_version: i64,
         /// Whether this is OBSERVERINFO rather than FOLLOWERINFO.
         observer: bool,
-        /// Whether the learner has no history and may have lost one.
-        is_blank: bool,
+        standing: Standing,
         /// The server list in the learner's configuration, unless clients can change the ensemble.
         listed: Option<Arc<Ensemble>>,
         /// Whether the learner knows what happens when a counter overflows: it can follow its leader
         /// into a later epoch without reconnecting, and the numbers of sequential nodes go on.
         knows_overflows: bool,
+        /// Whether the learner applies only committed records, so that it can truncate any others,
+        /// and compares digests. Apache's servers and version 0.2.0 don't.
+        knows_recovery: bool,
     },
     /// Leader: its epoch, or the one that it's about to begin.
     LeaderInfo {
@@ -147,6 +177,8 @@ pub enum Message {
         round: u64,
         /// The last proposed zxid.
         zxid: Zxid,
+        /// What the voters have on disk. Empty except in the regular pings.
+        witnessed: Witnessed,
     },
     /// Learner: the answer to a ping.
     Pong {

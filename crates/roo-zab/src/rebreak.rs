@@ -47,23 +47,15 @@ pub enum Bug {
     /// A server that has lost its history votes as soon as it has any notification from each voter,
     /// and not necessarily for the latest history.
     HastyBlank,
-    /// A server that joins doesn't learn the first ensemble before it has the whole history.
-    UnknownFirstEnsemble,
     /// A server only avoids the last leader that it couldn't reach.
     ForgottenFirewall,
-    /// A leader without data rejects a server without data that has a later epoch, although that
-    /// server can't be elected.
-    StrandedEpoch,
-    /// An elected server whose voters turn to another one always starts the next round at once.
-    HastyRounds,
-    /// A leader hands over to a server that only votes in the proposed ensemble.
-    HastyTransfer,
     /// A leader whose zxids run out begins the next epoch before a quorum has accepted it.
     HastyEpoch,
-    /// A leader proposes another ensemble while it prepares the next epoch.
-    ChangeBetweenEpochs,
-    /// A server leads in an ensemble that it only knows from votes, without the record.
-    RumouredEnsemble,
+    /// A server whose disk was rolled back ignores what the others have witnessed.
+    IgnoredWitness,
+    /// A learner that can't truncate refuses a snapshot that is behind the common point, and asks
+    /// for another one for ever.
+    RefusedSnapshot,
 }
 
 /// The server's bug, if any.

@@ -4,12 +4,13 @@ use alloc::vec::Vec;
 use core::time::Duration;
 
 use roo_proto::ids::{ServerId, Time, Zxid};
+use roo_proto::recovery::{Cause, Recovering, Witnessed};
 
 use crate::config::Config;
 use crate::durable::Log;
-use crate::effect::{Effect, Role};
+use crate::effect::{Effect, FileEffect, Role};
 use crate::membership::Membership;
-use crate::message::{LinkId, Proposal, Vote};
+use crate::message::{LinkId, Proposal, Standing, Vote};
 use crate::rebreak::{Bug, Rebreak};
 
 /// The highest epoch that a leader may start. Zxids and epoch files use signed numbers.
@@ -32,8 +33,12 @@ pub(crate) struct Server {
     /// gets its epoch, so that servers that join later receive equal votes from everyone.
     pub(crate) vote: Vote,
     pub(crate) vote_round: u64,
-    /// See [`crate::Recovered::is_new`].
-    pub(crate) is_new: bool,
+    /// When this server started.
+    pub(crate) started: Time,
+    /// See [`crate::Recovered::witnessed`].
+    pub(crate) witnessed: Witnessed,
+    /// The commit mark in the last [`FileEffect::RecordProgress`], and when that was.
+    pub(crate) recorded: (Zxid, Time),
     /// The role in the last [`Effect::RoleChanged`].
     pub(crate) role: Role,
     pub(crate) rebreak: Rebreak,
@@ -75,18 +80,55 @@ impl Server {
     }
 
     // Compat: C-102
-    /// Whether this server has no history and may have lost one, along with its acknowledgements
-    /// and accepted epochs. It must not vote until it has received notifications from all other
-    /// voters, because one of them may have that history. A history from a leader doesn't count
-    /// until it is complete, which is when this server adopts the leader's epoch.
-    pub(crate) fn is_blank(&self) -> bool {
-        !self.has_history() && !self.is_new && !self.rebreak.has(Bug::BlankVotes)
+    /// Set while this server may lack records that it has acknowledged, or promises that it has made.
+    pub(crate) fn recovering(&self) -> Option<Recovering> {
+        self.log
+            .recovering
+            .filter(|_| !self.rebreak.has(Bug::BlankVotes))
+    }
+
+    /// What this server tells a leader about itself. A candidate collects promises for `initLimit`,
+    /// by a clock that may run half as fast as this one.
+    pub(crate) fn standing(&self) -> Standing {
+        let expired_ms = self.ticks_ms(self.config.init_limit).saturating_mul(2);
+        match self.recovering() {
+            None => Standing::Intact,
+            Some(_) if self.now.millis_since(self.started) < expired_ms => {
+                Standing::MayHavePromised
+            }
+            Some(_) => Standing::Recovering,
+        }
+    }
+
+    /// Writes down the commit mark and what the voters are known to have, if that has changed.
+    /// Pings for reads can be very frequent, so the mark alone is written at intervals.
+    pub(crate) fn record_progress(&mut self, witnessed: &Witnessed, effects: &mut Vec<Effect>) {
+        let mut has_changed = false;
+        for (voter, zxid) in witnessed {
+            if *voter != self.me() && self.membership.is_voter(*voter) {
+                has_changed |= self.witnessed.insert(*voter, *zxid) != Some(*zxid);
+            }
+        }
+        let commit_mark = self.log.commit_mark;
+        let (mark, at) = self.recorded;
+        let is_due = self.now.millis_since(at) >= self.config.tick_ms / 4;
+        if has_changed || (is_due && mark != commit_mark) {
+            self.witnessed
+                .retain(|voter, _| self.membership.is_voter(*voter));
+            self.recorded = (commit_mark, self.now);
+            let witnessed = self.witnessed.clone();
+            effects.push(Effect::File(FileEffect::RecordProgress {
+                commit_mark,
+                witnessed,
+            }));
+        }
     }
 
     /// Whether this server has a history of its own, or has adopted a leader's.
     pub(crate) fn has_history(&self) -> bool {
         let log = &self.log;
-        let has_own = log.accepted_epoch == 0 && log.last() > Zxid::ZERO;
+        let is_partial = log.recovering.is_some_and(|it| it.cause == Cause::Empty);
+        let has_own = log.last() > Zxid::ZERO && !is_partial;
         log.current_epoch > 0 || has_own
     }
 

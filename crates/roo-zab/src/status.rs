@@ -3,6 +3,7 @@
 use alloc::vec::Vec;
 
 use roo_proto::ids::{ServerId, Zxid};
+use roo_proto::recovery::{Position, Recovering};
 
 use crate::leader::{Leader, LeaderStage};
 use crate::learner::{Learner, LearnerStage};
@@ -62,6 +63,8 @@ pub struct LinkStatus {
     pub synced: bool,
     /// The last zxid that the learner has acknowledged.
     pub acked: Zxid,
+    /// See [`crate::Message::FollowerInfo`].
+    pub knows_recovery: bool,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -90,9 +93,12 @@ pub struct Status {
     pub quorum_size: usize,
     /// Whether a reconfiguration is in progress, so that no other can be proposed.
     pub reconfiguring: bool,
-    /// Whether the server has no history and isn't known to be new. Such a server votes only after
-    /// it has received notifications from all other voters.
-    pub is_blank: bool,
+    /// Set while the server can't trust its files.
+    pub recovering: Option<Recovering>,
+    /// During an election: the voters that haven't taken part yet.
+    pub missing_voters: Vec<ServerId>,
+    /// During an election: the other voters that are recovering, and how far they had come.
+    pub recovering_voters: Vec<(ServerId, Position)>,
     /// The last zxid in the log.
     pub last_proposed: Zxid,
     /// The last zxid known to be committed.

@@ -11,6 +11,7 @@
 use alloc::vec::Vec;
 
 use roo_proto::ids::{ServerId, Time, Zxid};
+use roo_proto::recovery::{Cause, Position, Recovering};
 
 use crate::avoidance::Avoidance;
 use crate::config::{Config, Recovered};
@@ -25,6 +26,7 @@ use crate::message::{LinkId, Message, NO_VOTE, Notification, PeerState, Vote};
 use crate::rebreak::{Bug, Rebreak};
 use crate::server::{NextRole, Server};
 use crate::status::{Phase, Status, leader_phase, learner_phase};
+use crate::trace::{Before, Step, Trace};
 
 /// One server's side of the Zab protocol.
 #[derive(Clone, Debug)]
@@ -34,6 +36,7 @@ pub struct Zab {
     machine: Machine,
     /// Links from learners that connected during the election: this server may become their leader.
     early_learners: Vec<EarlyLearner>,
+    trace: Option<Trace>,
 }
 
 #[derive(Clone, Debug)]
@@ -63,7 +66,7 @@ impl Zab {
         let log = Log::new(&recovered);
         let vote = Vote {
             peer_epoch: recovered.current_epoch,
-            zxid: recovered.last_zxid,
+            zxid: log.last(),
             leader: NO_VOTE,
         };
         let recovered_epoch = Zxid(recovered.ensemble.version.max(0)).epoch();
@@ -76,7 +79,9 @@ impl Zab {
                 log,
                 vote,
                 vote_round: 0,
-                is_new: recovered.is_new,
+                started: now,
+                recorded: (recovered.commit_mark, now),
+                witnessed: recovered.witnessed,
                 role: Role::Looking,
                 rebreak: Rebreak::default(),
                 recovered_epoch,
@@ -88,6 +93,7 @@ impl Zab {
             election: Election::new(),
             machine: Machine::Draining { then: None },
             early_learners: Vec::new(),
+            trace: None,
         }
     }
 
@@ -101,6 +107,18 @@ impl Zab {
     #[cfg(test)]
     pub(crate) fn pretend(&mut self, last: Zxid) {
         self.server.log.restart_at(last);
+    }
+
+    /// Makes a voter record its steps; see [`crate::trace`]. Call it before [`Self::start`].
+    pub fn enable_trace(&mut self) {
+        let is_voter = self.server.membership.is_voter(self.server.me());
+        self.trace = is_voter.then(|| Trace::new(self));
+    }
+
+    /// The steps since the last call. The shell must report them before it executes their effects.
+    pub fn take_steps(&mut self) -> Vec<Step> {
+        let steps = self.trace.as_mut().map(|trace| &mut trace.steps);
+        steps.map(core::mem::take).unwrap_or_default()
     }
 
     /// Starts the first election.
@@ -118,11 +136,25 @@ impl Zab {
     /// If the caller breaks the contract (a proposal whose zxid isn't [`Self::next_zxid`]) or an
     /// internal invariant fails. Input from peers never causes a panic.
     pub fn handle(&mut self, now: Time, event: Event, effects: &mut Vec<Effect>) {
+        if self.trace.is_some() {
+            return self.handle_traced(now, event, effects);
+        }
         self.server.now = now;
         let next = self.dispatch(event, effects);
         self.turn(next, effects);
         self.settle(effects);
         self.server.log.check();
+    }
+
+    #[cold]
+    fn handle_traced(&mut self, now: Time, event: Event, effects: &mut Vec<Effect>) {
+        let (mut trace, earlier) = (self.trace.take(), effects.len());
+        let before = Before::new(self, &event);
+        self.handle(now, event, effects);
+        if let Some(trace) = &mut trace {
+            trace.record(&before, self, &effects[earlier..]);
+        }
+        self.trace = trace;
     }
 
     /// When the caller must send [`Event::DeadlineReached`], if at all.
@@ -165,6 +197,20 @@ impl Zab {
         self.leader()?.learner(link)
     }
 
+    /// The link to the elected leader, even before this server is synchronised.
+    #[must_use]
+    pub const fn dialled_link(&self) -> Option<LinkId> {
+        match &self.machine {
+            Machine::Learning(learner) => Some(learner.link),
+            Machine::Draining { .. } | Machine::Looking | Machine::Leading(_) => None,
+        }
+    }
+
+    /// Whether these servers are a quorum: of both ensembles, while a change is under way.
+    pub fn is_quorum(&self, has: impl Fn(ServerId) -> bool) -> bool {
+        self.server.membership.has_quorum(has)
+    }
+
     /// The link to the leader that this server follows or observes.
     #[must_use]
     pub const fn leader_link(&self) -> Option<LinkId> {
@@ -184,7 +230,13 @@ impl Zab {
             .is_some_and(|leader| leader.is_confirmed_by(link, &self.server))
     }
 
-    /// Whether the state is being replaced. It can't be read meanwhile.
+    /// Set while this server can't trust its files.
+    #[must_use]
+    pub const fn recovering(&self) -> Option<Recovering> {
+        self.server.log.recovering
+    }
+
+    /// Whether the log is being truncated, or the state replaced. It can't be read meanwhile.
     #[must_use]
     pub const fn is_replacing(&self) -> bool {
         self.server.log.is_replacing()
@@ -220,7 +272,9 @@ impl Zab {
             syncing: 0,
             quorum_size: self.server.membership.current.voters().count(),
             reconfiguring: self.server.membership.next.is_some(),
-            is_blank: self.server.is_blank(),
+            recovering: log.recovering,
+            missing_voters: Vec::new(),
+            recovering_voters: Vec::new(),
             last_proposed: log.last(),
             committed: log.committed,
             durable: log.durable,
@@ -228,7 +282,11 @@ impl Zab {
         };
         match &self.machine {
             Machine::Draining { .. } => {}
-            Machine::Looking => status.vote = self.election.proposal,
+            Machine::Looking => {
+                status.vote = self.election.proposal;
+                status.missing_voters = self.election.missing_voters(&self.server).collect();
+                status.recovering_voters = self.election.recovering_voters().collect();
+            }
             Machine::Leading(leader) => {
                 status.leader = Some(self.server.me());
                 status.epoch = leader.epoch.max(log.current_epoch);
@@ -314,7 +372,10 @@ impl Zab {
                 return self.on_epoch_durable(which, epoch, effects);
             }
             Event::Truncated { last } => return self.on_truncated(last, effects),
-            Event::TruncationFailed => self.on_truncation_failed(effects),
+            Event::Diverged => {
+                let had = self.server.log.position();
+                return self.begin_recovery(Cause::Divergence, had, effects);
+            }
             Event::SnapshotInstalled { link, zxid } => {
                 return self.on_installed(link, zxid, effects);
             }
@@ -379,22 +440,28 @@ impl Zab {
             server, machine, ..
         } = self;
         if server.rebreak.has(Bug::Zk5094) && !matches!(machine, Machine::Learning(_)) {
-            server.log.on_truncation_failed();
+            server.log.forget_truncation();
             return NextRole::Stay;
         }
         server.log.on_truncated(last);
         server.membership.forget_beyond(last, effects);
         match machine {
-            Machine::Learning(learner) => learner.on_truncated(last, server, effects),
+            Machine::Learning(learner) => learner.on_truncated(server, effects),
             Machine::Draining { .. } | Machine::Looking | Machine::Leading(_) => NextRole::Stay,
         }
     }
 
-    fn on_truncation_failed(&mut self, effects: &mut Vec<Effect>) {
-        self.server.log.on_truncation_failed();
-        if let Machine::Learning(learner) = &mut self.machine {
-            learner.on_truncation_failed(&mut self.server, effects);
-        }
+    /// Ends the role, and with it everything that relied on this server's history.
+    fn begin_recovery(
+        &mut self,
+        cause: Cause,
+        had: Position,
+        effects: &mut Vec<Effect>,
+    ) -> NextRole {
+        self.server
+            .log
+            .begin_recovery(Recovering { cause, had }, effects);
+        NextRole::Look
     }
 
     fn on_notified(
@@ -408,6 +475,14 @@ impl Zab {
         }
         let membership = &mut self.server.membership;
         membership.learn_own_addresses(from, &notification.ensemble);
+        let witnessed = notification.witnessed;
+        if membership.is_voter(from)
+            && self.server.log.is_rolled_back(witnessed)
+            && !self.server.rebreak.has(Bug::IgnoredWitness)
+        {
+            self.election.defer(from, notification, &self.server);
+            return self.begin_recovery(Cause::Rollback, Position::of(witnessed), effects);
+        }
         match &mut self.machine {
             Machine::Draining { .. } => {
                 self.election.defer(from, notification, &self.server);

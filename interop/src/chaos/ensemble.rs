@@ -4,13 +4,16 @@
 //! the line for server j contains the addresses of the proxies (i, j), and the line for i its own
 //! ports.
 
+use std::ffi::OsString;
 use std::fs::{self, File};
 use std::io::Write;
 use std::net::SocketAddr;
+use std::ops::Range;
 use std::path::{Path, PathBuf};
+use std::process::ExitStatus;
 use std::time::{Duration, Instant};
 
-use anyhow::{Result, bail, ensure};
+use anyhow::{Context, Result, bail, ensure};
 
 use roo_testkit::proxy::Proxy;
 use roo_testkit::servers::{Kind, Server, ask_word_within, free_port, free_ports, pause};
@@ -35,6 +38,10 @@ struct Member {
     data_dir: PathBuf,
     server: Option<Server>,
     stopped: bool,
+    /// The number of faults since the disk was last emptied.
+    disk_faults: u32,
+    /// The parts of the log that were written while the disk had a fault.
+    faulty_periods: Vec<Range<usize>>,
 }
 
 impl Member {
@@ -75,7 +82,8 @@ const STARTED: &str = "--- started by chaos";
 const LAST_LINES: usize = 10;
 
 fn is_routine(line: &str) -> bool {
-    line.contains("snapshot written") || line.contains("old snapshots and logs removed")
+    let routine = ["snapshot written", "old snapshots and logs removed", " TRACE "];
+    routine.iter().any(|words| line.contains(words))
 }
 
 /// The epoch in which a server currently serves, and whether it leads.
@@ -151,6 +159,8 @@ impl Ensemble {
                 data_dir,
                 server: None,
                 stopped: false,
+                disk_faults: 0,
+                faulty_periods: Vec::new(),
             });
         }
         Ok(Self {
@@ -189,6 +199,34 @@ impl Ensemble {
         fs::read_to_string(self.members[server].log()).unwrap_or_default()
     }
 
+    /// A server's log without what it has written while its disk had a fault.
+    pub(super) fn log_without_disk_faults(&self, server: usize) -> String {
+        let mut log = self.log(server);
+        for period in self.members[server].faulty_periods.iter().rev() {
+            log.replace_range(period.clone(), "");
+        }
+        log
+    }
+
+    /// Notes that a server has recovered from a fault that began at this length of its log.
+    pub(super) fn note_disk_fault(&mut self, server: usize, log_start: usize) {
+        let period = log_start..self.log(server).len();
+        self.members[server].faulty_periods.push(period);
+        self.members[server].disk_faults += 1;
+    }
+
+    pub(super) fn disk_faults(&self, server: usize) -> u32 {
+        self.members[server].disk_faults
+    }
+
+    pub(super) fn data_dir(&self, server: usize) -> &Path {
+        &self.members[server].data_dir
+    }
+
+    pub(super) fn is_ours(&self, server: usize) -> bool {
+        self.members[server].kind.release().is_none()
+    }
+
     /// The last lines of all logs, for a failure on a machine whose files nobody will see.
     fn log_ends(&self) -> String {
         let end = |server| {
@@ -205,6 +243,15 @@ impl Ensemble {
     }
 
     pub(super) fn start(&mut self, server: usize) -> Result<()> {
+        self.start_with(server, &[])
+    }
+
+    /// Starts a server with these environment variables.
+    pub(super) fn start_with(
+        &mut self,
+        server: usize,
+        environment: &[(&str, OsString)],
+    ) -> Result<()> {
         let member = &mut self.members[server];
         ensure!(member.server.is_none(), "server {} runs", server + 1);
         let mut log = File::options()
@@ -213,7 +260,9 @@ impl Ensemble {
             .open(member.log())?;
         writeln!(log, "{STARTED}")?;
         let (data_dir, port) = (&member.data_dir, member.client.port());
-        member.server = Some(Server::launch_again(member.kind, data_dir, port)?);
+        let mut command = Server::command(member.kind, data_dir)?;
+        command.envs(environment.iter().cloned());
+        member.server = Some(Server::run(command, member.kind, data_dir, port)?);
         Ok(())
     }
 
@@ -241,6 +290,12 @@ impl Ensemble {
         member.server.take().map_or(Ok(()), Server::stop)
     }
 
+    /// Waits until a server ends by itself.
+    pub(super) fn await_end(&mut self, server: usize) -> Result<ExitStatus> {
+        let running = self.members[server].server.take();
+        running.context("the server isn't running")?.await_end()
+    }
+
     /// Sends SIGSTOP and returns when the process has stopped.
     pub(super) fn freeze(&mut self, server: usize) -> Result<()> {
         let member = &mut self.members[server];
@@ -256,7 +311,8 @@ impl Ensemble {
     }
 
     /// Empties the data directory of a stopped server.
-    pub(super) fn wipe(&self, server: usize) -> Result<()> {
+    pub(super) fn wipe(&mut self, server: usize) -> Result<()> {
+        self.members[server].disk_faults = 0;
         let data_dir = &self.members[server].data_dir;
         fs::remove_dir_all(data_dir)?;
         empty(data_dir, server)

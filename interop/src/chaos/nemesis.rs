@@ -1,5 +1,7 @@
 //! The faults. Each function injects one, ends it, and leaves an ensemble that must recover.
 
+mod disks;
+
 use std::time::Duration;
 
 use anyhow::{Context, Result};
@@ -47,6 +49,10 @@ pub(super) const FAULTS: &[Fault] = &[
     fault("slow links, and kill the leader", slow_and_kill),
     fault("empty a follower", empty_follower),
     fault("empty the leader", empty_leader),
+    fault("disk: kill a server and damage a file", disks::damage_file),
+    fault("disk: flip a bit while the server runs", disks::flip_bit),
+    fault("disk: restart on an old copy", disks::restore_old_copy),
+    fault("disk: restart a server and fill its disk", disks::fill_disk),
     fault("restart one after the other", rolling_restart),
 ];
 

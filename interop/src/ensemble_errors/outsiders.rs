@@ -12,6 +12,7 @@ use roo_peer::{Parameters, PeerEvent, PeerEvents, PeerLinks};
 use roo_proto::ensemble::{Ensemble, parse_member};
 use roo_proto::ids::{ServerId, Zxid};
 use roo_replica::peer_message::PeerMessage;
+use roo_zab::Standing;
 use roo_zab::message::{LinkId, PeerState, Vote};
 use roo_zab::{Message, Notification};
 
@@ -205,7 +206,8 @@ pub(super) fn outsider_without_a_secret(stage: &mut Stage) -> Result<()> {
             accepted_epoch,
             config_version: 0,
             observer: false,
-            is_blank: false,
+            standing: Standing::Intact,
+            knows_recovery: true,
             listed: None,
             knows_overflows: false,
         };
@@ -232,6 +234,8 @@ pub(super) fn outsider_without_a_secret(stage: &mut Stage) -> Result<()> {
                 round: 1,
                 state: PeerState::Looking,
                 ensemble: Arc::new(empty),
+                had: None,
+                witnessed: Zxid::ZERO,
             },
         );
         stage.hear(id, &["an invalid ensemble"])?;

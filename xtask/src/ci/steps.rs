@@ -99,6 +99,8 @@ impl Step {
 /// Apache ZooKeeper itself, from Maven Central.
 const APACHE: &[&Tool] = &[&JAVA, &MAVEN];
 const APACHE_AND_PYTHON: &[&Tool] = &[&JAVA, &MAVEN, &PYTHON];
+/// The model checker is a Java program in a Python package.
+const TLC: &[&Tool] = &[&JAVA, &PYTHON];
 
 /// The steps of a group start in this order. Long ones come first, so that none is left running by
 /// itself at the end.
@@ -109,6 +111,7 @@ pub(super) static STEPS: &[Step] = &[
     .group(Group::Build),
     // `cargo test` must have checked its build before a background step locks `target/debug`.
     step("simulation", &[], simulation).group(Group::Background),
+    step("specification", TLC, |_| specification()).group(Group::Background),
     step("format", &[&RUSTFMT], |_| {
         crate::run("cargo", &["fmt", "--all", "--check"], &[])
     })
@@ -141,6 +144,12 @@ pub(super) static STEPS: &[Step] = &[
     step("chaos", &[], |size| {
         let minutes = if size == Size::Short { "0.5" } else { "2" };
         interop("chaos", &["--minutes", minutes, "--seed", "1"])
+    }),
+    step("disk faults", &[], |_| {
+        interop("disk-faults", &["--sample"])
+    }),
+    step("chaos trace", TLC, |_| {
+        interop("chaos", &["--trace", "--minutes", "0.3", "--seed", "2"])
     }),
     step("package", &[&PACKAGING], |_| {
         release::life_cycle::run(&build::program("debug", "roo"))
@@ -215,6 +224,13 @@ fn simulation(size: Size) -> Result<()> {
     crate::sim(&["--seed", "1", "--seeds", seeds])?;
     crate::sim(&["--recipes", "--seed", "1", "--seeds", "60"])?;
     crate::sim(&["--rebreak", "--check"])
+}
+
+fn specification() -> Result<()> {
+    interop("spec", &[])?;
+    let traces = "target/interop/simulated-traces";
+    crate::sim(&["--traces", traces, "--seed", "1", "--seeds", "10"])?;
+    interop("spec", &["--traces", traces])
 }
 
 /// Lets servers of both kinds lead followers and observers of both kinds, and replaces Apache's

@@ -2,13 +2,13 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use roo_server::admin::heard::{is_blank_voter, is_first_start};
+use roo_server::admin::heard::{is_first_start, is_recovering_voter, waiting};
 use roo_server::admin::status::{Disk, Role, ServerStatus};
 use roo_server::admin::survey::{BACKUP_PATIENCE_MS, backup_broken_for};
 use roo_server::config::keys;
 
 use super::examine::{Details, Examined, NoDetails};
-use super::{Finding, Severity, error, finding, list, note, warning};
+use super::{Finding, Severity, damage, error, finding, list, note, warning};
 use crate::administration::time;
 use crate::servers::status::refusal;
 
@@ -73,7 +73,9 @@ impl Ensemble {
                     "free some space on the disk of {}: more than half of the voters must take part",
                     list(&full)
                 )
-            } else if !answers.clone().any(is_blank_voter) {
+            } else if let Some(waiting) = waiting(answers.clone()) {
+                waiting.to_string()
+            } else if !answers.clone().any(is_recovering_voter) {
                 "start the other servers: more than half of the voters must reach each other".into()
             } else if is_first_start(answers) {
                 "start all servers: one without data waits for every voter, because another one \
@@ -113,6 +115,9 @@ pub(super) fn all(servers: &[Examined]) -> Vec<Finding> {
             && !status.awaits_room
         {
             of_disks(server.name(), status, &mut findings);
+        }
+        if let Ok(status) = &server.status {
+            findings.extend(damage::findings(server.name(), status));
         }
         if let Ok(details) = &server.details {
             of_details(server.name(), details, &mut findings);

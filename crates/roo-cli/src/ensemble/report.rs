@@ -26,6 +26,9 @@ more servers may fail. Columns:
   disk      free space for logs and snapshots, whichever is less
   sync      99th percentile of the time that the disk takes to save writes
 
+A server with the role `recovering` has found damage, or can't trust its files for another reason. \
+It repairs itself, and doesn't count among the voters in sync until then.
+
 Works with RooKeeper and Apache ZooKeeper. If 4lw.commands.whitelist is set, it should include \
 peer (RooKeeper) or mntr and conf (Apache); otherwise, less is known.
 

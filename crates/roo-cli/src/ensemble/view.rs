@@ -1,5 +1,6 @@
 //! Formats an ensemble's status as text, as JSON, and as a single line.
 
+use roo_server::admin::heard::{is_recovering, shown_role};
 use roo_server::admin::status::{Product, Role, ServerStatus};
 pub(crate) use roo_server::admin::survey::verdict;
 use roo_server::admin::survey::{ServerReport, Status, Verdict, epoch};
@@ -51,7 +52,7 @@ fn cells(report: &ServerReport, newest: u64) -> [String; COLUMNS] {
     let status = &heard.status;
     [
         name,
-        status.role.to_string(),
+        shown_role(status).to_owned(),
         number(epoch(heard)),
         heard.zxid().map_or_else(dash, |zxid| format!("{zxid:#x}")),
         heard.zxid().map_or_else(dash, |zxid| lag(newest, zxid)),
@@ -128,6 +129,7 @@ pub(crate) fn object(status: &Status) -> Value {
             Ok(heard) => {
                 let same_epoch = heard.zxid().filter(|zxid| newest >> 32 == zxid >> 32);
                 object["role"] = heard.status.role.name().into();
+                object["recovering"] = is_recovering(&heard.status).into();
                 object["epoch"] = epoch(heard).into();
                 object["zxid"] = heard.zxid().map(|zxid| format!("{zxid:#x}")).into();
                 object["lag"] = same_epoch.map(|zxid| newest - zxid).into();

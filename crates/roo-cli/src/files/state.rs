@@ -50,9 +50,9 @@ pub(super) fn show(snapshots: &Path, logs: &Path, report: &mut Report<'_>) -> Re
                 continue;
             }
         };
-        let loaded = replay(&disk, logs, &settings, state, comparable_after)?;
-        content(&loaded.state, report)?;
-        let (last, records) = (loaded.replayed.last, loaded.replayed.records);
+        let (state, replayed) = replay(&disk, logs, &settings, state, comparable_after)?;
+        content(&state, report)?;
+        let (last, records) = (replayed.last, replayed.records);
         report.line(
             || {
                 format!(

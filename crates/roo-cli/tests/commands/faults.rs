@@ -8,7 +8,10 @@ use std::os::unix::process::ExitStatusExt;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Output, Stdio};
 
-use crate::support::{Said, Stage, command, copy, library};
+use roo_testkit::disk::preload_library;
+use roo_testkit::servers::root;
+
+use crate::support::{Said, Stage, command, copy};
 
 /// The ways to fail.
 const ENDS: [&str; 2] = ["full", "kill"];
@@ -25,7 +28,8 @@ struct Faults {
 impl Faults {
     fn new() -> Self {
         let stage = Stage::new("");
-        let library = library(stage.path(), "faults/steps.c");
+        let source = root().join("crates/roo-cli/tests/commands/faults/steps.c");
+        let library = preload_library(stage.path(), &source).unwrap();
         Self { stage, library }
     }
 

@@ -14,6 +14,7 @@ mod mirror;
 mod observe;
 mod output;
 mod quota;
+mod repair;
 mod security;
 mod server;
 mod shell;

@@ -3,6 +3,7 @@
 mod admin;
 mod container;
 mod data_directory;
+mod digests;
 mod encryption;
 mod epochs;
 mod failing_disk;
@@ -10,6 +11,7 @@ mod log;
 mod log_gaps;
 mod origins;
 mod reload;
+mod scrubbing;
 mod slow_disk;
 mod standstill;
 mod starting;

@@ -1,14 +1,12 @@
 //! Shared code of the binary's tests: [`process`] runs a server, [`Stage`] is a server with a
 //! working directory for commands, [`Said`] is the result of a command, [`Running`] a running one,
-//! [`ensemble`] runs three servers, and [`library`] builds libraries that simulate errors.
+//! and [`ensemble`] runs three servers.
 
 pub(crate) mod ensemble;
 pub(crate) mod process;
 
-use std::fs;
 use std::io::{BufRead, BufReader};
-use std::os::unix::fs::symlink;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::process::{Child, ChildStdin, Command, Output, Stdio};
 use std::sync::mpsc::{self, Receiver, Sender};
 use std::sync::{Arc, Mutex};
@@ -16,6 +14,7 @@ use std::thread;
 use std::time::Duration;
 
 use process::{Server, configure, keep_port, roo};
+use roo_testkit::disk::copy_dir;
 use roo_testkit::servers::{PATIENCE, log_end};
 use roo_testkit::wait::await_true;
 use tempfile::TempDir;
@@ -31,39 +30,9 @@ pub(crate) fn command(hosts: &str, dir: &Path, words: &[&str]) -> Command {
     command
 }
 
-/// Compiles a library for `LD_PRELOAD`.
-pub(crate) fn library(dir: &Path, source: &str) -> PathBuf {
-    let sources = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/commands");
-    let library = dir.join("library.so");
-    let compiler = std::env::var_os("CC").unwrap_or_else(|| "cc".into());
-    let status = Command::new(compiler)
-        .args(["-shared", "-fPIC", "-O1", "-o"])
-        .args([&library, &sources.join(source)])
-        .args(["-ldl"])
-        .status()
-        .expect("a C compiler");
-    assert!(status.success());
-    library
-}
-
 /// Replaces a directory by a copy of another one, keeping symbolic links.
 pub(crate) fn copy(from: &Path, to: &Path) {
-    if to.exists() {
-        fs::remove_dir_all(to).unwrap();
-    }
-    fs::create_dir_all(to).unwrap();
-    for entry in fs::read_dir(from).unwrap() {
-        let entry = entry.unwrap();
-        let (path, target) = (entry.path(), to.join(entry.file_name()));
-        let kind = entry.file_type().unwrap();
-        if kind.is_symlink() {
-            symlink(fs::read_link(&path).unwrap(), target).unwrap();
-        } else if kind.is_dir() {
-            copy(&path, &target);
-        } else {
-            fs::copy(&path, target).unwrap();
-        }
-    }
+    copy_dir(from, to).unwrap();
 }
 
 /// A server and a working directory.

@@ -9,7 +9,11 @@ use roo_proto::ensemble::{
     ClientAddress, Ensemble, MAX_MEMBERS, Member, MemberRole, PeerAddress, Voting,
 };
 use roo_proto::ids::{ServerId, SessionId, Zxid};
-use roo_replica::peer_message::{ForwardedRequest, PeerMessage, SnapshotPart, ToLeader, ToLearner};
+use roo_proto::recovery::Position;
+use roo_replica::peer_message::{
+    ForwardedRequest, PeerMessage, SnapshotPart, ToLeader, ToLearner, Verdict,
+};
+use roo_zab::Standing;
 use roo_zab::message::{PeerState, Vote};
 use roo_zab::{Message, Notification, Proposal};
 
@@ -127,6 +131,11 @@ pub(super) fn notification(notification: pb::Notification) -> Result<Notificatio
         },
         round: notification.round,
         state,
+        had: notification.had.map(|had| Position {
+            epoch: had.epoch,
+            zxid: Zxid(had.zxid),
+        }),
+        witnessed: Zxid(notification.witnessed),
         ensemble: Arc::new(required_ensemble(notification.ensemble)?),
     })
 }
@@ -144,7 +153,12 @@ fn packet(packet: pb::Packet) -> Result<PeerMessage> {
             accepted_epoch: it.accepted_epoch,
             config_version: it.config_version,
             observer: it.observer,
-            is_blank: it.is_blank,
+            standing: match (it.is_recovering, it.may_have_promised) {
+                (false, _) => Standing::Intact,
+                (true, false) => Standing::Recovering,
+                (true, true) => Standing::MayHavePromised,
+            },
+            knows_recovery: it.knows_recovery,
             knows_overflows: it.knows_overflows,
             listed: it.listed.map(ensemble).transpose()?.map(Arc::new),
         },
@@ -184,6 +198,11 @@ fn packet(packet: pb::Packet) -> Result<PeerMessage> {
         Kind::Ping(it) => Message::Ping {
             round: it.round,
             zxid: Zxid(it.zxid),
+            witnessed: it
+                .witnessed
+                .iter()
+                .map(|it| (ServerId(it.id), Zxid(it.zxid)))
+                .collect(),
         },
         Kind::Pong(round) => Message::Pong { round },
         other => return replica(other),
@@ -242,8 +261,28 @@ fn replica(kind: Kind) -> Result<PeerMessage> {
             id: it.id,
             zxid: Zxid(it.zxid),
         }),
+        Kind::DigestRequest(zxid) => {
+            PeerMessage::ToLearner(ToLearner::DigestRequest { zxid: Zxid(zxid) })
+        }
+        Kind::Digest(it) => PeerMessage::ToLeader(ToLeader::Digest {
+            zxid: Zxid(it.zxid),
+            digest: it.digest,
+        }),
+        Kind::DigestMismatch(_) => PeerMessage::ToLeader(ToLeader::DigestMismatch),
+        Kind::DigestVerdict(it) => PeerMessage::ToLearner(digest_verdict(it)?),
         other => return wrong(format!("{other:?} is Zab's")),
     })
+}
+
+fn digest_verdict(it: pb::DigestVerdict) -> Result<ToLearner> {
+    let verdict = match it.verdict() {
+        pb::Verdict::Confirmed => Verdict::Confirmed,
+        pb::Verdict::Disputed => Verdict::Disputed,
+        pb::Verdict::Diverged => Verdict::Diverged,
+        pb::Verdict::Unspecified => return wrong(format!("verdict {} on a digest", it.verdict)),
+    };
+    let zxid = Zxid(it.zxid);
+    Ok(ToLearner::DigestVerdict { zxid, verdict })
 }
 
 fn proposal(proposal: pb::Proposal) -> Result<Proposal> {

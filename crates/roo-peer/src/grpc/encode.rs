@@ -3,7 +3,8 @@
 use bytes::Bytes;
 use roo_proto::ensemble::{Ensemble, Member, MemberRole, Voting};
 use roo_proto::ids::Zxid;
-use roo_replica::peer_message::{PeerMessage, SnapshotPart, ToLeader, ToLearner};
+use roo_replica::peer_message::{PeerMessage, SnapshotPart, ToLeader, ToLearner, Verdict};
+use roo_zab::Standing;
 use roo_zab::message::PeerState;
 use roo_zab::{Message, Notification, Proposal};
 
@@ -116,6 +117,11 @@ pub(super) fn notification(notification: &Notification) -> pb::Frame {
         round: notification.round,
         state: state.into(),
         ensemble: Some(ensemble(&notification.ensemble)),
+        had: notification.had.map(|had| pb::Position {
+            epoch: had.epoch,
+            zxid: had.zxid.0,
+        }),
+        witnessed: notification.witnessed.0,
     }))
 }
 
@@ -197,6 +203,11 @@ fn to_leader(message: ToLeader) -> Kind {
             })
         }
         ToLeader::ReadIndex { id } => Kind::ReadIndex(id),
+        ToLeader::Digest { zxid, digest } => Kind::Digest(pb::Digest {
+            zxid: zxid.0,
+            digest,
+        }),
+        ToLeader::DigestMismatch => Kind::DigestMismatch(pb::Empty {}),
     }
 }
 
@@ -215,6 +226,18 @@ fn to_learner(message: ToLearner) -> Kind {
         ToLearner::ReadIndexed { id, zxid } => {
             Kind::ReadIndexed(pb::ReadIndexed { id, zxid: zxid.0 })
         }
+        ToLearner::DigestRequest { zxid } => Kind::DigestRequest(zxid.0),
+        ToLearner::DigestVerdict { zxid, verdict } => {
+            let verdict = match verdict {
+                Verdict::Confirmed => pb::Verdict::Confirmed,
+                Verdict::Disputed => pb::Verdict::Disputed,
+                Verdict::Diverged => pb::Verdict::Diverged,
+            };
+            Kind::DigestVerdict(pb::DigestVerdict {
+                zxid: zxid.0,
+                verdict: verdict.into(),
+            })
+        }
     }
 }
 
@@ -224,16 +247,19 @@ fn zab(message: Message) -> Kind {
             accepted_epoch,
             config_version,
             observer,
-            is_blank,
+            standing,
             listed,
             knows_overflows,
+            knows_recovery,
         } => Kind::FollowerInfo(pb::FollowerInfo {
             accepted_epoch,
             config_version,
             observer,
             listed: listed.as_deref().map(ensemble),
-            is_blank,
+            is_recovering: standing != Standing::Intact,
+            may_have_promised: standing == Standing::MayHavePromised,
             knows_overflows,
+            knows_recovery,
         }),
         Message::LeaderInfo { epoch, .. } => Kind::LeaderInfo(epoch),
         Message::AckEpoch {
@@ -271,9 +297,20 @@ fn zab(message: Message) -> Kind {
             ensemble: Some(ensemble(&it)),
         }),
         Message::UpToDate => Kind::UpToDate(pb::Empty {}),
-        Message::Ping { round, zxid } => Kind::Ping(pb::Ping {
+        Message::Ping {
+            round,
+            zxid,
+            witnessed,
+        } => Kind::Ping(pb::Ping {
             round,
             zxid: zxid.0,
+            witnessed: witnessed
+                .into_iter()
+                .map(|(id, zxid)| pb::Witnessed {
+                    id: id.0,
+                    zxid: zxid.0,
+                })
+                .collect(),
         }),
         Message::Pong { round } => Kind::Pong(round),
     }

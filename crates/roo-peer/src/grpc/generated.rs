@@ -164,6 +164,22 @@ pub struct Notification {
     /// The ensemble in force at the sender.
     #[prost(message, optional, tag = "6")]
     pub ensemble: ::core::option::Option<Ensemble>,
+    /// Only if the sender is recovering: the latest position that it is known to have reached.
+    #[prost(message, optional, tag = "7")]
+    pub had: ::core::option::Option<Position>,
+    /// A committed zxid that the receiver is known to have had on disk, or 0.
+    #[prost(sfixed64, tag = "8")]
+    pub witnessed: i64,
+}
+/// How far a history goes.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct Position {
+    /// The current epoch.
+    #[prost(uint32, tag = "1")]
+    pub epoch: u32,
+    /// The last zxid.
+    #[prost(sfixed64, tag = "2")]
+    pub zxid: i64,
 }
 /// The configured servers.
 #[derive(Clone, PartialEq, ::prost::Message)]
@@ -258,7 +274,7 @@ pub struct Packet {
     pub in_force: ::core::option::Option<Ensemble>,
     #[prost(
         oneof = "packet::Kind",
-        tags = "1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15, 16, 17, 18, 19, 20, 21, 22, 23, 24, 25, 26"
+        tags = "1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15, 16, 17, 18, 19, 20, 21, 22, 23, 24, 25, 26, 28, 29, 30, 31"
     )]
     pub kind: ::core::option::Option<packet::Kind>,
 }
@@ -327,6 +343,16 @@ pub mod packet {
         ReadIndex(u64),
         #[prost(message, tag = "26")]
         ReadIndexed(super::ReadIndexed),
+        /// The zxid at which the leader wants the digest. Only for learners with `knows_recovery`.
+        #[prost(sfixed64, tag = "28")]
+        DigestRequest(i64),
+        #[prost(message, tag = "29")]
+        Digest(super::Digest),
+        /// The learner's tree doesn't match a record. Only for a leader that has sent `digest_request`.
+        #[prost(message, tag = "30")]
+        DigestMismatch(super::Empty),
+        #[prost(message, tag = "31")]
+        DigestVerdict(super::DigestVerdict),
     }
 }
 /// Nothing.
@@ -347,12 +373,18 @@ pub struct FollowerInfo {
     /// What the operator's configuration lists there, unless requests change the ensemble.
     #[prost(message, optional, tag = "4")]
     pub listed: ::core::option::Option<Ensemble>,
-    /// It has no history, and may have lost one.
+    /// It may have lost records or promises.
     #[prost(bool, tag = "5")]
-    pub is_blank: bool,
+    pub is_recovering: bool,
     /// It can go on to a later epoch on the same link, and with the numbers of sequential nodes.
     #[prost(bool, tag = "6")]
     pub knows_overflows: bool,
+    /// With `is_recovering`: a candidate may still count a promise that it has forgotten.
+    #[prost(bool, tag = "7")]
+    pub may_have_promised: bool,
+    /// It applies only committed records, and compares digests.
+    #[prost(bool, tag = "8")]
+    pub knows_recovery: bool,
 }
 /// ACKEPOCH.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
@@ -408,12 +440,25 @@ pub struct NewLeader {
     pub ensemble: ::core::option::Option<Ensemble>,
 }
 /// PING of the leader.
-#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+#[derive(Clone, PartialEq, ::prost::Message)]
 pub struct Ping {
     /// Counts the rounds.
     #[prost(uint64, tag = "1")]
     pub round: u64,
     /// The last zxid proposed.
+    #[prost(sfixed64, tag = "2")]
+    pub zxid: i64,
+    /// Only in the regular pings.
+    #[prost(message, repeated, tag = "3")]
+    pub witnessed: ::prost::alloc::vec::Vec<Witnessed>,
+}
+/// What a voter has on disk.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct Witnessed {
+    /// The voter.
+    #[prost(int64, tag = "1")]
+    pub id: i64,
+    /// A committed zxid.
     #[prost(sfixed64, tag = "2")]
     pub zxid: i64,
 }
@@ -502,6 +547,26 @@ pub struct ReadIndexed {
     /// Up to where must be applied.
     #[prost(sfixed64, tag = "2")]
     pub zxid: i64,
+}
+/// The answer to a digest_request.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct Digest {
+    /// That of the request.
+    #[prost(sfixed64, tag = "1")]
+    pub zxid: i64,
+    /// Absent if digests are disabled.
+    #[prost(fixed64, optional, tag = "2")]
+    pub digest: ::core::option::Option<u64>,
+}
+/// The result for a learner's digest.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct DigestVerdict {
+    /// That of the request.
+    #[prost(sfixed64, tag = "1")]
+    pub zxid: i64,
+    /// What the comparison has shown so far.
+    #[prost(enumeration = "Verdict", tag = "2")]
+    pub verdict: i32,
 }
 /// What a stream is for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, ::prost::Enumeration)]
@@ -646,6 +711,43 @@ impl State {
             "FOLLOWING" => Some(Self::Following),
             "LEADING" => Some(Self::Leading),
             "OBSERVING" => Some(Self::Observing),
+            _ => None,
+        }
+    }
+}
+/// The result of comparing a digest with those of the other servers.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, ::prost::Enumeration)]
+#[repr(i32)]
+pub enum Verdict {
+    /// Never sent.
+    Unspecified = 0,
+    /// It's that of a quorum or, as long as no quorum agrees, that of the leader.
+    Confirmed = 1,
+    /// It differs, but nothing may be replaced.
+    Disputed = 2,
+    /// A quorum has another one.
+    Diverged = 3,
+}
+impl Verdict {
+    /// String value of the enum field names used in the ProtoBuf definition.
+    ///
+    /// The values are not transformed in any way and thus are considered stable
+    /// (if the ProtoBuf definition does not change) and safe for programmatic use.
+    pub fn as_str_name(&self) -> &'static str {
+        match self {
+            Self::Unspecified => "VERDICT_UNSPECIFIED",
+            Self::Confirmed => "CONFIRMED",
+            Self::Disputed => "DISPUTED",
+            Self::Diverged => "DIVERGED",
+        }
+    }
+    /// Creates an enum from field names used in the ProtoBuf definition.
+    pub fn from_str_name(value: &str) -> ::core::option::Option<Self> {
+        match value {
+            "VERDICT_UNSPECIFIED" => Some(Self::Unspecified),
+            "CONFIRMED" => Some(Self::Confirmed),
+            "DISPUTED" => Some(Self::Disputed),
+            "DIVERGED" => Some(Self::Diverged),
             _ => None,
         }
     }

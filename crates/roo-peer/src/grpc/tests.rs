@@ -98,6 +98,8 @@ fn question() -> Notification {
         round: 1,
         state: PeerState::Looking,
         ensemble: Arc::new(ensemble(&[(1, 1)])),
+        had: None,
+        witnessed: Zxid::ZERO,
     }
 }
 
@@ -640,7 +642,8 @@ proptest! {
             round,
             state: PeerState::Observing,
             ensemble: Arc::clone(&ensemble),
-        };
+        had: None, witnessed: Zxid::ZERO,
+};
         let frame = encode::notification(&notification);
         assert!(frame.encoded_len() <= message_size::of_notification(&notification));
         let Some(Kind::Notification(wire)) = frame.kind else {

@@ -9,7 +9,11 @@ use roo_peer::{HistoryId, Joiners, LinkGone, Parameters, PeerEvent, RefusalReaso
 use roo_proto::acl::Id;
 use roo_proto::ensemble::{Ensemble, PeerAddress};
 use roo_proto::ids::{ServerId, SessionId, Zxid};
-use roo_replica::peer_message::{ForwardedRequest, PeerMessage, SnapshotPart, ToLeader, ToLearner};
+use roo_proto::recovery::Witnessed;
+use roo_replica::peer_message::{
+    ForwardedRequest, PeerMessage, SnapshotPart, ToLeader, ToLearner, Verdict,
+};
+use roo_zab::Standing;
 use roo_zab::effect::CloseReason;
 use roo_zab::message::{LinkId, PeerState, Vote};
 use roo_zab::{Message, Notification, Proposal};
@@ -42,6 +46,8 @@ fn notification(round: u64) -> Notification {
         round,
         state: PeerState::Looking,
         ensemble: Arc::new(ensemble_of(&[(ServerId(1), &some_address())])),
+        had: None,
+        witnessed: Zxid::ZERO,
     }
 }
 
@@ -140,7 +146,8 @@ fn every_kind_of_zab(ensemble: Arc<Ensemble>) -> Vec<Message> {
             accepted_epoch: 3,
             config_version: -1,
             observer: true,
-            is_blank: false,
+            standing: Standing::Intact,
+            knows_recovery: true,
             listed: None,
             knows_overflows: true,
         },
@@ -148,7 +155,8 @@ fn every_kind_of_zab(ensemble: Arc<Ensemble>) -> Vec<Message> {
             accepted_epoch: 3,
             config_version: 0,
             observer: false,
-            is_blank: true,
+            standing: Standing::MayHavePromised,
+            knows_recovery: false,
             listed: Some(Arc::clone(&ensemble)),
             knows_overflows: false,
         },
@@ -184,7 +192,11 @@ fn every_kind_of_zab(ensemble: Arc<Ensemble>) -> Vec<Message> {
         Message::InformAndActivate { proposal, leader },
         Message::NewLeader { epoch: 7, ensemble },
         Message::UpToDate,
-        Message::Ping { round: 9, zxid },
+        Message::Ping {
+            round: 9,
+            zxid,
+            witnessed: Witnessed::new(),
+        },
         Message::Pong { round: 9 },
     ]
 }
@@ -216,6 +228,12 @@ fn every_other_kind() -> Vec<PeerMessage> {
             sessions: Vec::new(),
         },
         ToLeader::ReadIndex { id: 1 },
+        ToLeader::Digest { zxid, digest: None },
+        ToLeader::Digest {
+            zxid,
+            digest: Some(0),
+        },
+        ToLeader::DigestMismatch,
     ];
     let to_learner = [
         ToLearner::SyncDone,
@@ -225,10 +243,15 @@ fn every_other_kind() -> Vec<PeerMessage> {
             after: Zxid::new(2, 7),
         },
         ToLearner::ReadIndexed { id: 1, zxid },
+        ToLearner::DigestRequest { zxid },
     ];
     let mut all = vec![slice(5), PeerMessage::Snapshot(end)];
     all.extend(to_leader.map(PeerMessage::ToLeader));
     all.extend(to_learner.map(PeerMessage::ToLearner));
+    for verdict in [Verdict::Confirmed, Verdict::Disputed, Verdict::Diverged] {
+        let message = ToLearner::DigestVerdict { zxid, verdict };
+        all.push(PeerMessage::ToLearner(message));
+    }
     all
 }
 

@@ -57,6 +57,7 @@ impl Replica {
         core::mem::swap(&mut self.server.effects, effects);
         loop {
             self.commit_in_flight(state, deliveries);
+            self.compare_digests(state);
             let Some(ready) = self.ready.pop_front() else {
                 break;
             };
@@ -272,16 +273,7 @@ impl Replica {
             // Apache's servers can read the snapshot, but would continue differently from the log.
             self.server.take_current_snapshot();
         }
-        // While this server catches up, its tree may come from a snapshot that an Apache server wrote
-        // during these transactions. A real difference lasts, so it's found later.
-        if self.role().serves()
-            && let Some(expected) = digest
-            && expected.version == txn::DIGEST_VERSION
-            && expected.tree_digest.cast_unsigned() != state.digest()
-        {
-            let expected = expected.tree_digest.cast_unsigned();
-            deliveries.digest_mismatch(header.zxid, expected, state.digest());
-        }
+        self.check_digest(state, header.zxid, digest, deliveries);
         for change in &changes {
             deliveries.changed(state, header.zxid, change);
         }
@@ -302,6 +294,11 @@ impl Replica {
             Origin::Client(waiting) => {
                 reply_to(waiting, header.zxid, &applied, keeper.as_ref(), deliveries);
                 Some(waiting.conn)
+            }
+            // The record of this very session has revealed a mismatch, or an earlier one has.
+            Origin::Handshake(handshake) if self.server.digests.refuses_clients() => {
+                deliveries.close(handshake.conn, CloseReason::NotServing);
+                Some(handshake.conn)
             }
             Origin::Handshake(mut handshake) => {
                 handshake.timeout_ms =
@@ -324,13 +321,36 @@ impl Replica {
         };
         deliveries.applied(conn, op, &header, applied.error, &self.changes);
         if let Some(Owner::Connection(owner)) = owner {
-            let by_client = conn == Some(owner);
-            let why = if by_client {
+            let why = if conn == Some(owner) {
                 CloseReason::SessionClosed
             } else {
                 CloseReason::SessionExpired
             };
             deliveries.close(owner, why);
+        }
+    }
+
+    /// Compares the tree with the digest in the record that has just been applied.
+    fn check_digest(
+        &mut self,
+        state: &State,
+        zxid: Zxid,
+        digest: Option<TxnDigest>,
+        deliveries: &mut dyn Deliveries,
+    ) {
+        self.server.report_digest(state);
+        let is_comparable = |it: &TxnDigest| it.version == txn::DIGEST_VERSION;
+        let Some(digest) = digest.filter(|it| is_comparable(it) && state.rules.digest) else {
+            return;
+        };
+        let (expected, actual) = (digest.tree_digest.cast_unsigned(), state.digest());
+        let is_own = matches!(self.machine, Machine::Leading(_));
+        let digests = &mut self.server.digests;
+        digests.on_record(zxid, expected.wrapping_sub(actual), is_own);
+        // While this server catches up, its tree may come from a snapshot that an Apache server wrote
+        // during these transactions. Only a difference that lasts is a real one.
+        if expected != actual && self.role().serves() {
+            deliveries.digest_mismatch(zxid, expected, actual);
         }
     }
 }

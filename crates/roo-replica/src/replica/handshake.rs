@@ -22,7 +22,7 @@ impl Replica {
             Machine::Leading(_) => server.config.leader_serves,
             Machine::Standalone(_) | Machine::ReadOnly | Machine::Learning(_) => true,
         };
-        if !answers_clients {
+        if !answers_clients || server.digests.refuses_clients() {
             server.close(conn, CloseReason::NotServing);
             return;
         }

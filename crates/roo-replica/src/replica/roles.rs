@@ -4,6 +4,7 @@ use alloc::sync::Arc;
 
 use roo_proto::ensemble::Ensemble;
 use roo_proto::ids::{SessionId, Time, Zxid};
+use roo_proto::recovery::Cause;
 use roo_state::state::State;
 use roo_zab::effect::{self, FileEffect};
 use roo_zab::message::LinkId;
@@ -124,6 +125,7 @@ impl Replica {
                 }
             }
             roo_zab::Effect::RoleChanged { role } => {
+                self.server.on_zab_role(role);
                 if let Machine::Leading(leader) = &mut self.machine
                     && self.ready.is_empty()
                     && let effect::Role::Leading { epoch } = role
@@ -142,22 +144,9 @@ impl Replica {
                     self.execute_zab();
                 }
             }
-            roo_zab::Effect::Send { link, message } => {
-                if matches!(message, Message::Pong { .. })
-                    && let Machine::Learning(learner) = &mut self.machine
-                    && !learner.touched.is_empty()
-                {
-                    let sessions = core::mem::take(&mut learner.touched).into_iter().collect();
-                    let message = PeerMessage::ToLeader(ToLeader::Touched { sessions });
-                    self.server.send(link, message);
-                }
-                let message = PeerMessage::Zab(message);
-                self.server.send(link, message);
-            }
+            roo_zab::Effect::Send { link, message } => self.send_packet(link, message),
             roo_zab::Effect::Link(effect) => self.server.effects.push(Effect::Link(effect)),
-            roo_zab::Effect::File(effect @ FileEffect::Truncate { .. }) => {
-                self.replace_state(Effect::File(effect));
-            }
+
             roo_zab::Effect::InstallSnapshot { link, zxid } => {
                 self.replace_state(Effect::InstallSnapshot { link, zxid });
             }
@@ -181,6 +170,22 @@ impl Replica {
         }
     }
 
+    /// Sends one of Zab's packets, after the replica's messages that must precede it.
+    fn send_packet(&mut self, link: LinkId, message: Message) {
+        if matches!(message, Message::Pong { .. })
+            && let Machine::Learning(learner) = &mut self.machine
+            && !learner.touched.is_empty()
+        {
+            let sessions = core::mem::take(&mut learner.touched).into_iter().collect();
+            let message = PeerMessage::ToLeader(ToLeader::Touched { sessions });
+            self.server.send(link, message);
+        } else if matches!(message, Message::UpToDate) {
+            // So the learner knows, before it serves, that this leader compares digests.
+            self.server.begin_check();
+        }
+        self.server.send(link, PeerMessage::Zab(message));
+    }
+
     /// Replaces the state. If the server is read-only, it stops serving reads first.
     fn replace_state(&mut self, effect: Effect) {
         if matches!(self.machine, Machine::ReadOnly) {
@@ -197,6 +202,7 @@ impl Replica {
             .snapshots
             .pop_front_if(|(_, delivered)| *delivered <= state.last_zxid())
         {
+            self.server.on_snapshot_sent(link, state);
             self.server.effects.push(Effect::SendSnapshot { link });
         }
     }
@@ -208,7 +214,7 @@ impl Replica {
             Machine::Learning(learner) => learner.epoch = epoch,
             Machine::Standalone(_) | Machine::Looking { .. } | Machine::ReadOnly => return,
         }
-        show_epoch(epoch, state);
+        show_epoch(epoch, state, &mut self.server);
         deliveries.epoch_changed(self.role());
     }
 
@@ -260,8 +266,9 @@ impl Replica {
         server.sessions.clear();
         server.rounds = Rounds::new();
         if let effect::Role::Leading { epoch } | effect::Role::Learning { epoch, .. } = role {
-            show_epoch(epoch, state);
+            show_epoch(epoch, state, server);
         }
+        server.digests.on_role(role);
         self.machine = match role {
             effect::Role::Looking => Machine::Looking { since: now },
             effect::Role::Leading { epoch } => {
@@ -285,7 +292,11 @@ impl Replica {
         let Machine::Looking { since } = self.machine else {
             return None;
         };
-        (!self.zab()?.is_replacing()).then(|| Time(since.0.saturating_add(after)))
+        let zab = self.zab()?;
+        // The data of a server that is recovering may be incomplete or wrong.
+        let is_doubtful = zab.recovering().is_some_and(|it| it.cause != Cause::Empty)
+            || self.server.digests.refuses_clients();
+        (!zab.is_replacing() && !is_doubtful).then(|| Time(since.0.saturating_add(after)))
     }
 
     /// Starts serving reads if there hasn't been a leader for too long.
@@ -330,9 +341,10 @@ impl Replica {
 
 /// Raises the state's zxid to the first one of an epoch. Every server of the epoch must accept clients
 /// that have seen it.
-fn show_epoch(epoch: u32, state: &mut State) {
+fn show_epoch(epoch: u32, state: &mut State, server: &mut Server) {
     let first = Zxid::new(epoch, 0);
     if state.last_zxid() < first {
         state.set_last_zxid(first);
+        server.report_digest(state);
     }
 }

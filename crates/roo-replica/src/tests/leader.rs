@@ -1,6 +1,7 @@
 //! Leaders with many pending requests.
 
 use super::*;
+use roo_zab::Standing;
 
 /// A leader with one client. The first transaction creates the client's session.
 pub(super) fn with_client(config: Config) -> (Server, SessionId) {
@@ -34,7 +35,8 @@ fn comes_on(leader: &mut Server, link: LinkId, observer: bool) -> LinkId {
         accepted_epoch: 0,
         config_version: 0,
         observer,
-        is_blank: false,
+        standing: Standing::Intact,
+        knows_recovery: true,
         listed: None,
         knows_overflows: false,
     });

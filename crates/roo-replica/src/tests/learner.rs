@@ -152,7 +152,10 @@ fn requests(learner: &Server) -> Vec<&'static str> {
             ToLeader::Request(_) => Some("request"),
             ToLeader::Sync => Some("sync"),
             ToLeader::Revalidate { .. } => Some("revalidate"),
-            ToLeader::Touched { .. } | ToLeader::ReadIndex { .. } => None,
+            ToLeader::Touched { .. }
+            | ToLeader::ReadIndex { .. }
+            | ToLeader::Digest { .. }
+            | ToLeader::DigestMismatch => None,
         }
     };
     learner.sent.iter().filter_map(name).collect()

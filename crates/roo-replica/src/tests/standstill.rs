@@ -3,6 +3,7 @@
 
 use super::leader::with_client;
 use super::*;
+use roo_proto::recovery::Witnessed;
 
 const TIMEOUT_MS: u64 = 8000;
 
@@ -68,7 +69,11 @@ fn silent_clients_expire_on_a_repeatedly_suspended_server() {
 fn spoken_for(learner: &mut Server, round: u64) -> Vec<(SessionId, i32)> {
     learner.sent.clear();
     let zxid = Zxid::new(1, 0);
-    learner.receive(Message::Ping { round, zxid });
+    learner.receive(Message::Ping {
+        round,
+        zxid,
+        witnessed: Witnessed::new(),
+    });
     match learner.sent.first() {
         Some(PeerMessage::ToLeader(ToLeader::Touched { sessions })) => sessions.clone(),
         _ => Vec::new(),

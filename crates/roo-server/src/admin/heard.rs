@@ -6,8 +6,10 @@ use std::collections::BTreeMap;
 
 use roo_proto::ensemble::{self, Ensemble};
 use roo_proto::ids::{ServerId, Zxid};
+use roo_proto::recovery::Cause;
 
 use super::status::{EnsembleStatus, Latency, Peer, Product, Role, ServerStatus, parse_zxid};
+use super::waiting::Waiting;
 
 /// The status of a server, and the servers that it lists.
 #[derive(Clone, Debug, Default, PartialEq)]
@@ -63,24 +65,56 @@ pub fn is_first_start<'s>(answers: impl IntoIterator<Item = &'s ServerStatus>) -
     answers.peek().is_some() && answers.all(is_blank)
 }
 
-/// Whether a server is without data and a leader. If it's a voter, it waits for all others, because
-/// one of them may have data.
+/// Whether a server is recovering because it has no data. Apache's servers and version 0.2.0 don't
+/// report that, so their zxid and epoch must tell.
 #[must_use]
 pub fn is_blank(status: &ServerStatus) -> bool {
     let epoch = status.ensemble.as_ref().and_then(|member| member.epoch);
-    matches!(status.role, Role::Looking | Role::ReadOnly)
-        && !status.awaits_room
-        && status.zxid == Some(Zxid::ZERO)
-        && epoch == Some(0)
+    let is_empty = match &status.health {
+        Some(health) => health.cause() == Some(Cause::Empty),
+        None => status.zxid == Some(Zxid::ZERO) && epoch == Some(0),
+    };
+    is_empty && matches!(status.role, Role::Looking | Role::ReadOnly) && !status.awaits_room
 }
 
-/// Whether a server is blank and has a vote, according to the list that it knows.
+/// Whether a server is recovering, for whatever reason.
 #[must_use]
-pub fn is_blank_voter(status: &ServerStatus) -> bool {
+pub fn is_recovering(status: &ServerStatus) -> bool {
+    match &status.health {
+        Some(health) => health.recovering.is_some(),
+        None => is_blank(status),
+    }
+}
+
+/// Whether a server is recovering and has a vote, according to the list that it knows. Its vote
+/// then only counts together with those of all others.
+#[must_use]
+pub fn is_recovering_voter(status: &ServerStatus) -> bool {
     let list = status.ensemble.as_ref();
     let list = list.and_then(|ensemble| parse_list(ensemble.servers.as_deref()?));
     let listed = list.zip(status.id);
-    is_blank(status) && listed.is_none_or(|(list, id)| list.is_voter(ServerId(id)))
+    is_recovering(status) && listed.is_none_or(|(list, id)| list.is_voter(ServerId(id)))
+}
+
+/// The name of a server's role for operators. New servers are empty, which needs no attention.
+#[must_use]
+pub fn shown_role(status: &ServerStatus) -> &'static str {
+    let health = status.health.as_ref();
+    match health.filter(|it| it.recovering.is_some() && it.cause() != Some(Cause::Empty)) {
+        Some(_) => "recovering",
+        None => status.role.name(),
+    }
+}
+
+/// What an ensemble without a leader waits for, according to the server that hears most voters.
+#[must_use]
+pub fn waiting<'s>(answers: impl Iterator<Item = &'s ServerStatus> + Clone) -> Option<&'s Waiting> {
+    let has_leader = answers.clone().any(|status| status.role == Role::Leader);
+    if has_leader || is_first_start(answers.clone()) {
+        return None;
+    }
+    let all = answers.filter_map(|status| status.ensemble.as_ref()?.waiting.as_ref());
+    all.min_by_key(|waiting| waiting.missing.len())
 }
 
 /// Why a server and one of the others refuse each other, and what to do.

@@ -5,9 +5,12 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::thread;
 
-use roo_proto::ids::{ServerId, Time, Zxid};
+use roo_proto::ids::{ServerId, Time};
+use roo_proto::recovery::Cause;
 use roo_replica::Role;
 
+use super::Admin;
+use super::waiting::Waiting;
 use crate::limits;
 use crate::shared::Shared;
 
@@ -16,11 +19,15 @@ pub(super) struct LeaderlessWarning {
     /// Since when there has been no leader.
     since: Option<Time>,
     said: Option<Time>,
+    /// What the ensemble last waited for, according to the log.
+    waiting: Option<Waiting>,
 }
 
 impl LeaderlessWarning {
     /// Checks for a leader. Must be called about once a second.
-    pub(super) fn check(&mut self, shared: &Arc<Shared>, me: Option<ServerId>) {
+    pub(super) fn check(&mut self, admin: &Admin) {
+        let shared = &admin.shared;
+        let me = admin.config.ensemble.as_ref().map(|member| member.me);
         let Some(me) = me.filter(|_| shared.ensemble.is_member) else {
             return;
         };
@@ -35,12 +42,19 @@ impl LeaderlessWarning {
         }
         let now = shared.clock.now();
         let since = *self.since.get_or_insert(now);
-        let is_early = now.millis_since(since) < limits::LEADERLESS_MS;
+        if now.millis_since(since) < limits::LEADERLESS_MS {
+            return;
+        }
+        let waiting = admin.metrics.zab().and_then(|zab| admin.waiting(&zab));
+        let is_new = waiting.is_some() && waiting != self.waiting;
         let is_said = |said: Time| now.millis_since(said) < limits::WARN_INTERVAL_MS;
-        if is_early || self.said.is_some_and(is_said) {
+        if self.said.is_some_and(is_said) && !is_new {
             return;
         }
         self.said = Some(now);
+        if is_new {
+            self.waiting.clone_from(&waiting);
+        }
         let ensemble = shared.ensemble.current.lock().clone();
         let reached: BTreeSet<ServerId> = shared
             .ensemble
@@ -52,10 +66,20 @@ impl LeaderlessWarning {
             .chain([me])
             .collect();
         let voters: Vec<ServerId> = ensemble.voters().collect();
-        let is_empty = shared.state.read().last_zxid() == Zxid::ZERO;
-        let is_blank = is_empty && !shared.ensemble.history.is_settled();
-        let text = trouble(&voters, &reached, is_blank, now.millis_since(since));
-        // Catching up holds the state's lock, so the server may have a leader by now.
+        let cause = shared.health.lock().recovering.map(|it| it.cause);
+        let own = match cause.filter(|_| ensemble.is_voter(me)) {
+            Some(Cause::Empty) if !shared.ensemble.history.is_settled() => OwnData::New,
+            Some(_) => OwnData::Recovering,
+            None => OwnData::Intact,
+        };
+        let text = trouble(
+            &voters,
+            &reached,
+            own,
+            waiting.as_ref(),
+            now.millis_since(since),
+        );
+        // The server may have found a leader meanwhile.
         let (role, _) = *shared.ensemble.role.lock();
         if is_leaderless(role) {
             tracing::warn!("{text}");
@@ -82,7 +106,22 @@ fn save_origin(shared: &Arc<Shared>) {
     }
 }
 
-fn trouble(voters: &[ServerId], reached: &BTreeSet<ServerId>, is_blank: bool, ms: u64) -> String {
+/// What this server's vote is worth.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum OwnData {
+    Intact,
+    /// It's empty, and has never served.
+    New,
+    Recovering,
+}
+
+fn trouble(
+    voters: &[ServerId],
+    reached: &BTreeSet<ServerId>,
+    own: OwnData,
+    waiting: Option<&Waiting>,
+    ms: u64,
+) -> String {
     let missing: Vec<String> = voters
         .iter()
         .filter(|id| !reached.contains(id))
@@ -91,7 +130,9 @@ fn trouble(voters: &[ServerId], reached: &BTreeSet<ServerId>, is_blank: bool, ms
     let (all, needed) = (voters.len(), voters.len() / 2 + 1);
     let here = all - missing.len();
     let seconds = ms / 1000;
-    if is_blank && here < all && here >= needed {
+    let are_all_empty =
+        |waiting: &Waiting| waiting.had.is_none() && waiting.recovering.len() >= here;
+    if own == OwnData::New && here < all && here >= needed && waiting.is_none_or(are_all_empty) {
         format!(
             "no leader for {seconds} s: the first start needs all {all} voting servers; start {} \
              (an empty server waits for all of them, because one may have the data. Only if this \
@@ -100,10 +141,13 @@ fn trouble(voters: &[ServerId], reached: &BTreeSet<ServerId>, is_blank: bool, ms
             missing.join(", "),
             if missing.len() == 1 { "it" } else { "them" }
         )
+    } else if let Some(waiting) = waiting {
+        format!("no leader for {seconds} s: {waiting}")
     } else if here < needed {
-        let needed = match is_blank {
-            true => "all are needed for the first start".to_owned(),
-            false => format!("{needed} are needed"),
+        let needed = match own {
+            OwnData::New => "all are needed for the first start".to_owned(),
+            OwnData::Recovering => format!("{needed} with intact data are needed, or all {all}"),
+            OwnData::Intact => format!("{needed} are needed"),
         };
         format!(
             "no leader for {seconds} s: {here} of {all} voting servers reachable, {needed}; start \
@@ -126,17 +170,23 @@ mod tests {
     fn the_missing_servers_are_named() {
         let voters = [1, 2, 3].map(ServerId);
         let reached = |ids: &[i64]| ids.iter().copied().map(ServerId).collect();
-        let one = |is_blank| trouble(&voters, &reached(&[1]), is_blank, 3_100);
+        let one = |own| trouble(&voters, &reached(&[1]), own, None, 3_100);
         assert_eq!(
-            one(false),
+            one(OwnData::Intact),
             "no leader for 3 s: 1 of 3 voting servers reachable, 2 are needed; start 2, 3 or \
              check why they are unreachable"
         );
-        assert!(one(true).contains("all are needed for the first start; start 2, 3 or check"));
-        let two = |is_blank| trouble(&voters, &reached(&[1, 3]), is_blank, 3_100);
-        assert!(two(false).contains("although 2 of 3"));
+        assert!(
+            one(OwnData::New).contains("all are needed for the first start; start 2, 3 or check")
+        );
+        let two = |own| trouble(&voters, &reached(&[1, 3]), own, None, 3_100);
+        assert!(two(OwnData::Intact).contains("although 2 of 3"));
         let first = "no leader for 3 s: the first start needs all 3 voting servers; start 2 (";
-        assert!(two(true).starts_with(first), "{}", two(true));
-        assert!(two(true).contains("Only if this ensemble has never held data"));
+        assert!(
+            two(OwnData::New).starts_with(first),
+            "{}",
+            two(OwnData::New)
+        );
+        assert!(two(OwnData::New).contains("Only if this ensemble has never held data"));
     }
 }

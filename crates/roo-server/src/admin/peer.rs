@@ -15,6 +15,7 @@ use super::status::{
 };
 use crate::client::acceptor::time_left;
 use crate::config::ensemble::EnsembleConfig;
+use crate::limits;
 use crate::member;
 use crate::peer_table::PeerInfo;
 use crate::stats;
@@ -66,6 +67,7 @@ impl Admin {
             client_certificate_ms: self.client_certificate_left().map(millis),
             peer_certificate_ms: self.peer_certificate_left().map(millis),
             backup: self.backup(now),
+            health: Some(self.health()),
             ensemble: self
                 .config
                 .ensemble
@@ -126,7 +128,11 @@ impl Admin {
         let synced = zab.links.iter();
         let synced = synced.filter(|link| link.synced && ensemble.is_voter(link.peer));
         let leads = self.mode() == Some(Mode::Leader);
+        let since = self.shared.ensemble.role.lock().1;
+        // Every election waits for a moment.
+        let is_late = now.millis_since(since) >= limits::LEADERLESS_MS;
         EnsembleStatus {
+            waiting: self.waiting(&zab).filter(|_| is_late),
             synced_followers: leads.then_some(synced.count() as u64),
             learners: leads.then(|| zab.links.iter().map(learner).collect()),
             ..with_zab(status, &zab)

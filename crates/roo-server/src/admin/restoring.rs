@@ -10,8 +10,7 @@ use std::sync::Arc;
 use roo_proto::ids::Zxid;
 use roo_state::state::State;
 use roo_store::error::StoreError;
-use roo_store::history_replacement::after_snapshot;
-use roo_store::log::writer::{LogOptions, LogWriter};
+use roo_store::history_replacement::keep_only;
 use roo_store::replaced_files::{Reason, ReplacedFiles};
 use roo_store::snapshot_file::{SnapshotReader, SnapshotWriter};
 use thiserror::Error;
@@ -19,7 +18,7 @@ use thiserror::Error;
 use super::Admin;
 use super::java_text::stamp;
 use crate::disk_space::{self, snapshot_bytes};
-use crate::history_replacement::remove_older;
+use crate::history_replacement::log_replaced_files;
 use crate::limits;
 use crate::loading::{self, ReadSnapshot};
 use crate::server::load_settings;
@@ -112,24 +111,14 @@ impl Admin {
         let (disk, history) = (self.disk.as_ref(), &self.shared.ensemble.history);
         let date = stamp(self.shared.clock.wall());
         let mut replaced = ReplacedFiles::new(disk, &self.dir, Reason::Replaced, &date)?;
-        history.gives_up_logs_behind(None)?;
-        // The storage thread goes on writing to its log, wherever that is. This only moves files.
-        let options = LogOptions {
-            preallocate: 0,
-            size_limit: 0,
-            force_sync: true,
-            direct: false,
-        };
-        let mut log = LogWriter::new(Arc::clone(&self.disk), self.dir.logs.clone(), options);
-        after_snapshot(&self.disk, &self.dir, &mut log, restored, &mut replaced)?;
+        // The storage thread goes on writing to its log, wherever that is.
+        keep_only(disk, &self.dir, restored, &mut replaced)?;
         history.gave_up_behind(None);
-        for dir in replaced.made() {
-            tracing::warn!(
-                "the restored data replaces the old files, which are in {}",
-                dir.display()
-            );
-        }
-        remove_older(&replaced, disk);
+        log_replaced_files(
+            &replaced,
+            disk,
+            "the restored data replaces the old files, which are in",
+        );
         Ok(())
     }
 }

@@ -11,6 +11,8 @@ use roo_proto::ids::Zxid;
 use serde::{Deserialize, Serialize};
 
 use super::console::hexadecimal;
+use super::health::HealthStatus;
+use super::waiting::Waiting;
 
 /// The status of one server. Unknown values are `None`; times are in ms, sizes in bytes.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
@@ -59,6 +61,8 @@ pub struct ServerStatus {
     pub peer_certificate_ms: Option<u64>,
     /// `None` for a server that saves nothing.
     pub backup: Option<BackupStatus>,
+    /// `None` for Apache's servers and version 0.2.0.
+    pub health: Option<HealthStatus>,
     /// `None` for a standalone server.
     pub ensemble: Option<EnsembleStatus>,
 }
@@ -186,6 +190,8 @@ pub struct EnsembleStatus {
     pub learners: Option<Vec<Learner>>,
     /// The other servers, as far as this one has tried to reach them.
     pub peers: Vec<Peer>,
+    /// Set if there has been no leader for a while because voters are recovering.
+    pub waiting: Option<Waiting>,
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -223,11 +229,11 @@ pub struct Refusal {
 }
 
 /// Zxids as in logs: `0x` and hexadecimal digits.
-mod zxid {
+pub(super) mod zxid {
     use super::{Deserialize, Zxid};
 
     #[allow(clippy::ref_option)] // Serde requires this signature.
-    pub(super) fn serialize<S: serde::Serializer>(
+    pub(crate) fn serialize<S: serde::Serializer>(
         zxid: &Option<Zxid>,
         serializer: S,
     ) -> Result<S::Ok, S::Error> {
@@ -237,7 +243,7 @@ mod zxid {
         }
     }
 
-    pub(super) fn deserialize<'de, D: serde::Deserializer<'de>>(
+    pub(crate) fn deserialize<'de, D: serde::Deserializer<'de>>(
         deserializer: D,
     ) -> Result<Option<Zxid>, D::Error> {
         let text: Option<String> = Option::deserialize(deserializer)?;

@@ -5,6 +5,7 @@
 //! It must never be wrong. A client may reach only some of the servers, so a server that doesn't
 //! answer here may still serve others.
 
+mod damage;
 mod problems;
 mod verdict;
 
@@ -13,11 +14,12 @@ use std::collections::BTreeSet;
 use roo_proto::ensemble::{Ensemble, Voting};
 use roo_proto::ids::ServerId;
 
-use super::heard::Heard;
+use super::heard::{Heard, is_recovering};
 use super::status::Role;
+pub use damage::{DamageReport, damage_reports};
 pub use problems::{BACKUP_PATIENCE_MS, backup_broken_for, count_nameless, size};
 use problems::{disagreements, problems};
-use verdict::named;
+pub(super) use verdict::named;
 pub use verdict::verdict;
 
 /// A server and the result of querying it.
@@ -282,14 +284,24 @@ impl<'a> View<'a> {
 
     fn in_sync(&self, leader: &ServerReport) -> InSync {
         let is_voter = |id: &ServerId| self.ensemble.is_none_or(|list| list.is_voter(*id));
+        // The leader may not have noticed yet that a server has restarted, and is recovering.
+        let recovering = self
+            .servers
+            .iter()
+            .filter(|it| it.heard().is_some_and(|it| is_recovering(&it.status)));
+        let recovering: BTreeSet<ServerId> = recovering
+            .filter_map(ServerReport::id)
+            .filter(is_voter)
+            .collect();
         let member = leader.heard().and_then(Heard::member);
         if let Some(learners) = member.and_then(|member| member.learners.as_ref()) {
             let synced = learners.iter().filter(|it| it.is_synced && !it.is_observer);
             let synced = synced.map(|learner| ServerId(learner.id));
-            return InSync::These(synced.chain(leader.id()).filter(is_voter).collect());
+            let synced: BTreeSet<ServerId> = synced.chain(leader.id()).filter(is_voter).collect();
+            return InSync::These(&synced - &recovering);
         }
         let count = member.and_then(|member| member.synced_followers);
-        InSync::SoMany(match count {
+        let count = match count {
             Some(count) => 1 + usize::try_from(count).unwrap_or(usize::MAX - 1),
             // If the leader only answers `srvr`, count the servers that say that they follow.
             None => {
@@ -297,6 +309,10 @@ impl<'a> View<'a> {
                 let followers = followers.filter(|it| it.role() == Some(Role::Follower));
                 1 + followers.count()
             }
+        };
+        InSync::SoMany(match recovering.len() {
+            0 => count,
+            recovering => count.min(self.voters().saturating_sub(recovering)),
         })
     }
 

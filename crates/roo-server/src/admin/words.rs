@@ -12,6 +12,7 @@ use super::answer::Answer;
 use super::command::{Arguments, Command};
 use super::environment::VERSION;
 use super::four_letter_word::{FourLetterWord, WordRequest};
+use super::health::HealthWatch;
 use super::leaderless_warning::LeaderlessWarning;
 use super::{Admin, NOT_SERVING, TRACE_MASK, json, text};
 use crate::client::io_handle::OutboxItem;
@@ -25,9 +26,10 @@ const ROUND: Duration = Duration::from_secs(1);
 pub fn run(admin: &Admin, requests: &Receiver<WordRequest>) {
     let mut leaderless_warning = LeaderlessWarning::default();
     let mut disk_space_warning = DiskSpaceWarning::default();
-    let me = admin.config.ensemble.as_ref().map(|member| member.me);
+    let mut health_watch = HealthWatch::default();
     loop {
-        leaderless_warning.check(&admin.shared, me);
+        health_watch.check(admin);
+        leaderless_warning.check(admin);
         disk_space_warning.check(admin.disk.as_ref(), &admin.dir, admin.shared.clock.now());
         admin.record();
         let request = match requests.recv_timeout(ROUND) {

@@ -16,6 +16,7 @@ use super::ensemble::EnsembleConfig;
 use super::metrics::MetricsSettings;
 use super::peer_login::PeerLoginConfig;
 use super::peer_tls::PeerTlsConfig;
+use super::scrub::ScrubSettings;
 use super::table::{Key, Status};
 use super::throttling::{ConnectionThrottle, RequestThrottle};
 use super::traces::TraceSettings;
@@ -33,6 +34,7 @@ const SECTIONS: &[(&str, &[&[Key]])] = &[
     ("Audit log", &[AuditSettings::KEYS]),
     ("Metrics", &[MetricsSettings::KEYS]),
     ("Encryption at rest", &[EncryptionSettings::KEYS]),
+    ("Scrubbing", &[ScrubSettings::KEYS]),
     ("Continuous backups", &[BackupSettings::KEYS]),
     ("Traces", &[TraceSettings::KEYS]),
     ("TLS for clients", &[ClientTlsConfig::KEYS]),

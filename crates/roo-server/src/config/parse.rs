@@ -21,6 +21,7 @@ use super::dynamic::is_member_key;
 use super::encryption::EncryptionSettings;
 use super::metrics::MetricsSettings;
 use super::read::{flag, one_of, within};
+use super::scrub::ScrubSettings;
 use super::table::{KEY_COMMAND, Setting, Status, Values, published};
 use super::throttling::{ConnectionThrottle, RequestThrottle};
 use super::traces::TraceSettings;
@@ -305,6 +306,7 @@ impl Settings {
         config.metrics = MetricsSettings::read(&self.values)?;
         config.encryption = EncryptionSettings::read(&self.values)?;
         config.backup = BackupSettings::read(&self.values)?;
+        config.scrub = ScrubSettings::read(&self.values)?;
         config.admin = self.admin()?;
         config.client_tls = ClientTlsConfig::read(&self.values)?;
         config.traces = TraceSettings::read(&self.values)?;

@@ -1,11 +1,7 @@
 use proptest::prelude::*;
 use roo_proto::ensemble::{Member, MemberRole, PeerAddress};
 use roo_store::disk::OpenMode;
-use roo_store::log::record::encode_record;
-use roo_store::log::writer::{LogOptions, LogWriter};
-use roo_store::replaced_files::ReplacedDir;
-use roo_store::sim_disk::{Crash, SimDisk};
-use roo_store::small_file;
+use roo_store::sim_disk::SimDisk;
 
 use super::*;
 
@@ -50,7 +46,7 @@ fn a_history_that_replaces_the_files_is_purged_at_once() {
         data_dir: "/d".into(),
         ..ServerConfig::default()
     };
-    let identity = HistoryIdentity::new(Arc::clone(&disk), &config, identity, 9).unwrap();
+    let identity = HistoryIdentity::new(Arc::clone(&disk), &config, identity, 9, true).unwrap();
     for (last, expected) in [(Some(Zxid(9)), 7), (Some(Zxid(5)), 5), (None, 0)] {
         identity.gave_up_behind(last);
         let expected = (expected > 0).then_some(Zxid(expected));
@@ -192,99 +188,4 @@ fn an_identity_is_settled_only_when_all_voters_know_it() {
     assert_eq!(ask(&heard(&[(1, 5, true), (2, 1, false)])), None);
     let most = ask(&heard(&[(1, 5, true), (2, 5, true)]));
     assert_eq!(most.map(|own| own.id), Some(5));
-}
-
-/// Appends to logs, starts new ones, truncates them, and replaces them with a snapshot. Calls
-/// `acknowledged` after each sync.
-fn change_logs(disk: &SimDisk, acknowledged: &mut dyn FnMut()) -> Result<(), StoreError> {
-    let shared: Arc<dyn Disk> = Arc::new(disk.clone());
-    let root = Path::new("/d");
-    let dir = DataDir::open(disk, root, root, true)?;
-    let start = Start {
-        random: [1, 2],
-        now_ms: NOW_MS,
-    };
-    let identity = identity::check(disk, &dir, start)?;
-    small_file::replace(disk, &dir.snapshots.join("snapshot.0"), b"old")?;
-    let config = ServerConfig {
-        data_dir: root.into(),
-        ..ServerConfig::default()
-    };
-    let history = HistoryIdentity::new(Arc::clone(&shared), &config, identity, 9)?;
-    let options = LogOptions {
-        preallocate: 512,
-        ..LogOptions::default()
-    };
-    let mut log = LogWriter::new(shared, dir.logs.clone(), options);
-    let mut write = |log: &mut LogWriter, zxid: i64| -> Result<(), StoreError> {
-        let mut payload = [0; 40];
-        payload[12..20].copy_from_slice(&zxid.to_be_bytes());
-        let mut record = Vec::new();
-        encode_record(&mut record, &payload);
-        log.append(Zxid(zxid), &record)?;
-        log.sync()?;
-        if let Some(new) = log.take_new_log() {
-            history.has_new_log(new);
-        }
-        acknowledged();
-        Ok(())
-    };
-    for zxid in 1..=6 {
-        write(&mut log, zxid)?;
-        if zxid % 2 == 0 {
-            log.roll();
-        }
-    }
-    for after in [5, 2] {
-        let after = Zxid(after);
-        history.gives_up_logs_behind(Some(after))?;
-        log.truncate(after, 1 << 20, &mut ReplacedDir::nowhere())?;
-    }
-    write(&mut log, 3)?;
-    history.gives_up_logs_behind(None)?;
-    log.truncate(Zxid::ZERO, 1 << 20, &mut ReplacedDir::nowhere())?;
-    small_file::replace(disk, &dir.snapshots.join("snapshot.9"), b"new")?;
-    write(&mut log, 10)
-}
-
-#[test]
-fn the_newest_log_is_known_from_the_first_acknowledgement_until_it_is_given_up() {
-    let opens = |disk: &SimDisk| {
-        let root = Path::new("/d");
-        let dir = DataDir::open(disk, root, root, true).unwrap();
-        let start = Start {
-            random: [3, 4],
-            now_ms: NOW_MS,
-        };
-        identity::check(disk, &dir, start)
-    };
-    let disk = SimDisk::new();
-    change_logs(&disk, &mut || {
-        let disk = disk.after_crash(Crash::Lost);
-        opens(&disk).unwrap();
-        for (path, _) in disk.files() {
-            if path
-                .file_name()
-                .unwrap()
-                .to_str()
-                .unwrap()
-                .starts_with("log.")
-            {
-                disk.remove(&path).unwrap();
-            }
-        }
-        opens(&disk).unwrap_err();
-    })
-    .unwrap();
-    let steps = disk.steps();
-    assert!(steps > 50, "{steps}");
-    for step in 0..steps {
-        let disk = SimDisk::new();
-        disk.fail_from(step, std::io::ErrorKind::Other);
-        // The server may continue without recording the log's name.
-        let _ = change_logs(&disk, &mut || {});
-        for crash in [Crash::Lost, Crash::Kept, Crash::Torn(0), Crash::Torn(9)] {
-            opens(&disk.after_crash(crash)).unwrap();
-        }
-    }
 }

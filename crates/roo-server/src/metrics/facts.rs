@@ -11,6 +11,7 @@ use roo_proto::ids::{ServerId, Time};
 use roo_replica::{Replica, Role};
 use roo_state::quota::StatsTrack;
 use roo_store::disk::Space;
+use roo_store::health::Health;
 use roo_zab::status::Status;
 
 use super::Metrics;
@@ -40,6 +41,7 @@ pub(super) struct Facts<'a> {
     pub(super) replica: ReplicaFacts,
     pub(super) replica_delay: Duration,
     pub(super) process: Process,
+    pub(super) health: Health,
 }
 
 /// Facts about the tree.
@@ -88,6 +90,7 @@ impl<'a> Facts<'a> {
             replica: replica_facts,
             replica_delay: replica.delay,
             process: Process::read(),
+            health: shared.health.lock().clone(),
         }
     }
 
@@ -165,6 +168,10 @@ impl<'a> Facts<'a> {
 
     pub(super) fn clock_seconds(&self) -> i64 {
         self.shared.clock.wall().0 / 1000
+    }
+
+    pub(super) fn last_scrub_seconds(&self) -> Option<i64> {
+        self.shared.scrub.last_pass.lock().map(|time| time.0 / 1000)
     }
 
     pub(super) fn backup_age(&self) -> Option<Duration> {

@@ -439,6 +439,33 @@ const COMPUTED: &[Metric] = &[
         |facts| Some(facts.failures_tolerated()?.into()),
     ),
     gauge(
+        "roo_recovering",
+        "1 while the server can't trust its data and doesn't count towards a quorum, otherwise 0.",
+        |facts| Some(u64::from(facts.health.recovering.is_some()).into()),
+    ),
+    gauge(
+        "roo_damage_findings",
+        "Times that the server has found damage in the last 24 hours, at most 10; survives restarts.",
+        |facts| {
+            Some(
+                facts
+                    .health
+                    .recent_findings(facts.shared.clock.wall())
+                    .into(),
+            )
+        },
+    ),
+    gauge(
+        "roo_disk_failing",
+        "1 if the server has found damage three times in the last 24 hours, otherwise 0.",
+        |facts| Some(u64::from(facts.health.is_failing(facts.shared.clock.wall())).into()),
+    ),
+    gauge(
+        "roo_digest_mismatch",
+        "1 while this server's digest differs from another's and no majority has decided, otherwise 0.",
+        |facts| Some(u64::from(facts.shared.has_digest_mismatch.load(Ordering::Relaxed)).into()),
+    ),
+    gauge(
         "roo_replica_delay_seconds",
         "Time that the thread that orders writes took to answer, or has been silent.",
         |facts| Some(facts.replica_delay.as_secs_f64().into()),
@@ -517,6 +544,11 @@ const COMPUTED: &[Metric] = &[
         "roo_clock_seconds",
         "The server's clock, in seconds since 1970.",
         |facts| Some(facts.clock_seconds().into()),
+    ),
+    gauge(
+        "roo_last_scrub_seconds",
+        "When all files were last found intact or repaired, in seconds since 1970.",
+        |facts| Some(facts.last_scrub_seconds()?.into()),
     ),
     gauge(
         "roo_backup_age_seconds",

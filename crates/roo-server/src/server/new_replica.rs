@@ -12,6 +12,7 @@ use roo_state::state::State;
 use roo_store::data_dir::DataDir;
 use roo_store::disk::Disk;
 use roo_store::error::StoreError;
+use roo_store::recovery::Opened;
 
 use super::random;
 use crate::clock::Clock;
@@ -35,6 +36,7 @@ pub(super) fn replica(
     disk: &Arc<dyn Disk>,
     dir: &DataDir,
     state: &State,
+    opened: Opened,
     clock: Clock,
     has_room: bool,
 ) -> Result<Replica, StartError> {
@@ -58,15 +60,7 @@ pub(super) fn replica(
             );
             Ok(Replica::suspended(for_replica, now))
         }
-        Some(ensemble) => Ok(member::replica(
-            config,
-            ensemble,
-            for_replica,
-            disk,
-            dir,
-            state,
-            now,
-        )?),
+        Some(ensemble) => Ok(member::replica(config, ensemble, for_replica, opened, now)),
     }
 }
 

@@ -8,7 +8,7 @@ use roo_zab::effect::CloseReason;
 /// Whether a link may be closed for this reason.
 pub fn check(why: CloseReason) -> Result<(), String> {
     match why {
-        CloseReason::UnexpectedPacket | CloseReason::Gap => {
+        CloseReason::UnexpectedPacket | CloseReason::Gap | CloseReason::LostCommits => {
             Err(format!("a link is closed because of {why:?}"))
         }
         // If a learner's links keep breaking, it repeats its requests on each new one while the
@@ -25,7 +25,6 @@ pub fn check(why: CloseReason) -> Result<(), String> {
         | CloseReason::Replaced
         | CloseReason::StillConnected
         | CloseReason::NeedsSnapshot
-        | CloseReason::OldSnapshot
         | CloseReason::Reconfigured => Ok(()),
     }
 }

@@ -1,21 +1,16 @@
 //! The disks of a world, and the snapshots that are read from and written to them.
 
-use std::sync::Arc;
-
-use roo_proto::ensemble::Ensemble;
 use roo_proto::ids::Zxid;
 use roo_replica::peer_message::{PeerMessage, SnapshotPart};
+use roo_store::error::StoreError;
 use roo_zab::event::EpochKind;
 use roo_zab::message::LinkId;
 use roo_zab::{Event, Message};
 
 use crate::fact::{Entry, Fact};
-use crate::faults::Fault;
 use crate::full_server::FullServer;
-use crate::invariants::is_quorum;
-use crate::process::Process;
 use crate::rebreak::BugLocation;
-use crate::storage::{self, Done, Job, LANES, RecoveredHistory, SNAPSHOT_LANE};
+use crate::storage::{self, Done, Job, LANES, Loaded, SNAPSHOT_LANE};
 
 use super::{SimEvent, World};
 
@@ -29,10 +24,7 @@ impl World {
                     let life = self.servers[server].life;
                     self.after(us, SimEvent::Disk { server, life, lane });
                 }
-                Err(_) => {
-                    self.crash(server);
-                    return;
-                }
+                Err(error) => return self.exit(server, &error),
             }
         }
     }
@@ -48,36 +40,42 @@ impl World {
         }
     }
 
+    /// Ends a process whose disk has failed.
+    fn exit(&mut self, server: usize, error: &StoreError) {
+        self.say(|_| format!("the disk of server {} fails: {error}", server + 1));
+        let process = &self.servers[server];
+        if !process.storage.disk.has_failed() && !process.health.is_damaged {
+            self.break_rule("store", format!("server {} exits: {error}", process.id.0));
+        }
+        self.crash(server);
+        if !self.is_stormy {
+            self.restart_later(server);
+        }
+    }
+
     pub(super) fn on_disk(&mut self, server: usize, lane: usize) {
+        let process = &self.servers[server];
+        if process.stalled_until > self.now {
+            let life = process.life;
+            return self.after(20_000, SimEvent::Disk { server, life, lane });
+        }
+        if let [Job::File(_) | Job::Install(..)] = process.storage.busy[lane][..] {
+            self.may_interrupt(server);
+        }
         // The disk finishes even if the process is paused; the process learns of it later.
         let done = match self.servers[server].storage.finish(lane) {
             Ok(done) => done,
-            Err(error) => {
-                self.say(|_| format!("the disk of server {} fails: {error}", server + 1));
-                self.crash(server);
-                // The repairs at the end of the storm leave the files of running servers alone.
-                if !self.is_stormy && self.damages.contains_key(&server) {
-                    self.after(0, SimEvent::Fault(Fault::Restore { server }));
-                }
-                return;
-            }
+            Err(error) => return self.exit(server, &error),
         };
         for done in done {
             match done {
-                Done::Event(Event::TruncationFailed)
-                    if self.options.bug == Some(BugLocation::Truncations) =>
-                {
-                    self.crash(server);
-                }
                 Done::Event(event) => {
                     self.note_disk(server, &event);
                     self.give(server, event);
                 }
                 Done::Activated(version) => self.servers[server].safe_version = version,
                 Done::Published(entries) => self.check_published(server, &entries),
-                Done::Reloaded(event, found) => {
-                    self.reloaded(server, event, &found);
-                }
+                Done::Installed(link, loaded) => self.installed(server, link, loaded),
             }
             if !self.servers[server].is_up() {
                 return;
@@ -100,46 +98,6 @@ impl World {
         }
     }
 
-    /// Lets a server lose its disk, if the ensemble can tolerate that. Everything committed must be
-    /// on the disks of a quorum, so that the last server that lost its disk has recovered. And the
-    /// other servers with a history must be a quorum without this one, also after a reconfiguration
-    /// that is under way. Replacing the disk takes so long that no election in which the server took
-    /// part is still under way.
-    pub(crate) fn wipe(&mut self) {
-        let server = self.rng.index(self.servers.len());
-        let Some(leader) = self.leader().and_then(|leader| self.servers[leader].zab()) else {
-            return;
-        };
-        let in_force = Arc::clone(self.invariants.durability.in_force());
-        let ensembles = [&*in_force, leader.last_seen_ensemble()];
-        let committed = self.invariants.commit_consistency.committed();
-        let disk = |id| Some(&self.servers[self.position(id)?]);
-        let has_all = |id| disk(id).is_some_and(|it| it.durable.starts_with(committed));
-        let remains = |id| {
-            let stays = |it: &Process| !it.durable.is_empty() && !it.is_damaged;
-            id != self.servers[server].id && disk(id).is_some_and(stays)
-        };
-        let tolerates = |it: &Ensemble| is_quorum(it, has_all) && is_quorum(it, remains);
-        // Voters that haven't heard of the last change wait for the only voter before it.
-        let needs_it = |other: &Process| {
-            let only = [self.servers[server].id];
-            let known = other.zab().filter(|_| in_force.is_voter(other.id));
-            known.is_some_and(|zab| zab.recorded_ensemble().voters().eq(only))
-        };
-        if !ensembles.into_iter().all(tolerates) || self.servers.iter().any(needs_it) {
-            return;
-        }
-        self.crash(server);
-        self.damages.remove(&server);
-        let ticks = self.options.init_limit + self.options.sync_limit;
-        let us = ticks * self.options.tick_ms * 2_000;
-        self.servers[server].wipe(self.now + us);
-        let id = self.servers[server].id;
-        self.observe(&Fact::DiskLost { server: id });
-        self.counts.wipes += 1;
-        self.after(us, SimEvent::Fault(Fault::Start { server }));
-    }
-
     fn note_disk(&mut self, server: usize, event: &Event) {
         match *event {
             Event::LogDurable { upto } => self.log_is_durable(server, upto),
@@ -147,13 +105,11 @@ impl World {
                 which: EpochKind::Accepted,
                 epoch,
             } => {
+                self.servers[server].promised = epoch;
                 let server = self.servers[server].id;
                 self.observe(&Fact::Promised { server, epoch });
             }
-            Event::TruncationFailed => {
-                let process = &mut self.servers[server];
-                process.log = process.old_log.take().expect("a truncation was asked for");
-            }
+            Event::Truncated { .. } => self.replaced_log(server),
             _ => {}
         }
     }
@@ -174,44 +130,34 @@ impl World {
         }
     }
 
-    /// Replaces the state and the log with what the disk holds after a truncation or an
-    /// installation.
-    pub(super) fn reloaded(&mut self, server: usize, event: Event, found: &RecoveredHistory) {
-        let (entries, last) = (found.entries.clone(), found.last);
-        if matches!(event, Event::SnapshotInstalled { .. }) {
-            self.counts.snapshots_installed += 1;
+    /// Replaces the state with the snapshot that was installed.
+    fn installed(&mut self, server: usize, link: LinkId, loaded: Loaded) {
+        self.counts.snapshots_installed += 1;
+        let zab = self.servers[server].zab();
+        let ensemble = zab.map(|zab| zab.ensemble().clone()).unwrap_or_default();
+        let state = self.rebuild(&loaded, &ensemble);
+        let process = &mut self.servers[server];
+        if let (Some(full_server), Some(state)) = (process.full_server(), state) {
+            full_server.state = state;
         }
+        let zxid = loaded.base;
+        (process.applied, process.state_zxid) = (loaded.entries, zxid);
+        self.replaced_log(server);
+        self.give(server, Event::SnapshotInstalled { link, zxid });
+    }
+
+    /// A truncation or an installation is durable.
+    fn replaced_log(&mut self, server: usize) {
         let process = &mut self.servers[server];
         process.old_log = None;
-        // A state that ends before the truncation point stays as it is.
-        let is_kept = matches!(event, Event::Truncated { .. }) && process.state_zxid <= last;
-        if !is_kept {
-            process.applied.clone_from(&entries);
-            process.state_zxid = last;
-            let zab = self.servers[server].zab();
-            let ensemble = zab.map(|zab| zab.ensemble().clone()).unwrap_or_default();
-            let state = self.rebuild(found, &ensemble);
-            if let (Some(full_server), Some(state)) = (self.servers[server].full_server(), state) {
-                full_server.state = state;
-            }
-        }
-        let process = &mut self.servers[server];
-        let id = process.id;
-        if entries != process.log {
-            let what = format!(
-                "server {} reloads {entries:?} instead of {:?}",
-                process.id.0, process.log
-            );
-            self.break_rule("store", what);
-        }
-        self.servers[server].durable.clone_from(&entries);
+        process.durable.clone_from(&process.log);
+        let fact = Fact::DurableIs {
+            server: process.id,
+            history: process.log.clone(),
+        };
         if self.may_vote(server) {
-            self.observe(&Fact::DurableIs {
-                server: id,
-                history: entries,
-            });
+            self.observe(&fact);
         }
-        self.give(server, event);
     }
 
     pub(super) fn send_slice(&mut self, server: usize, link: LinkId) {
@@ -262,7 +208,7 @@ impl World {
     /// A server writes a snapshot of what it has applied, unless its history is being replaced.
     pub fn snapshot(&mut self, server: usize) {
         let process = &mut self.servers[server];
-        if process.epoch().is_some() && process.old_log.is_none() {
+        if process.is_up() && process.old_log.is_none() {
             let state = process
                 .full_server()
                 .map(FullServer::snapshot)
@@ -272,12 +218,7 @@ impl World {
             let applied = process.applied.get(..count).unwrap_or_default();
             let body = storage::snapshot_body(zxid, applied, &state);
             let job = Job::Snapshot(process.storage.durable_log.generation(), zxid, body);
-            let lane = if self.options.snapshots_apart {
-                SNAPSHOT_LANE
-            } else {
-                0
-            };
-            process.storage.lanes[lane].push_back(job);
+            process.storage.lanes[SNAPSHOT_LANE].push_back(job);
             self.start_disk(server);
         }
     }

@@ -60,17 +60,6 @@ fn voting(options: &Options) -> Voting {
     Voting::Hierarchical { groups, weights }
 }
 
-impl World {
-    /// Whether a quorum of the initial ensemble has undamaged disks, not counting this server.
-    pub(crate) fn is_whole_without(&self, server: usize) -> bool {
-        let is_whole = |id| {
-            let at = self.position(id);
-            at.is_some_and(|at| at != server && !self.servers[at].is_damaged)
-        };
-        is_quorum(&first(&self.options), is_whole)
-    }
-}
-
 /// The ensemble in a server's own configuration. That of a spare server may also list the server
 /// itself.
 pub(super) fn known_by(id: ServerId, first: &Arc<Ensemble>, options: &Options) -> Arc<Ensemble> {
@@ -232,7 +221,7 @@ impl World {
             self.plan = Some(grouped(&mut self.rng, planned));
         }
         let server = self.rng.index(self.servers.len());
-        if self.servers[server].is_emptied {
+        if self.servers[server].health.needs_list {
             return;
         }
         let list = match &self.plan {
@@ -296,7 +285,7 @@ impl World {
         for server in 0..self.servers.len() {
             let process = &self.servers[server];
             let listed = &process.storage.listed;
-            let is_settled = if process.is_emptied {
+            let is_settled = if process.health.lacks_ensemble() {
                 listed.counts_like(&in_force)
             } else {
                 *listed == plan
@@ -308,9 +297,9 @@ impl World {
         }
     }
 
-    /// A server that has lost its disk starts with the list that is in force.
+    /// A server that has lost its `roo.ensemble` starts with the list that is in force.
     pub(super) fn list_in_force(&mut self, server: usize) {
-        if self.servers[server].is_emptied {
+        if self.servers[server].health.needs_list {
             let mut list = Ensemble::clone(self.invariants.durability.in_force());
             list.version = 0;
             self.servers[server].storage.listed = Arc::new(list);
@@ -359,6 +348,14 @@ impl World {
         };
         let before = Arc::new(zab.ensemble().clone());
         self.counts.reconfigurations += 1;
+        let is_whole = |id| {
+            let at = self.position(id);
+            at.is_some_and(|at| !self.servers[at].health.is_damaged)
+        };
+        if !is_quorum(&after, is_whole) {
+            self.counts.reach("change to a damaged majority");
+            self.is_beyond_model = true;
+        }
         self.observe(&Fact::Reconfigures {
             entry,
             before,
@@ -419,18 +416,6 @@ impl World {
                 epoch: 0,
                 ensembles: Vec::new(),
             });
-        }
-    }
-
-    /// Checks that a starting server recovers the ensemble that was synced.
-    pub(super) fn check_ensemble(&mut self, server: usize, found: &Ensemble) {
-        let process = &self.servers[server];
-        if found.version < process.safe_version {
-            let what = format!(
-                "server {} starts with the ensemble {:x}, {:x} was safe",
-                process.id.0, found.version, process.safe_version
-            );
-            self.break_rule("store", what);
         }
     }
 

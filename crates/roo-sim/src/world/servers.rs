@@ -1,4 +1,4 @@
-//! The servers of a world: how they start and crash, receive events and execute effects.
+//! The servers of a world: how they receive events and execute effects.
 
 use std::sync::Arc;
 
@@ -9,16 +9,16 @@ use roo_replica::LocalSessions;
 use roo_replica::event::{ConnId, Event as ReplicaEvent};
 use roo_replica::peer_message::PeerMessage;
 use roo_state::state::State;
-use roo_store::error::StoreError;
 use roo_zab::effect::{FileEffect, LinkEffect, Role};
+use roo_zab::rebreak::Bug;
 use roo_zab::{Effect, Event, Message, Proposal};
 
 use crate::fact::{Entry, Fact};
-use crate::faults::Fault;
 use crate::full_server::{self, Action, FullServer};
 use crate::invariants::conduct;
 use crate::process::{Sending, Subject};
-use crate::storage::{self, Job, RecoveredHistory};
+use crate::rebreak::BugLocation;
+use crate::storage::{self, Job, Loaded, SNAPSHOT_LANE};
 
 use super::{SimEvent, World};
 
@@ -122,6 +122,7 @@ impl World {
 
     /// Executes a server's actions in order; the server may crash between any two of them.
     pub fn execute_all(&mut self, server: usize, acts: Vec<Action>) {
+        self.steps.extend(self.servers[server].take_steps());
         self.note_leader(server, &acts);
         self.note_ensembles(server);
         for act in acts {
@@ -142,6 +143,9 @@ impl World {
             }
         }
         if self.servers[server].is_up() {
+            self.note_wrong_tree(server);
+            self.check_recovering(server);
+            self.release_permits(server);
             self.start_disk(server);
             self.arm(server);
         }
@@ -272,14 +276,22 @@ impl World {
 
     fn change_files(&mut self, server: usize, effect: FileEffect) {
         let process = &mut self.servers[server];
-        let mut lane = 0;
         match effect {
             FileEffect::Truncate { after } => {
                 self.counts.truncations += 1;
                 process.old_log.get_or_insert_with(|| process.log.clone());
                 process.log.retain(|entry| entry.zxid <= after);
             }
-            FileEffect::PersistEpoch { .. } => lane = process.epoch_lane,
+            // Apache's server writes epochs on another thread. In one queue with the log, they
+            // would hide this bug.
+            FileEffect::PersistEpoch { .. }
+                if self.options.bug == Some(BugLocation::Zab(Bug::Zk4712)) =>
+            {
+                return process.storage.lanes[SNAPSHOT_LANE].push_back(Job::File(effect));
+            }
+            FileEffect::PersistEpoch { .. }
+            | FileEffect::BeginRecovery(_)
+            | FileEffect::RecordProgress { .. } => {}
             FileEffect::PersistNextEnsemble { .. }
             | FileEffect::ForgetNextEnsemble
             | FileEffect::Activate { .. } => {
@@ -288,10 +300,10 @@ impl World {
                 }
             }
         }
-        process.storage.lanes[lane].push_back(Job::File(effect));
+        process.storage.lanes[0].push_back(Job::File(effect));
     }
 
-    pub(super) fn position(&self, id: ServerId) -> Option<usize> {
+    pub(crate) fn position(&self, id: ServerId) -> Option<usize> {
         let at = usize::try_from(id.0).ok()?.checked_sub(1)?;
         (at < self.servers.len()).then_some(at)
     }
@@ -320,7 +332,7 @@ impl World {
         }
         let process = &mut self.servers[server];
         process.log.push(entry);
-        process.storage.lanes[0].push_back(Job::Append(proposal));
+        process.storage.append(proposal);
         let (id, epoch) = (process.id, process.epoch());
         if let Some(epoch) = epoch {
             self.observe(&Fact::Logged {
@@ -420,15 +432,12 @@ impl World {
     }
 
     /// Rebuilds a full server's state from what its disk holds.
-    pub(super) fn rebuild(
-        &mut self,
-        found: &RecoveredHistory,
-        ensemble: &Ensemble,
-    ) -> Option<State> {
+    pub(super) fn rebuild(&mut self, found: &Loaded, ensemble: &Ensemble) -> Option<State> {
         if self.clients.is_empty() {
             return None;
         }
-        let (mut state, effects) = match full_server::rebuild(found) {
+        let (mut state, effects) = match full_server::rebuild(found, self.options.wrong_trees == 0)
+        {
             Ok(built) => built,
             Err(what) => {
                 self.break_rule("state", what);
@@ -456,7 +465,9 @@ impl World {
             self.observe(&Fact::Stopped { server: id });
             return;
         };
-        process.is_emptied = false;
+        if process.health.on_serving() {
+            self.counts.reach("repaired");
+        }
         process.state_zxid = process.state_zxid.max(Zxid::new(epoch, 0));
         let (history, log) = (process.applied.clone(), process.log.clone());
         if matches!(role, Role::Leading { .. }) && self.clients.is_empty() {
@@ -477,112 +488,9 @@ impl World {
         self.tell_oracle();
     }
 
-    /// Starts a process from what its disk holds.
-    pub fn start(&mut self, server: usize) {
-        if self.servers[server].is_up() {
-            return;
-        }
-        let back_at = self.servers[server].back_at;
-        if back_at > self.now {
-            let us = back_at - self.now;
-            return self.after(us, SimEvent::Fault(Fault::Start { server }));
-        }
-        self.list_in_force(server);
-        let found = match self.servers[server].storage.start() {
-            Ok(found) => found,
-            Err(error) => {
-                self.counts.refused_starts += 1;
-                self.servers[server].storage.stop();
-                if matches!(error, StoreError::Io { .. }) {
-                    self.servers[server].storage.disk.crash(&mut |_| 0);
-                    let us = self.rng.below(self.options.down_max_ms * 1000);
-                    self.after(us, SimEvent::Fault(Fault::Start { server }));
-                } else if !self.servers[server].is_damaged {
-                    let id = self.servers[server].id.0;
-                    self.break_rule("store", format!("server {id} does not start: {error}"));
-                }
-                return;
-            }
-        };
-        self.check_found(server, &found.entries);
-        self.check_ensemble(server, &found.ensemble);
-        let id = self.servers[server].id;
-        let epoch = found.epochs.accepted;
-        self.observe(&Fact::Promised { server: id, epoch });
-        if self.may_vote(server) {
-            let history = found.entries.clone();
-            self.observe(&Fact::DurableIs {
-                server: id,
-                history,
-            });
-        }
-        let state = self.rebuild(&found, &found.ensemble);
-        let mut acts = Vec::new();
-        let process = &mut self.servers[server];
-        let now = process.clock.time(self.now);
-        process.boot(&found, &self.options, now, state, &mut acts);
-        self.execute_all(server, acts);
-        for peer in 0..self.servers.len() {
-            if peer != server && self.servers[peer].is_up() {
-                self.way(server, peer, true);
-                self.way(peer, server, true);
-            }
-        }
-    }
-
     /// Whether this server can ever be a voter.
     pub(super) const fn may_vote(&self, server: usize) -> bool {
         server < self.options.voters || self.options.is_changing()
-    }
-
-    /// Checks that roo-store recovers everything that was synced, and nothing that was never
-    /// appended.
-    pub(super) fn check_found(&mut self, server: usize, found: &[Entry]) {
-        let process = &self.servers[server];
-        let begins = |a: &[Entry], b: &[Entry]| b.starts_with(a);
-        let ok = match &process.old_log {
-            None => begins(&process.durable, found) && begins(found, &process.log),
-            Some(old) => begins(found, old) || begins(found, &process.log),
-        };
-        if !ok {
-            let what = format!(
-                "server {} finds {found:?}, but {:?} was safe and {:?} appended",
-                process.id.0, process.durable, process.log
-            );
-            self.break_rule("store", what);
-        }
-    }
-
-    /// Kills a process.
-    pub fn crash(&mut self, server: usize) {
-        if !self.servers[server].is_up() {
-            return;
-        }
-        self.counts.crashes += 1;
-        self.say(|w| format!("server {} crashes", w.servers[server].id.0));
-        let id = self.servers[server].id;
-        self.servers[server].stop();
-        let mut rng = self.rng.fork();
-        let disk = self.servers[server].storage.disk.clone();
-        disk.crash(&mut |n| rng.index(n));
-        self.observe(&Fact::Stopped { server: id });
-        self.note_end(server);
-        for (link, side, _) in self.network.links_of(server) {
-            self.break_link(link, side);
-        }
-        self.lose_clients(server);
-        for peer in 0..self.servers.len() {
-            if peer != server {
-                self.network.channel(server, peer).pending = None;
-                if self.servers[peer].is_up() {
-                    self.way(peer, server, false);
-                }
-            }
-        }
-        if self.is_stormy {
-            let us = self.rng.below(self.options.down_max_ms * 1000);
-            self.after(us, SimEvent::Fault(Fault::Start { server }));
-        }
     }
 }
 

@@ -3,10 +3,11 @@
 use std::sync::Arc;
 
 use roo_proto::ids::ServerId;
+use roo_replica::backlog::brings_record;
 use roo_replica::event::Event as ReplicaEvent;
 use roo_replica::peer_message::{PeerMessage, SnapshotPart};
 use roo_zab::message::LinkId;
-use roo_zab::{Event, Message};
+use roo_zab::{Event, Message, Standing};
 
 use crate::apache_link::{self, ApacheLink};
 use crate::network::{End, Packet};
@@ -15,6 +16,9 @@ use crate::rebreak::BugLocation;
 use crate::storage::{self, Job};
 
 use super::{SimEvent, World};
+
+/// How many permits the receiver of a link has.
+const RECEIVE_BUDGET: usize = 16;
 
 impl World {
     /// Lets a server notice that the path to another one is open or closed.
@@ -228,6 +232,11 @@ impl World {
         if self.network.is_blocked(other, end.server) || self.servers[end.server].paused {
             return;
         }
+        let process = &mut self.servers[end.server];
+        if process.budget.0 == end.id && Arc::strong_count(&process.budget.1) > RECEIVE_BUDGET {
+            process.is_throttled = true;
+            return;
+        }
         let Some(link) = self.network.links.get_mut(&number) else {
             return;
         };
@@ -261,8 +270,10 @@ impl World {
         match apache.receive(side, bytes) {
             Ok(messages) => {
                 for mut message in messages {
-                    if let PeerMessage::Zab(Message::FollowerInfo { is_blank, .. }) = &mut message {
-                        *is_blank &= !self.options.leaders_trust_blanks;
+                    if let PeerMessage::Zab(Message::FollowerInfo { standing, .. }) = &mut message
+                        && self.options.leaders_trust_blanks
+                    {
+                        *standing = Standing::Intact;
                     }
                     // An earlier message may have ended the link, or the server.
                     if self.network.find(end.server, end.id).is_some() {
@@ -289,7 +300,7 @@ impl World {
                     };
                     self.servers[server].receiving.insert(link, receiving);
                 }
-                self.give(server, Event::Received { link, message });
+                self.receive_zab(server, link, message);
             }
             PeerMessage::Snapshot(SnapshotPart::Slice(bytes)) => {
                 if let Some(receiving) = self.servers[server].receiving.get_mut(&link) {
@@ -312,7 +323,42 @@ impl World {
         }
     }
 
-    /// Delivers the packets that a partition or a pause has held back.
+    /// Delivers a message, and keeps its permit if it has a record for a disk that is behind.
+    fn receive_zab(&mut self, server: usize, link: LinkId, message: Message) {
+        if let Message::FollowerInfo { standing, .. } = message {
+            match standing {
+                Standing::Intact => {}
+                Standing::MayHavePromised => self.counts.reach("admission by all voters"),
+                Standing::Recovering => self.counts.reach("admission by a quorum"),
+            }
+        }
+        let event = ReplicaEvent::Zab(Event::Received { link, message });
+        let has_record = brings_record(&event);
+        if let ReplicaEvent::Zab(event) = event {
+            self.give(server, event);
+        }
+        let process = &mut self.servers[server];
+        if has_record {
+            if process.budget.0 != link {
+                process.budget = (link, Arc::default());
+            }
+            let (permit, queue) = (Arc::clone(&process.budget.1), process.storage_queue());
+            process.backlog.keep(permit, queue);
+        }
+    }
+
+    /// Lets a server receive again if its disk has caught up.
+    pub(super) fn release_permits(&mut self, server: usize) {
+        let process = &mut self.servers[server];
+        process.backlog.release(process.storage_queue());
+        if process.is_throttled && Arc::strong_count(&process.budget.1) == 1 {
+            process.is_throttled = false;
+            self.counts.reach("back-pressure");
+            self.resume_links();
+        }
+    }
+
+    /// Delivers the packets that a partition, a pause or back-pressure has held back.
     pub fn resume_links(&mut self) {
         let numbers: Vec<usize> = self.network.links.keys().copied().collect();
         for number in numbers {

@@ -375,7 +375,8 @@ fn repairing_a_loaded_state_deletes_orphaned_ephemerals() {
     assert_eq!(state.repair_after_load(), [SessionId(99)]);
     assert!(state.tree.find("/orphan").is_none());
     assert!(state.tree.find("/kept").is_some());
-    assert_eq!(stat_of(&state, "/").pzxid, 40);
+    // Servers that load at different zxids must have the same digest.
+    assert_eq!(stat_of(&state, "/").pzxid, 2);
 }
 
 #[test]

@@ -112,7 +112,7 @@ fn a_log_disk_that_is_not_mounted_ends_the_start() {
     assert!(error.starts_with("/l: the logs that belong to the snapshots in /d are missing"));
     assert!(error.contains("is the disk mounted?"), "{error}");
     // The error says how to confirm that this is intended.
-    assert!(error.contains("once /d/roo.identity is deleted"), "{error}");
+    assert!(error.contains("delete /d/roo.identity"), "{error}");
     remove(&disk, "/d/roo.identity");
     open(&disk, "/d", "/l", 3).unwrap();
 }
@@ -383,10 +383,7 @@ fn invalid_content_is_refused_with_the_name_of_the_file() {
             let disk = split();
             small_file::replace(&disk, Path::new(path), text.as_bytes()).unwrap();
             let error = refusal(&disk, "/d", "/l");
-            assert!(
-                error.starts_with(&format!("{path}: the file is damaged")),
-                "{error}"
-            );
+            assert!(error.starts_with(&format!("{path} is damaged")), "{error}");
         }
     }
 }
@@ -424,75 +421,34 @@ fn with_newest_log(logs: &str) -> SimDisk {
 }
 
 #[test]
-fn a_newest_log_that_is_missing_or_empty_ends_the_start() {
+fn the_evidence_has_the_newest_log_and_shows_a_copy() {
     for logs in ["/d", "/l"] {
-        let path = format!("{logs}/version-2/log.5");
-        let moved = format!("{path}.gz");
-        let [from, to] = [&path, &moved].map(Path::new);
-        let assert_refused = |disk: &SimDisk| {
-            let error = refusal(disk, "/d", logs);
-            let expected =
-                format!("{logs}/version-2: the newest log of this server, log.5, is missing");
-            assert!(error.starts_with(&expected), "{error}");
-        };
         let disk = with_newest_log(logs);
-        disk.rename(from, to).unwrap();
-        assert_refused(&disk);
-        // An empty log, and one with only a header.
-        log(&disk, &path, None);
-        assert_refused(&disk);
-        log(&disk, &path, Some(&[]));
-        assert_refused(&disk);
-        disk.rename(to, from).unwrap();
-        assert_eq!(open(&disk, "/d", logs, 3).unwrap().log, Some(Zxid(5)));
+        let dir = DataDir::open(&disk, Path::new("/d"), Path::new(logs), true).unwrap();
+        let found = evidence(&disk, &dir, false).unwrap();
+        assert_eq!(found.newest_log, Some(Zxid(5)));
+        assert!(!found.is_copy && !found.is_missing && !found.had_state);
+        disk.move_to("backup");
+        assert!(evidence(&disk, &dir, false).unwrap().is_copy);
+        remove(&disk, "/d/roo.identity");
+        assert!(evidence(&disk, &dir, false).unwrap().is_missing);
     }
 }
 
 #[test]
-fn the_newest_log_may_be_given_up_on_purpose() {
-    let lose = || {
-        let disk = with_newest_log("/d");
-        remove(&disk, "/d/version-2/log.5");
-        disk
-    };
-    // A later log, from a version that doesn't record the newest log's name.
-    let disk = lose();
-    log(&disk, "/d/version-2/log.7", Some(&[7, 8, 9]));
-    open(&disk, "/d", "/d", 3).unwrap();
-    // The operator confirms the loss.
-    let disk = lose();
-    remove(&disk, "/d/roo.identity");
-    open(&disk, "/d", "/d", 3).unwrap();
-    // A backup was restored in place of `version-2`.
-    let disk = lose();
-    disk.move_to("backup");
-    assert_eq!(open(&disk, "/d", "/d", 3).unwrap().log, None);
-    open(&disk, "/d", "/d", 4).unwrap();
-    // Emptied so that the ensemble fills it again; the snapshot arrives before the next log.
-    let disk = lose();
-    remove(&disk, "/d/version-2/log.1");
-    remove(&disk, "/d/version-2/snapshot.0");
-    assert_eq!(open(&disk, "/d", "/d", 3).unwrap().log, None);
-    put(&disk, "/d/version-2/snapshot.9");
-    open(&disk, "/d", "/d", 4).unwrap();
-}
-
-#[test]
-fn a_log_disk_that_is_missing_after_a_start_on_a_full_one_ends_the_start() {
-    let disk = with_newest_log("/d");
-    disk.create_dir_all(Path::new("/l/version-2")).unwrap();
-    for name in ["log.1", "log.5"] {
-        let [from, to] = ["/d", "/l"].map(|dir| Path::new(dir).join("version-2").join(name));
-        disk.rename(&from, &to).unwrap();
+fn a_damaged_file_is_only_removed_for_a_repair() {
+    for path in ["/d/roo.identity", "/l/version-2/roo.identity"].map(Path::new) {
+        let disk = split();
+        let dir = DataDir::open(&disk, Path::new("/d"), Path::new("/l"), true).unwrap();
+        // In the comment, which only the checksum covers.
+        disk.flip(path, small_file::CHECKSUM_LEN + 5, 1);
+        let before = disk.files();
+        assert_eq!(evidence(&disk, &dir, false).unwrap_err().path(), path);
+        assert_eq!(disk.files(), before);
+        let damage = evidence(&disk, &dir, true).unwrap().damage;
+        assert_eq!(damage.unwrap().path(), path);
+        open(&disk, "/d", "/l", 3).unwrap();
     }
-    let mut identity = read(&disk, Path::new("/d")).unwrap().unwrap();
-    identity.logs = Logs::Pending;
-    write(&disk, Path::new("/d"), &identity).unwrap();
-    for name in ["log.1", "log.5"] {
-        remove(&disk, &format!("/l/version-2/{name}"));
-    }
-    let error = refusal(&disk, "/d", "/l");
-    assert!(error.contains("is the disk mounted?"), "{error}");
 }
 
 #[test]

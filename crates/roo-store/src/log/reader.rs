@@ -1,13 +1,13 @@
 //! Reads the records of one log file ([`FileReader`]), or of all logs in a directory from a given
 //! zxid on ([`LogReader`]), and distinguishes a torn tail from damage.
 //!
-//! A record that was being written when the machine stopped was never acknowledged, so it is
-//! skipped with a warning. Anything else that is neither a valid record nor padding is damage. So
+//! A record that seems to have been in progress when the machine stopped is skipped with a warning;
+//! only the durable mark in `roo.state` shows that it wasn't synced. Anything else that is neither a valid record nor padding is damage. So
 //! is a gap in the zxids: each must equal the previous one, follow it, or be the first of a later
 //! epoch. An invalid record is judged as follows:
 //!
 //! 1. If a valid record begins anywhere after it: damage. (Apache silently drops valid records after
-//!    a wrong end mark.)
+//!    a wrong end mark.) Behind the durable mark, a record that lacks a sector is torn all the same.
 //! 2. If it runs past the end of the file, or its end and everything after it are zeros: torn.
 //! 3. If it contains a whole sector of zeros, because only some sectors of one write reached the
 //!    disk: torn.
@@ -31,15 +31,13 @@ use super::record::{
     END_OF_RECORD, RECORD_HEADER_LEN, RECORD_OVERHEAD, Unframed, payload_zxid, unframe,
 };
 use super::{FILE_HEADER_LEN, MAGIC, file_header};
-use crate::disk::{Disk, DiskFile, OpenMode, ReadAhead, read_full_at};
+use crate::disk::{Disk, DiskFile, OpenMode, ReadAhead, SECTOR, read_full_at};
 use crate::encryption::{self, Content, FileCipher};
-use crate::error::{IoContext, REPLACE, StoreError};
+use crate::error::{IoContext, REPAIR, StoreError};
 use crate::file_name::{LogFile, list_logs};
 
 /// Bytes read from the disk at a time.
 const CHUNK: usize = 1 << 20;
-/// The unit that a disk writes atomically.
-const SECTOR: usize = 512;
 
 /// How often a file may be read again because a server writes to it.
 const MAX_CHANGES: u32 = 1_000;
@@ -60,7 +58,7 @@ pub struct Record<'a> {
     pub offset: u64,
 }
 
-/// An unfinished record at the end of a log. It was never acknowledged.
+/// An unfinished record at the end of a log.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct TornTail {
     /// The log file.
@@ -85,7 +83,7 @@ impl std::fmt::Display for LogWarning {
         match self {
             Self::Torn(tail) => write!(
                 f,
-                "{}: cut an unfinished record of {} bytes at byte {}; it was never acknowledged",
+                "{}: cut an unfinished record of {} bytes at byte {}, as a crash during a write leaves it",
                 tail.file.display(),
                 tail.bytes,
                 tail.offset
@@ -131,6 +129,8 @@ pub struct FileReader {
     latest_record: Option<LastRecord>,
     /// How often a server has written to the file while it was read.
     changes: u32,
+    /// Whether the following records may be of a write that was never synced.
+    may_be_unsynced: bool,
 }
 
 /// The position in the buffer of the last record returned.
@@ -165,6 +165,7 @@ impl FileReader {
             ending: None,
             latest_record: None,
             changes: 0,
+            may_be_unsynced: false,
         };
         let nonzero_end = reader.fill(FILE_HEADER_LEN)?;
         if nonzero_end && reader.buffered().starts_with(&MAGIC) {
@@ -203,7 +204,7 @@ impl FileReader {
         Ok(file_header().starts_with(content) || encryption::is_cut_header(content))
     }
 
-    fn bad_header(&self) -> StoreError {
+    pub(crate) fn bad_header(&self) -> StoreError {
         let what = if self.len < FILE_HEADER_LEN as u64 {
             format!("{} bytes are fewer than the header of a log has", self.len)
         } else {
@@ -214,7 +215,7 @@ impl FileReader {
             offset: 0,
             what,
             advice: format!(
-                "{REPLACE}; if the file is known to hold no records, move it out of the directory"
+                "{REPAIR}; if the file is known to hold no records, move it out of the directory"
             ),
         }
     }
@@ -384,7 +385,23 @@ impl FileReader {
         let read = read_full_at(self.file.as_ref(), self.offset, &mut tail);
         let read = read.at("read", &self.path)?;
         tail.truncate(read);
-        if let Some((at, zxid)) = find_sound_record(&tail, self.max_payload) {
+        if let Unframed::Record { payload_len, .. } = unframe(&tail, usize::MAX)
+            && payload_len > self.max_payload
+        {
+            let what = format!(
+                "the record at byte {} is intact, but has {payload_len} bytes",
+                self.offset
+            );
+            return Err(StoreError::layout(
+                &self.path,
+                what,
+                "raise jute.maxbuffer to the value with which it was written",
+            ));
+        }
+        let sound = find_sound_record(&tail, self.max_payload);
+        let lacks_sector =
+            self.may_be_unsynced && self.lacks_sector(&tail, sound.map(|(at, _)| at));
+        if let Some((at, zxid)) = sound.filter(|_| !lacks_sector) {
             let at = self.offset + at as u64;
             let record = match self.cipher {
                 None => format!("record {zxid}"),
@@ -403,7 +420,7 @@ impl FileReader {
             } => tail.len() <= payload_len + RECORD_OVERHEAD,
             _ => false,
         };
-        if torn || self.spans_zero_sector(&tail) {
+        if torn || lacks_sector || self.spans_zero_sector(&tail) {
             let bytes = tail_len;
             let file = self.path.clone();
             return Ok(FileEnd::Torn(TornTail {
@@ -413,6 +430,17 @@ impl FileReader {
             }));
         }
         Err(self.corrupt(describe(unsound)))
+    }
+
+    /// Whether a sector of `tail` wasn't written, before the next sound record. The first one may
+    /// also hold earlier records.
+    fn lacks_sector(&self, tail: &[u8], next: Option<usize>) -> bool {
+        /// Every record begins with this many zeros.
+        const ZEROS: usize = 4;
+        let broken = next.and_then(|at| tail.get(..at + ZEROS)).unwrap_or(tail);
+        let first = SECTOR - usize::try_from(self.offset % SECTOR as u64).unwrap_or(0);
+        let is_unwritten = |rest: &[u8]| first > ZEROS && last_nonzero(rest).is_none();
+        broken.get(..first).is_some_and(is_unwritten) || self.spans_zero_sector(broken)
     }
 
     /// Whether `tail` contains a whole sector of zeros.
@@ -432,10 +460,7 @@ impl FileReader {
             file: self.path.clone(),
             offset,
             what,
-            advice: format!(
-                "{REPLACE}, or, to give up every change from there on, cut the file with: truncate -s {offset} {file} (look with: \
-                 roo log dump {file})"
-            ),
+            advice: format!("{REPAIR} (`roo log dump {file}` shows the records)"),
         }
     }
 }
@@ -505,6 +530,7 @@ pub struct LogReader {
     /// Reads the records again that the log repeats.
     repeated: Option<Box<Self>>,
     repetitions: u32,
+    durable_mark: Option<Zxid>,
 }
 
 impl LogReader {
@@ -539,7 +565,16 @@ impl LogReader {
             behind_gap: None,
             repeated: None,
             repetitions: 0,
+            durable_mark: None,
         })
+    }
+
+    /// Says how far the log is known to have been synced. After that, the newest file may end in a
+    /// write of which only some sectors have reached the disk.
+    #[must_use]
+    pub const fn synced_up_to(mut self, durable_mark: Option<Zxid>) -> Self {
+        self.durable_mark = durable_mark;
+        self
     }
 
     /// Reads the records after a position, without reading the earlier ones of its file again.
@@ -583,9 +618,15 @@ impl LogReader {
                 let Some(file) = self.files.pop_front() else {
                     return Ok(None);
                 };
+                if self.lacks_first_sector(&file)? {
+                    self.warnings.push(LogWarning::EmptyLastFile(file.path));
+                    return Ok(None);
+                }
                 self.current = Some(self.open(&file)?);
                 continue;
             };
+            reader.may_be_unsynced =
+                self.files.is_empty() && self.durable_mark.is_some_and(|mark| self.last >= mark);
             let Some(record) = reader.next_record()? else {
                 let ending = reader.ending().cloned();
                 self.current = None;
@@ -675,6 +716,15 @@ impl LogReader {
         &self.warnings
     }
 
+    /// Whether this is a new log whose first write was never synced, and has lost its header.
+    fn lacks_first_sector(&self, log: &LogFile) -> Result<bool, StoreError> {
+        if !self.files.is_empty() || self.durable_mark.is_none_or(|mark| log.zxid <= mark) {
+            return Ok(false);
+        }
+        let sector = crate::small_file::read(self.disk.as_ref(), &log.path, SECTOR)?;
+        Ok(sector.is_some_and(|sector| last_nonzero(&sector).is_none()))
+    }
+
     fn open(&mut self, file: &LogFile) -> Result<FileReader, StoreError> {
         let reader = FileReader::open(self.disk.as_ref(), &file.path, self.max_payload)?;
         self.opened.push(file.path.clone());
@@ -714,9 +764,7 @@ impl LogReader {
             file,
             offset,
             what: format!("{what}: changes are missing{}", torn.unwrap_or_default()),
-            advice: format!(
-                "put the missing log or a newer snapshot back; if you can't: {REPLACE}"
-            ),
+            advice: format!("put the missing log or a newer snapshot back; if you can't: {REPAIR}"),
         }
     }
 }

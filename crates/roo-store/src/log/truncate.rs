@@ -3,6 +3,7 @@
 //! Whole files are removed first, newest first, and each removal is durable before the next one. So
 //! if the machine stops halfway, a prefix of the old history remains.
 
+use std::ops::RangeInclusive;
 use std::path::Path;
 use std::sync::Arc;
 
@@ -67,7 +68,7 @@ fn cut(
             let mut reader = FileReader::open(disk, &log.path, max_payload)?;
             find_first(&mut reader, after)?;
             replaced_files.keep(disk, &log_name(first), |copy| {
-                copy_records(disk, &mut reader, first, copy)
+                copy_records(disk, &mut reader, first..=Zxid(i64::MAX), copy)
             })?;
         }
     }
@@ -107,14 +108,15 @@ fn count_rest(reader: &mut FileReader) -> Result<(u64, bool), StoreError> {
     }
 }
 
-/// Copies the last record that was read, if any, and those after it to a new log, whose name has the
-/// zxid `first`.
+/// Copies the last record that was read, if any, and those after it to a new log. `zxids` has the
+/// zxid for its name, and the last one to read.
 pub(crate) fn copy_records(
     disk: &dyn Disk,
     reader: &mut FileReader,
-    first: Zxid,
+    zxids: RangeInclusive<Zxid>,
     target: &Path,
 ) -> Result<(), StoreError> {
+    let (first, last) = zxids.into_inner();
     let mut copy = WholeLog::begin(disk, first).at("encrypt", target)?;
     if let Some(record) = reader.latest() {
         copy.push(record.payload).at("encrypt", target)?;
@@ -124,6 +126,9 @@ pub(crate) fn copy_records(
     let mut file = file.at("create", target)?;
     while let Some(record) = reader.next_record()? {
         copy.push(record.payload).at("encrypt", target)?;
+        if record.zxid >= last {
+            break;
+        }
         if copy.content().len() >= PIECE {
             let piece = copy.take().at("encrypt", target)?;
             file.append(&piece).at("write", target)?;
@@ -133,7 +138,7 @@ pub(crate) fn copy_records(
     file.sync_data().at("sync", target)
 }
 
-fn copy_file(disk: &dyn Disk, path: &Path, target: &Path) -> Result<(), StoreError> {
+pub(crate) fn copy_file(disk: &dyn Disk, path: &Path, target: &Path) -> Result<(), StoreError> {
     let file = disk.open(path, OpenMode::Read).at("open", path)?;
     let copy = AppendFile::create(disk, target, OpenMode::Create, PIECE, &[]);
     let mut copy = copy.at("create", target)?;

@@ -50,9 +50,7 @@ const PIECE: usize = 1 << 20;
 /// Writes of at most this many bytes go into space that was filled with zeros beforehand. Syncing a
 /// few kilobytes into unallocated space also waits for the file system's journal: on ext4, 195 us
 /// instead of 130 us. Larger writes skip this, because they pay for the journal only once for many
-/// records. It is also safer: after a power failure, a write to unallocated space is there
-/// completely or not at all, but an overwrite may have reached the disk in parts, in any order,
-/// which recovery can't tell from damage.
+/// records.
 const SMALL_WRITE: usize = 16 << 10;
 
 /// How many zeros to write ahead at a time. With writes of 4 KiB, one sync in 480 includes them; it
@@ -103,8 +101,8 @@ pub struct LogWriter {
     open: Option<OpenLog>,
     /// Encrypted records, to reuse the memory.
     encrypted: Vec<u8>,
-    /// Files that are no longer written to but have unsynced records.
-    unsynced: Vec<OpenLog>,
+    /// A file that is no longer written to but may have unsynced records.
+    rolled: Option<OpenLog>,
     /// The result of [`LogWriter::take_new_log`].
     new_log: Option<Zxid>,
     failed: Option<StoreError>,
@@ -128,7 +126,7 @@ impl LogWriter {
             options,
             open: None,
             encrypted: Vec::new(),
-            unsynced: Vec::new(),
+            rolled: None,
             new_log: None,
             failed: None,
         }
@@ -160,7 +158,11 @@ impl LogWriter {
     fn write(&mut self, first: Zxid, records: &[u8]) -> Result<(), StoreError> {
         let mut log = match self.open.take() {
             Some(log) => log,
-            None => self.create(first)?,
+            None => {
+                // Only the newest log may have a torn end, so that any other gap is damage.
+                self.sync_rolled()?;
+                self.create(first)?
+            }
         };
         let begin = log.file.end();
         let records = sealed(log.cipher.as_ref(), begin, records, &mut self.encrypted);
@@ -175,6 +177,26 @@ impl LogWriter {
             Self::zero_ahead(&mut log)?;
         }
         self.open = Some(log);
+        Ok(())
+    }
+
+    /// Syncs the file that was written before the last [`Self::roll`], instead of the next sync.
+    fn sync_rolled(&mut self) -> Result<(), StoreError> {
+        if let Some(mut log) = self.rolled.take() {
+            self.sync_file(&mut log)?;
+        }
+        Ok(())
+    }
+
+    fn sync_file(&mut self, log: &mut OpenLog) -> Result<(), StoreError> {
+        log.has_new_zeros = false;
+        if self.options.force_sync {
+            log.file.sync_data().at("sync", &log.path)?;
+            if let Some(first) = log.new.take() {
+                self.disk.sync_dir(&self.dir).at("sync", &self.dir)?;
+                self.new_log = Some(first);
+            }
+        }
         Ok(())
     }
 
@@ -257,19 +279,10 @@ impl LogWriter {
     /// If a disk operation fails, and on every later call.
     pub fn sync(&mut self) -> Result<(), StoreError> {
         self.guarded(|this| {
-            let force_sync = this.options.force_sync;
-            let mut new_log = None;
-            for log in this.unsynced.iter_mut().chain(&mut this.open) {
-                if force_sync {
-                    log.file.sync_data().at("sync", &log.path)?;
-                }
-                log.has_new_zeros = false;
-                new_log = log.new.take().or(new_log);
-            }
-            this.unsynced.clear();
-            if new_log.is_some() && force_sync {
-                this.disk.sync_dir(&this.dir).at("sync", &this.dir)?;
-                this.new_log = new_log;
+            this.sync_rolled()?;
+            if let Some(mut log) = this.open.take() {
+                this.sync_file(&mut log)?;
+                this.open = Some(log);
             }
             let limit = this.options.size_limit;
             if limit > 0 && this.open.as_ref().is_some_and(|log| log.file.end() > limit) {
@@ -309,14 +322,14 @@ impl LogWriter {
     pub fn forget(&mut self) -> Result<(), StoreError> {
         self.guarded(|this| {
             this.open = None;
-            this.unsynced.clear();
+            this.rolled = None;
             Ok(())
         })
     }
 
     /// Ends the current file; the next record opens a new one.
     pub fn roll(&mut self) {
-        self.unsynced.extend(self.open.take());
+        self.rolled = self.open.take().or(self.rolled.take());
     }
 }
 

@@ -3,7 +3,7 @@ use alloc::vec::Vec;
 use bytes::Bytes;
 use roo_proto::ids::Zxid;
 
-use super::{Plan, Window, diverged, follows, plan};
+use super::{LearnerHistory, Plan, Window, follows, plan};
 use crate::message::Proposal;
 
 fn zxid(text: &str) -> Zxid {
@@ -24,9 +24,17 @@ fn window(base: &str, records: &str) -> Window {
     window
 }
 
+/// A learner of an older version, or of Apache ZooKeeper.
+fn older(last: &str) -> LearnerHistory {
+    LearnerHistory {
+        last: zxid(last),
+        knows_recovery: false,
+    }
+}
+
 #[track_caller]
 fn check(window: &Window, end: &str, learner: &str, expected: Plan) {
-    let (end, learner) = (zxid(end), zxid(learner));
+    let (end, learner) = (zxid(end), older(learner));
     assert_eq!(plan(window, end, end, learner, false), expected);
 }
 
@@ -92,23 +100,22 @@ fn an_empty_leader_sends_an_empty_history() {
 fn a_forced_snapshot_takes_nothing_from_the_learner() {
     let window = window("1.3", "1.4 1.5");
     let end = zxid("1.5");
-    let forced = |delivered: &str| plan(&window, end, zxid(delivered), zxid("1.4"), true);
+    let forced = |delivered: &str| plan(&window, end, zxid(delivered), older("1.4"), true);
     assert_eq!(forced("1.5"), Plan::Snapshot);
     assert_eq!(forced("1.4"), Plan::Snapshot);
     assert_eq!(forced("1.3"), diff("1.4"));
 }
 
 #[test]
-fn a_learner_between_two_records_has_diverged() {
-    assert_eq!(
-        diverged(zxid("1.4"), zxid("1.3"), zxid("1.5")),
-        trunc("1.3")
-    );
-    assert_eq!(
-        diverged(zxid("1.4"), zxid("1.3"), zxid("2.1")),
-        Plan::Snapshot
-    );
-    assert_eq!(diverged(zxid("2.0"), zxid("1.3"), zxid("2.1")), diff("2.0"));
+fn a_learner_that_applies_only_committed_records_is_truncated_across_epochs() {
+    let (window, end) = (window("1.3", "1.4 1.5 3.1"), zxid("3.1"));
+    for last in ["1.6", "2.7"] {
+        let learner = LearnerHistory {
+            knows_recovery: true,
+            ..older(last)
+        };
+        assert_eq!(plan(&window, end, end, learner, false), trunc("1.5"));
+    }
 }
 
 #[test]
@@ -132,7 +139,4 @@ fn truncating_ends_the_window_where_the_log_ends() {
     assert_eq!(within.last(), zxid("1.2"));
     let zxids: Vec<_> = within.after(Zxid::ZERO).map(|record| record.zxid).collect();
     assert_eq!(zxids, [zxid("1.2")]);
-    let mut below = window("1.3", "1.4");
-    below.truncate(zxid("1.2"));
-    assert_eq!((below.base(), below.last()), (zxid("1.2"), zxid("1.2")));
 }

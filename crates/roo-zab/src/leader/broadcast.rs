@@ -6,12 +6,12 @@ use alloc::vec::Vec;
 
 use roo_proto::ensemble::Ensemble;
 use roo_proto::ids::{ServerId, Zxid};
+use roo_proto::recovery::Witnessed;
 
 use super::{Leader, LeaderStage, LearnerLink, LearnerStep};
 use crate::effect::{CloseReason, Effect, Role};
 use crate::message::{LinkId, Message, Proposal};
 use crate::quorum::is_quorum;
-use crate::rebreak::Bug;
 use crate::server::{NextRole, Server};
 
 /// How long the learners have to leave a leader that transfers its leadership.
@@ -184,10 +184,8 @@ impl Leader {
     ) {
         // A server that can't be elected must not begin an epoch: if it failed halfway, it could be
         // ahead of every candidate.
-        let may_lead = server.membership.may_lead(to)
-            || (server.rebreak.has(Bug::HastyTransfer) && server.membership.is_voter(to));
         if self.stage != LeaderStage::Broadcasting
-            || !may_lead
+            || !server.membership.may_lead(to)
             || !self.has_learner(to, LearnerLink::follows)
         {
             return;
@@ -226,8 +224,25 @@ impl Leader {
             .map_or(me, |learner| learner.peer)
     }
 
+    /// The last committed record that this leader and each of its followers have on disk. The first
+    /// zxid of an epoch isn't a record.
+    pub(super) fn witnessed(&self, server: &Server) -> Witnessed {
+        let followers = self.learners.values().filter(|learner| learner.follows());
+        followers
+            .map(|learner| (learner.peer, learner.acked))
+            .chain([(server.me(), server.log.durable)])
+            .map(|(id, durable)| (id, durable.min(server.log.commit_mark)))
+            .filter(|(id, zxid)| zxid.counter() > 0 && server.membership.is_voter(*id))
+            .collect()
+    }
+
     /// Sends a ping to every learner.
-    pub(super) fn ping(&mut self, server: &Server, effects: &mut Vec<Effect>) {
+    pub(super) fn ping(
+        &mut self,
+        witnessed: &Witnessed,
+        server: &Server,
+        effects: &mut Vec<Effect>,
+    ) {
         self.ping_round += 1;
         for (link, learner) in &self.learners {
             if learner.is_forwarding() {
@@ -236,6 +251,7 @@ impl Leader {
                     message: Message::Ping {
                         round: self.ping_round,
                         zxid: server.log.last().max(Zxid::new(self.epoch, 0)),
+                        witnessed: witnessed.clone(),
                     },
                 });
             }
@@ -280,7 +296,7 @@ impl Leader {
 
     fn ask(&mut self, server: &Server, effects: &mut Vec<Effect>) {
         let count = core::mem::take(&mut self.confirmation.waiting);
-        self.ping(server, effects);
+        self.ping(&Witnessed::new(), server, effects);
         self.confirmation.asking = Some((self.ping_round, count));
         self.conclude_confirmation(server, effects);
     }

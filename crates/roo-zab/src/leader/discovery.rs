@@ -2,17 +2,14 @@
 //! collects a quorum of acknowledgements for it. They also show whether a learner's history is
 //! ahead of the leader's.
 
-use alloc::sync::Arc;
 use alloc::vec::Vec;
 
-use roo_proto::ensemble::Ensemble;
 use roo_proto::ids::{ServerId, Zxid};
 
-use super::{Leader, LeaderStage, LearnerStep};
+use super::{Leader, LeaderStage, LearnerLink, LearnerStep};
 use crate::effect::{CloseReason, Effect};
 use crate::event::EpochKind;
-use crate::message::{LinkId, Message};
-use crate::rebreak::Bug;
+use crate::message::{LinkId, Message, Standing};
 use crate::server::{MAX_EPOCH, MAX_EPOCH_LEAD, NextRole, Server};
 
 /// Before a leader steps down because a voter claims a later epoch, the voter must repeat its claim
@@ -107,6 +104,11 @@ impl Leader {
         let Some(epoch) = self.unused_epoch(server) else {
             return;
         };
+        if self.has_all_voters(server, |learner| has_come(&learner.step)) {
+            for learner in self.learners.values_mut() {
+                learner.is_early = has_come(&learner.step);
+            }
+        }
         self.epoch = epoch;
         self.stage = LeaderStage::AwaitAcceptedEpoch;
         server.log.persist(EpochKind::Accepted, epoch, effects);
@@ -139,14 +141,11 @@ impl Leader {
     fn send_epoch(&mut self, link: LinkId, server: &Server, effects: &mut Vec<Effect>) {
         if let Some(learner) = self.learners.get_mut(&link) {
             learner.step = LearnerStep::AwaitAckEpoch;
-            let is_told = |ensemble: &Arc<Ensemble>| {
-                ensemble.version > 0 || !server.rebreak.has(Bug::UnknownFirstEnsemble)
-            };
             effects.push(Effect::Send {
                 link,
                 message: Message::LeaderInfo {
                     epoch: self.epoch,
-                    in_force: server.membership.confirmed().filter(is_told),
+                    in_force: server.membership.confirmed(),
                 },
             });
         }
@@ -170,23 +169,25 @@ impl Leader {
             if !is_stranded(peer, last, server) {
                 return self.drop_learner(link, CloseReason::LearnerAhead, server, effects);
             }
-            learner.is_blank = true;
+            learner.standing = Standing::Recovering;
         }
         if last < Zxid::ZERO {
             return self.drop_learner(link, CloseReason::UnexpectedPacket, server, effects);
         }
-        // Apache's servers don't say whether they are blank. One that has accepted an epoch, but
+        // Apache's servers don't say if they are recovering. One that has accepted an epoch, but
         // has never adopted one, may have lost the leader while it received the history.
         let is_unfinished = learner.accepted_epoch > 0 && current_epoch == Some(0);
-        learner.is_blank |= is_unfinished && !learner.knows_overflows;
-        learner.last = last;
+        if is_unfinished && !learner.knows_overflows {
+            learner.standing = Standing::Recovering;
+        }
+        learner.history.last = last;
         learner.step = LearnerStep::Promised {
             counts: current_epoch.is_some(),
         };
         match self.stage {
             LeaderStage::AwaitAckEpochQuorum => self.settle_promises(server, effects),
             LeaderStage::AwaitSyncQuorum | LeaderStage::Broadcasting => {
-                self.begin_sync(link, server, effects);
+                self.admit(link, server, effects);
             }
             LeaderStage::AwaitEpochQuorum
             | LeaderStage::AwaitAcceptedEpoch
@@ -197,12 +198,27 @@ impl Leader {
     }
 
     fn settle_promises(&mut self, server: &mut Server, effects: &mut Vec<Effect>) {
-        let counts = |step: &LearnerStep| matches!(step, LearnerStep::Promised { counts: true });
-        if self.may_settle(server, |learner| counts(&learner.step)) {
-            self.stage = LeaderStage::AwaitCurrentEpoch;
-            server.membership.confirm(effects);
-            server.log.persist(EpochKind::Current, self.epoch, effects);
+        let counts =
+            |learner: &LearnerLink| matches!(learner.step, LearnerStep::Promised { counts: true });
+        // A paused process may get here before it notices its deadline. Recovering voters rely on it.
+        if server.now >= self.deadline || !self.may_settle(server, counts) {
+            return;
         }
+        if self.has_all_voters(server, counts) {
+            // A rival would have accepted its own epoch first. So there is none that could count a
+            // promise from before the voters answered: before all had connected, or so long ago that
+            // this server wasn't elected yet.
+            let are_early = self.has_all_voters(server, |learner| learner.is_early);
+            for learner in self.learners.values_mut() {
+                let has_expired = learner.standing == Standing::Recovering && counts(learner);
+                if has_expired || (are_early && learner.is_early) {
+                    learner.standing = Standing::Intact;
+                }
+            }
+        }
+        self.stage = LeaderStage::AwaitCurrentEpoch;
+        server.membership.confirm(effects);
+        server.log.persist(EpochKind::Current, self.epoch, effects);
     }
 }
 
@@ -228,8 +244,8 @@ fn is_ahead(peer: ServerId, epoch: u32, last: Zxid, server: &Server) -> bool {
 
 /// Whether a learner is ahead only by its epoch, in an ensemble without data, and can't be elected.
 /// That happens if a first start is interrupted and the lists change. Nobody could ever lead such
-/// a learner, so it counts as blank.
+/// a learner, so it counts as recovering.
 fn is_stranded(peer: ServerId, last: Zxid, server: &Server) -> bool {
     let is_empty = last == Zxid::ZERO && server.log.last() == Zxid::ZERO;
-    is_empty && !server.membership.may_lead(peer) && !server.rebreak.has(Bug::StrandedEpoch)
+    is_empty && !server.membership.may_lead(peer)
 }

@@ -115,6 +115,7 @@ impl Leader {
                 LearnerStep::AwaitEpoch
                 | LearnerStep::AwaitAckEpoch
                 | LearnerStep::Promised { .. }
+                | LearnerStep::AwaitAdmission { .. }
                 | LearnerStep::ReadingLog(_)
                 | LearnerStep::SendingSnapshot
                 | LearnerStep::AwaitNewLeaderAck => learner.knows_overflows && is_late,

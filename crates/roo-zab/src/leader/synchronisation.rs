@@ -10,7 +10,7 @@ use super::{Leader, LeaderStage, LearnerStep, LogProgress};
 use crate::effect::{CloseReason, Effect, HistoryJob};
 use crate::event::History;
 use crate::history::{self, Plan};
-use crate::message::{LinkId, Message, Proposal};
+use crate::message::{LinkId, Message, Proposal, Standing};
 use crate::rebreak::Bug;
 use crate::server::{NextRole, Server};
 
@@ -29,7 +29,7 @@ impl Leader {
             server.membership.propose(&Arc::new(first), effects);
         }
         for link in self.links_at(|step| matches!(step, LearnerStep::Promised { .. })) {
-            self.begin_sync(link, server, effects);
+            self.admit(link, server, effects);
         }
         self.settle_sync(server, effects)
     }
@@ -61,13 +61,13 @@ impl Leader {
             &server.log.window,
             self.sync_end(server),
             server.log.delivered,
-            learner.last,
+            learner.history,
             server.config.force_snapshot_sync,
         );
         if plan != Plan::ReadLog {
             return self.carry_out(plan, link, server, effects);
         }
-        let (from, upto) = (learner.last, server.log.window.base());
+        let (from, upto) = (learner.history.last, server.log.window.base());
         if let Some(learner) = self.learners.get_mut(&link) {
             learner.pin = Some(upto);
             learner.step = LearnerStep::ReadingLog(LogProgress::default());
@@ -156,23 +156,18 @@ impl Leader {
         let Some(learner) = self.learners.get(&link) else {
             return;
         };
-        let last = learner.last;
+        let (history, last) = (learner.history, learner.history.last);
         let base = learner.pin.unwrap_or(server.log.window.base());
         let zxids = || records.iter().map(|record| record.zxid);
         progress.anchor = zxids().rfind(|zxid| *zxid <= last).or(progress.anchor);
         if !progress.opened {
-            // The record after the anchor is in this part, or it's the first one in memory.
-            let in_memory = server.log.window.after(base).next();
-            let next = match zxids().find(|zxid| *zxid > last) {
-                None if !is_end => return self.read_on(link, progress),
-                None => in_memory.map(|record| record.zxid),
-                Some(next) => Some(next),
-            };
-            let plan = match (progress.anchor, next) {
-                (Some(anchor), _) if anchor == last => Plan::Diff { after: last },
-                (Some(before), Some(next)) => history::diverged(last, before, next),
-                _ => Plan::Snapshot,
-            };
+            if !is_end && zxids().all(|zxid| zxid <= last) {
+                return self.read_on(link, progress);
+            }
+            let end = self.sync_end(server);
+            let plan = progress.anchor.map_or(Plan::Snapshot, |common| {
+                history::from_common_point(history, common, end)
+            });
             match plan {
                 Plan::Diff { after } => self.send_diff(link, after, server, effects),
                 Plan::Trunc { to } => effects.push(Effect::Send {
@@ -287,6 +282,7 @@ impl Leader {
         }
         if let Some(learner) = self.learners.get_mut(&link) {
             learner.step = LearnerStep::Live;
+            learner.standing = Standing::Intact;
             learner.acked = learner.synced_to;
             let last = server.log.last();
             let owes = !learner.observer && last > learner.acked;
@@ -335,6 +331,7 @@ impl Leader {
         }
         self.trim(server);
         if server.membership.is_voter(server.me()) {
+            self.ping_for_admission(server, effects);
             NextRole::Stay
         } else {
             // The history contains a reconfiguration that removed this server's vote. It has

@@ -47,9 +47,10 @@ impl Learner {
                 accepted_epoch: server.latest_epoch(),
                 config_version: server.membership.current.version,
                 observer: self.observer,
-                is_blank: server.is_blank(),
+                standing: server.standing(),
                 listed: server.membership.listed.clone(),
                 knows_overflows: true,
+                knows_recovery: true,
             },
         });
     }
@@ -116,11 +117,12 @@ impl Learner {
     ) {
         self.step = LearnerStage::AwaitSync;
         // An empty history is the only way to ask for a snapshot. A leader that counts this
-        // acknowledgement must know the real one.
-        self.replaces_up_to.take_if(|_| current_epoch.is_some());
-        let last_zxid = match self.replaces_up_to {
-            Some(_) => Zxid::ZERO,
-            None => server.log.last(),
+        // acknowledgement towards a quorum must know the real one.
+        self.cannot_truncate &= current_epoch.is_none();
+        let last_zxid = if self.needs_snapshot(server) {
+            Zxid::ZERO
+        } else {
+            server.log.last()
         };
         effects.push(Effect::Send {
             link: self.link,

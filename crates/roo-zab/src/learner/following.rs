@@ -33,7 +33,10 @@ impl Learner {
                 self.on_proposal(proposal, server, effects)
                     .then(|| self.on_commit(zxid, leader, server, effects))
             }
-            Message::Ping { round, .. } => {
+            Message::Ping {
+                round, witnessed, ..
+            } => {
+                server.record_progress(&witnessed, effects);
                 effects.push(Effect::Send {
                     link: self.link,
                     message: Message::Pong { round },

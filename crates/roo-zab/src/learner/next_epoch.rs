@@ -63,6 +63,7 @@ impl Learner {
         server.vote.peer_epoch = epoch;
         server.log.persist(EpochKind::Current, epoch, effects);
         self.announce(server, effects);
-        NextRole::Stay
+        // A server that only observed because it had accepted this epoch can follow now.
+        self.after_activation(self.leader, server, effects)
     }
 }

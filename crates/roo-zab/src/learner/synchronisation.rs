@@ -30,10 +30,13 @@ impl Learner {
         {
             server.log.persist(EpochKind::Current, self.epoch, effects);
         }
-        // Anything else would remove records that this server may have acknowledged.
-        let contains = |end| matches!(*message, Message::Snap { zxid } if zxid >= end);
-        if !self.replaces_up_to.is_none_or(contains) {
-            return self.leave(CloseReason::OldSnapshot, effects);
+        let refused_below = server
+            .rebreak
+            .has(Bug::RefusedSnapshot)
+            .then_some(self.sync_point);
+        let is_snapshot = matches!(*message, Message::Snap { zxid } if Some(zxid) >= refused_below);
+        if self.needs_snapshot(server) && !is_snapshot {
+            return self.leave(CloseReason::NeedsSnapshot, effects);
         }
         match *message {
             Message::Diff { upto } if self.is_of_history(upto) => {
@@ -44,13 +47,7 @@ impl Learner {
                 if to > server.log.last() || to < Zxid::ZERO {
                     return self.leave(CloseReason::Gap, effects);
                 }
-                self.sync_point = to;
-                if to == server.log.last() {
-                    self.step = LearnerStage::Syncing;
-                } else {
-                    self.step = LearnerStage::AwaitTruncated;
-                    server.log.truncate(to, effects);
-                }
+                self.truncate(to, server, effects);
             }
             Message::Snap { zxid } if self.is_of_history(zxid) => {
                 self.sync_point = zxid;
@@ -80,35 +77,39 @@ impl Learner {
     }
 
     // Compat: C-232
-    /// Reconnects to ask for a snapshot, because the history can't go back as far as the leader
-    /// demands.
-    pub(crate) fn on_truncation_failed(&mut self, server: &mut Server, effects: &mut Vec<Effect>) {
-        if self.step != LearnerStage::AwaitTruncated {
-            return;
+    /// Handles TRUNC. Reconnects to ask for a snapshot if the history can't end with `to`.
+    fn truncate(&mut self, to: Zxid, server: &mut Server, effects: &mut Vec<Effect>) {
+        let point = server.log.truncation_point(to);
+        self.sync_point = point.unwrap_or(to);
+        match point {
+            Some(point) if point == server.log.last() => self.step = LearnerStage::Syncing,
+            Some(point) => {
+                self.step = LearnerStage::AwaitTruncated;
+                server.log.truncate(point, effects);
+            }
+            None => {
+                // The first zxid of an epoch doesn't show where the history before it ends.
+                let mark = server.log.commit_mark;
+                let why = if to < mark && mark.counter() > 0 {
+                    CloseReason::LostCommits
+                } else {
+                    CloseReason::NeedsSnapshot
+                };
+                self.cannot_truncate = true;
+                self.deadline = server.in_ticks(server.config.init_limit);
+                self.redial(why, server, effects);
+            }
         }
-        self.replaces_up_to = Some(self.sync_point);
-        self.held.clear();
-        self.deadline = server.in_ticks(server.config.init_limit);
-        self.redial(CloseReason::NeedsSnapshot, server, effects);
     }
 
-    /// Continues after the log has been truncated to `last`.
+    /// Continues after the log has been truncated.
     pub(crate) fn on_truncated(
         &mut self,
-        last: Zxid,
         server: &mut Server,
         effects: &mut Vec<Effect>,
     ) -> NextRole {
         if self.step != LearnerStage::AwaitTruncated {
             return NextRole::Stay;
-        }
-        if self.sync_point.counter() == 0 && last < self.sync_point {
-            // No record has the first zxid of an epoch, so the log ends before it.
-            self.sync_point = last;
-        }
-        if last != self.sync_point {
-            // The leader expects a record that this history doesn't have.
-            return self.leave(CloseReason::Gap, effects);
         }
         self.resume(server, effects)
     }
@@ -318,9 +319,9 @@ impl Learner {
         NextRole::Stay
     }
 
-    /// Writes the current epoch, now that the history is durable.
+    /// Writes the current epoch, which also ends a recovery, now that the history is durable.
     pub(super) fn adopt_epoch(&mut self, server: &mut Server, effects: &mut Vec<Effect>) {
-        if server.log.current_epoch == self.epoch {
+        if server.log.current_epoch == self.epoch && server.log.recovering.is_none() {
             self.acknowledge_epoch(server, effects);
         } else {
             self.step = LearnerStage::AwaitCurrentEpoch;

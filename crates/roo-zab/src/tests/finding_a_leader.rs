@@ -40,6 +40,8 @@ fn a_server_asks_everyone_who_may_follow_a_leader() {
             round: 1,
             state,
             ensemble: ensemble(Zxid::new(1, 9).0, &[1, 2, 4], &[3]),
+            had: None,
+            witnessed: Zxid::ZERO,
         },
     };
     effects.clear();
@@ -71,6 +73,8 @@ fn a_server_unknown_to_the_ensemble_observes_if_its_list_says_so() {
                 round: 1,
                 state,
                 ensemble: ensemble(0, &[1, 2, 3], &[]),
+                had: None,
+                witnessed: Zxid::ZERO,
             };
             let from = ServerId(from);
             let event = Event::Notified { from, notification };

@@ -11,9 +11,11 @@ use super::harness::{config, ensemble, follower_info, recovered, started};
 use super::random::Dice;
 use crate::effect::{FileEffect, HistoryJob, LinkEffect};
 use crate::event::{EpochKind, History};
+use crate::message::Standing;
 use crate::message::{LinkId, NO_VOTE, PeerState, Vote};
 use crate::status::Phase;
 use crate::{Effect, Event, Message, Notification, Proposal, Zab};
+use roo_proto::recovery::Witnessed;
 
 struct Victim {
     zab: Zab,
@@ -31,7 +33,16 @@ impl Victim {
     fn new(seed: u64) -> Self {
         let mut config = config(ServerId(2));
         config.reconfig_enabled = true;
-        let (zab, effects) = started(config, recovered(ensemble(0, &[1, 2, 3], &[4])));
+        let mut recovered = recovered(ensemble(0, &[1, 2, 3], &[4]));
+        // Records that a leader can make it truncate.
+        recovered.applied = Zxid::new(1, 1);
+        let record = |counter| Proposal {
+            zxid: Zxid::new(1, counter),
+            txn: Bytes::new(),
+            ensemble: None,
+        };
+        recovered.unapplied = vec![record(2), record(3)];
+        let (zab, effects) = started(config, recovered);
         let mut this = Self {
             zab,
             dice: Dice::new(seed),
@@ -154,7 +165,8 @@ impl Victim {
                 accepted_epoch: epoch,
                 config_version: [0, zxid.0][self.dice.roll(2)],
                 observer: self.dice.one_in(2),
-                is_blank: false,
+                standing: Standing::Intact,
+                knows_recovery: true,
                 listed: Some(ensemble(0, &[1, 2], &[])),
                 knows_overflows: self.dice.one_in(2),
             },
@@ -183,7 +195,11 @@ impl Victim {
             },
             14 => Message::UpToDate,
             _ => match self.dice.roll(3) {
-                0 => Message::Ping { round: 1, zxid },
+                0 => Message::Ping {
+                    round: 1,
+                    zxid,
+                    witnessed: Witnessed::new(),
+                },
                 1 => Message::Inform(self.proposal()),
                 _ => Message::Pong { round: u64::MAX },
             },
@@ -268,6 +284,8 @@ impl Victim {
             round: [round, round, round.saturating_add(1), u64::MAX][self.dice.roll(4)],
             state: states[self.dice.roll(5)],
             ensemble: self.ensemble(),
+            had: None,
+            witnessed: Zxid::ZERO,
         }
     }
 

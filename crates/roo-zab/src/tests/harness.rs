@@ -15,8 +15,11 @@ use bytes::Bytes;
 use roo_proto::ensemble::{Ensemble, Member, MemberRole, PeerAddress, Voting};
 use roo_proto::ids::{ServerId, Time, Zxid};
 
+use roo_proto::recovery::{Cause, Position, Recovering, Witnessed};
+
 use crate::effect::FileEffect;
 use crate::event::{EpochKind, History};
+use crate::message::Standing;
 use crate::message::{LinkId, PeerState, Vote};
 use crate::{Config, Effect, Event, Listed, Message, Notification, Proposal, Recovered, Role, Zab};
 pub(super) use text::short;
@@ -38,6 +41,9 @@ pub(super) struct Disk {
     /// Whether the server has served in `ensemble`. If not, `ensemble` comes from its
     /// configuration.
     pub(super) has_served: bool,
+    commit_mark: Zxid,
+    witnessed: Witnessed,
+    pub(super) recovering: Option<Recovering>,
 }
 
 impl Disk {
@@ -61,17 +67,40 @@ impl Disk {
             Op::File(FileEffect::PersistEpoch { which, epoch }) => {
                 match which {
                     EpochKind::Accepted => self.accepted = epoch,
-                    EpochKind::Current => self.current = epoch,
+                    EpochKind::Current => (self.current, self.recovering) = (epoch, None),
                 }
                 Event::EpochDurable { which, epoch }
             }
             Op::File(FileEffect::Truncate { after }) => {
                 self.history.retain(|record| record.zxid <= after);
                 self.log_from = self.log_from.min(self.history.len());
-                self.snapshot = self.snapshot.min(after);
-                Event::Truncated { last: self.last() }
+                Event::Truncated { last: after }
+            }
+            Op::File(FileEffect::BeginRecovery(recovering)) => {
+                self.recovering = Some(recovering.after(self.recovering));
+                return None;
+            }
+            Op::File(FileEffect::RecordProgress {
+                commit_mark,
+                witnessed,
+            }) => {
+                (self.commit_mark, self.witnessed) = (commit_mark, witnessed);
+                return None;
             }
             Op::Install(link, zxid, history) => {
+                if zxid < self.last() {
+                    let had = Position {
+                        epoch: self.current,
+                        zxid: self.last(),
+                    };
+                    self.recovering = Some(
+                        Recovering {
+                            cause: Cause::OldSnapshot,
+                            had,
+                        }
+                        .after(self.recovering),
+                    );
+                }
                 self.history = history;
                 self.log_from = self.history.len();
                 self.snapshot = zxid;
@@ -185,7 +214,7 @@ pub(super) struct World {
     pub(super) log: Vec<String>,
     /// How many records a log read returns at once.
     pub(super) chunk: usize,
-    /// Whether learners that connect are of a version that can't follow into a later epoch.
+    /// Whether learners that connect are Apache's, or of an older version.
     pub(super) are_learners_old: bool,
 }
 
@@ -246,10 +275,14 @@ pub(crate) fn recovered(ensemble: Arc<Ensemble>) -> Recovered {
     Recovered {
         accepted_epoch: 1,
         current_epoch: 1,
-        last_zxid: Zxid::new(1, 3),
+        applied: Zxid::new(1, 3),
+        unapplied: Vec::new(),
+        commit_mark: Zxid::ZERO,
         ensemble,
         next_ensemble: None,
-        is_new: false,
+        recovering: None,
+        is_forced: false,
+        witnessed: Witnessed::new(),
         listed: None,
     }
 }
@@ -278,6 +311,8 @@ pub(super) fn notified(
         round,
         state,
         ensemble: ensemble(0, &[1, 2, 3], &[]),
+        had: None,
+        witnessed: Zxid::ZERO,
     };
     let from = ServerId(from);
     Event::Notified { from, notification }
@@ -289,7 +324,8 @@ pub(super) const fn follower_info(accepted_epoch: u32) -> Message {
         accepted_epoch,
         config_version: 0,
         observer: false,
-        is_blank: false,
+        standing: Standing::Intact,
+        knows_recovery: true,
         listed: None,
         knows_overflows: false,
     }
@@ -341,6 +377,9 @@ impl World {
             ensemble: Arc::clone(ensemble),
             next: None,
             has_served: false,
+            commit_mark: Zxid::ZERO,
+            witnessed: Witnessed::new(),
+            recovering: None,
         };
         let node = Node {
             zab: None,
@@ -369,20 +408,36 @@ impl World {
         if let Some(listed) = listed.as_ref().filter(|_| !has_served) {
             node.disk.ensemble = Arc::clone(listed);
         }
+        let mark = node.disk.commit_mark.max(node.disk.snapshot);
+        let is_applied = |record: &Proposal| record.zxid <= mark;
+        let (state, unapplied): (Vec<_>, _) =
+            node.disk.history.iter().cloned().partition(is_applied);
+        let applied = state
+            .last()
+            .map(|record| record.zxid)
+            .unwrap_or_default()
+            .max(node.disk.snapshot);
+        let is_empty = node.disk.current == 0 && !node.is_new;
         let recovered = Recovered {
             accepted_epoch: node.disk.accepted,
             current_epoch: node.disk.current,
-            last_zxid: node.disk.last(),
+            applied,
+            unapplied,
+            commit_mark: node.disk.commit_mark.min(applied),
             ensemble: Arc::clone(&node.disk.ensemble),
             next_ensemble: node.disk.next.clone(),
-            is_new: node.is_new,
+            recovering: node
+                .disk
+                .recovering
+                .or(is_empty.then_some(Recovering::EMPTY)),
+            is_forced: false,
+            witnessed: node.disk.witnessed.clone(),
             listed: listed.map(|ensemble| Listed {
                 ensemble,
                 has_served,
             }),
         };
-        node.state = node.disk.history.clone();
-        node.state_zxid = node.disk.last();
+        (node.state, node.state_zxid) = (state, applied);
         node.role = Role::Looking;
         node.installing = None;
         node.zab = Some(Zab::new(own, recovered, now));
@@ -546,12 +601,8 @@ impl World {
             Choice::Storage(id) => {
                 let node = self.nodes.get_mut(&id).unwrap();
                 if let Some((_, op)) = node.ops.pop_front() {
-                    let reloads =
-                        matches!(op, Op::File(FileEffect::Truncate { .. }) | Op::Install(..));
                     let event = node.disk.execute(op);
-                    if reloads && node.disk.last() < node.state_zxid
-                        || matches!(event, Some(Event::SnapshotInstalled { .. }))
-                    {
+                    if matches!(event, Some(Event::SnapshotInstalled { .. })) {
                         node.state.clone_from(&node.disk.history);
                         node.state_zxid = node.disk.last();
                     }
@@ -623,10 +674,13 @@ impl World {
         match packet {
             Packet::Message(mut message) => {
                 if let Message::FollowerInfo {
-                    knows_overflows, ..
+                    knows_overflows,
+                    knows_recovery,
+                    ..
                 } = &mut message
                 {
                     *knows_overflows &= !self.are_learners_old;
+                    *knows_recovery &= !self.are_learners_old;
                 }
                 self.log.push(message_text(from, to, &message));
                 self.handle(to, Event::Received { link, message });

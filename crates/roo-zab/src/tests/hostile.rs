@@ -4,6 +4,7 @@ use std::sync::Arc;
 use std::vec::Vec;
 
 use roo_proto::ids::{ServerId, Time, Zxid};
+use roo_proto::recovery::Recovering;
 
 use super::harness::{World, config, ensemble, follower_info, recovered, started};
 use crate::effect::{FileEffect, LinkEffect};
@@ -99,6 +100,8 @@ fn vote(leader: i64, ensemble: Arc<roo_proto::ensemble::Ensemble>) -> Notificati
         round: 1,
         state: PeerState::Looking,
         ensemble,
+        had: None,
+        witnessed: Zxid::ZERO,
     }
 }
 
@@ -220,8 +223,8 @@ fn a_leader_of_an_unknown_ensemble_is_not_followed() {
 
 #[test]
 fn a_voter_with_an_incomplete_history_does_not_vote() {
-    let votes = |current_epoch| {
-        let (_, effects) = listed_server(|it| it.current_epoch = current_epoch);
+    let votes = |recovering| {
+        let (_, effects) = listed_server(|it| it.recovering = recovering);
         let vote = effects.into_iter().find_map(|effect| {
             let Effect::Link(LinkEffect::Notify { notification, .. }) = effect else {
                 return None;
@@ -230,6 +233,6 @@ fn a_voter_with_an_incomplete_history_does_not_vote() {
         });
         vote.expect("it asks the others")
     };
-    assert_eq!(votes(1), ServerId(2));
-    assert_eq!(votes(0), NO_VOTE, "its leader's epoch isn't adopted");
+    assert_eq!(votes(None), ServerId(2));
+    assert_eq!(votes(Some(Recovering::EMPTY)), NO_VOTE);
 }

@@ -292,6 +292,51 @@ fn a_server_that_promised_a_later_epoch_observes_until_it_gets_a_vote() {
     ));
 }
 
+/// Three voters, and server 4, which follows their leader without a vote. Returns the leader, too.
+fn with_newcomer(last_counter: u32) -> (World, ServerId) {
+    let mut config = config(NO_VOTE);
+    (config.reconfig_enabled, config.last_counter) = (true, last_counter);
+    let mut world = World::started(config, &[1, 2, 3], &[]);
+    world.add(ServerId(4), &ensemble(0, &[1, 2, 3], &[]));
+    world.start(ServerId(4));
+    world.advance(2_000);
+    let leader = world.leader().unwrap();
+    (world, leader)
+}
+
+#[test]
+fn a_server_that_observes_because_it_accepted_the_next_epoch_follows_when_that_begins() {
+    let (mut world, leader) = with_newcomer(64);
+    let observes = |world: &World| match world.node(ServerId(4)).role {
+        Role::Learning { observer, .. } => Some(observer),
+        Role::Looking | Role::Leading { .. } => None,
+    };
+    let slow = world.running().into_iter().find(|id| *id != leader);
+    world.held_disks.insert(slow.unwrap());
+    for _ in 0..55 {
+        world.propose(leader, "x").unwrap();
+        world.settle();
+    }
+    world.crash(ServerId(4), usize::MAX);
+    world.start(ServerId(4));
+    world.advance(250);
+    assert_eq!(observes(&world), Some(true));
+    world.held_disks.clear();
+    world.advance(2_000);
+    assert_eq!(observes(&world), Some(false));
+}
+
+#[test]
+fn a_server_that_only_votes_in_a_proposed_ensemble_is_not_made_the_leader() {
+    let (mut world, leader) = with_newcomer(u32::MAX);
+    world.held_disks.extend([1, 2, 3].map(ServerId));
+    let zxid = world.zab(leader).next_zxid().unwrap();
+    let next = ensemble(zxid.0, &[1, 2, 3, 4], &[]);
+    world.propose_at(leader, zxid, "reconfig", Some(next));
+    world.handle(leader, Event::TransferLeadership { to: ServerId(4) });
+    assert!(matches!(world.zab(leader).role(), Role::Leading { .. }));
+}
+
 #[test]
 fn a_leader_that_is_deserted_again_lets_the_others_finish_their_round() {
     let (mut zab, _) = started(config(ServerId(1)), recovered(ensemble(0, &[1, 2], &[])));

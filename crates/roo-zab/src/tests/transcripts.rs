@@ -82,6 +82,7 @@ fn execute_on_many(world: &mut World, words: &[&str]) -> bool {
     match words {
         // Change the ensemble in the servers' configurations, not by requests.
         ["with", "lists"] => world.lists = true,
+        ["with", "older", "learners"] => world.are_learners_old = true,
         ["list", server, "voters", voters] => {
             let listed = ensemble(0, &ids(voters), &[]);
             world.nodes.get_mut(&id(server)).unwrap().listed = Some(listed);

@@ -1,4 +1,5 @@
 use roo_proto::ids::Zxid;
+use roo_server::admin::health::HealthStatus;
 use roo_server::admin::status::{
     BackupStatus, Disk, EnsembleStatus, Learner, Peer, Refusal, Role, ServerStatus,
 };
@@ -276,6 +277,27 @@ fn the_first_start_needs_every_voter() {
     let text = "Not serving. No server leads; 2 of 3 voters answer, 2 are needed.";
     let all = vec![empty(1, 1), empty(2, 1), stopped("3")];
     check(all, Verdict::NotServing, text);
+}
+
+#[test]
+fn a_recovering_server_does_not_count_even_if_the_leader_says_so() {
+    let mut recovering = looking(2, &[]);
+    recovering.health = Some(HealthStatus {
+        recovering: Some("copy".into()),
+        ..HealthStatus::default()
+    });
+    for learners in [Some(vec![synced(1), synced(2)]), None] {
+        let mut leader = leader();
+        let member = leader.ensemble.get_or_insert_default();
+        (member.learners, member.synced_followers) = (learners, Some(2));
+        let all = vec![
+            report("1", Ok(follower(1))),
+            report("2", Ok(recovering.clone())),
+            report("3", Ok(leader)),
+        ];
+        let text = "Serving. No other server may fail. Server 3 leads, 2 of 3 voters are in sync.";
+        check(all, Verdict::Degraded, text);
+    }
 }
 
 #[test]

@@ -86,6 +86,7 @@ fn a_forgotten_log_directory_can_be_set_later() {
     // Apache's server has no such files.
     fs::remove_file(data.join("roo.identity")).unwrap();
     fs::remove_file(dir.path().join("logs/version-2/roo.identity")).unwrap();
+    fs::remove_file(data.join("version-2/roo.state")).unwrap();
     configure(dir.path(), "");
     let errors = Server::of(dir.path()).stop().err;
     let found = data.join("version-2/snapshot.0");
@@ -114,7 +115,7 @@ fn a_moved_or_emptied_newest_log_prevents_the_start_and_loses_nothing() {
     let log = dir.path().join("data/version-2/log.1");
     let moved = dir.path().join("log.1");
     fs::rename(&log, &moved).unwrap();
-    let words = ["log.1, is missing or empty", "put it back", "roo.identity"];
+    let words = ["it was synced up to", "put it back", "roo recover"];
     assert_refused(dir.path(), &words);
     fs::write(&log, "").unwrap();
     assert_refused(dir.path(), &words);

@@ -13,6 +13,7 @@ use std::process::Command;
 use std::sync::Barrier;
 use std::thread;
 
+use roo_testkit::disk;
 use roo_testkit::servers::ask_word;
 use roo_testkit::session::Session;
 use roo_testkit::wait::await_true;
@@ -21,8 +22,8 @@ use roo_testkit::wire::{self, code, op};
 use super::data_directory::create;
 use super::origins::list;
 use super::slow_disk::{prepare, says};
+use crate::support::Said;
 use crate::support::process::{Server, configure, keep_port, roo};
-use crate::support::{Said, library};
 
 const CLIENTS: usize = 3;
 /// Concurrent requests per client.
@@ -164,7 +165,7 @@ fn a_log_that_cannot_grow_loses_no_acknowledged_write() {
 
 /// A library that simulates the error in `FAULT` once the file `FAULT_FROM` exists.
 pub(crate) fn failing_library(dir: &Path) -> PathBuf {
-    library(dir, "server/failing_disk.c")
+    disk::failing_library(dir).unwrap()
 }
 
 fn fails(fault: &str, preallocate: u32, words: &[&str]) {

@@ -211,6 +211,11 @@ fn rejoin_an_earlier_leader(list: &str) {
     let mut copy = Command::new("cp");
     copy.args(["-a", "later", "earlier"]).current_dir(&dir);
     output_of(&mut copy).unwrap();
+    for id in ["2", "3"] {
+        // Copies don't start without the third voter, unless an operator insists.
+        let data = dir.path().join("earlier").join(id).join("data");
+        fs::write(data.join(roo_store::data_dir::FORCE_FILE), "").unwrap();
+    }
     let others = start("later");
     write(&others[0], "/b");
     prepare(&one, 1, list);

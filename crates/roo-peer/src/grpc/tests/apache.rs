@@ -4,6 +4,7 @@ use roo_proto::quorum::content::{LearnerInfo, PROTOCOL_VERSION};
 use roo_proto::quorum::election::{self, Initial, InitialVersion, ServerState};
 use roo_proto::quorum::packet::{Packet, PacketKind};
 use roo_testkit::wait::await_true;
+use roo_zab::Standing;
 
 use super::outsiders::{SECRET, with_secret};
 use super::*;
@@ -163,6 +164,8 @@ pub(super) fn question(round: u64) -> Notification {
         round,
         state: PeerState::Looking,
         ensemble: Arc::new(ensemble_at(&[(2, (1, 2))])),
+        had: None,
+        witnessed: Zxid::ZERO,
     }
 }
 
@@ -441,7 +444,8 @@ fn links_with_apache_servers_use_their_protocol() {
         accepted_epoch: 1,
         config_version: 0,
         observer: false,
-        is_blank: false,
+        standing: Standing::Intact,
+        knows_recovery: false,
         listed: None,
         knows_overflows: false,
     };

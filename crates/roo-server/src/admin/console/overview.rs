@@ -13,7 +13,7 @@ use tokio::task::spawn_blocking;
 use super::others::{Silent, ask_by_words};
 use super::question::Question;
 use crate::admin::Admin;
-use crate::admin::heard::Heard;
+use crate::admin::heard::{Heard, is_recovering, shown_role};
 use crate::admin::status::{Product, Role, ServerStatus};
 use crate::admin::survey::{Asked, ServerReport, Status, Verdict, verdict};
 
@@ -269,11 +269,13 @@ fn row(report: &ServerReport, newest: u64, at: i64) -> Server {
         product: Some(status.product),
         role: match status.role {
             Role::Unknown => "unreachable",
-            role => role.name(),
+            _ => shown_role(status),
         },
         version: Some(status.version.clone()).filter(|version| !version.is_empty()),
         uptime_ms: status.uptime_ms,
-        lag: zxid.map(|zxid| newest - zxid),
+        lag: zxid
+            .filter(|_| !is_recovering(status))
+            .map(|zxid| newest - zxid),
         sync_ms: status.syncs.map(|syncs| Syncs {
             p50: syncs.p50_ms,
             p99: syncs.p99_ms,

@@ -2,8 +2,8 @@
 
 use roo_proto::ensemble::{Ensemble, Member};
 
-use super::{ServerReport, View, is_member, named};
-use crate::admin::heard::{Heard, is_blank_voter, refusal};
+use super::{DamageReport, ServerReport, View, damage_reports, is_member, named};
+use crate::admin::heard::{Heard, is_blank, is_recovering_voter, refusal, waiting};
 use crate::admin::status::{BackupStatus, Role, ServerStatus};
 
 /// A server with less room should get more soon: a new log file alone takes 64 MiB. Servers log a
@@ -38,7 +38,9 @@ impl Problem {
 }
 
 pub(super) fn problems(view: &View<'_>) -> Vec<Problem> {
-    let mut out = Vec::new();
+    let answers = view.servers.iter().filter_map(ServerReport::heard);
+    let waiting = waiting(answers.map(|heard| &heard.status));
+    let mut out = Vec::from_iter(waiting.map(|waiting| Problem::serious(waiting.to_string())));
     for report in view.servers {
         match &report.answer {
             Ok(heard) => of_server(view, report, heard, &mut out),
@@ -95,6 +97,7 @@ fn of_server(view: &View<'_>, report: &ServerReport, heard: &Heard, out: &mut Ve
             is_serious: is_member,
         });
     }
+    out.extend(of_data(name, status));
     let ensemble = heard.member();
     if let Some(list) = ensemble.and_then(|ensemble| ensemble.configured.as_ref()) {
         let removed = if is_member {
@@ -134,6 +137,10 @@ fn of_server(view: &View<'_>, report: &ServerReport, heard: &Heard, out: &mut Ve
         )));
     }
     out.extend(of_backup(name, status));
+    of_certificates(name, status, out);
+}
+
+fn of_certificates(name: &str, status: &ServerStatus, out: &mut Vec<Problem>) {
     for (whose, left) in [
         ("clients", status.client_certificate_ms),
         ("other servers", status.peer_certificate_ms),
@@ -148,6 +155,20 @@ fn of_server(view: &View<'_>, report: &ServerReport, heard: &Heard, out: &mut Ve
             }));
         }
     }
+}
+
+fn of_data(name: &str, status: &ServerStatus) -> impl Iterator<Item = Problem> {
+    let reports = status
+        .health
+        .iter()
+        .flat_map(move |it| damage_reports(name, it));
+    reports.map(|(report, text)| Problem {
+        text,
+        is_serious: matches!(
+            report,
+            DamageReport::Recovering | DamageReport::FailingDisk | DamageReport::DigestMismatch
+        ),
+    })
 }
 
 fn of_backup(name: &str, status: &ServerStatus) -> Option<Problem> {
@@ -177,7 +198,7 @@ fn not_serving(name: &str, heard: &Heard) -> String {
         [] => String::new(),
         peers => format!("; it cannot reach {}", named(peers)),
     };
-    if is_blank_voter(status) {
+    if is_blank(status) && is_recovering_voter(status) {
         return format!(
             "server {name} has no data, so it waits for a leader or for all other voters{far}"
         );
@@ -293,7 +314,7 @@ fn difference(first: &str, ours: &Ensemble, second: &str, theirs: &Ensemble) -> 
 }
 
 /// A duration in its largest sensible unit.
-fn span(ms: u64) -> String {
+pub(super) fn span(ms: u64) -> String {
     match ms / 1000 {
         0 => format!("{ms} ms"),
         s @ 1..=119 => format!("{s} s"),

@@ -1,7 +1,7 @@
 //! The most important facts about an ensemble in one line.
 
 use super::{ServerReport, Status, Verdict};
-use crate::admin::heard::{is_blank_voter, is_first_start};
+use crate::admin::heard::{is_blank, is_first_start, is_recovering_voter, waiting};
 use crate::admin::status::Role;
 
 /// Whether the ensemble serves, how many failures it tolerates, and why.
@@ -89,11 +89,19 @@ fn not_serving(status: &Status) -> String {
     };
     let answers = status.servers.iter().filter_map(ServerReport::heard);
     let answers = answers.map(|heard| &heard.status);
-    let has_blank_voter = answers.clone().any(is_blank_voter);
-    let needed = if has_blank_voter && is_first_start(answers) {
+    let mut recovering = answers.clone().filter(|status| is_recovering_voter(status));
+    let has_recovering = recovering.clone().next().is_some();
+    let needed = if has_recovering && is_first_start(answers.clone()) {
         "all are needed for the first start".to_owned()
-    } else if has_blank_voter && needed < voters {
-        format!("{needed} servers with data are needed, or all {voters}")
+    } else if waiting(answers).is_some_and(|waiting| waiting.missing.is_empty()) {
+        "but changes are missing".to_owned()
+    } else if has_recovering && needed < voters {
+        let data = if recovering.all(is_blank) {
+            "data"
+        } else {
+            "intact data"
+        };
+        format!("{needed} servers with {data} are needed, or all {voters}")
     } else {
         format!("{needed} are needed")
     };
@@ -101,7 +109,7 @@ fn not_serving(status: &Status) -> String {
 }
 
 /// `server 2`, or `servers 2, 3 and 4`.
-pub(super) fn named(servers: &[String]) -> String {
+pub(crate) fn named(servers: &[String]) -> String {
     match servers {
         [rest @ .., last] if !rest.is_empty() => format!("servers {} and {last}", rest.join(", ")),
         _ => format!("server {}", servers.concat()),

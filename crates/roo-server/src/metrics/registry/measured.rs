@@ -157,6 +157,10 @@ counters! {
     own audit_writes_refused,
     /// Failed attempts to save changes in the continuous backup.
     own backup_errors,
+    /// Bytes that scrubbing has read from logs and snapshots.
+    own scrubbed_bytes,
+    /// Times that a leader lacked writes that this server knew to be acknowledged.
+    own lost_commits,
     /// Old logs removed before they were saved in the continuous backup.
     limit unsaved_logs,
     /// Lines of the audit log lost because it couldn't be written fast enough.

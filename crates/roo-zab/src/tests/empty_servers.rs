@@ -3,9 +3,10 @@
 use std::vec::Vec;
 
 use roo_proto::ids::{ServerId, Time, Zxid};
+use roo_proto::recovery::{Cause, Recovering};
 
 use super::harness::{World, config, ensemble, follower_info, notified, recovered, started};
-use crate::effect::{FileEffect, LinkEffect};
+use crate::effect::{CloseReason, FileEffect, LinkEffect};
 use crate::event::EpochKind;
 use crate::message::{LinkId, NO_VOTE, PeerState};
 use crate::{Effect, Event, Listed, Message, Recovered, Zab};
@@ -23,7 +24,8 @@ fn emptied() -> Zab {
     let recovered = Recovered {
         accepted_epoch: 0,
         current_epoch: 0,
-        last_zxid: Zxid::ZERO,
+        applied: Zxid::ZERO,
+        recovering: Some(Recovering::EMPTY),
         ..recovered(ensemble(0, &[1, 2, 3], &[]))
     };
     started(config(ServerId(1)), recovered).0
@@ -44,7 +46,7 @@ fn candidates(effects: &[Effect]) -> Vec<i64> {
 }
 
 #[test]
-fn a_blank_server_waits_for_the_vote_of_a_server_that_still_leads() {
+fn an_empty_server_waits_for_the_vote_of_a_server_that_still_leads() {
     let mut zab = emptied();
     let behind = notified(2, PeerState::Looking, 1, 2, 3);
     // A leader's notification has the zxid that it had when it was elected.
@@ -55,7 +57,7 @@ fn a_blank_server_waits_for_the_vote_of_a_server_that_still_leads() {
 }
 
 #[test]
-fn a_blank_server_never_votes_for_a_history_that_it_knows_to_be_behind() {
+fn an_empty_server_never_votes_for_a_history_that_it_knows_to_be_behind() {
     for round_of_latest in [1, 5] {
         let mut zab = emptied();
         let behind = notified(2, PeerState::Looking, 5, 2, 3);
@@ -106,6 +108,32 @@ fn an_apache_server_that_never_had_the_whole_history_is_no_part_of_a_quorum() {
 }
 
 #[test]
+fn apache_servers_that_never_had_the_whole_history_get_it_if_all_voters_take_part() {
+    let (mut zab, first, _) = elected_by_an_apache_server(None);
+    let (link, peer, message) = (LinkId(3), ServerId(2), follower_info(1));
+    let promise = |link| Event::Received {
+        link,
+        message: Message::AckEpoch {
+            current_epoch: Some(0),
+            last_zxid: Zxid::ZERO,
+        },
+    };
+    let events = [
+        promise(first),
+        Event::LinkAccepted { link, peer },
+        Event::Received { link, message },
+        promise(link),
+        Event::EpochDurable {
+            which: EpochKind::Current,
+            epoch: 2,
+        },
+    ];
+    let effects = handle(&mut zab, events);
+    let is_snapshot = |effect: &&Effect| matches!(effect, Effect::SendSnapshot { .. });
+    assert_eq!(effects.iter().filter(is_snapshot).count(), 2);
+}
+
+#[test]
 fn a_learner_gets_the_first_ensemble_before_any_data() {
     let first = ensemble(0, &[1, 2, 3], &[]);
     let (_, _, effects) = elected_by_an_apache_server(Some(Listed {
@@ -121,11 +149,11 @@ fn a_learner_gets_the_first_ensemble_before_any_data() {
     assert!(effects.iter().any(tells), "{effects:?}");
 }
 
-/// Server 1, whose history ends at 2.1, has failed to cut its log to 1.6 for the leader of epoch 3,
+/// Server 1, whose state ends at 2.1, can't truncate it to 1.6 for the leader of epoch 3,
 /// and has reconnected. Returns the new link, and the effects of this LEADERINFO on it.
 fn after_a_failed_truncation(later_epoch: u32) -> (Zab, LinkId, Vec<Effect>) {
     let recovered = Recovered {
-        last_zxid: Zxid::new(2, 1),
+        applied: Zxid::new(2, 1),
         ..recovered(ensemble(0, &[1, 2, 3], &[]))
     };
     let (mut zab, _) = started(config(ServerId(1)), recovered);
@@ -145,7 +173,7 @@ fn after_a_failed_truncation(later_epoch: u32) -> (Zab, LinkId, Vec<Effect>) {
         notified(2, PeerState::Following, 1, 3, 6),
     ];
     handle(&mut zab, votes.into_iter().chain(invitation(link, 3)));
-    let events = [Event::Received { link, message }, Event::TruncationFailed];
+    let events = [Event::Received { link, message }];
     let link = handle(&mut zab, events).into_iter().find_map(|effect| {
         let Effect::Link(LinkEffect::Open { link, .. }) = effect else {
             return None;
@@ -181,17 +209,61 @@ fn a_server_that_cannot_cut_its_log_asks_for_a_snapshot_unless_its_history_count
 }
 
 #[test]
-fn a_server_that_has_asked_for_a_snapshot_accepts_none_that_lacks_its_records() {
-    let stays = |message| {
-        let (mut zab, link, _) = after_a_failed_truncation(3);
-        let effects = handle(&mut zab, [Event::Received { link, message }]);
-        let closes = |effect: &Effect| matches!(effect, Effect::Link(LinkEffect::Close { .. }));
-        !effects.iter().any(closes)
+fn a_server_that_has_asked_for_a_snapshot_accepts_nothing_else() {
+    let (mut zab, link, _) = after_a_failed_truncation(3);
+    let message = Message::Diff {
+        upto: Zxid::new(1, 6),
     };
-    let (older, kept) = (Zxid::new(1, 5), Zxid::new(1, 6));
-    assert!(stays(Message::Snap { zxid: kept }));
-    assert!(!stays(Message::Snap { zxid: older }));
-    assert!(!stays(Message::Diff { upto: kept }));
+    let effects = handle(&mut zab, [Event::Received { link, message }]);
+    let closes = |effect: &Effect| matches!(effect, Effect::Link(LinkEffect::Close { .. }));
+    assert!(effects.iter().any(closes));
+}
+
+#[test]
+fn a_commit_mark_at_the_beginning_of_an_epoch_proves_no_loss() {
+    for (commit_mark, expected) in [
+        (Zxid::new(2, 0), CloseReason::NeedsSnapshot),
+        (Zxid::new(2, 1), CloseReason::LostCommits),
+    ] {
+        let recovered = Recovered {
+            accepted_epoch: 2,
+            applied: Zxid::new(2, 1),
+            commit_mark,
+            ..recovered(ensemble(0, &[1, 2, 3], &[]))
+        };
+        let (mut zab, _) = started(config(ServerId(1)), recovered);
+        let (link, to, in_force) = (LinkId(2), Zxid::new(1, 6), None);
+        let received = |message| Event::Received { link, message };
+        let events = [
+            notified(3, PeerState::Leading, 1, 3, 6),
+            notified(2, PeerState::Following, 1, 3, 6),
+            Event::LinkOpened { link },
+            received(Message::LeaderInfo { epoch: 2, in_force }),
+            received(Message::Trunc { to }),
+        ];
+        let closes = |effect: &Effect| matches!(effect, Effect::Link(LinkEffect::Close { why, .. }) if *why == expected);
+        assert!(handle(&mut zab, events).iter().any(closes), "{expected}");
+    }
+}
+
+#[test]
+fn a_snapshot_that_is_behind_the_history_begins_a_recovery() {
+    for (zxid, expected) in [
+        (Zxid::new(1, 5), Some(Cause::OldSnapshot)),
+        (Zxid::new(3, 1), None),
+    ] {
+        let (mut zab, link, _) = after_a_failed_truncation(3);
+        let message = Message::Snap { zxid };
+        handle(
+            &mut zab,
+            [
+                Event::Received { link, message },
+                Event::SnapshotInstalled { link, zxid },
+            ],
+        );
+        assert_eq!(zab.status().last_proposed, zxid);
+        assert_eq!(zab.recovering().map(|it| it.cause), expected);
+    }
 }
 
 #[test]

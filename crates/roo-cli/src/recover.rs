@@ -1,0 +1,116 @@
+//! `roo recover`: lets a server go on with the data that it has left.
+
+use std::process::ExitCode;
+
+use clap::Args;
+use roo_proto::ids::Zxid;
+use roo_server::config::ServerConfig;
+use roo_server::server::StartError;
+use roo_server::server::recover::{Loss, examine};
+use roo_store::data_dir::create_force_mark;
+
+use crate::server::{ConfigArguments, read_config};
+use crate::terminal;
+
+/// The exit code for a problem with the data directory.
+const DAMAGED: u8 = 3;
+
+/// Arguments of `roo recover`.
+#[derive(Args, Debug)]
+#[command(
+    after_help = "A member of an ensemble repairs itself from the others. Use this command \
+only if `roo status` says that the ensemble waits for a server that won't come back, or if a \
+standalone server refuses its data and there is no backup.
+
+Run it on the server's machine, as the server's user or as root, with the same configuration as \
+`roo server`. The server may be running.
+
+Examples:
+  roo recover zoo.cfg                      say what is wrong; change nothing
+  roo recover zoo.cfg --accept-data-loss   go on with the data that is left
+
+Exit codes:
+  0   nothing is wrong, or the server will go on
+  1   failed
+  2   invalid configuration
+  3   problem with the data directory; nothing was changed"
+)]
+pub(crate) struct RecoverArguments {
+    #[command(flatten)]
+    config: ConfigArguments,
+    /// Go on with the data that is left, although acknowledged writes may be lost.
+    #[arg(long)]
+    accept_data_loss: bool,
+}
+
+/// Runs the command.
+pub(crate) fn run(arguments: RecoverArguments) -> ExitCode {
+    let outcome = match read_config(arguments.config) {
+        Ok(config) => recover(config, arguments.accept_data_loss)
+            .map_err(|error| (error.to_string(), error.exit_code())),
+        Err(error) => Err((error.to_string(), error.exit_code)),
+    };
+    match outcome {
+        Ok((text, code)) => match terminal::print_text(&text) {
+            Ok(()) => ExitCode::from(code),
+            Err(failure) => failure.tell("roo: "),
+        },
+        Err((error, code)) => {
+            terminal::complain(format_args!("roo: {error}"));
+            ExitCode::from(code)
+        }
+    }
+}
+
+/// Returns the output and the exit code.
+fn recover(config: ServerConfig, is_accepted: bool) -> Result<(String, u8), StartError> {
+    let dir = config.data_dir.clone();
+    let Some(loss) = examine(config)? else {
+        let dir = dir.display();
+        return Ok((
+            format!("{dir}: there is nothing to recover; nothing was changed\n"),
+            0,
+        ));
+    };
+    if !is_accepted {
+        let next =
+            "Nothing was changed. To go on with the data that is left, add --accept-data-loss.";
+        return Ok((format!("{}{next}\n", describe(&loss)), DAMAGED));
+    }
+    create_force_mark(&dir)?;
+    let next = if loss.is_running {
+        "Unless it has found a leader, the server restarts within seconds, and goes on with the \
+         data that is left."
+    } else {
+        "Start the server now: it goes on with the data that is left, and keeps damaged files aside."
+    };
+    Ok((format!("{}{next}\n", describe(&loss)), 0))
+}
+
+fn describe(loss: &Loss) -> String {
+    let problems = loss.problems.iter();
+    let problems: String = problems
+        .flat_map(|problem| ["Problem: ", problem, "\n"])
+        .collect();
+    let left = match loss.left {
+        Some(Zxid::ZERO) => "no changes".to_owned(),
+        Some(left) => format!("the changes up to {left}"),
+        None => "unknown, because forceSync=no; the server's log has the last zxid".to_owned(),
+    };
+    let missing = if loss.had > loss.left.unwrap_or_default() {
+        format!(
+            "all later changes; this server had them at least up to {}",
+            loss.had
+        )
+    } else {
+        "any later changes; it's unknown whether there were some".to_owned()
+    };
+    let risk = if loss.is_member {
+        "acknowledged writes that no running server has are lost for good. If most servers \
+         are intact, start them instead: this one then repairs itself"
+    } else {
+        "the missing changes are lost for good, although they were acknowledged. If you \
+         have a newer backup, restore it instead"
+    };
+    format!("{problems}Left:    {left}\nMissing: {missing}\nRisk:    {risk}\n")
+}

@@ -1,0 +1,451 @@
+//! What operators see when a server's files are damaged, and `roo recover`.
+
+use std::fs;
+use std::net::SocketAddr;
+use std::path::{Path, PathBuf};
+use std::process::Command;
+
+use roo_proto::ids::ServerId;
+use roo_store::data_dir::FORCE_FILE;
+use roo_store::disk::OsDisk;
+use roo_store::state_file::StoredState;
+use roo_testkit::disk::{Damage, failing_library, files_by_zxid, used_length};
+use roo_testkit::servers::{ask_word, free_ports};
+use roo_testkit::session::Session;
+use roo_testkit::wait::{await_true, await_value};
+use serde_json::Value;
+use tempfile::TempDir;
+
+use crate::support::process::{Server, configure, roo};
+use crate::support::{Said, command};
+
+const ACCEPT: &[&str] = &["--accept-data-loss"];
+const WRITES: usize = 20;
+
+/// The configurations of three servers, with the numbers 1 to 3.
+struct Three {
+    dir: TempDir,
+    ports: Vec<u16>,
+}
+
+impl Three {
+    fn new() -> Self {
+        let (dir, ports) = (tempfile::tempdir().unwrap(), free_ports(6).unwrap());
+        let this = Self { dir, ports };
+        let line = |id: usize| {
+            format!(
+                "server.{id}=127.0.0.1:{};{}\n",
+                this.ports[id + 2],
+                this.address(id)
+            )
+        };
+        let list: String = (1..=3).map(line).collect();
+        for id in 1..=3 {
+            let data = this.home(id).join("data");
+            fs::create_dir_all(&data).unwrap();
+            fs::write(data.join("myid"), id.to_string()).unwrap();
+            let text = format!(
+                "dataDir={}\ntickTime=1000\ninitLimit=60\nsyncLimit=30\npreAllocSize=64\n\
+                 4lw.commands.whitelist=*\n{list}",
+                data.display()
+            );
+            fs::write(this.home(id).join("zoo.cfg"), text).unwrap();
+        }
+        this
+    }
+
+    fn home(&self, id: usize) -> PathBuf {
+        self.dir.path().join(id.to_string())
+    }
+
+    fn address(&self, id: usize) -> SocketAddr {
+        SocketAddr::from(([127, 0, 0, 1], self.ports[id - 1]))
+    }
+
+    fn start(&self, id: usize) -> Server {
+        Server::of(&self.home(id))
+    }
+
+    fn start_all(&self) -> [Server; 3] {
+        let servers = [1, 2, 3].map(|id| self.start(id));
+        self.await_status("3 of 3 voters are in sync");
+        servers
+    }
+
+    fn roo(&self, words: &[&str]) -> Said {
+        let hosts = [1, 2, 3].map(|id| self.address(id).to_string()).join(",");
+        Said::of(&mut command(&hosts, self.dir.path(), words))
+    }
+
+    fn await_status(&self, text: &str) -> Said {
+        await_value(
+            text,
+            || self.roo(&["status"]),
+            |said| said.out.contains(text),
+        )
+    }
+
+    fn json(&self) -> Value {
+        serde_json::from_str(&self.roo(&["status", "--json"]).out).unwrap()
+    }
+
+    fn metric(&self, id: usize, name: &str) -> String {
+        let answer = ask_word(self.address(id), "mntr").unwrap();
+        let value = answer
+            .lines()
+            .find_map(|line| line.strip_prefix(&format!("zk_{name}\t")));
+        value.unwrap().to_owned()
+    }
+}
+
+/// Creates nodes whose names begin with `prefix`, and returns the last zxid.
+fn write(address: SocketAddr, prefix: &str) -> i64 {
+    let mut client = Session::open_soon(address).unwrap();
+    let create = |number| {
+        client
+            .create(&format!("/{prefix}{number}"), b"data")
+            .unwrap()
+    };
+    (0..WRITES).map(create).max().unwrap()
+}
+
+/// The number of nodes from [`write`].
+fn count(address: SocketAddr) -> usize {
+    let mut client = Session::open_soon(address).unwrap();
+    client.sync().unwrap();
+    client.children("/").unwrap().len() - 1
+}
+
+/// Flips a bit in the middle of a stopped server's newest log.
+fn damage_log(home: &Path) {
+    let log = files_by_zxid(&home.join("data"), "log")
+        .unwrap()
+        .pop()
+        .unwrap();
+    let middle = used_length(&fs::read(&log).unwrap()) / 2;
+    Damage::FlippedBit(middle).apply(&log).unwrap();
+}
+
+fn remove_logs(home: &Path) {
+    for log in files_by_zxid(&home.join("data"), "log").unwrap() {
+        fs::remove_file(log).unwrap();
+    }
+}
+
+fn with_config(name: &str, home: &Path) -> Command {
+    let mut command = roo();
+    command.arg(name).arg(home.join("zoo.cfg"));
+    command
+}
+
+fn recover(home: &Path, words: &[&str]) -> Said {
+    Said::of(with_config("recover", home).args(words))
+}
+
+fn has_force_file(home: &Path) -> bool {
+    home.join("data").join(FORCE_FILE).exists()
+}
+
+/// All paths below a directory, with the contents of the files.
+fn contents(dir: &Path) -> Vec<(PathBuf, Vec<u8>)> {
+    let mut all = Vec::new();
+    for entry in fs::read_dir(dir).unwrap() {
+        let path = entry.unwrap().path();
+        if path.is_dir() {
+            all.extend(contents(&path));
+        }
+        all.push((path.clone(), fs::read(path).unwrap_or_default()));
+    }
+    all.sort();
+    all
+}
+
+#[track_caller]
+fn assert_says(said: &Said, code: i32, texts: &[&str]) {
+    assert_eq!(said.code, Some(code), "{said:?}");
+    for text in texts {
+        assert!(said.out.contains(text), "{text:?} is not in {said:?}");
+    }
+}
+
+#[test]
+fn operators_see_a_repair_from_its_beginning_to_its_end() {
+    let three = Three::new();
+    let [_one, two, third] = three.start_all();
+    write(three.address(2), "a");
+    third.stop();
+    two.stop();
+    damage_log(&three.home(2));
+    let stall = three.dir.path().join("stall");
+    let mut command = with_config("server", &three.home(2));
+    command.env("LD_PRELOAD", failing_library(three.dir.path()).unwrap());
+    command.env("FAULT", "stall logs").env("FAULT_FROM", &stall);
+    let two = Server::start(command);
+
+    let waits = "the ensemble waits for server 3, which may have writes that the others lack, \
+                 because server 2 is recovering. Start server 3. If that is impossible, run `roo \
+                 recover` on server 2";
+    let verdict = "2 of 3 voters answer, 2 servers with intact data are needed, or all 3.";
+    assert_says(&three.await_status(waits), 1, &[verdict]);
+    two.await_log(waits);
+    let recovering = "server 2 is recovering, and doesn't count towards a quorum: it found damage";
+    assert_says(&three.roo(&["doctor"]), 1, &[waits, recovering]);
+
+    // The others serve, but server 2 can't save what it gets.
+    fs::write(&stall, "").unwrap();
+    let _third = three.start(3);
+    let said = three.await_status("Serving. No other server may fail.");
+    let kept = "its old files are in version-2.damaged-";
+    assert_says(
+        &said,
+        6,
+        &[recovering, " ago: version-2/log.", kept, " recovering "],
+    );
+    let json = three.json();
+    assert_eq!(json["may_fail"], 0);
+    assert_eq!(json["servers"][1]["recovering"], true);
+    assert_eq!(
+        json["servers"][1]["status"]["health"]["recovering"],
+        "damage"
+    );
+    assert_eq!(three.metric(2, "roo_recovering"), "1");
+
+    fs::remove_file(&stall).unwrap();
+    three.await_status("One more server may fail");
+    assert_eq!(count(three.address(2)), WRITES);
+    // The finding survives a restart.
+    two.stop();
+    let _two = three.start(2);
+    let said = await_value(
+        "a healthy ensemble",
+        || three.roo(&["status"]),
+        |said| said.code == Some(0),
+    );
+    assert_says(
+        &said,
+        0,
+        &["! server 2 found damage ", "and has repaired it", kept],
+    );
+    assert!(
+        !said.out.contains(three.dir.path().to_str().unwrap()),
+        "{said:?}"
+    );
+    let metrics = ["roo_recovering", "roo_damage_findings", "roo_disk_failing"];
+    assert_eq!(metrics.map(|name| three.metric(2, name)), ["0", "1", "0"]);
+}
+
+#[test]
+fn an_emptied_directory_is_not_reported_as_damage() {
+    let three = Three::new();
+    let [_one, two, third] = three.start_all();
+    write(three.address(2), "a");
+    await_true("server 1 knows that server 2 has data", || {
+        let state = StoredState::read(&OsDisk, &three.home(1).join("data/version-2"));
+        let had = |state: StoredState| state.witnessed.get(&ServerId(2)).copied();
+        state
+            .ok()
+            .flatten()
+            .and_then(had)
+            .is_some_and(|had| had.counter() > 0)
+    });
+    two.stop();
+    third.stop();
+    fs::remove_dir_all(three.home(2).join("data/version-2")).unwrap();
+    let two = three.start(2);
+    two.await_log("data directory has been emptied");
+    let _third = three.start(3);
+    three.await_status("3 of 3 voters are in sync");
+    assert_eq!(three.metric(2, "roo_damage_findings"), "0");
+    let said = two.stop();
+    assert!(!said.err.contains("ERROR"), "{said:?}");
+}
+
+#[test]
+fn repeated_damage_is_a_failing_disk_and_ends_the_repairs() {
+    let three = Three::new();
+    let home = three.home(1);
+    let damage = || {
+        Damage::FlippedBit(40)
+            .apply(&home.join("data/roo.identity"))
+            .unwrap()
+    };
+    three.start(1).stop();
+    for finding in 1..10 {
+        damage();
+        let server = three.start(1);
+        assert_eq!(three.metric(1, "roo_damage_findings"), finding.to_string());
+        assert_eq!(three.metric(1, "roo_disk_failing") == "1", finding >= 3);
+        if finding == 3 {
+            server.await_log("the disk is failing: this server has found damage 3 times");
+            let failing = "server 1 has a failing disk: it has found damage 3 times within a day";
+            assert_says(&three.roo(&["status"]), 1, &[failing]);
+            assert_says(&three.roo(&["doctor"]), 1, &[&format!("ERROR: {failing}")]);
+        }
+        server.stop();
+    }
+    damage();
+    let said = Said::of(&mut with_config("server", &home));
+    assert_eq!(said.code, Some(3), "{said:?}");
+    assert!(
+        said.err.contains("found damage 10 times within an hour"),
+        "{said:?}"
+    );
+}
+
+#[test]
+fn a_running_server_goes_on_without_the_missing_one_which_later_reports_the_loss() {
+    let three = Three::new();
+    let [one, two, third] = three.start_all();
+    write(three.address(3), "a");
+    third.stop();
+    let last = write(three.address(2), "b");
+    await_true("server 1 has written down the commit", || {
+        let state = StoredState::read(&OsDisk, &three.home(1).join("data/version-2"));
+        state.is_ok_and(|state| state.unwrap().commit_mark.0 >= last)
+    });
+    two.stop();
+    one.stop();
+    let home = three.home(2);
+    remove_logs(&home);
+    let [two, _third] = [2, 3].map(|id| three.start(id));
+
+    let missing = format!("at least up to {last:#x}");
+    let texts = [
+        "changes are missing",
+        "Left:    no changes",
+        &missing,
+        "Risk:",
+        "Nothing was changed",
+    ];
+    assert_says(&recover(&home, &[]), 3, &texts);
+    assert_says(
+        &recover(&three.home(3), ACCEPT),
+        0,
+        &["there is nothing to recover"],
+    );
+    assert!(!has_force_file(&home) && !has_force_file(&three.home(3)));
+    three.await_status("the ensemble waits for server 1");
+
+    assert_says(&recover(&home, ACCEPT), 0, &["restarts within seconds"]);
+    let said = three.await_status("Serving. No other server may fail.");
+    assert_says(&said, 6, &["server 2 went on with the data that was left"]);
+    assert!(!said.out.contains("has repaired it"), "{said:?}");
+    assert!(!has_force_file(&home));
+    assert_eq!(count(three.address(2)), WRITES);
+
+    // A file that isn't needed must not cover later damage.
+    fs::write(home.join("data").join(FORCE_FILE), "").unwrap();
+    two.await_log("because this server isn't recovering");
+    assert!(!has_force_file(&home));
+
+    let _one = three.start(1);
+    three.await_status("server 1 had acknowledged writes that the ensemble has lost");
+    three.await_status("3 of 3 voters are in sync");
+    assert_ne!(three.metric(1, "roo_lost_commits"), "0");
+}
+
+#[test]
+fn an_ensemble_that_has_lost_changes_waits_until_a_stopped_server_is_forced() {
+    let three = Three::new();
+    let [one, two, third] = three.start_all();
+    write(three.address(3), "a");
+    third.stop();
+    let last = write(three.address(2), "b");
+    two.stop();
+    one.stop();
+    remove_logs(&three.home(1));
+    remove_logs(&three.home(2));
+    let [_one, two, third] = [1, 2, 3].map(|id| three.start(id));
+    let waits =
+        format!("the ensemble waits for the changes up to {last:#x} that servers 1 and 2 had");
+    let said = three.await_status(&waits);
+    assert_says(
+        &said,
+        1,
+        &["3 of 3 voters answer, but changes are missing."],
+    );
+    third.await_log(&waits);
+
+    two.stop();
+    let home = three.home(2);
+    let before = contents(&home);
+    assert_says(
+        &recover(&home, &[]),
+        3,
+        &["changes are missing", &format!("up to {last:#x}")],
+    );
+    assert!(contents(&home) == before);
+    assert_says(&recover(&home, ACCEPT), 0, &["Start the server now"]);
+    let _two = three.start(2);
+    assert!(!has_force_file(&home));
+    three.await_status("3 of 3 voters are in sync");
+    assert_eq!(count(three.address(1)), WRITES);
+}
+
+#[test]
+fn a_standalone_server_refuses_damaged_data_until_the_loss_is_accepted() {
+    let dir = tempfile::tempdir().unwrap();
+    let home = dir.path();
+    configure(home, "preAllocSize=64\n");
+    let server = Server::of(home);
+    let last = write(server.address, "a");
+    server.stop();
+    assert_says(&recover(home, ACCEPT), 0, &["there is nothing to recover"]);
+    damage_log(home);
+    let before = contents(home);
+    let assert_refuses = || {
+        for words in [&[][..], &["--check"]] {
+            let said = Said::of(with_config("server", home).args(words));
+            said.refused(3, "restore a backup, or run `roo recover`");
+        }
+    };
+    assert_refuses();
+    let texts = [
+        "is damaged at byte",
+        "Left:    the changes up to 0x",
+        &format!("at least up to {last:#x}"),
+    ];
+    assert_says(&recover(home, &[]), 3, &texts);
+    assert!(contents(home) == before);
+
+    assert_says(&recover(home, ACCEPT), 0, &texts);
+    let server = Server::of(home);
+    let left = count(server.address);
+    assert!((1..WRITES).contains(&left), "{left}");
+    let said = Said::of(&mut command(&server.address.to_string(), home, &["status"]));
+    assert_says(
+        &said,
+        0,
+        &[
+            "after `roo recover`",
+            "its old files are in version-2.damaged-",
+        ],
+    );
+    write(server.address, "b");
+    server.stop();
+
+    // The loss was accepted for one start.
+    damage_log(home);
+    assert_refuses();
+}
+
+#[test]
+fn encrypting_old_files_names_a_way_out_if_they_are_damaged() {
+    let dir = tempfile::tempdir().unwrap();
+    let home = dir.path();
+    configure(home, "preAllocSize=64\n");
+    let server = Server::of(home);
+    write(server.address, "a");
+    server.stop();
+    damage_log(home);
+    recover(home, ACCEPT);
+    Server::of(home).stop();
+    fs::write(
+        home.join("key"),
+        Said::of(roo().args(["encryption", "key"])).out,
+    )
+    .unwrap();
+    let words = ["encryption", "rewrite", "data", "--key-file", "key"];
+    let said = Said::of(roo().args(words).current_dir(home));
+    said.refused(1, "the server doesn't need its directory: delete that");
+}

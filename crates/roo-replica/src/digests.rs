@@ -1,0 +1,432 @@
+//! Finds out which server has a wrong tree; see "Digests" in docs/internals/protocol.md.
+//!
+//! A record whose digest doesn't match only shows that this server or the leader is wrong. So the
+//! leader names a zxid, each server reports its digest at that zxid, and a quorum decides.
+
+use alloc::collections::{BTreeMap, BTreeSet, VecDeque};
+use alloc::vec::Vec;
+
+use roo_proto::ids::{ServerId, Time, Zxid};
+use roo_state::state::State;
+use roo_zab::Zab;
+use roo_zab::effect::Role;
+use roo_zab::message::LinkId;
+use roo_zab::status::LinkStatus;
+
+use crate::peer_message::{PeerMessage, ToLeader, ToLearner, Verdict};
+use crate::server::Server;
+
+/// Ticks between regular checks.
+pub(crate) const CHECK_INTERVAL_TICKS: u64 = 30;
+/// The number of checks that can be open. Each one includes all servers, so a later one makes up for
+/// one that is dropped.
+const MAX_CHECKS: usize = 8;
+
+/// What a server knows about its tree, and the checks in progress.
+#[derive(Debug, Default)]
+pub(crate) struct Digests {
+    /// `digest.enabled`, copied from the state's rules.
+    pub(crate) is_enabled: bool,
+    /// The last record's digest minus the tree's. A digest is a sum, so this only changes with the
+    /// nodes that differ.
+    difference: Option<u64>,
+    /// Set while the tree may be wrong: the zxid of the latest evidence.
+    suspect_at: Option<Zxid>,
+    /// Whether the current leader, or else the last one, compares digests.
+    is_compared: bool,
+    /// The link on which a leader has last asked; `None` if this server has asked itself.
+    requester: Option<LinkId>,
+    /// The zxids at which the digest is still to be reported.
+    requests: VecDeque<Zxid>,
+    last_request: Zxid,
+    /// Whether this learner has reported a mismatch since the last request.
+    has_reported: bool,
+    /// Whether [`Server::compare_digests`] has something new to consider.
+    has_changed: bool,
+    tally: Tally,
+}
+
+impl Digests {
+    /// Whether there is a mismatch that no quorum has resolved.
+    pub(crate) const fn has_mismatch(&self) -> bool {
+        self.suspect_at.is_some() || self.tally.is_disputed
+    }
+
+    /// Whether this server must refuse new clients. Without a leader that compares, nobody could
+    /// confirm its tree, and the digests of Apache's leaders are wrong at times.
+    pub(crate) const fn refuses_clients(&self) -> bool {
+        self.suspect_at.is_some() && self.is_compared
+    }
+
+    /// Whether [`Server::compare_digests`] may have something to do.
+    pub(crate) fn has_work(&self) -> bool {
+        self.has_changed || !self.requests.is_empty()
+    }
+
+    /// Notes evidence that the tree was wrong at `zxid`.
+    pub(crate) fn suspect(&mut self, zxid: Zxid) {
+        self.suspect_at = self.suspect_at.max(Some(zxid));
+        self.has_changed = true;
+        // The next record that matches must be noticed.
+        self.difference.take_if(|difference| *difference == 0);
+    }
+
+    fn confirm(&mut self, zxid: Zxid) {
+        self.suspect_at.take_if(|at| *at <= zxid);
+    }
+
+    /// Compares the tree with a record. A match proves nothing if this leader has made the record.
+    pub(crate) fn on_record(&mut self, zxid: Zxid, difference: u64, is_own: bool) {
+        if self.difference.replace(difference) == Some(difference) {
+            return;
+        }
+        if difference != 0 {
+            self.suspect(zxid);
+        } else if !is_own {
+            self.confirm(zxid);
+        }
+    }
+
+    /// The leader's snapshot has replaced the tree.
+    pub(crate) const fn on_installed(&mut self) {
+        (self.suspect_at, self.difference) = (None, None);
+    }
+
+    /// The replica takes a new role.
+    pub(crate) fn on_role(&mut self, role: Role) {
+        self.difference = None;
+        self.is_compared = match role {
+            Role::Looking => self.is_compared,
+            Role::Leading { .. } => self.is_enabled,
+            // Such a leader asks before UPTODATE.
+            Role::Learning { link, .. } => self.requester == Some(link),
+        };
+    }
+
+    fn request(&mut self, requester: Option<LinkId>, zxid: Zxid) {
+        if core::mem::replace(&mut self.requester, requester) != requester {
+            self.requests.clear();
+        }
+        if self.requests.back() != Some(&zxid) && self.requests.len() < MAX_CHECKS {
+            self.requests.push_back(zxid);
+        }
+        self.last_request = zxid;
+        self.has_reported = false;
+    }
+
+    /// Notes a learner's answer.
+    pub(crate) fn on_answer(
+        &mut self,
+        link: LinkId,
+        peer: ServerId,
+        zxid: Zxid,
+        digest: Option<u64>,
+    ) {
+        if let Some(check) = self.tally.find(zxid) {
+            let answer = Answer {
+                link,
+                digest,
+                verdict: None,
+            };
+            check.answers.insert(peer, answer);
+            self.has_changed = true;
+        }
+    }
+
+    /// Notes that a server has seen a mismatch.
+    pub(crate) const fn on_mismatch(&mut self) {
+        self.tally.is_wanted = true;
+        self.has_changed = true;
+    }
+
+    /// Makes a leader look at the time, and at the learners that are still connected.
+    pub(crate) fn on_deadline(&mut self, now: Time) {
+        self.has_changed |= self.tally.is_disputed || self.tally.is_due(now);
+    }
+}
+
+impl Server {
+    /// Zab has a new role, which the replica hasn't taken yet.
+    pub(crate) fn on_zab_role(&mut self, role: Role) {
+        let tally = &mut self.digests.tally;
+        match role {
+            Role::Leading { .. } => self.begin_check(),
+            Role::Learning { .. } => tally.copies.clear(),
+            Role::Looking => {
+                *tally = Tally {
+                    copies: core::mem::take(&mut tally.copies),
+                    ..Tally::default()
+                };
+            }
+        }
+    }
+
+    /// Notes that a learner gets a snapshot of `state`.
+    pub(crate) fn on_snapshot_sent(&mut self, link: LinkId, state: &State) {
+        if let Some(zab) = self.zab.as_deref().filter(|_| !state.is_untouched()) {
+            let links = zab.status().links.into_iter();
+            let peer = links.filter(|it| it.link == link).map(|it| it.peer);
+            self.digests.tally.copies.extend(peer);
+        }
+    }
+
+    /// If this server leads, asks all servers for their digests at its last proposed zxid. None of
+    /// them can have applied more when the request arrives.
+    pub(crate) fn begin_check(&mut self) {
+        let Some(zab) = self.zab.as_deref().filter(|_| self.digests.is_enabled) else {
+            return;
+        };
+        let Role::Leading { epoch } = zab.role() else {
+            return;
+        };
+        let status = zab.status();
+        // Until the first record of an epoch, every state has the zxid with counter 0.
+        let zxid = status.last_proposed.max(Zxid::new(epoch, 0));
+        let interval_ms = self.config.tick_ms.saturating_mul(CHECK_INTERVAL_TICKS);
+        let tally = &mut self.digests.tally;
+        tally.regular_at = Some(Time(self.now.0.saturating_add(interval_ms)));
+        tally.open(zxid);
+        self.digests.request(None, zxid);
+        for learner in status.links {
+            if learner.synced && learner.knows_recovery {
+                let request = ToLearner::DigestRequest { zxid };
+                self.send(learner.link, PeerMessage::ToLearner(request));
+            }
+        }
+    }
+
+    /// Handles the leader's request. The first one comes before this server has its role.
+    pub(crate) fn on_digest_request(&mut self, link: LinkId, zxid: Zxid) {
+        if self.zab.as_deref().and_then(Zab::dialled_link) == Some(link) {
+            self.digests.request(Some(link), zxid);
+        }
+    }
+
+    pub(crate) fn on_verdict(&mut self, link: LinkId, zxid: Zxid, verdict: Verdict) {
+        if self.digests.is_enabled && self.zab.as_deref().and_then(Zab::leader_link) == Some(link) {
+            self.accept_verdict(zxid, verdict);
+        }
+    }
+
+    fn accept_verdict(&mut self, zxid: Zxid, verdict: Verdict) {
+        match verdict {
+            Verdict::Confirmed => self.digests.confirm(zxid),
+            Verdict::Disputed => self.digests.suspect(zxid),
+            Verdict::Diverged => {
+                // Clients can connect until the replica has left its role, too.
+                self.digests.suspect(zxid);
+                self.zab_event(roo_zab::Event::Diverged);
+            }
+        }
+    }
+
+    /// Reports the digest if it was requested for the state's zxid. Call this whenever that changes.
+    #[inline]
+    pub(crate) fn report_digest(&mut self, state: &State) {
+        let last = state.last_zxid();
+        while let Some(zxid) = self.digests.requests.pop_front_if(|zxid| *zxid <= last) {
+            if zxid < last {
+                continue;
+            }
+            let digest = state.rules.digest.then(|| state.digest());
+            if let Some(link) = self.digests.requester {
+                let answer = ToLeader::Digest { zxid, digest };
+                self.send(link, PeerMessage::ToLeader(answer));
+            } else if let Some(check) = self.digests.tally.find(zxid) {
+                check.own = digest;
+                self.digests.has_changed = true;
+            }
+        }
+    }
+
+    /// Acts on new requests, mismatches and answers. Zab may have effects afterwards.
+    pub(crate) fn compare_digests(&mut self, state: &State) {
+        self.report_digest(state);
+        if !self.digests.has_changed {
+            return;
+        }
+        let digests = &mut self.digests;
+        let is_unchecked = digests.suspect_at > Some(digests.last_request);
+        match self.zab.as_deref().map(Zab::role) {
+            Some(Role::Leading { .. }) => {
+                let tally = &mut digests.tally;
+                tally.is_wanted |= is_unchecked;
+                if tally.is_due(self.now) {
+                    if core::mem::take(&mut tally.is_wanted) {
+                        tally.not_before = Time(self.now.0.saturating_add(self.config.tick_ms));
+                    }
+                    self.begin_check();
+                    self.report_digest(state);
+                }
+                self.send_verdicts();
+            }
+            Some(Role::Learning { link, .. }) => {
+                if is_unchecked && digests.requester == Some(link) && !digests.has_reported {
+                    digests.has_reported = true;
+                    self.send(link, PeerMessage::ToLeader(ToLeader::DigestMismatch));
+                }
+            }
+            Some(Role::Looking) | None => {}
+        }
+        self.digests.has_changed = false;
+    }
+
+    fn send_verdicts(&mut self) {
+        let Some(zab) = self.zab.as_deref() else {
+            return;
+        };
+        let Verdicts { learners, own } = self.digests.tally.judge(zab);
+        for (link, zxid, verdict) in learners {
+            let message = ToLearner::DigestVerdict { zxid, verdict };
+            self.send(link, PeerMessage::ToLearner(message));
+        }
+        // Last, because this may close the links.
+        if let Some((zxid, verdict)) = own {
+            self.accept_verdict(zxid, verdict);
+        }
+    }
+}
+
+/// A leader's checks.
+#[derive(Debug, Default)]
+struct Tally {
+    /// Oldest first.
+    checks: VecDeque<Check>,
+    /// The learners that have a snapshot from this server, and that no quorum has confirmed since.
+    /// They would repeat its mistake, so their digests don't count.
+    copies: BTreeSet<ServerId>,
+    /// Whether a connected learner has another digest than this leader.
+    is_disputed: bool,
+    /// When the next regular check begins.
+    regular_at: Option<Time>,
+    /// Whether a mismatch calls for a check.
+    is_wanted: bool,
+    /// Mismatches cause at most one check per tick.
+    not_before: Time,
+}
+
+/// The digests at one zxid.
+#[derive(Debug)]
+struct Check {
+    zxid: Zxid,
+    /// The leader's, once it has applied that zxid.
+    own: Option<u64>,
+    answers: BTreeMap<ServerId, Answer>,
+    /// That of a quorum.
+    agreed: Option<u64>,
+}
+
+#[derive(Debug)]
+struct Answer {
+    link: LinkId,
+    /// `None` if the learner computes no digests.
+    digest: Option<u64>,
+    /// The last verdict that was sent for this answer.
+    verdict: Option<Verdict>,
+}
+
+/// The new verdicts, with the zxids of their checks.
+#[derive(Default)]
+struct Verdicts {
+    learners: Vec<(LinkId, Zxid, Verdict)>,
+    own: Option<(Zxid, Verdict)>,
+}
+
+impl Tally {
+    fn is_due(&self, now: Time) -> bool {
+        (self.is_wanted && self.not_before <= now) || self.regular_at.is_some_and(|at| at <= now)
+    }
+
+    fn find(&mut self, zxid: Zxid) -> Option<&mut Check> {
+        self.checks.iter_mut().find(|check| check.zxid == zxid)
+    }
+
+    fn open(&mut self, zxid: Zxid) {
+        if self.find(zxid).is_some() {
+            return;
+        }
+        if self.checks.len() == MAX_CHECKS {
+            self.checks.pop_front();
+        }
+        self.checks.push_back(Check {
+            zxid,
+            own: None,
+            answers: BTreeMap::new(),
+            agreed: None,
+        });
+    }
+
+    /// Judges all answers so far. Nothing waits for the missing ones.
+    fn judge(&mut self, zab: &Zab) -> Verdicts {
+        let status = zab.status();
+        let mut verdicts = Verdicts::default();
+        let Some(me) = status.leader else {
+            return verdicts;
+        };
+        let may_repair = status.links.iter().all(|link| link.knows_recovery);
+        let mut differs = BTreeMap::new();
+        for check in &mut self.checks {
+            let Some(own) = check.own else {
+                continue;
+            };
+            check.agreed = check.agreed.or_else(|| check.elect(me, &self.copies, zab));
+            let (zxid, agreed) = (check.zxid, check.agreed);
+            let verdict_on = |digest| match agreed {
+                _ if digest == agreed.unwrap_or(own) => Verdict::Confirmed,
+                Some(_) if may_repair => Verdict::Diverged,
+                Some(_) | None => Verdict::Disputed,
+            };
+            for (peer, answer) in &mut check.answers {
+                let Some(digest) = answer.digest.filter(|_| zab.learner(answer.link).is_some())
+                else {
+                    continue;
+                };
+                differs.insert(*peer, digest != own);
+                if agreed == Some(digest) {
+                    self.copies.remove(peer);
+                }
+                let verdict = verdict_on(digest);
+                if answer.verdict.replace(verdict) != Some(verdict) {
+                    verdicts.learners.push((answer.link, zxid, verdict));
+                }
+            }
+            if verdict_on(own) == Verdict::Diverged {
+                verdicts.own = Some((zxid, Verdict::Diverged));
+                break;
+            }
+            if check.is_uncontested(me, &status.links, zab) {
+                verdicts.own = Some((zxid, Verdict::Confirmed));
+            }
+        }
+        self.is_disputed = differs.into_values().any(|differs| differs);
+        verdicts
+    }
+}
+
+impl Check {
+    /// The digest of a quorum without `copies`, or of all voters.
+    fn elect(&self, me: ServerId, copies: &BTreeSet<ServerId>, zab: &Zab) -> Option<u64> {
+        let digest_of = |id| match self.answers.get(&id) {
+            _ if id == me => self.own,
+            answer => answer?.digest,
+        };
+        let voters = || {
+            zab.ensemble()
+                .voters()
+                .chain(zab.last_seen_ensemble().voters())
+        };
+        voters().filter_map(digest_of).find(|digest| {
+            let has_it = |id| digest_of(id) == Some(*digest);
+            zab.is_quorum(|id| has_it(id) && !copies.contains(&id)) || voters().all(has_it)
+        })
+    }
+
+    /// Whether a quorum has the leader's digest, or none to compare it with.
+    fn is_uncontested(&self, me: ServerId, links: &[LinkStatus], zab: &Zab) -> bool {
+        let agrees = |answer: &Answer| answer.digest.is_none() || answer.digest == self.own;
+        zab.is_quorum(|id| {
+            let abstains = |it: &LinkStatus| it.peer == id && it.synced && !it.knows_recovery;
+            id == me || self.answers.get(&id).is_some_and(agrees) || links.iter().any(abstains)
+        })
+    }
+}

@@ -1,0 +1,172 @@
+//! Opens the data directory, and loads what a server starts from.
+
+use std::sync::Arc;
+
+use roo_peer::secret::Trust;
+use roo_proto::acl::Id;
+use roo_proto::ids::{WallTime, Zxid};
+use roo_state::state::Rules;
+use roo_store::data_dir::{DataDir, read_my_id};
+use roo_store::disk::Disk;
+use roo_store::error::StoreError;
+use roo_store::identity::{self, Evidence, Identity};
+use roo_store::log::writer::LogOptions;
+use roo_store::recovery::{self, Opened};
+use roo_store::store::Store;
+use roo_store::trial_disk::TrialDisk;
+
+use super::{StartError, random};
+use crate::admin::java_text::stamp;
+use crate::clock::Clock;
+use crate::config::ServerConfig;
+use crate::config::auth::SASL;
+use crate::config::ensemble::EnsembleConfig;
+use crate::loading::{self, LoadSettings, Loaded};
+use crate::{encryption_keys, history_identity, limits, member, peer_secret};
+
+pub(super) fn open_dir(config: &ServerConfig, disk: &dyn Disk) -> Result<DataDir, StoreError> {
+    let (data_dir, logs) = (&config.data_dir, &config.data_log_dir);
+    let member = config.ensemble.as_ref();
+    // An observer can't become the leader. A standalone server may start from a restored snapshot.
+    if member.is_some_and(|member| member.ensemble.is_voter(member.me)) {
+        identity::require_apaches_logs(disk, data_dir, logs)?;
+    }
+    DataDir::open(disk, data_dir, logs, config.datadir_autocreate)
+}
+
+/// What a server finds in its directories.
+pub(super) struct Found {
+    pub(super) trust: Option<Trust>,
+    pub(super) identity: Identity,
+    pub(super) store: Store,
+    pub(super) loaded: Loaded,
+}
+
+impl Found {
+    /// Reads the files, and remembers the ensemble that they name. Unless `repairs` is set, a member
+    /// refuses damaged files like a standalone server.
+    pub(super) fn read(
+        config: &mut ServerConfig,
+        disk: &Arc<dyn Disk>,
+        dir: &DataDir,
+        clock: Clock,
+        repairs: bool,
+    ) -> Result<Self, StartError> {
+        read_my_id(disk.as_ref(), &config.data_dir)?;
+        member::recall(config, disk.as_ref())?;
+        let trust = peer_secret::load(disk, config)?;
+        let member = config.ensemble.as_ref().filter(|_| repairs);
+        let evidence = identity::evidence(disk.as_ref(), dir, member.is_some())?;
+        let identity = history_identity::check(disk.as_ref(), dir, clock, config)?;
+        let settings = store_settings(config, member, evidence, clock.wall());
+        let (store, mut loaded) = loading::load(disk, dir, &load_settings(config), &settings)?;
+        if let Some(member) = &config.ensemble {
+            loading::show_ensemble(&mut loaded.state, &member.ensemble);
+        }
+        let is_marked = || dir.has_initialize(disk.as_ref());
+        if is_fresh(&loaded.opened) && !config.db_autocreate && !is_marked()? {
+            return Err(unexpectedly_empty(dir, config).into());
+        }
+        Ok(Self {
+            trust,
+            identity,
+            store,
+            loaded,
+        })
+    }
+}
+
+/// The data that a server would start with.
+#[derive(Clone, Copy, Debug)]
+pub struct CheckedData {
+    pub nodes: usize,
+    pub sessions: usize,
+    /// The last change.
+    pub last: Zxid,
+}
+
+/// Reads the files as a start does. Changes nothing, so it can be used while the server runs.
+///
+/// # Errors
+/// When a file is inaccessible or damaged, or something is missing.
+pub fn check_data(mut config: ServerConfig) -> Result<CheckedData, StartError> {
+    let disk: Arc<dyn Disk> = Arc::new(TrialDisk::new(encryption_keys::disk(&config)?));
+    let dir = open_dir(&config, disk.as_ref())?;
+    dir.check_writable()?;
+    let Found { loaded, .. } = Found::read(&mut config, &disk, &dir, Clock::new(), false)?;
+    Ok(CheckedData {
+        nodes: loaded.state.tree.node_count(),
+        sessions: loaded.state.sessions().len(),
+        last: loaded.state.last_zxid(),
+    })
+}
+
+fn store_settings(
+    config: &ServerConfig,
+    member: Option<&EnsembleConfig>,
+    evidence: Evidence,
+    now: WallTime,
+) -> recovery::Settings {
+    // Without a leader, such a server shows everything that it has.
+    let applies_all = member.is_none_or(|member| member.read_only_mode);
+    recovery::Settings {
+        member: member.map(|member| member.me),
+        log: LogOptions {
+            preallocate: config.pre_alloc_size,
+            size_limit: config.txn_log_size_limit,
+            force_sync: config.force_sync,
+            direct: config.direct_io,
+        },
+        max_payload: config.max_record_bytes(),
+        max_unapplied_bytes: if applies_all {
+            0
+        } else {
+            limits::UNAPPLIED_BYTES
+        },
+        trust_empty: config.snapshot_trust_empty,
+        evidence,
+        now,
+        date: stamp(now),
+    }
+}
+
+const fn is_fresh(opened: &Opened) -> bool {
+    opened.snapshot.is_none() && opened.replayed.records == 0 && opened.doubts.is_empty()
+}
+
+// Compat: C-19 Apache's server would start at zxid -1.
+fn unexpectedly_empty(dir: &DataDir, config: &ServerConfig) -> StoreError {
+    StoreError::Layout {
+        path: dir.snapshots.clone(),
+        what: "it has no database, and db.autocreate=false forbids creating one".into(),
+        // With `initialize`, an empty server votes, and could elect one that lacks writes.
+        advice: if config.ensemble.is_some() {
+            "is the disk mounted? If the data is lost, start once with db.autocreate=true, and the \
+             server copies everything from the others. Only if this ensemble has never held data, \
+             create a file named initialize in dataDir instead"
+        } else {
+            "restore the missing database; to create a new one, create a file named initialize in \
+             dataDir"
+        }
+        .into(),
+    }
+}
+
+pub(crate) fn load_settings(config: &ServerConfig) -> LoadSettings {
+    LoadSettings {
+        rules: Rules {
+            extended_types: config.extended_types_enabled,
+            emulate_353_ttl: config.emulate_353_ttl_nodes,
+            enforce_quota: config.enforce_quota,
+            digest: config.digest_enabled,
+            skip_acl: config.skip_acl,
+            any_sasl_user: config
+                .auth
+                .any_sasl_user
+                .as_ref()
+                .map(|id| Id::new(SASL, id)),
+        },
+        hash_seed: random(),
+        max_record: config.max_record_bytes(),
+    }
+}

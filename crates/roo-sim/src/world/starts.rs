@@ -1,0 +1,236 @@
+//! How the servers of a world start and crash, and what they must find on their disks.
+
+use std::io;
+
+use roo_proto::recovery::Cause;
+use roo_store::log::reader::LogWarning;
+use roo_zab::Zab;
+use roo_zab::message::PeerState;
+
+use crate::fact::{Entry, Fact};
+use crate::faults::Fault;
+use crate::invariants::fork;
+use crate::storage::Found;
+
+use super::{SimEvent, World};
+
+impl World {
+    /// Starts a process from what its disk holds.
+    pub fn start(&mut self, server: usize) {
+        let back_at = self.servers[server].back_at;
+        if self.servers[server].is_up() || back_at == u64::MAX {
+            return;
+        }
+        if back_at > self.now {
+            let us = back_at - self.now;
+            return self.after(us, SimEvent::Fault(Fault::Start { server }));
+        }
+        self.list_in_force(server);
+        let Some(found) = self.open_files(server) else {
+            return;
+        };
+        self.count_branches(&found);
+        for (_, doubt) in &found.opened.doubts {
+            self.say(|_| format!("server {} finds: {doubt}", server + 1));
+        }
+        let health = &mut self.servers[server].health;
+        health.is_damaged |= health.was_damaged && found.opened.kept.is_some();
+        let history = found.history();
+        self.check_found(server, &found, &history);
+        let id = self.servers[server].id;
+        let epoch = found.opened.epochs.accepted;
+        self.observe(&Fact::Promised { server: id, epoch });
+        if self.may_vote(server) {
+            self.observe(&Fact::DurableIs {
+                server: id,
+                history,
+            });
+        }
+        let ensemble = self.servers[server].ensemble_in(&found);
+        let state = self.rebuild(&found.loaded, &ensemble);
+        let has_replayed = found.opened.replayed.records > 0;
+        let mut acts = Vec::new();
+        let process = &mut self.servers[server];
+        let now = process.clock.time(self.now);
+        process.health.on_start();
+        process.boot(found, &self.options, now, state, &mut acts);
+        self.execute_all(server, acts);
+        if has_replayed && self.rng.chance(300) {
+            self.snapshot(server);
+        }
+        for peer in 0..self.servers.len() {
+            if peer != server && self.servers[peer].is_up() {
+                self.way(server, peer, true);
+                self.way(peer, server, true);
+            }
+        }
+    }
+
+    /// Opens a server's files. Only a disk that fails to write may prevent that.
+    fn open_files(&mut self, server: usize) -> Option<Found> {
+        self.may_interrupt(server);
+        let storage = &mut self.servers[server].storage;
+        match storage.start() {
+            // A server whose disk is full doesn't join its ensemble.
+            _ if storage.disk.has_failed() => {
+                storage.stop();
+                self.counts.refused_starts += 1;
+                self.end_on_disk(server);
+                self.restart_later(server);
+            }
+            Ok(found) => return Some(found),
+            Err(error) => {
+                let id = self.servers[server].id.0;
+                self.break_rule("store", format!("server {id} does not start: {error}"));
+            }
+        }
+        None
+    }
+
+    /// Sometimes makes a disk fail in the middle of the work that it's about to do.
+    pub(super) fn may_interrupt(&mut self, server: usize) {
+        if self.is_stormy && self.rng.chance(self.options.disk_failures / 4) {
+            let disk = &self.servers[server].storage.disk;
+            disk.fail_from(disk.steps() + self.rng.below(25), io::ErrorKind::Other);
+        }
+    }
+
+    fn count_branches(&mut self, found: &Found) {
+        let opened = &found.opened;
+        for warning in &opened.replayed.warnings {
+            self.counts.reach(match warning {
+                LogWarning::Torn(_) => "torn write",
+                LogWarning::EmptyLastFile(_) => "torn header",
+            });
+        }
+        if !opened.unapplied.is_empty() {
+            self.counts.reach("unapplied records");
+        }
+        if !opened.repaired.is_empty() {
+            self.counts.reach("repaired locally");
+        }
+    }
+
+    /// Checks that a server that trusts its files has everything that was synced, and nothing that
+    /// was never appended.
+    fn check_found(&mut self, server: usize, found: &Found, history: &[Entry]) {
+        let process = &self.servers[server];
+        let (id, durable, log) = (process.id, &process.durable, &process.log);
+        // A truncation or an installation may have been under way.
+        let kept = fork(durable, log).unwrap_or(durable.len().min(log.len()));
+        let old_log = process.old_log.as_ref().unwrap_or(log);
+        let is_appended = log.starts_with(history) || old_log.starts_with(history);
+        let is_whole = is_appended && history.len() >= kept;
+        let (epoch, version) = (
+            found.opened.epochs.accepted,
+            process.ensemble_in(found).version,
+        );
+        if is_whole && epoch >= process.promised && version >= process.safe_version {
+            return;
+        }
+        let health = &process.health;
+        let is_excused = if health.is_damaged {
+            found.opened.recovering.is_some() || health.is_rolled_back
+        } else {
+            let cause = found.opened.recovering.map(|it| it.cause);
+            is_appended && matches!(cause, Some(Cause::OldSnapshot | Cause::Divergence))
+        };
+        if is_excused {
+            self.observe(&Fact::DiskLost { server: id });
+        } else if !is_whole && health.may_look_torn() {
+            self.counts.reach("undetectable damage");
+            self.is_beyond_model = true;
+        } else {
+            let what = format!(
+                "server {} trusts {} entries up to {:?}, epoch {epoch} and ensemble {version:x}, \
+                 but it had synced {} up to {:?}, epoch {} and ensemble {:x}",
+                id.0,
+                history.len(),
+                history.last(),
+                durable.len(),
+                durable.last(),
+                process.promised,
+                process.safe_version
+            );
+            self.break_rule("store", what);
+        }
+    }
+
+    /// Checks that crashes and power failures alone never make a server doubt its files.
+    pub(super) fn check_recovering(&mut self, server: usize) {
+        let process = &mut self.servers[server];
+        let cause = process.zab().and_then(Zab::recovering).map(|it| it.cause);
+        let leads = |zab: &Zab| zab.state() == PeerState::Leading;
+        if process.health.recovering == cause {
+            return;
+        }
+        process.health.recovering = cause;
+        let Some(cause) = cause else {
+            if process.health.is_damaged && process.zab().is_some_and(leads) {
+                self.counts.reach("damaged leader");
+            }
+            return;
+        };
+        self.counts.reach(cause.name());
+        let is_expected = match cause {
+            Cause::Empty => !process.health.has_served,
+            Cause::Divergence => process.health.had_wrong_tree,
+            cause => cause == Cause::OldSnapshot,
+        };
+        if !is_expected && !process.health.is_damaged {
+            let (id, cause) = (process.id.0, cause.name());
+            let what = format!("server {id} is recovering ({cause}), but its files are intact");
+            self.break_rule("needless recovery", what);
+        }
+    }
+
+    /// Kills a process, or cuts the power of its machine.
+    pub fn crash(&mut self, server: usize) {
+        if !self.servers[server].is_up() {
+            return;
+        }
+        self.counts.crashes += 1;
+        self.say(|w| format!("server {} crashes", w.servers[server].id.0));
+        let id = self.servers[server].id;
+        self.servers[server].stop();
+        self.end_on_disk(server);
+        self.observe(&Fact::Stopped { server: id });
+        self.note_end(server);
+        for (link, side, _) in self.network.links_of(server) {
+            self.break_link(link, side);
+        }
+        self.lose_clients(server);
+        for peer in 0..self.servers.len() {
+            if peer != server {
+                self.network.channel(server, peer).pending = None;
+                if self.servers[peer].is_up() {
+                    self.way(peer, server, false);
+                }
+            }
+        }
+        if self.is_stormy {
+            self.restart_later(server);
+        }
+    }
+
+    /// Decides whether the page cache of a stopped server survives.
+    pub(crate) fn end_on_disk(&mut self, server: usize) {
+        let process = &mut self.servers[server];
+        let disk = &process.storage.disk;
+        if self.rng.chance(self.options.kills) {
+            disk.fail_from(u64::MAX, io::ErrorKind::Other);
+        } else {
+            disk.crash(&mut |n| self.rng.index(n));
+            process.health.has_lost_power = true;
+        }
+    }
+
+    pub(super) fn restart_later(&mut self, server: usize) {
+        let longest_ms = match self.is_stormy {
+            true => self.options.down_max_ms,
+            false => self.options.tick_ms,
+        };
+        let us = self.rng.below(longest_ms * 1000);
+        self.after(us, SimEvent::Fault(Fault::Start { server }));
+    }
+}

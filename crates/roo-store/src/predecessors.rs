@@ -1,0 +1,83 @@
+//! The zxid before the first record of each epoch.
+//!
+//! Within an epoch, the counters show whether a record is missing. But the first record of an epoch
+//! could follow any other, so a log that has lost the end of an epoch looks complete without this
+//! table. Kafka keeps a similar one (KIP-101).
+
+use std::collections::BTreeMap;
+
+use roo_proto::ids::Zxid;
+
+use crate::rebreak::{self, Bug};
+
+/// How many epochs are remembered. Older parts of the log aren't sent to other servers.
+const MAX_EPOCHS: usize = 256;
+
+/// See the module's documentation.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Predecessors(BTreeMap<u32, Zxid>);
+
+/// Whether records are missing between two neighbours in a log.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Continuity {
+    Complete,
+    /// The history goes on to this zxid before the next epoch begins.
+    Gap(Zxid),
+    /// The table doesn't have this epoch: another program has written that part of the log.
+    Unknown,
+}
+
+impl Predecessors {
+    /// Checks two neighbours whose counters fit, as [`crate::log::reader::LogReader`] ensures.
+    #[must_use]
+    pub fn check(&self, before: Zxid, next: Zxid) -> Continuity {
+        let is_same_epoch = before.epoch() == next.epoch() && before.counter() > 0;
+        if is_same_epoch || rebreak::has(Bug::UnchainedEpochs) {
+            return Continuity::Complete;
+        }
+        match self.0.get(&next.epoch()) {
+            // `before` is later if it's the first zxid of an epoch, which only a snapshot can have.
+            Some(predecessor) if before < *predecessor => Continuity::Gap(*predecessor),
+            Some(_) => Continuity::Complete,
+            None => Continuity::Unknown,
+        }
+    }
+
+    /// Whether a later epoch has begun without this record. It was truncated, and has come back
+    /// with an old copy of its file.
+    pub(crate) fn excludes(&self, zxid: Zxid) -> bool {
+        let mut later = self.0.range(zxid.epoch().saturating_add(1)..);
+        // No record has the first zxid of an epoch. It stands for the history before that epoch.
+        zxid.counter() > 0
+            && later.any(|(_, predecessor)| *predecessor < zxid)
+            && !rebreak::has(Bug::RevivedChanges)
+    }
+
+    /// Whether the predecessor of an epoch is known.
+    pub(crate) fn has(&self, epoch: u32) -> bool {
+        self.0.contains_key(&epoch)
+    }
+
+    /// Notes where an epoch begins. Returns whether that is new.
+    pub(crate) fn insert(&mut self, epoch: u32, predecessor: Zxid) -> bool {
+        let is_new = self.0.insert(epoch, predecessor) != Some(predecessor);
+        if self.0.len() > MAX_EPOCHS {
+            self.0.pop_first();
+        }
+        is_new
+    }
+
+    /// Forgets the epochs that begin after `last`. Returns whether there were any.
+    pub(crate) fn forget_after(&mut self, last: Zxid) -> bool {
+        let is_later = |(epoch, _): (&u32, _)| *epoch > last.epoch();
+        let has_later = self.0.last_key_value().is_some_and(is_later);
+        if has_later {
+            self.0.retain(|epoch, _| *epoch <= last.epoch());
+        }
+        has_later
+    }
+
+    pub(crate) fn iter(&self) -> impl Iterator<Item = (u32, Zxid)> {
+        self.0.iter().map(|(epoch, zxid)| (*epoch, *zxid))
+    }
+}

@@ -1,0 +1,489 @@
+use std::path::Path;
+
+use roo_proto::ids::WallTime;
+
+use super::*;
+use crate::data_dir::FORCE_FILE;
+use crate::disk::SECTOR;
+use crate::encryption::tests::disks;
+use crate::health::MAX_FINDINGS;
+use crate::sim_disk::{Crash, SimDisk};
+use crate::testing::faults::{Fault, content, crash_at_every_step, edit, overwrite, used_len};
+use crate::testing::server::{
+    Applied, MEMBER, NOW, ROOT, STANDALONE, Server, path, settings, whole_history, zxids,
+};
+use crate::testing::{log_writer, record};
+use crate::{identity, small_file};
+
+const LAST: Zxid = Zxid::new(2, 10);
+/// The length of a plain record.
+const RECORD: usize = 345;
+
+fn disk_of(member: Option<ServerId>) -> SimDisk {
+    let disk = SimDisk::new();
+    Server::with_history(&disk, member);
+    disk
+}
+
+fn shared(disk: &SimDisk) -> Arc<dyn Disk> {
+    Arc::new(disk.clone())
+}
+
+fn remove(disk: &SimDisk, name: &str) {
+    small_file::remove(disk, &path(name)).unwrap();
+}
+
+fn force(disk: &SimDisk) {
+    small_file::replace(disk, &Path::new(ROOT).join(FORCE_FILE), b"").unwrap();
+}
+
+/// Gives a recovering member the records that it lacks, and checks that it's intact afterwards.
+fn assert_recovers(disk: &SimDisk, mut server: Server) {
+    let epoch = server.opened.epochs.accepted + 1;
+    let accepted = server.store.persist_epoch(EpochFile::Accepted, epoch);
+    accepted.unwrap();
+    server
+        .write(&whole_history()[server.history.len()..])
+        .unwrap();
+    server.adopt(epoch).unwrap();
+    let server = Server::on(&disk.after_crash(Crash::Lost), MEMBER);
+    assert_eq!((server.cause(), server.history), (None, whole_history()));
+}
+
+/// Damage that leaves the history up to `left`: a member recovers, a standalone server refuses.
+fn assert_loses(left: Zxid, damage: impl Fn(&SimDisk)) {
+    let disk = disk_of(MEMBER);
+    damage(&disk);
+    let server = Server::on(&disk, MEMBER);
+    assert_eq!(server.store.last(), left);
+    assert!(whole_history().starts_with(&server.history));
+    let (cause, had) = (Cause::Damage, Position::of(LAST));
+    assert_eq!(server.opened.recovering, Some(Recovering { cause, had }));
+    assert_eq!(server.opened.epochs.current, left.epoch());
+    assert_eq!(server.store.health().findings.len(), 1);
+    // A restart in the meantime finds nothing new, and forgets nothing.
+    let again = Server::on(&disk.after_crash(Crash::Lost), MEMBER);
+    assert_eq!(again.store.health(), server.store.health());
+    assert_eq!(
+        (&again.history, again.opened.epochs),
+        (&server.history, server.opened.epochs)
+    );
+    assert_recovers(&disk, server);
+
+    let disk = disk_of(STANDALONE);
+    damage(&disk);
+    let before = disk.files();
+    let error = Server::start(&shared(&disk), STANDALONE).err().unwrap();
+    assert!(error.to_string().contains("`roo recover`"), "{error}");
+    assert_eq!(disk.files(), before);
+    force(&disk);
+    assert_eq!(Server::on(&disk, STANDALONE).store.last(), left);
+    assert_eq!(Server::on(&disk, STANDALONE).opened.doubts, []);
+}
+
+#[test]
+fn a_missing_log_is_noticed_wherever_it_was() {
+    // The first one ends an epoch, so the counters show no gap.
+    assert_loses(Zxid::new(1, 8), |disk| remove(disk, "log.100000006"));
+    assert_loses(Zxid::new(1, 10), |disk| remove(disk, "log.200000001"));
+    assert_loses(Zxid::new(2, 5), |disk| remove(disk, "log.200000006"));
+}
+
+#[test]
+fn zeros_at_the_end_of_a_log_are_noticed() {
+    for (name, left) in [
+        ("log.100000006", Zxid::new(1, 9)),
+        ("log.200000006", Zxid::new(2, 9)),
+    ] {
+        for zeros in [1, 100, RECORD] {
+            assert_loses(left, |disk| {
+                edit(disk, name, |bytes| {
+                    let end = used_len(bytes);
+                    bytes[end - zeros..].fill(0);
+                });
+            });
+        }
+    }
+}
+
+#[test]
+fn a_newest_log_that_is_cut_or_emptied_is_noticed() {
+    let cut = |len| move |disk: &_| edit(disk, "log.200000006", |bytes| bytes.truncate(len));
+    assert_loses(Zxid::new(2, 7), cut(16 + 2 * RECORD));
+    assert_loses(Zxid::new(2, 7), cut(100 + 2 * RECORD));
+    assert_loses(Zxid::new(2, 5), cut(16));
+    assert_loses(Zxid::new(2, 5), cut(0));
+}
+
+#[test]
+fn a_flipped_bit_in_the_last_record_is_not_taken_for_a_torn_write() {
+    // In its checksum, each byte of its length, its payload and its end mark.
+    for at in [7, 8, 9, 10, 11, 50, RECORD - 1] {
+        assert_loses(Zxid::new(2, 9), |disk| {
+            edit(disk, "log.200000006", |bytes| {
+                bytes[16 + 4 * RECORD + at] ^= 2
+            });
+        });
+    }
+}
+
+#[test]
+fn a_damaged_snapshot_only_loses_data_if_the_logs_dont_make_up_for_it() {
+    let flip = |disk: &_| edit(disk, "snapshot.100000008", |bytes| bytes[30] ^= 1);
+    assert_loses(Zxid::ZERO, |disk| {
+        flip(disk);
+        remove(disk, "snapshot.0");
+        remove(disk, "log.100000001");
+    });
+    for member in [MEMBER, STANDALONE] {
+        let disk = disk_of(member);
+        flip(&disk);
+        let server = Server::on(&disk, member);
+        assert_eq!((server.cause(), &server.history), (None, &whole_history()));
+        assert_eq!(server.store.health().findings.len(), 1);
+        let kept = Path::new(ROOT).join("version-2.damaged-DATE/snapshot.100000008");
+        assert!(content(&disk, &kept).is_some());
+    }
+}
+
+#[test]
+fn a_lost_end_of_an_epoch_leaves_no_hole_if_roo_state_is_lost_too() {
+    let disk = disk_of(MEMBER);
+    remove(&disk, "log.100000006");
+    remove(&disk, state_file::NAME);
+    let server = Server::on(&disk, MEMBER);
+    assert_eq!(server.history, zxids(1, 1..=8));
+    assert_eq!(server.opened.recovering.unwrap().had, Position::of(LAST));
+}
+
+#[test]
+fn an_old_copy_of_a_log_brings_no_truncated_record_back() {
+    let disk = disk_of(MEMBER);
+    let old = content(&disk, &path("log.200000006")).unwrap();
+    let mut server = Server::on(&disk, MEMBER);
+    server.truncate(Zxid::new(2, 8)).unwrap();
+    server.adopt(3).unwrap();
+    server.write(&zxids(3, 1..=2)).unwrap();
+    overwrite(&disk, &path("log.200000006"), &old);
+    let server = Server::on(&disk, MEMBER);
+    assert_eq!(server.cause(), Some(Cause::Damage));
+    assert_eq!(server.store.last(), Zxid::new(2, 8));
+}
+
+#[test]
+fn a_copy_is_recovering_unless_it_is_standalone() {
+    for (member, expected) in [(MEMBER, Some(Cause::Copy)), (STANDALONE, None)] {
+        let disk = disk_of(member);
+        disk.move_to("another place");
+        for _ in 0..2 {
+            let server = Server::on(&disk, member);
+            assert_eq!(
+                (server.cause(), &server.history),
+                (expected, &whole_history())
+            );
+            assert_eq!(server.store.health().findings, []);
+        }
+    }
+    let other = Server::on(&disk_of(MEMBER), Some(ServerId(2)));
+    assert_eq!(other.cause(), Some(Cause::Copy));
+}
+
+/// Calls `check` with each fault of each file, plain and encrypted.
+fn for_each_fault(member: Option<ServerId>, check: impl Fn(&SimDisk, &Arc<dyn Disk>)) {
+    let mut cells = 0;
+    for original in disks() {
+        let (_, old) = Server::with_history(&original, member);
+        for (file, _) in original.files() {
+            for fault in Fault::ALL {
+                let disk = original.after_kill();
+                if let Some(damaged) = fault.apply(&disk, &old, &file) {
+                    // Shown if the test fails.
+                    eprintln!("{}: {fault:?}", file.display());
+                    check(&disk, &damaged);
+                    cells += 1;
+                }
+            }
+        }
+    }
+    assert!(cells > 90, "{cells}");
+}
+
+#[test]
+fn a_member_with_any_fault_in_any_file_has_everything_or_is_recovering() {
+    for_each_fault(MEMBER, |disk, damaged| {
+        let server = Server::start(damaged, MEMBER).unwrap();
+        assert!(whole_history().starts_with(&server.history));
+        let epochs = server.opened.epochs;
+        match server.opened.recovering {
+            None => {
+                assert_eq!(server.history, whole_history());
+                assert_eq!((epochs.accepted, epochs.current), (2, 2));
+                assert_eq!(server.store.ensembles.versions().in_force, Some(2));
+            }
+            Some(Recovering { had, .. }) => assert!(had >= Position::of(LAST), "{had}"),
+        }
+        assert!(server.store.last() == LAST || epochs.current <= server.store.last().epoch());
+        assert_recovers(disk, server);
+    });
+}
+
+#[test]
+fn a_standalone_server_with_any_fault_in_any_file_has_everything_or_changes_nothing() {
+    for_each_fault(STANDALONE, |disk, damaged| {
+        let before = disk.files();
+        match Server::start(damaged, STANDALONE) {
+            Ok(server) => assert_eq!(server.history, whole_history()),
+            Err(_) => assert_eq!(disk.files(), before),
+        }
+    });
+}
+
+#[test]
+fn a_crash_at_any_step_of_a_salvage_leaves_the_member_recovering() {
+    let cases = [
+        ("log.100000006", Fault::CutShort),
+        ("log.200000001", Fault::FlippedBit),
+        ("log.200000001", Fault::Removed),
+        ("log.200000006", Fault::ZeroedSector),
+    ];
+    for (name, fault) in cases {
+        let disk = disk_of(MEMBER);
+        fault.apply(&disk, &disk, &path(name)).unwrap();
+        let work = |disk: &_, (): &mut ()| Server::start(disk, MEMBER).map(|_| ());
+        crash_at_every_step(&disk, work, |disk, (), _| {
+            let server = Server::on(disk, MEMBER);
+            let (cause, had) = (Cause::Damage, Position::of(LAST));
+            assert_eq!(server.opened.recovering, Some(Recovering { cause, had }));
+            assert!(whole_history().starts_with(&server.history));
+            assert!(server.opened.epochs.current <= server.store.last().epoch());
+        });
+    }
+}
+
+#[test]
+fn a_crash_at_any_step_of_a_forced_start_loses_no_more_than_the_damage() {
+    let disk = disk_of(STANDALONE);
+    edit(&disk, "log.200000001", |bytes| bytes[50 + 3 * RECORD] ^= 1);
+    force(&disk);
+    let work = |disk: &_, (): &mut ()| Server::start(disk, STANDALONE).map(|_| ());
+    crash_at_every_step(&disk, work, |disk, (), _| {
+        assert_eq!(Server::on(disk, STANDALONE).store.last(), Zxid::new(2, 3));
+    });
+}
+
+/// Checks every subset of the sectors that an unsynced write has changed in a log.
+fn assert_any_sectors_may_be_lost(disk: &SimDisk, server: &mut Server, name: &str) {
+    let synced = server.history.clone();
+    let mut before = content(disk, &path(name)).unwrap_or_default();
+    for _ in 0..3 {
+        server.append(server.store.last().next(), SECTOR - 42);
+    }
+    server.store.write().unwrap();
+    let after = content(disk, &path(name)).unwrap();
+    before.resize(after.len(), 0);
+    let sector = |index: usize| index * SECTOR..after.len().min((index + 1) * SECTOR);
+    let is_changed = |index: &usize| before[sector(*index)] != after[sector(*index)];
+    let changed: Vec<usize> = (0..after.len().div_ceil(SECTOR))
+        .filter(is_changed)
+        .collect();
+    assert!(changed.len() >= 3, "{changed:?}");
+    for kept in 0..1_u32 << changed.len() {
+        let mut bytes = before.clone();
+        for (bit, index) in changed.iter().enumerate() {
+            if kept >> bit & 1 == 1 {
+                bytes[sector(*index)].copy_from_slice(&after[sector(*index)]);
+            }
+        }
+        let crashed = disk.after_crash(Crash::Kept);
+        overwrite(&crashed, &path(name), &bytes);
+        let mut found = Server::on(&crashed, MEMBER);
+        assert_eq!(
+            found.opened.doubts,
+            [],
+            "{} bytes, {kept:b}",
+            used_len(&before)
+        );
+        assert!(found.history.starts_with(&synced) && server.history.starts_with(&found.history));
+        // What was left behind the cut must not confuse the next start.
+        found.write(&[found.store.last().next()]).unwrap();
+        let again = Server::on(&crashed, MEMBER);
+        assert_eq!((again.cause(), again.history), (None, found.history));
+    }
+}
+
+#[test]
+fn a_power_failure_may_keep_any_sectors_of_the_last_write() {
+    for original in disks() {
+        let mut server = Server::on(&original, MEMBER);
+        server.adopt(1).unwrap();
+        let probe = original.after_kill();
+        let mut server = Server::on(&probe, MEMBER);
+        server.append(Zxid::new(1, 1), 0);
+        server.store.sync().unwrap();
+        let least = used_len(&content(&probe, &path("log.100000001")).unwrap());
+        // The sector ends in each field of a record's header, and after it.
+        for room in [0, 1, 4, 5, 8, 10, 11, 12, 13, 200] {
+            let disk = original.after_kill();
+            let mut server = Server::on(&disk, MEMBER);
+            server.append(Zxid::new(1, 1), SECTOR - room - least);
+            server.store.sync().unwrap();
+            assert_any_sectors_may_be_lost(&disk, &mut server, "log.100000001");
+        }
+        server.store.roll().unwrap();
+        assert_any_sectors_may_be_lost(&probe, &mut server, "log.100000002");
+    }
+}
+
+#[test]
+fn only_committed_records_are_applied_unless_the_others_dont_fit() {
+    let disk = disk_of(MEMBER);
+    for (max_unapplied_bytes, applied) in [(1 << 20, 7), (2 * RECORD, 8), (0, 10)] {
+        let settings = Settings {
+            max_unapplied_bytes,
+            ..settings(MEMBER)
+        };
+        let server = Server::start_with(&shared(&disk), settings, Applied::default()).unwrap();
+        assert_eq!(server.history, whole_history());
+        assert_eq!(server.opened.applied, Zxid::new(2, applied));
+        assert_eq!(server.opened.commit_mark, Zxid::new(2, 7));
+        assert_eq!(server.opened.witnessed[&ServerId(2)], Zxid::new(2, 3));
+    }
+    assert_eq!(
+        Server::on(&disk_of(STANDALONE), STANDALONE).opened.applied,
+        LAST
+    );
+}
+
+#[test]
+fn an_empty_member_is_recovering_unless_it_is_marked_as_new() {
+    let disk = SimDisk::new();
+    for _ in 0..2 {
+        assert_eq!(Server::on(&disk, MEMBER).cause(), Some(Cause::Empty));
+    }
+    // A part of a leader's history doesn't count.
+    let partial = disk.after_kill();
+    let mut server = Server::on(&partial, MEMBER);
+    server.store.persist_epoch(EpochFile::Accepted, 2).unwrap();
+    server.write(&zxids(1, 1..=2)).unwrap();
+    assert_eq!(Server::on(&partial, MEMBER).cause(), Some(Cause::Empty));
+    small_file::replace(&disk, &Path::new(ROOT).join("initialize"), b"").unwrap();
+    assert_eq!(Server::on(&disk, MEMBER).cause(), None);
+}
+
+#[test]
+fn a_wrong_digest_is_a_doubt_unless_another_program_wrote_it_for_a_standalone_server() {
+    let start = |disk: &SimDisk, member| {
+        let applied = Applied {
+            has_wrong_digest: true,
+            ..Applied::default()
+        };
+        Server::start_with(&shared(disk), settings(member), applied).map(|it| it.cause())
+    };
+    assert_eq!(
+        start(&disk_of(MEMBER), MEMBER).unwrap(),
+        Some(Cause::Mismatch)
+    );
+    let disk = disk_of(STANDALONE);
+    start(&disk, STANDALONE).unwrap_err();
+    make_apaches(&disk);
+    for _ in 0..2 {
+        assert_eq!(start(&disk, STANDALONE).unwrap(), None);
+    }
+}
+
+fn make_apaches(disk: &SimDisk) {
+    remove(disk, state_file::NAME);
+    for name in [identity::FILE, ensemble_file::NAME] {
+        small_file::remove(disk, &Path::new(ROOT).join(name)).unwrap();
+    }
+}
+
+#[test]
+fn a_directory_of_apache_is_trusted_and_protected_from_then_on() {
+    let disk = disk_of(MEMBER);
+    make_apaches(&disk);
+    let server = Server::on(&disk, MEMBER);
+    assert_eq!((server.cause(), &server.history), (None, &whole_history()));
+    assert_eq!(
+        (server.opened.applied, server.opened.epochs.current),
+        (LAST, 2)
+    );
+    remove(&disk, "log.100000006");
+    assert_eq!(Server::on(&disk, MEMBER).cause(), Some(Cause::Damage));
+}
+
+#[test]
+fn a_directory_of_version_0_2_0_must_have_the_newest_log_that_its_identity_names() {
+    for member in [MEMBER, STANDALONE] {
+        let original = disk_of(member);
+        remove(&original, state_file::NAME);
+        let mut identity = identity::read(&original, Path::new(ROOT)).unwrap().unwrap();
+        (identity.has_state, identity.log) = (false, Some(Zxid::new(2, 6)));
+        identity::write(&original, Path::new(ROOT), &identity).unwrap();
+        let server = Server::on(&original.after_kill(), member);
+        assert_eq!((server.cause(), server.history), (None, whole_history()));
+        for fault in [Fault::Removed, Fault::Emptied] {
+            let disk = original.after_kill();
+            let damaged = fault.apply(&disk, &disk, &path("log.200000006")).unwrap();
+            let cause = Server::start(&damaged, member).ok().map(|it| it.cause());
+            assert_eq!(cause, member.map(|_| Some(Cause::Damage)), "{fault:?}");
+        }
+    }
+}
+
+#[test]
+fn a_member_keeps_what_another_program_has_added_but_is_recovering() {
+    let disk = disk_of(MEMBER);
+    let epochs = Epochs {
+        accepted: 3,
+        current: 3,
+    };
+    epoch_file::store_both(&disk, &path(""), epochs).unwrap();
+    let (mut log, zxid) = (log_writer(&disk, &path(""), 512), Zxid::new(3, 1));
+    log.append(zxid, &record(zxid.0, b"")).unwrap();
+    log.sync().unwrap();
+    let server = Server::on(&disk, MEMBER);
+    assert_eq!(server.cause(), Some(Cause::Outdated));
+    assert_eq!((server.store.last(), server.opened.epochs), (zxid, epochs));
+    assert_eq!(server.store.health().findings, []);
+}
+
+#[test]
+fn the_force_mark_ends_a_recovery_and_is_valid_once() {
+    let disk = disk_of(MEMBER);
+    remove(&disk, "log.200000006");
+    assert_eq!(Server::on(&disk, MEMBER).cause(), Some(Cause::Damage));
+    // Its data is incomplete for a standalone server, too.
+    assert!(Server::start(&shared(&disk), STANDALONE).is_err());
+    force(&disk);
+    for _ in 0..2 {
+        let server = Server::on(&disk, MEMBER);
+        assert_eq!((server.cause(), server.opened.is_forced), (None, true));
+        assert!(server.opened.witnessed.is_empty());
+    }
+    Server::on(&disk, MEMBER).adopt(3).unwrap();
+    assert!(!Server::on(&disk, MEMBER).opened.is_forced);
+    remove(&disk, "log.200000001");
+    assert_eq!(Server::on(&disk, MEMBER).cause(), Some(Cause::Damage));
+}
+
+#[test]
+fn a_member_that_keeps_finding_damage_gives_up_for_an_hour() {
+    let disk = disk_of(MEMBER);
+    for _ in 1..MAX_FINDINGS {
+        remove(&disk, "log.200000006");
+        let mut server = Server::on(&disk, MEMBER);
+        server.write(&zxids(2, 6..=10)).unwrap();
+        server.adopt(2).unwrap();
+    }
+    remove(&disk, "log.200000006");
+    let error = Server::start(&shared(&disk), MEMBER).err().unwrap();
+    assert!(error.to_string().contains("the disk is failing"), "{error}");
+    let now = WallTime(NOW.0 + 3_600_000);
+    let later = Settings {
+        now,
+        ..settings(MEMBER)
+    };
+    let server = Server::start_with(&shared(&disk), later, Applied::default()).unwrap();
+    assert!(server.store.health().is_failing(now));
+}

@@ -1,0 +1,317 @@
+//! Reads the longest prefix of the history that can be verified. Changes nothing on disk.
+
+use std::collections::VecDeque;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+
+use roo_proto::ids::Zxid;
+
+use super::{Loader, Replayed, Settings, first_record, last_zxid, snapshots, undecodable};
+use crate::data_dir::DataDir;
+use crate::disk::Disk;
+use crate::error::{REPAIR, StoreError};
+use crate::file_name::{SnapshotFile, list_logs};
+use crate::history::HistoryRecord;
+use crate::log::reader::{LogReader, LogWarning, Record};
+use crate::predecessors::{Continuity, Predecessors};
+use crate::rebreak::{self, Bug};
+
+/// What `roo.state` says about the logs.
+pub(super) struct Expected {
+    /// `None` if that is unknown.
+    pub(super) durable_mark: Option<Zxid>,
+    /// Later records stay unapplied; `None` applies all.
+    pub(super) commit_mark: Option<Zxid>,
+    pub(super) predecessors: Predecessors,
+    /// Whether the server is and was a member of an ensemble.
+    pub(super) is_member: bool,
+    /// Whether an epoch without a predecessor is a sign of damage, not of another program.
+    pub(super) needs_predecessors: bool,
+}
+
+/// Why the history is shorter than it was.
+pub(super) struct Loss {
+    pub(super) error: StoreError,
+    /// The history is known to have reached this zxid.
+    pub(super) reached: Zxid,
+    /// The log in which the valid records end, if something else follows them.
+    pub(super) log: Option<PathBuf>,
+}
+
+/// What the files contain.
+#[derive(Default)]
+pub(super) struct Scan {
+    pub(super) snapshot: Option<SnapshotFile>,
+    /// The newer snapshots that are damaged.
+    pub(super) rejected: Vec<(SnapshotFile, StoreError)>,
+    pub(super) unfinished: Vec<SnapshotFile>,
+    pub(super) replayed: Replayed,
+    pub(super) applied: Zxid,
+    pub(super) unapplied: VecDeque<HistoryRecord>,
+    pub(super) predecessors: Predecessors,
+    pub(super) loss: Option<Loss>,
+    /// Whether leaders may have truncated this history.
+    is_truncatable: bool,
+    needs_predecessors: bool,
+}
+
+/// # Errors
+/// If something other than damage prevents reading, such as a missing key or permission.
+pub(super) fn scan(
+    disk: &Arc<dyn Disk>,
+    dir: &DataDir,
+    settings: &Settings,
+    expected: Expected,
+    loader: &mut dyn Loader,
+) -> Result<Scan, StoreError> {
+    let found = snapshots(disk.as_ref(), &dir.snapshots)?;
+    let mut scan = Scan {
+        predecessors: expected.predecessors.clone(),
+        is_truncatable: expected.is_member,
+        needs_predecessors: expected.needs_predecessors,
+        ..Scan::default()
+    };
+    let consistent_at = scan.load_snapshot(disk.as_ref(), &found.candidates, loader)?;
+    scan.unfinished.clone_from(&found.unfinished);
+    let apply_upto = expected.commit_mark.map(|mark| mark.max(consistent_at));
+    let stop = if scan.snapshot.is_some() || scan.begins_empty(disk.as_ref(), dir, settings)? {
+        let reader = LogReader::after(
+            Arc::clone(disk),
+            &dir.logs,
+            scan.applied,
+            settings.max_payload,
+        )?;
+        let refuses = rebreak::has(Bug::RefusedReordering);
+        let mut reader = reader.synced_up_to(expected.durable_mark.filter(|_| !refuses));
+        let stop = scan.replay(
+            &mut reader,
+            apply_upto,
+            settings.max_unapplied_bytes,
+            loader,
+        )?;
+        scan.replayed.files = reader.opened().to_vec();
+        scan.replayed.warnings = reader.warnings().to_vec();
+        stop
+    } else {
+        Some(scan.missing_snapshot(dir))
+    };
+    let last = scan.replayed.last;
+    let log = stop.as_ref().map(|error| error.path().to_owned());
+    let mark = expected
+        .durable_mark
+        .filter(|_| !rebreak::has(Bug::NoDurableMark));
+    let mut reached = mark.unwrap_or_default();
+    if stop.is_some() {
+        let newest = list_logs(disk.as_ref(), &dir.logs)?.pop().map(|log| {
+            // If the mark is lost or old, any of its records may have been acknowledged.
+            let last = (mark < Some(log.zxid)).then(|| last_zxid(disk.as_ref(), &log));
+            last.flatten().unwrap_or(log.zxid)
+        });
+        reached = reached.max(last.next()).max(newest.unwrap_or_default());
+    }
+    // An older snapshot and the log can replace a damaged one. Without any, it's unknown whether
+    // the history began with an empty state.
+    let is_needed =
+        |(file, _): &&(SnapshotFile, StoreError)| file.zxid > last || scan.snapshot.is_none();
+    let unusable = scan
+        .rejected
+        .iter()
+        .find(is_needed)
+        .map(|(file, error)| (file.zxid, error.clone()));
+    let unusable = unusable.or_else(|| found.lost_end(last));
+    reached = reached.max(unusable.as_ref().map_or(last, |(zxid, _)| *zxid));
+    let error = unusable.map(|(_, error)| error).or(stop);
+    let error = error.or_else(|| (reached > last).then(|| scan.short_log(dir, reached)));
+    let log = log.or_else(|| scan.torn_log());
+    scan.loss = error.map(|error| Loss {
+        error,
+        reached,
+        log,
+    });
+    Ok(scan)
+}
+
+fn damage(record: &Record<'_>, what: String) -> StoreError {
+    StoreError::Corrupt {
+        file: record.file.to_owned(),
+        offset: record.offset,
+        what,
+        advice: format!("put the missing log or a newer snapshot back; if you can't: {REPAIR}"),
+    }
+}
+
+impl Scan {
+    /// Loads the newest usable snapshot. Returns the zxid at which its state is consistent.
+    fn load_snapshot(
+        &mut self,
+        disk: &dyn Disk,
+        candidates: &[SnapshotFile],
+        loader: &mut dyn Loader,
+    ) -> Result<Zxid, StoreError> {
+        for file in candidates {
+            let loaded = match self.removed(file.zxid, &file.path, 0) {
+                Some(error) => Err(error),
+                None => loader.load_snapshot(disk, file),
+            };
+            match loaded {
+                Ok(consistent_at) => {
+                    (self.applied, self.replayed.last) = (file.zxid, file.zxid);
+                    self.snapshot = Some(file.clone());
+                    return Ok(consistent_at);
+                }
+                Err(error) if error.is_damage() => self.rejected.push((file.clone(), error)),
+                Err(error) => return Err(error),
+            }
+        }
+        Ok(Zxid::ZERO)
+    }
+
+    /// The error for a file that contains a change which a leader has removed from the history.
+    fn removed(&self, zxid: Zxid, file: &Path, offset: u64) -> Option<StoreError> {
+        (self.is_truncatable && self.predecessors.excludes(zxid)).then(|| StoreError::Corrupt {
+            file: file.to_owned(),
+            offset,
+            what: format!("record {zxid} was removed from the history: the file is an old copy"),
+            advice: REPAIR.into(),
+        })
+    }
+
+    /// Whether the logs, if any, begin with the first transaction.
+    // Compat: C-231 Apache's servers before 3.5 wrote no snapshot at the first start.
+    fn begins_empty(
+        &self,
+        disk: &dyn Disk,
+        dir: &DataDir,
+        settings: &Settings,
+    ) -> Result<bool, StoreError> {
+        match first_record(disk, &dir.logs, settings.max_payload) {
+            Ok(first) => Ok(first.is_none_or(|first| first == Zxid(1))
+                || (settings.trust_empty && self.rejected.is_empty())),
+            // The replay reports it.
+            Err(error) if error.is_damage() => Ok(true),
+            Err(error) => Err(error),
+        }
+    }
+
+    /// Reads records until they end. Returns the damage that has ended them, if any.
+    fn replay(
+        &mut self,
+        reader: &mut LogReader,
+        apply_upto: Option<Zxid>,
+        max_unapplied_bytes: usize,
+        loader: &mut dyn Loader,
+    ) -> Result<Option<StoreError>, StoreError> {
+        let mut unapplied_bytes = 0;
+        loop {
+            let record = match reader.next_record() {
+                Ok(Some(record)) => record,
+                Ok(None) => return Ok(None),
+                Err(error) if error.is_damage() => return Ok(Some(error)),
+                Err(error) => return Err(error),
+            };
+            if let Some(error) = self.removed(record.zxid, record.file, record.offset) {
+                return Ok(Some(error));
+            }
+            if let Some(gap) = self.gap_before(&record) {
+                return Ok(Some(gap));
+            }
+            // Apache's server logs a request that it couldn't decode under the previous zxid.
+            let is_repeated = record.zxid == self.replayed.last;
+            self.replayed.last = record.zxid;
+            self.replayed.records += 1;
+            let is_committed = apply_upto.is_none_or(|upto| record.zxid <= upto);
+            let must_apply = is_committed || is_repeated || record.zxid.counter() == 0;
+            unapplied_bytes += if must_apply { 0 } else { record.payload.len() };
+            while (must_apply || unapplied_bytes > max_unapplied_bytes)
+                && let Some((zxid, payload)) = self.unapplied.pop_front()
+            {
+                unapplied_bytes -= payload.len();
+                loader
+                    .apply(zxid, &payload)
+                    .map_err(|what| undecodable(&record, &format!("record {zxid}: {what}")))?;
+                self.applied = zxid;
+            }
+            if must_apply {
+                loader
+                    .apply(record.zxid, record.payload)
+                    .map_err(|what| undecodable(&record, &what))?;
+                self.applied = record.zxid;
+            } else {
+                self.unapplied
+                    .push_back((record.zxid, record.payload.to_vec()));
+            }
+        }
+    }
+
+    /// Checks that a record follows the last one, and notes where an unknown epoch begins.
+    fn gap_before(&mut self, record: &Record<'_>) -> Option<StoreError> {
+        let (before, zxid) = (self.replayed.last, record.zxid);
+        let missing = match self.predecessors.check(before, zxid) {
+            Continuity::Complete => return None,
+            Continuity::Gap(predecessor) => predecessor,
+            Continuity::Unknown
+                if self.needs_predecessors
+                    && before.epoch() < zxid.epoch()
+                    && zxid != Zxid::new(1, 1) =>
+            {
+                let what =
+                    format!("without roo.state, it's unknown whether {zxid} follows {before}");
+                return Some(damage(record, what));
+            }
+            Continuity::Unknown => {
+                // Another program may have continued from a snapshot that was ahead of its log.
+                let mut skipped = self.rejected.iter().map(|(file, _)| file.zxid);
+                let skipped = skipped.find(|it| before < *it && *it < zxid && it.counter() > 0);
+                if skipped.is_none() {
+                    self.predecessors.insert(zxid.epoch(), before);
+                }
+                skipped?
+            }
+        };
+        let what = format!(
+            "record {zxid} follows {before}, but the history goes on to {missing}: changes are missing"
+        );
+        Some(damage(record, what))
+    }
+
+    fn missing_snapshot(&self, dir: &DataDir) -> StoreError {
+        let cut = self.unfinished.iter().find(|file| !file.temporary);
+        let what = cut.map_or_else(
+            || "there is no snapshot, but there are log records".into(),
+            |file| {
+                format!(
+                    "there is no complete snapshot, but there are log records; {} is cut short",
+                    file.path.display()
+                )
+            },
+        );
+        let advice = format!(
+            "put the missing snapshot back; if there never was one, start once with \
+             snapshot.trust.empty=true; otherwise: {REPAIR}"
+        );
+        StoreError::layout(&dir.snapshots, what, advice)
+    }
+
+    fn short_log(&self, dir: &DataDir, reached: Zxid) -> StoreError {
+        let last = self.replayed.last;
+        StoreError::layout(
+            self.replayed.files.last().unwrap_or(&dir.logs),
+            format!(
+                "the log ends with {last}, but it was synced up to {reached}: changes are missing"
+            ),
+            format!(
+                "is the disk mounted? If a log was moved, renamed or compressed, put it back; otherwise: {REPAIR}"
+            ),
+        )
+    }
+
+    /// The newest log, if it ends in an unfinished record.
+    fn torn_log(&self) -> Option<PathBuf> {
+        match self.replayed.warnings.last()? {
+            LogWarning::Torn(tail) if Some(&tail.file) == self.replayed.files.last() => {
+                Some(tail.file.clone())
+            }
+            LogWarning::Torn(_) | LogWarning::EmptyLastFile(_) => None,
+        }
+    }
+}

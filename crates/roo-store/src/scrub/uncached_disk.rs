@@ -1,0 +1,121 @@
+//! A disk whose reads reach the device: the page cache would hide damage until the next reboot.
+
+use std::io;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+
+use crate::disk::{DirEntry, Disk, DiskFile, DiskLock, OpenMode};
+use crate::encryption::Keys;
+
+/// Gets the number of bytes after each read. It may wait, or make the read fail.
+type OnRead = Arc<dyn Fn(usize) -> io::Result<()> + Send + Sync>;
+
+/// Drops a file from the page cache before and after it's read, and reads nothing ahead. Passes
+/// everything else to another disk.
+pub struct UncachedDisk {
+    disk: Arc<dyn Disk>,
+    on_read: OnRead,
+}
+
+impl UncachedDisk {
+    /// `on_read` gets the number of bytes after each read. It may wait, or make the read fail.
+    #[must_use]
+    pub fn new(
+        disk: Arc<dyn Disk>,
+        on_read: impl Fn(usize) -> io::Result<()> + Send + Sync + 'static,
+    ) -> Self {
+        let on_read = Arc::new(on_read);
+        Self { disk, on_read }
+    }
+}
+
+impl Disk for UncachedDisk {
+    fn keys(&self) -> Option<&Keys> {
+        self.disk.keys()
+    }
+
+    fn list(&self, dir: &Path) -> io::Result<Vec<DirEntry>> {
+        self.disk.list(dir)
+    }
+
+    fn open(&self, path: &Path, mode: OpenMode) -> io::Result<Box<dyn DiskFile>> {
+        let file = self.disk.open(path, mode)?;
+        if mode != OpenMode::Read {
+            return Ok(file);
+        }
+        file.drop_cache();
+        let on_read = Arc::clone(&self.on_read);
+        Ok(Box::new(UncachedFile { file, on_read }))
+    }
+
+    fn rename(&self, from: &Path, to: &Path) -> io::Result<()> {
+        self.disk.rename(from, to)
+    }
+
+    fn remove(&self, path: &Path) -> io::Result<()> {
+        self.disk.remove(path)
+    }
+
+    fn sync_dir(&self, dir: &Path) -> io::Result<()> {
+        self.disk.sync_dir(dir)
+    }
+
+    fn create_dir_all(&self, dir: &Path) -> io::Result<()> {
+        self.disk.create_dir_all(dir)
+    }
+
+    fn remove_dir(&self, dir: &Path) -> io::Result<()> {
+        self.disk.remove_dir(dir)
+    }
+
+    fn place(&self, dir: &Path) -> io::Result<String> {
+        self.disk.place(dir)
+    }
+
+    fn canonical(&self, path: &Path) -> io::Result<PathBuf> {
+        self.disk.canonical(path)
+    }
+
+    fn lock(&self, path: &Path) -> io::Result<Option<DiskLock>> {
+        self.disk.lock(path)
+    }
+}
+
+struct UncachedFile {
+    file: Box<dyn DiskFile>,
+    on_read: OnRead,
+}
+
+impl DiskFile for UncachedFile {
+    fn size(&self) -> io::Result<u64> {
+        self.file.size()
+    }
+
+    fn read_at(&self, offset: u64, buffer: &mut [u8]) -> io::Result<usize> {
+        let count = self.file.read_at(offset, buffer)?;
+        (self.on_read)(count)?;
+        Ok(count)
+    }
+
+    fn data_from(&self, offset: u64) -> io::Result<u64> {
+        self.file.data_from(offset)
+    }
+
+    fn write_at(&mut self, offset: u64, bytes: &[u8]) -> io::Result<()> {
+        self.file.write_at(offset, bytes)
+    }
+
+    fn set_len(&mut self, len: u64) -> io::Result<()> {
+        self.file.set_len(len)
+    }
+
+    fn sync_data(&mut self) -> io::Result<()> {
+        self.file.sync_data()
+    }
+}
+
+impl Drop for UncachedFile {
+    fn drop(&mut self) {
+        self.file.drop_cache();
+    }
+}

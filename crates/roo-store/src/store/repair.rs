@@ -1,0 +1,106 @@
+//! The store's part in [`crate::scrub`]: the files are repaired from what the server has in memory.
+//!
+//! All appended records must have been synced when these methods are called. Their errors leave the
+//! store usable: ending the process would lose the only good copy.
+
+use std::sync::Arc;
+
+use super::Store;
+use crate::disk::Disk;
+use crate::epoch_file::{self, EpochFile};
+use crate::error::StoreError;
+use crate::file_name::{SnapshotFile, list_logs};
+use crate::history_replacement::{take_logs, take_snapshots};
+use crate::replaced_files::ReplacedFiles;
+use crate::scrub::{Baseline, UncachedDisk};
+use crate::{ensemble_file, small_file};
+
+impl Store {
+    /// What the files must contain; `None` while the server is recovering, because it can't trust
+    /// its memory either.
+    #[must_use]
+    pub fn baseline(&self) -> Option<Baseline> {
+        self.health().recovering.is_none().then(|| Baseline {
+            revision: self.revision,
+            last: self.last,
+            predecessors: self.state.predecessors.clone(),
+            is_member: self.state.member.is_some(),
+            unverified_snapshots: self.unverified_snapshots.clone(),
+            max_payload: self.max_payload,
+        })
+    }
+
+    /// Whether the history has only grown since a baseline, and is still trusted.
+    #[must_use]
+    pub const fn is_current(&self, baseline: &Baseline) -> bool {
+        self.revision == baseline.revision && self.health().recovering.is_none()
+    }
+
+    /// Rewrites `roo.state`, `roo.ensemble` and the epochs if they aren't what this server has
+    /// written, and adds what was wrong to `found`.
+    ///
+    /// # Errors
+    /// If a file is inaccessible or can't be rewritten.
+    pub fn repair_small_files(&mut self, found: &mut Vec<String>) -> Result<(), StoreError> {
+        // The disk was full, so any of them may be old.
+        if !self.file.is_saved() {
+            return self.save();
+        }
+        let disk: &dyn Disk = &UncachedDisk::new(Arc::clone(&self.disk), |_| Ok(()));
+        let matches = self.file.matches(disk, &self.state);
+        if small_file::needs_repair(self.file.path(), matches, found)? {
+            self.save()?;
+        }
+        let Some((_, epochs)) = self.state.member else {
+            return Ok(());
+        };
+        let (root, dir) = (self.dir.root(), &self.dir.snapshots);
+        let matches =
+            ensemble_file::load(disk, root).map(|it| it.versions() == self.state.ensembles);
+        if small_file::needs_repair(&ensemble_file::path(root), matches, found)? {
+            ensemble_file::store(disk, root, &self.ensembles)?;
+        }
+        for (file, epoch) in [
+            (EpochFile::Accepted, epochs.accepted),
+            (EpochFile::Current, epochs.current),
+        ] {
+            let matches = match epoch_file::read(disk, dir, file) {
+                Err(StoreError::Layout { .. }) => Ok(false),
+                read => read.map(|found| found == Some(epoch)),
+            };
+            if small_file::needs_repair(&dir.join(file.name()), matches, found)? {
+                epoch_file::store(disk, dir, file, epoch)?;
+            }
+        }
+        Ok(())
+    }
+
+    /// Passes the files in `damage` to `replaced`. The log must have been rolled since they were
+    /// found, and `snapshot` must contain every record up to there.
+    ///
+    /// # Errors
+    /// If a file can't be moved.
+    pub fn move_damaged(
+        &self,
+        damage: &[StoreError],
+        snapshot: &SnapshotFile,
+        replaced: &mut ReplacedFiles,
+    ) -> Result<(), StoreError> {
+        let disk = self.disk.as_ref();
+        let is_damaged = |path: &_| damage.iter().any(|error| error.path() == path);
+        // Without a known predecessor, a start from an older snapshot wouldn't notice the gap.
+        let logs = list_logs(disk, &self.dir.logs)?;
+        let hidden_gap = logs.windows(2).rev().find_map(|pair| {
+            let next = pair[1].zxid;
+            let is_hidden = next.counter() <= 1 && !self.state.predecessors.has(next.epoch());
+            (is_damaged(pair[0].path.as_path()) && is_hidden).then_some(next)
+        });
+        // The new snapshot may have replaced a damaged one with the same name.
+        let is_taken = |file: &SnapshotFile| {
+            let is_unusable = is_damaged(&file.path) || Some(file.zxid) < hidden_gap;
+            is_unusable && file.path != snapshot.path
+        };
+        take_snapshots(disk, &self.dir, is_taken, replaced)?;
+        take_logs(disk, &self.dir, |log| is_damaged(&log.path), replaced)
+    }
+}

@@ -1,0 +1,338 @@
+use std::collections::BTreeSet;
+use std::io;
+use std::sync::Mutex;
+
+use roo_proto::ensemble::Ensemble;
+
+use super::*;
+use crate::encryption::tests::disks;
+use crate::file_name::zxid_in_name;
+use crate::log::reader::FileReader;
+use crate::sim_disk::{Crash, SimDisk};
+use crate::testing::faults::{content, crash_at_every_step, edit};
+use crate::testing::hooked_disk::{Operation, hooked};
+use crate::testing::server::{
+    MAX_PAYLOAD, MEMBER, NOW, ROOT, STANDALONE, Server, path, whole_history, zxids,
+};
+
+fn member_disk() -> SimDisk {
+    let disk = SimDisk::new();
+    Server::with_history(&disk, MEMBER);
+    disk
+}
+
+/// Starts a member that must trust its files.
+fn intact(disk: &SimDisk) -> Server {
+    let server = Server::on(disk, MEMBER);
+    assert_eq!(server.opened.doubts, []);
+    assert_eq!(*server.store.health(), Health::default());
+    server
+}
+
+/// The zxids of all records, in any directory.
+fn records_kept(disk: &SimDisk) -> BTreeSet<Zxid> {
+    let mut kept = BTreeSet::new();
+    for (path, _) in disk.files() {
+        if let Ok(mut reader) = FileReader::open(disk, &path, MAX_PAYLOAD) {
+            while let Ok(Some(record)) = reader.next_record() {
+                kept.insert(record.zxid);
+            }
+        }
+    }
+    kept
+}
+
+fn upto(last: Zxid) -> Vec<Zxid> {
+    let history = whole_history().into_iter();
+    history.filter(|zxid| *zxid <= last).collect()
+}
+
+/// What a server has told others.
+#[derive(Default)]
+struct Promised {
+    history: Vec<Zxid>,
+    epoch: u32,
+}
+
+#[test]
+fn a_crash_at_any_step_of_a_new_servers_life_loses_nothing_and_raises_no_doubt() {
+    for (disk, member) in disks().into_iter().zip([STANDALONE, MEMBER]) {
+        let work = |disk: &Arc<dyn Disk>, promised: &mut Promised| {
+            let mut server = Server::start(disk, member)?;
+            server.adopt(1)?;
+            promised.epoch = 1;
+            // Epoch 2 arrives in a synchronisation, before the server adopts epoch 3.
+            for (epoch, counters) in [(1, 1..=2), (1, 3..=4), (2, 1..=2), (3, 1..=1)] {
+                if epoch == 2 {
+                    server.store.persist_epoch(EpochFile::Accepted, 3)?;
+                } else if epoch == 3 {
+                    server.store.persist_epoch(EpochFile::Current, 3)?;
+                    promised.epoch = 3;
+                    server.snapshot(Zxid::new(1, 3))?;
+                }
+                for zxid in zxids(epoch, counters) {
+                    server.append(zxid, 400);
+                    if zxid.counter() == 3 {
+                        server.store.roll()?;
+                    }
+                }
+                server.store.sync()?;
+                promised.history.clone_from(&server.history);
+                let last = server.store.last();
+                server.store.record_progress(last, Witnessed::new())?;
+            }
+            Ok(())
+        };
+        let steps = crash_at_every_step(&disk, work, |disk, promised, _| {
+            let server = Server::on(disk, member);
+            assert_eq!(server.opened.doubts, []);
+            assert_eq!(server.store.health().findings, []);
+            assert!(server.history.starts_with(&promised.history));
+            let all = [zxids(1, 1..=4), zxids(2, 1..=2), zxids(3, 1..=1)].concat();
+            assert!(all.starts_with(&server.history));
+            if member.is_some() && promised.epoch > 0 {
+                assert_eq!(server.cause(), None);
+                assert!(server.opened.epochs.current >= promised.epoch);
+            }
+        });
+        assert!(steps > 40, "{steps}");
+    }
+}
+
+#[test]
+fn recovered_records_survive_a_power_failure_and_raise_the_durable_mark() {
+    let disk = member_disk();
+    let mut server = intact(&disk);
+    server.append(Zxid::new(2, 11), 10);
+    server.store.write().unwrap();
+    let killed = disk.after_kill();
+    assert_eq!(intact(&killed).history, server.history);
+    let crashed = killed.after_crash(Crash::Lost);
+    assert_eq!(intact(&crashed.after_kill()).history, server.history);
+    edit(&crashed, "log.20000000b", Vec::clear);
+    assert_eq!(Server::on(&crashed, MEMBER).cause(), Some(Cause::Damage));
+}
+
+#[test]
+fn a_crash_at_any_step_of_a_change_of_the_ensemble_raises_no_doubt() {
+    let work = |disk: &Arc<dyn Disk>, (): &mut ()| {
+        let mut server = Server::start(disk, MEMBER)?;
+        let next = Ensemble::parse("server.1=a:1:2\nversion=9").ok();
+        server.store.change_ensembles(|it| it.proposed = next)?;
+        server.store.change_ensembles(|it| it.proposed = None)?;
+        server.activate(7)
+    };
+    crash_at_every_step(&member_disk(), work, |disk, (), _| drop(intact(disk)));
+}
+
+#[test]
+fn a_write_costs_one_sync() {
+    let syncs = Arc::new(Mutex::new(Vec::new()));
+    let seen = Arc::clone(&syncs);
+    let disk = hooked(&member_disk(), move |operation| {
+        if let Operation::Sync(path) = operation {
+            seen.lock().unwrap().push(path.to_owned());
+        }
+        Ok(())
+    });
+    let mut server = Server::start(&disk, MEMBER).unwrap();
+    server.write(&[Zxid::new(2, 11)]).unwrap();
+    server.adopt(3).unwrap();
+    syncs.lock().unwrap().clear();
+    for zxid in zxids(3, 1..=20) {
+        server.write(&[zxid]).unwrap();
+        let witnessed = Witnessed::new();
+        server.store.record_progress(zxid, witnessed).unwrap();
+    }
+    assert_eq!(*syncs.lock().unwrap(), vec![path("log.20000000b"); 20]);
+}
+
+#[test]
+fn truncation_removes_exactly_the_later_records() {
+    let original = member_disk();
+    for after in whole_history().into_iter().skip(7) {
+        let disk = original.after_kill();
+        let mut server = intact(&disk);
+        server.truncate(after).unwrap();
+        assert_eq!(intact(&disk.after_crash(Crash::Lost)).history, upto(after));
+        server.adopt(3).unwrap();
+        server.write(&zxids(3, 1..=2)).unwrap();
+        let expected = [upto(after), zxids(3, 1..=2)].concat();
+        assert_eq!(intact(&disk.after_crash(Crash::Lost)).history, expected);
+    }
+}
+
+#[test]
+fn a_crash_at_any_step_of_a_truncation_leaves_a_beginning_of_the_history() {
+    for disk in disks() {
+        Server::with_history(&disk, MEMBER);
+        for after in [Zxid::new(1, 9), Zxid::new(1, 10), Zxid::new(2, 7)] {
+            let work = |disk: &_, (): &mut ()| Server::start(disk, MEMBER)?.truncate(after);
+            let steps = crash_at_every_step(&disk, work, |disk, (), is_done| {
+                assert_eq!(records_kept(disk), whole_history().into_iter().collect());
+                let history = intact(disk).history;
+                assert!(whole_history().starts_with(&history));
+                assert!(history.starts_with(&upto(after)));
+                assert!(!is_done || history == upto(after));
+            });
+            assert!(steps > 20, "{steps}");
+        }
+    }
+}
+
+#[test]
+fn a_crash_at_any_step_of_an_installation_leaves_one_history_or_the_other() {
+    let later = [upto(Zxid::new(2, 7)), zxids(3, 1..=4)].concat();
+    for (disk, leaders) in disks().into_iter().zip([whole_history(), later]) {
+        let (mut server, _) = Server::with_history(&disk, MEMBER);
+        server.store.persist_epoch(EpochFile::Accepted, 3).unwrap();
+        let work = |disk: &_, (): &mut ()| Server::start(disk, MEMBER)?.install(&leaders);
+        let steps = crash_at_every_step(&disk, work, |disk, (), is_done| {
+            assert_eq!(records_kept(disk), whole_history().into_iter().collect());
+            let history = intact(disk).history;
+            assert!(history == leaders || (!is_done && history == whole_history()));
+        });
+        assert!(steps > 30, "{steps}");
+    }
+}
+
+#[test]
+fn a_server_is_recovering_while_an_old_snapshot_replaces_its_history() {
+    let leaders = upto(Zxid::new(1, 9));
+    let work = |disk: &_, (): &mut ()| Server::start(disk, MEMBER)?.install(&leaders);
+    crash_at_every_step(&member_disk(), work, |disk, (), is_done| {
+        assert_eq!(records_kept(disk), whole_history().into_iter().collect());
+        let server = Server::on(disk, MEMBER);
+        assert!(whole_history().starts_with(&server.history));
+        assert!(!is_done || server.history == leaders);
+        assert_eq!(server.store.health().findings, []);
+        match server.opened.recovering {
+            None => assert_eq!(
+                (server.history, server.opened.epochs.current),
+                (whole_history(), 2)
+            ),
+            Some(Recovering { cause, had }) => {
+                assert_eq!(
+                    (cause, had),
+                    (Cause::OldSnapshot, Position::of(Zxid::new(2, 10)))
+                );
+                assert_eq!(server.opened.epochs.current, 0);
+            }
+        }
+    });
+}
+
+#[test]
+fn a_wrong_tree_is_never_trusted_again() {
+    let leaders = zxids(2, 1..=12);
+    let work = |disk: &Arc<dyn Disk>, is_known: &mut bool| {
+        let mut server = Server::start(disk, MEMBER)?;
+        let (cause, had) = (Cause::Divergence, Position::of(server.store.last()));
+        let recovering = Recovering { cause, had };
+        server.store.begin_recovery(recovering, "it differs", NOW)?;
+        *is_known = true;
+        server.install(&leaders)?;
+        server.adopt(2)
+    };
+    crash_at_every_step(&member_disk(), work, |disk, is_known, is_done| {
+        let server = Server::on(disk, MEMBER);
+        let is_wrong = *is_known && server.history != leaders;
+        assert!(!is_wrong || server.cause() == Some(Cause::Divergence));
+        assert!(!is_done || server.cause().is_none());
+    });
+}
+
+#[test]
+fn the_log_continues_after_an_installed_snapshot() {
+    for last in [Zxid::new(1, 9), Zxid::new(2, 10)] {
+        let disk = member_disk();
+        let mut server = intact(&disk);
+        server.install(&upto(last)).unwrap();
+        server.adopt(3).unwrap();
+        server.write(&zxids(3, 1..=3)).unwrap();
+        let history = intact(&disk.after_crash(Crash::Lost)).history;
+        assert_eq!(history, [upto(last), zxids(3, 1..=3)].concat());
+    }
+}
+
+#[test]
+fn an_epoch_that_was_never_established_excludes_no_records() {
+    for next in [zxids(2, 11..=12), zxids(3, 1..=2)] {
+        let disk = member_disk();
+        let mut server = intact(&disk);
+        server.adopt(4).unwrap();
+        server.store.persist_epoch(EpochFile::Accepted, 5).unwrap();
+        server.write(&next).unwrap();
+        let history = intact(&disk.after_crash(Crash::Lost)).history;
+        assert_eq!(history, [whole_history(), next].concat());
+    }
+}
+
+fn dirs_in(disk: &SimDisk, dir: &Path) -> Vec<String> {
+    let dirs = disk.list(dir).unwrap().into_iter().filter(|it| it.is_dir);
+    dirs.map(|entry| entry.name).collect()
+}
+
+#[test]
+fn files_that_are_purged_during_an_installation_do_no_harm() {
+    let disk = member_disk();
+    let purger = disk.clone();
+    let purging = hooked(&disk, move |operation| match operation {
+        Operation::Rename(from, _) if zxid_in_name(from).is_some() => purger.remove(from),
+        _ => Ok(()),
+    });
+    let leaders = [whole_history(), zxids(2, 11..=12)].concat();
+    let mut server = Server::start(&purging, MEMBER).unwrap();
+    server.install(&leaders).unwrap();
+    assert_eq!(intact(&disk).history, leaders);
+}
+
+#[test]
+fn files_that_cannot_leave_version_2_are_kept_inside() {
+    use io::ErrorKind::{CrossesDevices, PermissionDenied, ReadOnlyFilesystem, ResourceBusy};
+
+    for refusal in [
+        CrossesDevices,
+        PermissionDenied,
+        ReadOnlyFilesystem,
+        ResourceBusy,
+    ] {
+        let disk = member_disk();
+        let mounted = hooked(&disk, move |operation| match operation {
+            Operation::Rename(from, to)
+                if from.starts_with(path("")) != to.starts_with(path("")) =>
+            {
+                Err(refusal.into())
+            }
+            _ => Ok(()),
+        });
+        let mut server = Server::start(&mounted, MEMBER).unwrap();
+        server.install(&whole_history()).unwrap();
+        assert_eq!(intact(&disk).history, whole_history());
+        assert_eq!(records_kept(&disk), whole_history().into_iter().collect());
+        assert_eq!(dirs_in(&disk, Path::new(ROOT)), ["version-2"]);
+        assert_eq!(dirs_in(&disk, &path("")), ["version-2.replaced-DATE"]);
+    }
+}
+
+#[test]
+fn a_log_that_is_damaged_after_the_cut_is_kept_as_a_whole() {
+    for disk in disks() {
+        let (mut server, _) = Server::with_history(&disk, MEMBER);
+        // In record 2.9.
+        edit(&disk, "log.200000006", |bytes| bytes[1300] ^= 1);
+        let before = content(&disk, &path("log.200000006"));
+        server.truncate(Zxid::new(2, 7)).unwrap();
+        let kept = Path::new(ROOT).join("version-2.cut-DATE/log.200000006");
+        assert_eq!(content(&disk, &kept), before);
+        let history = intact(&disk.after_crash(Crash::Lost)).history;
+        assert_eq!(history, upto(Zxid::new(2, 7)));
+    }
+}
+
+#[test]
+fn no_directory_is_created_if_nothing_is_replaced() {
+    let disk = member_disk();
+    intact(&disk).truncate(Zxid::new(2, 10)).unwrap();
+    assert_eq!(dirs_in(&disk, Path::new(ROOT)), ["version-2"]);
+}

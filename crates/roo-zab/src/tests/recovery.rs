@@ -1,0 +1,144 @@
+//! Servers whose files can't be trusted, and records that are applied only once they are committed.
+
+use roo_proto::ids::{ServerId, Zxid};
+use roo_proto::recovery::{Cause, Position, Recovering};
+
+use super::harness::{World, config, zxids};
+use crate::Event;
+
+/// Servers that have all committed one write, and the leader followed by the others.
+fn ensemble_of<const N: usize>() -> (World, [ServerId; N]) {
+    let voters: [i64; N] = core::array::from_fn(|at| i64::try_from(at).unwrap() + 1);
+    let mut world = World::started(config(ServerId(0)), &voters, &[]);
+    let leader = world.leader().unwrap();
+    world.propose(leader, "first");
+    world.advance(200);
+    let mut ids = voters.map(ServerId);
+    ids.sort_by_key(|id| *id != leader);
+    (world, ids)
+}
+
+/// Removes the last record of a stopped server. It notices that if there is a `cause`.
+fn lose_last_record(world: &mut World, id: ServerId, cause: Option<Cause>) {
+    let disk = &mut world.nodes.get_mut(&id).unwrap().disk;
+    let had = Position::of(disk.history.pop().unwrap().zxid);
+    disk.recovering = cause.map(|cause| Recovering { cause, had });
+}
+
+fn has(world: &World, id: ServerId, zxid: Zxid) -> bool {
+    zxids(&world.node(id).state).contains(&zxid)
+}
+
+#[test]
+fn a_damaged_server_and_one_that_is_behind_wait_for_the_third() {
+    let (mut world, [leader, damaged, behind]) = ensemble_of();
+    world.crash(behind, 0);
+    let acknowledged = world.propose(leader, "second").unwrap();
+    world.settle();
+    world.crash(leader, 0);
+    world.crash(damaged, 0);
+    lose_last_record(&mut world, damaged, Some(Cause::Damage));
+    world.start(damaged);
+    world.start(behind);
+    world.advance(60_000);
+    assert_eq!(world.leader(), None);
+    assert_eq!(world.zab(damaged).status().missing_voters, [leader]);
+    world.start(leader);
+    world.advance(5_000);
+    assert!(has(&world, damaged, acknowledged) && has(&world, behind, acknowledged));
+    assert_eq!(world.zab(damaged).recovering(), None);
+    assert_eq!(world.node(damaged).disk.recovering, None);
+}
+
+#[test]
+fn all_voters_go_on_only_if_nothing_is_known_to_be_missing() {
+    for is_lost in [false, true] {
+        let (mut world, [leader, damaged, behind]) = ensemble_of();
+        world.crash(behind, 0);
+        let acknowledged = world.propose(leader, "second").unwrap();
+        world.settle();
+        for id in [leader, damaged] {
+            world.crash(id, 0);
+        }
+        lose_last_record(&mut world, damaged, Some(Cause::Damage));
+        if is_lost {
+            lose_last_record(&mut world, leader, Some(Cause::Damage));
+        } else {
+            let (cause, had) = (Cause::Copy, Position::of(acknowledged));
+            world.nodes.get_mut(&leader).unwrap().disk.recovering = Some(Recovering { cause, had });
+        }
+        for id in [behind, damaged, leader] {
+            world.start(id);
+        }
+        world.advance(60_000);
+        assert_eq!(world.leader(), (!is_lost).then_some(leader));
+    }
+}
+
+#[test]
+fn a_witness_reveals_a_rollback() {
+    let (mut world, [leader, rolled_back, witness]) = ensemble_of();
+    for id in [leader, rolled_back, witness] {
+        world.crash(id, 0);
+    }
+    lose_last_record(&mut world, rolled_back, None);
+    world.start(rolled_back);
+    assert_eq!(world.zab(rolled_back).recovering(), None);
+    world.start(witness);
+    world.advance(60_000);
+    let recovering = world.node(rolled_back).disk.recovering;
+    assert_eq!(recovering.map(|it| it.cause), Some(Cause::Rollback));
+    assert_eq!(world.leader(), None);
+    world.start(leader);
+    world.advance(5_000);
+    assert_eq!(world.zab(rolled_back).recovering(), None);
+}
+
+#[test]
+fn a_recovering_voter_waits_while_an_absent_one_may_count_its_promise() {
+    for is_absent in [false, true] {
+        let (mut world, [_, damaged, rival, ..]) = ensemble_of::<5>();
+        if is_absent {
+            world.crash(rival, 0);
+        }
+        world.crash(damaged, 0);
+        lose_last_record(&mut world, damaged, Some(Cause::Damage));
+        world.start(damaged);
+        let init_ms = world.config.init_limit * world.config.tick_ms;
+        world.advance(2 * init_ms - 1);
+        assert_eq!(world.zab(damaged).recovering().is_some(), is_absent);
+        world.advance(2 * init_ms);
+        assert_eq!(world.zab(damaged).recovering(), None);
+    }
+}
+
+#[test]
+fn a_former_leader_with_an_uncommitted_record_needs_no_snapshot() {
+    let (mut world, [former, a, b]) = ensemble_of();
+    let uncommitted = world.propose(former, "lost").unwrap();
+    world.lose_sent(former);
+    world.crash(former, 1);
+    world.advance(2_000);
+    let leader = world.leader().filter(|id| [a, b].contains(id)).unwrap();
+    let committed = world.propose(leader, "second").unwrap();
+    world.settle();
+    world.log.clear();
+    world.start(former);
+    assert_eq!(world.zab(former).status().last_proposed, uncommitted);
+    assert!(!has(&world, former, uncommitted));
+    world.advance(1_000);
+    assert!(has(&world, former, committed));
+    let was_sent = |packet| world.log.iter().any(|line| line.contains(packet));
+    assert!(was_sent("TRUNC") && !was_sent("SNAP"), "{:?}", world.log);
+}
+
+#[test]
+fn a_leader_whose_tree_is_wrong_steps_down_and_takes_a_snapshot() {
+    let (mut world, [wrong, ..]) = ensemble_of::<3>();
+    world.log.clear();
+    world.handle(wrong, Event::Diverged);
+    world.advance(5_000);
+    assert!(world.leader().is_some_and(|leader| leader != wrong));
+    assert!(world.log.iter().any(|line| line.contains("SNAP")));
+    assert_eq!(world.zab(wrong).recovering(), None);
+}

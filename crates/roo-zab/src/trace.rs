@@ -1,0 +1,254 @@
+//! What a server does, as steps of the specification in `spec/`, which checks such traces.
+//!
+//! The steps are derived from what [`Zab::handle`] receives, changes and emits, so the roles know
+//! nothing about them. Only voters have steps, and their ensemble must not change. See
+//! docs/internals/specification.md.
+
+use alloc::vec::Vec;
+use core::fmt;
+
+use roo_proto::ids::{ServerId, Zxid};
+use roo_proto::recovery::{Position, Recovering};
+
+use crate::effect::{Effect, FileEffect, Role};
+use crate::event::{EpochKind, Event};
+use crate::message::{Message, PeerState, Standing};
+use crate::status::Phase;
+use crate::zab::Zab;
+
+/// A step of a server. Its text is a line of a trace: the server, the action and its numbers.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Step {
+    server: ServerId,
+    action: Action,
+}
+
+/// `spec/Trace.tla` says what each action requires.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Action {
+    Start(Disk),
+    Recover(Disk, Position),
+    Nominate(u32),
+    Promise(ServerId, u32),
+    Lead(u32),
+    Connect { has_waited: bool },
+    Confirm(u32),
+    Admit,
+    Log(Zxid),
+    OldSnapshot(Zxid),
+    Adopt(u32),
+    Propose(Zxid),
+    Ack(Zxid),
+    Deliver(Zxid),
+    Serve(u32),
+}
+
+/// What is durable at a server.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+struct Disk {
+    accepted: u32,
+    current: u32,
+    last: Zxid,
+    recovering: Option<Recovering>,
+}
+
+impl Disk {
+    const fn of(zab: &Zab) -> Self {
+        let log = &zab.server.log;
+        Self {
+            accepted: log.accepted_epoch,
+            current: log.current_epoch,
+            last: log.durable,
+            recovering: log.recovering,
+        }
+    }
+}
+
+/// A server before it handles an event.
+pub(crate) struct Before {
+    disk: Disk,
+    state: PeerState,
+    leader: Option<ServerId>,
+    /// Whether the event may be the first packet of a synchronisation.
+    may_sync: bool,
+    is_snapshot: bool,
+}
+
+impl Before {
+    pub(crate) fn new(zab: &Zab, event: &Event) -> Self {
+        let status = zab.status();
+        let is_first = matches!(
+            event,
+            Event::Received {
+                message: Message::Diff { .. } | Message::Trunc { .. } | Message::Snap { .. },
+                ..
+            }
+        );
+        Self {
+            disk: Disk::of(zab),
+            state: status.state,
+            leader: status.leader,
+            may_sync: is_first && status.phase == Phase::AwaitSync,
+            is_snapshot: matches!(event, Event::SnapshotInstalled { .. }),
+        }
+    }
+}
+
+/// The steps that the shell hasn't taken yet.
+#[derive(Clone, Debug)]
+pub(crate) struct Trace {
+    server: ServerId,
+    /// Whether a leader is repairing this server. Otherwise, a recovering server's writes are left
+    /// over from an earlier role.
+    is_admitted: bool,
+    pub(crate) steps: Vec<Step>,
+}
+
+impl Trace {
+    /// The trace of a server that is about to start.
+    pub(crate) fn new(zab: &Zab) -> Self {
+        let mut this = Self {
+            server: zab.server.me(),
+            is_admitted: false,
+            steps: Vec::new(),
+        };
+        let disk = Disk::of(zab);
+        this.push(match disk.recovering {
+            Some(recovering) => Action::Recover(disk, recovering.had),
+            None => Action::Start(disk),
+        });
+        this
+    }
+
+    /// Adds the steps of an event that has caused these effects.
+    pub(crate) fn record(&mut self, before: &Before, zab: &Zab, effects: &[Effect]) {
+        let disk = Disk::of(zab);
+        if before.may_sync && disk.recovering.is_some() && zab.status().phase != Phase::AwaitSync {
+            self.is_admitted = true;
+            self.push(Action::Admit);
+        }
+        self.record_writes(before, disk);
+        for effect in effects {
+            if let Some(action) = action_of(effect, zab.state(), disk) {
+                self.push(action);
+            }
+        }
+    }
+
+    fn record_writes(&mut self, before: &Before, disk: Disk) {
+        let old = before.disk;
+        if disk.accepted != old.accepted {
+            self.push(if before.state == PeerState::Leading {
+                Action::Nominate(disk.accepted)
+            } else {
+                Action::Promise(before.leader.unwrap_or(self.server), disk.accepted)
+            });
+        }
+        let has_changed = (disk.current, disk.last) != (old.current, old.last);
+        let is_left_over = old.recovering.is_some() && !self.is_admitted;
+        match disk.recovering {
+            Some(recovering) if is_left_over && has_changed => {
+                self.push(Action::Recover(disk, recovering.had));
+            }
+            _ if before.is_snapshot && disk.last < old.last => {
+                self.push(Action::OldSnapshot(disk.last));
+            }
+            _ if disk.last != old.last => self.push(Action::Log(disk.last)),
+            None if has_changed || old.recovering.is_some() => {
+                self.push(Action::Adopt(disk.current));
+            }
+            Some(_) | None => {}
+        }
+    }
+
+    fn push(&mut self, action: Action) {
+        if matches!(action, Action::Lead(_) | Action::OldSnapshot(_)) {
+            self.is_admitted = true;
+        } else if matches!(action, Action::Recover(..) | Action::Connect { .. }) {
+            self.is_admitted = false;
+        }
+        // A step implies the same one before it, and the deliveries before it.
+        self.steps.pop_if(|last| {
+            last.action == action
+                || matches!(
+                    (last.action, action),
+                    (Action::Deliver(_), Action::Deliver(_))
+                )
+        });
+        self.steps.push(Step {
+            server: self.server,
+            action,
+        });
+    }
+}
+
+#[allow(clippy::wildcard_enum_match_arm)] // The specification doesn't have the other effects.
+fn action_of(effect: &Effect, state: PeerState, disk: Disk) -> Option<Action> {
+    let leads = state == PeerState::Leading;
+    Some(match effect {
+        Effect::File(FileEffect::PersistEpoch {
+            which: EpochKind::Current,
+            epoch,
+        }) if leads => Action::Lead(*epoch),
+        Effect::File(FileEffect::BeginRecovery(_)) => Action::Recover(disk, disk.recovering?.had),
+        Effect::Append { proposal } if leads => Action::Propose(proposal.zxid),
+        Effect::Deliver { proposal } => Action::Deliver(proposal.zxid),
+        Effect::RoleChanged {
+            role: Role::Leading { epoch } | Role::Learning { epoch, .. },
+        } => Action::Serve(*epoch),
+        Effect::Send { message, .. } => match message {
+            Message::FollowerInfo { standing, .. } if *standing != Standing::Intact => {
+                Action::Connect {
+                    has_waited: *standing == Standing::Recovering,
+                }
+            }
+            Message::AckEpoch { .. } | Message::Ping { .. } | Message::Pong { .. } => {
+                Action::Confirm(disk.accepted)
+            }
+            Message::Ack { zxid } => Action::Ack(*zxid),
+            _ => return None,
+        },
+        _ => return None,
+    })
+}
+
+impl fmt::Display for Step {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{} ", self.server.0)?;
+        match self.action {
+            Action::Start(disk) => write!(f, "start {disk}"),
+            Action::Recover(disk, had) => {
+                write!(f, "recover {disk} {} {}", had.epoch, Numbers(had.zxid))
+            }
+            Action::Nominate(epoch) => write!(f, "nominate {epoch}"),
+            Action::Promise(leader, epoch) => write!(f, "promise {} {epoch}", leader.0),
+            Action::Lead(epoch) => write!(f, "lead {epoch}"),
+            Action::Connect { has_waited } => write!(f, "connect {}", u8::from(has_waited)),
+            Action::Confirm(epoch) => write!(f, "confirm {epoch}"),
+            Action::Admit => f.write_str("admit"),
+            Action::Log(zxid) => write!(f, "log {}", Numbers(zxid)),
+            Action::OldSnapshot(zxid) => write!(f, "oldsnapshot {}", Numbers(zxid)),
+            Action::Adopt(epoch) => write!(f, "adopt {epoch}"),
+            Action::Propose(zxid) => write!(f, "propose {}", Numbers(zxid)),
+            Action::Ack(zxid) => write!(f, "ack {}", Numbers(zxid)),
+            Action::Deliver(zxid) => write!(f, "deliver {}", Numbers(zxid)),
+            Action::Serve(epoch) => write!(f, "serve {epoch}"),
+        }
+    }
+}
+
+impl fmt::Display for Disk {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let last = Numbers(self.last);
+        write!(f, "{} {} {last}", self.accepted, self.current)
+    }
+}
+
+/// Shows a zxid as its epoch and its counter.
+struct Numbers(Zxid);
+
+impl fmt::Display for Numbers {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{} {}", self.0.epoch(), self.0.counter())
+    }
+}
