@@ -50,9 +50,9 @@ pub fn recall(config: &mut ServerConfig, disk: &dyn Disk) -> Result<(), StoreErr
         known => known?,
     };
     let Some(member) = &mut config.ensemble else {
-        return match known.in_force {
-            Some(ensemble) if ensemble.voters().count() > 1 => Err(left_alone(config, &ensemble)),
-            _ => Ok(()),
+        return match shared_ensemble(known) {
+            Some(ensemble) => Err(left_alone(config, &ensemble)),
+            None => Ok(()),
         };
     };
     if config.reconfig_enabled {
@@ -178,6 +178,11 @@ pub fn difference(listed: &Ensemble, in_force: &Ensemble, me: ServerId) -> Optio
     });
     let text = members.collect::<Vec<_>>().join(", ");
     (has_any_moved || !listed.counts_like(in_force)).then_some(text)
+}
+
+/// The ensemble in force, if it has several voters.
+pub(crate) fn shared_ensemble(known: RememberedEnsembles) -> Option<Ensemble> {
+    known.in_force.filter(|it| it.voters().count() > 1)
 }
 
 /// The error for a member that is configured as a standalone server. It would accept writes that

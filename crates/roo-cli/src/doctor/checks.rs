@@ -110,6 +110,7 @@ fn awaits_room(server: &Examined) -> bool {
 /// Runs all checks. The worst problems come first.
 pub(super) fn all(servers: &[Examined]) -> Vec<Finding> {
     let mut findings = of_answers(servers);
+    let is_waiting = waiting(servers.iter().flat_map(|it| &it.status)).is_some();
     for server in servers {
         if let Ok(status) = &server.status
             && !status.awaits_room
@@ -117,10 +118,10 @@ pub(super) fn all(servers: &[Examined]) -> Vec<Finding> {
             of_disks(server.name(), status, &mut findings);
         }
         if let Ok(status) = &server.status {
-            findings.extend(damage::findings(server.name(), status));
+            findings.extend(damage::findings(server.name(), status, is_waiting));
         }
         if let Ok(details) = &server.details {
-            of_details(server.name(), details, &mut findings);
+            of_details(server, details, &mut findings);
         }
         findings.extend(broken_backup(server));
     }
@@ -281,8 +282,8 @@ fn of_peers(name: &str, status: &ServerStatus, all: &Ensemble, findings: &mut Ve
     }
 }
 
-fn of_details(name: &str, details: &Details, findings: &mut Vec<Finding>) {
-    let diagnosis = &details.diagnosis;
+fn of_details(server: &Examined, details: &Details, findings: &mut Vec<Finding>) {
+    let (name, diagnosis) = (server.name(), &details.diagnosis);
     let (open, max) = (diagnosis.open_files, diagnosis.max_open_files);
     if open.saturating_mul(10) > max.saturating_mul(8) {
         findings.push(error(
@@ -295,6 +296,7 @@ fn of_details(name: &str, details: &Details, findings: &mut Vec<Finding>) {
     let recent = diagnosis.problems.iter();
     let errors: Vec<_> = recent
         .filter(|problem| problem.level == "ERROR" && is_recent(problem.at_ms))
+        .filter(|problem| !damage::is_reported(server, &problem.text))
         .collect();
     if !errors.is_empty() {
         let latest = errors.iter().skip(errors.len().saturating_sub(LINES));

@@ -184,8 +184,9 @@ fn operators_see_a_repair_from_its_beginning_to_its_end() {
 
     let waits = "the ensemble waits for server 3, which may have writes that the others lack, \
                  because server 2 is recovering. Start server 3. If that is impossible, run `roo \
-                 recover` on server 2";
-    let verdict = "2 of 3 voters answer, 2 servers with intact data are needed, or all 3.";
+                 recover zoo.cfg` on server 2;";
+    let verdict = "2 of 3 voters answer, and 1 of them is recovering. An election needs 2 voters \
+                   with intact data, or all 3.";
     assert_says(&three.await_status(waits), 1, &[verdict]);
     two.await_log(waits);
     let recovering = "server 2 is recovering, and doesn't count towards a quorum: it found damage";
@@ -213,6 +214,10 @@ fn operators_see_a_repair_from_its_beginning_to_its_end() {
     fs::remove_file(&stall).unwrap();
     three.await_status("One more server may fail");
     assert_eq!(count(three.address(2)), WRITES);
+    let said = three.roo(&["doctor"]);
+    assert_says(&said, 1, &["WARNING: server 2 found damage"]);
+    let mentions = said.out.lines().filter(|it| it.contains("version-2/log."));
+    assert_eq!(mentions.count(), 1, "{said:?}");
     // The finding survives a restart.
     two.stop();
     let _two = three.start(2);
@@ -290,6 +295,10 @@ fn repeated_damage_is_a_failing_disk_and_ends_the_repairs() {
         said.err.contains("found damage 10 times within an hour"),
         "{said:?}"
     );
+    // Even the start that failed has replaced this file.
+    damage();
+    let texts = ["the server has given up", "replace the disk"];
+    assert_says(&recover(&home, &[]), 3, &texts);
 }
 
 #[test]
@@ -312,7 +321,7 @@ fn a_running_server_goes_on_without_the_missing_one_which_later_reports_the_loss
     let missing = format!("at least up to {last:#x}");
     let texts = [
         "changes are missing",
-        "Left:    no changes",
+        "Left:    no data",
         &missing,
         "Risk:",
         "Nothing was changed",
@@ -339,8 +348,16 @@ fn a_running_server_goes_on_without_the_missing_one_which_later_reports_the_loss
     assert!(!has_force_file(&home));
 
     let _one = three.start(1);
-    three.await_status("server 1 had acknowledged writes that the ensemble has lost");
-    three.await_status("3 of 3 voters are in sync");
+    let lost = "server 1 had acknowledged writes that the ensemble has lost";
+    three.await_status(lost);
+    let is_settled = |said: &Said| {
+        let problems = said.out.lines().filter(|line| line.starts_with('!'));
+        let of_first = problems.filter(|line| line.starts_with("! server 1 "));
+        said.out.contains("3 of 3 voters are in sync") && of_first.count() == 1
+    };
+    let said = await_value("server 1", || three.roo(&["status"]), is_settled);
+    assert_says(&said, 6, &[lost]);
+    assert_says(&three.roo(&["doctor"]), 1, &[&format!("ERROR: {lost}")]);
     assert_ne!(three.metric(1, "roo_lost_commits"), "0");
 }
 
@@ -362,8 +379,14 @@ fn an_ensemble_that_has_lost_changes_waits_until_a_stopped_server_is_forced() {
     assert_says(
         &said,
         1,
-        &["3 of 3 voters answer, but changes are missing."],
+        &[
+            "3 of 3 voters answer, but changes are missing.",
+            "on one server at a time, first on server ",
+        ],
     );
+    let said = three.roo(&["doctor"]);
+    assert_says(&said, 1, &["it can't repair itself"]);
+    assert!(!said.out.contains("keep the other servers"), "{said:?}");
     third.await_log(&waits);
 
     two.stop();
@@ -374,6 +397,11 @@ fn an_ensemble_that_has_lost_changes_waits_until_a_stopped_server_is_forced() {
         3,
         &["changes are missing", &format!("up to {last:#x}")],
     );
+    let words = ["recover", "--data-dir", "data", "--accept-data-loss"];
+    let said = Said::of(roo().args(words).current_dir(&home));
+    said.refused(3, "this is a stopped member of an ensemble");
+    said.refused(3, "`roo recover zoo.cfg`");
+    assert!(!said.err.contains("remove"), "{said:?}");
     assert!(contents(&home) == before);
     assert_says(&recover(&home, ACCEPT), 0, &["Start the server now"]);
     let _two = three.start(2);
@@ -408,6 +436,16 @@ fn a_standalone_server_refuses_damaged_data_until_the_loss_is_accepted() {
     assert_says(&recover(home, &[]), 3, &texts);
     assert!(contents(home) == before);
 
+    // The order shows until the start, and can be cancelled.
+    let order = home.join("data").join(FORCE_FILE);
+    let cancel = format!("To cancel that, delete {}.", order.display());
+    assert_says(&recover(home, ACCEPT), 0, &[&cancel]);
+    let said = recover(home, &[]);
+    assert_says(&said, 0, &["--accept-data-loss is pending", &cancel]);
+    assert!(!said.out.contains("Nothing was changed"), "{said:?}");
+    fs::remove_file(order).unwrap();
+    assert_refuses();
+
     assert_says(&recover(home, ACCEPT), 0, &texts);
     let server = Server::of(home);
     let left = count(server.address);
@@ -427,6 +465,27 @@ fn a_standalone_server_refuses_damaged_data_until_the_loss_is_accepted() {
     // The loss was accepted for one start.
     damage_log(home);
     assert_refuses();
+}
+
+#[test]
+fn recover_refuses_what_is_not_a_data_directory() {
+    let dir = tempfile::tempdir().unwrap();
+    let home = dir.path();
+    configure(home, "preAllocSize=64\n");
+    Server::of(home).stop();
+    let elsewhere = home.join("elsewhere");
+    fs::create_dir(&elsewhere).unwrap();
+    let before = contents(home);
+    for words in [
+        &[][..],
+        &["--data-dir", "nope"],
+        &["--data-dir", "../data/version-2", "--accept-data-loss"],
+    ] {
+        let said = Said::of(roo().arg("recover").args(words).current_dir(&elsewhere));
+        said.refused(3, "not a data directory");
+        said.refused(3, "`roo recover zoo.cfg`");
+    }
+    assert!(contents(home) == before);
 }
 
 #[test]

@@ -146,7 +146,9 @@ fn trouble(
     } else if here < needed {
         let needed = match own {
             OwnData::New => "all are needed for the first start".to_owned(),
-            OwnData::Recovering => format!("{needed} with intact data are needed, or all {all}"),
+            OwnData::Recovering => {
+                format!("but an election needs {needed} with intact data, or all {all}")
+            }
             OwnData::Intact => format!("{needed} are needed"),
         };
         format!(

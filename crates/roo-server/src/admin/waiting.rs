@@ -1,6 +1,7 @@
 //! Why enough voters to form a quorum elect no leader: some of them are recovering. The log and
 //! `roo status` say it in the same words.
 
+use std::cmp::Reverse;
 use std::collections::BTreeSet;
 use std::fmt;
 
@@ -22,6 +23,8 @@ pub struct Waiting {
     pub missing: Vec<i64>,
     /// The recovering voters on which `roo recover` helps.
     pub recovering: Vec<i64>,
+    /// The one to begin with: the best candidate, or else the one that had come furthest.
+    pub first: i64,
     /// The last change that any of these is known to have had; `None` if they are all empty.
     #[serde(with = "zxid")]
     pub had: Option<Zxid>,
@@ -45,19 +48,19 @@ impl Admin {
         let recovering = zab.recovering_voters.iter().copied().chain(own).collect();
         let offered = ensemble
             .is_voter(zab.vote.leader)
-            .then(|| zab.vote.position());
+            .then(|| (zab.vote.leader, zab.vote.position()));
         Waiting::of(&ensemble, &missing, recovering, offered)
             .filter(|_| zab.phase == Phase::AwaitVotes)
     }
 }
 
 impl Waiting {
-    /// `offered` is the position of the best candidate, if there is one.
+    /// `offered` is the best candidate and its position, if there is one.
     fn of(
         ensemble: &Ensemble,
         missing: &BTreeSet<ServerId>,
         mut recovering: Vec<(ServerId, Position)>,
-        offered: Option<Position>,
+        offered: Option<(ServerId, Position)>,
     ) -> Option<Self> {
         let present: BTreeSet<_> = ensemble
             .voters()
@@ -72,13 +75,18 @@ impl Waiting {
             return None;
         }
         let latest = recovering.iter().map(|(_, had)| *had).max()?;
+        let (candidate, offered) = offered.unzip();
         if missing.is_empty() {
             if latest <= offered.unwrap_or_default() {
                 return None;
             }
             recovering.retain(|(_, had)| *had == latest);
         }
+        let (first, _) = recovering
+            .iter()
+            .max_by_key(|(id, had)| (Some(*id) == candidate, *had, Reverse(*id)))?;
         Some(Self {
+            first: first.0,
             missing: missing.iter().map(|id| id.0).collect(),
             recovering: recovering.iter().map(|(id, _)| id.0).collect(),
             had: (latest != Position::default()).then_some(latest.zxid),
@@ -94,7 +102,7 @@ impl fmt::Display for Waiting {
             write!(
                 f,
                 "the ensemble waits for the changes up to {} that {recovering} had: all voters take \
-                 part, but none can provide them. Put the lost files back",
+                 part, but none can provide them. Put the lost files back, and restart {recovering}",
                 self.had.unwrap_or_default()
             )?;
         } else {
@@ -109,9 +117,13 @@ impl fmt::Display for Waiting {
                  because {recovering} {is} recovering. Start {missing}"
             )?;
         }
+        let place = match self.recovering.len() {
+            1 => recovering,
+            _ => format!("one server at a time, first on server {}", self.first),
+        };
         write!(
             f,
-            ". If that is impossible, run `roo recover` on {recovering}, which can lose \
+            ". If that is impossible, run `roo recover zoo.cfg` on {place}; that can lose \
              acknowledged writes"
         )
     }
@@ -127,7 +139,16 @@ mod tests {
         let at = |counter| Position::of(Zxid::new(1, counter));
         let missing = missing.iter().copied().map(ServerId).collect();
         let recovering = recovering.iter().map(|(id, had)| (ServerId(*id), at(*had)));
-        Waiting::of(&ensemble, &missing, recovering.collect(), Some(at(offered)))
+        let offered = Some((ServerId(1), at(offered)));
+        Waiting::of(&ensemble, &missing, recovering.collect(), offered)
+    }
+
+    #[test]
+    fn the_server_with_the_most_data_is_forced_first() {
+        let both = waiting(&[3], &[(1, 5), (2, 9)], 5).unwrap();
+        assert_eq!(both.first, 1, "it's the best candidate");
+        let text = waiting(&[], &[(2, 9), (3, 9)], 5).unwrap().to_string();
+        assert!(text.contains("at a time, first on server 2;"), "{text}");
     }
 
     #[test]

@@ -1,23 +1,27 @@
 //! Finds out what `roo recover` would give up. Changes nothing.
 
+use std::path::Path;
 use std::sync::Arc;
 
 use roo_proto::ids::Zxid;
 use roo_proto::recovery::Recovering;
 use roo_store::data_dir::{self, FORCE_FILE, VERSION_DIR};
 use roo_store::disk::Disk;
-use roo_store::small_file;
+use roo_store::error::StoreError;
 use roo_store::state_file::StoredState;
 use roo_store::trial_disk::TrialDisk;
+use roo_store::{ensemble_file, identity, small_file};
 
 use super::{Found, StartError, open_dir};
 use crate::admin::health::explain;
 use crate::clock::Clock;
 use crate::config::ServerConfig;
-use crate::encryption_keys;
+use crate::{encryption_keys, member};
 
 /// How often to read `roo.state`, which seems damaged at the moment when a server writes a mark.
 const READ_ATTEMPTS: usize = 5;
+const NAME_CONFIGURATION: &str =
+    "name the server's configuration as for `roo server`, for example `roo recover zoo.cfg`";
 
 /// Why a server doesn't trust its data.
 #[derive(Clone, Debug)]
@@ -36,8 +40,10 @@ pub struct Loss {
 /// Examines the data of a server, which may be running. Returns `None` if it has no doubts.
 ///
 /// # Errors
-/// If the server couldn't start even after `roo recover`.
+/// If the configuration isn't that of a server that has a data directory, or if the server couldn't
+/// start even after `roo recover`.
 pub fn examine(config: ServerConfig) -> Result<Option<Loss>, StartError> {
+    require_data_dir(&config.data_dir)?;
     let disk = encryption_keys::disk(&config)?;
     let is_running = data_dir::is_in_use(disk.as_ref(), &config.data_dir)?;
     let read = || StoredState::read(disk.as_ref(), &config.data_dir.join(VERSION_DIR));
@@ -46,9 +52,45 @@ pub fn examine(config: ServerConfig) -> Result<Option<Loss>, StartError> {
         // Loading the data a second time could exceed the memory of the server's container.
         return Ok(of_running(&state?.unwrap_or_default(), &config));
     }
+    require_ensemble(&config, disk.as_ref())?;
     // The trial reports a damaged file.
     let state = state.ok().flatten().unwrap_or_default();
     of_stopped(&state, config, disk)
+}
+
+/// A trial start would take any other path for the directory of a new server.
+fn require_data_dir(dir: &Path) -> Result<(), StoreError> {
+    // The trial reports why a name can't be looked up.
+    let may_exist = |name| dir.join(name).try_exists().unwrap_or(true);
+    let names = [VERSION_DIR, "myid", identity::FILE];
+    if names.into_iter().any(may_exist) {
+        return Ok(());
+    }
+    Err(StoreError::Layout {
+        path: dir.to_path_buf(),
+        what: format!("not a data directory, because it has no {VERSION_DIR}"),
+        advice: NAME_CONFIGURATION.into(),
+    })
+}
+
+/// A trial start would advise to take a member out of its ensemble, although only its configuration
+/// wasn't named.
+fn require_ensemble(config: &ServerConfig, disk: &dyn Disk) -> Result<(), StoreError> {
+    if config.ensemble.is_some() {
+        return Ok(());
+    }
+    match member::shared_ensemble(ensemble_file::load(disk, &config.data_dir)?) {
+        None => Ok(()),
+        Some(ensemble) => Err(StoreError::Layout {
+            path: config.data_dir.clone(),
+            what: format!(
+                "this is a stopped member of an ensemble ({}), and its directory isn't enough to \
+                 examine it",
+                member::names(&ensemble)
+            ),
+            advice: NAME_CONFIGURATION.into(),
+        }),
+    }
 }
 
 fn of_running(state: &StoredState, config: &ServerConfig) -> Option<Loss> {
@@ -68,6 +110,9 @@ fn of_stopped(
     mut config: ServerConfig,
     disk: Arc<dyn Disk>,
 ) -> Result<Option<Loss>, StartError> {
+    // The forced start doesn't show that a member has given up.
+    let is_failing = config.ensemble.is_some() && before.health.is_failing(Clock::new().wall());
+    let refusal = is_failing.then(|| refusal(&mut config, &disk)).flatten();
     let disk: Arc<dyn Disk> = Arc::new(TrialDisk::new(disk));
     let dir = open_dir(&config, disk.as_ref())?;
     small_file::replace(disk.as_ref(), &config.data_dir.join(FORCE_FILE), b"")?;
@@ -82,6 +127,7 @@ fn of_stopped(
     if problems.is_empty() {
         problems.push(earlier_problem(before, Recovering::EMPTY));
     }
+    problems.extend(refusal.map(|why| format!("the server has given up, and won't start: {why}")));
     let had = recovering.map(|it| it.had.zxid).unwrap_or_default();
     Ok(Some(Loss {
         problems,
@@ -90,6 +136,15 @@ fn of_stopped(
         is_member: config.ensemble.is_some(),
         is_running: false,
     }))
+}
+
+/// Why an ordinary start would fail.
+fn refusal(config: &mut ServerConfig, disk: &Arc<dyn Disk>) -> Option<StartError> {
+    let disk: Arc<dyn Disk> = Arc::new(TrialDisk::new(Arc::clone(disk)));
+    match open_dir(config, disk.as_ref()) {
+        Ok(dir) => Found::read(config, &disk, &dir, Clock::new(), true).err(),
+        Err(error) => Some(error.into()),
+    }
 }
 
 /// Why the server began to recover.

@@ -270,8 +270,8 @@ fn the_first_start_needs_every_voter() {
                 start.";
     let all = vec![empty(1, 0), empty(2, 0), stopped("3")];
     check(all, Verdict::NotServing, text);
-    let text = "Not serving. No server leads; 2 of 3 voters answer, 2 servers with data are \
-                needed, or all 3.";
+    let text = "Not serving. No server leads; 2 of 3 voters answer, and 1 of them has no data. An \
+                election needs 2 voters with data, or all 3.";
     let all = vec![empty(1, 0), empty(2, 1), stopped("3")];
     check(all, Verdict::NotServing, text);
     let text = "Not serving. No server leads; 2 of 3 voters answer, 2 are needed.";

@@ -25,6 +25,17 @@ pub enum DamageReport {
     DigestMismatch,
 }
 
+impl DamageReport {
+    /// Whether it's an error for `roo doctor`, and makes the ensemble degraded for `roo status`.
+    #[must_use]
+    pub const fn is_serious(self) -> bool {
+        match self {
+            Self::Recovering | Self::FailingDisk | Self::LostCommits | Self::DigestMismatch => true,
+            Self::Repaired | Self::Forced => false,
+        }
+    }
+}
+
 /// What operators should know about the data of the server with this name, one sentence each.
 #[must_use]
 pub fn damage_reports(name: &str, health: &HealthStatus) -> Vec<(DamageReport, String)> {

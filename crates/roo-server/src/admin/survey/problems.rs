@@ -2,7 +2,7 @@
 
 use roo_proto::ensemble::{Ensemble, Member};
 
-use super::{DamageReport, ServerReport, View, damage_reports, is_member, named};
+use super::{ServerReport, View, damage_reports, is_member, named};
 use crate::admin::heard::{Heard, is_blank, is_recovering_voter, refusal, waiting};
 use crate::admin::status::{BackupStatus, Role, ServerStatus};
 
@@ -164,10 +164,7 @@ fn of_data(name: &str, status: &ServerStatus) -> impl Iterator<Item = Problem> {
         .flat_map(move |it| damage_reports(name, it));
     reports.map(|(report, text)| Problem {
         text,
-        is_serious: matches!(
-            report,
-            DamageReport::Recovering | DamageReport::FailingDisk | DamageReport::DigestMismatch
-        ),
+        is_serious: report.is_serious(),
     })
 }
 

@@ -90,18 +90,23 @@ fn not_serving(status: &Status) -> String {
     let answers = status.servers.iter().filter_map(ServerReport::heard);
     let answers = answers.map(|heard| &heard.status);
     let mut recovering = answers.clone().filter(|status| is_recovering_voter(status));
-    let has_recovering = recovering.clone().next().is_some();
+    let count = recovering.clone().count();
+    let has_recovering = count > 0;
     let needed = if has_recovering && is_first_start(answers.clone()) {
         "all are needed for the first start".to_owned()
     } else if waiting(answers).is_some_and(|waiting| waiting.missing.is_empty()) {
         "but changes are missing".to_owned()
     } else if has_recovering && needed < voters {
-        let data = if recovering.all(is_blank) {
-            "data"
-        } else {
-            "intact data"
+        let (state, data) = match (recovering.all(is_blank), count) {
+            (true, 1) => ("has no data", "data"),
+            (true, _) => ("have no data", "data"),
+            (false, 1) => ("is recovering", "intact data"),
+            (false, _) => ("are recovering", "intact data"),
         };
-        format!("{needed} servers with {data} are needed, or all {voters}")
+        format!(
+            "and {count} of them {state}. An election needs {needed} voters with {data}, or all \
+             {voters}"
+        )
     } else {
         format!("{needed} are needed")
     };
