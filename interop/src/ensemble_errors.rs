@@ -390,11 +390,11 @@ fn garbage(stage: &mut Stage) -> Result<()> {
     stage.hear(1, &["does not speak the protocol of RooKeeper servers"])
 }
 
+/// A member with invalid epoch files says so, and recovers.
 fn epochs(stage: &mut Stage) -> Result<()> {
     stage.serve()?;
     let list = stage.list();
     let dir = stage.member(WRONG)?.data_dir().join("version-2");
-    fs::create_dir_all(&dir)?;
     for (accepted, current, texts) in [
         ("one", "0", ["acceptedEpoch", "\"one\""]),
         ("-1", "0", ["acceptedEpoch", "\"-1\""]),
@@ -402,10 +402,15 @@ fn epochs(stage: &mut Stage) -> Result<()> {
         ("1", "", ["currentEpoch", "\"\""]),
         ("1", "2", ["acceptedEpoch", "currentEpoch says 2"]),
     ] {
+        stage.member(WRONG)?.wipe()?;
+        fs::create_dir_all(&dir)?;
         fs::write(dir.join("acceptedEpoch"), accepted)?;
         fs::write(dir.join("currentEpoch"), current)?;
         stage.wrong(3, &list, &[])?;
-        stage.refused(&texts, 3)?;
+        stage.hear(WRONG, &texts)?;
+        stage.serves(WRONG)?;
+        holds(stage.address(WRONG), stage.written)?;
+        stage.member(WRONG)?.kill()?;
     }
     Ok(())
 }
@@ -432,14 +437,7 @@ fn epochs_ahead(stage: &mut Stage) -> Result<()> {
 fn no_quorum(stage: &mut Stage) -> Result<()> {
     let list = stage.list();
     stage.start(1, 1, &list, &[])?;
-    stage.hear(
-        1,
-        &[
-            "no leader",
-            "1 of 3",
-            "all are needed for the first start; start 2, 3",
-        ],
-    )?;
+    stage.hear(1, &["no leader", "1 of 3", "2 are needed; start 2, 3"])?;
     let answer = stage.member(1)?.server()?.word("srvr")?;
     ensure!(
         answer.starts_with("This ZooKeeper instance is not currently serving requests\n"),

@@ -77,12 +77,14 @@ pub enum Cause {
     Rollback,
     /// A file is damaged, unreadable, missing or old.
     Damage,
-    /// A quorum has another tree. Only a snapshot repairs that.
+    /// The history may have a gap, because the predecessors of its epochs are lost.
+    Unverified,
+    /// A quorum has another tree.
     Divergence,
 }
 
 impl Cause {
-    const ALL: [Self; 8] = [
+    const ALL: [Self; 9] = [
         Self::Empty,
         Self::OldSnapshot,
         Self::Outdated,
@@ -90,6 +92,7 @@ impl Cause {
         Self::Mismatch,
         Self::Rollback,
         Self::Damage,
+        Self::Unverified,
         Self::Divergence,
     ];
 
@@ -104,6 +107,7 @@ impl Cause {
             Self::Mismatch => "mismatch",
             Self::Rollback => "rollback",
             Self::Damage => "damage",
+            Self::Unverified => "unverified",
             Self::Divergence => "divergence",
         }
     }
@@ -117,7 +121,13 @@ impl Cause {
     /// Whether data is known to be lost or wrong. The other causes are only doubts.
     #[must_use]
     pub const fn is_fault(self) -> bool {
-        matches!(self, Self::Rollback | Self::Damage | Self::Divergence)
+        matches!(self, Self::Rollback | Self::Damage) || self.needs_snapshot()
+    }
+
+    /// Whether the history may not be a prefix of a true one, so that it must be replaced.
+    #[must_use]
+    pub const fn needs_snapshot(self) -> bool {
+        matches!(self, Self::Unverified | Self::Divergence)
     }
 }
 

@@ -16,10 +16,11 @@ use roo_state::snapshot::{self, LoadError, Nodes, SavedNode, Source, SourceError
 use roo_state::state::{Change, Rules, State};
 use roo_store::data_dir::DataDir;
 use roo_store::disk::Disk;
-use roo_store::error::StoreError;
+use roo_store::error::{REPAIR, StoreError};
 use roo_store::file_name::SnapshotFile;
 use roo_store::recovery::{self, Loader, Opened, Replayed};
 use roo_store::snapshot_file::{SnapshotReader, Trailer};
+use roo_store::state_file::StoredState;
 use roo_store::store::Store;
 
 use crate::history_replacement::log_replaced_files;
@@ -248,6 +249,10 @@ pub fn load(
     let began = Instant::now();
     let state = State::new(settings.rules.clone(), settings.hash_seed);
     let mut loader = TreeLoader::new(settings, state, Zxid::ZERO);
+    let stored = StoredState::read(disk.as_ref(), &dir.snapshots)
+        .ok()
+        .flatten();
+    loader.inherited = stored.map(|stored| stored.inherited);
     let (store, opened) = recovery::open(disk, dir, store, &mut loader)?;
     log_findings(&opened, disk.as_ref());
     let log_ms = in_ms(began.elapsed()).saturating_sub(loader.snapshot_ms);
@@ -325,6 +330,8 @@ struct TreeLoader<'a> {
     comparable_after: Zxid,
     /// The digest that the state should have now, if that is known.
     expected: Option<u64>,
+    /// Later snapshots are this program's own. Operators of Apache's server rename snapshots.
+    inherited: Option<Zxid>,
     mismatches: u64,
     snapshot_ms: u64,
     changes: Vec<Change>,
@@ -337,6 +344,7 @@ impl<'a> TreeLoader<'a> {
             state,
             comparable_after,
             expected: None,
+            inherited: None,
             mismatches: 0,
             snapshot_ms: 0,
             changes: Vec::new(),
@@ -353,6 +361,19 @@ impl Loader for TreeLoader<'_> {
     fn load_snapshot(&mut self, disk: &dyn Disk, file: &SnapshotFile) -> Result<Zxid, StoreError> {
         let began = Instant::now();
         let read = read_checked(disk, file, self.settings)?;
+        let is_own = self.inherited.is_some_and(|upto| file.zxid > upto);
+        if let Some(last) = read
+            .trailer
+            .last_zxid
+            .filter(|last| is_own && *last < file.zxid)
+        {
+            return Err(StoreError::Corrupt {
+                file: file.path.clone(),
+                offset: file.len,
+                what: format!("it's an older snapshot, which ends with {last}"),
+                advice: REPAIR.into(),
+            });
+        }
         self.expected = read
             .digest_matches()
             .and(read.trailer.digest)

@@ -119,14 +119,19 @@ impl FileCipher {
     ) -> Result<Self, StoreError> {
         let mut id = KeyId([0; ID_LEN]);
         id.0.copy_from_slice(&header[MAGIC.len()..][..ID_LEN]);
-        let Some(key) = keys.and_then(|keys| keys.find(id)) else {
-            return Err(no_key(path, id, keys));
-        };
         let damaged = |what: &str| StoreError::Corrupt {
             file: path.to_path_buf(),
             offset: 0,
             what: what.to_owned(),
             advice: REPAIR.to_owned(),
+        };
+        let Some(key) = keys.and_then(|keys| keys.find(id)) else {
+            if keys.is_some_and(|keys| Self::has_damaged_id(keys, content, header)) {
+                return Err(damaged(
+                    "the id of the key in this encrypted file was changed",
+                ));
+            }
+            return Err(no_key(path, id, keys));
         };
         let derived = Self::derive(key, content, header).ok();
         let Some((cipher, _)) = derived.filter(|(_, check)| header[CHECK..] == *check) else {
@@ -140,6 +145,17 @@ impl FileCipher {
             return Err(damaged(&what));
         }
         Ok(cipher)
+    }
+
+    /// Whether the header would be right with the id of a known key.
+    fn has_damaged_id(keys: &Keys, content: Content, header: &[u8; HEADER_LEN]) -> bool {
+        keys.ids()
+            .filter_map(|id| Some((id, keys.find(id)?)))
+            .any(|(id, key)| {
+                let mut header = *header;
+                header[MAGIC.len()..][..ID_LEN].copy_from_slice(&id.0);
+                Self::derive(key, content, &header).is_ok_and(|(_, check)| header[CHECK..] == check)
+            })
     }
 
     fn derive(

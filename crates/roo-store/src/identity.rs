@@ -73,7 +73,7 @@ enum Logs {
 pub struct Evidence {
     /// There is no such file.
     pub is_missing: bool,
-    /// The file was damaged, and has been removed.
+    /// The file, or the one beside the logs, was damaged.
     pub damage: Option<StoreError>,
     /// The directory isn't the one that the last server used.
     pub is_copy: bool,
@@ -83,25 +83,24 @@ pub struct Evidence {
     pub newest_log: Option<Zxid>,
 }
 
-/// Reads the evidence, before [`check`] renews the file. If `repairs` is set, removes damaged files,
-/// so that [`check`] creates new ones.
+/// Reads the evidence, before [`check`] renews the files.
 ///
 /// # Errors
 /// If a disk operation fails, or a file is damaged and `repairs` isn't set.
 pub fn evidence(disk: &dyn Disk, dir: &DataDir, repairs: bool) -> Result<Evidence, StoreError> {
     let mut evidence = Evidence::default();
-    let mut remove = |error: StoreError| {
+    let mut note = |error: StoreError| {
         if !repairs || !error.is_damage() {
             return Err(error);
         }
-        small_file::remove(disk, error.path())?;
+
         evidence.damage = Some(error);
         Ok(())
     };
     if Roots::of(disk, dir)?.logs.is_some()
         && let Err(error) = read_pair(disk, &dir.logs)
     {
-        remove(error)?;
+        note(error)?;
     }
     match read(disk, dir.root()) {
         Ok(Some(identity)) => {
@@ -111,7 +110,7 @@ pub fn evidence(disk: &dyn Disk, dir: &DataDir, repairs: bool) -> Result<Evidenc
             evidence.newest_log = identity.log;
         }
         Ok(None) => evidence.is_missing = true,
-        Err(error) => remove(error)?,
+        Err(error) => note(error)?,
     }
     Ok(evidence)
 }
@@ -254,10 +253,17 @@ pub fn require_apaches_logs(
 /// fails.
 pub fn check(disk: &dyn Disk, dir: &DataDir, start: Start) -> Result<Identity, StoreError> {
     let roots = Roots::of(disk, dir)?;
-    let found = read(disk, roots.data)?;
+    // `evidence` has reported damage, or refused it.
+    let (found, is_damaged) = match read(disk, roots.data) {
+        Err(error) if error.is_damage() => (None, true),
+        found => (found?, false),
+    };
     let files = Files::of(disk, dir, &roots, found.as_ref())?;
     let pair = match roots.logs {
-        Some(_) => read_pair(disk, &dir.logs)?,
+        Some(_) => match read_pair(disk, &dir.logs) {
+            Err(error) if error.is_damage() => None,
+            pair => pair?,
+        },
         None => None,
     };
     // Earlier versions wrote the file next to `version-2`.
@@ -265,14 +271,17 @@ pub fn check(disk: &dyn Disk, dir: &DataDir, start: Start) -> Result<Identity, S
         Some(logs) if pair.is_none() && files.has_logs => read_pair(disk, logs)?,
         _ => None,
     };
-    refuse_missing(&roots, &files, found.as_ref(), pair.or(earlier))?;
+    if !is_damaged {
+        refuse_missing(&roots, &files, found.as_ref(), pair.or(earlier))?;
+    }
     let mut identity = found.clone().unwrap_or_else(|| Identity {
         history: start.random[0],
         is_settled: false,
         is_alone: false,
         since_ms: start.now_ms,
         found: files.newest,
-        has_state: false,
+        // If this start is interrupted, the next one must still miss a lost `roo.state`.
+        has_state: is_damaged,
         log: None,
         pair: start.random[1],
         logs: Logs::Here,

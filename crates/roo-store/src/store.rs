@@ -328,7 +328,7 @@ impl Store {
         self.log.forget()?;
         let recovering = self.state.health.recovering;
         // A start would prefer later records to the snapshot, and a wrong tree must not come back.
-        if zxid < self.last || recovering.is_some_and(|it| it.cause == Cause::Divergence) {
+        if zxid < self.last || recovering.is_some_and(|it| it.cause.needs_snapshot()) {
             self.give_up_history(replaced)?;
         }
         // A start would take the snapshot for an old copy if an abandoned epoch began before it.

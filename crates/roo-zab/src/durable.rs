@@ -38,7 +38,7 @@ pub(crate) struct Log {
     /// Whether the current epoch that is being written ends `recovering`.
     is_adopting: bool,
     /// See [`Recovered::is_forced`].
-    is_forced: bool,
+    pub(crate) is_forced: bool,
     epochs_on_their_way: BTreeSet<(EpochKind, u32)>,
     truncating: Option<Zxid>,
     installing: Option<LinkId>,
@@ -79,7 +79,7 @@ impl Log {
         }
     }
 
-    /// Whether only a snapshot can repair this server's tree.
+    /// Whether a quorum has another tree.
     pub(crate) fn has_diverged(&self) -> bool {
         self.recovering
             .is_some_and(|it| it.cause == Cause::Divergence)

@@ -161,8 +161,10 @@ impl Election {
         self.unreachable.remove(&from);
         let is_looking = notification.state == PeerState::Looking;
         if server.membership.is_voter(from) && (is_looking || server.rebreak.has(Bug::HastyBlank)) {
-            self.heard
-                .insert(from, (notification.vote, notification.had));
+            let said = (notification.vote, notification.had);
+            if self.heard.insert(from, said) != Some(said) && server.recovering().is_some() {
+                self.resend_soon(server);
+            }
         } else {
             self.heard.remove(&from);
         }
@@ -388,6 +390,14 @@ impl Election {
         }
         self.reconsider(server, effects);
         self.conclude(server)
+    }
+
+    /// The others may be about to elect a leader without this server's vote. It only learns of that
+    /// when it asks again.
+    fn resend_soon(&mut self, server: &Server) {
+        self.interval_ms = server.config.min_notification_ms;
+        let soon = server.in_ms(self.interval_ms);
+        self.resend_at = self.resend_at.map(|at| at.min(soon));
     }
 
     /// The voters from which this server has no notification in this election.

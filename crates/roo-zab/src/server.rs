@@ -19,6 +19,9 @@ pub(crate) const MAX_EPOCH: u32 = i32::MAX.unsigned_abs() - 1;
 /// honest server's accepted epoch by one. The limit prevents a false claim from using up all
 /// epochs.
 pub(crate) const MAX_EPOCH_LEAD: u32 = 1 << 20;
+/// How many epochs a forced recovery leaves out.
+const FORCED_EPOCHS: u32 = 1_000;
+
 /// The highest election round. Java uses a signed number.
 pub(crate) const MAX_ROUND: u64 = i64::MAX.unsigned_abs();
 
@@ -45,7 +48,7 @@ pub(crate) struct Server {
     /// The id of the last link that this server dialled.
     pub(crate) last_link: u64,
     /// The epoch of the recovered ensemble. It's later than the accepted one if the data was deleted,
-    /// but not the file with the ensemble.
+    /// but not the file with the ensemble. A forced recovery raises it.
     pub(crate) recovered_epoch: u32,
     /// The highest accepted epoch that a voter claimed while this server led an older epoch.
     pub(crate) claimed_epoch: u32,
@@ -135,6 +138,14 @@ impl Server {
     /// The latest epoch that this server has accepted, or from which it has an ensemble.
     pub(crate) fn latest_epoch(&self) -> u32 {
         self.log.accepted_epoch.max(self.recovered_epoch)
+    }
+
+    /// Makes the next epoch much later than `epoch`. After a forced recovery, absent servers may
+    /// know epochs that nobody else remembers, and using one again would give two records one zxid.
+    pub(crate) fn skip_epochs_after(&mut self, epoch: u32) {
+        self.recovered_epoch = self
+            .recovered_epoch
+            .max(epoch.saturating_add(FORCED_EPOCHS));
     }
 
     /// The time `ticks` ticks from now.

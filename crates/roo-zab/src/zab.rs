@@ -671,6 +671,9 @@ impl Zab {
         };
         self.election.stop();
         self.election.avoidance.on_elected(&self.server);
+        if self.server.log.is_forced && elected.vote == self.election.proposal {
+            self.server.skip_epochs_after(elected.vote.peer_epoch);
+        }
         self.server.vote = elected.vote;
         self.server.vote_round = elected.round;
         let early_learners = core::mem::take(&mut self.early_learners);

@@ -65,6 +65,7 @@ pub const fn explain(cause: Cause) -> &'static str {
         Cause::Mismatch => "its data doesn't match the digest in its files",
         Cause::Rollback => "its files have gone back to an earlier state",
         Cause::Damage => "its files are damaged",
+        Cause::Unverified => "it can't verify that its log has no gap",
         Cause::Divergence => "its data differs from that of most other servers",
     }
 }

@@ -57,6 +57,7 @@ impl Found {
         let trust = peer_secret::load(disk, config)?;
         let member = config.ensemble.as_ref().filter(|_| repairs);
         let evidence = identity::evidence(disk.as_ref(), dir, member.is_some())?;
+        let had_data = evidence.had_state;
         let identity = history_identity::check(disk.as_ref(), dir, clock, config)?;
         let settings = store_settings(config, member, evidence, clock.wall());
         let (store, mut loaded) = loading::load(disk, dir, &load_settings(config), &settings)?;
@@ -66,6 +67,13 @@ impl Found {
         let is_marked = || dir.has_initialize(disk.as_ref());
         if is_fresh(&loaded.opened) && !config.db_autocreate && !is_marked()? {
             return Err(unexpectedly_empty(dir, config).into());
+        }
+        if is_fresh(&loaded.opened) && had_data && config.ensemble.is_none() {
+            tracing::warn!(
+                "{} is empty, although a server has used it: this one starts without data. With \
+                 db.autocreate=false, it refuses to",
+                dir.snapshots.display()
+            );
         }
         Ok(Self {
             trust,

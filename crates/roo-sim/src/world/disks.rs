@@ -135,7 +135,7 @@ impl World {
         self.counts.snapshots_installed += 1;
         let zab = self.servers[server].zab();
         let ensemble = zab.map(|zab| zab.ensemble().clone()).unwrap_or_default();
-        let state = self.rebuild(&loaded, &ensemble);
+        let state = self.rebuild(&loaded, &ensemble, true);
         let process = &mut self.servers[server];
         if let (Some(full_server), Some(state)) = (process.full_server(), state) {
             full_server.state = state;

@@ -432,21 +432,27 @@ impl World {
     }
 
     /// Rebuilds a full server's state from what its disk holds.
-    pub(super) fn rebuild(&mut self, found: &Loaded, ensemble: &Ensemble) -> Option<State> {
+    /// Unless it `is_verified`, the history may have a gap.
+    pub(super) fn rebuild(
+        &mut self,
+        found: &Loaded,
+        ensemble: &Ensemble,
+        is_verified: bool,
+    ) -> Option<State> {
         if self.clients.is_empty() {
             return None;
         }
-        let (mut state, effects) = match full_server::rebuild(found, self.options.wrong_trees == 0)
-        {
-            Ok(built) => built,
-            Err(what) => {
-                self.break_rule("state", what);
-                return None;
-            }
-        };
+        let (mut state, effects) =
+            match full_server::rebuild(found, is_verified && self.options.wrong_trees == 0) {
+                Ok(built) => built,
+                Err(what) => {
+                    self.break_rule("state", what);
+                    return None;
+                }
+            };
         let first = found.entries.len() - effects.len();
         for (entry, (_, effect)) in found.entries.iter().skip(first).zip(effects) {
-            if let Err(what) = self.oracle.applied(*entry, effect) {
+            if is_verified && let Err(what) = self.oracle.applied(*entry, effect) {
                 self.break_rule("agreement of states", what);
             }
         }

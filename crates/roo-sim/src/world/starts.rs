@@ -47,8 +47,12 @@ impl World {
             });
         }
         let ensemble = self.servers[server].ensemble_in(&found);
-        let state = self.rebuild(&found.loaded, &ensemble);
-        let has_replayed = found.opened.replayed.records > 0;
+        let is_verified = found
+            .opened
+            .recovering
+            .is_none_or(|it| !it.cause.needs_snapshot());
+        let state = self.rebuild(&found.loaded, &ensemble, is_verified);
+        let has_replayed = found.opened.replayed.records > 0 && is_verified;
         let mut acts = Vec::new();
         let process = &mut self.servers[server];
         let now = process.clock.time(self.now);

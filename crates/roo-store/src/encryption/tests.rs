@@ -141,6 +141,14 @@ fn every_flipped_byte_of_a_log_is_noticed() {
 }
 
 #[test]
+fn a_flipped_bit_in_the_id_of_the_key_is_damage_and_not_a_missing_key() {
+    let disk = encrypted_disk();
+    let path = write_log(&disk, 1..3);
+    disk.flip(&path, MAGIC.len(), 1);
+    assert!(read_logs(&disk).unwrap_err().is_corrupt());
+}
+
+#[test]
 fn a_record_that_was_moved_is_noticed() {
     let disk = encrypted_disk();
     let path = write_log(&disk, 1..4);

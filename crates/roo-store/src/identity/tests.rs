@@ -12,6 +12,7 @@ fn start(now_ms: i64) -> Start {
 
 fn open(disk: &SimDisk, data: &str, logs: &str, now_ms: i64) -> Result<Identity, StoreError> {
     let dir = DataDir::open(disk, Path::new(data), Path::new(logs), true)?;
+    evidence(disk, &dir, false)?;
     check(disk, &dir, start(now_ms))
 }
 
@@ -491,4 +492,16 @@ fn restored_data_starts_a_new_history_wherever_the_logs_are() {
             assert_eq!((identity.history, identity.is_settled), (77, true));
         }
     }
+}
+
+#[test]
+fn a_renewed_file_still_says_that_there_was_a_state_file() {
+    let disk = split();
+    disk.flip(Path::new("/d/roo.identity"), 40, 1);
+    let dir = DataDir::open(&disk, Path::new("/d"), Path::new("/l"), true).unwrap();
+    assert!(evidence(&disk, &dir, true).unwrap().damage.is_some());
+    // The start may be interrupted before or after `check`.
+    assert!(evidence(&disk, &dir, true).unwrap().damage.is_some());
+    check(&disk, &dir, start(3)).unwrap();
+    assert!(evidence(&disk, &dir, true).unwrap().had_state);
 }

@@ -22,9 +22,9 @@ use crate::replaced_files::{Reason, ReplacedFiles};
 use crate::state_file::{self, StoredState};
 use crate::store::{Store, refuse_endless_repairs};
 
-/// How many epochs a forced recovery leaves out. The absent servers may know later epochs than any
-/// that is left here, and using one of them again would give two records the same zxid.
-const FORCED_EPOCHS: u32 = 1_000;
+/// How far another program can plausibly have raised an epoch. Leaders refuse learners that are
+/// much further ahead.
+const MAX_FOREIGN_EPOCHS: u32 = 1 << 19;
 
 /// Loads the history of a data directory into `loader`, and returns the store that continues it.
 ///
@@ -91,7 +91,17 @@ impl<'a> Start<'a> {
                 let ids = state.member.map(|(id, _)| id).zip(settings.member);
                 this.is_copy = state.place != disk.place(&path).at("examine", &path)?
                     || ids.is_some_and(|(before, now)| before != now);
+                // A program that has adopted a later epoch here may have truncated the log.
+                let adopted = epoch_file::read(disk, &dir.snapshots, EpochFile::Current)
+                    .ok()
+                    .flatten();
+                let is_outdated = state
+                    .member
+                    .is_some_and(|(_, epochs)| adopted > Some(epochs.current));
                 (this.state, this.has_state) = (state, true);
+                if is_outdated && settings.member.is_some() {
+                    this.state.durable_mark = Zxid::ZERO;
+                }
             }
             // An operator may empty the directory.
             Ok(None)
@@ -125,7 +135,9 @@ impl<'a> Start<'a> {
 
     fn expected(&self) -> Expected {
         // A standalone server may start from a backup, which is copied while a server runs.
-        let is_restored = self.is_copy && self.settings.member.is_none();
+        let evidence = &self.settings.evidence;
+        let has_moved = evidence.is_copy || evidence.is_missing;
+        let is_restored = self.is_copy && has_moved && self.settings.member.is_none();
         let durable_mark = self.state.durable_mark;
         let is_known = (self.has_state || durable_mark > Zxid::ZERO) && !is_restored;
         let is_member = self.state.member.is_some() && self.settings.member.is_some();
@@ -149,7 +161,7 @@ impl<'a> Start<'a> {
         let recovering = self.state.health.recovering;
         !self.doubts.is_empty()
             || (self.is_copy && evidence.had_state && !evidence.is_copy)
-            || recovering.is_some_and(|it| it.cause == Cause::Damage)
+            || recovering.is_some_and(|it| it.cause >= Cause::Damage)
     }
 
     /// Collects the doubts, and decides what `roo.state` will say.
@@ -162,7 +174,12 @@ impl<'a> Start<'a> {
             self.repaired
                 .extend(rejected.map(|(_, error)| error.problem()));
         }
-        if !self.has_state || self.is_forced {
+        self.doubts.extend(
+            scan.unverified
+                .clone()
+                .map(|error| (Cause::Unverified, error)),
+        );
+        if !self.has_state {
             self.state.inherited = last;
         }
         if !matches_digest && (self.settings.member.is_some() || last > self.state.inherited) {
@@ -185,20 +202,12 @@ impl<'a> Start<'a> {
         if self.is_forced && (state.health.recovering.is_some() || !self.doubts.is_empty()) {
             state.health.forced_at = Some(self.settings.now);
         }
-        if self.is_forced
-            && let Some(recovering) = state.health.recovering.take()
-        {
+        if self.is_forced && state.health.recovering.take().is_some() {
             state.is_forced = true;
             state.witnessed.clear();
-            // An empty server may simply be new, and join a leader without an election.
-            if let Some((_, epochs)) = &mut state.member
-                && recovering != Recovering::EMPTY
-            {
-                epochs.accepted = epochs
-                    .accepted
-                    .max(recovering.had.epoch)
-                    .saturating_add(FORCED_EPOCHS);
-            }
+        }
+        if self.is_forced {
+            state.inherited = last;
         }
         state.predecessors = scan.predecessors.clone();
 
@@ -235,6 +244,17 @@ impl<'a> Start<'a> {
         if !self.has_state && scan.snapshot.is_none() && last == Zxid::ZERO {
             // Only the epoch files are left.
             epochs.current = 0;
+        }
+        if let Some(Recovering { cause, had }) = self.state.health.recovering
+            && cause.is_fault()
+        {
+            // An earlier start has lowered the epoch, and the missing files may be back.
+            let regained = if last == had.zxid {
+                had.epoch
+            } else {
+                last.epoch()
+            };
+            epochs.current = epochs.current.max(regained.min(epochs.accepted));
         }
         let reached = scan.loss.as_ref().map_or(last, |loss| loss.reached);
         let mut had = Position {
@@ -317,6 +337,14 @@ impl<'a> Start<'a> {
         let mut read = |file| match epoch_file::read(disk, dir, file) {
             Err(error) if error.is_damage() || matches!(error, StoreError::Layout { .. }) => {
                 self.repaired.push(error.problem());
+                Ok(0)
+            }
+            Ok(Some(epoch)) if epoch.saturating_sub(stored.accepted) > MAX_FOREIGN_EPOCHS => {
+                let path = dir.join(file.name());
+                self.repaired.push(format!(
+                    "{}: the epoch {epoch} is implausible",
+                    path.display()
+                ));
                 Ok(0)
             }
             read => read.map(Option::unwrap_or_default),

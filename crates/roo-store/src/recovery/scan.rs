@@ -50,6 +50,8 @@ pub(super) struct Scan {
     pub(super) unapplied: VecDeque<HistoryRecord>,
     pub(super) predecessors: Predecessors,
     pub(super) loss: Option<Loss>,
+    /// Where the history may have a gap.
+    pub(super) unverified: Option<StoreError>,
     /// Whether leaders may have truncated this history.
     is_truncatable: bool,
     needs_predecessors: bool,
@@ -254,9 +256,10 @@ impl Scan {
                     && before.epoch() < zxid.epoch()
                     && zxid != Zxid::new(1, 1) =>
             {
-                let what =
-                    format!("without roo.state, it's unknown whether {zxid} follows {before}");
-                return Some(damage(record, what));
+                let what = format!("roo.state no longer shows whether {zxid} follows {before}");
+                self.unverified
+                    .get_or_insert(StoreError::layout(record.file, what, REPAIR));
+                return None;
             }
             Continuity::Unknown => {
                 // Another program may have continued from a snapshot that was ahead of its log.

@@ -159,6 +159,8 @@ pub(super) struct Node {
     pub(super) disk: Disk,
     /// Whether the operator has declared the server as new.
     pub(super) is_new: bool,
+    /// Whether the next start follows a forced recovery.
+    pub(super) is_forced: bool,
     /// The server list in the server's configuration, if the ensemble is changed there.
     pub(super) listed: Option<Arc<Ensemble>>,
     ops: VecDeque<(u64, Op)>,
@@ -385,6 +387,7 @@ impl World {
             zab: None,
             disk,
             is_new: true,
+            is_forced: false,
             listed: self.lists.then(|| Arc::clone(ensemble)),
             ops: VecDeque::new(),
             state: Vec::new(),
@@ -430,7 +433,7 @@ impl World {
                 .disk
                 .recovering
                 .or(is_empty.then_some(Recovering::EMPTY)),
-            is_forced: false,
+            is_forced: core::mem::take(&mut node.is_forced),
             witnessed: node.disk.witnessed.clone(),
             listed: listed.map(|ensemble| Listed {
                 ensemble,

@@ -142,3 +142,32 @@ fn a_leader_whose_tree_is_wrong_steps_down_and_takes_a_snapshot() {
     assert!(world.log.iter().any(|line| line.contains("SNAP")));
     assert_eq!(world.zab(wrong).recovering(), None);
 }
+
+#[test]
+fn a_forced_recovery_skips_epochs_and_the_other_damaged_server_follows_at_once() {
+    let (mut world, [leader, forced, damaged]) = ensemble_of();
+    world.crash(leader, 0);
+    world.advance(2_000);
+    let lost = world.propose(world.leader().unwrap(), "lost").unwrap();
+    world.settle();
+    world.agreed.retain(|record| record.zxid != lost);
+    for id in [forced, damaged] {
+        world.crash(id, 0);
+        lose_last_record(&mut world, id, Some(Cause::Damage));
+        let disk = &mut world.nodes.get_mut(&id).unwrap().disk;
+        (disk.accepted, disk.current) = (1, 1);
+    }
+    world.config.max_notification_ms = 60_000;
+    for id in [leader, forced, damaged] {
+        world.start(id);
+    }
+    world.advance(60_000);
+    assert_eq!(world.leader(), None);
+    world.crash(forced, 0);
+    let node = world.nodes.get_mut(&forced).unwrap();
+    (node.disk.recovering, node.is_forced) = (None, true);
+    world.start(forced);
+    world.advance(1_000);
+    assert!(world.zab(forced).status().epoch > lost.epoch());
+    assert_eq!(world.zab(damaged).recovering(), None);
+}

@@ -124,6 +124,17 @@ fn a_moved_or_emptied_newest_log_prevents_the_start_and_loses_nothing() {
 }
 
 #[test]
+fn a_snapshot_with_the_content_of_an_older_one_is_not_used() {
+    let dir = tempfile::tempdir().unwrap();
+    configure(dir.path(), "preAllocSize=64\n");
+    create(dir.path(), "/a");
+    // The name of the last change, the end of the session.
+    let files = dir.path().join("data/version-2");
+    fs::copy(files.join("snapshot.0"), files.join("snapshot.3")).unwrap();
+    assert_has(dir.path(), "/a");
+}
+
+#[test]
 fn members_without_their_data_are_not_advised_to_vote() {
     let dir = tempfile::tempdir().unwrap();
     prepare(dir.path(), 1, &format!("db.autocreate=false\n{}", list()));

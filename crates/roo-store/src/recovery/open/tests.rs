@@ -147,13 +147,60 @@ fn a_damaged_snapshot_only_loses_data_if_the_logs_dont_make_up_for_it() {
 }
 
 #[test]
-fn a_lost_end_of_an_epoch_leaves_no_hole_if_roo_state_is_lost_too() {
+fn without_roo_state_a_history_of_several_epochs_is_kept_but_needs_a_snapshot() {
     let disk = disk_of(MEMBER);
-    remove(&disk, "log.100000006");
     remove(&disk, state_file::NAME);
+    for _ in 0..2 {
+        let server = Server::on(&disk, MEMBER);
+        assert_eq!(
+            (server.cause(), server.history),
+            (Some(Cause::Unverified), whole_history())
+        );
+    }
+    force(&disk);
     let server = Server::on(&disk, MEMBER);
-    assert_eq!(server.history, zxids(1, 1..=8));
-    assert_eq!(server.opened.recovering.unwrap().had, Position::of(LAST));
+    assert_eq!((server.cause(), server.history), (None, whole_history()));
+}
+
+#[test]
+fn logs_that_are_put_back_restore_the_position() {
+    let disk = disk_of(MEMBER);
+    let mut logs = disk.files();
+    logs.retain(|(path, _)| path.to_string_lossy().contains("/log."));
+    for (path, _) in &logs {
+        small_file::remove(&disk, path).unwrap();
+    }
+    let had = Server::on(&disk, MEMBER).opened.recovering.unwrap().had;
+    for (path, content) in &logs {
+        small_file::replace(&disk, path, content).unwrap();
+    }
+    let server = Server::on(&disk, MEMBER);
+    assert_eq!(
+        (server.opened.epochs.current, server.store.last()),
+        (had.epoch, had.zxid)
+    );
+}
+
+#[test]
+fn an_implausible_epoch_in_apaches_file_is_replaced() {
+    let disk = disk_of(MEMBER);
+    let epochs = Server::on(&disk, MEMBER).opened.epochs;
+    small_file::replace(&disk, &path("acceptedEpoch"), b"2147483647").unwrap();
+    let server = Server::on(&disk, MEMBER);
+    assert_eq!((server.cause(), server.opened.epochs), (None, epochs));
+}
+
+#[test]
+fn a_log_that_another_program_has_truncated_is_no_damage() {
+    let disk = disk_of(MEMBER);
+    let newest = list_logs(&disk, &path("")).unwrap().pop().unwrap();
+    small_file::remove(&disk, &newest.path).unwrap();
+    for name in ["acceptedEpoch", "currentEpoch"] {
+        small_file::replace(&disk, &path(name), b"9").unwrap();
+    }
+    let server = Server::on(&disk, MEMBER);
+    assert_eq!(server.cause(), Some(Cause::Outdated));
+    assert_eq!(server.store.health().findings, []);
 }
 
 #[test]
