@@ -70,21 +70,7 @@ impl Following {
         let bytes = data.map(AsRef::as_ref);
         let message = match packet.kind {
             PacketKind::FollowerInfo | PacketKind::ObserverInfo => {
-                let info = LearnerInfo::decode(bytes)?;
-                let accepted_epoch = zxid.epoch();
-                PeerMessage::Zab(Message::FollowerInfo {
-                    accepted_epoch,
-                    config_version: info.map_or(0, |info| info.config_version),
-                    observer: packet.kind == PacketKind::ObserverInfo,
-                    standing: if accepted_epoch == 0 {
-                        Standing::Recovering
-                    } else {
-                        Standing::Intact
-                    },
-                    knows_recovery: false,
-                    listed: None,
-                    knows_overflows: false,
-                })
+                PeerMessage::Zab(follower_info(packet, LearnerInfo::decode(bytes)?))
             }
             PacketKind::AckEpoch => PeerMessage::Zab(Message::AckEpoch {
                 current_epoch: content::decode_current_epoch(bytes)?,
@@ -270,5 +256,23 @@ impl Translator for Following {
             }
         }
         Ok(())
+    }
+}
+
+/// Apache's servers don't say if they are recovering, but one without an epoch is empty.
+fn follower_info(packet: &Packet, info: Option<LearnerInfo>) -> Message {
+    let accepted_epoch = packet.zxid.epoch();
+    Message::FollowerInfo {
+        accepted_epoch,
+        config_version: info.map_or(0, |info| info.config_version),
+        observer: packet.kind == PacketKind::ObserverInfo,
+        standing: if accepted_epoch == 0 {
+            Standing::Recovering
+        } else {
+            Standing::Intact
+        },
+        knows_recovery: false,
+        listed: None,
+        knows_overflows: false,
     }
 }

@@ -49,8 +49,8 @@ use metrics::MetricsSettings;
 use read::{
     directory, flag, hours, kib, limit, list, millis, one_of, raised_to, within, yes_or_no,
 };
-use table::settings;
 use scrub::ScrubSettings;
+use table::settings;
 use throttling::{ConnectionThrottle, RequestThrottle};
 use traces::TraceSettings;
 

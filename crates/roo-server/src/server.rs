@@ -164,11 +164,8 @@ impl RunningServer {
             store,
             loaded,
         } = Found::read(&mut config, &disk, &dir, clock, true)?;
-        let (snapshot_due, fresh) = (
-            loaded.opened.replayed.records > 0,
-            loaded.opened.snapshot.is_none(),
-        );
-        let last = loaded.opened.replayed.last;
+        let (last, fresh) = (store.last(), loaded.opened.snapshot.is_none());
+        let snapshot_due = loaded.opened.replayed.records > 0;
         let (polls, io) = io_parts(config.io_threads)?;
         let purge = Purge::of(&config);
         let has_room = has_room(disk.as_ref(), &dir, purge.as_ref(), &identity, clock)?;
@@ -183,7 +180,7 @@ impl RunningServer {
             clock,
             has_room,
         )?;
-        let nodes = loaded.state.tree.node_count();
+        let (nodes, has_state) = (loaded.state.tree.node_count(), store.has_state_file());
         let (sasl, key_tab) = logins(&config)?;
         let backup = BackupState::new(&config, last);
         let traces = Traces::start(&config.traces, clock)?;
@@ -200,13 +197,7 @@ impl RunningServer {
             scrub: ScrubState::default(),
             has_digest_mismatch: false.into(),
             ensemble: EnsembleView {
-                history: HistoryIdentity::new(
-                    disk,
-                    &config,
-                    identity,
-                    nodes,
-                    store.has_state_file(),
-                )?,
+                history: HistoryIdentity::new(disk, &config, identity, nodes, has_state)?,
                 is_member: config.ensemble.is_some() && has_room,
                 role: Mutex::new((replica.role(), clock.now())),
                 current: Mutex::new(member::in_force(&config)),

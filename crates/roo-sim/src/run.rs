@@ -116,6 +116,7 @@ fn serve_without_minority(world: &mut World) {
     // By then, servers that follow a broken leader have noticed.
     let silence_us = (world.options.sync_limit + 2) * world.options.tick_ms * 1000;
     world.run_until(world.now + silence_us);
+    world.time_out_snapshots(&broken);
     let mut asked = None;
     while !world.has_ended() {
         world.run_until(world.now + 20_000);

@@ -82,7 +82,11 @@ const STARTED: &str = "--- started by chaos";
 const LAST_LINES: usize = 10;
 
 fn is_routine(line: &str) -> bool {
-    let routine = ["snapshot written", "old snapshots and logs removed", " TRACE "];
+    let routine = [
+        "snapshot written",
+        "old snapshots and logs removed",
+        " TRACE ",
+    ];
     routine.iter().any(|words| line.contains(words))
 }
 

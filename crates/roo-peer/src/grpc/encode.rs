@@ -2,7 +2,7 @@
 
 use bytes::Bytes;
 use roo_proto::ensemble::{Ensemble, Member, MemberRole, Voting};
-use roo_proto::ids::Zxid;
+use roo_proto::ids::{ServerId, Zxid};
 use roo_replica::peer_message::{PeerMessage, SnapshotPart, ToLeader, ToLearner, Verdict};
 use roo_zab::Standing;
 use roo_zab::message::PeerState;
@@ -304,15 +304,16 @@ fn zab(message: Message) -> Kind {
         } => Kind::Ping(pb::Ping {
             round,
             zxid: zxid.0,
-            witnessed: witnessed
-                .into_iter()
-                .map(|(id, zxid)| pb::Witnessed {
-                    id: id.0,
-                    zxid: zxid.0,
-                })
-                .collect(),
+            witnessed: witnessed.into_iter().map(witness).collect(),
         }),
         Message::Pong { round } => Kind::Pong(round),
+    }
+}
+
+const fn witness((id, zxid): (ServerId, Zxid)) -> pb::Witnessed {
+    pb::Witnessed {
+        id: id.0,
+        zxid: zxid.0,
     }
 }
 

@@ -404,6 +404,22 @@ impl World {
         self.give(end.server, Event::LinkClosed { link: end.id });
     }
 
+    /// Closes the links on which a snapshot from one of these servers has stopped arriving. Zab sets
+    /// no time limit for that; the real transport does.
+    pub fn time_out_snapshots(&mut self, senders: &[usize]) {
+        for server in 0..self.servers.len() {
+            for (number, _, id) in self.network.links_of(server) {
+                let target = self.network.links.get(&number).map(|link| link.target);
+                if self.servers[server].receiving.contains_key(&id)
+                    && target.is_some_and(|it| senders.contains(&it))
+                {
+                    self.hang_up(server, id);
+                    self.own(server, Event::LinkClosed { link: id });
+                }
+            }
+        }
+    }
+
     /// Discards an incomplete snapshot, and reports it as failed if it was wanted.
     pub(super) fn fail_snapshot(&mut self, server: usize, link: LinkId) {
         let receiving = self.servers[server].receiving.remove(&link);

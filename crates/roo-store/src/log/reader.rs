@@ -7,7 +7,7 @@
 //! epoch. An invalid record is judged as follows:
 //!
 //! 1. If a valid record begins anywhere after it: damage. (Apache silently drops valid records after
-//!    a wrong end mark.) Behind the durable mark, a record that lacks a sector is torn all the same.
+//!    a wrong end mark.) Behind the durable mark, a record that lacks a sector is torn anyway.
 //! 2. If it runs past the end of the file, or its end and everything after it are zeros: torn.
 //! 3. If it contains a whole sector of zeros, because only some sectors of one write reached the
 //!    disk: torn.

@@ -368,7 +368,7 @@ impl<'a> Start<'a> {
     /// up, and raises the durable mark only when everything is synced.
     fn finish(self, scan: &mut Scan) -> Result<(Store, Opened), StoreError> {
         let (disk, dir, settings) = (self.disk.as_ref(), self.dir, self.settings);
-        let last = scan.replayed.last;
+        let (last, is_own) = (scan.replayed.last, self.has_state && !self.is_copy);
         refuse_endless_repairs(&self.state.health, dir.root(), settings.now)?;
         let mut store = Store::new(
             self.disk,
@@ -378,54 +378,38 @@ impl<'a> Start<'a> {
             self.state,
             last,
         );
-        let mut kept = None;
-        if scan.loss.is_some() || !scan.rejected.is_empty() || self.has_damaged_ensembles {
-            // The next start would take a later epoch in Apache's file for another program's work.
-            if let Some((_, epochs)) = store.state.member {
-                let (file, dir) = (EpochFile::Current, &dir.snapshots);
-                if epoch_file::read(disk, dir, file).is_ok_and(|it| it > Some(epochs.current)) {
-                    epoch_file::store(disk, dir, file, epochs.current)?;
-                }
-            }
-            store.save()?;
-            let mut replaced = ReplacedFiles::new(disk, dir, Reason::Damaged, &settings.date)?;
-            if self.has_damaged_ensembles {
-                crate::small_file::remove(disk, &ensemble_file::path(dir.root()))?;
-            }
-            move_aside(disk, dir, settings, scan, &mut replaced)?;
-            // Only now: while the later logs are there, the table shows the gap before them.
-            if scan.loss.is_some() {
-                store.state.predecessors.forget_after(last);
-            }
-            kept = Some(replaced);
-        }
+        let is_damaged =
+            scan.loss.is_some() || !scan.rejected.is_empty() || self.has_damaged_ensembles;
+        let salvage = || {
+            salvage(
+                &mut store,
+                disk,
+                dir,
+                settings,
+                scan,
+                self.has_damaged_ensembles,
+            )
+        };
+        let kept = is_damaged.then(salvage).transpose()?;
         let snapshot = scan.snapshot.as_ref();
-        settle(
-            disk,
-            &dir.logs,
-            snapshot.map(|file| file.path.as_path()),
-            &scan.replayed,
-        )?;
+        let snapshot_path = snapshot.map(|file| file.path.as_path());
+        settle(disk, &dir.logs, snapshot_path, &scan.replayed)?;
         // A process that was killed may have replaced `roo.ensemble` only in the page cache.
-        if store.state.ensembles != ensemble_file::Versions::default()
-            && !rebreak::has(Bug::UnsyncedEnsemble)
-        {
+        let has_ensembles = store.state.ensembles != ensemble_file::Versions::default();
+        if has_ensembles && !rebreak::has(Bug::UnsyncedEnsemble) {
             disk.sync_dir(dir.root()).at("sync", dir.root())?;
         }
         if settings.log.force_sync {
             store.state.durable_mark = last;
         }
         let epochs = store.state.member.map(|(_, epochs)| epochs);
-        let written = store.save().and_then(|()| {
-            epochs.map_or(Ok(()), |epochs| {
-                epoch_file::store_both(disk, &dir.snapshots, epochs)
-            })
-        });
+        let store_epochs = |epochs| epoch_file::store_both(disk, &dir.snapshots, epochs);
+        let written = store
+            .save()
+            .and_then(|()| epochs.map_or(Ok(()), store_epochs));
         match written {
             // A standalone server can still serve reads, and a member waits for space.
-            Err(error) if error.is_full() && self.has_state && !self.is_copy => {
-                store.file.reopen(disk)
-            }
+            Err(error) if error.is_full() && is_own => store.file.reopen(disk),
             Err(error) if error.is_full() => {}
             written => written.and_then(|()| dir.remove_force_mark(disk))?,
         }
@@ -435,14 +419,11 @@ impl<'a> Start<'a> {
         let found = list_snapshots(disk, &dir.snapshots)?.into_iter();
         let unverified = found.filter(|file| Some(file) != snapshot);
         store.unverified_snapshots = unverified.map(|file| file.path).collect();
-        let state = &store.state;
+        let (state, doubts) = (&store.state, self.doubts.iter());
+        let unfinished = scan.unfinished.iter().map(|file| file.path.clone());
         let opened = Opened {
             snapshot: snapshot.map(|file| file.zxid),
-            unfinished: scan
-                .unfinished
-                .iter()
-                .map(|file| file.path.clone())
-                .collect(),
+            unfinished: unfinished.collect(),
             replayed: std::mem::take(&mut scan.replayed),
             applied: scan.applied,
             unapplied: std::mem::take(&mut scan.unapplied).into(),
@@ -451,9 +432,7 @@ impl<'a> Start<'a> {
             witnessed: state.witnessed.clone(),
             recovering: state.health.recovering,
             is_forced: state.is_forced,
-            doubts: self
-                .doubts
-                .iter()
+            doubts: doubts
                 .map(|(cause, error)| (*cause, error.problem()))
                 .collect(),
             repaired: self.repaired,
@@ -461,6 +440,35 @@ impl<'a> Start<'a> {
         };
         Ok((store, opened))
     }
+}
+
+/// Writes down what was found, and then gives up the files that can't be used.
+fn salvage(
+    store: &mut Store,
+    disk: &dyn Disk,
+    dir: &DataDir,
+    settings: &Settings,
+    scan: &mut Scan,
+    has_damaged_ensembles: bool,
+) -> Result<ReplacedFiles, StoreError> {
+    // The next start would take a later epoch in Apache's file for another program's work.
+    if let Some((_, epochs)) = store.state.member {
+        let (file, dir) = (EpochFile::Current, &dir.snapshots);
+        if epoch_file::read(disk, dir, file).is_ok_and(|it| it > Some(epochs.current)) {
+            epoch_file::store(disk, dir, file, epochs.current)?;
+        }
+    }
+    store.save()?;
+    let mut replaced = ReplacedFiles::new(disk, dir, Reason::Damaged, &settings.date)?;
+    if has_damaged_ensembles {
+        crate::small_file::remove(disk, &ensemble_file::path(dir.root()))?;
+    }
+    move_aside(disk, dir, settings, scan, &mut replaced)?;
+    // Only now: while the later logs are there, the table shows the gap before them.
+    if scan.loss.is_some() {
+        store.state.predecessors.forget_after(scan.replayed.last);
+    }
+    Ok(replaced)
 }
 
 /// Moves damaged snapshots, and everything after the verified history, out of the directory.
