@@ -402,7 +402,6 @@ fn epochs(stage: &mut Stage) -> Result<()> {
         ("1", "", ["currentEpoch", "\"\""]),
         ("1", "2", ["acceptedEpoch", "currentEpoch says 2"]),
     ] {
-        stage.member(WRONG)?.wipe()?;
         fs::create_dir_all(&dir)?;
         fs::write(dir.join("acceptedEpoch"), accepted)?;
         fs::write(dir.join("currentEpoch"), current)?;
@@ -411,6 +410,7 @@ fn epochs(stage: &mut Stage) -> Result<()> {
         stage.serves(WRONG)?;
         holds(stage.address(WRONG), stage.written)?;
         stage.member(WRONG)?.kill()?;
+        stage.member(WRONG)?.wipe()?;
     }
     Ok(())
 }

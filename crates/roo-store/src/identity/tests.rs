@@ -437,7 +437,7 @@ fn the_evidence_has_the_newest_log_and_shows_a_copy() {
 }
 
 #[test]
-fn a_damaged_file_is_only_removed_for_a_repair() {
+fn a_damaged_file_is_only_replaced_for_a_repair() {
     for path in ["/d/roo.identity", "/l/version-2/roo.identity"].map(Path::new) {
         let disk = split();
         let dir = DataDir::open(&disk, Path::new("/d"), Path::new("/l"), true).unwrap();
@@ -448,7 +448,8 @@ fn a_damaged_file_is_only_removed_for_a_repair() {
         assert_eq!(disk.files(), before);
         let damage = evidence(&disk, &dir, true).unwrap().damage;
         assert_eq!(damage.unwrap().path(), path);
-        open(&disk, "/d", "/l", 3).unwrap();
+        check(&disk, &dir, start(3)).unwrap();
+        open(&disk, "/d", "/l", 4).unwrap();
     }
 }
 

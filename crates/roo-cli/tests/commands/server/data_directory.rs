@@ -128,9 +128,9 @@ fn a_snapshot_with_the_content_of_an_older_one_is_not_used() {
     let dir = tempfile::tempdir().unwrap();
     configure(dir.path(), "preAllocSize=64\n");
     create(dir.path(), "/a");
-    // The name of the last change, the end of the session.
+    // The session and the node have taken two zxids.
     let files = dir.path().join("data/version-2");
-    fs::copy(files.join("snapshot.0"), files.join("snapshot.3")).unwrap();
+    fs::copy(files.join("snapshot.0"), files.join("snapshot.2")).unwrap();
     assert_has(dir.path(), "/a");
 }
 
