@@ -64,7 +64,7 @@ impl fmt::Display for Outcome {
 /// What a server does after a start.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum State {
-    /// It serves, and so many acknowledged writes are missing or wrong.
+    /// It serves. The number counts the acknowledged writes that are missing or wrong.
     Serves {
         wrong: usize,
     },
