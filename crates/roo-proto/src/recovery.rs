@@ -65,7 +65,8 @@ impl Recovering {
 pub enum Cause {
     /// It has no history, and isn't marked as new.
     Empty,
-    /// It has installed a snapshot that is behind its own history.
+    /// It has installed a snapshot that may lack a part of its own history; see
+    /// [`is_doubtful_snapshot`].
     OldSnapshot,
     /// Another program has used the directory, or `roo.state` is an old copy.
     Outdated,
@@ -129,6 +130,15 @@ impl Cause {
     pub const fn needs_snapshot(self) -> bool {
         matches!(self, Self::Unverified | Self::Divergence)
     }
+}
+
+/// Whether a server that installs a snapshot at `zxid` is recovering until it adopts the leader's
+/// epoch. That is so if its history, which ends with `last`, is longer, or if it has logged the
+/// proposal of an ensemble with the version `proposed`: only the leader can tell whether the
+/// snapshot includes that record.
+#[must_use]
+pub fn is_doubtful_snapshot(zxid: Zxid, last: Zxid, proposed: Option<i64>) -> bool {
+    zxid < last || proposed.is_some_and(|version| Zxid(version).counter() > 0)
 }
 
 /// For each voter, a committed zxid that it is known to have had on disk.

@@ -606,8 +606,8 @@ impl Starter {
         files.filter(|_| self.config.reconfig_enabled)
     }
 
-    /// Removes the file `initialize`, which is valid for one start. A member keeps it until it has
-    /// received a history from a leader.
+    /// Removes the file `initialize`, which is valid for one start. A member's store does that
+    /// when it opens.
     fn unmark(&self) -> Result<(), StoreError> {
         match self.config.ensemble {
             None if self.has_room => self.shared.dir.remove_initialize(self.shared.disk.as_ref()),

@@ -109,8 +109,10 @@ fn snapshot_of(state: &mut State) -> Vec<u8> {
 }
 
 /// Rebuilds the state from a snapshot and the records after it; also returns what each record did.
+/// A history that isn't verified may have gaps, and is replaced before anything is served.
 pub fn rebuild(
     found: &Loaded,
+    is_verified: bool,
     checks_digests: bool,
 ) -> Result<(State, Vec<(Zxid, TxnEffect)>), String> {
     let mut source = &found.state[..];
@@ -139,7 +141,7 @@ pub fn rebuild(
         effects.push((header.zxid, effect));
     }
     let orphans = state.repair_after_load();
-    if !orphans.is_empty() {
+    if is_verified && !orphans.is_empty() {
         return Err(format!("ephemerals of unknown sessions: {orphans:?}"));
     }
     Ok((state, effects))

@@ -81,10 +81,11 @@ impl StoredState {
         let mut state = Self::default();
         let parts = [0..SECTOR, SECTOR..2 * SECTOR, 2 * SECTOR..bytes.len()];
         for part in parts.into_iter().skip(first) {
-            let offset = part.start as u64;
+            let (offset, is_sector) = (part.start as u64, part.start < 2 * SECTOR);
             let text = bytes.get(part).and_then(|part| {
                 // Sectors are padded with spaces, and end with a line break.
-                let padded = part.strip_suffix(b" \n").map(<[u8]>::trim_ascii_end);
+                let padded = part.strip_suffix(b" \n").filter(|_| is_sector);
+                let padded = padded.map(<[u8]>::trim_ascii_end);
                 let part = padded.map_or(Some(part), |text| part.get(..=text.len()));
                 without_checksum(part?)
             });

@@ -12,7 +12,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use roo_proto::ids::{WallTime, Zxid};
-use roo_proto::recovery::{Cause, Position, Recovering, Witnessed};
+use roo_proto::recovery::{Cause, Position, Recovering, Witnessed, is_doubtful_snapshot};
 
 use crate::data_dir::DataDir;
 use crate::disk::Disk;
@@ -233,11 +233,7 @@ impl Store {
         // Apache's file comes second: a start takes it for another program's work if it's ahead.
         self.save()?;
         let disk = self.disk.as_ref();
-        epoch_file::store(disk, &self.dir.snapshots, which, epoch)?;
-        if which == EpochFile::Current {
-            self.dir.remove_initialize(disk)?;
-        }
-        Ok(())
+        epoch_file::store(disk, &self.dir.snapshots, which, epoch)
     }
 
     /// Durably changes `roo.ensemble`.
@@ -327,8 +323,9 @@ impl Store {
         self.revision += 1;
         self.log.forget()?;
         let recovering = self.state.health.recovering;
+        let is_doubtful = is_doubtful_snapshot(zxid, self.last, self.state.ensembles.proposed);
         // A start would prefer later records to the snapshot, and a wrong tree must not come back.
-        if zxid < self.last || recovering.is_some_and(|it| it.cause.needs_snapshot()) {
+        if is_doubtful || recovering.is_some_and(|it| it.cause.needs_snapshot()) {
             self.give_up_history(replaced)?;
         }
         // A start would take the snapshot for an old copy if an abandoned epoch began before it.

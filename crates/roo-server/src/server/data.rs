@@ -60,12 +60,14 @@ impl Found {
         let had_data = evidence.had_state;
         let identity = history_identity::check(disk.as_ref(), dir, clock, config)?;
         let settings = store_settings(config, member, evidence, clock.wall());
+        let has_mark = dir.has_initialize(disk.as_ref())?;
         let (store, mut loaded) = loading::load(disk, dir, &load_settings(config), &settings)?;
         if let Some(member) = &config.ensemble {
             loading::show_ensemble(&mut loaded.state, &member.ensemble);
         }
-        let is_marked = || dir.has_initialize(disk.as_ref());
-        if is_fresh(&loaded.opened) && !config.db_autocreate && !is_marked()? {
+        // An empty member that isn't recovering had the mark at an earlier start.
+        let is_marked = has_mark || (member.is_some() && loaded.opened.recovering.is_none());
+        if is_fresh(&loaded.opened) && !config.db_autocreate && !is_marked {
             return Err(unexpectedly_empty(dir, config).into());
         }
         if is_fresh(&loaded.opened) && had_data && config.ensemble.is_none() {

@@ -442,14 +442,17 @@ impl World {
         if self.clients.is_empty() {
             return None;
         }
-        let (mut state, effects) =
-            match full_server::rebuild(found, is_verified && self.options.wrong_trees == 0) {
-                Ok(built) => built,
-                Err(what) => {
-                    self.break_rule("state", what);
-                    return None;
-                }
-            };
+        let (mut state, effects) = match full_server::rebuild(
+            found,
+            is_verified,
+            is_verified && self.options.wrong_trees == 0,
+        ) {
+            Ok(built) => built,
+            Err(what) => {
+                self.break_rule("state", what);
+                return None;
+            }
+        };
         let first = found.entries.len() - effects.len();
         for (entry, (_, effect)) in found.entries.iter().skip(first).zip(effects) {
             if is_verified && let Err(what) = self.oracle.applied(*entry, effect) {

@@ -147,10 +147,21 @@ impl<'a> Start<'a> {
             commit_mark: defers.then_some(self.state.commit_mark),
             predecessors: self.state.predecessors.clone(),
             is_member,
-            needs_predecessors: self.settings.member.is_some()
-                && !self.is_forced
-                && self.may_lack_predecessors()
-                && !rebreak::has(Bug::UnverifiedEpochs),
+            chained_up_to: self.chained_up_to(),
+        }
+    }
+
+    /// Up to which zxid every epoch must have a known predecessor. Only a part of the log that this
+    /// server has never seen is taken as it is: another program wrote it.
+    fn chained_up_to(&self) -> Zxid {
+        if self.settings.member.is_none() || self.is_forced || rebreak::has(Bug::UnverifiedEpochs) {
+            Zxid::ZERO
+        } else if self.may_lack_predecessors() {
+            Zxid(i64::MAX)
+        } else if self.has_state {
+            self.state.durable_mark.max(self.state.commit_mark)
+        } else {
+            Zxid::ZERO
         }
     }
 
@@ -268,9 +279,9 @@ impl<'a> Start<'a> {
         }
         self.state.member = Some((me, epochs));
         // The data of a standalone server has no epoch. Otherwise, a history from a leader doesn't
-        // count until it's complete.
-        let has_own = last > Zxid::ZERO && (was_member || epochs.accepted == 0);
-        let is_empty = epochs.current == 0 && !has_own;
+        // count until it's complete. A member's `roo.state` remembers what its first start found.
+        let has_own = last > Zxid::ZERO && epochs.accepted == 0;
+        let is_empty = !was_member && epochs.current == 0 && !has_own;
         let causes = self
             .doubts
             .iter()
@@ -411,7 +422,7 @@ impl<'a> Start<'a> {
             // A standalone server can still serve reads, and a member waits for space.
             Err(error) if error.is_full() && is_own => store.file.reopen(disk),
             Err(error) if error.is_full() => {}
-            written => written.and_then(|()| dir.remove_force_mark(disk))?,
+            written => written.and_then(|()| remove_marks(disk, dir, epochs.is_some()))?,
         }
         if epochs.is_some() {
             store.ensembles = ensemble_file::load(disk, dir.root())?;
@@ -440,6 +451,15 @@ impl<'a> Start<'a> {
         };
         Ok((store, opened))
     }
+}
+
+/// Removes the files with which an operator has decided something for one start. If `initialize`
+/// stayed, a member that loses its files would look new, although it has made promises.
+fn remove_marks(disk: &dyn Disk, dir: &DataDir, is_member: bool) -> Result<(), StoreError> {
+    if is_member {
+        dir.remove_initialize(disk)?;
+    }
+    dir.remove_force_mark(disk)
 }
 
 /// Writes down what was found, and then gives up the files that can't be used.
@@ -493,8 +513,11 @@ fn move_aside(
     };
     let mut moved = Vec::new();
     let mut rewritten = None;
+    // Logs can overlap, so the names don't show which ones follow the last verified record.
+    let mut is_later = scan.last_log.is_none() && damaged.is_some();
     for log in list_logs(disk, &dir.logs)? {
-        if log.zxid > last || (scan.replayed.records == 0 && damaged.is_some()) {
+        let is_last = Some(&log.path) == scan.last_log.as_ref();
+        if is_later || log.zxid > last {
             moved.push(log.path);
         } else if Some(&log.path) == damaged.as_ref() {
             let copy = dir.logs.join(format!("{TEMPORARY_PREFIX}log"));
@@ -502,6 +525,7 @@ fn move_aside(
             copy_records(disk, &mut reader, log.zxid..=last, &copy)?;
             rewritten = Some((copy, log));
         }
+        is_later |= is_last;
     }
     take_logs(disk, dir, |log| moved.contains(&log.path), replaced)?;
     if let Some((copy, LogFile { zxid, path, .. })) = rewritten {

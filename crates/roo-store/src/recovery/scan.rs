@@ -25,8 +25,8 @@ pub(super) struct Expected {
     pub(super) predecessors: Predecessors,
     /// Whether the server is and was a member of an ensemble.
     pub(super) is_member: bool,
-    /// Whether an epoch without a predecessor is a sign of damage, not of another program.
-    pub(super) needs_predecessors: bool,
+    /// An epoch that begins up to here without a known predecessor can't be verified.
+    pub(super) chained_up_to: Zxid,
 }
 
 /// Why the history is shorter than it was.
@@ -46,6 +46,8 @@ pub(super) struct Scan {
     pub(super) rejected: Vec<(SnapshotFile, StoreError)>,
     pub(super) unfinished: Vec<SnapshotFile>,
     pub(super) replayed: Replayed,
+    /// The log that contains the last verified record.
+    pub(super) last_log: Option<PathBuf>,
     pub(super) applied: Zxid,
     pub(super) unapplied: VecDeque<HistoryRecord>,
     pub(super) predecessors: Predecessors,
@@ -54,7 +56,7 @@ pub(super) struct Scan {
     pub(super) unverified: Option<StoreError>,
     /// Whether leaders may have truncated this history.
     is_truncatable: bool,
-    needs_predecessors: bool,
+    chained_up_to: Zxid,
 }
 
 /// # Errors
@@ -70,7 +72,7 @@ pub(super) fn scan(
     let mut scan = Scan {
         predecessors: expected.predecessors.clone(),
         is_truncatable: expected.is_member,
-        needs_predecessors: expected.needs_predecessors,
+        chained_up_to: expected.chained_up_to,
         ..Scan::default()
     };
     let consistent_at = scan.load_snapshot(disk.as_ref(), &found.candidates, loader)?;
@@ -221,6 +223,9 @@ impl Scan {
             let is_repeated = record.zxid == self.replayed.last;
             self.replayed.last = record.zxid;
             self.replayed.records += 1;
+            if self.last_log.as_deref().map(Path::as_os_str) != Some(record.file.as_os_str()) {
+                self.last_log = Some(record.file.to_owned());
+            }
             let is_committed = apply_upto.is_none_or(|upto| record.zxid <= upto);
             let must_apply = is_committed || is_repeated || record.zxid.counter() == 0;
             unapplied_bytes += if must_apply { 0 } else { record.payload.len() };
@@ -252,7 +257,7 @@ impl Scan {
             Continuity::Complete => return None,
             Continuity::Gap(predecessor) => predecessor,
             Continuity::Unknown
-                if self.needs_predecessors
+                if zxid <= self.chained_up_to
                     && before.epoch() < zxid.epoch()
                     && zxid != Zxid::new(1, 1) =>
             {

@@ -7,6 +7,7 @@ use crate::data_dir::FORCE_FILE;
 use crate::disk::SECTOR;
 use crate::encryption::tests::disks;
 use crate::health::MAX_FINDINGS;
+use crate::predecessors::Predecessors;
 use crate::sim_disk::{Crash, SimDisk};
 use crate::testing::faults::{Fault, content, crash_at_every_step, edit, overwrite, used_len};
 use crate::testing::server::{
@@ -42,6 +43,9 @@ fn assert_recovers(disk: &SimDisk, mut server: Server) {
     let epoch = server.opened.epochs.accepted + 1;
     let accepted = server.store.persist_epoch(EpochFile::Accepted, epoch);
     accepted.unwrap();
+    if server.cause().is_some_and(Cause::needs_snapshot) {
+        server.install(&whole_history()).unwrap();
+    }
     server
         .write(&whole_history()[server.history.len()..])
         .unwrap();
@@ -160,6 +164,42 @@ fn without_roo_state_a_history_of_several_epochs_is_kept_but_needs_a_snapshot() 
     force(&disk);
     let server = Server::on(&disk, MEMBER);
     assert_eq!((server.cause(), server.history), (None, whole_history()));
+}
+
+#[test]
+fn a_fallback_to_an_older_snapshot_needs_the_predecessors_of_the_epochs_in_between() {
+    let disk = disk_of(MEMBER);
+    let mut server = Server::on(&disk, MEMBER);
+    // What is left after the loss of `roo.state`, if the newest snapshot was of the last epoch.
+    server.store.state.predecessors = Predecessors::default();
+    server.store.save().unwrap();
+    remove(&disk, "log.100000006");
+    assert_eq!(Server::on(&disk, MEMBER).cause(), Some(Cause::Unverified));
+}
+
+#[test]
+fn a_damaged_log_that_an_earlier_one_overlaps_is_moved_aside() {
+    let disk = disk_of(MEMBER);
+    let mut first = content(&disk, &path("log.200000001")).unwrap();
+    let second = content(&disk, &path("log.200000006")).unwrap();
+    first.truncate(used_len(&first));
+    first.extend_from_slice(&second[16..16 + 2 * RECORD]);
+    overwrite(&disk, &path("log.200000001"), &first);
+    edit(&disk, "log.200000006", |bytes| bytes[0] ^= 1);
+    let server = Server::on(&disk, MEMBER);
+    assert_eq!(
+        (server.cause(), server.store.last()),
+        (Some(Cause::Damage), Zxid::new(2, 7))
+    );
+    assert_recovers(&disk, server);
+}
+
+#[test]
+fn a_finding_may_end_with_a_space() {
+    let disk = SimDisk::new();
+    let mut server = Server::on(&disk, MEMBER);
+    server.store.add_finding("cut after a ", NOW).unwrap();
+    assert_eq!(Server::on(&disk, MEMBER).opened.doubts, []);
 }
 
 #[test]
@@ -414,7 +454,16 @@ fn an_empty_member_is_recovering_unless_it_is_marked_as_new() {
     server.write(&zxids(1, 1..=2)).unwrap();
     assert_eq!(Server::on(&partial, MEMBER).cause(), Some(Cause::Empty));
     small_file::replace(&disk, &Path::new(ROOT).join("initialize"), b"").unwrap();
-    assert_eq!(Server::on(&disk, MEMBER).cause(), None);
+    for _ in 0..2 {
+        assert_eq!(Server::on(&disk, MEMBER).cause(), None);
+    }
+    // The mark is used up: the server may have made promises since.
+    for (file, _) in disk.files() {
+        if file.starts_with(path("")) {
+            small_file::remove(&disk, &file).unwrap();
+        }
+    }
+    assert_eq!(Server::on(&disk, MEMBER).cause(), Some(Cause::Empty));
 }
 
 #[test]
