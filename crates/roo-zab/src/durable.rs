@@ -10,7 +10,7 @@ use alloc::vec::Vec;
 
 use roo_proto::ensemble::Ensemble;
 use roo_proto::ids::Zxid;
-use roo_proto::recovery::{Cause, Position, Recovering};
+use roo_proto::recovery::{Cause, Position, Recovering, is_doubtful_snapshot};
 
 use crate::config::{Config, Recovered};
 use crate::effect::{Effect, FileEffect};
@@ -79,10 +79,9 @@ impl Log {
         }
     }
 
-    /// Whether a quorum has another tree.
-    pub(crate) fn has_diverged(&self) -> bool {
-        self.recovering
-            .is_some_and(|it| it.cause == Cause::Divergence)
+    /// Whether the history may be wrong, so that only a snapshot can repair it.
+    pub(crate) fn needs_snapshot(&self) -> bool {
+        self.recovering.is_some_and(|it| it.cause.needs_snapshot())
     }
 
     /// Whether another voter's word that this server had `witnessed` is new evidence of a loss.
@@ -210,10 +209,10 @@ impl Log {
         effects.push(Effect::InstallSnapshot { link, zxid });
     }
 
-    /// The snapshot has replaced log and state.
-    pub(crate) fn on_installed(&mut self, zxid: Zxid) {
+    /// The snapshot has replaced log and state. `proposed` is the version of the proposed ensemble.
+    pub(crate) fn on_installed(&mut self, zxid: Zxid, proposed: Option<i64>) {
         self.installing = None;
-        if zxid < self.last() {
+        if is_doubtful_snapshot(zxid, self.last(), proposed) {
             self.distrust(Recovering {
                 cause: Cause::OldSnapshot,
                 had: self.position(),

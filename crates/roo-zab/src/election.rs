@@ -201,6 +201,11 @@ impl Election {
         self.vote_at_last(server, effects);
         match notification.state {
             PeerState::Looking => self.on_looking(from, ballot, server, effects),
+            // Votes for this server from before its restart may still be going round.
+            PeerState::Following if self.is_unwanted(ballot, server) => {
+                self.round = self.round.max(ballot.round);
+                self.start(server, effects)
+            }
             PeerState::Following | PeerState::Leading => self.on_decided(from, ballot, server),
             PeerState::Observing => None,
         }
@@ -432,17 +437,26 @@ impl Election {
             |(id, position)| server.membership.may_lead(id) && position > vote.position();
         self.missing_voters(server).next().is_none()
             && (!known.any(is_later) || server.rebreak.has(Bug::HastyBlank))
-            && (vote.leader != server.me() || self.is_last_resort(server))
+            && (vote.leader != server.me()
+                || (vote == own_vote(server) && self.is_last_resort(server)))
     }
 
-    /// Whether this recovering server may lead: its tree isn't known to be wrong, and the intact
+    /// Whether this recovering server may lead: its history needn't be replaced, and the intact
     /// voters aren't a quorum. Apache's servers and version 0.2.0 don't say if they are empty.
     fn is_last_resort(&self, server: &Server) -> bool {
         let is_intact = |id| {
             let heard = self.heard.get(&id);
             heard.is_some_and(|(vote, had)| had.is_none() && vote.peer_epoch > 0)
         };
-        !server.log.has_diverged() && !server.membership.has_quorum(is_intact)
+        !server.log.needs_snapshot() && !server.membership.has_quorum(is_intact)
+    }
+
+    /// Whether others have elected this server, although it's recovering and hasn't voted for itself.
+    fn is_unwanted(&self, ballot: Ballot, server: &Server) -> bool {
+        ballot.vote.leader == server.me()
+            && ballot.round >= self.round
+            && server.recovering().is_some()
+            && self.proposal.leader != server.me()
     }
 
     /// A recovering server votes for the best candidate that it knows, as soon as it may.
@@ -492,7 +506,12 @@ impl Election {
         }
         if ballot.round == self.round {
             self.received.insert(from, ballot);
-            if self.is_decided(&self.received, ballot, server) {
+            // The candidate has stopped waiting for better votes, and `initLimit` is running.
+            let is_awaited = from == leader
+                && ballot.state == PeerState::Leading
+                && ballot.vote == self.proposal
+                && self.finish_at.is_some();
+            if is_awaited || self.is_decided(&self.received, ballot, server) {
                 return Some(decided(ballot));
             }
         }
@@ -570,7 +589,7 @@ impl Election {
         let leads = |said: &Ballot| said.state == PeerState::Leading;
         let leader = ballot.vote.leader;
         let confirmed = if leader == server.me() {
-            self.round == ballot.round
+            self.round == ballot.round && !self.is_unwanted(ballot, server)
         } else {
             ballots.get(&leader).is_some_and(leads)
         };

@@ -282,11 +282,7 @@ impl Learner {
 
     /// Whether only a snapshot can bring this server up to date.
     fn needs_snapshot(&self, server: &Server) -> bool {
-        self.cannot_truncate
-            || server
-                .log
-                .recovering
-                .is_some_and(|it| it.cause.needs_snapshot())
+        self.cannot_truncate || server.log.needs_snapshot()
     }
 
     /// Whether there is a link, open or being opened.

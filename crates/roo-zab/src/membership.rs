@@ -278,7 +278,7 @@ impl Membership {
     }
 
     /// The proposed ensemble in this server's files.
-    fn written_next(&self) -> Option<&Arc<Ensemble>> {
+    pub(crate) fn written_next(&self) -> Option<&Arc<Ensemble>> {
         let unconfirmed = self.unconfirmed.as_ref();
         self.next.as_ref().or_else(|| unconfirmed?.next.as_ref())
     }

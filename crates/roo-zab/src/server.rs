@@ -177,6 +177,14 @@ impl Server {
         }
     }
 
+    /// Forgets a proposed ensemble whose record isn't in the log. A recovering server keeps it until
+    /// it adopts an epoch: it may have lost the record, and the ensemble may be in force elsewhere.
+    pub(crate) fn forget_unlogged_ensemble(&mut self, effects: &mut Vec<Effect>) {
+        if self.log.recovering.is_none() {
+            self.membership.forget_beyond(self.log.last(), effects);
+        }
+    }
+
     /// Appends a proposal. An ensemble in it is written to its own file before the record can be
     /// durable.
     pub(crate) fn append(&mut self, proposal: Proposal, effects: &mut Vec<Effect>) {

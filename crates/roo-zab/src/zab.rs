@@ -124,8 +124,7 @@ impl Zab {
     /// Starts the first election.
     pub fn start(&mut self, now: Time, effects: &mut Vec<Effect>) {
         self.server.now = now;
-        let last = self.server.log.last();
-        self.server.membership.forget_beyond(last, effects);
+        self.server.forget_unlogged_ensemble(effects);
         self.settle(effects);
     }
 
@@ -427,8 +426,9 @@ impl Zab {
 
     fn on_installed(&mut self, link: LinkId, zxid: Zxid, effects: &mut Vec<Effect>) -> NextRole {
         let server = &mut self.server;
-        server.log.on_installed(zxid);
-        server.membership.forget_beyond(zxid, effects);
+        let proposed = server.membership.written_next();
+        server.log.on_installed(zxid, proposed.map(|it| it.version));
+        server.forget_unlogged_ensemble(effects);
         match &mut self.machine {
             Machine::Learning(learner) => learner.on_installed(link, server, effects),
             Machine::Draining { .. } | Machine::Looking | Machine::Leading(_) => NextRole::Stay,
@@ -444,7 +444,7 @@ impl Zab {
             return NextRole::Stay;
         }
         server.log.on_truncated(last);
-        server.membership.forget_beyond(last, effects);
+        server.forget_unlogged_ensemble(effects);
         match machine {
             Machine::Learning(learner) => learner.on_truncated(server, effects),
             Machine::Draining { .. } | Machine::Looking | Machine::Leading(_) => NextRole::Stay,

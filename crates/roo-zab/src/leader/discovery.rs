@@ -39,15 +39,16 @@ impl Leader {
             return self.drop_learner(link, why, server, effects);
         }
         // Compat: C-61 a voter that has accepted a later epoch must refuse this one. It can only
-        // join after another election, which takes its accepted epoch into account.
+        // join after another election, which takes its accepted epoch into account. The same
+        // goes for a server that is listed to become a voter.
         let is_late = !matches!(
             self.stage,
             LeaderStage::AwaitEpochQuorum | LeaderStage::Retiring { .. }
         );
-        if is_late
-            && learner.accepted_epoch > self.epoch
-            && server.membership.current.is_voter(learner.peer)
-        {
+        let (listed, peer) = (server.membership.listed.as_ref(), learner.peer);
+        let needs_vote =
+            server.membership.current.is_voter(peer) || listed.is_some_and(|it| it.is_voter(peer));
+        if is_late && learner.accepted_epoch > self.epoch && needs_vote {
             return self.on_later_promise(link, server, effects);
         }
         learner.step = LearnerStep::AwaitEpoch;
@@ -217,6 +218,7 @@ impl Leader {
             }
         }
         self.stage = LeaderStage::AwaitCurrentEpoch;
+        server.membership.forget_beyond(server.log.last(), effects);
         server.membership.confirm(effects);
         server.log.persist(EpochKind::Current, self.epoch, effects);
     }

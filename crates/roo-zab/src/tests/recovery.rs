@@ -1,10 +1,11 @@
 //! Servers whose files can't be trusted, and records that are applied only once they are committed.
 
-use roo_proto::ids::{ServerId, Zxid};
+use roo_proto::ids::{ServerId, Time, Zxid};
 use roo_proto::recovery::{Cause, Position, Recovering};
 
-use super::harness::{World, config, zxids};
-use crate::Event;
+use super::harness::{World, config, ensemble, notified, recovered, started, zxids};
+use crate::message::{LinkId, PeerState};
+use crate::{Event, Recovered};
 
 /// Servers that have all committed one write, and the leader followed by the others.
 fn ensemble_of<const N: usize>() -> (World, [ServerId; N]) {
@@ -170,4 +171,89 @@ fn a_forced_recovery_skips_epochs_and_the_other_damaged_server_follows_at_once()
     world.advance(1_000);
     assert!(world.zab(forced).status().epoch > lost.epoch());
     assert_eq!(world.zab(damaged).recovering(), None);
+}
+
+/// Server 1, which was the only voter, and has logged the proposal that adds two more.
+fn growing(applied: Zxid) -> Recovered {
+    Recovered {
+        accepted_epoch: 1,
+        current_epoch: 1,
+        applied,
+        next_ensemble: Some(ensemble(Zxid::new(1, 5).0, &[1, 2, 3], &[])),
+        ..recovered(ensemble(Zxid::new(1, 1).0, &[1], &[]))
+    }
+}
+
+#[test]
+fn a_proposed_ensemble_outlives_the_loss_of_its_record() {
+    let (cause, had) = (Cause::Damage, Position::of(Zxid::new(1, 5)));
+    let damaged = Recovered {
+        recovering: Some(Recovering { cause, had }),
+        ..growing(Zxid::new(1, 2))
+    };
+    let (zab, _) = started(config(ServerId(1)), damaged);
+    assert_eq!(zab.status().missing_voters, [ServerId(2), ServerId(3)]);
+}
+
+#[test]
+fn a_snapshot_leaves_it_open_whether_a_proposed_ensemble_is_in_the_history() {
+    let (mut zab, mut effects) = started(config(ServerId(1)), growing(Zxid::new(1, 5)));
+    let (link, zxid) = (LinkId(2), Zxid::new(2, 8));
+    zab.handle(
+        Time(0),
+        Event::SnapshotInstalled { link, zxid },
+        &mut effects,
+    );
+    assert_eq!(
+        zab.recovering().map(|it| it.cause),
+        Some(Cause::OldSnapshot)
+    );
+}
+
+#[test]
+fn a_voter_stops_waiting_for_better_votes_when_its_candidate_leads() {
+    let voters = ensemble(0, &[1, 2, 3], &[]);
+    let (mut zab, mut effects) = started(config(ServerId(1)), recovered(voters.clone()));
+    for state in [PeerState::Looking, PeerState::Leading] {
+        assert_eq!(zab.state(), PeerState::Looking);
+        zab.handle(Time(0), notified(2, state, 1, 2, 3), &mut effects);
+    }
+    assert_eq!(zab.state(), PeerState::Following);
+}
+
+#[test]
+fn a_history_that_may_have_a_gap_never_leads() {
+    let (mut world, ids @ [unverified, ..]) = ensemble_of::<3>();
+    for id in ids {
+        world.crash(id, 0);
+        let disk = &mut world.nodes.get_mut(&id).unwrap().disk;
+        let had = Position::of(disk.history.last().unwrap().zxid);
+        let cause = if id == unverified {
+            Cause::Unverified
+        } else {
+            Cause::Copy
+        };
+        disk.recovering = Some(Recovering { cause, had });
+    }
+    for id in ids {
+        world.start(id);
+    }
+    world.advance(60_000);
+    assert!(world.leader().is_some_and(|leader| leader != unverified));
+}
+
+#[test]
+fn votes_from_before_a_restart_dont_make_a_damaged_server_lead() {
+    let (cause, had) = (Cause::Damage, Position::of(Zxid::new(1, 9)));
+    let damaged = Recovered {
+        recovering: Some(Recovering { cause, had }),
+        ..recovered(ensemble(0, &[1, 2, 3], &[]))
+    };
+    for state in [PeerState::Looking, PeerState::Following] {
+        let (mut zab, mut effects) = started(config(ServerId(1)), damaged.clone());
+        for from in [2, 3] {
+            zab.handle(Time(0), notified(from, state, 1, 1, 9), &mut effects);
+        }
+        assert_eq!(zab.state(), PeerState::Looking);
+    }
 }
