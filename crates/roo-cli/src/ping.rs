@@ -60,7 +60,7 @@ async fn ping(address: &str, words: &Words, is_ready: bool) -> Result<(), Failur
         (false, true) => {
             let why = match status.role {
                 Role::ReadOnly => "it serves only reads",
-                _ => "it has no leader",
+                _ => "it has no leader, or is stopping",
             };
             return Err(Failure::failed(format!("{address}: not ready: {why}")));
         }

@@ -326,6 +326,7 @@ fn serve(config: ServerConfig, mut configured: Configured<'_>) -> ExitCode {
         .forever()
         .find(|signal| signals::stops(*signal, &server, &mut configured));
     notify(NotifyState::Stopping);
+    signals::exit_at_next_stop(signals);
     server.stop();
     tracing::info!("stopped");
     ExitCode::SUCCESS

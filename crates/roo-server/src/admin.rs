@@ -158,12 +158,21 @@ impl Admin {
         &self,
         question: impl FnOnce(&Replica) -> T + Send + 'static,
     ) -> Option<T> {
+        self.ask_within(Duration::from_secs(10), question)
+    }
+
+    /// Like [`Self::ask`], with a timeout.
+    pub(crate) fn ask_within<T: Send + 'static>(
+        &self,
+        timeout: Duration,
+        question: impl FnOnce(&Replica) -> T + Send + 'static,
+    ) -> Option<T> {
         let (answer, answered) = mpsc::sync_channel(1);
         let query = move |replica: &Replica| {
             // The caller may have timed out.
             let _ = answer.send(question(replica));
         };
         self.shared.inbox.push(Input::Query(Box::new(query)));
-        answered.recv_timeout(Duration::from_secs(10)).ok()
+        answered.recv_timeout(timeout).ok()
     }
 }

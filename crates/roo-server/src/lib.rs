@@ -7,7 +7,8 @@
 //! [`dispatcher`] sends replies and watch events; [`storage_thread`], [`group_commit`] and
 //! [`snapshot_thread`] write to the disk, in the order that [`snapshot_publisher`] keeps;
 //! [`peer_inbox`], [`peer_table`],
-//! [`history_thread`] and [`history_replacement`] handle the other servers; [`auth`] and
+//! [`history_thread`] and [`history_replacement`] handle the other servers, and `handover` passes
+//! leadership to one of them; [`auth`] and
 //! [`kerberos`] authenticate clients, [`mod@audit`] records what they change, and
 //! [`certificate_watch`] reloads certificates; [`encryption_keys`] gets the keys for the files;
 //! [`scrub_thread`] checks and repairs them;
@@ -31,6 +32,7 @@ pub mod encryption_keys;
 mod fatal;
 mod gateway;
 pub mod group_commit;
+mod handover;
 pub mod history_identity;
 pub mod history_replacement;
 pub mod history_thread;

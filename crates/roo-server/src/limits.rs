@@ -173,6 +173,20 @@ pub const ADMIN_RETRY: Duration = Duration::from_millis(200);
 /// How long a server that stops waits for admin commands. Limit: pieces.
 pub const ADMIN_STOP: Duration = Duration::from_secs(2);
 
+/// How long a leader waits for a transfer to begin before it considers the target unresponsive.
+/// Limit: pieces.
+pub const TRANSFER_TIMEOUT: Duration = Duration::from_millis(700);
+
+/// How long a leader that stops tries to hand over. Limit: pieces.
+pub const HANDOVER_TIMEOUT: Duration = Duration::from_secs(3);
+
+/// How long a server that stops waits for the requests in progress, and for their clients to read the
+/// replies. Limit: pieces.
+pub const DRAIN_TIMEOUT: Duration = Duration::from_secs(5);
+
+/// How long it waits for an idle client to close its side of the connection. Limit: pieces.
+pub const IDLE_LINGER: Duration = Duration::from_millis(100);
+
 /// Pages of the console that are told what changes. Others are refused.
 pub const CONSOLE_STREAMS: usize = 32;
 

@@ -1,6 +1,6 @@
 //! The connection to each other server: whether the server can be reached, and the latest reason
-//! why one of the two refused the other. This is only shown to operators; no decision depends on
-//! it.
+//! why one of the two refused the other. The protocol doesn't depend on this: it's shown to
+//! operators, and tells a server that stops whether waiting for a successor is worthwhile.
 
 use std::collections::BTreeMap;
 

@@ -11,6 +11,7 @@ use std::io;
 use std::net::SocketAddr;
 use std::ops::ControlFlow;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::sync::mpsc::{self, Receiver, Sender, SyncSender};
 use std::thread::{self, JoinHandle};
 
@@ -51,6 +52,7 @@ use crate::config::{ServerConfig, keys};
 use crate::encryption_keys;
 use crate::fatal::PoisonGuard;
 use crate::group_commit::AdaptiveGroupCommit;
+use crate::handover;
 use crate::history_identity::{self, HistoryIdentity};
 use crate::history_replacement::HistoryReplacement;
 use crate::history_thread::HistoryThread;
@@ -300,8 +302,16 @@ impl RunningServer {
         }
     }
 
-    /// Stops the server. When this returns, all acknowledged writes are on disk.
+    /// Stops the server: hands over if it leads, answers the requests in progress, and closes its
+    /// connections. When this returns, all acknowledged writes are on disk.
     pub fn stop(self) {
+        self.shared.clients.is_leaving.store(true, Ordering::SeqCst);
+        let has_stepped_down = handover::before_stop(&self.admin);
+        self.shared.clients.drain();
+        if has_stepped_down {
+            // The server may have become the leader meanwhile.
+            handover::before_stop(&self.admin);
+        }
         drop(self.http);
         drop(self.metrics);
         if let Some(audit) = &self.audit {

@@ -5,11 +5,12 @@ use std::time::{Duration, Instant};
 
 use anyhow::Result;
 use clap::{Args, Subcommand};
+use futures_util::future::select_all;
 use roo_client::ErrorKind;
 use roo_server::admin::remote::Transfer;
 use roo_server::admin::status::Role;
-use roo_server::admin::survey::{ServerReport, Status};
-use tokio::time::sleep;
+use roo_server::admin::survey::{ServerReport, Status, epoch};
+use tokio::time::{sleep, timeout};
 
 use super::survey;
 use crate::administration::link::ServerLink;
@@ -21,7 +22,7 @@ use crate::terminal;
 /// How long the next leader may take to serve.
 const PATIENCE: Duration = Duration::from_secs(20);
 /// Time between two questions whether it does.
-const INTERVAL: Duration = Duration::from_millis(2);
+const INTERVAL: Duration = Duration::from_millis(5);
 
 /// Arguments of `roo leader`.
 #[derive(Args, Debug)]
@@ -34,8 +35,7 @@ pub(crate) struct LeaderArguments {
 enum Command {
     /// Make another server the leader, for example before you restart this one.
     ///
-    /// Clients reconnect with their sessions and watches. The pause is shorter than when a leader
-    /// stops, because there is no election.
+    /// If the next leader doesn't respond, the command fails and the current one keeps leading.
     #[command(after_help = "Examples:
   roo leader transfer -s zk1:2181      to the follower that is furthest ahead
   roo leader transfer 3 -s zk1:2181    to server 3")]
@@ -76,33 +76,49 @@ async fn transfer(to: Option<i64>, connect: &ConnectArguments) -> Result<String,
     let began = Instant::now();
     let next = match link.client.admin("leader_transfer", &arguments).await {
         Ok(answer) => Some(link.read::<Transfer>(&answer.json)?.to),
-        // The transfer closes all connections, sometimes before the answer has arrived.
+        // Version 0.2.0 closes all connections, sometimes before the answer has arrived.
         Err(error) if *error.kind() == ErrorKind::ConnectionLoss => to,
         Err(error) => return Err(link.explain(&error)),
     };
     let words = Words::new(connect)?;
-    let others = status.servers.iter().filter(|server| {
-        let is_next = next.is_none_or(|next| server.id().is_some_and(|id| id.0 == next));
-        is_next && server.name != link.place.name
+    let old_epoch = leader.heard().and_then(epoch);
+    // All servers are asked at the same time, so that a frozen one doesn't delay the result.
+    let waits = status.servers.iter().filter_map(|server| {
+        let (address, words) = (server.address.as_deref()?, &words);
+        let after = old_epoch.filter(|_| server.name == leader.name);
+        Some(Box::pin(async move {
+            await_leading(address, words, after).await;
+            server
+        }))
     });
-    let others: Vec<(&str, &str)> = others
-        .filter_map(|server| Some((server.name.as_str(), server.address.as_deref()?)))
-        .collect();
-    while began.elapsed() < PATIENCE {
-        for (name, address) in &others {
-            if let Ok(heard) = ask(address, &words).await
-                && heard.status.role == Role::Leader
-                && heard.is_serving()
-            {
-                let ms = began.elapsed().as_millis();
-                return Ok(format!("server {name} leads now, after {ms} ms"));
-            }
+    let (new, ..) = timeout(PATIENCE, select_all(waits)).await.map_err(|_| {
+        Failure::failed("the leader has stepped down, but no successor answers: see `roo status`")
+    })?;
+    let (name, ms) = (&new.name, began.elapsed().as_millis());
+    let is_intended = match next {
+        Some(next) => new.id().is_some_and(|id| id.0 == next),
+        None => *name != link.place.name,
+    };
+    if !is_intended {
+        return Err(Failure::failed(format!(
+            "the transfer has failed, and server {name} was elected instead: see `roo status`"
+        )));
+    }
+    Ok(format!("server {name} leads now, after {ms} ms"))
+}
+
+/// Waits until a server leads, in a later epoch than `after` if that is given.
+async fn await_leading(address: &str, words: &Words, after: Option<u64>) {
+    loop {
+        if let Ok(heard) = ask(address, words).await
+            && heard.status.role == Role::Leader
+            && heard.is_serving()
+            && (after.is_none() || epoch(&heard) > after)
+        {
+            return;
         }
         sleep(INTERVAL).await;
     }
-    Err(Failure::failed(
-        "the transfer has begun, but another server may lead now: see `roo status`",
-    ))
 }
 
 fn leader_of(status: &Status) -> Result<&ServerReport, Failure> {

@@ -1,7 +1,7 @@
-//! Handles signals while the server is running. SIGINT and SIGTERM stop it, and SIGHUP reloads its
-//! configuration and certificates.
+//! Handles signals while the server is running. SIGINT and SIGTERM stop it, at once if they are
+//! repeated, and SIGHUP reloads its configuration and certificates.
 
-use std::io;
+use std::{io, process, thread};
 
 use roo_server::config::parse::Settings;
 use roo_server::server::RunningServer;
@@ -40,6 +40,21 @@ pub(super) fn stops(signal: i32, server: &RunningServer, configured: &mut Config
         _ => tracing::warn!(signal, "ignored a signal that has no meaning here"),
     }
     false
+}
+
+/// Ends the process at the next signal to stop. That's as safe as a crash: acknowledged writes are
+/// already on disk.
+pub(super) fn exit_at_next_stop(mut signals: Signals) {
+    let watch = move || {
+        if let Some(signal) = signals.forever().find(|it| matches!(*it, SIGINT | SIGTERM)) {
+            tracing::warn!(signal, "received a second signal: stopping at once");
+            process::exit(0);
+        }
+    };
+    let thread = thread::Builder::new().name("roo-signals".into());
+    if let Err(error) = thread.spawn(watch) {
+        tracing::warn!(%error, "cannot start a thread, so a second signal has no effect");
+    }
 }
 
 impl Configured<'_> {

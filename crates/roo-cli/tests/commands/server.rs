@@ -15,4 +15,5 @@ mod scrubbing;
 mod slow_disk;
 mod standstill;
 mod starting;
+mod stopping;
 mod words;

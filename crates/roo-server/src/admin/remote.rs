@@ -36,7 +36,6 @@ use crate::audit::asked;
 use crate::audit::line::Outcome;
 use crate::client::io_handle::{ConnectionKey, OutboxItem};
 use crate::config::auth::{SASL, X509};
-use crate::inbox::Input;
 use crate::limits;
 use crate::shared::Shared;
 use crate::snapshot_thread::SnapshotInput;
@@ -74,21 +73,19 @@ enum Answer {
         json: String,
         /// Bytes that don't fit into JSON.
         data: Vec<u8>,
-        /// What the replica gets after the answer is on its way.
-        then: Option<Input>,
     },
     /// The replica answers.
     Later,
 }
 
 impl Answer {
-    fn new(value: &impl Serialize, data: Vec<u8>, then: Option<Input>) -> Result<Self, String> {
+    fn new(value: &impl Serialize, data: Vec<u8>) -> Result<Self, String> {
         let json = serde_json::to_string(value).map_err(|error| error.to_string())?;
-        Ok(Self::Now { json, data, then })
+        Ok(Self::Now { json, data })
     }
 
     fn json(value: &impl Serialize) -> Result<Self, String> {
-        Self::new(value, Vec::new(), None)
+        Self::new(value, Vec::new())
     }
 }
 
@@ -252,19 +249,14 @@ fn serve(context: &mut Context, call: &Call) {
     let result = (command.run)(context, call);
     if command.is_audited {
         let outcome = match &result {
-            Ok(Answer::Now { then: None, .. }) => Outcome::Success,
-            Ok(_) => Outcome::Invoked,
+            Ok(Answer::Now { .. }) => Outcome::Success,
+            Ok(Answer::Later) => Outcome::Invoked,
             Err(_) => Outcome::Failure,
         };
         audit(shared, call, outcome);
     }
     match result {
-        Ok(Answer::Now { json, data, then }) => {
-            answer(shared, call, ErrorCode::OK, &json, &data);
-            if let Some(input) = then {
-                shared.inbox.push(input);
-            }
-        }
+        Ok(Answer::Now { json, data }) => answer(shared, call, ErrorCode::OK, &json, &data),
         Ok(Answer::Later) => {}
         Err(error) => answer(shared, call, ErrorCode::OK, &error_json(&error), &[]),
     }

@@ -3,6 +3,7 @@
 //!
 //! A separate thread answers them, so that a long answer doesn't delay other clients.
 
+use std::sync::atomic::Ordering;
 use std::sync::mpsc::{Receiver, RecvTimeoutError};
 use std::time::Duration;
 
@@ -66,7 +67,9 @@ impl Admin {
         if !self.shared.config.lock().allows_word(name) {
             return format!("{name} is not executed because it is not in the whitelist.\n");
         }
-        let is_serving = self.mode().is_some();
+        // Probes such as `roo ping --ready` use these answers.
+        let is_leaving = self.shared.clients.is_leaving.load(Ordering::Relaxed);
+        let is_serving = self.mode().is_some() && !is_leaving;
         match word {
             FourLetterWord::Ruok => return "imok".into(),
             FourLetterWord::Apiv => return API_VERSION.into(),

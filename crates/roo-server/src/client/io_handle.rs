@@ -3,6 +3,7 @@
 use std::net::SocketAddr;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::mpsc::Sender;
 
 use mio::Waker;
 use mio::net::{TcpListener, TcpStream};
@@ -210,6 +211,8 @@ pub struct Replacements {
     /// A new listener for the client port.
     pub listener: Option<TcpListener>,
     pub config: Option<Arc<ServerConfig>>,
+    /// Tells the thread to close its connections, and to drop this sender when it has finished.
+    pub drain: Option<Sender<()>>,
 }
 
 /// What other threads have for an I/O thread besides its outbox.

@@ -11,6 +11,7 @@ mod accepting;
 mod answers;
 mod auditing;
 mod delays;
+mod draining;
 mod memory_limit;
 mod read_index;
 mod secured;
@@ -40,6 +41,7 @@ use crate::client::departed::DepartedClient;
 use crate::client::io_handle::{ConnectionKey, IoHandle, IoShared, OutboxItem};
 use crate::client::io_thread::answers::{Answers, count_sent};
 use crate::client::io_thread::auditing::Auditing;
+use crate::client::io_thread::draining::Drain;
 use crate::client::listener::Listeners;
 use crate::client::log_budget::LogBudget;
 use crate::client::port::Port;
@@ -115,6 +117,8 @@ pub struct Sockets {
     /// How many rounds the next request for a read index has been delayed.
     read_index_delay: u32,
     auditing: Auditing,
+    /// Set once the server is stopping.
+    drain: Option<Drain>,
     /// Bytes used by the connections' buffers and requests in flight, and by their watches.
     buffer_bytes: usize,
     watch_bytes: usize,
@@ -183,6 +187,7 @@ impl IoThread {
             read_indexes: ReadIndexRequests::new(index),
             read_index_delay: 0,
             auditing: Auditing::default(),
+            drain: None,
             buffer_bytes: 0,
             watch_bytes: 0,
             shown_bytes: 0,
@@ -251,6 +256,7 @@ impl Sockets {
         self.read_sockets(now);
         self.serve(now);
         self.expire_sessionless();
+        self.advance_drain(now);
         self.finish(true);
     }
 
@@ -280,6 +286,8 @@ impl Sockets {
         let busy = turn || !self.ready.is_empty() || is_told;
         let timeout = if busy {
             Duration::ZERO
+        } else if self.drain.is_some() {
+            draining::INTERVAL
         } else if self.accept_at.is_some() {
             ACCEPT_AGAIN
         } else if self.line.is_empty() {
@@ -687,6 +695,7 @@ impl Sockets {
             session: conn.session,
         }));
         self.forget_address(conn.peer.ip());
+        self.linger(conn);
     }
 }
 

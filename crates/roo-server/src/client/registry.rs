@@ -4,6 +4,7 @@ use std::collections::HashMap;
 use std::net::IpAddr;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
+use std::sync::mpsc::{self, RecvTimeoutError};
 
 use parking_lot::Mutex;
 use roo_proto::ids::Time;
@@ -15,6 +16,7 @@ use crate::client::io_handle::{IoHandle, IoShared, OutboxItem};
 use crate::client::tenants::TenantRegistry;
 use crate::client::throttle::Throttle;
 use crate::config::ServerConfig;
+use crate::limits;
 use crate::stats::ConnectionStats;
 
 #[derive(Debug)]
@@ -38,7 +40,9 @@ pub struct Clients {
     pub tenants: TenantRegistry,
     /// `None` if no port for clients uses TLS.
     pub tls: Option<TlsAcceptor>,
-    /// The server is stopping.
+    /// The server has begun to stop, so it should get no new clients.
+    pub is_leaving: AtomicBool,
+    /// The I/O threads must end.
     pub stopping: AtomicBool,
 }
 
@@ -58,6 +62,7 @@ impl Clients {
             held: AtomicUsize::new(0),
             tenants: TenantRegistry::new(&config.client_limits),
             tls: TlsAcceptor::configured(&config.client_tls),
+            is_leaving: AtomicBool::new(false),
             stopping: AtomicBool::new(false),
         }
     }
@@ -108,6 +113,26 @@ impl Clients {
             }
         }
         count
+    }
+
+    /// Closes the ports, and each connection once its requests in progress are answered. Waits for
+    /// at most [`limits::DRAIN_TIMEOUT`].
+    pub fn drain(&self) {
+        let (done, finished) = mpsc::channel();
+        for io in &self.io {
+            io.replacements.lock().drain = Some(done.clone());
+            io.notify();
+        }
+        drop(done);
+        let is_late =
+            finished.recv_timeout(limits::DRAIN_TIMEOUT) == Err(RecvTimeoutError::Timeout);
+        let requests = self.outstanding.load(Ordering::Relaxed);
+        if is_late && requests > 0 {
+            tracing::warn!(
+                requests,
+                "stopping with unanswered requests, which may or may not have taken effect"
+            );
+        }
     }
 
     pub fn stop(&self) {

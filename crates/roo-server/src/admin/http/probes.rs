@@ -3,6 +3,8 @@
 //! `/livez` only fails to answer if the process hangs: a restart helps against nothing else.
 //! `/readyz` says whether this server should get clients.
 
+use std::sync::atomic::Ordering;
+
 use hyper::{Response, StatusCode};
 use roo_replica::Role;
 
@@ -27,6 +29,9 @@ pub(super) fn ready(running: Option<&Running>) -> Response<Content> {
 fn readiness(running: Option<&Running>) -> Result<&'static str, &'static str> {
     let running = running.ok_or("not ready: loading the data")?;
     let admin = &running.admin;
+    if admin.shared.clients.is_leaving.load(Ordering::Relaxed) {
+        return Err("not ready: this server is stopping");
+    }
     // A read-only server refuses most clients, and these would retry here instead of elsewhere.
     match admin.shared.ensemble.role.lock().0 {
         Role::Standalone => Ok("ready: this server serves alone"),

@@ -1,13 +1,13 @@
 //! Hands leadership over, for example before the leader is restarted.
 
 use roo_proto::ids::ServerId;
-use roo_replica::event::Event;
 use roo_zab::Zab;
-use roo_zab::status::{LinkStatus, Phase};
+use roo_zab::status::Phase;
 use serde::{Deserialize, Serialize};
 
 use super::{Answer, Call, Context};
-use crate::inbox::Input;
+use crate::admin::survey::named;
+use crate::handover;
 
 /// The answer to `leader_transfer`.
 #[derive(Clone, Copy, Debug, Serialize, Deserialize)]
@@ -17,7 +17,7 @@ pub struct Transfer {
 }
 
 /// Makes the server in the argument `to` the leader, or else the follower that has acknowledged the
-/// most.
+/// most and responds. Answers when this server has stepped down.
 pub(super) fn transfer(context: &mut Context, call: &Call) -> Result<Answer, String> {
     let admin = &context.admin;
     let status = admin.ask(|replica| replica.zab().map(Zab::status));
@@ -29,36 +29,36 @@ pub(super) fn transfer(context: &mut Context, call: &Call) -> Result<Answer, Str
             |leader| format!("server {} leads, so ask that one", leader.0),
         ));
     }
-    let ensemble = admin.shared.ensemble.current.lock().clone();
-    let can_lead = |link: &&LinkStatus| {
-        link.synced && !link.observer && roo_zab::weight(&ensemble, link.peer) > 0
-    };
-    let candidates = zab.links.iter().filter(can_lead);
-    let to = match call.arguments.get("to") {
-        None => candidates
-            .max_by_key(|link| (link.acked, link.peer))
-            .map(|link| link.peer)
-            .ok_or("no other voting server is in sync")?,
-        Some(text) => {
-            let id = text.parse().map(ServerId);
-            let id = id.map_err(|_| format!("{}: not a server's id", text.escape_debug()))?;
-            if !ensemble.members.contains_key(&id) {
-                return Err(format!("there is no server {}", id.0));
-            }
-            let mut ids = candidates.map(|link| link.peer);
-            ids.find(|peer| *peer == id).ok_or_else(|| {
-                format!(
-                    "server {} can't lead now: it has no vote, or isn't in sync",
-                    id.0
-                )
-            })?
+    let mut targets = handover::candidates(&admin.shared, &zab);
+    if let Some(text) = call.arguments.get("to") {
+        let id = text.parse().map(ServerId);
+        let id = id.map_err(|_| format!("{}: not a server's id", text.escape_debug()))?;
+        let ensemble = admin.shared.ensemble.current.lock().clone();
+        if !ensemble.members.contains_key(&id) {
+            return Err(format!("there is no server {}", id.0));
         }
-    };
-    let event = Event::Zab(roo_zab::Event::TransferLeadership { to });
-    // The change closes all connections.
-    Answer::new(
-        &Transfer { to: to.0 },
-        Vec::new(),
-        Some(Input::Event(event)),
-    )
+        if !ensemble.is_voter(id) || roo_zab::weight(&ensemble, id) == 0 {
+            return Err(format!("server {} can't lead: it has no vote", id.0));
+        }
+        if !targets.contains(&id) {
+            return Err(unchanged(&format!(
+                "server {} doesn't respond, or isn't in sync",
+                id.0
+            )));
+        }
+        targets = vec![id];
+    }
+    if targets.is_empty() {
+        return Err(unchanged("no other voting server is in sync"));
+    }
+    let mut each = targets.iter();
+    if let Some(to) = each.find(|to| handover::transfer(admin, **to, zab.epoch)) {
+        return Answer::json(&Transfer { to: to.0 });
+    }
+    let names: Vec<String> = targets.iter().map(|id| id.0.to_string()).collect();
+    Err(unchanged(&format!("{} didn't respond", named(&names))))
+}
+
+fn unchanged(why: &str) -> String {
+    format!("cannot transfer leadership: {why}. The leader hasn't changed; see `roo status`")
 }

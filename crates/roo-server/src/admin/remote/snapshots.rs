@@ -127,7 +127,7 @@ impl Transfers {
             self.open.remove(at);
         }
         let (part, data) = result?;
-        Answer::new(&part, data, None)
+        Answer::new(&part, data)
     }
 }
 

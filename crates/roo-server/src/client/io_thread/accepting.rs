@@ -122,14 +122,20 @@ impl Sockets {
     }
 
     /// Switches to the new listener if a reconfiguration has changed the client address, and to new
-    /// settings if the configuration was reloaded.
+    /// settings if the configuration was reloaded. Closes the listeners if the server is stopping.
     pub(super) fn take_replacements(&mut self) {
-        let Replacements { listener, config } =
-            std::mem::take(&mut *self.own().replacements.lock());
+        let Replacements {
+            listener,
+            config,
+            drain,
+        } = std::mem::take(&mut *self.own().replacements.lock());
+        if let Some(done) = drain {
+            self.begin_drain(done);
+        }
         if let Some(config) = config {
             self.config = config;
         }
-        let Some(mut listener) = listener else {
+        let Some(mut listener) = listener.filter(|_| self.drain.is_none()) else {
             return;
         };
         match self
@@ -146,9 +152,13 @@ impl Sockets {
 
     /// Takes over what other threads have for this one.
     pub(super) fn adopt(&mut self, now: Time) {
-        let Some(arrivals) = self.own().take_arrivals() else {
+        let Some(mut arrivals) = self.own().take_arrivals() else {
             return;
         };
+        if self.drain.is_some() {
+            arrivals.sockets.clear();
+            arrivals.local.clear();
+        }
         for (stream, peer, port) in arrivals.sockets {
             self.add(stream, peer, port, now);
         }

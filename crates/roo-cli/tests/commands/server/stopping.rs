@@ -1,0 +1,157 @@
+//! What a server does between SIGTERM and its exit.
+
+use std::fs;
+use std::io::Write;
+use std::net::{SocketAddr, TcpStream};
+use std::path::{Path, PathBuf};
+
+use roo_testkit::ensemble::Ensemble;
+use roo_testkit::servers::{Kind, fetch, free_address};
+use roo_testkit::session::Session;
+use roo_testkit::wait::await_true;
+use roo_testkit::wire::{Client, Hello, Reply, create, op, packet, read};
+
+use super::failing_disk::failing_library;
+use crate::support::process::{Server, configure, roo, signal};
+
+/// Three servers that don't wait for their disks, and the index of their leader.
+fn three(dir: &Path, lines: &[&str]) -> (Ensemble, usize) {
+    let kind = Kind::OtherRoo(Path::new(env!("CARGO_BIN_EXE_roo")));
+    let lines = [lines, &["forceSync=no"]].concat();
+    let ensemble = Ensemble::start(kind, 3, 0, dir, &lines).unwrap();
+    let leader = ensemble.await_leader().unwrap();
+    await_true("both followers are in sync", || {
+        let followers = ensemble.members[leader].figure("zk_synced_followers");
+        followers.as_deref() == Some("2")
+    });
+    (ensemble, leader)
+}
+
+/// Stops a member, and returns its log.
+fn stop(ensemble: &mut Ensemble, index: usize) -> String {
+    let member = &mut ensemble.members[index];
+    let log = member.server().unwrap().log.clone();
+    member.stop().unwrap();
+    fs::read_to_string(log).unwrap()
+}
+
+#[test]
+fn a_leader_hands_over_unless_the_others_are_no_quorum() {
+    let dir = tempfile::tempdir().unwrap();
+    let (mut ensemble, leader) = three(dir.path(), &[]);
+    let log = stop(&mut ensemble, leader);
+    assert!(log.contains("handed over leadership"), "{log}");
+
+    ensemble.await_whole().unwrap();
+    let leader = ensemble.await_leader().unwrap();
+    let log = stop(&mut ensemble, leader);
+    assert!(log.contains("in sync aren't a quorum"), "{log}");
+}
+
+/// A standalone server whose log stalls while the returned file exists.
+fn with_stalling_log(dir: &Path, admin: SocketAddr) -> (Server, PathBuf) {
+    let lines = format!(
+        "admin.serverAddress=127.0.0.1\nadmin.serverPort={}\n",
+        admin.port()
+    );
+    configure(dir, &lines);
+    let stall = dir.join("stall");
+    let mut command = roo();
+    command.arg("server").arg(dir.join("zoo.cfg"));
+    command.env("ROO_ADMIN_ENABLE_SERVER", "true");
+    command.env("LD_PRELOAD", failing_library(dir));
+    command.env("FAULT", "stall logs").env("FAULT_FROM", &stall);
+    (Server::start(command), stall)
+}
+
+/// Stalls the log, and sends a write that the server has taken when this returns.
+fn begin_write(server: &Server, client: &mut Client, stall: &Path) {
+    fs::write(stall, "").unwrap();
+    client.send(1, op::CREATE, &create("/n", b"", 0)).unwrap();
+    await_true("the write is in progress", || {
+        super::slow_disk::says(server.address, "srvr", "Outstanding: 1\n")
+    });
+}
+
+#[test]
+fn writes_in_progress_are_answered_and_later_ones_have_no_effect() {
+    let dir = tempfile::tempdir().unwrap();
+    let admin = free_address().unwrap();
+    let (server, stall) = with_stalling_log(dir.path(), admin);
+    let mut idle = Client::connect(server.address, &Hello::default()).unwrap();
+    let mut busy = Client::connect(server.address, &Hello::default()).unwrap();
+    fetch(admin, "/readyz").unwrap();
+    begin_write(&server, &mut busy, &stall);
+
+    signal(server.id(), "TERM");
+    assert_eq!(idle.receive().unwrap(), None);
+    await_true("the port is closed", || {
+        TcpStream::connect(server.address).is_err()
+    });
+    let unready = fetch(admin, "/readyz").unwrap_err().to_string();
+    assert!(unready.contains("this server is stopping"), "{unready}");
+    fs::remove_file(&stall).unwrap();
+    assert_eq!(busy.reply_to(1).unwrap().error, 0);
+    assert_eq!(busy.receive().unwrap(), None);
+    busy.send(2, op::CREATE, &create("/late", b"", 0)).unwrap();
+    drop(busy);
+    assert_eq!(server.ended().code, Some(0));
+
+    let server = Server::of(dir.path());
+    let mut client = Session::open(server.address).unwrap();
+    assert!(client.exists("/n").unwrap() && !client.exists("/late").unwrap());
+}
+
+#[test]
+fn a_client_that_keeps_sending_gets_a_reply_to_every_write_that_took_effect() {
+    let dir = tempfile::tempdir().unwrap();
+    configure(dir.path(), "forceSync=no\n");
+    let server = Server::of(dir.path());
+    let mut client = Client::connect(server.address, &Hello::default()).unwrap();
+    client.create("/large", &vec![7; 100_000]).unwrap();
+    let mut sender = client.stream.try_clone().unwrap();
+    let answered = std::thread::scope(|scope| {
+        // The large replies keep the server's socket full.
+        scope.spawn(move || {
+            (1..).find(|xid| {
+                let write = packet(*xid, op::CREATE, &create(&format!("/n{xid}"), b"", 0));
+                let read = packet(0, op::GET_DATA, &read("/large"));
+                sender.write_all(&[write, read].concat()).is_err()
+            })
+        });
+        let mut answered = 0;
+        while let Some(frame) = client.receive().unwrap() {
+            let reply = Reply::read(&frame).unwrap();
+            assert_eq!(reply.error, 0);
+            answered = answered.max(reply.xid);
+            if reply.xid == 20 {
+                signal(server.id(), "TERM");
+            }
+        }
+        client.stream.shutdown(std::net::Shutdown::Both).unwrap();
+        answered
+    });
+    assert_eq!(server.ended().code, Some(0));
+
+    let server = Server::of(dir.path());
+    let names = Session::open(server.address)
+        .unwrap()
+        .children("/")
+        .unwrap();
+    let created = names.iter().filter(|name| name.starts_with('n')).count();
+    assert_eq!(i32::try_from(created).unwrap(), answered);
+}
+
+#[test]
+fn a_second_signal_stops_a_server_whose_disk_hangs() {
+    let dir = tempfile::tempdir().unwrap();
+    let (server, stall) = with_stalling_log(dir.path(), free_address().unwrap());
+    let mut client = Client::connect(server.address, &Hello::default()).unwrap();
+    begin_write(&server, &mut client, &stall);
+    signal(server.id(), "TERM");
+    server.await_log("stopping");
+    signal(server.id(), "INT");
+    let ended = server.ended();
+    assert_eq!(ended.code, Some(0), "{ended:?}");
+    assert!(ended.err.contains("stopping at once"), "{ended:?}");
+}
