@@ -163,6 +163,35 @@ tests:
               summary: The server zk2 keeps losing its leader.
               runbook: operations/alerts.html#rookeeperelections
 
+  # From minute 5 on, a sync on zk1 never finishes. The disk of zk2 is just busy.
+  - interval: 1m
+    input_series:
+      - series: 'fsynctime_sum{instance="zk1"}'
+        values: '0+300x4 1200x20'
+      - series: 'fsynctime_count{instance="zk1"}'
+        values: '0+300x4 1200x20'
+      - series: 'roo_log_sync_age_seconds{instance="zk1"}'
+        values: '0x4 30+60x20'
+      - series: 'roo_log_sync_age_seconds{instance="zk2"}'
+        values: '0.05x25'
+    alert_rule_test:
+      - alertname: RooKeeperDiskStalled
+        eval_time: 4m
+      - alertname: RooKeeperDiskStalled
+        eval_time: 5m
+        exp_alerts:
+          - exp_labels: {severity: critical, instance: zk1}
+            exp_annotations:
+              summary: The disk of zk1 hasn't responded for 30s.
+              runbook: operations/alerts.html#rookeeperdiskstalled
+      - alertname: RooKeeperDiskSlow
+        eval_time: 20m
+        exp_alerts:
+          - exp_labels: {severity: warning, instance: zk1}
+            exp_annotations:
+              summary: zk1 needs 930000 ms to write to its log, and every change waits for it.
+              runbook: operations/alerts.html#rookeeperdiskslow
+
   # Disks and data.
   - interval: 1m
     input_series:

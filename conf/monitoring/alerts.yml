@@ -111,8 +111,19 @@ groups:
             {{ $labels.instance }} is free. The server stops when it is full.
           runbook: operations/alerts.html#rookeeperdiskalmostfull
 
+      - alert: RooKeeperDiskStalled
+        expr: roo_log_sync_age_seconds > 5
+        labels:
+          severity: critical
+        annotations:
+          summary: The disk of {{ $labels.instance }} hasn't responded for {{ $value | humanizeDuration }}.
+          runbook: operations/alerts.html#rookeeperdiskstalled
+
+      # fsynctime only has the syncs that have finished.
       - alert: RooKeeperDiskSlow
-        expr: rate(fsynctime_sum[5m]) / rate(fsynctime_count[5m]) > 100
+        expr: |
+          rate(fsynctime_sum[5m]) / rate(fsynctime_count[5m]) > 100
+          or roo_log_sync_age_seconds * 1000 > 1000
         for: 10m
         labels:
           severity: warning

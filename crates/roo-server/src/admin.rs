@@ -7,6 +7,7 @@ pub mod answer;
 pub mod command;
 mod connections;
 pub mod console;
+pub mod disk_thread;
 mod ensemble;
 pub mod environment;
 pub mod four_letter_word;

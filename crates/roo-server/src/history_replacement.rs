@@ -20,6 +20,7 @@ use roo_store::store::Store;
 use roo_zab::message::LinkId;
 
 use crate::admin::java_text::stamp;
+use crate::disk_monitor::SyncTimer;
 use crate::fatal::wrong_data;
 use crate::history_identity::Relation;
 use crate::inbox::Input;
@@ -166,13 +167,13 @@ impl HistoryReplacement {
         let compression = config.snapshot_compression;
         let mut file =
             SnapshotWriter::create_received(Arc::clone(disk), &dir.snapshots, zxid, compression)?;
-        let digest = receive(&slices, &mut file)?;
+        let digest = receive(&slices, &mut file, &shared.sync_timer)?;
         drop(slices);
         let replacement = shared.publisher.begin_replacement();
         let mut replaced = self.replaced_files(store, zxid, Reason::Replaced)?;
         // Drop the state before its files, so that the snapshot thread can tell why its file is
         // missing.
-        self.drop_state();
+        shared.sync_timer.exclude(|| self.drop_state());
         let trailer = trailer(zxid, digest, config.serialize_last_processed_zxid);
         let file = store.install(zxid, &mut replaced, || file.finish(trailer))?;
         history.gave_up_behind(None);
@@ -182,10 +183,13 @@ impl HistoryReplacement {
             "the leader's data has replaced this server's, which can happen after a change of \
              leader. If anything is missing, `roo restore` brings it back from the old files in",
         );
-        let (mut installed, _) =
-            loading::load_snapshot(disk.as_ref(), &file, &self.load_settings())?;
-        installed.repair_after_load();
-        shared.state.replace(installed);
+        shared.sync_timer.exclude(|| {
+            let (mut installed, _) =
+                loading::load_snapshot(disk.as_ref(), &file, &self.load_settings())?;
+            installed.repair_after_load();
+            shared.state.replace(installed);
+            Ok::<(), StoreError>(())
+        })?;
         replacement.finish(zxid);
         tracing::info!(%zxid, path = %file.path.display(), "the leader's snapshot is installed");
         Ok(())
@@ -227,11 +231,12 @@ fn leader_has_all(relation: Relation, had: Zxid, upto: Zxid) -> bool {
 fn receive(
     slices: &Receiver<SlicePart>,
     file: &mut SnapshotWriter,
+    timer: &SyncTimer,
 ) -> Result<Option<u64>, NotInstalled> {
     let mut checksum = Hasher::new();
     let mut received = 0;
     loop {
-        let Ok(SlicePart { part, permit }) = slices.recv() else {
+        let Ok(SlicePart { part, permit }) = timer.exclude(|| slices.recv()) else {
             return Err(NotInstalled::Peer(format!(
                 "the connection broke after {received} bytes"
             )));

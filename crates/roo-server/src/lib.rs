@@ -12,7 +12,8 @@
 //! [`kerberos`] authenticate clients, [`mod@audit`] records what they change, and
 //! [`certificate_watch`] reloads certificates; [`encryption_keys`] gets the keys for the files;
 //! [`scrub_thread`] checks and repairs them;
-//! [`backup`] saves changes elsewhere; [`disk_space`] warns of full disks; [`mod@traces`] follows
+//! [`backup`] saves changes elsewhere; [`disk_space`] warns of full disks, and
+//! [`disk_monitor`] notices stalled ones; [`mod@traces`] follows
 //! single writes; [`recent_problems`] keeps errors for operators, and [`admin`] answers them;
 //! `gateway` gives sessions to clients that use HTTP; [`metrics`] has all metrics; [`stats`],
 //! [`limits`], [`memory`], [`clock`], [`queue`] and [`rare_warning`] are used by all of them.
@@ -26,6 +27,7 @@ pub mod certificate_watch;
 pub mod client;
 pub mod clock;
 pub mod config;
+pub mod disk_monitor;
 pub mod disk_space;
 pub mod dispatcher;
 pub mod encryption_keys;

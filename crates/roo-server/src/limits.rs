@@ -356,6 +356,9 @@ pub const TRACES: usize = 64;
 /// How long a collector may take to accept traces. Limit: pieces.
 pub const TRACE_EXPORT: Duration = Duration::from_secs(5);
 
+/// How long a disk operation must take before the disk is reported as stalled. Limit: pieces.
+pub const DISK_STALL: Duration = Duration::from_secs(1);
+
 /// How often the server checks how full its disks are, in ms. Limit: pieces.
 pub const DISK_SPACE_INTERVAL_MS: u64 = 60_000;
 

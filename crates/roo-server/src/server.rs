@@ -34,7 +34,7 @@ use tokio::sync::oneshot;
 use crate::admin::four_letter_word::WordRequest;
 use crate::admin::http::HttpServer;
 use crate::admin::remote::{self, Call};
-use crate::admin::{Admin, words};
+use crate::admin::{Admin, disk_thread, words};
 use crate::applied_state::AppliedState;
 use crate::audit::AuditLog;
 use crate::audit::line::Outcome;
@@ -49,6 +49,7 @@ use crate::client::registry::Clients;
 use crate::clock::Clock;
 use crate::config::dynamic::ConfigFiles;
 use crate::config::{ServerConfig, keys};
+use crate::disk_monitor::{DiskFactsCache, SyncTimer};
 use crate::encryption_keys;
 use crate::fatal::PoisonGuard;
 use crate::group_commit::AdaptiveGroupCommit;
@@ -196,6 +197,8 @@ impl RunningServer {
             state: AppliedState::new(loaded.state),
             publisher: SnapshotPublisher::new(log),
             health: Mutex::new(store.health().clone()),
+            sync_timer: SyncTimer::new(clock),
+            disk_facts: DiskFactsCache::default(),
             scrub: ScrubState::default(),
             has_digest_mismatch: false.into(),
             ensemble: EnsembleView {
@@ -522,14 +525,16 @@ impl Starter {
         admin
     }
 
-    /// Starts the threads that answer operators: one for four-letter words, and one for requests
-    /// over the client port.
+    /// Starts the threads that answer operators: one for four-letter words, one for requests over
+    /// the client port, and one that uses the disk for them.
     fn spawn_admin(
         admin: &Arc<Admin>,
         snapshots: &SyncSender<SnapshotInput>,
         (words, calls): (Receiver<WordRequest>, Receiver<Call>),
         threads: &mut Vec<JoinHandle<()>>,
     ) -> io::Result<()> {
+        let disk_admin = Arc::clone(admin);
+        threads.push(spawn("disk", move || disk_thread::run(&disk_admin))?);
         let word_admin = Arc::clone(admin);
         threads.push(spawn("words", move || words::run(&word_admin, &words))?);
         let (call_admin, snapshots) = (Arc::clone(admin), snapshots.clone());

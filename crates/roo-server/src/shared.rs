@@ -21,6 +21,7 @@ use crate::backup::BackupState;
 use crate::client::registry::Clients;
 use crate::clock::Clock;
 use crate::config::ServerConfig;
+use crate::disk_monitor::{DiskFactsCache, SyncTimer};
 use crate::history_identity::HistoryIdentity;
 use crate::inbox::Inbox;
 use crate::memory::Memory;
@@ -41,6 +42,8 @@ pub struct Shared {
     /// Whether this server is recovering, and the damage that it has found. The storage thread
     /// keeps this up to date.
     pub health: Mutex<Health>,
+    pub sync_timer: SyncTimer,
+    pub disk_facts: DiskFactsCache,
     pub scrub: ScrubState,
     /// See [`roo_replica::Replica::has_digest_mismatch`].
     pub has_digest_mismatch: AtomicBool,

@@ -119,7 +119,8 @@ impl Storage {
         // The replica's thread mustn't wait for the lock to write a batch itself.
         self.owed.fetch_add(1, Ordering::AcqRel);
         let mut syncer = self.syncer.lock();
-        let result = work(&mut syncer.store);
+        let LogSyncer { shared, store, .. } = &mut *syncer;
+        let result = shared.sync_timer.measure(|| work(store));
         syncer.publish_health();
         drop(syncer);
         self.owed.fetch_sub(1, Ordering::AcqRel);
@@ -158,7 +159,8 @@ impl Storage {
 
     /// Writes and syncs a batch. Returns true if the thread must stop.
     fn work(&self, syncer: &mut LogSyncer, batch: &mut Vec<StorageInput>) -> bool {
-        match syncer.work(batch) {
+        let shared = Arc::clone(&syncer.shared);
+        match shared.sync_timer.measure(|| syncer.work(batch)) {
             Ok(stop) => {
                 self.is_quick.store(syncer.is_quick, Ordering::Relaxed);
                 stop
@@ -410,6 +412,7 @@ impl LogSyncer {
             stats.sync_process_time.add(in_ms(written - began));
             let syncs_zeros = self.store.syncs_zeros();
             self.store.sync()?;
+            self.shared.sync_timer.restart();
             if !syncs_zeros {
                 self.is_quick = began.elapsed() <= limits::QUICK_SYNC;
             }

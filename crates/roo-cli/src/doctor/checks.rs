@@ -459,6 +459,7 @@ fn note_unchecked(servers: &[Examined], findings: &mut Vec<Finding>) {
                 "servers without a leader don't answer that",
                 "solve the other problems first, and run this again once the ensemble serves",
             ),
+            NoDetails::StalledDisk => ("a disk is stalled", "run this again once it responds"),
             NoDetails::Refused(why) => {
                 (why.as_str(), "do what the message says, and run this again")
             }

@@ -65,6 +65,11 @@ fn explain(
             "replace the disk, or check the machine's memory; on an empty directory, a member of \
              an ensemble copies everything from the others",
         ),
+        DamageReport::StalledDisk => (
+            "the server can't acknowledge writes, so it counts as failed",
+            "check the disk, for example with dmesg and iostat, and what else uses it; the server \
+             continues by itself when the disk responds",
+        ),
         DamageReport::DigestMismatch => (
             "clients may read wrong data, and a follower that differs from its leader accepts no \
              new ones",

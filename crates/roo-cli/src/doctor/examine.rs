@@ -1,9 +1,10 @@
 //! Asks every server of an ensemble about itself.
 
 use futures_util::future::join_all;
+use roo_server::admin::heard::is_stalled;
 use roo_server::admin::remote::Diagnosis;
 use roo_server::admin::status::{Role, ServerStatus};
-use roo_server::admin::survey::count_nameless;
+use roo_server::admin::survey::{ServerReport, count_nameless};
 use serde_json::Value;
 
 use crate::administration::link::ServerLink;
@@ -27,6 +28,8 @@ pub(crate) struct Examined {
 pub(crate) enum NoDetails {
     /// It doesn't accept sessions at the moment.
     NoLeader,
+    /// Opening a session would wait for a stalled disk.
+    StalledDisk,
     /// It has refused, or something has failed.
     Refused(String),
 }
@@ -53,7 +56,10 @@ impl Examined {
 /// # Errors
 /// If the servers can't be found.
 pub(super) async fn all(connect: &ConnectArguments) -> Result<Vec<Examined>, Failure> {
-    let found = survey::of_servers(connect).await?.servers;
+    let ensemble = survey::of_servers(connect).await?;
+    let are_all_blocked =
+        !ensemble.is_serving() && ensemble.servers.iter().any(ServerReport::is_stalled);
+    let found = ensemble.servers;
     let lost = found.iter().filter(|report| report.address.is_none());
     let are_named = lost.count() <= count_nameless(&found);
     let mut asked = Vec::new();
@@ -69,7 +75,8 @@ pub(super) async fn all(connect: &ConnectArguments) -> Result<Vec<Examined>, Fai
             continue;
         };
         let status = report.answer.map(|heard| heard.status);
-        asked.push(one(connect, NamedServer { name, address }, status));
+        let place = NamedServer { name, address };
+        asked.push(one(connect, place, status, are_all_blocked));
     }
     Ok(join_all(asked).await)
 }
@@ -78,11 +85,13 @@ async fn one(
     connect: &ConnectArguments,
     place: NamedServer,
     status: Result<ServerStatus, String>,
+    are_all_blocked: bool,
 ) -> Examined {
     let details = match &status {
         Ok(status) if matches!(status.role, Role::Looking | Role::ReadOnly) => {
             Err(NoDetails::NoLeader)
         }
+        Ok(status) if are_all_blocked || is_stalled(status) => Err(NoDetails::StalledDisk),
         Ok(_) => details(connect, &place)
             .await
             .map_err(|failure| NoDetails::Refused(failure.text)),

@@ -13,6 +13,7 @@ mod origins;
 mod reload;
 mod scrubbing;
 mod slow_disk;
+mod stalled_disk;
 mod standstill;
 mod starting;
 mod stopping;

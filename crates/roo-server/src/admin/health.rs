@@ -6,12 +6,11 @@ use roo_proto::ids::{Time, WallTime};
 use roo_proto::recovery::Cause;
 use roo_store::data_dir::{DataDir, FORCE_FILE, VERSION_DIR};
 use roo_store::health::{Finding, MAX_FINDINGS};
-use roo_store::replaced_files;
 use roo_zab::status::Phase;
 use serde::{Deserialize, Serialize};
 
 use super::Admin;
-use super::java_text::stamp;
+use super::peer::millis;
 use crate::fatal::start_again;
 use crate::limits;
 
@@ -28,6 +27,8 @@ pub struct HealthStatus {
     pub old_files: Vec<String>,
     /// Whether damage keeps coming back.
     pub is_failing: bool,
+    /// How long the log has been waiting for the disk, if that counts as stalled.
+    pub stalled_ms: Option<u64>,
     /// How long ago `roo recover` made the server go on with the data that was left.
     pub forced_ago_ms: Option<u64>,
     /// Whether a leader has lacked writes that this server knew to be committed, since its start.
@@ -71,7 +72,7 @@ pub const fn explain(cause: Cause) -> &'static str {
 }
 
 impl Admin {
-    pub(super) fn health(&self) -> HealthStatus {
+    pub(super) fn health(&self, old_files: Vec<String>) -> HealthStatus {
         let health = self.shared.health.lock().clone();
         let now = self.shared.clock.wall();
         let ago_ms = |time: WallTime| now.0.saturating_sub(time.0).max(0).cast_unsigned();
@@ -80,15 +81,13 @@ impl Admin {
             ago_ms: ago_ms(finding.time),
             what: without_paths(&finding.what, &self.dir),
         };
-        let kept_since = |finding: &Finding| {
-            replaced_files::names_since(self.disk.as_ref(), &self.dir, &stamp(finding.time))
-        };
         let lost_commits = &self.shared.stats.counters.lost_commits;
         HealthStatus {
             recovering: health.recovering.map(|it| it.cause.name().to_owned()),
             findings: health.findings.iter().map(damage).collect(),
-            old_files: health.findings.last().map(kept_since).unwrap_or_default(),
+            old_files,
             is_failing: health.is_failing(now),
+            stalled_ms: self.shared.sync_timer.stalled_for().map(millis),
             forced_ago_ms: health.forced_at.map(ago_ms),
             has_seen_lost_commits: lost_commits.load(Ordering::Relaxed) > 0,
             has_digest_mismatch: self.shared.has_digest_mismatch.load(Ordering::Relaxed),

@@ -86,6 +86,13 @@ pub fn is_recovering(status: &ServerStatus) -> bool {
     }
 }
 
+/// Whether a server's log is waiting for a disk that doesn't respond.
+#[must_use]
+pub fn is_stalled(status: &ServerStatus) -> bool {
+    let health = status.health.as_ref();
+    health.is_some_and(|health| health.stalled_ms.is_some())
+}
+
 /// Whether a server is recovering and has a vote, according to the list that it knows. Its vote
 /// then only counts together with those of all others.
 #[must_use]

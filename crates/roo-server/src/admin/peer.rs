@@ -1,10 +1,10 @@
 //! The status of this server, which the word `peer` answers whether or not there is a leader.
 
-use std::path::Path;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use roo_proto::ids::Time;
+use roo_store::disk::Space;
 use roo_zab::status::{LinkStatus, Status};
 
 use super::Admin;
@@ -39,6 +39,7 @@ impl Admin {
             let nodes = state.tree.node_count() + 1;
             (state.last_zxid(), state.sessions().len(), nodes)
         });
+        let facts = shared.disk_facts.get();
         ServerStatus {
             role: Role::parse(self.mode().map_or(LOOKING, Mode::name)),
             role_ms: Some(now.millis_since(since)),
@@ -59,15 +60,15 @@ impl Admin {
             writes: Some(latency(&stats.update_latency)),
             syncs: Some(latency(&stats.sync_flush_time)),
             written: self.written(),
-            log_disk: self.disk_of(&self.dir.logs),
-            snapshot_disk: self.disk_of(&self.dir.snapshots),
+            log_disk: facts.log_space.map(disk),
+            snapshot_disk: facts.snapshot_space.map(disk),
             client_port: self.config.client_address.map(|address| address.port()),
             awaits_room: self.awaits_room(),
             disk_days: self.recorder.days_until_full(),
             client_certificate_ms: self.client_certificate_left().map(millis),
             peer_certificate_ms: self.peer_certificate_left().map(millis),
             backup: self.backup(now),
-            health: Some(self.health()),
+            health: Some(self.health(facts.old_files)),
             ensemble: self
                 .config
                 .ensemble
@@ -79,14 +80,6 @@ impl Admin {
     /// Whether this server stays out of its ensemble until its disk has room.
     pub(super) fn awaits_room(&self) -> bool {
         self.config.ensemble.is_some() && !self.shared.ensemble.is_member
-    }
-
-    fn disk_of(&self, dir: &Path) -> Option<Disk> {
-        let space = self.disk.space(dir).ok()??;
-        Some(Disk {
-            free_bytes: space.free,
-            total_bytes: space.total,
-        })
     }
 
     fn backup(&self, now: Time) -> Option<BackupStatus> {
@@ -181,7 +174,14 @@ const fn learner(link: &LinkStatus) -> Learner {
     }
 }
 
-fn millis(time: Duration) -> u64 {
+const fn disk(space: Space) -> Disk {
+    Disk {
+        free_bytes: space.free,
+        total_bytes: space.total,
+    }
+}
+
+pub(super) fn millis(time: Duration) -> u64 {
     u64::try_from(time.as_millis()).unwrap_or(u64::MAX)
 }
 

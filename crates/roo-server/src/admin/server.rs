@@ -37,8 +37,10 @@ impl Admin {
     }
 
     pub(super) fn directories(&self) -> Directories {
-        let sizes = self.dir.sizes(self.disk.as_ref());
-        let (datadir_size, logdir_size) = sizes.unwrap_or_default();
+        // A stalled disk could block all other four-letter words.
+        let responds = self.shared.sync_timer.stalled_for().is_none();
+        let sizes = responds.then(|| self.dir.sizes(self.disk.as_ref()).ok());
+        let (datadir_size, logdir_size) = sizes.flatten().unwrap_or_default();
         Directories {
             datadir_size,
             logdir_size,

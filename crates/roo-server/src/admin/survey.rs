@@ -14,7 +14,7 @@ use std::collections::BTreeSet;
 use roo_proto::ensemble::{Ensemble, Voting};
 use roo_proto::ids::ServerId;
 
-use super::heard::{Heard, is_recovering};
+use super::heard::{Heard, is_recovering, is_stalled};
 use super::status::Role;
 pub use damage::{DamageReport, damage_reports};
 pub use problems::{BACKUP_PATIENCE_MS, backup_broken_for, count_nameless, size};
@@ -43,6 +43,11 @@ impl ServerReport {
 
     pub fn role(&self) -> Option<Role> {
         Some(self.heard()?.status.role)
+    }
+
+    /// Whether the server reports that its disk is stalled.
+    pub fn is_stalled(&self) -> bool {
+        self.heard().is_some_and(|heard| is_stalled(&heard.status))
     }
 
     pub fn id(&self) -> Option<ServerId> {
@@ -134,6 +139,7 @@ impl Status {
         let synced = leading.map(|report| view.in_sync(report));
         let is_alone = servers.len() == 1 && servers[0].role() == Some(Role::Standalone);
         let (is_serving, in_sync, may_fail) = match &synced {
+            None if is_alone && servers[0].is_stalled() => (false, Some(0), None),
             None if is_alone => (true, Some(1), Some(0)),
             None => (view.is_followed(), None, None),
             Some(synced) => {
@@ -284,12 +290,13 @@ impl<'a> View<'a> {
 
     fn in_sync(&self, leader: &ServerReport) -> InSync {
         let is_voter = |id: &ServerId| self.ensemble.is_none_or(|list| list.is_voter(*id));
-        // The leader may not have noticed yet that a server has restarted, and is recovering.
-        let recovering = self
-            .servers
-            .iter()
-            .filter(|it| it.heard().is_some_and(|it| is_recovering(&it.status)));
-        let recovering: BTreeSet<ServerId> = recovering
+        // The leader may not have noticed yet that a server's disk is stalled, or that the server has
+        // restarted, and is recovering.
+        let is_unfit = |it: &&ServerReport| {
+            it.is_stalled() || it.heard().is_some_and(|it| is_recovering(&it.status))
+        };
+        let unfit = self.servers.iter().filter(is_unfit);
+        let unfit: BTreeSet<ServerId> = unfit
             .filter_map(ServerReport::id)
             .filter(is_voter)
             .collect();
@@ -298,7 +305,7 @@ impl<'a> View<'a> {
             let synced = learners.iter().filter(|it| it.is_synced && !it.is_observer);
             let synced = synced.map(|learner| ServerId(learner.id));
             let synced: BTreeSet<ServerId> = synced.chain(leader.id()).filter(is_voter).collect();
-            return InSync::These(&synced - &recovering);
+            return InSync::These(&synced - &unfit);
         }
         let count = member.and_then(|member| member.synced_followers);
         let count = match count {
@@ -310,9 +317,9 @@ impl<'a> View<'a> {
                 1 + followers.count()
             }
         };
-        InSync::SoMany(match recovering.len() {
+        InSync::SoMany(match unfit.len() {
             0 => count,
-            recovering => count.min(self.voters().saturating_sub(recovering)),
+            unfit => count.min(self.voters().saturating_sub(unfit)),
         })
     }
 

@@ -13,31 +13,36 @@ use super::answer::Answer;
 use super::command::{Arguments, Command};
 use super::environment::VERSION;
 use super::four_letter_word::{FourLetterWord, WordRequest};
-use super::health::HealthWatch;
 use super::leaderless_warning::LeaderlessWarning;
 use super::{Admin, NOT_SERVING, TRACE_MASK, json, text};
 use crate::client::io_handle::OutboxItem;
 use crate::client::keeper::API_VERSION;
-use crate::disk_space::DiskSpaceWarning;
+use crate::rare_warning::RareWarning;
 
-/// How often the thread checks for a leader while no words arrive.
-const ROUND: Duration = Duration::from_secs(1);
+/// How often the thread checks for a leader and a stalled disk while no words arrive.
+const ROUND: Duration = Duration::from_millis(500);
 
 /// Runs the thread that answers four-letter words, until the server stops.
 pub fn run(admin: &Admin, requests: &Receiver<WordRequest>) {
     let mut leaderless_warning = LeaderlessWarning::default();
-    let mut disk_space_warning = DiskSpaceWarning::default();
-    let mut health_watch = HealthWatch::default();
+    let stall_warning = RareWarning::default();
     loop {
-        health_watch.check(admin);
+        if let Some(age) = admin.shared.sync_timer.stalled_for()
+            && stall_warning.is_due(admin.shared.clock.now())
+        {
+            tracing::warn!(
+                ms = age.as_millis(),
+                "the disk is stalled: this server can't log any writes until it responds; check \
+                 the disk, for example with dmesg and iostat"
+            );
+        }
         leaderless_warning.check(admin);
-        disk_space_warning.check(admin.disk.as_ref(), &admin.dir, admin.shared.clock.now());
         admin.record();
         let request = match requests.recv_timeout(ROUND) {
             Ok(request) => request,
             Err(RecvTimeoutError::Timeout) => continue,
             Err(RecvTimeoutError::Disconnected) => {
-                admin.remember_clients();
+                admin.shared.disk_facts.close();
                 return;
             }
         };

@@ -20,6 +20,7 @@ use crate::admin::answer::Value;
 use crate::client::acceptor::{TlsAcceptor, time_left};
 use crate::client::tenants::Usage;
 use crate::config::ServerConfig;
+use crate::disk_monitor::DiskFacts;
 use crate::inbox::{Inbox, Input};
 use crate::shared::Shared;
 
@@ -42,6 +43,7 @@ pub(super) struct Facts<'a> {
     pub(super) replica_delay: Duration,
     pub(super) process: Process,
     pub(super) health: Health,
+    disk: DiskFacts,
 }
 
 /// Facts about the tree.
@@ -91,6 +93,7 @@ impl<'a> Facts<'a> {
             replica_delay: replica.delay,
             process: Process::read(),
             health: shared.health.lock().clone(),
+            disk: shared.disk_facts.get(),
         }
     }
 
@@ -110,13 +113,14 @@ impl<'a> Facts<'a> {
 
     /// The file systems of the data directories.
     pub(super) fn disks(&self, value: fn(&Space) -> u64) -> Vec<(String, Value)> {
-        let (snapshots, logs) = (&self.shared.dir.snapshots, &self.shared.dir.logs);
-        let logs = Some(("dataLogDir", logs)).filter(|_| snapshots != logs);
-        let directories = [Some(("dataDir", snapshots)), logs].into_iter().flatten();
-        let spaces = directories.filter_map(|(name, path)| {
-            let space = self.shared.disk.space(path).ok().flatten()?;
-            Some((name.to_owned(), value(&space).into()))
-        });
+        let is_separate = self.shared.dir.snapshots != self.shared.dir.logs;
+        let spaces = [
+            ("dataDir", self.disk.snapshot_space),
+            ("dataLogDir", self.disk.log_space.filter(|_| is_separate)),
+        ];
+        let spaces = spaces
+            .into_iter()
+            .filter_map(|(name, space)| Some((name.to_owned(), value(&space?).into())));
         spaces.collect()
     }
 
@@ -128,7 +132,8 @@ impl<'a> Facts<'a> {
         let (zab, me) = (self.leading()?, self.config.ensemble.as_ref()?.me);
         let ensemble = self.shared.ensemble.current.lock().clone();
         let synced = zab.links.iter().filter(|link| link.synced);
-        let up = synced.map(|link| link.peer).chain([me]);
+        let me = self.shared.sync_timer.stalled_for().is_none().then_some(me);
+        let up = synced.map(|link| link.peer).chain(me);
         let voters: BTreeSet<ServerId> = up.filter(|id| ensemble.is_voter(*id)).collect();
         ensemble.tolerated_failures(&voters)
     }

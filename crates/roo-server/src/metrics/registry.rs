@@ -466,6 +466,11 @@ const COMPUTED: &[Metric] = &[
         |facts| Some(u64::from(facts.shared.has_digest_mismatch.load(Ordering::Relaxed)).into()),
     ),
     gauge(
+        "roo_log_sync_age_seconds",
+        "Age of the write, sync or other disk operation that the log is waiting for; 0 without one.",
+        |facts| Some(facts.shared.sync_timer.age().as_secs_f64().into()),
+    ),
+    gauge(
         "roo_replica_delay_seconds",
         "Time that the thread that orders writes took to answer, or has been silent.",
         |facts| Some(facts.replica_delay.as_secs_f64().into()),

@@ -9,7 +9,7 @@ use roo_replica::Role;
 use serde::{Deserialize, Serialize};
 
 use super::events::{Event, Level};
-use crate::admin::{Admin, DEPARTED_FILE};
+use crate::admin::Admin;
 use crate::limits;
 use crate::stats::histogram::percentile;
 
@@ -133,7 +133,7 @@ impl Admin {
         self.take_sample(&mut kept, step, now);
         let is_due = |last: Option<Time>, ms| last.is_none_or(|last| now.millis_since(last) >= ms);
         if is_due(kept.spaces.back().map(|(at, _)| *at), SPACE_STEP_MS)
-            && let Ok(Some(space)) = self.disk.space(&self.dir.logs)
+            && let Some(space) = self.shared.disk_facts.get().log_space
         {
             push(&mut kept.spaces, SPACES, (now, space.free));
         }
@@ -141,9 +141,6 @@ impl Admin {
             let counts = self.written();
             push(&mut kept.written, 2, Written { at: now, counts });
         }
-        drop(kept);
-        let file = self.config.data_dir.join(DEPARTED_FILE);
-        self.shared.clients.departed.save(self.disk.as_ref(), &file);
     }
 
     fn take_sample(&self, kept: &mut Kept, step: i64, now: Time) {

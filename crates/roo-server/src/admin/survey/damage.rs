@@ -1,4 +1,4 @@
-//! What a server has found wrong with its data, and what it did about it, in words.
+//! What a server has found wrong with its data or its disk, and what it did about it, in words.
 
 use roo_proto::recovery::Cause;
 
@@ -19,6 +19,8 @@ pub enum DamageReport {
     Forced,
     /// Damage keeps coming back.
     FailingDisk,
+    /// The log is waiting for a disk that doesn't respond.
+    StalledDisk,
     /// It has proof that acknowledged writes were lost.
     LostCommits,
     /// Its digest differs from another server's, and no majority has decided.
@@ -30,7 +32,11 @@ impl DamageReport {
     #[must_use]
     pub const fn is_serious(self) -> bool {
         match self {
-            Self::Recovering | Self::FailingDisk | Self::LostCommits | Self::DigestMismatch => true,
+            Self::Recovering
+            | Self::FailingDisk
+            | Self::StalledDisk
+            | Self::LostCommits
+            | Self::DigestMismatch => true,
             Self::Repaired | Self::Forced => false,
         }
     }
@@ -39,7 +45,7 @@ impl DamageReport {
 /// What operators should know about the data of the server with this name, one sentence each.
 #[must_use]
 pub fn damage_reports(name: &str, health: &HealthStatus) -> Vec<(DamageReport, String)> {
-    let mut reports = Vec::new();
+    let mut reports = Vec::from_iter(health.stalled_ms.map(|ms| stalled(name, ms)));
     let last = health.findings.last();
     let files = match health.old_files.as_slice() {
         [] => String::new(),
@@ -103,4 +109,12 @@ pub fn damage_reports(name: &str, health: &HealthStatus) -> Vec<(DamageReport, S
         reports.push((DamageReport::DigestMismatch, text));
     }
     reports
+}
+
+fn stalled(name: &str, ms: u64) -> (DamageReport, String) {
+    let text = format!(
+        "server {name} has a stalled disk: it hasn't been able to log writes for {}",
+        span(ms)
+    );
+    (DamageReport::StalledDisk, text)
 }

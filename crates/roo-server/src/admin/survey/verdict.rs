@@ -52,7 +52,9 @@ fn not_serving(status: &Status) -> String {
     let Status { voters, needed, .. } = status;
     let answers = |report: &&ServerReport| report.answer.is_ok();
     if status.is_standalone() {
-        return "Not serving writes. This server is standalone, and its disk is full.".to_owned();
+        let is_stalled = status.servers.iter().any(ServerReport::is_stalled);
+        let state = if is_stalled { "stalled" } else { "full" };
+        return format!("Not serving writes. This server is standalone, and its disk is {state}.");
     }
     if !status.servers.iter().any(|report| answers(&report)) {
         return "Not serving. No server is running.".to_owned();
