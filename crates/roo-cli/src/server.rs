@@ -119,6 +119,12 @@ impl ServerArguments {
 
 /// Runs a server until a signal stops it.
 pub(crate) fn run(arguments: &ServerArguments) -> ExitCode {
+    let code = configure_and_run(arguments);
+    logging::flush();
+    code
+}
+
+fn configure_and_run(arguments: &ServerArguments) -> ExitCode {
     let mut settings = Settings::default();
     report_panics();
     let config = match configure(&mut settings, arguments) {
@@ -267,6 +273,7 @@ fn report_panics() {
             .unwrap_or("a panic without a message");
         if tracing::dispatcher::has_been_set() {
             tracing::error!(%place, "this is a bug in RooKeeper, please report it: {what}");
+            logging::flush();
         } else {
             terminal::complain(format_args!(
                 "roo: this is a bug in RooKeeper, please report it: {what} ({place})"

@@ -1,5 +1,21 @@
 //! Ends the process when it could only continue with wrong data or without serving clients.
 
+use std::sync::OnceLock;
+
+static BEFORE_EXIT: OnceLock<fn()> = OnceLock::new();
+
+/// Registers the function that flushes the program's log before a server ends or restarts the
+/// process. Only the first call has an effect.
+pub fn before_exit(flush: fn()) {
+    BEFORE_EXIT.get_or_init(|| flush);
+}
+
+fn flush_log() {
+    if let Some(flush) = BEFORE_EXIT.get() {
+        flush();
+    }
+}
+
 /// Ends the process when an essential thread panics. Without that thread, the server would seem to
 /// be alive but answer nothing.
 pub(crate) struct PoisonGuard(pub(crate) &'static str);
@@ -20,6 +36,7 @@ pub(crate) fn fatal(what: &str) -> ! {
 /// The same, with the exit code that Apache's server has for this failure.
 pub(crate) fn fatal_with(code: i32, what: &str) -> ! {
     tracing::error!("{what}");
+    flush_log();
     std::process::exit(code)
 }
 
@@ -28,6 +45,7 @@ pub(crate) fn start_again(why: &str) -> ! {
     use std::os::unix::process::CommandExt;
 
     tracing::info!("{why}: the server starts again");
+    flush_log();
     let mut arguments = std::env::args_os();
     let name = arguments.next().unwrap_or_default();
     let error = match std::env::current_exe() {

@@ -64,3 +64,5 @@ pub mod stats;
 pub mod storage_thread;
 mod thread;
 pub mod traces;
+
+pub use fatal::before_exit;

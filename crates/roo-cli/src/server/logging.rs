@@ -5,10 +5,12 @@
 //! statement may only write a certain number of lines per minute. A summary says how many lines
 //! were dropped.
 
+mod writer;
+
 use std::collections::HashMap;
 use std::fmt::{self, Debug, Write as _};
 use std::io::{self, IsTerminal, Write as _};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 use std::thread;
 use std::time::{Duration, Instant};
 
@@ -23,6 +25,9 @@ use tracing_subscriber::layer::{Context, Layer, SubscriberExt};
 use tracing_subscriber::util::SubscriberInitExt;
 use tracing_subscriber::{EnvFilter, Registry, registry, reload};
 
+use crate::terminal;
+use writer::Writer;
+
 /// Maximum length of a message in bytes.
 const MESSAGE_BYTES: usize = 2000;
 /// Maximum length of a field's value in bytes.
@@ -30,6 +35,9 @@ const FIELD_BYTES: usize = 200;
 /// Maximum number of lines per log statement and period. Debug and trace levels aren't limited.
 const LINES: u32 = 50;
 const PERIOD: Duration = Duration::from_secs(60);
+
+/// Set once the log has started, unless the system refuses a thread.
+static STDERR: OnceLock<Arc<Writer>> = OnceLock::new();
 
 /// Changes the level of a running log.
 pub(super) struct LogLevel(reload::Handle<EnvFilter, Registry>);
@@ -58,16 +66,21 @@ fn filter(level: &str) -> Result<EnvFilter, ParseError> {
 /// Starts logging.
 pub(super) fn start(format: LogFormat, level: &str, problems: Arc<RecentProblems>) -> LogLevel {
     let filter = filter(level);
-    let log = Log(Arc::new(Inner {
+    let inner = Arc::new(Inner {
         format,
         colors: format == LogFormat::Text && io::stderr().is_terminal(),
         kinds: Mutex::default(),
         problems,
-    }));
+    });
+    let own = Arc::clone(&inner);
+    if let Ok(writer) = Writer::start(io::stderr(), move |count| own.report_dropped(count)) {
+        STDERR.get_or_init(|| writer);
+        roo_server::before_exit(flush);
+    }
     let valid = filter.as_ref().err().map(ToString::to_string);
     let filter = filter.unwrap_or_else(|_| EnvFilter::new("info"));
     let (filter, handle) = reload::Layer::new(filter);
-    registry().with(filter).with(log).init();
+    registry().with(filter).with(Log(inner)).init();
     if let Some(error) = valid {
         tracing::warn!("logLevel={level}: {error}; using info");
     }
@@ -77,8 +90,26 @@ pub(super) fn start(format: LogFormat, level: &str, problems: Arc<RecentProblems
 /// Reports why the server doesn't start: as a plain line of text or, in JSON, as an event.
 pub(super) fn fail(format: LogFormat, error: &dyn fmt::Display) {
     match format {
-        LogFormat::Text => crate::terminal::complain(format_args!("roo: {error}")),
+        LogFormat::Text => write(format!(
+            "roo: {}\n",
+            terminal::visible_lines(&error.to_string())
+        )),
         LogFormat::Json => tracing::error!("{error}"),
+    }
+}
+
+/// Waits for the last lines, unless stderr is blocked. Call this before the process ends.
+pub(super) fn flush() {
+    if let Some(writer) = STDERR.get() {
+        writer.flush();
+    }
+}
+
+fn write(text: String) {
+    match STDERR.get() {
+        Some(writer) => writer.write(text),
+        // There is nowhere to report that the log cannot be written.
+        None => drop(io::stderr().write_all(text.as_bytes())),
     }
 }
 
@@ -109,7 +140,7 @@ impl<S: Subscriber> Layer<S> for Log {
         }
         let mut line = Line::default();
         event.record(&mut line);
-        self.0.write(level, &line);
+        write(self.0.record(level, &line));
     }
 }
 
@@ -161,11 +192,20 @@ impl Inner {
                 message,
                 fields: Vec::new(),
             };
-            self.write(Level::WARN, &line);
+            write(self.record(Level::WARN, &line));
         }
     }
 
-    fn write(&self, level: Level, line: &Line) {
+    fn report_dropped(&self, count: u64) -> String {
+        let line = Line {
+            message: "dropped log lines, because stderr was blocked".into(),
+            fields: vec![("count", count.into())],
+        };
+        self.record(Level::WARN, &line)
+    }
+
+    /// Formats a line, and keeps it for `roo doctor` if it's a problem.
+    fn record(&self, level: Level, line: &Line) -> String {
         let now = jiff::Timestamp::now();
         if level <= Level::WARN {
             self.problems.add(Problem {
@@ -180,8 +220,7 @@ impl Inner {
             LogFormat::Json => line.to_json(&time, level),
         };
         text.push('\n');
-        // There is nowhere to report that the log cannot be written.
-        let _ = io::stderr().lock().write_all(text.as_bytes());
+        text
     }
 }
 

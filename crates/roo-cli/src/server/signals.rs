@@ -8,7 +8,7 @@ use roo_server::server::RunningServer;
 use signal_hook::consts::{SIGHUP, SIGINT, SIGQUIT, SIGTERM, SIGUSR1, SIGUSR2};
 use signal_hook::iterator::Signals;
 
-use super::logging::LogLevel;
+use super::logging::{self, LogLevel};
 use super::{ServerArguments, configure};
 
 /// Listens for the signals that would otherwise kill the process.
@@ -48,6 +48,7 @@ pub(super) fn exit_at_next_stop(mut signals: Signals) {
     let watch = move || {
         if let Some(signal) = signals.forever().find(|it| matches!(*it, SIGINT | SIGTERM)) {
             tracing::warn!(signal, "received a second signal: stopping at once");
+            logging::flush();
             process::exit(0);
         }
     };

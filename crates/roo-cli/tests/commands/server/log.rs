@@ -1,9 +1,12 @@
 //! The contents of the log, and its size limits.
 
-use std::io::{BufRead, BufReader, Read};
+use std::io::{BufRead, BufReader, Read, Write};
 use std::net::{SocketAddr, TcpStream};
+use std::os::fd::OwnedFd;
+use std::os::unix::net::UnixStream;
 use std::process::{Child, Stdio};
 
+use roo_testkit::servers::free_address;
 use roo_testkit::session::Session;
 use roo_testkit::wire::{Client, Hello, Out, op};
 use serde_json::Value;
@@ -147,4 +150,36 @@ fn a_request_that_is_too_long_is_in_the_log() {
     let ended = server.stop();
     let expected = "its request has 2008 bytes, and jute.maxbuffer allows 1000";
     assert!(ended.err.contains(expected), "{}", ended.err);
+}
+
+#[test]
+fn a_blocked_stderr_does_not_freeze_the_server() {
+    let dir = tempfile::tempdir().unwrap();
+    configure(dir.path(), "");
+    let address = free_address().unwrap();
+    let (mut unread, mut stderr) = UnixStream::pair().unwrap();
+    stderr.set_nonblocking(true).unwrap();
+    while stderr.write(b"\n").is_ok() {}
+    stderr.set_nonblocking(false).unwrap();
+    let mut command = roo();
+    command.arg("server").arg(dir.path().join("zoo.cfg"));
+    command.args(["--client-port", &address.port().to_string()]);
+    command.stdout(Stdio::null()).stderr(OwnedFd::from(stderr));
+    let mut child = command.spawn().unwrap();
+    drop(command);
+
+    let served = Session::open_soon(address).and_then(|mut client| {
+        // An I/O thread logs that this request is too long.
+        let mut other = Client::connect(address, &Hello::default())?;
+        other.send_raw(&i32::MAX.to_be_bytes());
+        other.receive()?;
+        client.create("/n", b"")
+    });
+    signal(child.id(), "TERM");
+    let mut log = String::new();
+    unread.read_to_string(&mut log).unwrap();
+    assert!(child.wait().unwrap().success());
+    served.unwrap();
+    assert!(log.contains("closed a client"), "{}", log.trim());
+    assert!(log.ends_with("stopped\n"), "{}", log.trim());
 }
