@@ -11,6 +11,7 @@ mod chart;
 mod clickhouse;
 mod clients;
 mod console;
+mod counter;
 mod diff;
 mod digests;
 mod disk_faults;
@@ -19,11 +20,13 @@ mod exchange;
 mod kafka;
 mod kept;
 mod kerberos;
+mod leader_changes;
 mod libraries;
 mod logins;
 mod mixed;
 mod monitoring;
 mod ops;
+mod outages;
 mod peer_tls;
 mod quorums;
 mod reads;
@@ -73,6 +76,8 @@ enum Command {
     Exchange(exchange::ExchangeArgs),
     /// Run Kafka brokers with a password or a certificate, and check who owns their nodes.
     Kafka,
+    /// Transfer and kill the leader while the clients of other languages write.
+    LeaderChanges(leader_changes::LeaderChangesArgs),
     /// Protect nodes with the client libraries of HBase and Solr.
     Libraries,
     /// Log in with the clients of other languages, and check what their users may read.
@@ -85,6 +90,8 @@ enum Command {
     Monitoring,
     /// Compare the four-letter words of an ensemble with those of Apache ZooKeeper.
     Ops,
+    /// Measure what clients notice when a server, a link or a disk fails.
+    Outages(outages::OutagesArgs),
     /// Change a running ensemble to TLS between its servers, and to new certificates.
     PeerTls,
     /// Test votes, groups and weights, and how many servers a quorum needs.
@@ -125,12 +132,14 @@ fn run() -> Result<()> {
         Command::EnsembleErrors(arguments) => ensemble_errors::run(&arguments),
         Command::Exchange(arguments) => exchange::run(&arguments),
         Command::Kafka => kafka::run(),
+        Command::LeaderChanges(arguments) => leader_changes::run(&arguments),
         Command::Libraries => libraries::run(),
         Command::Logins => logins::run(),
         Command::Kerberos => kerberos::run(),
         Command::Mixed(arguments) => mixed::run(&arguments),
         Command::Monitoring => monitoring::run(),
         Command::Ops => ops::run(),
+        Command::Outages(arguments) => outages::run(&arguments),
         Command::PeerTls => peer_tls::run(),
         Command::Quorums(arguments) => quorums::run(&arguments),
         Command::Reads(arguments) => reads::run(&arguments),

@@ -12,8 +12,11 @@ use roo_testkit::random::Random;
 use roo_testkit::servers::pause;
 use roo_testkit::wire::{self, Hello, In, Out, Reply, code, op, packet};
 
-/// The session leaves a server that hasn't answered for this time.
+/// The default of [`Session::silence_limit`].
 const SILENCE_LIMIT: Duration = Duration::from_secs(3);
+
+/// Timeout for opening a TCP connection, unless the caller chooses one.
+const CONNECT_LIMIT: Duration = Duration::from_millis(500);
 
 /// Delay between two attempts to connect.
 const ATTEMPT_INTERVAL: Duration = Duration::from_millis(3);
@@ -65,8 +68,8 @@ struct Connection {
 }
 
 impl Connection {
-    fn open(address: SocketAddr) -> Result<Self> {
-        let stream = TcpStream::connect_timeout(&address, Duration::from_millis(500))?;
+    fn open(address: SocketAddr, limit: Duration) -> Result<Self> {
+        let stream = TcpStream::connect_timeout(&address, limit)?;
         stream.set_nodelay(true)?;
         stream.set_write_timeout(Some(SILENCE_LIMIT))?;
         Ok(Self {
@@ -131,6 +134,8 @@ pub(crate) struct Session {
     /// Whether a sync isn't enough: an Apache leader that was frozen answers it before it notices that
     /// another one has taken over.
     pub(crate) needs_barrier: bool,
+    /// The session leaves a server that hasn't answered a request for this time.
+    pub(crate) silence_limit: Duration,
 }
 
 impl Session {
@@ -151,6 +156,7 @@ impl Session {
             recursive_watches: BTreeSet::new(),
             connections: 0,
             needs_barrier: false,
+            silence_limit: SILENCE_LIMIT,
         }
     }
 
@@ -164,6 +170,18 @@ impl Session {
         self.connection = None;
     }
 
+    pub(crate) const fn is_connected(&self) -> bool {
+        self.connection.is_some()
+    }
+
+    /// Waits for this time, or until the server closes the connection. The session must have no
+    /// watches.
+    pub(crate) fn idle(&mut self, time: Duration) {
+        let deadline = Instant::now() + time;
+        self.connection
+            .take_if(|connection| connection.receive(deadline).is_err());
+    }
+
     /// Connects to any server that accepts the session, unless already connected.
     pub(crate) fn connect(&mut self) -> Result<()> {
         let began = Instant::now();
@@ -175,7 +193,7 @@ impl Session {
                 continue;
             }
             failed = Some(server);
-            match self.attempt(server) {
+            match self.attempt(server, CONNECT_LIMIT, self.silence_limit) {
                 Ok(()) => {}
                 Err(error) if error.is::<Trouble>() => return Err(error),
                 Err(error) => {
@@ -190,9 +208,14 @@ impl Session {
         Ok(())
     }
 
-    /// Tries to connect to one server.
-    fn attempt(&mut self, server: SocketAddr) -> Result<()> {
-        let mut connection = Connection::open(server)?;
+    /// Tries to connect to one server, with timeouts for TCP's handshake and for the session's.
+    pub(crate) fn attempt(
+        &mut self,
+        server: SocketAddr,
+        connect_limit: Duration,
+        handshake_limit: Duration,
+    ) -> Result<()> {
+        let mut connection = Connection::open(server, connect_limit)?;
         let hello = Hello {
             last_zxid: self.last_zxid,
             timeout: self.timeout_ms,
@@ -202,7 +225,7 @@ impl Session {
         };
         let sent = Instant::now();
         connection.send(&Out::default().buffer(Some(&hello.body())).0)?;
-        let frame = connection.receive(sent + SILENCE_LIMIT)?;
+        let frame = connection.receive(sent + handshake_limit)?;
         let frame = frame.context("no answer to the handshake")?;
         let mut r = In(&frame);
         r.int()?;
@@ -258,7 +281,7 @@ impl Session {
             self.connection = None;
             return Ok(Answer::Unknown);
         }
-        let Some(reply) = self.await_reply(xid, sent + SILENCE_LIMIT)? else {
+        let Some(reply) = self.await_reply(xid, sent + self.silence_limit)? else {
             self.connection = None;
             return Ok(Answer::Unknown);
         };

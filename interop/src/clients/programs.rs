@@ -5,7 +5,7 @@ use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
-use anyhow::{Result, ensure};
+use anyhow::{Result, bail, ensure};
 
 use roo_testkit::apache;
 use roo_testkit::cache::{lock, prepare_once};
@@ -66,6 +66,19 @@ pub(crate) fn logins(client: &str) -> Result<Command> {
     match client {
         "java" => compile_java(&source, &work, &apache::class_path()?, "Logins"),
         _ => python_script(&source, &work, "logins.py"),
+    }
+}
+
+/// The program for `interop leader-changes` that uses this client.
+pub(crate) fn increments(client: &str) -> Result<Command> {
+    let (source, work) = directories(client)?;
+    match client {
+        "java" => compile_java(&source, &work, &apache::class_path()?, "Increments"),
+        "curator" => maven_class(&source, &work, "Increments"),
+        "kazoo" => python_script(&source, &work, "increments.py"),
+        "c" => compile_c(&source.join("increments.c"), &work.join("increments")),
+        "go" => compile_go(&source.join("increments"), &work.join("increments")),
+        _ => bail!("the client {client} has no such program"),
     }
 }
 
@@ -185,7 +198,10 @@ pub(crate) fn python_with_kerberos() -> Result<PathBuf> {
 }
 
 fn c(source: &Path, work: &Path) -> Result<Command> {
-    let program = work.join("program");
+    compile_c(&source.join("main.c"), &work.join("program"))
+}
+
+fn compile_c(file: &Path, program: &Path) -> Result<Command> {
     output_of(
         Command::new("cc")
             .args([
@@ -196,19 +212,22 @@ fn c(source: &Path, work: &Path) -> Result<Command> {
                 "-DTHREADED",
                 "-o",
             ])
-            .arg(&program)
-            .arg(source.join("main.c"))
+            .arg(program)
+            .arg(file)
             .args(["-lzookeeper_mt", "-lpthread"]),
     )?;
     Ok(Command::new(program))
 }
 
 fn go(source: &Path, work: &Path) -> Result<Command> {
-    let program = work.join("program");
+    compile_go(source, &work.join("program"))
+}
+
+fn compile_go(source: &Path, program: &Path) -> Result<Command> {
     output_of(
         Command::new("go")
             .args(["build", "-o"])
-            .arg(&program)
+            .arg(program)
             .arg(".")
             .current_dir(source),
     )?;

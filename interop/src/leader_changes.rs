@@ -1,0 +1,113 @@
+//! `interop leader-changes`: real clients write without a pause while the leader is transferred and
+//! killed. Each library has one client at each server, which can't move to another. Only the clients
+//! of a killed server may notice anything.
+
+mod clients;
+
+use std::fs;
+use std::net::SocketAddr;
+use std::path::Path;
+use std::process::Command;
+use std::time::Instant;
+
+use anyhow::{Context, Result, ensure};
+use clap::Args;
+use roo_testkit::ensemble::Ensemble;
+use roo_testkit::random::{Random, fresh_seed};
+use roo_testkit::servers::{Kind, empty_dir, output_of, roo_binary, root};
+
+use clients::{Clients, LIBRARIES};
+
+/// Arguments of `interop leader-changes`.
+#[derive(Args, Debug)]
+pub(crate) struct LeaderChangesArgs {
+    /// How often to transfer the leader
+    #[arg(long, default_value_t = 200)]
+    transfers: usize,
+    /// How often to kill the leader
+    #[arg(long, default_value_t = 50)]
+    kills: usize,
+    /// Test only these clients
+    #[arg(long, value_delimiter = ',', value_parser = LIBRARIES, default_values = LIBRARIES)]
+    only: Vec<String>,
+    /// Seed for the order of the changes and the targets of the transfers
+    #[arg(long)]
+    seed: Option<u64>,
+}
+
+#[derive(Clone, Copy, Debug)]
+enum Change {
+    Transfer,
+    Kill,
+}
+
+/// The command `roo leader transfer` for the ensemble of `server`, with the id of the next leader.
+pub(crate) fn transfer_command(server: SocketAddr, to: u16) -> Command {
+    let mut command = Command::new(roo_binary());
+    command.args(["leader", "transfer", &to.to_string()]);
+    command.args(["--server", &server.to_string()]);
+    command
+}
+
+/// Runs the test.
+pub(crate) fn run(args: &LeaderChangesArgs) -> Result<()> {
+    let seed = args.seed.unwrap_or_else(fresh_seed);
+    let name = format!("target/interop/leader-changes-{}", std::process::id());
+    let dir = root().join(name);
+    let outcome = check(args, seed, &dir);
+    outcome.with_context(|| format!("--seed {seed}: logs and data are in {}", dir.display()))?;
+    Ok(fs::remove_dir_all(&dir)?)
+}
+
+fn check(args: &LeaderChangesArgs, seed: u64, dir: &Path) -> Result<()> {
+    let mut changes = vec![Change::Transfer; args.transfers];
+    changes.extend(vec![Change::Kill; args.kills]);
+    let mut dice = Random::new(seed);
+    dice.shuffle(&mut changes);
+    empty_dir(dir)?;
+    let mut ensemble = Ensemble::start(Kind::Roo, 3, 0, &dir.join("servers"), &[])?;
+    let mut clients = Clients::start(&args.only, &ensemble.addresses(), dir)?;
+    clients.await_writes()?;
+    let began = Instant::now();
+    for (number, change) in (1..).zip(changes) {
+        let outcome = apply(change, &mut ensemble, &mut clients, &mut dice);
+        outcome.with_context(|| format!("change {number} ({change:?})"))?;
+    }
+    println!(
+        "{} transfers and {} kills in {:.0?}: no disconnection, error or lost latch at a surviving \
+        server, and all counters are exact",
+        args.transfers,
+        args.kills,
+        began.elapsed()
+    );
+    clients.print_totals();
+    drop(clients);
+    ensemble.examine()
+}
+
+fn apply(
+    change: Change,
+    ensemble: &mut Ensemble,
+    clients: &mut Clients,
+    dice: &mut Random,
+) -> Result<()> {
+    let leader = ensemble.await_leader()?;
+    match change {
+        Change::Transfer => {
+            let members = &ensemble.members;
+            let next = (leader + 1 + dice.below(members.len() - 1)) % members.len();
+            let id = members[next].id;
+            output_of(&mut transfer_command(members[leader].address(), id))?;
+            ensure!(ensemble.await_leader()? == next, "server {id} doesn't lead");
+        }
+        Change::Kill => {
+            clients.excuse(leader)?;
+            ensemble.members[leader].kill()?;
+            ensemble.await_leader()?;
+            clients.await_writes_except_at(leader)?;
+            ensemble.members[leader].come_back()?;
+        }
+    }
+    ensemble.await_whole()?;
+    clients.await_writes()
+}

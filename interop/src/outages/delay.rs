@@ -1,0 +1,75 @@
+//! Delays the packets between servers. It's done in this process, since not every kernel has netem.
+
+use std::io::Read;
+use std::net::{Ipv4Addr, SocketAddr};
+use std::sync::mpsc::sync_channel;
+use std::thread;
+use std::time::{Duration, Instant};
+
+use anyhow::{Context, Result};
+use roo_testkit::servers::pause;
+use socket2::{Domain, Protocol, Socket, Type};
+
+use super::network::{CLIENTS, Network};
+
+const ETH_P_IP: u16 = 0x0800;
+const IPPROTO_TCP: u8 = 6;
+const IPPROTO_RAW: i32 = 255;
+
+/// The size of an IPv4 header without options, and the offset of TCP's checksum behind it.
+const IP_HEADER: usize = 20;
+const CHECKSUM: usize = IP_HEADER + 16;
+
+/// The most packets that are delayed at a time.
+const QUEUE_LIMIT: usize = 10_000;
+
+/// Delays all packets between the servers of this network until the process ends.
+pub(super) fn start(network: &Network, delay: Duration) -> Result<()> {
+    let ip = Protocol::from(i32::from(ETH_P_IP.to_be()));
+    let input = Socket::new(Domain::PACKET, Type::DGRAM, Some(ip));
+    let mut input = input.context("cannot open a packet socket")?;
+    let output = Socket::new(Domain::IPV4, Type::RAW, Some(IPPROTO_RAW.into()));
+    let output = output.context("cannot open a raw socket")?;
+    let own = network.address(CLIENTS);
+    let (sender, receiver) = sync_channel(QUEUE_LIMIT);
+    thread::spawn(move || {
+        let mut buffer = [0; 2048];
+        while let Ok(length) = input.read(&mut buffer) {
+            let packet = &buffer[..length];
+            if let Some(to) = tcp_destination(packet).filter(|to| *to != own) {
+                // Like a router, it drops what it has no room for.
+                let _ = sender.try_send((Instant::now() + delay, to, packet.to_vec()));
+            }
+        }
+    });
+    thread::spawn(move || {
+        for (due, to, mut packet) in receiver {
+            fill_in_checksum(&mut packet);
+            pause(due.saturating_duration_since(Instant::now()));
+            // TCP repeats a packet that is lost.
+            let _ = output.send_to(&packet, &SocketAddr::from((to, 0)).into());
+        }
+    });
+    network.divert()
+}
+
+fn tcp_destination(packet: &[u8]) -> Option<Ipv4Addr> {
+    let head = packet.first_chunk::<{ CHECKSUM + 2 }>()?;
+    (head[9] == IPPROTO_TCP).then(|| Ipv4Addr::new(head[16], head[17], head[18], head[19]))
+}
+
+/// Computes TCP's checksum (RFC 9293, 3.1), which the kernel omits on virtual links.
+fn fill_in_checksum(packet: &mut [u8]) {
+    packet[CHECKSUM..CHECKSUM + 2].fill(0);
+    let word = |pair: &[u8]| usize::from(pair[0]) << 8 | usize::from(*pair.get(1).unwrap_or(&0));
+    // The two addresses are the last 8 bytes of the IP header.
+    let mut sum: usize = packet[IP_HEADER - 8..].chunks(2).map(word).sum();
+    sum += usize::from(IPPROTO_TCP) + packet.len() - IP_HEADER;
+    let folded = loop {
+        match u16::try_from(sum) {
+            Ok(folded) => break folded,
+            Err(_) => sum = (sum >> 16) + (sum & 0xffff),
+        }
+    };
+    packet[CHECKSUM..CHECKSUM + 2].copy_from_slice(&(!folded).to_be_bytes());
+}

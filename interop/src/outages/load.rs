@@ -1,0 +1,334 @@
+//! The clients of a measurement, each in a thread of its own.
+//!
+//! *Applications* have the timeouts and delays of Java's client, and show what users notice.
+//! *Probes* stay with one server and reconnect at once, so they show when the servers accept writes.
+
+use std::net::SocketAddr;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::thread::{self, JoinHandle};
+use std::time::{Duration, Instant};
+
+use anyhow::{Result, anyhow, ensure};
+use roo_testkit::random::{Random, fresh_seed};
+use roo_testkit::servers::{PATIENCE, pause};
+use roo_testkit::wire::{In, op};
+
+use super::cluster::Cluster;
+use crate::chaos::session::{Answer, Session, Stat, Trouble};
+use crate::counter::Counter;
+
+/// The shortest session timeout that servers grant with `tickTime=2000`.
+const TIMEOUT_MS: u16 = 4_000;
+const TIMEOUT: Duration = Duration::from_millis(TIMEOUT_MS as u64);
+
+/// Java's client sleeps for a random part of this before it reconnects, and for all of it when it
+/// has tried every server.
+const RECONNECT_DELAY_MS: u64 = 1_000;
+
+/// The time between two writes of a probe, which limits the precision of the pause.
+const PROBE_INTERVAL: Duration = Duration::from_millis(10);
+
+/// Long enough for each client to send its next write, and for all servers to log it.
+const SETTLING_TIME: Duration = Duration::from_millis(300);
+
+/// How a client behaves.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Role {
+    /// An application that writes at this interval.
+    Writer(Duration),
+    /// An application that only pings.
+    Idle,
+    Probe,
+}
+
+/// What an application notices.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Failure {
+    Disconnection,
+    /// A write was rejected, or its outcome is unknown.
+    Error,
+}
+
+/// What the clients have seen.
+#[derive(Clone, Debug, Default)]
+pub(super) struct Observations {
+    /// The times of acknowledged writes, in order.
+    pub(super) acknowledgements: Vec<Instant>,
+    /// The failures, and the servers at which they happened.
+    pub(super) failures: Vec<(u8, Failure)>,
+    /// The number of applications whose session has expired.
+    pub(super) expired: usize,
+    /// The counters that aren't exact.
+    pub(super) mismatches: Vec<String>,
+}
+
+impl Observations {
+    /// How often a failure happened at these servers.
+    pub(super) fn count(&self, failure: Failure, servers: &[u8]) -> usize {
+        let fits = |(server, other): &&(u8, Failure)| *other == failure && servers.contains(server);
+        self.failures.iter().filter(fits).count()
+    }
+
+    /// The longest time without an acknowledged write, and when it ended.
+    pub(super) fn longest_pause(&self, from: Instant, to: Instant) -> (Duration, Instant) {
+        let times = self.acknowledgements.iter().copied();
+        let times = times.filter(|time| (from..to).contains(time)).chain([to]);
+        let (mut last, mut longest) = (from, (Duration::ZERO, from));
+        for time in times {
+            longest = longest.max((time - last, time));
+            last = time;
+        }
+        longest
+    }
+}
+
+#[derive(Default)]
+struct Shared {
+    is_over: AtomicBool,
+    observations: Mutex<Observations>,
+}
+
+impl Shared {
+    fn observations(&self) -> MutexGuard<'_, Observations> {
+        let locked = self.observations.lock();
+        locked.unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+/// The running clients.
+#[derive(Default)]
+pub(super) struct Load {
+    shared: Arc<Shared>,
+    threads: Vec<JoinHandle<Result<()>>>,
+}
+
+impl Load {
+    /// Connects a client to a server, and starts it.
+    pub(super) fn add(&mut self, cluster: &Cluster, server: u8, role: Role) -> Result<()> {
+        let mut dice = Random::new(fresh_seed());
+        let mut ids = match role {
+            Role::Probe => Vec::new(),
+            Role::Writer(_) | Role::Idle => cluster.others(server),
+        };
+        dice.shuffle(&mut ids);
+        ids.insert(0, server);
+        let mut client = Client {
+            role,
+            node: format!("/counter-{}", self.threads.len()),
+            servers: ids.iter().map(|id| (*id, cluster.address(*id))).collect(),
+            current: 0,
+            session: new_session(cluster.address(server), dice.branch()),
+            has_expired: false,
+            counter: Counter::default(),
+            dice,
+            shared: Arc::clone(&self.shared),
+        };
+        client.session.ensure_node(&client.node)?;
+        self.threads.push(thread::spawn(move || client.run()));
+        Ok(())
+    }
+
+    /// What the clients have seen so far.
+    pub(super) fn observations(&self) -> MutexGuard<'_, Observations> {
+        self.shared.observations()
+    }
+
+    /// Lets the writes in progress finish, and allows no others until the result is dropped.
+    pub(super) fn suspend(&self) -> impl Drop {
+        // Clients need this lock after each write.
+        let guard = self.observations();
+        pause(SETTLING_TIME);
+        guard
+    }
+
+    /// Stops the clients. Each application writes once more, which checks its session and its
+    /// counter, so the servers must be able to serve.
+    pub(super) fn finish(mut self) -> Result<Observations> {
+        self.shared.is_over.store(true, Ordering::SeqCst);
+        for thread in self.threads.drain(..) {
+            let ended = thread.join();
+            ended.map_err(|_| anyhow!("a client has panicked"))??;
+        }
+        Ok(self.observations().clone())
+    }
+}
+
+impl Drop for Load {
+    fn drop(&mut self) {
+        self.shared.is_over.store(true, Ordering::SeqCst);
+    }
+}
+
+fn new_session(server: SocketAddr, dice: Random) -> Session {
+    let mut session = Session::new(vec![server], TIMEOUT_MS.into(), dice);
+    session.silence_limit = TIMEOUT * 2 / 3;
+    session
+}
+
+struct Client {
+    role: Role,
+    node: String,
+    /// The ids and addresses of the servers, in the order in which the client tries them.
+    servers: Vec<(u8, SocketAddr)>,
+    /// The index of the server that it was last connected to.
+    current: usize,
+    session: Session,
+    has_expired: bool,
+    counter: Counter,
+    dice: Random,
+    shared: Arc<Shared>,
+}
+
+impl Client {
+    fn run(mut self) -> Result<()> {
+        let interval = match self.role {
+            Role::Writer(interval) => interval,
+            Role::Idle => TIMEOUT / 3,
+            Role::Probe => PROBE_INTERVAL,
+        };
+        // Clients don't act in step.
+        pause(interval * u32::try_from(self.dice.below(100))? / 100);
+        while !self.is_over() {
+            if !self.session.is_connected() {
+                self.reconnect()?;
+                continue;
+            }
+            if self.role == Role::Idle {
+                self.ping()?;
+            } else {
+                self.write()?;
+            }
+            if self.session.is_connected() {
+                self.session.idle(interval);
+                self.record_if_disconnected();
+            }
+        }
+        if self.role != Role::Probe {
+            self.write_last()?;
+        }
+        let mismatch = self.counter.mismatch.take();
+        let mismatch = mismatch.map(|text| format!("{} {text}", self.node));
+        self.shared.observations().mismatches.extend(mismatch);
+        Ok(())
+    }
+
+    fn is_over(&self) -> bool {
+        self.shared.is_over.load(Ordering::SeqCst)
+    }
+
+    fn write_last(&mut self) -> Result<()> {
+        let began = Instant::now();
+        while !(self.session.is_connected() && self.write()?) {
+            ensure!(
+                began.elapsed() < PATIENCE,
+                "no server accepts writes {PATIENCE:?} after the end of the failure"
+            );
+            self.reconnect()?;
+        }
+        Ok(())
+    }
+
+    /// Tries each server once, until one accepts the session.
+    fn reconnect(&mut self) -> Result<()> {
+        let count = self.servers.len();
+        for step in 1..=count {
+            let (delay, limit) = if self.role == Role::Probe {
+                (PROBE_INTERVAL, TIMEOUT / 3)
+            } else {
+                let after_all = if step == count { RECONNECT_DELAY_MS } else { 0 };
+                let delay = after_all + self.dice.between(0, RECONNECT_DELAY_MS);
+                let limit = TIMEOUT / u32::try_from(count)?;
+                (Duration::from_millis(delay), limit)
+            };
+            pause(delay);
+            let next = (self.current + step) % count;
+            match self.session.attempt(self.servers[next].1, limit, limit) {
+                Ok(()) => {
+                    self.current = next;
+                    break;
+                }
+                Err(error) if error.is::<Trouble>() => self.replace_session(),
+                Err(_) => {}
+            }
+        }
+        Ok(())
+    }
+
+    /// Counts the end of the session, and goes on with a new one.
+    fn replace_session(&mut self) {
+        if self.role != Role::Probe && !self.has_expired {
+            self.shared.observations().expired += 1;
+        }
+        self.has_expired = true;
+        self.session = new_session(self.servers[self.current].1, self.dice.branch());
+    }
+
+    fn ping(&mut self) -> Result<()> {
+        let answer = self.session.call(op::PING, &[]);
+        self.check_expiry(answer)?;
+        self.record_if_disconnected();
+        Ok(())
+    }
+
+    /// Increments the counter, and returns whether that was acknowledged.
+    fn write(&mut self) -> Result<bool> {
+        let answer = self.session.set(&self.node, "");
+        match self.check_expiry(answer)? {
+            Answer::Reply(reply) if reply.error == 0 => {
+                let stat = Stat::read(&mut In(&reply.body))?;
+                self.counter.record_reply(stat.version);
+                let mut observations = self.shared.observations();
+                observations.acknowledgements.push(Instant::now());
+                Ok(true)
+            }
+            Answer::Reply(_) | Answer::Unknown => {
+                self.counter.record_unknown();
+                self.record(Failure::Error);
+                self.record_if_disconnected();
+                Ok(false)
+            }
+        }
+    }
+
+    fn check_expiry(&mut self, answer: Result<Answer>) -> Result<Answer> {
+        match answer {
+            Err(error) if error.is::<Trouble>() => {
+                self.replace_session();
+                Ok(Answer::Unknown)
+            }
+            other => other,
+        }
+    }
+
+    fn record_if_disconnected(&self) {
+        if !self.session.is_connected() {
+            self.record(Failure::Disconnection);
+        }
+    }
+
+    fn record(&self, failure: Failure) {
+        if self.role != Role::Probe {
+            let server = self.servers[self.current].0;
+            self.shared.observations().failures.push((server, failure));
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_pause_may_lie_between_two_writes_or_last_until_the_end() {
+        let start = Instant::now();
+        let at = |seconds| start + Duration::from_secs(seconds);
+        let observations = Observations {
+            acknowledgements: vec![at(0), at(10), at(11), at(14), at(15)],
+            ..Observations::default()
+        };
+        let pause = |to| observations.longest_pause(at(9), at(to));
+        assert_eq!(pause(16), (Duration::from_secs(3), at(14)));
+        assert_eq!(pause(20), (Duration::from_secs(5), at(20)));
+    }
+}

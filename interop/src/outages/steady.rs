@@ -1,0 +1,73 @@
+//! Checks that an ensemble holds no election while nothing fails.
+
+use std::path::Path;
+use std::time::{Duration, Instant};
+
+use anyhow::{Context, Result, ensure};
+use roo_testkit::servers::{Kind, ask_word, pause};
+
+use super::cluster::Cluster;
+use super::delay;
+use super::load::{Failure, Load, Role};
+
+/// The time between two writes at each server.
+const WRITE_INTERVAL: Duration = Duration::from_millis(500);
+
+/// Runs three servers with a light load, and prints how many elections they hold.
+pub(super) fn run(dir: &Path, length: Duration, delay: Option<Duration>) -> Result<()> {
+    let mut cluster = Cluster::prepare(Kind::Roo, 3, dir, "4lw.commands.whitelist=*\n")?;
+    if let Some(delay) = delay {
+        delay::start(&cluster.network, delay)?;
+    }
+    cluster.start_all()?;
+    let before = Counts::read(&mut cluster)?;
+    let mut load = Load::default();
+    for server in cluster.ids() {
+        load.add(&cluster, server, Role::Writer(WRITE_INTERVAL))?;
+    }
+    let began = Instant::now();
+    pause(length);
+    let (longest, _) = load.observations().longest_pause(began, Instant::now());
+    let seen = load.finish()?;
+    let after = Counts::read(&mut cluster)?;
+    let (elections, searches) = (after.epoch - before.epoch, after.searches - before.searches);
+    let disconnections = seen.count(Failure::Disconnection, &cluster.ids());
+    println!(
+        "{length:?} with a delay of {:?}: {elections} elections, {searches} times a server looked \
+        for a leader, {} writes, at most {longest:.0?} between two, {disconnections} \
+        disconnections, {} expired sessions",
+        delay.unwrap_or_default(),
+        seen.acknowledgements.len(),
+        seen.expired
+    );
+    ensure!(seen.mismatches.is_empty(), "{}", seen.mismatches.join("; "));
+    ensure!(
+        elections == 0 && searches == 0 && seen.failures.is_empty(),
+        "the ensemble was disturbed although nothing failed"
+    );
+    Ok(())
+}
+
+struct Counts {
+    epoch: u64,
+    /// How often the servers have looked for a leader, in total.
+    searches: u64,
+}
+
+impl Counts {
+    fn read(cluster: &mut Cluster) -> Result<Self> {
+        let leader = cluster.await_leader()?;
+        let value = |id: u8, word: &str, name: &str| -> Result<String> {
+            let answer = ask_word(cluster.address(id), word)?;
+            let value = answer.lines().find_map(|line| line.strip_prefix(name));
+            let value = value.with_context(|| format!("{word} has no {name}: {answer}"))?;
+            Ok(value.trim().to_owned())
+        };
+        let epoch = u64::from_str_radix(&value(leader, "srvr", "Zxid: 0x")?, 16)? >> 32;
+        let mut searches = 0;
+        for id in cluster.ids() {
+            searches += value(id, "mntr", "zk_looking_count")?.parse::<u64>()?;
+        }
+        Ok(Self { epoch, searches })
+    }
+}
