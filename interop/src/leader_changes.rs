@@ -14,7 +14,7 @@ use anyhow::{Context, Result, ensure};
 use clap::Args;
 use roo_testkit::ensemble::Ensemble;
 use roo_testkit::random::{Random, fresh_seed};
-use roo_testkit::servers::{Kind, empty_dir, output_of, roo_binary, root};
+use roo_testkit::servers::{Kind, empty_dir, hosts, output_of, roo_binary, root};
 
 use clients::{Clients, LIBRARIES};
 
@@ -41,11 +41,11 @@ enum Change {
     Kill,
 }
 
-/// The command `roo leader transfer` for the ensemble of `server`, with the id of the next leader.
-pub(crate) fn transfer_command(server: SocketAddr, to: u16) -> Command {
+/// The command `roo leader transfer` for the ensemble of `servers`, with the id of the next leader.
+pub(crate) fn transfer_command(servers: &[SocketAddr], to: u16) -> Command {
     let mut command = Command::new(roo_binary());
     command.args(["leader", "transfer", &to.to_string()]);
-    command.args(["--server", &server.to_string()]);
+    command.args(["--server", &hosts(servers)]);
     command
 }
 
@@ -97,7 +97,7 @@ fn apply(
             let members = &ensemble.members;
             let next = (leader + 1 + dice.below(members.len() - 1)) % members.len();
             let id = members[next].id;
-            output_of(&mut transfer_command(members[leader].address(), id))?;
+            output_of(&mut transfer_command(&ensemble.addresses(), id))?;
             ensure!(ensemble.await_leader()? == next, "server {id} doesn't lead");
         }
         Change::Kill => {

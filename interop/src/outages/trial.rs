@@ -264,7 +264,7 @@ impl Trial {
 
     /// On the leader's host, the command needs no login.
     fn transfer(&self, to: u8) -> Command {
-        let command = transfer_command((Ipv4Addr::LOCALHOST, CLIENT_PORT).into(), to.into());
+        let command = transfer_command(&[(Ipv4Addr::LOCALHOST, CLIENT_PORT).into()], to.into());
         self.cluster.network.command_on(self.leader, &command)
     }
 
