@@ -15,7 +15,7 @@ use roo_proto::recovery::Position;
 use crate::avoidance::Avoidance;
 use crate::effect::{Effect, LinkEffect};
 use crate::message::{NO_VOTE, Notification, PeerState, Vote};
-use crate::quorum::is_quorum;
+use crate::quorum::{is_quorum, weight};
 use crate::rebreak::Bug;
 use crate::server::{MAX_ROUND, Server};
 
@@ -405,10 +405,14 @@ impl Election {
         self.resend_at = self.resend_at.map(|at| at.min(soon));
     }
 
-    /// The voters from which this server has no notification in this election.
+    /// The voters from which this server has no notification in this election. Those in its own files
+    /// always count: if it has lost the version of its ensemble, one from a vote may be older.
     pub(crate) fn missing_voters(&self, server: &Server) -> impl Iterator<Item = ServerId> {
-        let others = server.membership.deciding_others();
-        others.filter(|id| !self.heard.contains_key(id))
+        let written = server.membership.written();
+        let decides = |id: &ServerId| *id != server.me() && weight(written, *id) > 0;
+        let mut others: BTreeSet<ServerId> = written.voters().filter(decides).collect();
+        others.extend(server.membership.deciding_others());
+        others.into_iter().filter(|id| !self.heard.contains_key(id))
     }
 
     /// The voters that are recovering, and how far they had come.

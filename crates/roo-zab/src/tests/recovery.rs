@@ -257,3 +257,21 @@ fn votes_from_before_a_restart_dont_make_a_damaged_server_lead() {
         assert_eq!(zab.state(), PeerState::Looking);
     }
 }
+
+#[test]
+fn an_old_ensemble_in_a_vote_doesnt_replace_the_voters_that_a_damaged_server_waits_for() {
+    let (cause, had) = (Cause::Damage, Position::of(Zxid::new(1, 3)));
+    let damaged = Recovered {
+        recovering: Some(Recovering { cause, had }),
+        ..recovered(ensemble(0, &[3], &[1, 2]))
+    };
+    let mut config = config(ServerId(1));
+    config.reconfig_enabled = true;
+    let (mut zab, mut effects) = started(config, damaged);
+    let mut vote = notified(2, PeerState::Looking, 1, 2, 1);
+    if let Event::Notified { notification, .. } = &mut vote {
+        notification.ensemble = ensemble(Zxid::new(1, 1).0, &[1], &[2]);
+    }
+    zab.handle(Time(0), vote, &mut effects);
+    assert_eq!(zab.state(), PeerState::Looking);
+}
