@@ -97,7 +97,21 @@ Supports(s, l) ==
     /\ AtMost(Position(s), Position(l)) \/ Bug = "stale leader"
     /\ AtMost(had[s], Position(l)) \/ Bug = "ignored had"
 
+\* The ACKEPOCH of s for l. If s is ahead, l may still fetch its records, provided that both are intact.
+AckEpoch(s, l) ==
+    LET answer(ahead) == {[server |-> s, intact |-> Answer(s).intact, ahead |-> ahead]} IN
+    IF Supports(s, l) THEN answer(<<0, 0>>)
+    ELSE IF recovering[s] \/ recovering[l] THEN {} ELSE answer(Position(s))
+
+\* A candidate with the same history as a voter has that voter's position.
+Supporters(l) ==
+    LET isSame(b) == b.ahead[2] = last[l] \/ (b.ahead[2] < last[l] /\ Bug = "longer history")
+    IN {a \in promises[l] :
+            \/ AtMost(a.ahead, Position(l))
+            \/ \E b \in promises[l] : isSame(b) /\ AtMost(a.ahead, b.ahead)}
+
 Accept(s, e) ==
+
     /\ IsNotified(s)
     /\ accepted' = [accepted EXCEPT ![s] = e]
     /\ link' = [link EXCEPT ![s] = IF @.epoch = e THEN @ ELSE NoLink]
@@ -107,19 +121,26 @@ Accept(s, e) ==
 Nominate(l, e) ==
     /\ e > accepted[l]
     /\ Accept(l, e)
-    /\ promises' = [promises EXCEPT ![l] = IF Supports(l, l) THEN {Answer(l)} ELSE {}]
+    /\ promises' = [promises EXCEPT ![l] = AckEpoch(l, l)]
 
 \* LEADERINFO raises acceptedEpoch, so the ACKEPOCH counts if l still waits for it.
 Promise(s, l, e) ==
     /\ e > accepted[s] \/ (e = accepted[s] /\ Bug = "repeated promise")
     /\ Accept(s, e)
-    /\ LET counts == promises[l] # {} /\ accepted[l] = e /\ Supports(s, l)
-       IN promises' = [promises EXCEPT ![s] = {}, ![l] = IF counts THEN @ \cup {Answer(s)} ELSE @]
+    /\ LET counts == promises[l] # {}  /\ accepted[l] = e
+       IN promises' = [promises EXCEPT ![s] = {}, ![l] = IF counts THEN @ \cup AckEpoch(s, l) ELSE @]
+
+\* A candidate appends records of a voter that is ahead.
+Fetch(l, z) ==
+    /\ \E a \in promises[l] : Contains(a.ahead[2], z)
+    /\ z > last[l] /\ Contains(z, last[l])
+    /\ last' = [last EXCEPT ![l] = z]
+    /\ UNCHANGED <<accepted, current, recovering, had, promises, link, witnessed, epochs, acked, faults>>
 
 Lead(l) ==
     LET e == accepted[l] IN
-    /\ \/ Senders(promises[l]) = Servers
-       \/ HasIntactQuorum(promises[l]) /\ (~recovering[l] \/ Bug = "recovering candidate")
+    /\ \/ Senders(Supporters(l)) = Servers
+       \/ HasIntactQuorum(Supporters(l)) /\ (~recovering[l] \/ Bug = "recovering candidate")
     /\ leaders' = [leaders EXCEPT ![e] = @ + 1]
     /\ initial' = [initial EXCEPT ![e] = last[l]]
     /\ proposed' = [proposed EXCEPT ![e] = last[l]]
@@ -303,6 +324,8 @@ Discovery ==
     \/ \E l \in Candidates :
         \/ \E e \in Epochs : (e = 1 \/ e - 1 \in Begun) /\ Nominate(l, e)
         \/ promises[l] # {} /\ (Lead(l) \/ \E s \in Servers \ {l} : Promise(s, l, accepted[l]))
+        \/ \E z \in Records : Fetch(l, z)
+
     \/ \E e \in Epochs : leaders[e] > 0 /\ \E s \in Servers : e > accepted[s] /\ Promise(s, s, e)
 
 Admission ==

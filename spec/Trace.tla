@@ -20,7 +20,8 @@ Arg(i) == Step[i + 2]
 ZxidArg(i) == IF Arg(i + 1) = 0 /\ Arg(i) > 0 THEN initial[Arg(i)] ELSE Zxid(Arg(i), Arg(i + 1))
 PositionArg(i) == <<Arg(i), ZxidArg(i + 1)>>
 
-Writes(e, z) == Log(S, e, z) \/ Retract(S, e, z)
+Writes(e, z) == Log(S, e, z) \/ Retract(S, e, z) \/ Fetch(S, z)
+
 \* A server acts on the knowledge that z is committed in epoch e.
 Commits(e, z) == IF z > committed[e] THEN Commit(e, Max({z, initial[e]})) ELSE UNCHANGED vars
 Exists(z) == z = 0 \/ (z > 0 /\ z <= proposed[Epoch(z)])

@@ -103,6 +103,7 @@ impl Followed {
         let data = packet.data.as_ref();
         let message = match packet.kind {
             PacketKind::LeaderInfo => Message::LeaderInfo {
+                grants_leases: false,
                 epoch: zxid.epoch(),
                 in_force: None,
             },
@@ -183,6 +184,7 @@ impl Followed {
         self.pings.push_back((self.round, zxid));
         Message::Ping {
             witnessed: Witnessed::new(),
+            timeout_ms: None,
             round: self.round,
             zxid,
         }
@@ -280,6 +282,7 @@ impl Followed {
                 put(PacketKind::Ping, zxid, Some(touched), out);
             }
             Message::LeaderInfo { .. }
+            | Message::Fetch { .. }
             | Message::Diff { .. }
             | Message::Trunc { .. }
             | Message::Snap { .. }
@@ -312,7 +315,7 @@ impl Followed {
             }
             ToLeader::Touched { sessions } => self.touched.extend(sessions),
             // Only a leader that has asked for digests gets these.
-            ToLeader::Digest { .. } | ToLeader::DigestMismatch => {}
+            ToLeader::Renew { .. } | ToLeader::Digest { .. } | ToLeader::DigestMismatch => {}
             ToLeader::ReadIndex { id } => {
                 let cxid = self.reads.ask(id);
                 encode_request(internal(self.reads.session, cxid, op_code::DELETE), out);

@@ -181,6 +181,7 @@ impl Following {
             }
             Message::FollowerInfo { .. }
             | Message::AckEpoch { .. }
+            | Message::Fetch { .. }
             | Message::Ack { .. }
             | Message::Pong { .. } => return Err(Untranslatable::Unknown),
         };
@@ -248,6 +249,7 @@ impl Translator for Following {
             }
             PeerMessage::ToLearner(
                 ToLearner::ReadIndexed { .. }
+                | ToLearner::Renewed { .. }
                 | ToLearner::DigestRequest { .. }
                 | ToLearner::DigestVerdict { .. },
             )
@@ -272,6 +274,7 @@ fn follower_info(packet: &Packet, info: Option<LearnerInfo>) -> Message {
             Standing::Intact
         },
         knows_recovery: false,
+        priority: roo_zab::config::DEFAULT_PRIORITY,
         listed: None,
         knows_overflows: false,
     }

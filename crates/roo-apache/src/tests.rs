@@ -103,6 +103,7 @@ fn a_learner_synchronises() {
         observer: false,
         standing: Standing::MayHavePromised,
         knows_recovery: false,
+        priority: 1,
         listed: Some(ensemble()),
         knows_overflows: false,
     };
@@ -112,6 +113,7 @@ fn a_learner_synchronises() {
         observer: false,
         standing: Standing::Intact,
         knows_recovery: false,
+        priority: 1,
         listed: None,
         knows_overflows: false,
     };
@@ -130,6 +132,7 @@ fn a_learner_synchronises() {
         Message::LeaderInfo {
             epoch: 2,
             in_force: None,
+            grants_leases: false,
         },
         Message::Diff { upto: next },
         propose(next),
@@ -222,6 +225,7 @@ fn only_pings_after_the_synchronisation_are_answered() {
             round,
             zxid,
             witnessed: Witnessed::new(),
+            timeout_ms: None,
         })
     };
     // The leader's third ping is the first that counts.

@@ -87,6 +87,7 @@ pub fn to_zab(
     Ok(Notification {
         had: None,
         witnessed: Zxid::ZERO,
+        report: None,
         vote: Vote {
             peer_epoch,
             zxid,

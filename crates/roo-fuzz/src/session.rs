@@ -92,8 +92,8 @@ impl Deliveries for Clients {
         panic!("a server alone became {role:?}");
     }
 
-    fn epoch_changed(&mut self, role: Role) {
-        panic!("a server alone became {role:?}");
+    fn close_all(&mut self) {
+        panic!("a server alone has closed all connections");
     }
 
     fn undecodable(&mut self, zxid: Zxid, what: &'static str) {

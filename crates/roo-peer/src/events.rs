@@ -1,5 +1,7 @@
 //! What the links report to their server.
 
+use std::time::Duration;
+
 use bytes::Bytes;
 use roo_proto::ids::ServerId;
 use roo_replica::peer_message::PeerMessage;
@@ -45,7 +47,11 @@ pub trait PeerEvents: Send + Sync {
 #[derive(Debug)]
 pub enum PeerEvent {
     /// The stream for notifications to a peer is open.
-    Reachable { peer: ServerId },
+    Reachable {
+        peer: ServerId,
+        /// How long it took to open.
+        took: Duration,
+    },
     /// That stream broke, or the first attempt to open it failed. Reported once; the server
     /// keeps trying.
     Unreachable { peer: ServerId },

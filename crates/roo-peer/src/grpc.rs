@@ -345,6 +345,12 @@ impl PeerLinks {
         self.shared.elections.notify(to, notification);
     }
 
+    /// Checks that a peer can still be reached: [`crate::PeerEvent::Reachable`] follows as soon as a new
+    /// stream for notifications is open.
+    pub fn redial(&self, peer: ServerId) {
+        elections::redial(&self.shared, peer);
+    }
+
     /// Asks a member a question, for people who look at the ensemble. Such questions have connections
     /// of their own, so they don't delay anything else. If there is no answer, the channel closes.
     /// Ask only servers with [`crate::MINOR_WITH_QUESTIONS`]: others log an error.

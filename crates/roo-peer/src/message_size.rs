@@ -25,6 +25,7 @@ pub(crate) fn of(message: &PeerMessage) -> usize {
         | PeerMessage::ToLeader(
             ToLeader::Sync
             | ToLeader::Revalidate { .. }
+            | ToLeader::Renew { .. }
             | ToLeader::ReadIndex { .. }
             | ToLeader::Digest { .. }
             | ToLeader::DigestMismatch,
@@ -35,7 +36,7 @@ pub(crate) fn of(message: &PeerMessage) -> usize {
 
 /// The size of a notification in bytes.
 pub(crate) fn of_notification(notification: &Notification) -> usize {
-    BASE + of_ensemble(&notification.ensemble)
+    2 * BASE + of_ensemble(&notification.ensemble)
 }
 
 fn of_zab(message: &Message) -> usize {
@@ -47,6 +48,7 @@ fn of_zab(message: &Message) -> usize {
         Message::FollowerInfo { listed, .. } => listed.as_deref().map_or(0, of_ensemble),
         Message::LeaderInfo { in_force, .. } => in_force.as_deref().map_or(0, of_ensemble),
         Message::AckEpoch { .. }
+        | Message::Fetch { .. }
         | Message::Diff { .. }
         | Message::Trunc { .. }
         | Message::Snap { .. }

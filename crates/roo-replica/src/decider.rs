@@ -23,6 +23,7 @@ use crate::event::Ordered;
 use crate::peer_message::ensemble_of;
 use crate::reaper::{Reaper, ReaperRules};
 use crate::server::{InFlight, Origin, Server, Waiting};
+use crate::sessions::Owner;
 
 /// The state for deciding writes, on a leader or a server without an ensemble.
 #[derive(Debug)]
@@ -77,8 +78,11 @@ impl Decider {
             ..
         } = ordered;
         let Some(header) = self.header(session, xid, server) else {
-            server.close(conn, CloseReason::NotServing);
-            return;
+            // A leader that has stepped down, or has no zxids left, is about to be replaced.
+            return match server.zab {
+                Some(_) => server.in_flight.push_back(InFlight::Held(ordered)),
+                None => server.close(conn, CloseReason::NotServing),
+            };
         };
         let body = &ordered.body;
         let prepared = match request::decode(op, body, server.config.max_field_bytes) {
@@ -95,7 +99,38 @@ impl Decider {
             server.sessions.close(session);
         }
         let origin = Origin::Client(Waiting { conn, xid, op });
+        self.propose_for(Some(ordered), header, prepared, origin, server);
+    }
+
+    /// Proposes that a session moves to `owner`, with a new timeout, or that its client is told that it
+    /// has ended. The transaction shows the previous owner that it must not send the session's
+    /// requests again, and makes sure that an end is committed before anybody hears of it. Returns
+    /// false if this leader can't assign zxids any more.
+    // Compat: C-234
+    pub(crate) fn resume_session(
+        &mut self,
+        (session, timeout_ms): (SessionId, i32),
+        owner: Owner,
+        origin: Origin,
+        state: &State,
+        server: &mut Server,
+    ) -> bool {
+        let Some(header) = self.header(session, 0, server) else {
+            return false;
+        };
+        // Other servers can't take over local sessions.
+        let tracked = server.sessions.find(session);
+        let prepared = if tracked.is_some_and(|it| !it.closing && !it.local) {
+            server.leave_connection(session);
+            server
+                .sessions
+                .attach(server.now, session, timeout_ms, owner);
+            self.prepare_session(timeout_ms, state)
+        } else {
+            refusal(ErrorCode::SESSION_EXPIRED)
+        };
         self.propose(header, prepared, origin, server);
+        true
     }
 
     /// Returns the header of the next transaction, or `None` if this leader can't assign zxids any
@@ -166,6 +201,17 @@ impl Decider {
         origin: Origin,
         server: &mut Server,
     ) {
+        self.propose_for(None, header, prepared, origin, server);
+    }
+
+    fn propose_for(
+        &mut self,
+        request: Option<Ordered>,
+        header: TxnHeader,
+        prepared: Prepared,
+        origin: Origin,
+        server: &mut Server,
+    ) {
         let ensemble = ensemble_of(&prepared.txn);
         let Prepared { txn, digest } = prepared;
         // Reusing the buffer avoids reallocations.
@@ -178,6 +224,7 @@ impl Decider {
             txn,
             digest,
             origin,
+            request,
         });
         if server.zab.is_some() {
             let proposal = Proposal {

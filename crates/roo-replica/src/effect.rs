@@ -88,6 +88,8 @@ pub enum CloseReason {
     ReadOnly,
     /// This server has no leader, or doesn't serve clients.
     NotServing,
+    /// This server hasn't heard from a leader for so long that the session could expire.
+    LeaseLapsed,
     /// The client doesn't read its replies fast enough.
     TooMuchToSend,
     /// An operator has closed it.
@@ -131,11 +133,11 @@ pub trait Deliveries {
         code: ErrorCode,
         changes: &[Change],
     );
-    /// Reports a new role. The state already belongs to it. All client connections must be closed.
-    /// `needs_read_index` tells whether the I/O threads need a read index for their reads.
+    /// Closes all connections that have a session.
+    fn close_all(&mut self);
+    /// Reports a new role. The state already belongs to it. `needs_read_index` tells whether the I/O
+    /// threads need a read index for their reads.
     fn role_changed(&mut self, role: Role, needs_read_index: bool);
-    /// Reports that the server has gone on to a later epoch of the same role. Clients don't notice.
-    fn epoch_changed(&mut self, role: Role);
     /// Reports a committed transaction that can't be decoded. This server must stop serving.
     fn undecodable(&mut self, zxid: Zxid, what: &'static str);
     /// Reports that the tree's digest differs from the expected one.
@@ -147,7 +149,7 @@ pub trait Deliveries {
 pub enum Role {
     /// There is no ensemble.
     Standalone,
-    /// There is no leader, so clients aren't served.
+    /// There is no leader. New clients are refused, and the writes of the others wait.
     Looking,
     /// There has been no leader for a while, so the server only serves clients that accept a
     /// read-only server. Or there is no ensemble, and the server can't write.
@@ -175,7 +177,7 @@ impl Role {
         matches!(self, Self::Standalone | Self::Leading { .. })
     }
 
-    /// Whether this server serves clients.
+    /// Whether this server accepts clients.
     #[must_use]
     pub const fn serves(self) -> bool {
         !matches!(self, Self::Looking)

@@ -59,7 +59,7 @@ pub enum Event {
     },
     Requested(Ordered),
     /// An I/O thread needs a read index for its reads.
-    /// [`crate::effect::Effect::ReadIndexConfirmed`] follows, unless the role changes.
+    /// [`crate::effect::Effect::ReadIndexConfirmed`] follows when there is a leader.
     ReadIndexRequested(ReadIndexRequest),
     /// A reply that doesn't depend on the state, but must be sent after the replies to earlier
     /// requests of the connection.

@@ -1,10 +1,10 @@
 //! The leader's side of the links to its learners.
 
-use alloc::collections::VecDeque;
+use alloc::collections::{BTreeMap, VecDeque};
 
 use roo_proto::acl::Id;
 use roo_proto::error_code::ErrorCode;
-use roo_proto::ids::{ServerId, SessionId, Zxid};
+use roo_proto::ids::{ServerId, SessionId, Time, Zxid};
 use roo_proto::op_code;
 use roo_proto::request;
 use roo_proto::txn::{Txn, TxnHeader};
@@ -25,18 +25,32 @@ use crate::rounds::Requester;
 use crate::server::{InFlight, Origin, Server};
 use crate::sessions::Owner;
 
+/// How many requests for leases may wait. Servers ask again at each heartbeat.
+const MAX_RENEWALS: usize = 4096;
+
+/// A request for a lease, which waits until a quorum has answered a round of pings.
+#[derive(Debug)]
+struct Renewal {
+    round: u64,
+    /// The learner's link; `None` for the leader's own lease.
+    link: Option<LinkId>,
+    at: Time,
+}
+
 /// The state of a leader.
 #[derive(Debug)]
 pub(crate) struct Leader {
     pub(crate) epoch: u32,
-    /// The epoch that Zab has begun since, and the last zxid before it.
-    pub(crate) next_epoch: Option<(u32, Zxid)>,
     pub(crate) decider: Decider,
     /// The size of each learner's unanswered requests.
     unanswered: UnansweredRequests,
     /// Read-index requests that wait until a quorum confirms this leader, each with the last
     /// committed zxid when it arrived.
     read_indexes: VecDeque<(Requester, Zxid)>,
+    /// Requests for leases, oldest first.
+    renewals: VecDeque<Renewal>,
+    /// The link on which each learner has last asked for a lease.
+    renewed_links: BTreeMap<ServerId, LinkId>,
     /// Why it can't propose the ensemble that the servers' configurations list.
     pub(crate) refused_lists: Option<ErrorCode>,
 }
@@ -45,7 +59,8 @@ impl Leader {
     pub(crate) fn new(epoch: u32, decider: Decider) -> Self {
         Self {
             epoch,
-            next_epoch: None,
+            renewals: VecDeque::new(),
+            renewed_links: BTreeMap::new(),
             decider,
             unanswered: UnansweredRequests::default(),
             read_indexes: VecDeque::new(),
@@ -70,22 +85,29 @@ impl Leader {
                 let Some(header) = self.decider.header(session, cxid, server) else {
                     return;
                 };
-                let prepared = self.prepare(link, &header, &request, state, server);
+                let prepared = self.prepare(peer, &header, &request, state, server);
                 let origin = Origin::Learner { peer, bytes };
                 self.decider.propose(header, prepared, origin, server);
             }
-            ToLeader::Sync => server.in_flight.push_back(InFlight::SyncOf { link, peer }),
+            ToLeader::Sync => {
+                let is_confirmed = is_confirmed_by(link, server);
+                let round = if is_confirmed {
+                    0
+                } else {
+                    self.join_round(server)
+                };
+                let sync = InFlight::SyncOf { link, peer, round };
+                server.in_flight.push_back(sync);
+            }
             ToLeader::Revalidate {
                 session,
                 timeout_ms,
             } => {
-                let answer = ToLearner::Revalidated {
-                    session,
-                    valid: revalidate(link, session, timeout_ms, server),
-                    after: self.decider.proposed,
-                };
-                server.send(link, PeerMessage::ToLearner(answer));
+                let (owner, origin) = (Owner::Learner(peer), Origin::Revalidation { link, peer });
+                self.decider
+                    .resume_session((session, timeout_ms), owner, origin, state, server);
             }
+            ToLeader::Renew { at } => self.on_renew(link, peer, at, server),
             ToLeader::Touched { sessions } => {
                 for (session, _) in sessions {
                     server.sessions.touch(server.now, session);
@@ -96,6 +118,49 @@ impl Leader {
             }
             ToLeader::Digest { zxid, digest } => server.digests.on_answer(link, peer, zxid, digest),
             ToLeader::DigestMismatch => server.digests.on_mismatch(),
+        }
+    }
+
+    fn on_renew(&mut self, link: LinkId, peer: ServerId, at: Time, server: &mut Server) {
+        if is_confirmed_by(link, server) {
+            return server.send(link, PeerMessage::ToLearner(ToLearner::Renewed { at }));
+        }
+        self.queue_renewal(Some(link), at, server);
+        // After an election, the learner's lease has little time left.
+        if self.renewed_links.insert(peer, link) != Some(link) {
+            server.zab_event(roo_zab::Event::PingNow);
+        }
+    }
+
+    /// Asks for this server's own lease. Nobody can replace a leader that is a quorum alone.
+    pub(crate) fn renew_own_lease(&mut self, server: &mut Server) {
+        let zab = server.zab.as_deref();
+        if zab.is_some_and(|zab| zab.is_confirmed(u64::MAX)) {
+            server.lease.since = Time(u64::MAX);
+            return;
+        }
+        server.lease.since = server.lease.since.min(server.now);
+        self.queue_renewal(None, server.now, server);
+    }
+
+    fn queue_renewal(&mut self, link: Option<LinkId>, at: Time, server: &Server) {
+        if let Some(round) = server.zab.as_deref().and_then(Zab::next_round)
+            && self.renewals.len() < MAX_RENEWALS
+        {
+            self.renewals.push_back(Renewal { round, link, at });
+        }
+    }
+
+    /// Grants the leases whose rounds a quorum has answered.
+    pub(crate) fn grant_leases(&mut self, server: &mut Server) {
+        while let Some(Renewal { link, at, .. }) = self.renewals.pop_front_if(|renewal| {
+            let zab = server.zab.as_deref();
+            zab.is_some_and(|zab| zab.is_confirmed(renewal.round))
+        }) {
+            match link {
+                Some(link) => server.send(link, PeerMessage::ToLearner(ToLearner::Renewed { at })),
+                None => server.renew_lease(at),
+            }
         }
     }
 
@@ -123,7 +188,7 @@ impl Leader {
     /// A refusal is a transaction too.
     fn prepare(
         &mut self,
-        link: LinkId,
+        peer: ServerId,
         header: &TxnHeader,
         forwarded: &ForwardedRequest,
         state: &State,
@@ -135,13 +200,13 @@ impl Leader {
                 return refusal(ErrorCode::MARSHALLING_ERROR);
             };
             let timeout_ms = i32::from_be_bytes(*timeout);
-            let owner = Some(Owner::Link(link));
+            let owner = Some(Owner::Learner(peer));
             server
                 .sessions
                 .track(server.now, session, timeout_ms, owner);
             return self.decider.prepare_session(timeout_ms, state);
         }
-        let refused = refuse(link, forwarded, server);
+        let refused = refuse(peer, forwarded, server);
         if op == op_code::CLOSE_SESSION {
             server.sessions.close(session);
         }
@@ -183,8 +248,17 @@ impl Leader {
         }
     }
 
+    /// Returns the round for a new read, and starts it unless an earlier one is still unanswered.
+    pub(crate) fn join_round(&mut self, server: &mut Server) -> u64 {
+        let (round, is_due) = server.rounds.join();
+        if is_due {
+            self.begin_round(server);
+        }
+        round
+    }
+
     /// Starts a round for this server's own reads.
-    pub(crate) fn begin_round(&mut self, server: &mut Server) {
+    fn begin_round(&mut self, server: &mut Server) {
         let round = server.rounds.begin();
         self.on_read_index(Requester::Round(round), server);
     }
@@ -193,14 +267,9 @@ impl Leader {
     /// follows this leader, it's answered immediately.
     fn on_read_index(&mut self, requester: Requester, server: &mut Server) {
         let index = self.decider.committed;
-        let is_confirmed = match requester {
-            Requester::Learner { link, .. } => {
-                let zab = server.zab.as_ref();
-                zab.is_some_and(|zab| zab.is_confirmed_by(link))
-            }
-            Requester::Round(_) => false,
-        };
-        if is_confirmed || server.config.read_mode == ReadMode::Leader {
+        if let Requester::Learner { link, .. } = requester
+            && (server.config.read_mode == ReadMode::Leader || is_confirmed_by(link, server))
+        {
             self.answer(requester, index, server);
             return;
         }
@@ -233,7 +302,7 @@ impl Leader {
 
 /// Returns the reason if a learner's request must be refused without decoding it. Closing a session
 /// is always allowed. Java: `SessionTrackerImpl.checkSession`.
-fn refuse(link: LinkId, forwarded: &ForwardedRequest, server: &Server) -> Option<ErrorCode> {
+fn refuse(peer: ServerId, forwarded: &ForwardedRequest, server: &Server) -> Option<ErrorCode> {
     let (session, op, body) = (forwarded.session, forwarded.op, &forwarded.body);
     if op == op_code::CLOSE_SESSION {
         return None;
@@ -252,24 +321,16 @@ fn refuse(link: LinkId, forwarded: &ForwardedRequest, server: &Server) -> Option
         None => Some(ErrorCode::SESSION_EXPIRED),
         Some(tracked) if tracked.closing => Some(ErrorCode::SESSION_EXPIRED),
         Some(tracked) => match tracked.owner {
-            Some(Owner::Link(owner)) if owner == link => None,
-            // A learner must confirm each session with this leader before serving it. So the client
-            // has moved to another server since it sent this request.
-            None | Some(Owner::Link(_) | Owner::Connection(_)) => Some(ErrorCode::SESSION_MOVED),
+            Some(Owner::Learner(owner)) if owner == peer => None,
+            Some(Owner::Inherited) => None,
+            // The client has moved to another server since it sent this request.
+            None | Some(Owner::Learner(_) | Owner::Connection(_)) => Some(ErrorCode::SESSION_MOVED),
         },
     }
 }
 
-/// Returns whether a session is alive. If so, the learner owns it from now on.
-fn revalidate(link: LinkId, session: SessionId, timeout_ms: i32, server: &mut Server) -> bool {
-    // Other servers can't take over local sessions.
-    let tracked = server.sessions.find(session);
-    let lives = tracked.is_some_and(|tracked| !tracked.closing && !tracked.local);
-    if lives {
-        let owner = Owner::Link(link);
-        server
-            .sessions
-            .attach(server.now, session, timeout_ms, owner);
-    }
-    lives
+/// Whether a packet on this link proves by itself that a quorum still follows this leader.
+fn is_confirmed_by(link: LinkId, server: &Server) -> bool {
+    let zab = server.zab.as_deref();
+    zab.is_some_and(|zab| zab.is_confirmed_by(link))
 }

@@ -1,10 +1,10 @@
 //! The learner's side of a link: requests to the leader, and the handling of its answers.
 
-use alloc::collections::BTreeMap;
-use alloc::vec::Vec;
+use alloc::collections::{BTreeMap, VecDeque};
+use alloc::sync::Arc;
 
 use bytes::Bytes;
-use roo_proto::ids::{ServerId, SessionId, Zxid};
+use roo_proto::ids::{ServerId, SessionId, Time, Zxid};
 use roo_proto::op_code;
 use roo_proto::request;
 use roo_zab::Zab;
@@ -14,7 +14,7 @@ use crate::decider::takes_no_zxid;
 use crate::effect::CloseReason;
 use crate::event::{ConnId, Ordered};
 use crate::peer_message::{ForwardedRequest, PeerMessage, ToLeader, ToLearner};
-use crate::requests::{OutgoingRequests, request_size};
+use crate::requests::{OutgoingRequests, REQUEST_BYTES, request_size};
 use crate::server::Handshake;
 use crate::server::{InFlight, Origin, Server, Waiting};
 use crate::sessions::Owner;
@@ -33,8 +33,51 @@ pub(crate) struct Learner {
     pub(crate) syncs_done: i64,
     /// Sessions whose clients sent something since the leader's last ping, with their timeouts.
     pub(crate) touched: BTreeMap<SessionId, i32>,
-    /// Handshakes that wait until the leader confirms their sessions.
-    pub(crate) revalidating: Vec<Handshake>,
+    pub(crate) revalidating: Revalidations,
+    /// When this server has last asked for a lease; `None` if its leader grants none.
+    renewed_at: Option<Time>,
+    /// Whether it waits until the leader has committed what an earlier link may have brought.
+    pub(crate) awaits_outcomes: bool,
+}
+
+/// The handshakes that wait until the leader confirms their sessions, oldest first, and the last
+/// transaction that has resumed or ended each of these sessions in the meantime.
+#[derive(Debug, Default)]
+pub(crate) struct Revalidations(BTreeMap<SessionId, (VecDeque<Handshake>, Zxid)>);
+
+impl Revalidations {
+    pub(crate) fn push(&mut self, handshake: Handshake) {
+        let (waiting, _) = self.0.entry(handshake.session).or_default();
+        waiting.push_back(handshake);
+    }
+
+    fn pop(&mut self, session: SessionId) -> Option<(Handshake, Zxid)> {
+        let (waiting, changed_at) = self.0.get_mut(&session)?;
+        let oldest = (waiting.pop_front()?, *changed_at);
+        if waiting.is_empty() {
+            self.0.remove(&session);
+        }
+        Some(oldest)
+    }
+
+    pub(crate) fn on_changed(&mut self, session: SessionId, zxid: Zxid) {
+        if let Some((_, changed_at)) = self.0.get_mut(&session) {
+            *changed_at = zxid;
+        }
+    }
+
+    /// The entry stays, because the leader answers these requests in order.
+    pub(crate) fn on_disconnected(&mut self, conn: ConnId) {
+        let all = self.0.values_mut().flat_map(|(waiting, _)| waiting);
+        for handshake in all.filter(|it| it.conn == conn) {
+            handshake.conn = ConnId::NONE;
+        }
+    }
+
+    pub(crate) fn connections(&self) -> impl Iterator<Item = ConnId> {
+        let all = self.0.values().flat_map(|(waiting, _)| waiting);
+        all.map(|it| it.conn).filter(|conn| *conn != ConnId::NONE)
+    }
 }
 
 impl Learner {
@@ -47,8 +90,48 @@ impl Learner {
             outgoing: OutgoingRequests::default(),
             syncs_done: 0,
             touched: BTreeMap::new(),
-            revalidating: Vec::new(),
+            revalidating: Revalidations::default(),
+            renewed_at: None,
+            awaits_outcomes: false,
         }
+    }
+
+    /// Begins to ask for leases. Reports of its clients' activity may have been lost with an earlier
+    /// link, so they all count as active.
+    pub(crate) fn begin_leases(&mut self, server: &mut Server) {
+        let connections = server.sessions.connections();
+        self.touched
+            .extend(connections.map(|(session, _, timeout_ms)| (session, timeout_ms)));
+        self.report_activity(server);
+        self.renew(server);
+    }
+
+    /// Tells the leader which sessions have been active, and asks for a lease if one is due.
+    pub(crate) fn report_activity(&mut self, server: &mut Server) {
+        if !self.touched.is_empty() {
+            let sessions = core::mem::take(&mut self.touched).into_iter().collect();
+            server.send(
+                self.link,
+                PeerMessage::ToLeader(ToLeader::Touched { sessions }),
+            );
+        }
+        // Pings for reads can be very frequent.
+        let interval_ms = server
+            .zab
+            .as_deref()
+            .map_or(0, |zab| zab.config().heartbeat_ms / 2);
+        if self
+            .renewed_at
+            .is_some_and(|at| server.now.millis_since(at) >= interval_ms)
+        {
+            self.renew(server);
+        }
+    }
+
+    fn renew(&mut self, server: &mut Server) {
+        let at = server.now;
+        self.renewed_at = Some(at);
+        server.send(self.link, PeerMessage::ToLeader(ToLeader::Renew { at }));
     }
 
     /// Forwards a client's write to the leader.
@@ -65,8 +148,6 @@ impl Learner {
             session,
             xid,
             op,
-            body,
-            ids,
             ..
         } = ordered;
         if op == op_code::CLOSE_SESSION {
@@ -76,11 +157,11 @@ impl Learner {
             session,
             cxid: xid,
             op,
-            body,
-            ids,
+            body: ordered.body.clone(),
+            ids: Arc::clone(&ordered.ids),
         };
         let origin = Origin::Client(Waiting { conn, xid, op });
-        self.forward(request, origin, server);
+        self.forward(request, Some(ordered), origin, server);
     }
 
     /// Asks the leader to create a global session.
@@ -98,7 +179,7 @@ impl Learner {
             body: Bytes::copy_from_slice(&timeout_ms.to_be_bytes()),
             ids: [].into(),
         };
-        self.forward(request, origin, server);
+        self.forward(request, None, origin, server);
     }
 
     /// Asks the leader to end any global session. The transaction is like that for an expired one.
@@ -110,11 +191,17 @@ impl Learner {
             body: Bytes::new(),
             ids: [].into(),
         };
-        self.forward(request, origin, server);
+        self.forward(request, None, origin, server);
     }
 
     /// Sends a request to the leader, and queues an entry for its transaction.
-    fn forward(&mut self, request: ForwardedRequest, origin: Origin, server: &mut Server) {
+    fn forward(
+        &mut self,
+        request: ForwardedRequest,
+        ordered: Option<Ordered>,
+        origin: Origin,
+        server: &mut Server,
+    ) {
         let (session, cxid) = (request.session, request.cxid);
         let since = server.sessions.find(session).map(|tracked| tracked.since);
         let request = ToLeader::Request(request);
@@ -124,6 +211,7 @@ impl Learner {
             since: since.unwrap_or(Zxid::ZERO),
             origin,
             bytes: request_size(&request),
+            request: ordered,
         });
         self.ask(request, server);
     }
@@ -148,8 +236,17 @@ impl Learner {
         }
     }
 
+    /// Returns the round for a new read, and starts it unless an earlier one is still unanswered.
+    pub(crate) fn join_round(&self, server: &mut Server) -> u64 {
+        let (round, is_due) = server.rounds.join();
+        if is_due {
+            self.begin_round(server);
+        }
+        round
+    }
+
     /// Asks the leader for the read index of the next round.
-    pub(crate) fn begin_round(&self, server: &mut Server) {
+    fn begin_round(&self, server: &mut Server) {
         let id = server.rounds.begin();
         // The request also tells the leader that this server follows it. So don't send it if Zab is
         // already looking for another leader.
@@ -165,7 +262,12 @@ impl Learner {
             return;
         }
         match message {
+            ToLearner::SyncDone if core::mem::take(&mut self.awaits_outcomes) => {
+                self.is_answered(REQUEST_BYTES, server);
+            }
             ToLearner::SyncDone => self.syncs_done += 1,
+            ToLearner::Renewed { at } if self.renewed_at.is_some() => server.renew_lease(at),
+            ToLearner::Renewed { .. } => {}
             // The replica handles these in any role.
             ToLearner::DigestRequest { .. } | ToLearner::DigestVerdict { .. } => {}
             ToLearner::ReadIndexed { id, zxid } => {
@@ -178,13 +280,18 @@ impl Learner {
                 valid,
                 after,
             } => {
-                let waiting = &mut self.revalidating;
-                let at = waiting.iter().position(|w| w.session == session);
-                if let Some(waiting) = at.map(|at| waiting.remove(at))
-                    && waiting.conn != ConnId::NONE
-                {
-                    on_revalidated(waiting, valid, after, server);
+                let Some((waiting, changed_at)) = self.revalidating.pop(session) else {
+                    return;
+                };
+                self.is_answered(REQUEST_BYTES, server);
+                if waiting.conn == ConnId::NONE {
+                    return;
                 }
+                if valid && changed_at > after {
+                    // The commit of a later move, or of the session's end, has overtaken the answer.
+                    return server.close(waiting.conn, CloseReason::SessionMoved);
+                }
+                on_revalidated(waiting, valid, after, server);
             }
         }
     }
@@ -209,6 +316,7 @@ fn on_revalidated(waiting: Handshake, valid: bool, after: Zxid, server: &mut Ser
         let owner = Some(Owner::Connection(conn));
         server.sessions.attend(session, timeout_ms, owner);
         server.sessions.begin_after(session, after);
+        server.watch_lease(timeout_ms);
     }
     server.answer(waiting, valid);
 }

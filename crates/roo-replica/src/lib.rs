@@ -16,6 +16,7 @@
 //!   wait. `keeper_reply` answers writes of ClickHouse Keeper's clients.
 //! - `server`: the state that all roles share; `decider`: the state for deciding writes
 //! - `leader` and `learner`: the two ends of a link; `requests`: limits for learners
+//! - [`lease`]: for how long a server may keep its clients; `replica::elections` keeps them
 //! - `digests`: finds out which server has a wrong tree
 //! - [`read_index`]: linearizable reads on the I/O threads; `rounds`: combines their requests
 //! - [`sessions`]: session expiry; [`session_keys`]: session ids and passwords; `local_sessions`:
@@ -39,6 +40,7 @@ pub mod event;
 mod keeper_reply;
 mod leader;
 mod learner;
+pub mod lease;
 mod local_sessions;
 pub mod peer_message;
 pub mod read_index;

@@ -7,7 +7,7 @@ use alloc::vec::Vec;
 use bytes::Bytes;
 use roo_proto::acl::Id;
 use roo_proto::ensemble::Ensemble;
-use roo_proto::ids::{SessionId, Zxid};
+use roo_proto::ids::{SessionId, Time, Zxid};
 use roo_proto::op_code;
 use roo_proto::txn::{self, Txn};
 use roo_zab::Proposal;
@@ -59,6 +59,9 @@ pub enum ToLeader {
     /// The sessions whose clients have sent something since the last `Pong`, with their timeouts in
     /// ms. Sent before each `Pong`.
     Touched { sessions: Vec<(SessionId, i32)> },
+    /// A request to renew the learner's lease. Everything that its clients did until `at`, by its own
+    /// clock, is in earlier messages. Only for a leader that grants leases.
+    Renew { at: Time },
     /// A request for the read index.
     ReadIndex {
         /// The learner's number for the request.
@@ -102,6 +105,8 @@ pub enum ToLearner {
         /// the session sent through another server, even if the cxids match.
         after: Zxid,
     },
+    /// The answer to `Renew`. The leader was still the leader after the request arrived.
+    Renewed { at: Time },
     /// The answer to `ReadIndex`. The leader was still the leader after the request arrived.
     ReadIndexed {
         /// The number of the request.

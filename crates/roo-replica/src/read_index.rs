@@ -120,13 +120,6 @@ impl ReadIndexRequests {
         self.is_open = false;
         self.requested.drain(..)
     }
-
-    /// Drops the open request. The role has changed, so there won't be an answer, and the
-    /// connections are closed.
-    pub fn reset(&mut self) {
-        self.is_open = false;
-        self.requested.clear();
-    }
 }
 
 #[cfg(test)]
@@ -154,20 +147,6 @@ mod tests {
         assert_eq!(next_request(&mut requests), None);
         assert_eq!(requests.confirmed(1).collect::<Vec<_>>(), [A]);
         assert_eq!(next_request(&mut requests), Some((2, vec![B])));
-    }
-
-    #[test]
-    fn late_answers_of_an_earlier_role_are_ignored() {
-        let mut requests = ReadIndexRequests::new(0);
-        requests.wait(A);
-        next_request(&mut requests);
-        requests.reset();
-        assert_eq!(requests.confirmed(1).count(), 0);
-        requests.wait(B);
-        assert_eq!(next_request(&mut requests), Some((2, vec![B])));
-        assert_eq!(requests.confirmed(1).count(), 0);
-        assert_eq!(requests.confirmed(2).count(), 1);
-        assert_eq!(requests.confirmed(2).count(), 0);
     }
 
     #[test]

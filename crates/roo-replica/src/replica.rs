@@ -1,6 +1,7 @@
 //! The interface of a replica. It passes each event to the server's role.
 
 mod commit;
+mod elections;
 mod ending;
 mod handshake;
 pub mod read_path;
@@ -14,15 +15,15 @@ use alloc::vec::Vec;
 use roo_proto::error_code::ErrorCode;
 use roo_proto::ids::{Time, WallTime, Zxid};
 use roo_state::state::{Change, State};
-use roo_zab::Zab;
 use roo_zab::message::LinkId;
+use roo_zab::{Message, Zab};
 
 use self::roles::{Machine, Ready};
 use crate::config::Config;
 use crate::decider::Decider;
 use crate::effect::{Effect, Role};
 use crate::event::Event;
-use crate::peer_message::{ToLeader, ToLearner};
+use crate::peer_message::ToLearner;
 use crate::server::{InFlight, Server};
 use crate::sessions::Sessions;
 
@@ -36,8 +37,8 @@ pub struct Replica {
     /// Learners that need a snapshot, and the zxid that it must include.
     pub(crate) snapshots: VecDeque<(LinkId, Zxid)>,
     pub(crate) changes: Vec<Change>,
-    /// What clients and learners have sent while this leader rests; see [`Zab::is_resting`].
-    held: VecDeque<Event>,
+    /// The epoch in which this server has last served.
+    epoch: u32,
 }
 
 impl Replica {
@@ -84,7 +85,7 @@ impl Replica {
             ready: VecDeque::new(),
             snapshots: VecDeque::new(),
             changes: Vec::new(),
-            held: VecDeque::new(),
+            epoch: 0,
         }
     }
 
@@ -170,7 +171,7 @@ impl Replica {
     /// The number of pending requests and handshakes.
     #[must_use]
     pub fn outstanding(&self) -> usize {
-        self.server.in_flight.len() + self.held.len()
+        self.server.in_flight.len()
     }
 
     /// The number of pending `sync` requests from clients and learners. Java:
@@ -193,16 +194,15 @@ impl Replica {
         let read_only = self.read_only_at();
         let hears = self.server.zab.is_some() || !self.server.sessions.is_empty();
         let beat = hears.then(|| Time(self.server.now.0.saturating_add(self.beat_ms())));
-        let all = [zab, reaper, sessions, read_only, beat];
+        let lease = Some(self.server.check_lease_at).filter(|at| *at < Time(u64::MAX));
+        let all = [zab, reaper, sessions, read_only, beat, lease];
         all.into_iter().flatten().min()
     }
 
     /// Whether [`Replica::commit`] may have something to do.
     #[must_use]
     pub fn can_commit(&self) -> bool {
-        let begins_epoch =
-            matches!(&self.machine, Machine::Leading(leader) if leader.next_epoch.is_some());
-        self.head_is_ready() || !self.ready.is_empty() || !self.snapshots.is_empty() || begins_epoch
+        self.head_is_ready() || !self.ready.is_empty() || !self.snapshots.is_empty()
     }
 
     /// Handles an event. This doesn't change the state.
@@ -221,18 +221,8 @@ impl Replica {
         if passed_ms > 2 * self.beat_ms() {
             self.on_standstill(passed_ms);
         }
-        if self.is_resting() && asks_for_writes(&event) {
-            self.held.push_back(event);
-        } else {
-            self.dispatch(event, state);
-        }
+        self.dispatch(event, state);
         self.execute_zab();
-        while !self.is_resting()
-            && let Some(event) = self.held.pop_front()
-        {
-            self.dispatch(event, state);
-            self.execute_zab();
-        }
         self.compare_digests(state);
         self.server.rounds.show(state, &mut self.server.effects);
         core::mem::swap(&mut self.server.effects, effects);
@@ -243,10 +233,6 @@ impl Replica {
             self.server.compare_digests(state);
             self.execute_zab();
         }
-    }
-
-    fn is_resting(&self) -> bool {
-        self.zab().is_some_and(Zab::is_resting)
     }
 
     fn dispatch(&mut self, event: Event, state: &State) {
@@ -292,7 +278,17 @@ impl Replica {
                 if matches!(event, roo_zab::Event::SnapshotInstalled { .. }) {
                     server.digests.on_installed();
                 }
+                let is_pong = matches!(
+                    event,
+                    roo_zab::Event::Received {
+                        message: Message::Pong { .. },
+                        ..
+                    }
+                );
                 server.zab_event(event);
+                if is_pong && let Machine::Leading(leader) = &mut self.machine {
+                    leader.grant_leases(server);
+                }
             }
             Event::FromLearner { link, message } => {
                 // If this server doesn't lead, Zab tells the learner so.
@@ -321,6 +317,7 @@ impl Replica {
     }
 
     fn on_deadline(&mut self, state: &State) {
+        self.server.check_lease();
         self.expire_sessions(state);
         let server = &mut self.server;
         if let Some(decider) = self.machine.decider_mut() {
@@ -333,6 +330,9 @@ impl Replica {
         self.serve_reads_at_last();
         let zab_deadline = self.zab().and_then(Zab::next_deadline);
         if zab_deadline.is_some_and(|at| at <= self.server.now) {
+            if let Machine::Leading(leader) = &mut self.machine {
+                leader.renew_own_lease(&mut self.server);
+            }
             self.server.zab_event(roo_zab::Event::DeadlineReached);
         }
     }
@@ -358,25 +358,5 @@ impl Replica {
         }
         self.server.zab_event(roo_zab::Event::StoodStill);
         self.execute_zab();
-    }
-}
-
-/// Whether an event may cause proposals, or must stay behind one that does.
-const fn asks_for_writes(event: &Event) -> bool {
-    match event {
-        Event::Connecting { .. }
-        | Event::Requested(_)
-        | Event::Answered { .. }
-        | Event::SessionEnded { .. }
-        | Event::Disconnected { .. } => true,
-        // Sessions must not expire meanwhile.
-        Event::FromLearner { message, .. } => !matches!(message, ToLeader::Touched { .. }),
-        Event::ReadIndexRequested(_)
-        | Event::Touched { .. }
-        | Event::DeadlineReached
-        | Event::LogDurable { .. }
-        | Event::SnapshotEnded
-        | Event::Zab(_)
-        | Event::FromLeader { .. } => false,
     }
 }

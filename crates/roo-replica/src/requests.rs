@@ -15,7 +15,7 @@ use crate::peer_message::ToLeader;
 
 /// The memory for a request in bytes, without its body. It includes its place in the queue, its
 /// transaction and its records.
-const REQUEST_BYTES: usize = 256;
+pub(crate) const REQUEST_BYTES: usize = 256;
 
 /// The memory in bytes that a request takes at the leader until it's answered.
 pub(crate) fn request_size(message: &ToLeader) -> usize {
@@ -24,9 +24,9 @@ pub(crate) fn request_size(message: &ToLeader) -> usize {
             let text = |id: &Id| id.scheme.len() + id.id.len() + size_of::<Id>();
             REQUEST_BYTES + request.body.len() + request.ids.iter().map(text).sum::<usize>()
         }
-        ToLeader::Sync | ToLeader::ReadIndex { .. } => REQUEST_BYTES,
-        // The leader answers these immediately.
-        ToLeader::Revalidate { .. }
+        ToLeader::Sync | ToLeader::ReadIndex { .. } | ToLeader::Revalidate { .. } => REQUEST_BYTES,
+        // The leader doesn't queue these, or has another limit for them.
+        ToLeader::Renew { .. }
         | ToLeader::Touched { .. }
         | ToLeader::Digest { .. }
         | ToLeader::DigestMismatch => 0,

@@ -10,6 +10,9 @@ use roo_zab::message::LinkId;
 use crate::effect::Effect;
 use crate::event::ReadIndexRequest;
 
+/// The round of reads that wait for a leader.
+pub(crate) const NEVER: u64 = u64::MAX;
+
 /// The origin of a read-index request.
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum Requester {
@@ -46,6 +49,22 @@ impl Rounds {
             waiting: false,
             of_threads: VecDeque::new(),
         }
+    }
+
+    /// The leader is gone. The requests of the I/O threads wait for the next one.
+    pub(crate) fn suspend(&mut self) {
+        let mut of_threads = core::mem::take(&mut self.of_threads);
+        of_threads.iter_mut().for_each(|(round, _)| *round = NEVER);
+        *self = Self {
+            of_threads,
+            ..Self::new()
+        };
+    }
+
+    /// Returns the round for a new read, and whether to begin it now.
+    pub(crate) const fn join(&mut self) -> (u64, bool) {
+        self.waiting = true;
+        (self.asked + 1, self.asked == self.answered)
     }
 
     /// Starts the next round with all waiting reads, and returns its number.

@@ -19,9 +19,10 @@ use crate::config::Config;
 use crate::digests::Digests;
 use crate::effect::{ClientEffect, CloseReason, Effect};
 use crate::event::{ConnId, Ordered};
+use crate::lease::Lease;
 use crate::peer_message::PeerMessage;
 use crate::rounds::Rounds;
-use crate::sessions::Sessions;
+use crate::sessions::{Owner, Sessions};
 use crate::snapshotting::Snapshotting;
 
 /// A client that creates or resumes a session.
@@ -47,10 +48,12 @@ pub(crate) struct Waiting {
 pub(crate) enum Origin {
     /// A client's request.
     Client(Waiting),
-    /// A handshake that creates a session.
+    /// A handshake that creates or resumes a session.
     Handshake(Handshake),
     /// A learner's request, and the memory that it takes here.
     Learner { peer: ServerId, bytes: usize },
+    /// A session that a client resumes at a learner.
+    Revalidation { link: LinkId, peer: ServerId },
     /// No client of this server waits for it: either the server itself ended a session or deleted a
     /// node, or the request came through another server.
     Elsewhere,
@@ -67,6 +70,8 @@ pub(crate) enum InFlight {
         txn: Txn,
         digest: Option<TxnDigest>,
         origin: Origin,
+        /// A client's write, in case the next leader doesn't have the transaction.
+        request: Option<Ordered>,
     },
     /// A request forwarded to the leader. The answer is a transaction with this session and cxid.
     Forwarded {
@@ -78,13 +83,22 @@ pub(crate) enum InFlight {
         origin: Origin,
         /// The memory that the request takes at the leader.
         bytes: usize,
+        /// A client's write, in case the next leader doesn't have its transaction.
+        request: Option<Ordered>,
     },
+    /// A request that waits for a leader.
+    Held(Ordered),
     /// A read that waits for the read index of its round.
     Read { ordered: Ordered, round: u64 },
     /// A `sync` forwarded to the leader.
     Sync(Ordered),
-    /// A learner's `sync`. It's answered when all earlier entries are committed.
-    SyncOf { link: LinkId, peer: ServerId },
+    /// A learner's `sync`. It's answered when all earlier entries are committed, and a quorum has
+    /// confirmed this leader in that round of reads.
+    SyncOf {
+        link: LinkId,
+        peer: ServerId,
+        round: u64,
+    },
     /// A refused request. The reply gets the state's zxid when it's sent.
     Refused {
         conn: ConnId,
@@ -98,6 +112,17 @@ pub(crate) enum InFlight {
         frames: Vec<u8>,
         close: bool,
     },
+}
+
+impl InFlight {
+    /// Who waits for the transaction of a write.
+    pub(crate) const fn origin(&self) -> Option<Origin> {
+        if let Self::Txn { origin, .. } | Self::Forwarded { origin, .. } = self {
+            Some(*origin)
+        } else {
+            None
+        }
+    }
 }
 
 /// The shared state; see the module.
@@ -114,6 +139,9 @@ pub(crate) struct Server {
     /// The rounds of linearizable reads, which wait for the leader's answers.
     pub(crate) rounds: Rounds,
     pub(crate) digests: Digests,
+    pub(crate) lease: Lease,
+    /// The lease covers all connections at least until then.
+    pub(crate) check_lease_at: Time,
     /// `None` without an ensemble.
     pub(crate) zab: Option<Box<Zab>>,
     /// Effects for the shell.
@@ -134,6 +162,8 @@ impl Server {
             snapshotting,
             rounds: Rounds::new(),
             digests: Digests::default(),
+            lease: Lease::UNLIMITED,
+            check_lease_at: Time(u64::MAX),
             zab,
             effects: Vec::new(),
             zab_effects: Vec::new(),
@@ -187,15 +217,24 @@ impl Server {
         self.effects.push(Effect::Client(close));
     }
 
+    /// Notes that a session no longer belongs to its connection to this server, if it has one.
+    pub(crate) fn leave_connection(&mut self, session: SessionId) {
+        if let Some(older) = self.sessions.move_away(session) {
+            self.close(older, CloseReason::SessionMoved);
+        }
+    }
+
     /// Sends a message to another server.
     pub(crate) fn send(&mut self, link: LinkId, message: PeerMessage) {
         self.effects.push(Effect::Send { link, message });
     }
 
-    /// Starts tracking all sessions in the state.
+    /// Starts tracking all sessions in the state. Those of this server's clients stay theirs.
     pub(crate) fn track_all(&mut self, now: Time, state: &State) {
         for (session, timeout_ms) in state.sessions() {
-            self.sessions.track(now, *session, *timeout_ms, None);
+            let owner = self.sessions.find(*session).and_then(|it| it.owner);
+            let owner = owner.or(self.zab.is_some().then_some(Owner::Inherited));
+            self.sessions.track(now, *session, *timeout_ms, owner);
         }
     }
 

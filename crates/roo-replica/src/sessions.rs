@@ -9,19 +9,20 @@ use alloc::collections::{BTreeMap, VecDeque};
 use alloc::vec::Vec;
 
 use hashbrown::{HashMap, HashSet};
-use roo_proto::ids::{SessionId, Time, Zxid};
-
-use roo_zab::message::LinkId;
+use roo_proto::ids::{ServerId, SessionId, Time, Zxid};
 
 use crate::event::ConnId;
 
-/// The connection or link that can send requests for a session.
+/// The connection or learner that can send requests for a session.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum Owner {
     /// A client's connection to this server.
     Connection(ConnId),
-    /// The link to the learner that the client is connected to.
-    Link(LinkId),
+    /// The learner that the client is connected to.
+    Learner(ServerId),
+    /// The learner that had the session under an earlier leader, if any. Each move is in the history,
+    /// so only one server sends requests for it.
+    Inherited,
 }
 
 /// A live session.
@@ -35,6 +36,9 @@ pub struct Tracked {
     bucket: Time,
     /// The session's owner; `None` while the client is disconnected.
     pub owner: Option<Owner>,
+    /// A connection to this server from which the session has moved to another one. As in Apache
+    /// ZooKeeper, it stays open until its next write.
+    left_behind: Option<ConnId>,
     /// Whether the end of the session has been proposed or requested.
     pub closing: bool,
     /// Transactions up to this zxid belong to requests that the session sent through another
@@ -62,12 +66,26 @@ pub struct Sessions {
 }
 
 impl Tracked {
+    /// The connections to this server that have the session.
+    pub(crate) fn connections(&self) -> impl Iterator<Item = ConnId> + use<> {
+        self.connection().into_iter().chain(self.left_behind)
+    }
+
+    /// The connection to this server that owns the session.
+    pub(crate) const fn connection(&self) -> Option<ConnId> {
+        match self.owner {
+            Some(Owner::Connection(conn)) => Some(conn),
+            Some(Owner::Learner(_) | Owner::Inherited) | None => None,
+        }
+    }
+
     const fn new(timeout_ms: i32, expires_at: Time, owner: Option<Owner>) -> Self {
         Self {
             timeout_ms,
             expires_at,
             bucket: expires_at,
             owner,
+            left_behind: None,
             closing: false,
             since: Zxid::ZERO,
             local: false,
@@ -133,6 +151,52 @@ impl Sessions {
         }
     }
 
+    /// Undoes [`Self::make_global`].
+    pub(crate) fn make_local(&mut self, now: Time, session: SessionId) {
+        if let Some(Tracked {
+            timeout_ms,
+            owner: Some(owner),
+            ..
+        }) = self.live.remove(&session)
+        {
+            self.track_local(now, session, timeout_ms, owner);
+        }
+    }
+
+    /// This server's connections, with their sessions and timeouts.
+    pub(crate) fn connections(&self) -> impl Iterator<Item = (SessionId, ConnId, i32)> {
+        self.live.iter().flat_map(|(session, tracked)| {
+            let connections = tracked.connections();
+            connections.map(|conn| (*session, conn, tracked.timeout_ms))
+        })
+    }
+
+    /// Forgets the global sessions of other servers' clients, and what the last leader had decided
+    /// about the rest. Returns the connections from which a session has moved.
+    pub(crate) fn keep_connected(&mut self) -> Vec<ConnId> {
+        let mut moved = Vec::new();
+        self.live.retain(|_, tracked| {
+            moved.extend(tracked.left_behind.take());
+            if !tracked.local {
+                (tracked.expires_at, tracked.bucket) = (Time(u64::MAX), Time(u64::MAX));
+                tracked.closing = false;
+            }
+            tracked.local || tracked.connection().is_some()
+        });
+        // The table's order isn't deterministic.
+        moved.sort_unstable();
+        moved
+    }
+
+    /// The session is moving to another server. Returns a connection that must be closed, because
+    /// only one is remembered.
+    pub(crate) fn move_away(&mut self, session: SessionId) -> Option<ConnId> {
+        let tracked = self.live.get_mut(&session)?;
+        let conn = tracked.connection()?;
+        tracked.owner = None;
+        tracked.left_behind.replace(conn)
+    }
+
     /// The number of local sessions.
     #[must_use]
     pub fn local_count(&self) -> usize {
@@ -142,7 +206,8 @@ impl Sessions {
     /// Adds the session of one of this server's clients, when another server decides when it
     /// expires.
     pub(crate) fn attend(&mut self, session: SessionId, timeout_ms: i32, owner: Option<Owner>) {
-        let tracked = Tracked::new(timeout_ms, Time(u64::MAX), owner);
+        let mut tracked = Tracked::new(timeout_ms, Time(u64::MAX), owner);
+        tracked.left_behind = self.find(session).and_then(|it| it.left_behind);
         self.live.insert(session, tracked);
     }
 
@@ -205,7 +270,7 @@ impl Sessions {
     /// session of a dead client would never expire on a server that is paused often.
     pub(crate) fn speak_for_connected(&mut self) -> impl Iterator<Item = (SessionId, i32)> + '_ {
         self.live.iter_mut().filter_map(|(session, tracked)| {
-            let is_here = !tracked.local && matches!(tracked.owner, Some(Owner::Connection(_)));
+            let is_here = !tracked.local && tracked.connection().is_some();
             let is_new = is_here && !core::mem::replace(&mut tracked.spoken_for, is_here);
             is_new.then_some((*session, tracked.timeout_ms))
         })
@@ -213,10 +278,11 @@ impl Sessions {
 
     /// Removes a session's owner after its connection was closed.
     pub(crate) fn detach(&mut self, session: SessionId, conn: ConnId) {
-        if let Some(tracked) = self.live.get_mut(&session)
-            && tracked.owner == Some(Owner::Connection(conn))
-        {
-            tracked.owner = None;
+        if let Some(tracked) = self.live.get_mut(&session) {
+            tracked
+                .owner
+                .take_if(|owner| *owner == Owner::Connection(conn));
+            tracked.left_behind.take_if(|left| *left == conn);
         }
     }
 

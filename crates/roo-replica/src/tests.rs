@@ -1,6 +1,7 @@
 //! Tests of a single server of an ensemble. The test plays the other servers.
 
 mod digests;
+mod elections;
 mod ending;
 mod leader;
 mod learner;
@@ -92,6 +93,9 @@ fn zab(me: ServerId, listed: Option<Arc<Ensemble>>) -> Zab {
         tick_ms: 1000,
         init_limit: 10,
         sync_limit: 5,
+        heartbeat_ms: 500,
+        heartbeat_timeout_ms: 5000,
+        priority: 1,
         finalize_wait_ms: 200,
         min_notification_ms: 200,
         max_notification_ms: 60_000,
@@ -129,6 +133,8 @@ struct Clients {
     replies: Vec<(i32, Zxid)>,
     connected: Vec<SessionId>,
     closed: Vec<(ConnId, CloseReason)>,
+    /// How often all connections were closed.
+    releases: usize,
     roles: Vec<Role>,
     reads: Vec<i32>,
     /// The last transaction that each read has seen.
@@ -167,8 +173,8 @@ impl Deliveries for Clients {
         self.roles.push(role);
     }
 
-    fn epoch_changed(&mut self, role: Role) {
-        self.roles.push(role);
+    fn close_all(&mut self) {
+        self.releases += 1;
     }
 
     fn undecodable(&mut self, zxid: Zxid, what: &'static str) {
@@ -211,15 +217,19 @@ impl Server {
         this
     }
 
-    /// Elects server 3, which leads epoch 1.
+    /// Elects server 3, which leads epoch 1 and grants no leases.
     fn finds_its_leader(&mut self) {
+        self.finds_leader_of(1, false);
+    }
+
+    fn finds_leader_of(&mut self, epoch: u32, grants_leases: bool) {
         for (from, state) in [
             (LEADER, PeerState::Leading),
             (ServerId(2), PeerState::Following),
         ] {
             let notification = Notification {
                 vote: Vote {
-                    peer_epoch: 1,
+                    peer_epoch: epoch,
                     zxid: Zxid::ZERO,
                     leader: LEADER,
                 },
@@ -228,13 +238,15 @@ impl Server {
                 ensemble: ensemble(),
                 had: None,
                 witnessed: Zxid::ZERO,
+                report: None,
             };
             self.zab(roo_zab::Event::Notified { from, notification });
         }
         self.zab(roo_zab::Event::LinkOpened { link: self.link });
         self.receive(Message::LeaderInfo {
-            epoch: 1,
+            epoch,
             in_force: None,
+            grants_leases,
         });
     }
 
@@ -281,6 +293,7 @@ impl Server {
             ensemble: ensemble(),
             had: None,
             witnessed: Zxid::ZERO,
+            report: None,
         };
         let (from, link) = (ServerId(2), LinkId(1));
         this.zab(roo_zab::Event::Notified { from, notification });
@@ -292,6 +305,7 @@ impl Server {
             observer: false,
             standing: Standing::Intact,
             knows_recovery: true,
+            priority: 1,
             listed,
             knows_overflows: false,
         });
@@ -327,6 +341,26 @@ impl Server {
     fn receive(&mut self, message: Message) {
         let link = self.link;
         self.zab(roo_zab::Event::Received { link, message });
+    }
+
+    fn ping(&mut self, round: u64) {
+        self.receive(Message::Ping {
+            round,
+            zxid: Zxid::new(1, 0),
+            witnessed: Witnessed::new(),
+            timeout_ms: None,
+        });
+    }
+
+    /// Runs the server for a while. It receives only what `hear` sends.
+    fn run(&mut self, ms: u64, mut hear: impl FnMut(&mut Self)) {
+        let end = self.now.0 + ms;
+        while let Some(at) = self.replica.next_deadline().filter(|at| at.0 <= end) {
+            self.now = self.now.max(at);
+            hear(self);
+            self.handle(Event::DeadlineReached);
+        }
+        self.now = Time(end);
     }
 
     fn hear_learner(&mut self, message: ToLeader) {
@@ -592,7 +626,7 @@ fn a_quorum_read_waits_for_the_read_index_and_for_the_state() {
 }
 
 #[test]
-fn a_learner_without_a_leader_closes_all_connections_and_drops_their_requests() {
+fn a_learner_that_loses_an_older_leader_closes_all_connections_and_drops_their_requests() {
     let mut learner = Server::following(config());
     learner.resume(Zxid::ZERO);
     learner.request_delete(1);

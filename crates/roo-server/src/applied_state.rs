@@ -13,6 +13,8 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 
 use parking_lot::{RwLock, RwLockReadGuard, RwLockWriteGuard};
+use roo_proto::ids::Time;
+use roo_replica::lease::Lease;
 use roo_state::state::State;
 
 #[derive(Debug)]
@@ -21,6 +23,8 @@ pub struct AppliedState {
     generation: AtomicU64,
     /// Whether the leader must confirm reads of the tree. Changes only under the lock.
     pub needs_read_index: AtomicBool,
+    /// The fields of the replica's [`Lease`].
+    lease: [AtomicU64; 2],
 }
 
 impl AppliedState {
@@ -30,6 +34,26 @@ impl AppliedState {
             state: RwLock::new(state),
             generation: AtomicU64::new(0),
             needs_read_index: AtomicBool::new(false),
+            lease: [
+                AtomicU64::new(Lease::UNLIMITED.since.0),
+                AtomicU64::new(Lease::UNLIMITED.max_ms),
+            ],
+        }
+    }
+
+    /// For how long clients may be served from this state.
+    pub fn lease(&self) -> Lease {
+        let [since, max_ms] = self.lease.each_ref().map(|it| it.load(Ordering::Relaxed));
+        Lease {
+            since: Time(since),
+            max_ms,
+        }
+    }
+
+    pub fn set_lease(&self, lease: Lease) {
+        if self.lease() != lease {
+            self.lease[0].store(lease.since.0, Ordering::Relaxed);
+            self.lease[1].store(lease.max_ms, Ordering::Relaxed);
         }
     }
 

@@ -424,16 +424,11 @@ impl Deliveries for Dispatcher<'_> {
         shared.stats.reset_proposal_sizes();
         log_role(role);
         self.role = role;
-        for (_, io, has_output) in &mut self.threads {
-            *has_output |= io.close_sessions(CloseReason::NotServing);
-        }
     }
 
-    fn epoch_changed(&mut self, role: Role) {
-        self.shared.ensemble.role.lock().0 = role;
-        self.role = role;
-        if let Role::Leading { epoch } | Role::Learning { epoch, .. } = role {
-            tracing::info!(epoch, "a new epoch has begun without an election");
+    fn close_all(&mut self) {
+        for (_, io, has_output) in &mut self.threads {
+            *has_output |= io.close_sessions(CloseReason::NotServing);
         }
     }
 
@@ -458,7 +453,9 @@ fn log_role(role: Role) {
         Role::ReadOnly => tracing::warn!(
             "still no leader: serving reads only, to clients that accept a read-only server"
         ),
-        Role::Looking => tracing::warn!("no leader: rejecting clients until there is one"),
+        Role::Looking => tracing::warn!(
+            "no leader: rejecting new clients, and holding back writes, until there is one"
+        ),
         Role::Leading { epoch } => tracing::info!(epoch, "this server leads"),
         Role::Learning {
             leader,

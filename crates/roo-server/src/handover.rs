@@ -23,14 +23,14 @@ const INTERVAL: Duration = Duration::from_millis(2);
 /// Apache's servers count as minor version 0 of the protocol.
 const MINOR_OF_ROOKEEPER: u32 = 1;
 
-/// The followers that can lead next, the most up-to-date first.
+/// The followers that can lead next: by priority, then the most up-to-date first.
 pub(crate) fn candidates(shared: &Shared, zab: &Status) -> Vec<ServerId> {
     let ensemble = shared.ensemble.current.lock().clone();
     let can_lead = |link: &&LinkStatus| {
         link.synced && !link.observer && roo_zab::weight(&ensemble, link.peer) > 0
     };
     let mut links: Vec<&LinkStatus> = zab.links.iter().filter(can_lead).collect();
-    links.sort_by_key(|link| Reverse((link.acked, link.peer)));
+    links.sort_by_key(|link| Reverse((link.priority, link.acked, link.peer)));
     links.iter().map(|link| link.peer).collect()
 }
 

@@ -422,6 +422,9 @@ pub const HISTORY_PART_BYTES: usize = 1024 * 1024;
 /// How long a thread without work and without a deadline waits at a time. Limit: pieces.
 pub const LONG_WAIT: Duration = Duration::from_secs(3600);
 
+/// The default of `peer.heartbeatTimeoutMs`. Limit: pieces.
+pub const HEARTBEAT_TIMEOUT_MS: u64 = 500;
+
 /// How long a winning vote waits for a better one, in ms. Java waits 200. Limit: pieces.
 pub const FINALIZE_WAIT_MS: u64 = 50;
 

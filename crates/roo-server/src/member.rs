@@ -281,18 +281,22 @@ pub fn in_force(config: &ServerConfig) -> Arc<Ensemble> {
     Arc::new(member.map(|m| m.ensemble.clone()).unwrap_or_default())
 }
 
-/// Zab measures timeouts in ticks. If heartbeats are configured to be more frequent than ticks, Zab
-/// gets shorter ticks.
 fn zab_config(config: &ServerConfig, member: &EnsembleConfig) -> ZabConfig {
     let tick_ms = config.tick_time_ms.max(1);
-    let heartbeat_ms = member.heartbeat_interval_ms.max(1);
-    // Zab sends a ping every half tick.
-    let zab_tick_ms = tick_ms.min(heartbeat_ms.saturating_mul(2));
+    // A lease lasts for a third of a session's timeout, and a renewal takes up to two heartbeats.
+    let longest_ms = u64::try_from(config.min_session_timeout_ms / 12).unwrap_or(0);
     ZabConfig {
         me: member.me,
-        tick_ms: zab_tick_ms,
-        init_limit: (member.init_limit.saturating_mul(tick_ms)).div_ceil(zab_tick_ms),
-        sync_limit: member.heartbeat_timeout_ms.div_ceil(zab_tick_ms).max(2),
+        tick_ms,
+        init_limit: member.init_limit,
+        sync_limit: sync_limit(config, member),
+        heartbeat_ms: member
+            .heartbeat_interval_ms
+            .min(longest_ms)
+            .min(tick_ms / 2)
+            .max(1),
+        heartbeat_timeout_ms: member.heartbeat_timeout_ms,
+        priority: member.leader_priority,
         finalize_wait_ms: limits::FINALIZE_WAIT_MS,
         min_notification_ms: member.min_notification_interval_ms,
         max_notification_ms: member.max_notification_interval_ms,
@@ -304,6 +308,14 @@ fn zab_config(config: &ServerConfig, member: &EnsembleConfig) -> ZabConfig {
         last_counter: u32::MAX - member.initial_counter,
         is_guest: member.is_guest,
     }
+}
+
+/// `syncLimit`, or more if the heartbeat timeout is longer.
+fn sync_limit(config: &ServerConfig, member: &EnsembleConfig) -> u64 {
+    let ticks = member
+        .heartbeat_timeout_ms
+        .div_ceil(config.tick_time_ms.max(1));
+    member.sync_limit.max(ticks).max(2)
 }
 
 /// Whether a server writes a log and snapshots. An observer with `syncEnabled=false` copies
@@ -403,8 +415,10 @@ fn parameters(config: &ServerConfig, member: &EnsembleConfig) -> Parameters {
     parameters.bind_attempts = member.election_port_bind_retry;
     parameters.connect_timeout = Duration::from_millis(member.cnxn_timeout_ms);
     parameters.handshake_timeout = Duration::from_millis(member.handshake_timeout_ms);
-    parameters.keep_alive_interval = Duration::from_millis(member.heartbeat_interval_ms);
-    parameters.keep_alive_timeout = Duration::from_millis(member.heartbeat_timeout_ms);
+    let tick_ms = config.tick_time_ms;
+    parameters.keep_alive_interval = Duration::from_millis(tick_ms.div_ceil(2));
+    parameters.keep_alive_timeout =
+        Duration::from_millis(tick_ms.saturating_mul(sync_limit(config, member)));
     parameters.max_message_bytes = parameters
         .max_message_bytes
         .max(config.jute_max_buffer.saturating_mul(2));

@@ -22,6 +22,7 @@ use crate::limits;
 use crate::metrics::registry::Counters;
 use crate::peer_table::Refusal;
 use crate::shared::Shared;
+use crate::stats::in_ms;
 
 /// Exit code of a server that cannot listen for other servers. Java: `ExitCode`.
 pub const PEER_PORT_EXIT: i32 = 14;
@@ -156,9 +157,13 @@ impl PeerInbox {
                 let event = roo_zab::Event::Notified { from, notification };
                 (Event::Zab(event), Some(permit))
             }
-            PeerEvent::Reachable { peer } => {
+            PeerEvent::Reachable { peer, took } => {
+                let connect_ms = in_ms(took);
                 self.reached(peer, true);
-                (Event::Zab(roo_zab::Event::Reachable { peer }), None)
+                (
+                    Event::Zab(roo_zab::Event::Reachable { peer, connect_ms }),
+                    None,
+                )
             }
             PeerEvent::Unreachable { peer } => {
                 self.reached(peer, false);

@@ -99,6 +99,7 @@ impl ReplicaLoop {
         self.timers.leaderless = Some(shared.clock.now());
         self.replica.start(shared.clock.now(), &mut effects);
         loop {
+            shared.state.set_lease(self.replica.lease());
             self.execute(&mut effects, &mut handover);
             self.measure_election();
             let rests = self.replica.can_commit() && self.commit(&mut effects, &mut handover);
@@ -138,6 +139,7 @@ impl ReplicaLoop {
         let (now, before) = (shared.clock.now(), self.replica.role());
         self.replica
             .commit(now, &mut state, &mut dispatcher, effects);
+        shared.state.set_lease(self.replica.lease());
         let rests = dispatcher.must_rest();
         let has_time = self
             .group_commit
@@ -187,7 +189,6 @@ impl ReplicaLoop {
     /// `ServerMetrics.UNAVAILABLE_TIME`, `FOLLOWER_SYNC_TIME` and others.
     fn measure_role(&mut self, before: Role, now: Time) {
         let role = self.replica.role();
-        // The epoch can change without an election.
         if std::mem::discriminant(&role) == std::mem::discriminant(&before) {
             return;
         }
@@ -521,6 +522,7 @@ impl ReplicaLoop {
         let links = &peers.links;
         match effect {
             LinkEffect::Notify { to, notification } => links.notify(to, notification),
+            LinkEffect::Redial { peer } => links.redial(peer),
             LinkEffect::Open { link, to } => {
                 self.shared.ensemble.history.dials(to);
                 self.shared.ensemble.peers.lock().linked(link, to);

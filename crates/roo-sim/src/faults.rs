@@ -2,8 +2,8 @@
 
 use std::io;
 
-use roo_zab::Event;
 use roo_zab::message::PeerState;
+use roo_zab::{Event, Zab};
 
 use crate::invariants::is_quorum;
 use crate::world::{SimEvent, World};
@@ -270,7 +270,7 @@ impl World {
         }
         let open: Vec<(usize, usize)> = ways
             .iter()
-            .copied()
+            .flat_map(|(a, b)| [(*a, *b), (*b, *a)])
             .filter(|(a, b)| !self.network.is_blocked(*a, *b) && !self.network.is_blocked(*b, *a))
             .collect();
         self.notice(&open, true);
@@ -303,14 +303,27 @@ impl World {
         broken
     }
 
+    /// After the storm, leaves only the links of one voter, until the next [`Self::calm`]. All servers
+    /// must be intact and serve, because a candidate only fetches recent records.
+    pub fn leave_one_hub(&mut self) {
+        let (count, hub) = (self.servers.len(), self.rng.index(self.options.voters));
+        let pairs = (0..count).flat_map(|from| (0..count).map(move |to| (from, to)));
+        let is_cut = |(from, to): &(usize, usize)| from != to && *from != hub && *to != hub;
+        let ways: Vec<_> = pairs.filter(is_cut).collect();
+        for (from, to) in &ways {
+            self.network.block(*from, *to);
+        }
+        self.notice(&ways, false);
+    }
+
     fn break_server(&mut self, server: usize) {
         let process = &mut self.servers[server];
-        // A leader whose disk hangs doesn't step down yet.
-        let follows = process
-            .zab()
-            .is_some_and(|zab| zab.state() != PeerState::Leading);
+        // Apache's packets can't tell a follower to lead.
+        let hands_over =
+            |zab: &Zab| self.options.apache_links == 0 || zab.state() != PeerState::Leading;
+        let may_hang = process.zab().is_some_and(hands_over);
         match self.rng.below(4) {
-            0 if follows => process.stalled_until = u64::MAX,
+            0 if may_hang => process.stalled_until = u64::MAX,
             1 if process.is_up() => process.paused = true,
             2 => {
                 let others = (0..self.servers.len()).filter(|other| *other != server);

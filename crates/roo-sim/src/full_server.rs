@@ -51,6 +51,8 @@ pub enum Action {
     /// The I/O thread's read-index request with this number was answered.
     Shown(u64),
     CloseClient(ConnId),
+    /// Something has happened that is counted.
+    Reached(&'static str),
     /// A handshake was answered without a transaction.
     Greeted(ConnId, Greeting),
     Snapshot,
@@ -76,6 +78,18 @@ struct Conn {
     input: VecDeque<Vec<u8>>,
     /// How far reads in it may be served, in packets.
     read_index: ReadIndexState,
+    timeout_ms: i32,
+    /// When its last packet arrived; `None` if the client has been silent for too long before.
+    steady_at: Option<Time>,
+}
+
+impl Conn {
+    /// Whether a packet has arrived in every half of the session's timeout.
+    fn is_steady(&self, now: Time) -> bool {
+        let half_ms = u64::try_from(self.timeout_ms / 2).unwrap_or(0);
+        self.steady_at
+            .is_some_and(|at| now.millis_since(at) <= half_ms)
+    }
 }
 
 #[derive(Debug)]
@@ -254,7 +268,6 @@ impl FullServer {
                 watches: &mut self.watches,
                 conns: &mut self.conns,
                 needs_read_index: &mut self.needs_read_index,
-                read_indexes: &mut self.read_indexes,
                 acts,
                 changes: Vec::new(),
                 digest: None,
@@ -289,7 +302,13 @@ impl FullServer {
                 acts.push(Action::Greeted(conn, greeting));
                 connected(&mut self.conns, conn, &response, acts);
             }
-            Effect::Client(ClientEffect::Close { conn, .. }) => {
+            Effect::Client(ClientEffect::Close { conn, why }) => {
+                if why == CloseReason::LeaseLapsed {
+                    acts.push(Action::Reached("lease lapsed"));
+                    if self.bug == Some(BugLocation::Leases) {
+                        return;
+                    }
+                }
                 self.conns.remove(&conn);
                 acts.push(Action::CloseClient(conn));
             }
@@ -313,6 +332,13 @@ impl FullServer {
         self.replica.role() == Role::ReadOnly
     }
 
+    /// The sessions of the clients that keep pinging this server.
+    pub fn steady_sessions(&self, now: Time) -> impl Iterator<Item = SessionId> {
+        let conns = self.conns.values();
+        let steady = conns.filter(move |conn| conn.is_connected && conn.is_steady(now));
+        steady.map(|conn| conn.session)
+    }
+
     /// The state as bytes.
     pub fn snapshot(&mut self) -> Vec<u8> {
         snapshot_of(&mut self.state)
@@ -326,6 +352,8 @@ impl FullServer {
             in_flight: 0,
             input: VecDeque::new(),
             read_index: ReadIndexState::Idle,
+            timeout_ms: 0,
+            steady_at: None,
         };
         self.conns.insert(conn, new);
     }
@@ -353,6 +381,7 @@ impl FullServer {
             let Ok(connect) = ConnectRequest::decode(packet) else {
                 return;
             };
+            (known.timeout_ms, known.steady_at) = (connect.timeout_ms, Some(now));
             let connect = Connect {
                 last_zxid_seen: connect.last_zxid_seen,
                 timeout_ms: connect.timeout_ms,
@@ -363,6 +392,12 @@ impl FullServer {
             self.handle(now, wall, Event::Connecting { conn, connect }, acts);
             return;
         }
+        let is_covered = self.replica.lease().ends_at(known.timeout_ms) > now;
+        if !is_covered && self.bug != Some(BugLocation::Leases) {
+            acts.push(Action::CloseClient(conn));
+            return self.disconnect(now, wall, conn, acts);
+        }
+        known.steady_at = known.is_steady(now).then_some(now);
         let session = known.session;
         known.input.push_back(packet.to_vec());
         self.serve_input(now, wall, conn, acts);
@@ -428,7 +463,6 @@ struct Sink<'a> {
     watches: &'a mut WatchTable,
     conns: &'a mut BTreeMap<ConnId, Conn>,
     needs_read_index: &'a mut bool,
-    read_indexes: &'a mut ReadIndexRequests,
     acts: &'a mut Vec<Action>,
     changes: Vec<Changed>,
     digest: Option<u64>,
@@ -519,9 +553,7 @@ impl Deliveries for Sink<'_> {
         self.begin = self.acts.len();
     }
 
-    fn role_changed(&mut self, role: Role, needs_read_index: bool) {
-        *self.needs_read_index = needs_read_index;
-        self.read_indexes.reset();
+    fn close_all(&mut self) {
         let with_session = |conn: &Conn| conn.is_connected;
         let gone: Vec<ConnId> = self
             .conns
@@ -534,11 +566,21 @@ impl Deliveries for Sink<'_> {
             self.watches.remove_watcher(watcher(conn));
             self.acts.push(Action::CloseClient(conn));
         }
-        self.acts.push(Action::Role(role));
         self.begin = self.acts.len();
     }
 
-    fn epoch_changed(&mut self, role: Role) {
+    fn role_changed(&mut self, role: Role, needs_read_index: bool) {
+        *self.needs_read_index = needs_read_index;
+        for conn in self
+            .conns
+            .values()
+            .filter(|conn| conn.is_connected && role.serves())
+        {
+            self.acts.push(Action::Reached(match conn.in_flight {
+                0 => "connection kept",
+                _ => "requests kept",
+            }));
+        }
         self.acts.push(Action::Role(role));
         self.begin = self.acts.len();
     }

@@ -39,6 +39,12 @@ struct Arguments {
     /// Leave out seeds in which no server is behind a firewall
     #[arg(long)]
     firewalls: bool,
+    /// Leave out seeds in which no files are damaged or lost
+    #[arg(long)]
+    damage: bool,
+    /// Leave out seeds in which the ensemble doesn't change
+    #[arg(long)]
+    changes: bool,
     /// Print every event
     #[arg(long)]
     verbose: bool,
@@ -66,6 +72,14 @@ impl Arguments {
     fn seeds(&self) -> u64 {
         self.seeds
             .unwrap_or(if self.seed.is_some() { 1 } else { 100 })
+    }
+
+    const fn leaves_out(&self, options: &Options) -> bool {
+        (self.apache && options.apache_links == 0)
+            || (self.short_epochs && options.last_counter == u32::MAX)
+            || (self.firewalls && options.firewalls == 0)
+            || (self.damage && options.rot + options.wipes == 0)
+            || (self.changes && !options.is_changing())
     }
 
     fn jobs(&self) -> usize {
@@ -108,11 +122,7 @@ fn main() -> ExitCode {
                         return;
                     }
                     let seed = first + at;
-                    let options = Options::draw(seed);
-                    if arguments.apache && options.apache_links == 0
-                        || arguments.short_epochs && options.last_counter == u32::MAX
-                        || arguments.firewalls && options.firewalls == 0
-                    {
+                    if arguments.leaves_out(&Options::draw(seed)) {
                         continue;
                     }
                     seeds.fetch_add(1, Ordering::Relaxed);

@@ -3,6 +3,7 @@
 //! Source: Groce et al., "Swarm Testing", ISSTA 2012.
 
 use roo_proto::ensemble::MemberRole;
+use roo_proto::ids::ServerId;
 use roo_replica::LocalSessions;
 
 use crate::damage::Damage;
@@ -19,6 +20,10 @@ pub struct Options {
     pub tick_ms: u64,
     pub init_limit: u64,
     pub sync_limit: u64,
+    /// The heartbeat timeout in ticks, unless `sync_limit` is lower.
+    pub heartbeat_limit: u64,
+    /// Whether the servers have different priorities as leaders.
+    pub has_priorities: bool,
     pub finalize_wait_ms: u64,
     pub min_notification_ms: u64,
     pub max_notification_ms: u64,
@@ -153,6 +158,9 @@ impl Options {
         options.early_snapshots = options.rot == 0 && rng.chance(150);
         options.draw_storage(&mut rng);
         options.draw_wrong_trees(&mut rng);
+        options.heartbeat_limit = rng.pick(&[2, 2, 3, 5]);
+        // Nobody could follow a preferred server behind a firewall.
+        options.has_priorities = options.firewalls == 0 && rng.chance(150);
         options.be_reasonable();
         options
     }
@@ -161,15 +169,16 @@ impl Options {
     /// would survive that.
     fn be_reasonable(&mut self) {
         let (net, disk) = (self.delay_max_us, self.sync_max_us);
-        let silence = (6 * net + 3 * disk).div_ceil(1000 * self.sync_limit);
+        let silence =
+            (6 * net + 3 * disk).div_ceil(1000 * self.sync_limit.min(self.heartbeat_limit));
         let start = (16 * net + 10 * disk).div_ceil(1000 * self.init_limit);
         self.tick_ms = self.tick_ms.max(silence).max(start);
-        // Otherwise a server that gives up its leader begins new rounds faster than the others can
+        // Otherwise servers that give up their leader or an ensemble begin new rounds faster than the others can
         // end one. Real servers wait for 50 ms.
         let init_ms = self.tick_ms * self.init_limit;
-        if self.finalize_wait_ms >= init_ms {
-            self.finalize_wait_ms = init_ms / 2;
-        }
+        self.finalize_wait_ms = self.finalize_wait_ms.min(init_ms / 4);
+        // Clients that are disconnected by a change of epoch need a zxid each to come back.
+        self.last_counter = self.last_counter.max(8 * self.clients as u32);
     }
 
     /// Whether, and how, the ensemble changes.
@@ -239,6 +248,18 @@ impl Options {
         server < self.voters && server + self.firewalls >= self.voters
     }
 
+    pub fn heartbeat_timeout_ms(&self) -> u64 {
+        self.tick_ms * self.heartbeat_limit.min(self.sync_limit)
+    }
+
+    /// A server's `leaderPriority`.
+    pub const fn priority(&self, server: ServerId) -> u32 {
+        match self.has_priorities {
+            true => ((self.seed + server.0.unsigned_abs()) % 3) as u32,
+            false => roo_zab::config::DEFAULT_PRIORITY,
+        }
+    }
+
     /// Whether the ensemble may change, by requests or by configurations.
     pub const fn is_changing(&self) -> bool {
         self.reconfigurations > 0 || self.relistings > 0
@@ -266,6 +287,7 @@ impl Options {
         self.firewalls = 0;
         self.last_counter = u32::MAX;
         self.early_snapshots = false;
+        self.has_priorities = false;
         self
     }
 
@@ -308,6 +330,8 @@ impl Options {
             tick_ms,
             init_limit: rng.pick(&[5, 10]),
             sync_limit: rng.pick(&[2, 5]),
+            heartbeat_limit: 2,
+            has_priorities: false,
             finalize_wait_ms: rng.pick(&[0, 10, 50, 200]),
             min_notification_ms: rng.pick(&[20, 100, 200]),
             max_notification_ms: rng.pick(&[200, 1000, 2000]),

@@ -77,6 +77,8 @@ pub struct Oracle {
     ended: BTreeMap<SessionId, Zxid>,
     /// The last request of each session that was executed in order; clients number them upwards.
     last_cxid: BTreeMap<SessionId, i32>,
+    /// The sessions that have expired since the leases were last checked.
+    pub expired: Vec<SessionId>,
     /// The last write that was answered.
     pub answered: Zxid,
     /// Which servers may know which session.
@@ -119,6 +121,9 @@ impl Oracle {
                 }
                 if effect.op == op_code::CLOSE_SESSION {
                     self.ended.insert(effect.session, zxid);
+                    if effect.cxid == 0 {
+                        self.expired.push(effect.session);
+                    }
                 }
             }
             self.sessions.committed(zxid, effect)?;

@@ -32,6 +32,8 @@ pub enum BugLocation {
     /// In how messages become Apache's packets: an ACK covers all proposals that have arrived,
     /// durable or not.
     Translation,
+    /// In what a server does when its lease lapses: nothing.
+    Leases,
     /// In roo-store.
     Store(StoreBug),
     /// In when snapshots are published: without waiting for the log.
@@ -138,14 +140,19 @@ pub const BUGS: &[KnownBug] = &[
         place: BugLocation::Zab(Bug::HastyBlank),
     },
     KnownBug {
-        name: "forgotten firewalls",
-        what: "two servers that can't be reached are elected in turns",
-        place: BugLocation::Zab(Bug::ForgottenFirewall),
+        name: "unreachable candidate",
+        what: "a server that nobody can connect to wins every election",
+        place: BugLocation::Zab(Bug::UnreachableCandidate),
     },
     KnownBug {
-        name: "hasty epochs",
-        what: "a leader whose zxids run out begins the next epoch before a quorum has accepted it",
-        place: BugLocation::Zab(Bug::HastyEpoch),
+        name: "unfetched history",
+        what: "a candidate counts the promise of a server that is ahead, without fetching its records",
+        place: BugLocation::Zab(Bug::UnfetchedHistory),
+    },
+    KnownBug {
+        name: "endless lease",
+        what: "a server that is cut off keeps its clients",
+        place: BugLocation::Leases,
     },
     KnownBug {
         name: "hasty syncs",
@@ -283,16 +290,24 @@ pub(crate) fn options(place: BugLocation, seed: u64) -> Options {
             rot: 0,
             ..without_clients
         },
-        BugLocation::Zab(Bug::ForgottenFirewall) => Options {
+        BugLocation::Zab(Bug::UnreachableCandidate) => Options {
             voters: 5,
             firewalls: 2,
             rot: 0,
             ..without_clients
         },
-        BugLocation::Zab(Bug::HastyEpoch) => Options {
-            last_counter: 16,
+        BugLocation::Zab(Bug::UnfetchedHistory) => Options {
+            voters: 3,
+            firewalls: 1,
+            crashes: 2_000,
             partitions: 3_000,
             ..without_clients
+        },
+        BugLocation::Leases => Options {
+            partitions: 1_000,
+            partition_max_ms: 4_000,
+            skews: 0,
+            ..with_clients
         },
         BugLocation::Zab(_) | BugLocation::Store(_) => storage_options(place, without_clients),
         BugLocation::Snapshots => Options {

@@ -4,8 +4,10 @@
 
 use std::panic::{AssertUnwindSafe, catch_unwind};
 
+use roo_zab::Zab;
+
 use crate::invariants::{Violation, is_quorum};
-use crate::options::Options;
+use crate::options::{Groups, Options};
 use crate::process::Process;
 use crate::world::{Counts, World};
 
@@ -63,6 +65,10 @@ pub(crate) fn storm_and_calm(world: &mut World) {
         world.calm();
         serve_without_minority(world);
     }
+    if world.options.has_lasting_faults && !world.has_ended() {
+        world.calm();
+        serve_through_hub(world);
+    }
     if world.has_ended() {
         return;
     }
@@ -108,6 +114,26 @@ fn serve_without_minority(world: &mut World) {
         return;
     }
     world.counts.reach("lasting faults");
+    await_service(world, &broken, false);
+}
+
+/// Cuts all links but those of one voter. A quorum must serve again.
+fn serve_through_hub(world: &mut World) {
+    let options = &world.options;
+    // Apache's servers can't give way to another candidate, and a voter without weight can't lead.
+    if options.apache_links > 0 || options.groups != Groups::Off || options.commit_log_count < 500 {
+        return;
+    }
+    await_service(world, &[], false);
+    if !world.has_ended() && (0..world.servers.len()).all(|server| world.is_intact(server)) {
+        world.counts.reach("one hub");
+        world.leave_one_hub();
+        await_service(world, &[], true);
+    }
+}
+
+/// Runs until the servers that aren't broken, or a quorum of them, serve under one leader.
+fn await_service(world: &mut World, broken: &[usize], is_quorum_enough: bool) {
     let others: Vec<usize> = (0..world.servers.len())
         .filter(|server| !broken.contains(server))
         .collect();
@@ -116,17 +142,21 @@ fn serve_without_minority(world: &mut World) {
     // By then, servers that follow a broken leader have noticed.
     let silence_us = (world.options.sync_limit + 2) * world.options.tick_ms * 1000;
     world.run_until(world.now + silence_us);
-    world.time_out_snapshots(&broken);
+    world.time_out_snapshots(broken);
     let mut asked = None;
     while !world.has_ended() {
         world.run_until(world.now + 20_000);
         let leader = world.leader().filter(|leader| others.contains(leader));
         let epoch = leader.and_then(|leader| world.servers[leader].epoch());
-        let others = || others.iter().map(|server| &world.servers[*server]);
-        if let Some(leader) = leader.filter(|_| others().all(|it| it.epoch() == epoch)) {
+        let all = others.iter().map(|server| &world.servers[*server]);
+        let serving: Vec<&Process> = all.filter(|it| it.epoch() == epoch).collect();
+        let serves = |id| serving.iter().any(|it| it.id == id);
+        let is_enough = serving.len() == others.len()
+            || (is_quorum_enough && is_quorum(world.invariants.durability.in_force(), serves));
+        if let Some(leader) = leader.filter(|_| is_enough) {
             // Clients may all be waiting at the broken servers.
             let has = |it: &Process| asked.is_some_and(|entry| it.applied.contains(&entry));
-            if !world.clients.is_empty() || others().all(has) {
+            if !world.clients.is_empty() || serving.into_iter().all(has) {
                 return;
             }
             asked = asked.or_else(|| world.propose(leader));
@@ -134,7 +164,7 @@ fn serve_without_minority(world: &mut World) {
             asked = None;
         }
         if world.now > end {
-            time_out(world, &broken, bound_ms);
+            time_out(world, broken, bound_ms);
         }
     }
 }
@@ -157,11 +187,14 @@ fn waits_for_operator(world: &World, broken: &[usize]) -> bool {
     };
     let has_faults = !broken.is_empty() || world.servers.iter().any(|it| it.health.is_damaged);
     let in_force = world.invariants.durability.in_force();
-    let known = world.servers.iter().filter_map(Process::zab);
-    let mut proposed = known
-        .map(|zab| zab.last_seen_ensemble())
+    let known = || world.servers.iter().filter_map(Process::zab);
+    let proposed = known()
+        .map(Zab::last_seen_ensemble)
         .filter(|it| it.version > in_force.version);
-    has_faults && (!is_quorum(in_force, trusts) || proposed.any(|it| !is_quorum(it, trusts)))
+    // The only server that knew of the last activation may have lost its files.
+    let active = known().map(Zab::ensemble).max_by_key(|it| it.version);
+    let mut needed = proposed.chain(active).chain([&**in_force]);
+    has_faults && needed.any(|it| !is_quorum(it, trusts))
 }
 
 /// Checks that sessions really end if clients were told so. At worst they still have to time out.
@@ -289,7 +322,7 @@ mod tests {
             assert_eq!(verdict.violation, None, "seed {seed}");
             counts.add(&verdict.counts);
         }
-        assert!(counts.renewed_epochs > 10, "{counts:?}");
+        assert!(counts.reached["requests kept"] > 20, "{counts:?}");
     }
 
     #[test]
@@ -334,7 +367,7 @@ mod tests {
         for seed in 1..=20 {
             let mut options = Options::draw(seed).plain();
             options.clients = 5;
-            options.sync_limit = 100;
+            (options.sync_limit, options.heartbeat_limit) = (100, 100);
             options.delay_spike = 0;
             let tick_us = options.tick_ms * 1000;
             let mut world = World::new(options);

@@ -127,7 +127,8 @@ impl Sessions {
             return Ok(());
         }
         if effect.op == op_code::CREATE_SESSION {
-            self.upgrades += u64::from(self.local.contains_key(&session));
+            let is_new = !self.global.contains_key(&session);
+            self.upgrades += u64::from(is_new && self.local.contains_key(&session));
             self.global.entry(session).or_insert(zxid);
             return Ok(());
         }

@@ -135,8 +135,6 @@ pub struct Counts {
     pub proposals: u64,
     pub committed: u64,
     pub epochs: u64,
-    /// Epochs that began without an election.
-    pub renewed_epochs: u64,
     pub crashes: u64,
     pub truncations: u64,
     pub snapshots_installed: u64,
@@ -159,7 +157,6 @@ impl Counts {
         self.proposals += other.proposals;
         self.committed += other.committed;
         self.epochs += other.epochs;
-        self.renewed_epochs += other.renewed_epochs;
         self.crashes += other.crashes;
         self.truncations += other.truncations;
         self.snapshots_installed += other.snapshots_installed;
@@ -378,13 +375,8 @@ impl World {
                 peer,
                 open,
             } => {
-                let peer = self.servers[peer].id;
-                let event = match open {
-                    true => Event::Reachable { peer },
-                    false => Event::Unreachable { peer },
-                };
                 if self.servers[at].life == life {
-                    self.give(at, event);
+                    self.on_way(at, peer, open);
                 }
             }
             SimEvent::Deadline { server, life } => {
@@ -491,7 +483,7 @@ impl World {
         if process.paused || !self.clients.is_empty() {
             return None;
         }
-        let zab = process.zab().filter(|zab| !zab.is_resting())?;
+        let zab = process.zab()?;
         let zxid = zab.next_zxid()?;
         let epoch = process.epoch()?;
         let content = Entry {
@@ -530,5 +522,8 @@ impl World {
         }
         self.rearm(server);
         self.resume_links();
+        for peer in (0..self.servers.len()).filter(|peer| *peer != server) {
+            self.redial(peer, server);
+        }
     }
 }

@@ -18,9 +18,15 @@ pub struct Config {
     pub tick_ms: u64,
     /// Ticks that discovery and synchronisation may take (`initLimit`).
     pub init_limit: u64,
-    /// Ticks of silence after which a link is closed (`syncLimit`). The leader pings every half
-    /// tick, or every quarter of `tick_ms * sync_limit` if that is shorter.
+    /// Ticks of silence after which a link is closed (`syncLimit`).
     pub sync_limit: u64,
+    /// Time between the leader's pings (`peer.heartbeatIntervalMs`); at least 1.
+    pub heartbeat_ms: u64,
+    /// Silence after which a server counts as failed, without what is added for the round-trip time
+    /// (`peer.heartbeatTimeoutMs`). It doesn't apply to Apache's servers and version 0.2.0.
+    pub heartbeat_timeout_ms: u64,
+    /// A leader hands over to a follower with a higher number (`leaderPriority`).
+    pub priority: u32,
     /// How long a server with a winning vote waits for a better one, unless all other voters agree
     /// or are unreachable. Java: `FastLeaderElection.finalizeWait`.
     pub finalize_wait_ms: u64,
@@ -45,6 +51,28 @@ pub struct Config {
     /// Whether this server is a guest: it observes an ensemble that doesn't list it, and never
     /// votes.
     pub is_guest: bool,
+}
+
+/// The priority of a server that doesn't name one.
+pub const DEFAULT_PRIORITY: u32 = 1;
+
+impl Config {
+    /// `syncLimit` in ms.
+    #[must_use]
+    pub const fn sync_timeout_ms(&self) -> u64 {
+        self.tick_ms.saturating_mul(self.sync_limit)
+    }
+
+    /// The heartbeat timeout for a peer whose answers take `delay_ms`.
+    pub(crate) fn timeout_with(&self, delay_ms: u64) -> u64 {
+        let extra_ms = delay_ms.saturating_mul(2).min(self.sync_timeout_ms());
+        self.heartbeat_timeout_ms.saturating_add(extra_ms)
+    }
+
+    /// The length of some heartbeats in ms.
+    pub(crate) const fn heartbeats_ms(&self, count: u64) -> u64 {
+        self.heartbeat_ms.saturating_mul(count)
+    }
 }
 
 /// The state recovered from disk.

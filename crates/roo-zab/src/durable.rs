@@ -4,7 +4,7 @@
 //! All effects that write the log or the epochs are created here, and all events that report them
 //! as done are handled here first. So the order of writes is decided in one place.
 
-use alloc::collections::BTreeSet;
+use alloc::collections::{BTreeSet, VecDeque};
 use alloc::sync::Arc;
 use alloc::vec::Vec;
 
@@ -18,6 +18,11 @@ use crate::event::EpochKind;
 use crate::history::Window;
 use crate::message::{LinkId, Proposal};
 use crate::rebreak::{Bug, Rebreak};
+
+/// The log notes a zxid after every so many bytes of records.
+const MARK_BYTES: usize = 8 << 20;
+/// How many of these marks a leader's commits may be ahead of its own disk.
+const MAX_UNSYNCED_MARKS: usize = 8;
 
 /// This server's history and epochs.
 #[derive(Clone, Debug)]
@@ -42,6 +47,9 @@ pub(crate) struct Log {
     epochs_on_their_way: BTreeSet<(EpochKind, u32)>,
     truncating: Option<Zxid>,
     installing: Option<LinkId>,
+    /// The marks that aren't durable yet, and the bytes appended since the last one.
+    marks: VecDeque<Zxid>,
+    unmarked_bytes: usize,
 }
 
 impl Log {
@@ -64,6 +72,8 @@ impl Log {
             epochs_on_their_way: BTreeSet::new(),
             truncating: None,
             installing: None,
+            marks: VecDeque::new(),
+            unmarked_bytes: 0,
         }
     }
 
@@ -121,8 +131,18 @@ impl Log {
             proposal.zxid,
             self.last()
         );
+        self.unmarked_bytes += proposal.txn.len();
+        if self.unmarked_bytes >= MARK_BYTES {
+            self.unmarked_bytes = 0;
+            self.marks.push_back(proposal.zxid);
+        }
         self.window.push(proposal.clone());
         effects.push(Effect::Append { proposal });
+    }
+
+    /// Whether so much waits for the disk that a leader must stop committing without it.
+    pub(crate) fn is_backlogged(&self) -> bool {
+        self.marks.len() >= MAX_UNSYNCED_MARKS
     }
 
     /// The ensemble in a record, if that record is in memory.
@@ -135,6 +155,7 @@ impl Log {
     pub(crate) fn on_durable(&mut self, upto: Zxid) {
         let upto = upto.min(self.last());
         self.durable = self.durable.max(upto);
+        while self.marks.pop_front_if(|mark| *mark <= upto).is_some() {}
     }
 
     /// Marks everything up to `upto` as committed.

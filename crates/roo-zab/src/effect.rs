@@ -115,8 +115,7 @@ pub enum Effect {
         /// The transaction. Zxids are in order and without gaps.
         proposal: Proposal,
     },
-    /// The server's role has changed. If only the epoch differs, the server has gone on to a later
-    /// one without an interruption, and continues to serve. Before `Leading` and `Learning`,
+    /// The server's role has changed. Before `Leading` and `Learning`,
     /// everything committed has been delivered. If the state's zxid is lower than `epoch << 32`,
     /// raise it to that.
     RoleChanged { role: Role },
@@ -147,6 +146,9 @@ pub enum LinkEffect {
     },
     /// Close a link. [`crate::Event::LinkClosed`] may or may not follow.
     Close { link: LinkId, why: CloseReason },
+    /// Replace the connection to a peer's election port. [`crate::Event::Reachable`] follows as soon
+    /// as a new one is open.
+    Redial { peer: ServerId },
     /// Connect to the members of an ensemble that is known only from votes, and change nothing
     /// else. [`FileEffect::Activate`] follows if a leader confirms the ensemble.
     Connect { ensemble: Arc<Ensemble> },

@@ -12,7 +12,6 @@ use roo_proto::ensemble::Ensemble;
 use roo_proto::ids::{ServerId, Time, Zxid};
 use roo_proto::recovery::Position;
 
-use crate::avoidance::Avoidance;
 use crate::effect::{Effect, LinkEffect};
 use crate::message::{NO_VOTE, Notification, PeerState, Vote};
 use crate::quorum::{is_quorum, weight};
@@ -75,13 +74,11 @@ pub(crate) struct Election {
     heard: BTreeMap<ServerId, (Vote, Option<Position>)>,
     /// Non-voters that were answered since the last broadcast of votes.
     answered: BTreeSet<ServerId>,
-    unreachable: BTreeSet<ServerId>,
-    pub(crate) avoidance: Avoidance,
+    /// Whether the last broadcast of votes said that this server is cut off.
+    was_cut_off: bool,
     interval_ms: u64,
     resend_at: Option<Time>,
     finish_at: Option<Time>,
-    /// Set while leaders are avoided.
-    reconsider_at: Option<Time>,
 }
 
 impl Election {
@@ -100,17 +97,19 @@ impl Election {
             asked: BTreeMap::new(),
             heard: BTreeMap::new(),
             answered: BTreeSet::new(),
-            unreachable: BTreeSet::new(),
-            avoidance: Avoidance::new(),
+            was_cut_off: false,
             interval_ms: 0,
             resend_at: None,
             finish_at: None,
-            reconsider_at: None,
         }
     }
 
-    pub(crate) fn next_deadline(&self) -> Option<Time> {
-        let all = [self.resend_at, self.finish_at, self.reconsider_at];
+    pub(crate) fn next_deadline(&self, server: &Server) -> Option<Time> {
+        let all = [
+            self.resend_at,
+            self.finish_at,
+            server.connectivity.next_deadline(),
+        ];
         all.into_iter().flatten().min()
     }
 
@@ -130,7 +129,7 @@ impl Election {
         self.announced.clear();
         self.interval_ms = server.config.min_notification_ms;
         self.finish_at = None;
-        self.reconsider_at = self.avoidance.ends_at(server.now);
+        server.update_connectivity();
         self.send_all(server, effects);
         let mut elected = self.conclude(server);
         for (from, notification) in core::mem::take(&mut self.asked) {
@@ -146,7 +145,6 @@ impl Election {
     /// Stops the timers of the round.
     pub(crate) const fn stop(&mut self) {
         self.resend_at = None;
-        self.reconsider_at = None;
         self.finish_at = None;
     }
 
@@ -158,7 +156,11 @@ impl Election {
         server: &mut Server,
         effects: &mut Vec<Effect>,
     ) -> Option<Elected> {
-        self.unreachable.remove(&from);
+        if server.membership.is_voter(from) {
+            server
+                .connectivity
+                .on_report(from, notification.report, server.now);
+        }
         let is_looking = notification.state == PeerState::Looking;
         if server.membership.is_voter(from) && (is_looking || server.rebreak.has(Bug::HastyBlank)) {
             let said = (notification.vote, notification.had);
@@ -168,7 +170,8 @@ impl Election {
         } else {
             self.heard.remove(&from);
         }
-        if self.adopt_ensemble(from, &notification, server, effects)
+        let has_other_voters = self.adopt_ensemble(from, &notification, server, effects);
+        if (has_other_voters || self.must_withdraw(server))
             && let Some(elected) = self.start(server, effects)
         {
             return Some(elected);
@@ -198,8 +201,12 @@ impl Election {
             }
             return None;
         }
-        self.vote_at_last(server, effects);
+        self.improve_vote(server, effects);
         match notification.state {
+            PeerState::Leading if self.trusts(from, &notification, server) => {
+                self.round = ballot.round;
+                Some(decided(ballot))
+            }
             PeerState::Looking => self.on_looking(from, ballot, server, effects),
             // Votes for this server from before its restart may still be going round.
             PeerState::Following if self.is_unwanted(ballot, server) => {
@@ -220,7 +227,6 @@ impl Election {
         server: &Server,
         effects: &mut Vec<Effect>,
     ) {
-        self.unreachable.remove(&from);
         if notification.state != PeerState::Looking {
             self.asked.remove(&from);
             return;
@@ -232,7 +238,6 @@ impl Election {
     /// Stores a notification for the next election; this server can't answer before its log is
     /// durable.
     pub(crate) fn defer(&mut self, from: ServerId, notification: Notification, server: &Server) {
-        self.unreachable.remove(&from);
         self.remember(from, notification, server);
     }
 
@@ -253,39 +258,63 @@ impl Election {
         server: &Server,
         effects: &mut Vec<Effect>,
     ) {
-        self.unreachable.remove(&peer);
         let looks = state == PeerState::Looking && server.membership.is_voter(peer);
         if looks || self.asked.contains_key(&peer) {
             self.send(peer, state, server, effects);
         }
     }
 
-    /// The connection to a peer's election port is closed: don't wait for the peer's vote.
-    pub(crate) fn on_unreachable(&mut self, peer: ServerId) {
-        self.unreachable.insert(peer);
-    }
-
     /// Whether this server may adopt a vote.
     fn may_support(&self, vote: Vote, server: &Server) -> bool {
-        let may_help = |id| {
-            let supports = |ballot: &Ballot| ballot.vote.leader == vote.leader;
-            !self.unreachable.contains(&id) && !self.received.get(&id).is_some_and(supports)
-        };
-        let is_avoided = self.avoidance.applies_to(vote.leader, may_help, server);
-        server.membership.may_lead(vote.leader) && !is_avoided && self.may_cast(vote, server)
+        server.membership.may_lead(vote.leader)
+            && is_eligible(vote.leader, server)
+            && self.may_cast(vote, server)
     }
 
-    /// Adopts the best vote of this round if its leader is no longer avoided. The sender may not
-    /// repeat it for a minute.
-    pub(crate) fn reconsider(&mut self, server: &Server, effects: &mut Vec<Effect>) {
-        if self.reconsider_at.is_none() {
-            return;
+    /// Whether this server's candidate has turned out to be out of reach. Within a round, votes for
+    /// others only rise, so taking one back needs a new round.
+    fn must_withdraw(&self, server: &Server) -> bool {
+        self.proposal.leader != server.me() && !is_eligible(self.proposal.leader, server)
+    }
+
+    /// Votes again after a change of who can reach whom.
+    pub(crate) fn reconsider(
+        &mut self,
+        server: &mut Server,
+        effects: &mut Vec<Effect>,
+    ) -> Option<Elected> {
+        if self.must_withdraw(server) {
+            return self.start(server, effects);
         }
-        let votes = self.looking_votes();
-        if let Some(best) = votes.filter(|vote| self.is_better(*vote, server)).max() {
+        self.improve_vote(server, effects);
+        self.conclude(server)
+    }
+
+    /// Adopts the best vote of this round that this server may support by now, and tells the others
+    /// if that or its report has changed.
+    fn improve_vote(&mut self, server: &mut Server, effects: &mut Vec<Effect>) {
+        server.update_connectivity();
+        let votes = self.looking_votes().chain([own_vote(server)]);
+        let best = votes.filter(|vote| self.is_better(*vote, server)).max();
+        if let Some(best) = best {
             self.propose(best);
+        }
+        if best.is_some() || self.was_cut_off != server.connectivity.is_cut_off() {
             self.send_all(server, effects);
         }
+    }
+
+    /// Whether to follow a leader without knowing that a quorum does. A server that is cut off can't
+    /// know that, and one that has voted for it needn't.
+    fn trusts(&self, from: ServerId, notification: &Notification, server: &Server) -> bool {
+        let (theirs, ours) = (&notification.ensemble, &server.membership.current);
+        let is_awaited = (notification.vote, notification.round) == (self.proposal, self.round);
+        let is_peer = notification.report.is_some()
+            && theirs.version == ours.version
+            && theirs.counts_like(ours);
+        let is_needed = is_awaited || server.connectivity.is_cut_off();
+        notification.vote.leader == from
+            && ((is_awaited && self.finish_at.is_some()) || (is_peer && is_needed))
     }
 
     /// The votes of this round from servers that are looking for a leader.
@@ -295,10 +324,6 @@ impl Election {
             .values()
             .filter(looks)
             .map(|ballot| ballot.vote)
-    }
-
-    pub(crate) fn is_unreachable(&self, peer: ServerId) -> bool {
-        self.unreachable.contains(&peer)
     }
 
     pub(crate) fn on_deadline(
@@ -312,15 +337,18 @@ impl Election {
         if server.membership.doubt(server.now, effects) {
             return self.start(server, effects);
         }
-        if self.reconsider_at.is_some_and(|at| at <= server.now) {
-            self.reconsider(server, effects);
-            self.reconsider_at = None;
-            return self.conclude(server);
+        if server
+            .connectivity
+            .next_deadline()
+            .is_some_and(|at| at <= server.now)
+        {
+            return self.reconsider(server, effects);
         }
         if self.resend_at.is_some_and(|at| at <= server.now) {
             let doubled = self.interval_ms.saturating_mul(2);
             self.interval_ms = doubled.min(server.config.max_notification_ms).max(1);
             self.send_all(server, effects);
+            return self.reconsider(server, effects);
         }
         None
     }
@@ -346,7 +374,7 @@ impl Election {
             return None;
         }
         let mut others = server.membership.other_voters().into_iter();
-        if others.all(|id| agrees(id) || self.unreachable.contains(&id)) {
+        if others.all(|id| agrees(id) || server.connectivity.is_absent(id)) {
             return Some(self.elected());
         }
         if self.finish_at.is_none() {
@@ -371,7 +399,7 @@ impl Election {
     ) -> Option<Elected> {
         if ballot.round < self.round {
             self.send(from, PeerState::Looking, server, effects);
-            return None;
+            return self.conclude(server);
         }
         // A server that can't lead and doesn't know a candidate yet has no vote, but its round
         // still counts.
@@ -393,7 +421,6 @@ impl Election {
         if is_for_someone {
             self.received.insert(from, ballot);
         }
-        self.reconsider(server, effects);
         self.conclude(server)
     }
 
@@ -436,6 +463,7 @@ impl Election {
             .map(|(vote, _)| (vote.leader, vote.position()));
         let mut known = votes
             .chain(self.recovering_voters())
+            .chain(server.connectivity.positions())
             .chain([(server.me(), recovering.had)]);
         let is_later =
             |(id, position)| server.membership.may_lead(id) && position > vote.position();
@@ -463,21 +491,6 @@ impl Election {
             && self.proposal.leader != server.me()
     }
 
-    /// A recovering server votes for the best candidate that it knows, as soon as it may.
-    fn vote_at_last(&mut self, server: &Server, effects: &mut Vec<Effect>) {
-        if self.proposal.leader != NO_VOTE || server.recovering().is_none() {
-            return;
-        }
-        let candidates = self.looking_votes().chain([own_vote(server)]);
-        let best = candidates
-            .filter(|vote| self.may_support(*vote, server))
-            .max();
-        if let Some(best) = best {
-            self.propose(best);
-            self.send_all(server, effects);
-        }
-    }
-
     /// The first vote of a round: for this server itself, or for nobody if it can't lead or can't
     /// vote yet.
     fn initial_vote(&self, server: &Server) -> Vote {
@@ -490,10 +503,15 @@ impl Election {
     }
 
     /// Whether a vote is better than this server's own. A vote for a server that can't lead never
-    /// is.
+    /// is. A server that is cut off gives way to any candidate that could fetch its records.
     fn is_better(&self, vote: Vote, server: &Server) -> bool {
+        let gives_way = self.proposal.leader == server.me()
+            && server.connectivity.is_cut_off()
+            && server.connectivity.sends_reports(vote.leader);
         self.may_support(vote, server)
-            && (vote > self.proposal || !server.membership.may_lead(self.proposal.leader))
+            && (vote > self.proposal
+                || gives_way
+                || !server.membership.may_lead(self.proposal.leader))
     }
 
     fn propose(&mut self, vote: Vote) {
@@ -510,12 +528,7 @@ impl Election {
         }
         if ballot.round == self.round {
             self.received.insert(from, ballot);
-            // The candidate has stopped waiting for better votes, and `initLimit` is running.
-            let is_awaited = from == leader
-                && ballot.state == PeerState::Leading
-                && ballot.vote == self.proposal
-                && self.finish_at.is_some();
-            if is_awaited || self.is_decided(&self.received, ballot, server) {
+            if self.is_decided(&self.received, ballot, server) {
                 return Some(decided(ballot));
             }
         }
@@ -660,10 +673,12 @@ impl Election {
 
     fn send_all(&mut self, server: &Server, effects: &mut Vec<Effect>) {
         self.answered.clear();
+        self.was_cut_off = server.connectivity.is_cut_off();
         for to in server.membership.other_voters_and_listed() {
             self.send(to, PeerState::Looking, server, effects);
         }
-        self.resend_at = Some(server.in_ms(self.interval_ms));
+        let most_ms = server.connectivity.max_interval_ms(&server.config);
+        self.resend_at = Some(server.in_ms(self.interval_ms.min(most_ms).max(1)));
     }
 
     /// Sends this server's vote, or the result of the last election if it isn't looking.
@@ -693,8 +708,19 @@ impl Election {
                 ensemble: Arc::clone(&server.membership.current),
                 had: server.recovering().map(|it| it.had),
                 witnessed: server.witnessed.get(&to).copied().unwrap_or_default(),
+                report: Some(server.connectivity.report_to(to, server.log.position())),
             },
         }));
+    }
+}
+
+/// Whether a quorum, and this server, could connect to a candidate.
+fn is_eligible(candidate: ServerId, server: &Server) -> bool {
+    let connectivity = &server.connectivity;
+    if candidate == server.me() {
+        !connectivity.is_cut_off()
+    } else {
+        connectivity.is_eligible(candidate) || server.rebreak.has(Bug::UnreachableCandidate)
     }
 }
 

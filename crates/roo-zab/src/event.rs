@@ -32,9 +32,13 @@ pub enum History {
 #[derive(Clone, Debug)]
 pub enum Event {
     /// The connection to a peer's election port is open, so the peer will receive notifications.
-    Reachable { peer: ServerId },
-    /// The connection to a peer's election port is closed, and retrying hasn't worked yet. This is
-    /// only a hint that shortens elections.
+    Reachable {
+        peer: ServerId,
+        /// How long it took to open, in ms.
+        connect_ms: u64,
+    },
+    /// The connection to a peer's election port is closed, and retrying hasn't worked yet. The peer
+    /// gets no vote until it's reachable again.
     Unreachable { peer: ServerId },
     /// An election message has arrived.
     Notified {
@@ -61,8 +65,11 @@ pub enum Event {
     Propose { proposal: Proposal },
     /// The leader's replica needs confirmation that this server still leads.
     ConfirmLeadership,
+    /// The leader should begin a round of pings before its next heartbeat.
+    PingNow,
     /// An operator wants another server to lead, for example before this one is restarted. Ignored
-    /// unless this server leads and `to` is a synchronised voter that could be elected.
+    /// unless this server leads and `to` is a synchronised voter that could be elected. Dropped if that
+    /// server doesn't answer within the heartbeat timeout.
     TransferLeadership { to: ServerId },
     /// The time from [`crate::Zab::next_deadline`] has come.
     DeadlineReached,

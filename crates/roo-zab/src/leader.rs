@@ -11,9 +11,11 @@
 mod admission;
 mod broadcast;
 mod discovery;
+mod fetch;
+mod heartbeats;
 mod lists;
-mod next_epoch;
 mod synchronisation;
+mod transfer;
 
 use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::sync::Arc;
@@ -29,12 +31,11 @@ use crate::message::{LinkId, Message, Notification, PeerState, Standing};
 use crate::quorum::is_quorum;
 use crate::server::{NextRole, Server};
 use crate::status::LinkStatus;
-use next_epoch::{Invitation, NextEpoch};
+use heartbeats::Detector;
+use transfer::Transfer;
 
-/// A leader that is deserted again and again waits twice as long each time before the next round:
-/// up to this many doublings of `finalize_wait_ms`, or of the minimum if that is longer.
-const MAX_BACKOFF_DOUBLINGS: u32 = 5;
-const MIN_BACKOFF_MS: u64 = 50;
+/// The shortest time for which a candidate waits after its voters have left it.
+const MIN_DESERTED_MS: u64 = 100;
 
 /// What the leader waits for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -69,6 +70,8 @@ enum LearnerStep {
     Promised {
         counts: bool,
     },
+    /// Its records, because it is ahead.
+    Fetching,
     /// The other voters to answer this round of pings, because the learner is recovering.
     AwaitAdmission {
         round: u64,
@@ -103,8 +106,12 @@ struct LearnerLink {
     step: LearnerStep,
     /// See [`Message::FollowerInfo`].
     knows_overflows: bool,
-    /// Whether it has been invited to the next epoch.
-    invitation: Invitation,
+    /// See [`crate::Config::priority`].
+    priority: u32,
+    /// Since when it has followed without a failed transfer.
+    steady_since: Time,
+    detector: Detector,
+    current_epoch: u32,
     accepted_epoch: u32,
     /// The learner's history when it connected.
     history: LearnerHistory,
@@ -122,7 +129,7 @@ struct LearnerLink {
 }
 
 impl LearnerLink {
-    const fn new(peer: ServerId, now: Time) -> Self {
+    fn new(peer: ServerId, now: Time) -> Self {
         Self {
             peer,
             observer: false,
@@ -131,7 +138,10 @@ impl LearnerLink {
             listed: None,
             step: LearnerStep::AwaitInfo,
             knows_overflows: false,
-            invitation: Invitation::None,
+            priority: 0,
+            steady_since: now,
+            detector: Detector::default(),
+            current_epoch: 0,
             accepted_epoch: 0,
             history: LearnerHistory {
                 last: Zxid::ZERO,
@@ -181,7 +191,8 @@ pub(crate) struct Leader {
     learners: BTreeMap<LinkId, LearnerLink>,
     /// Voters that have voted for another server since this one was elected.
     deserters: BTreeSet<ServerId>,
-    /// When this server starts a new election because of them, unless a quorum has connected.
+    /// When this server starts a new election, unless a quorum has accepted its epoch: because of
+    /// them, or because it couldn't fetch what it lacks.
     gives_up_at: Option<Time>,
     /// Voters that claim to have accepted a later epoch: the times of the first and the last claim.
     insisting: BTreeMap<ServerId, (Time, Time)>,
@@ -193,10 +204,12 @@ pub(crate) struct Leader {
     /// The previous ensemble, and the last proposal made while it was in force. Proposals up to
     /// that one also need a quorum of the previous ensemble.
     outgoing: Option<(Arc<Ensemble>, Zxid)>,
-    /// The epoch that this leader is preparing.
-    next_epoch: Option<NextEpoch>,
-    /// Whether the next epoch only waits for the current proposals.
-    is_draining: bool,
+    /// The epoch whose initial history this server has: its current one, or that of a learner whose
+    /// records it has fetched.
+    history_epoch: u32,
+    transfer: Option<Transfer>,
+    /// The durable zxid at the last heartbeat, and for how many heartbeats it has been stuck there.
+    stall: (Zxid, u64),
 }
 
 impl Leader {
@@ -210,12 +223,13 @@ impl Leader {
             gives_up_at: None,
             insisting: BTreeMap::new(),
             deadline: server.in_ticks(server.config.init_limit),
-            ping_at: server.in_ms(ping_interval_ms(server)),
+            ping_at: server.in_ms(server.config.heartbeat_ms),
             ping_round: 0,
             confirmation: Confirmation::default(),
             outgoing: None,
-            next_epoch: None,
-            is_draining: false,
+            history_epoch: server.log.current_epoch,
+            transfer: None,
+            stall: (Zxid::ZERO, 0),
         };
         leader.settle_epoch(server, effects);
         leader
@@ -230,7 +244,10 @@ impl Leader {
     }
 
     fn stage_deadline(&self) -> Time {
-        let is_waiting = self.stage == LeaderStage::AwaitEpochQuorum;
+        let is_waiting = matches!(
+            self.stage,
+            LeaderStage::AwaitEpochQuorum | LeaderStage::AwaitAckEpochQuorum
+        );
         let earlier = self.gives_up_at.filter(|_| is_waiting);
         earlier.map_or(self.deadline, |at| at.min(self.deadline))
     }
@@ -246,7 +263,7 @@ impl Leader {
             .learners
             .iter()
             .find(|(_, learner)| learner.peer == peer);
-        let lately = 2 * ping_interval_ms(server);
+        let lately = server.config.heartbeats_ms(2);
         if older.is_some_and(|(_, learner)| {
             learner.is_live() && server.now.millis_since(learner.heard) <= lately
         }) {
@@ -271,10 +288,10 @@ impl Leader {
         server: &mut Server,
         effects: &mut Vec<Effect>,
     ) -> NextRole {
-        if self.learners.remove(&link).is_none() {
-            return NextRole::Stay;
+        match self.learners.remove(&link) {
+            Some(lost) => self.after_loss(&lost, server, effects),
+            None => NextRole::Stay,
         }
-        self.after_loss(server, effects)
     }
 
     pub(crate) fn on_received(
@@ -287,7 +304,7 @@ impl Leader {
         let Some(learner) = self.learners.get_mut(&link) else {
             return NextRole::Stay;
         };
-        learner.heard = server.now;
+        (learner.heard, learner.detector.missed) = (server.now, 0);
         match (message, &learner.step) {
             (
                 Message::FollowerInfo {
@@ -298,9 +315,11 @@ impl Leader {
                     listed,
                     knows_overflows,
                     knows_recovery,
+                    priority,
                 },
                 LearnerStep::AwaitInfo,
             ) => {
+                learner.priority = priority;
                 learner.knows_overflows = knows_overflows;
                 learner.observer = observer;
                 learner.standing = standing;
@@ -316,16 +335,24 @@ impl Leader {
                 },
                 LearnerStep::AwaitAckEpoch,
             ) => self.on_ack_epoch(link, current_epoch, last_zxid, server, effects),
-            (Message::AckEpoch { current_epoch, .. }, LearnerStep::Live) => {
-                self.on_invitation_answered(link, current_epoch.is_some(), server, effects)
+            (Message::Proposal(record), LearnerStep::Fetching) => {
+                self.on_fetched(link, record, server, effects)
+            }
+            (Message::AckEpoch { .. }, LearnerStep::Fetching) => {
+                self.on_fetch_end(link, server, effects)
             }
             (Message::Ack { zxid }, LearnerStep::AwaitNewLeaderAck) => {
                 self.on_new_leader_ack(link, zxid, server, effects)
             }
             (Message::Ack { zxid }, LearnerStep::Live) => self.on_ack(link, zxid, server, effects),
-            (Message::Pong { round }, LearnerStep::AwaitNewLeaderAck | LearnerStep::Live) => {
-                self.on_pong(link, round, server, effects);
-                self.admit_waiting(server, effects);
+            (Message::Pong { round }, LearnerStep::Live) => {
+                self.on_pong(link, round, server, effects)
+            }
+            (
+                Message::Pong { .. },
+                LearnerStep::SendingSnapshot | LearnerStep::AwaitNewLeaderAck,
+            ) => {
+                self.on_sync_progress(server);
                 NextRole::Stay
             }
             (_, _) => self.drop_learner(link, CloseReason::UnexpectedPacket, server, effects),
@@ -339,9 +366,6 @@ impl Leader {
         server: &mut Server,
         effects: &mut Vec<Effect>,
     ) -> NextRole {
-        if which == EpochKind::Accepted && self.next_epoch.is_some() {
-            return self.on_next_epoch_accepted(epoch, server, effects);
-        }
         if epoch != self.epoch {
             return NextRole::Stay;
         }
@@ -361,6 +385,15 @@ impl Leader {
         server: &mut Server,
         effects: &mut Vec<Effect>,
     ) -> NextRole {
+        let is_sending = |it: &LearnerLink| {
+            matches!(
+                it.step,
+                LearnerStep::SendingSnapshot | LearnerStep::ReadingLog(_)
+            )
+        };
+        if self.learners.values().any(is_sending) {
+            self.on_sync_progress(server);
+        }
         if self.stage != LeaderStage::Broadcasting && self.stage_deadline() <= server.now {
             return if let LeaderStage::Retiring { successor } = self.stage {
                 NextRole::Join(successor)
@@ -371,13 +404,25 @@ impl Leader {
         if self.ping_at > server.now {
             return NextRole::Stay;
         }
-        self.ping_at = server.in_ms(ping_interval_ms(server));
-        self.drop_silent(server, effects).then(|| {
-            let witnessed = self.witnessed(server);
-            server.record_progress(&witnessed, effects);
-            self.ping(&witnessed, server, effects);
-            self.renew_epoch(server, effects)
-        })
+        self.on_heartbeat(server, effects)
+    }
+
+    /// A synchronisation may take as long as data flows. A link on which it doesn't is closed.
+    fn on_sync_progress(&mut self, server: &Server) {
+        if self.stage == LeaderStage::AwaitSyncQuorum {
+            self.deadline = server.in_ticks(server.config.init_limit);
+        }
+    }
+
+    pub(crate) fn on_log_durable(
+        &mut self,
+        server: &mut Server,
+        effects: &mut Vec<Effect>,
+    ) -> NextRole {
+        if self.stage == LeaderStage::AwaitAckEpochQuorum {
+            self.settle_promises(server, effects);
+        }
+        self.advance(server, effects)
     }
 
     /// While a new leader waits for its first quorum, it watches the votes of the others. If too
@@ -387,10 +432,10 @@ impl Leader {
         &mut self,
         from: ServerId,
         notification: &Notification,
-        server: &mut Server,
-    ) -> NextRole {
+        server: &Server,
+    ) {
         if self.stage != LeaderStage::AwaitEpochQuorum {
-            return NextRole::Stay;
+            return;
         }
         let is_for_me = notification.vote.leader == server.me();
         let looks_on =
@@ -402,20 +447,13 @@ impl Leader {
         }
         let may_come =
             |id: ServerId| !self.deserters.contains(&id) || self.has_learner(id, |_| true);
-        if server.membership.has_quorum(may_come) || self.gives_up_at.is_some() {
-            return NextRole::Stay;
+        if !server.membership.has_quorum(may_come) {
+            // A server with another list can win every round, with the first vote of a server that
+            // can't lead. Each new round restarts the others' election, so they need time to finish.
+            let wait_ms = server.config.finalize_wait_ms.saturating_mul(2);
+            self.gives_up_at
+                .get_or_insert(server.in_ms(wait_ms.max(MIN_DESERTED_MS)));
         }
-        let earlier = server.desertions;
-        server.desertions = earlier.saturating_add(1);
-        if earlier == 0 {
-            return NextRole::Look;
-        }
-        // A server with another list can win every round, with the first vote of a server that
-        // can't lead. Each new round restarts the others' election, so they need time to finish.
-        let step_ms = server.config.finalize_wait_ms.max(MIN_BACKOFF_MS);
-        let wait_ms = step_ms.saturating_mul(1 << earlier.min(MAX_BACKOFF_DOUBLINGS));
-        self.gives_up_at = Some(server.in_ms(wait_ms));
-        NextRole::Stay
     }
 
     /// Closes all links because this server stops leading.
@@ -436,6 +474,7 @@ impl Leader {
             synced: learner.is_live(),
             acked: learner.acked,
             knows_recovery: learner.history.knows_recovery,
+            priority: learner.priority,
         })
     }
 
@@ -460,20 +499,35 @@ impl Leader {
         server: &mut Server,
         effects: &mut Vec<Effect>,
     ) -> NextRole {
-        if self.learners.remove(&link).is_none() {
-            return NextRole::Stay;
+        if self.learners.contains_key(&link) {
+            effects.push(Effect::Link(LinkEffect::Close { link, why }));
         }
-        effects.push(Effect::Link(LinkEffect::Close { link, why }));
-        self.after_loss(server, effects)
+        self.on_closed(link, server, effects)
     }
 
     /// Handles the loss of a learner. A leader that has lost its quorum must stop serving.
-    fn after_loss(&mut self, server: &mut Server, effects: &mut Vec<Effect>) -> NextRole {
+    fn after_loss(
+        &mut self,
+        lost: &LearnerLink,
+        server: &mut Server,
+        effects: &mut Vec<Effect>,
+    ) -> NextRole {
         self.trim(server);
         match self.stage {
             LeaderStage::Broadcasting if !self.has_synced_quorum(server) => NextRole::Look,
             LeaderStage::Broadcasting => {
                 self.conclude_confirmation(server, effects);
+                NextRole::Stay
+            }
+            LeaderStage::AwaitAckEpochQuorum if matches!(lost.step, LearnerStep::Fetching) => {
+                self.gives_up_at = Some(
+                    server.in_ms(
+                        server
+                            .config
+                            .timeout_with(server.config.heartbeat_timeout_ms),
+                    ),
+                );
+                self.settle_promises(server, effects);
                 NextRole::Stay
             }
             LeaderStage::Retiring { successor } if self.learners.is_empty() => {
@@ -486,55 +540,6 @@ impl Leader {
             | LeaderStage::AwaitSyncQuorum
             | LeaderStage::Retiring { .. } => NextRole::Stay,
         }
-    }
-
-    /// Gives learners at least one more tick to acknowledge proposals. The limit for silent links
-    /// stays as it is: followers that heard nothing for that long may have elected another leader,
-    /// so this one must not answer a `sync` any more.
-    pub(crate) fn excuse_late_acks(&mut self, server: &Server) {
-        let spare_ticks = server.config.sync_limit.saturating_sub(1);
-        let earliest = Time(server.now.0.saturating_sub(server.ticks_ms(spare_ticks)));
-        for learner in self.learners.values_mut() {
-            if let Some((_, since)) = &mut learner.owed {
-                *since = earliest.max(*since);
-            }
-        }
-    }
-
-    /// Closes links that have been silent for too long or whose acknowledgements are late.
-    fn drop_silent(&mut self, server: &mut Server, effects: &mut Vec<Effect>) -> NextRole {
-        let patience = server.ticks_ms(server.config.sync_limit);
-        let longer = patience.saturating_add(server.ticks_ms(server.config.init_limit));
-        let mut lost = Vec::new();
-        for (link, learner) in &self.learners {
-            let silent = server.now.millis_since(learner.heard);
-            let limit = match learner.step {
-                // The shell monitors snapshot transfers; their progress isn't visible here.
-                LearnerStep::SendingSnapshot => u64::MAX,
-                LearnerStep::Live => patience,
-                LearnerStep::AwaitInfo
-                | LearnerStep::AwaitEpoch
-                | LearnerStep::AwaitAckEpoch
-                | LearnerStep::Promised { .. }
-                | LearnerStep::AwaitAdmission { .. }
-                | LearnerStep::ReadingLog(_)
-                | LearnerStep::AwaitNewLeaderAck => longer,
-            };
-            let is_late = |(_, since)| server.now.millis_since(since) > patience;
-            if silent > limit {
-                lost.push((*link, CloseReason::Silent));
-            } else if learner.owed.is_some_and(is_late) {
-                lost.push((*link, CloseReason::SlowAck));
-            }
-        }
-        let mut next = NextRole::Stay;
-        for (link, why) in lost {
-            let after = self.drop_learner(link, why, server, effects);
-            if next == NextRole::Stay {
-                next = after;
-            }
-        }
-        next
     }
 
     /// Whether this server and its synchronised voters form a quorum. While there are proposals
@@ -566,11 +571,6 @@ impl Leader {
     /// that have just become observers don't count: they are about to reconnect, and won't
     /// acknowledge proposals then. Java: `Leader.isQuorumSynced`.
     pub(crate) fn is_quorum_synced(&self, ensemble: &Ensemble, server: &Server) -> bool {
-        // A new voter that accepts the next epoch and then reconnects acknowledges nothing in this
-        // one. The change would wait for it, and the next epoch for the change.
-        if self.next_epoch.is_some() {
-            return false;
-        }
         let current = &server.membership.current;
         is_quorum(ensemble, |id| {
             let is_to_vote = |learner: &LearnerLink| {
@@ -622,10 +622,4 @@ impl Leader {
     fn announce(&self, server: &mut Server, effects: &mut Vec<Effect>) {
         server.announce(Role::Leading { epoch: self.epoch }, effects);
     }
-}
-
-/// Half a tick, or a quarter of the time after which a silent link is closed, whichever is shorter.
-fn ping_interval_ms(server: &Server) -> u64 {
-    let quarter = server.ticks_ms(server.config.sync_limit) / 4;
-    (server.config.tick_ms / 2).min(quarter).max(1)
 }

@@ -11,7 +11,6 @@
 
 mod discovery;
 mod following;
-mod next_epoch;
 mod synchronisation;
 
 use alloc::collections::VecDeque;
@@ -63,13 +62,21 @@ pub(crate) struct Learner {
     pub(crate) link: LinkId,
     /// The leader's epoch.
     pub(crate) epoch: u32,
-    /// The last epoch to which the leader has invited this server since it follows.
-    next_epoch: u32,
+    /// See [`Message::LeaderInfo`].
+    pub(crate) grants_leases: bool,
     /// When to dial again. If this is set, there is no link.
     retry_at: Option<Time>,
     /// When to stop trying to reach the leader.
     deadline: Time,
+    /// When to suspect the leader, unless a link opens before.
+    connect_by: Option<Time>,
     heard: Time,
+    /// When this server's next heartbeat is due, and how many have passed since the leader's last
+    /// packet.
+    heartbeat_at: Time,
+    missed: u64,
+    /// The timeout in the leader's last ping.
+    timeout_ms: Option<u64>,
     /// Packets that arrived while the log was being truncated or the snapshot installed.
     held: VecDeque<Message>,
     /// Proposals that aren't logged yet because of a bug (`Bug::Zk3911`).
@@ -97,10 +104,14 @@ impl Learner {
             step: LearnerStage::Dialling,
             link: LinkId(0),
             epoch: 0,
-            next_epoch: 0,
+            grants_leases: false,
             retry_at: None,
             deadline: server.in_ticks(server.config.init_limit),
+            connect_by: connect_by(leader, server),
             heard: server.now,
+            heartbeat_at: server.now,
+            missed: 0,
+            timeout_ms: None,
             held: VecDeque::new(),
             unlogged: Vec::new(),
             unseen: Vec::new(),
@@ -115,11 +126,31 @@ impl Learner {
     }
 
     pub(crate) fn next_deadline(&self, server: &Server) -> Option<Time> {
+        let heartbeat = self.sends_heartbeats().then_some(self.heartbeat_at);
+        self.stage_deadline(server)
+            .into_iter()
+            .chain(heartbeat)
+            .min()
+    }
+
+    /// Whether the leader must hear from this server even if its pings don't get through, because a
+    /// snapshot or records for a slow disk are ahead of them.
+    const fn sends_heartbeats(&self) -> bool {
+        self.grants_leases
+            && matches!(
+                self.step,
+                LearnerStage::AwaitSnapshot | LearnerStage::Following
+            )
+    }
+
+    fn stage_deadline(&self, server: &Server) -> Option<Time> {
         match self.step {
-            LearnerStage::Dialling => Some(
-                self.retry_at
-                    .map_or(self.deadline, |at| at.min(self.deadline)),
-            ),
+            LearnerStage::Dialling => {
+                let gives_up_at = self
+                    .connect_by
+                    .map_or(self.deadline, |at| at.min(self.deadline));
+                Some(self.retry_at.map_or(gives_up_at, |at| at.min(gives_up_at)))
+            }
             // Local disk work: it ends without the leader.
             LearnerStage::AwaitTruncated | LearnerStage::AwaitSnapshot => None,
             LearnerStage::AwaitLeaderInfo
@@ -161,13 +192,43 @@ impl Learner {
         server: &mut Server,
         effects: &mut Vec<Effect>,
     ) -> NextRole {
-        if self.next_deadline(server).is_none_or(|at| at > server.now) {
-            return NextRole::Stay;
+        if self.stage_deadline(server).is_none_or(|at| at > server.now) {
+            return self.on_heartbeat(server, effects);
+        }
+        let is_overdue = |at: Time| at.min(self.deadline) <= server.now;
+        if self.step == LearnerStage::Dialling && self.connect_by.is_some_and(is_overdue) {
+            return self.suspect_leader(server, effects);
         }
         if self.step == LearnerStage::Dialling && self.deadline > server.now {
             self.dial(server, effects);
             return NextRole::Stay;
         }
+        self.leave(CloseReason::Silent, effects)
+    }
+
+    /// Counts the leader's silence in this server's own heartbeats; see `leader/heartbeats.rs`.
+    fn on_heartbeat(&mut self, server: &mut Server, effects: &mut Vec<Effect>) -> NextRole {
+        if !self.sends_heartbeats() || self.heartbeat_at > server.now {
+            return NextRole::Stay;
+        }
+        self.heartbeat_at = server.in_ms(server.config.heartbeat_ms);
+        // A server whose disk is behind stops reading from its link.
+        let is_reading = server.log.durable == server.log.last();
+        let is_silent = server.now.millis_since(self.heard) > server.config.heartbeat_ms;
+        self.missed += u64::from(is_reading);
+        let silent_ms = server.config.heartbeats_ms(self.missed);
+        if is_silent && self.timeout_ms.is_some_and(|ms| silent_ms >= ms) {
+            return self.suspect_leader(server, effects);
+        }
+        if is_silent || self.step == LearnerStage::AwaitSnapshot {
+            let (link, message) = (self.link, Message::Pong { round: 0 });
+            effects.push(Effect::Send { link, message });
+        }
+        NextRole::Stay
+    }
+
+    fn suspect_leader(&mut self, server: &mut Server, effects: &mut Vec<Effect>) -> NextRole {
+        server.connectivity.suspect(self.leader, effects);
         self.leave(CloseReason::Silent, effects)
     }
 
@@ -181,7 +242,7 @@ impl Learner {
         if link != self.link || self.step == LearnerStage::Dialling {
             return NextRole::Stay;
         }
-        self.heard = server.now;
+        (self.heard, self.missed) = (server.now, 0);
         match self.step {
             LearnerStage::Dialling | LearnerStage::AwaitLeaderInfo => {
                 self.on_leader_info(&message, server, effects)
@@ -200,14 +261,8 @@ impl Learner {
         }
     }
 
-    /// Handles a closed link: retries, or starts an election. `is_dead`: the leader's election port
-    /// can't be reached either.
-    pub(crate) fn on_closed(
-        &mut self,
-        link: LinkId,
-        is_dead: bool,
-        server: &mut Server,
-    ) -> NextRole {
+    /// Handles a closed link: retries, or starts an election.
+    pub(crate) fn on_closed(&mut self, link: LinkId, server: &mut Server) -> NextRole {
         if link != self.link || self.retry_at.is_some() {
             return NextRole::Stay;
         }
@@ -221,7 +276,13 @@ impl Learner {
             self.step,
             LearnerStage::Dialling | LearnerStage::AwaitLeaderInfo
         );
+        let is_dead = server.connectivity.is_unreachable(self.leader);
         if may_retry && !is_dead && self.deadline > server.now {
+            if self.step == LearnerStage::AwaitLeaderInfo {
+                let retry_ms = server.config.connect_retry_ms;
+                self.connect_by =
+                    connect_by(self.leader, server).map(|at| Time(at.0.saturating_add(retry_ms)));
+            }
             // The leader may not have finished its own election yet.
             self.step = LearnerStage::Dialling;
             self.retry_at = Some(server.in_ms(server.config.connect_retry_ms));
@@ -239,9 +300,6 @@ impl Learner {
         effects: &mut Vec<Effect>,
     ) -> NextRole {
         match (which, self.step) {
-            (EpochKind::Accepted, LearnerStage::Following) if epoch == self.next_epoch => {
-                self.accept_invitation(Some(server.log.current_epoch), server, effects);
-            }
             _ if epoch != self.epoch => {}
             (EpochKind::Accepted, LearnerStage::AwaitAcceptedEpoch) => {
                 self.promise(Some(server.log.current_epoch), server, effects);
@@ -273,13 +331,6 @@ impl Learner {
         }
     }
 
-    /// Whether it has tried to reach the leader for long. The leader gives up at about the same time
-    /// as this server, so that may end the attempts a little early.
-    pub(crate) fn is_out_of_reach(&self, server: &Server) -> bool {
-        let is_late = self.deadline <= server.in_ticks(server.config.init_limit / 2);
-        self.step == LearnerStage::Dialling && is_late
-    }
-
     /// Whether only a snapshot can bring this server up to date.
     fn needs_snapshot(&self, server: &Server) -> bool {
         self.cannot_truncate || server.log.needs_snapshot()
@@ -306,4 +357,14 @@ impl Learner {
         self.close(why, effects);
         NextRole::Look
     }
+}
+
+/// When a link to a leader that is dialled now must be open. Apache's servers only listen while they
+/// lead, so they get all of `initLimit`.
+fn connect_by(leader: ServerId, server: &Server) -> Option<Time> {
+    let connectivity = &server.connectivity;
+    let timeout_ms = connectivity.timeout_ms(leader, &server.config);
+    connectivity
+        .sends_reports(leader)
+        .then(|| server.in_ms(timeout_ms))
 }

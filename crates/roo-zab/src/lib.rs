@@ -11,7 +11,7 @@
 //! - [`zab`][]: the state machine
 //! - `server`, `durable` and `membership`: the state that all roles share
 //! - `election`, `leader` and `learner`: the roles
-//! - `avoidance`: leaders that an election skips
+//! - `connectivity`: which candidates can be reached
 //! - `history`: how to bring a learner up to date
 //! - `quorum`: the definition of a quorum
 //! - [`status`][]: monitoring
@@ -24,8 +24,8 @@ extern crate alloc;
 #[cfg(test)]
 extern crate std;
 
-mod avoidance;
 pub mod config;
+mod connectivity;
 mod durable;
 pub mod effect;
 mod election;

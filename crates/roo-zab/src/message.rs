@@ -74,6 +74,19 @@ pub struct Notification {
     pub had: Option<Position>,
     /// A committed zxid that the receiver is known to have had on disk, or zero.
     pub witnessed: Zxid,
+    /// `None` from Apache's servers and version 0.2.0.
+    pub report: Option<Report>,
+}
+
+/// What a server says about itself in a notification.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Report {
+    /// Its own position. Its vote may be for a server that is behind it.
+    pub position: Position,
+    /// Whether it can connect to the receiver.
+    pub reaches_receiver: bool,
+    /// Whether no quorum can connect to it, so that nobody should vote for it.
+    pub is_cut_off: bool,
 }
 
 /// Whether a leader can count on a learner.
@@ -101,18 +114,23 @@ pub enum Message {
         standing: Standing,
         /// The server list in the learner's configuration, unless clients can change the ensemble.
         listed: Option<Arc<Ensemble>>,
-        /// Whether the learner knows what happens when a counter overflows: it can follow its leader
-        /// into a later epoch without reconnecting, and the numbers of sequential nodes go on.
+        /// Whether the learner knows that the numbers of sequential nodes go on after an overflow.
         knows_overflows: bool,
         /// Whether the learner applies only committed records, so that it can truncate any others,
-        /// and compares digests. Apache's servers and version 0.2.0 don't.
+        /// compares digests, sends heartbeats, and answers [`Self::Fetch`]. Apache's servers and version
+        /// 0.2.0 don't.
         knows_recovery: bool,
+        /// See [`crate::Config::priority`].
+        priority: u32,
     },
-    /// Leader: its epoch, or the one that it's about to begin.
+    /// Leader: its epoch.
     LeaderInfo {
         epoch: u32,
         /// The ensemble in force at the leader. A new server needs it before it receives any data.
         in_force: Option<Arc<Ensemble>>,
+        /// Whether the leader expects heartbeats, and lets learners keep their clients without a
+        /// leader. Apache's servers and version 0.2.0 don't.
+        grants_leases: bool,
     },
     /// Learner: it has accepted the leader's epoch.
     AckEpoch {
@@ -122,6 +140,9 @@ pub enum Message {
         /// The learner's last zxid.
         last_zxid: Zxid,
     },
+    /// Leader: the learner is ahead, and must send its records after `after` as proposals, followed
+    /// by another ACKEPOCH.
+    Fetch { after: Zxid },
     /// Leader: the learner's history is a prefix of the leader's. The missing records up to `upto`
     /// follow.
     Diff {
@@ -179,10 +200,13 @@ pub enum Message {
         zxid: Zxid,
         /// What the voters have on disk. Empty except in the regular pings.
         witnessed: Witnessed,
+        /// After how many ms of silence the learner should look for another leader; `None` for
+        /// `syncLimit`.
+        timeout_ms: Option<u64>,
     },
     /// Learner: the answer to a ping.
     Pong {
-        /// The round of the ping.
+        /// The round of the ping; 0 in a heartbeat of a learner that receives no pings.
         round: u64,
     },
 }

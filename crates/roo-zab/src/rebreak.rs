@@ -47,10 +47,10 @@ pub enum Bug {
     /// A server that has lost its history votes as soon as it has any notification from each voter,
     /// and not necessarily for the latest history.
     HastyBlank,
-    /// A server only avoids the last leader that it couldn't reach.
-    ForgottenFirewall,
-    /// A leader whose zxids run out begins the next epoch before a quorum has accepted it.
-    HastyEpoch,
+    /// A server votes for a candidate that it can't connect to.
+    UnreachableCandidate,
+    /// A candidate counts the promise of a learner that is ahead, without fetching its records.
+    UnfetchedHistory,
     /// A server whose disk was rolled back ignores what the others have witnessed.
     IgnoredWitness,
     /// A learner that can't truncate refuses a snapshot that is behind the common point, and asks

@@ -34,7 +34,7 @@ impl Zab {
 
     /// Whether this server leads and would have a quorum of `ensemble` with its synchronised
     /// followers, not counting those that are about to leave. Without such a quorum, a
-    /// reconfiguration could block all commits. False while the next epoch is prepared. Java:
+    /// reconfiguration could block all commits. Java:
     /// `Leader.isQuorumSynced`.
     #[must_use]
     pub fn is_in_step(&self, ensemble: &Ensemble) -> bool {

@@ -7,6 +7,7 @@ use roo_proto::ids::{ServerId, Time, Zxid};
 use roo_proto::recovery::{Cause, Recovering, Witnessed};
 
 use crate::config::Config;
+use crate::connectivity::Connectivity;
 use crate::durable::Log;
 use crate::effect::{Effect, FileEffect, Role};
 use crate::membership::Membership;
@@ -52,10 +53,7 @@ pub(crate) struct Server {
     pub(crate) recovered_epoch: u32,
     /// The highest accepted epoch that a voter claimed while this server led an older epoch.
     pub(crate) claimed_epoch: u32,
-    /// How often this server has stepped down because of such a claim.
-    pub(crate) yielded: u32,
-    /// How often this server has been elected and then deserted since it last served.
-    pub(crate) desertions: u32,
+    pub(crate) connectivity: Connectivity,
 }
 
 /// What happens to the current role after an event.
@@ -161,6 +159,12 @@ impl Server {
     /// The time `ms` milliseconds from now.
     pub(crate) const fn in_ms(&self, ms: u64) -> Time {
         self.now.after(Duration::from_millis(ms))
+    }
+
+    /// Decides whether this server is cut off.
+    pub(crate) fn update_connectivity(&mut self) {
+        self.connectivity
+            .update(self.now, &self.membership, &self.config);
     }
 
     /// A new id for a link to dial.

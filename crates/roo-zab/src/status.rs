@@ -65,6 +65,8 @@ pub struct LinkStatus {
     pub acked: Zxid,
     /// See [`crate::Message::FollowerInfo`].
     pub knows_recovery: bool,
+    /// See [`crate::Config::priority`].
+    pub priority: u32,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -1,7 +1,7 @@
 //! Tests with whole servers, on a simulated network and simulated disks.
 
-mod avoidance;
 mod empty_servers;
+mod failures;
 mod finding_a_leader;
 mod garbage;
 pub(crate) mod harness;

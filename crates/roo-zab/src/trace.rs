@@ -129,7 +129,7 @@ impl Trace {
         }
         self.record_writes(before, disk);
         for effect in effects {
-            if let Some(action) = action_of(effect, zab.state(), disk) {
+            if let Some(action) = action_of(effect, zab, disk) {
                 self.push(action);
             }
         }
@@ -183,15 +183,16 @@ impl Trace {
 }
 
 #[allow(clippy::wildcard_enum_match_arm)] // The specification doesn't have the other effects.
-fn action_of(effect: &Effect, state: PeerState, disk: Disk) -> Option<Action> {
-    let leads = state == PeerState::Leading;
+fn action_of(effect: &Effect, zab: &Zab, disk: Disk) -> Option<Action> {
+    let leads = zab.state() == PeerState::Leading;
+    let is_fetching = zab.status().phase == Phase::AwaitAckEpochQuorum;
     Some(match effect {
         Effect::File(FileEffect::PersistEpoch {
             which: EpochKind::Current,
             epoch,
         }) if leads => Action::Lead(*epoch),
         Effect::File(FileEffect::BeginRecovery(_)) => Action::Recover(disk, disk.recovering?.had),
-        Effect::Append { proposal } if leads => Action::Propose(proposal.zxid),
+        Effect::Append { proposal } if leads && !is_fetching => Action::Propose(proposal.zxid),
         Effect::Deliver { proposal } => Action::Deliver(proposal.zxid),
         Effect::RoleChanged {
             role: Role::Leading { epoch } | Role::Learning { epoch, .. },
@@ -202,7 +203,7 @@ fn action_of(effect: &Effect, state: PeerState, disk: Disk) -> Option<Action> {
                     has_waited: *standing == Standing::Recovering,
                 }
             }
-            Message::AckEpoch { .. } | Message::Ping { .. } | Message::Pong { .. } => {
+            Message::AckEpoch { .. } | Message::Ping { .. } | Message::Pong { round: 1.. } => {
                 Action::Confirm(disk.accepted)
             }
             Message::Ack { zxid } => Action::Ack(*zxid),

@@ -13,14 +13,14 @@ use alloc::vec::Vec;
 use roo_proto::ids::{ServerId, Time, Zxid};
 use roo_proto::recovery::{Cause, Position, Recovering};
 
-use crate::avoidance::Avoidance;
 use crate::config::{Config, Recovered};
+use crate::connectivity::Connectivity;
 use crate::durable::Log;
 use crate::effect::{CloseReason, Effect, LinkEffect, Role};
 use crate::election::{Elected, Election};
 use crate::event::{EpochKind, Event};
 use crate::leader::Leader;
-use crate::learner::Learner;
+use crate::learner::{Learner, LearnerStage};
 use crate::membership::Membership;
 use crate::message::{LinkId, Message, NO_VOTE, Notification, PeerState, Vote};
 use crate::rebreak::{Bug, Rebreak};
@@ -34,7 +34,8 @@ pub struct Zab {
     pub(crate) server: Server,
     election: Election,
     machine: Machine,
-    /// Links from learners that connected during the election: this server may become their leader.
+    /// Links from learners that connected during an election or a transfer: this server may become
+    /// their leader.
     early_learners: Vec<EarlyLearner>,
     trace: Option<Trace>,
 }
@@ -86,8 +87,7 @@ impl Zab {
                 rebreak: Rebreak::default(),
                 recovered_epoch,
                 claimed_epoch: 0,
-                yielded: 0,
-                desertions: 0,
+                connectivity: Connectivity::default(),
                 last_link: 0,
             },
             election: Election::new(),
@@ -161,7 +161,7 @@ impl Zab {
     pub fn next_deadline(&self) -> Option<Time> {
         match &self.machine {
             Machine::Draining { .. } => None,
-            Machine::Looking => self.election.next_deadline(),
+            Machine::Looking => self.election.next_deadline(&self.server),
             Machine::Leading(leader) => Some(leader.next_deadline()),
             Machine::Learning(learner) => learner.next_deadline(&self.server),
         }
@@ -174,12 +174,34 @@ impl Zab {
         self.leader()?.next_zxid(&self.server)
     }
 
-    /// Whether this leader wants no more proposals from clients until the current ones are committed.
-    /// That takes as long as a write. Then a new epoch begins, because the counter of the zxids is
-    /// about to run out.
+    /// The settings.
     #[must_use]
-    pub fn is_resting(&self) -> bool {
-        self.leader().is_some_and(Leader::is_resting)
+    pub const fn config(&self) -> &Config {
+        &self.server.config
+    }
+
+    /// Whether this server's leader lets it keep its clients without a leader; see
+    /// [`Message::LeaderInfo`].
+    #[must_use]
+    pub const fn has_leases(&self) -> bool {
+        match &self.machine {
+            Machine::Leading(_) => true,
+            Machine::Learning(learner) => learner.grants_leases,
+            Machine::Draining { .. } | Machine::Looking => false,
+        }
+    }
+
+    /// The number of this leader's next round of pings.
+    #[must_use]
+    pub fn next_round(&self) -> Option<u64> {
+        self.leader().map(Leader::next_round)
+    }
+
+    /// Whether a quorum has answered that round, so that this server still led when it began.
+    #[must_use]
+    pub fn is_confirmed(&self, round: u64) -> bool {
+        self.leader()
+            .is_some_and(|leader| leader.is_confirmed(round, &self.server))
     }
 
     /// Whether all learners know what happens when a counter overflows. This leader may then do what
@@ -328,7 +350,7 @@ impl Zab {
 
     fn dispatch(&mut self, event: Event, effects: &mut Vec<Effect>) -> NextRole {
         match event {
-            Event::Reachable { peer } => self.on_reachable(peer, effects),
+            Event::Reachable { peer, connect_ms } => self.on_reachable(peer, connect_ms, effects),
             Event::Unreachable { peer } => self.on_unreachable(peer, effects),
             Event::Notified { from, notification } => {
                 return self.on_notified(from, notification, effects);
@@ -350,15 +372,8 @@ impl Zab {
                 };
                 leader.on_propose(proposal, &mut self.server, effects);
             }
-            Event::ConfirmLeadership => {
-                if let Machine::Leading(leader) = &mut self.machine {
-                    leader.on_confirm(&self.server, effects);
-                }
-            }
-            Event::TransferLeadership { to } => {
-                if let Machine::Leading(leader) = &mut self.machine {
-                    leader.on_transfer(to, &mut self.server, effects);
-                }
+            Event::ConfirmLeadership | Event::PingNow | Event::TransferLeadership { .. } => {
+                self.on_request(&event, effects);
             }
             Event::DeadlineReached => return self.on_deadline(effects),
             Event::StoodStill => match &mut self.machine {
@@ -398,11 +413,25 @@ impl Zab {
         NextRole::Stay
     }
 
+    /// Handles a request that only a leader can fulfil.
+    fn on_request(&mut self, event: &Event, effects: &mut Vec<Effect>) {
+        let (Machine::Leading(leader), server) = (&mut self.machine, &mut self.server) else {
+            return;
+        };
+        if let Event::TransferLeadership { to } = event {
+            leader.on_transfer(*to, server, effects);
+        } else if matches!(event, Event::PingNow) {
+            leader.ping_now(server, effects);
+        } else {
+            leader.on_confirm(server, effects);
+        }
+    }
+
     fn on_log_durable(&mut self, upto: Zxid, effects: &mut Vec<Effect>) -> NextRole {
         let server = &mut self.server;
         server.log.on_durable(upto);
         match &mut self.machine {
-            Machine::Leading(leader) => return leader.advance(server, effects),
+            Machine::Leading(leader) => return leader.on_log_durable(server, effects),
             Machine::Learning(learner) => learner.on_log_durable(server, effects),
             Machine::Draining { .. } | Machine::Looking => {}
         }
@@ -475,6 +504,10 @@ impl Zab {
         }
         let membership = &mut self.server.membership;
         membership.learn_own_addresses(from, &notification.ensemble);
+        if membership.is_voter(from) {
+            let has_report = notification.report.is_some();
+            self.server.connectivity.on_notified(from, has_report);
+        }
         let witnessed = notification.witnessed;
         if membership.is_voter(from)
             && self.server.log.is_rolled_back(witnessed)
@@ -495,11 +528,10 @@ impl Zab {
                 self.on_elected(elected, effects);
             }
             Machine::Leading(leader) => {
-                let next = leader.on_notification(from, &notification, &mut self.server);
+                leader.on_notification(from, &notification, &self.server);
                 let state = PeerState::Leading;
                 self.election
                     .answer(from, notification, state, &self.server, effects);
-                return next;
             }
             Machine::Learning(learner) => {
                 if from == learner.leader && learner.is_deserted(&notification, &self.server) {
@@ -514,19 +546,30 @@ impl Zab {
         NextRole::Stay
     }
 
-    fn on_reachable(&mut self, peer: ServerId, effects: &mut Vec<Effect>) {
+    fn on_reachable(&mut self, peer: ServerId, connect_ms: u64, effects: &mut Vec<Effect>) {
+        self.server.connectivity.on_reachable(peer, connect_ms);
         let state = self.state();
         if !matches!(self.machine, Machine::Draining { .. }) {
             self.election
                 .on_reachable(peer, state, &self.server, effects);
         }
+        self.reconsider(effects);
     }
 
     fn on_unreachable(&mut self, peer: ServerId, effects: &mut Vec<Effect>) {
-        self.election.on_unreachable(peer);
+        let server = &mut self.server;
+        server.connectivity.on_unreachable(peer);
+        if matches!(self.machine, Machine::Looking) && server.connectivity.sends_reports(peer) {
+            // This may still get through, on the connection that the peer has opened.
+            self.election
+                .send(peer, PeerState::Looking, server, effects);
+        }
+        self.reconsider(effects);
+    }
+
+    fn reconsider(&mut self, effects: &mut Vec<Effect>) {
         if matches!(self.machine, Machine::Looking) {
-            self.election.reconsider(&self.server, effects);
-            let elected = self.election.conclude(&self.server);
+            let elected = self.election.reconsider(&mut self.server, effects);
             self.on_elected(elected, effects);
         }
     }
@@ -534,7 +577,15 @@ impl Zab {
     fn on_accepted(&mut self, link: LinkId, peer: ServerId, effects: &mut Vec<Effect>) -> NextRole {
         match &mut self.machine {
             Machine::Leading(leader) => leader.on_accepted(link, peer, &mut self.server, effects),
-            Machine::Draining { .. } | Machine::Looking => {
+            // In a transfer, a learner's link can overtake the leader's message. Otherwise it's turned
+            // away at the next heartbeat.
+            Machine::Learning(learner)
+                if !learner.grants_leases || learner.step != LearnerStage::Following =>
+            {
+                self.turn_away(link, peer, effects);
+                NextRole::Stay
+            }
+            Machine::Draining { .. } | Machine::Looking | Machine::Learning(_) => {
                 let is_older = |older: &mut EarlyLearner| older.peer == peer;
                 for older in self.early_learners.extract_if(.., is_older) {
                     close(older.link, CloseReason::Replaced, effects);
@@ -546,10 +597,12 @@ impl Zab {
                 });
                 NextRole::Stay
             }
-            Machine::Learning(_) => {
-                self.turn_away(link, peer, effects);
-                NextRole::Stay
-            }
+        }
+    }
+
+    fn turn_away_early_learners(&mut self, effects: &mut Vec<Effect>) {
+        for EarlyLearner { link, peer, .. } in core::mem::take(&mut self.early_learners) {
+            self.turn_away(link, peer, effects);
         }
     }
 
@@ -565,10 +618,7 @@ impl Zab {
         self.early_learners.retain(|learner| learner.link != link);
         match &mut self.machine {
             Machine::Leading(leader) => leader.on_closed(link, &mut self.server, effects),
-            Machine::Learning(learner) => {
-                let is_dead = self.election.is_unreachable(learner.leader);
-                learner.on_closed(link, is_dead, &mut self.server)
-            }
+            Machine::Learning(learner) => learner.on_closed(link, &mut self.server),
             Machine::Draining { .. } | Machine::Looking => NextRole::Stay,
         }
     }
@@ -583,10 +633,10 @@ impl Zab {
             Machine::Leading(leader) => {
                 leader.on_received(link, message, &mut self.server, effects)
             }
-            Machine::Learning(learner) => {
+            Machine::Learning(learner) if link == learner.link => {
                 learner.on_received(link, message, &mut self.server, effects)
             }
-            Machine::Draining { .. } | Machine::Looking => {
+            Machine::Draining { .. } | Machine::Looking | Machine::Learning(_) => {
                 let mut learners = self.early_learners.iter_mut();
                 if let Some(learner) = learners.find(|learner| learner.link == link) {
                     if learner.info.is_none() {
@@ -610,7 +660,13 @@ impl Zab {
                 NextRole::Stay
             }
             Machine::Leading(leader) => leader.on_deadline(&mut self.server, effects),
-            Machine::Learning(learner) => learner.on_deadline(&mut self.server, effects),
+            Machine::Learning(learner) => {
+                let next = learner.on_deadline(&mut self.server, effects);
+                if next == NextRole::Stay {
+                    self.turn_away_early_learners(effects);
+                }
+                next
+            }
         }
     }
 
@@ -623,16 +679,8 @@ impl Zab {
         };
         match &mut self.machine {
             Machine::Leading(leader) => leader.close_all(effects),
-            Machine::Learning(learner) => {
-                if learner.is_out_of_reach(&self.server) {
-                    self.election.avoidance.add(learner.leader, &self.server);
-                }
-                learner.close(CloseReason::RoleChanged, effects);
-            }
+            Machine::Learning(learner) => learner.close(CloseReason::RoleChanged, effects),
             Machine::Draining { .. } | Machine::Looking => {}
-        }
-        if self.server.role != Role::Looking {
-            self.election.avoidance = Avoidance::new();
         }
         self.server.announce(Role::Looking, effects);
         self.machine = Machine::Draining { then };
@@ -670,22 +718,28 @@ impl Zab {
             return;
         };
         self.election.stop();
-        self.election.avoidance.on_elected(&self.server);
+        self.server.connectivity.reset();
         if self.server.log.is_forced && elected.vote == self.election.proposal {
             self.server.skip_epochs_after(elected.vote.peer_epoch);
         }
         self.server.vote = elected.vote;
         self.server.vote_round = elected.round;
-        let early_learners = core::mem::take(&mut self.early_learners);
         if elected.vote.leader != self.server.me() {
             let learner = Learner::new(elected.vote.leader, &mut self.server, effects);
             self.machine = Machine::Learning(learner);
-            for EarlyLearner { link, peer, .. } in early_learners {
-                self.turn_away(link, peer, effects);
+            return self.turn_away_early_learners(effects);
+        }
+        if matches!(self.machine, Machine::Looking) {
+            // A voter that only reaches this server can't see the quorum.
+            for voter in self.server.membership.other_voters() {
+                if self.server.connectivity.sends_reports(voter) {
+                    self.election
+                        .send(voter, PeerState::Leading, &self.server, effects);
+                }
             }
-            return;
         }
         let mut leader = Leader::new(&mut self.server, effects);
+        let early_learners = core::mem::take(&mut self.early_learners);
         for EarlyLearner { link, peer, info } in early_learners {
             // `on_accepted` can't end the role here: the new leader still waits for its quorum.
             let _ = leader.on_accepted(link, peer, &mut self.server, effects);

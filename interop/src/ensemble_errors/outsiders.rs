@@ -208,6 +208,7 @@ pub(super) fn outsider_without_a_secret(stage: &mut Stage) -> Result<()> {
             observer: false,
             standing: Standing::Intact,
             knows_recovery: true,
+            priority: 1,
             listed: None,
             knows_overflows: false,
         };
@@ -236,6 +237,7 @@ pub(super) fn outsider_without_a_secret(stage: &mut Stage) -> Result<()> {
                 ensemble: Arc::new(empty),
                 had: None,
                 witnessed: Zxid::ZERO,
+                report: None,
             },
         );
         stage.hear(id, &["an invalid ensemble"])?;

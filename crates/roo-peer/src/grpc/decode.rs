@@ -8,13 +8,14 @@ use roo_proto::acl::Id;
 use roo_proto::ensemble::{
     ClientAddress, Ensemble, MAX_MEMBERS, Member, MemberRole, PeerAddress, Voting,
 };
-use roo_proto::ids::{ServerId, SessionId, Zxid};
+use roo_proto::ids::{ServerId, SessionId, Time, Zxid};
 use roo_proto::recovery::Position;
 use roo_replica::peer_message::{
     ForwardedRequest, PeerMessage, SnapshotPart, ToLeader, ToLearner, Verdict,
 };
 use roo_zab::Standing;
-use roo_zab::message::{PeerState, Vote};
+use roo_zab::config::DEFAULT_PRIORITY;
+use roo_zab::message::{PeerState, Report, Vote};
 use roo_zab::{Message, Notification, Proposal};
 
 use super::generated as pb;
@@ -131,13 +132,22 @@ pub(super) fn notification(notification: pb::Notification) -> Result<Notificatio
         },
         round: notification.round,
         state,
-        had: notification.had.map(|had| Position {
-            epoch: had.epoch,
-            zxid: Zxid(had.zxid),
+        had: notification.had.map(position),
+        report: notification.report.map(|it| Report {
+            position: it.position.map(position).unwrap_or_default(),
+            reaches_receiver: it.reaches_receiver,
+            is_cut_off: it.is_cut_off,
         }),
         witnessed: Zxid(notification.witnessed),
         ensemble: Arc::new(required_ensemble(notification.ensemble)?),
     })
+}
+
+const fn position(it: pb::Position) -> Position {
+    Position {
+        epoch: it.epoch,
+        zxid: Zxid(it.zxid),
+    }
 }
 
 pub(super) fn packets(packets: pb::Packets) -> Result<Vec<PeerMessage>> {
@@ -149,27 +159,17 @@ fn packet(packet: pb::Packet) -> Result<PeerMessage> {
         return wrong("a packet of an unknown kind: the peer's software is newer");
     };
     let zab = match kind {
-        Kind::FollowerInfo(it) => Message::FollowerInfo {
-            accepted_epoch: it.accepted_epoch,
-            config_version: it.config_version,
-            observer: it.observer,
-            standing: match (it.is_recovering, it.may_have_promised) {
-                (false, _) => Standing::Intact,
-                (true, false) => Standing::Recovering,
-                (true, true) => Standing::MayHavePromised,
-            },
-            knows_recovery: it.knows_recovery,
-            knows_overflows: it.knows_overflows,
-            listed: it.listed.map(ensemble).transpose()?.map(Arc::new),
-        },
+        Kind::FollowerInfo(it) => follower_info(it)?,
         Kind::LeaderInfo(epoch) => Message::LeaderInfo {
             epoch,
+            grants_leases: packet.grants_leases,
             in_force: packet.in_force.map(ensemble).transpose()?.map(Arc::new),
         },
         Kind::AckEpoch(it) => Message::AckEpoch {
             current_epoch: it.current_epoch,
             last_zxid: Zxid(it.last_zxid),
         },
+        Kind::Fetch(after) => Message::Fetch { after: Zxid(after) },
         Kind::Diff(upto) => Message::Diff { upto: Zxid(upto) },
         Kind::Trunc(to) => Message::Trunc { to: Zxid(to) },
         Kind::Snap(zxid) => Message::Snap { zxid: Zxid(zxid) },
@@ -197,6 +197,7 @@ fn packet(packet: pb::Packet) -> Result<PeerMessage> {
         Kind::UpToDate(_) => Message::UpToDate,
         Kind::Ping(it) => Message::Ping {
             round: it.round,
+            timeout_ms: it.timeout_ms,
             zxid: Zxid(it.zxid),
             witnessed: it
                 .witnessed
@@ -208,6 +209,23 @@ fn packet(packet: pb::Packet) -> Result<PeerMessage> {
         other => return replica(other),
     };
     Ok(PeerMessage::Zab(zab))
+}
+
+fn follower_info(it: pb::FollowerInfo) -> Result<Message> {
+    Ok(Message::FollowerInfo {
+        accepted_epoch: it.accepted_epoch,
+        config_version: it.config_version,
+        observer: it.observer,
+        standing: match (it.is_recovering, it.may_have_promised) {
+            (false, _) => Standing::Intact,
+            (true, false) => Standing::Recovering,
+            (true, true) => Standing::MayHavePromised,
+        },
+        knows_recovery: it.knows_recovery,
+        knows_overflows: it.knows_overflows,
+        priority: it.priority.unwrap_or(DEFAULT_PRIORITY),
+        listed: it.listed.map(ensemble).transpose()?.map(Arc::new),
+    })
 }
 
 /// Decodes the messages that don't belong to Zab.
@@ -256,6 +274,8 @@ fn replica(kind: Kind) -> Result<PeerMessage> {
             let sessions = sessions.into_iter().map(SessionId).zip(timeouts).collect();
             PeerMessage::ToLeader(ToLeader::Touched { sessions })
         }
+        Kind::Renew(at) => PeerMessage::ToLeader(ToLeader::Renew { at: Time(at) }),
+        Kind::Renewed(at) => PeerMessage::ToLearner(ToLearner::Renewed { at: Time(at) }),
         Kind::ReadIndex(id) => PeerMessage::ToLeader(ToLeader::ReadIndex { id }),
         Kind::ReadIndexed(it) => PeerMessage::ToLearner(ToLearner::ReadIndexed {
             id: it.id,

@@ -54,6 +54,8 @@ struct Dialled {
     newest: Newest,
     /// Triggers the next attempt without waiting for the pause to end.
     hurry: Notify,
+    /// Ends the open stream, so that a new one is dialled.
+    redial: Notify,
     /// Whether the stream to the member is open.
     is_open: AtomicBool,
     removed: CancellationToken,
@@ -139,6 +141,17 @@ impl Elections {
     }
 }
 
+/// Replaces the stream to a peer. One that this server doesn't dial counts as reachable.
+pub(super) fn redial(shared: &Shared, peer: ServerId) {
+    let member = shared.elections.members.lock().get(&peer).cloned();
+    let Some(member) = member else {
+        let took = Duration::ZERO;
+        return shared.events.deliver(PeerEvent::Reachable { peer, took });
+    };
+    member.redial.notify_waiters();
+    member.hurry.notify_one();
+}
+
 /// Starts dialling new members, and stops dialling removed ones.
 pub(super) fn dial_members(shared: &Arc<Shared>, ensemble: &Ensemble) {
     if !shared.listens.load(Ordering::SeqCst) {
@@ -159,6 +172,7 @@ pub(super) fn dial_members(shared: &Arc<Shared>, ensemble: &Ensemble) {
         let member = Arc::new(Dialled {
             newest: watch::Sender::default(),
             hurry: Notify::new(),
+            redial: Notify::new(),
             is_open: AtomicBool::new(false),
             removed: shared.stop.child_token(),
         });
@@ -188,18 +202,25 @@ async fn keep_dialling(shared: Arc<Shared>, peer: ServerId, member: Arc<Dialled>
         };
         match dialled {
             Ok(connected) => {
-                shared.events.deliver(PeerEvent::Reachable { peer });
+                // Whoever sees the event may ask for this at once.
+                let redial = member.redial.notified();
+                let took = began.elapsed();
+                shared.events.deliver(PeerEvent::Reachable { peer, took });
                 was_reachable = Some(true);
                 let stood = Instant::now();
                 match connected {
                     Connected::Grpc(incoming) => {
                         is_open.store(true, Ordering::SeqCst);
-                        receive(&shared, peer, *incoming, &ended).await;
+                        tokio::select! {
+                            () = receive(&shared, peer, *incoming, &ended) => {}
+                            () = redial => {}
+                        }
                         is_open.store(false, Ordering::SeqCst);
                     }
                     Connected::Apache(connection) => tokio::select! {
                         () = apache::elections::stay(&shared, peer, connection) => {}
                         () = removed.cancelled() => {}
+                        () = redial => {}
                     },
                 }
                 // Keep backing off after a short-lived stream: another server may be using the same

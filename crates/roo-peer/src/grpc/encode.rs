@@ -3,6 +3,7 @@
 use bytes::Bytes;
 use roo_proto::ensemble::{Ensemble, Member, MemberRole, Voting};
 use roo_proto::ids::{ServerId, Zxid};
+use roo_proto::recovery::Position;
 use roo_replica::peer_message::{PeerMessage, SnapshotPart, ToLeader, ToLearner, Verdict};
 use roo_zab::Standing;
 use roo_zab::message::PeerState;
@@ -117,12 +118,21 @@ pub(super) fn notification(notification: &Notification) -> pb::Frame {
         round: notification.round,
         state: state.into(),
         ensemble: Some(ensemble(&notification.ensemble)),
-        had: notification.had.map(|had| pb::Position {
-            epoch: had.epoch,
-            zxid: had.zxid.0,
+        had: notification.had.map(position),
+        report: notification.report.map(|it| pb::Report {
+            position: Some(position(it.position)),
+            reaches_receiver: it.reaches_receiver,
+            is_cut_off: it.is_cut_off,
         }),
         witnessed: notification.witnessed.0,
     }))
+}
+
+const fn position(it: Position) -> pb::Position {
+    pb::Position {
+        epoch: it.epoch,
+        zxid: it.zxid.0,
+    }
 }
 
 pub(super) fn packets(mut messages: Vec<PeerMessage>) -> pb::Frame {
@@ -140,14 +150,20 @@ pub(super) fn packets(mut messages: Vec<PeerMessage>) -> pb::Frame {
     let packets = messages
         .into_iter()
         .map(|message| {
-            let in_force = match &message {
-                PeerMessage::Zab(Message::LeaderInfo { in_force, .. }) => {
-                    in_force.as_deref().map(ensemble)
-                }
-                _ => None,
+            let (in_force, grants_leases) = match &message {
+                PeerMessage::Zab(Message::LeaderInfo {
+                    in_force,
+                    grants_leases,
+                    ..
+                }) => (in_force.as_deref().map(ensemble), *grants_leases),
+                _ => (None, false),
             };
             let kind = Some(packet(message));
-            pb::Packet { kind, in_force }
+            pb::Packet {
+                kind,
+                in_force,
+                grants_leases,
+            }
         })
         .collect();
     frame(FrameKind::Packets(pb::Packets { packets }))
@@ -202,6 +218,7 @@ fn to_leader(message: ToLeader) -> Kind {
                 timeouts_ms,
             })
         }
+        ToLeader::Renew { at } => Kind::Renew(at.0),
         ToLeader::ReadIndex { id } => Kind::ReadIndex(id),
         ToLeader::Digest { zxid, digest } => Kind::Digest(pb::Digest {
             zxid: zxid.0,
@@ -223,6 +240,7 @@ fn to_learner(message: ToLearner) -> Kind {
             valid,
             after: after.0,
         }),
+        ToLearner::Renewed { at } => Kind::Renewed(at.0),
         ToLearner::ReadIndexed { id, zxid } => {
             Kind::ReadIndexed(pb::ReadIndexed { id, zxid: zxid.0 })
         }
@@ -251,6 +269,7 @@ fn zab(message: Message) -> Kind {
             listed,
             knows_overflows,
             knows_recovery,
+            priority,
         } => Kind::FollowerInfo(pb::FollowerInfo {
             accepted_epoch,
             config_version,
@@ -260,6 +279,7 @@ fn zab(message: Message) -> Kind {
             may_have_promised: standing == Standing::MayHavePromised,
             knows_overflows,
             knows_recovery,
+            priority: Some(priority),
         }),
         Message::LeaderInfo { epoch, .. } => Kind::LeaderInfo(epoch),
         Message::AckEpoch {
@@ -269,6 +289,7 @@ fn zab(message: Message) -> Kind {
             current_epoch,
             last_zxid: last_zxid.0,
         }),
+        Message::Fetch { after: Zxid(after) } => Kind::Fetch(after),
         Message::Diff { upto: Zxid(upto) } => Kind::Diff(upto),
         Message::Trunc { to: Zxid(to) } => Kind::Trunc(to),
         Message::Snap { zxid: Zxid(zxid) } => Kind::Snap(zxid),
@@ -282,13 +303,7 @@ fn zab(message: Message) -> Kind {
             })
         }
         Message::Inform(it) => Kind::Inform(proposal(it)),
-        Message::InformAndActivate {
-            proposal: it,
-            leader,
-        } => Kind::InformAndActivate(pb::InformAndActivate {
-            proposal: Some(proposal(it)),
-            leader: leader.0,
-        }),
+        Message::InformAndActivate { proposal, leader } => inform_and_activate(proposal, leader),
         Message::NewLeader {
             epoch,
             ensemble: it,
@@ -301,13 +316,22 @@ fn zab(message: Message) -> Kind {
             round,
             zxid,
             witnessed,
+            timeout_ms,
         } => Kind::Ping(pb::Ping {
             round,
+            timeout_ms,
             zxid: zxid.0,
             witnessed: witnessed.into_iter().map(witness).collect(),
         }),
         Message::Pong { round } => Kind::Pong(round),
     }
+}
+
+fn inform_and_activate(it: Proposal, leader: ServerId) -> Kind {
+    Kind::InformAndActivate(pb::InformAndActivate {
+        proposal: Some(proposal(it)),
+        leader: leader.0,
+    })
 }
 
 const fn witness((id, zxid): (ServerId, Zxid)) -> pb::Witnessed {

@@ -170,6 +170,22 @@ pub struct Notification {
     /// A committed zxid that the receiver is known to have had on disk, or 0.
     #[prost(sfixed64, tag = "8")]
     pub witnessed: i64,
+    /// Absent from version 0.2.0.
+    #[prost(message, optional, tag = "9")]
+    pub report: ::core::option::Option<Report>,
+}
+/// What a server says about itself in an election.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct Report {
+    /// Its own position, whatever it votes for.
+    #[prost(message, optional, tag = "1")]
+    pub position: ::core::option::Option<Position>,
+    /// It can connect to the receiver.
+    #[prost(bool, tag = "2")]
+    pub reaches_receiver: bool,
+    /// No quorum can connect to it.
+    #[prost(bool, tag = "3")]
+    pub is_cut_off: bool,
 }
 /// How far a history goes.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
@@ -272,9 +288,12 @@ pub struct Packet {
     /// With `leader_info`: the ensemble in force at the leader, unless the learner must have it already.
     #[prost(message, optional, tag = "27")]
     pub in_force: ::core::option::Option<Ensemble>,
+    /// With `leader_info`: the leader expects heartbeats, and answers `renew`.
+    #[prost(bool, tag = "32")]
+    pub grants_leases: bool,
     #[prost(
         oneof = "packet::Kind",
-        tags = "1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15, 16, 17, 18, 19, 20, 21, 22, 23, 24, 25, 26, 28, 29, 30, 31"
+        tags = "1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15, 16, 17, 18, 19, 20, 21, 22, 23, 24, 25, 26, 28, 29, 30, 31, 33, 34, 35"
     )]
     pub kind: ::core::option::Option<packet::Kind>,
 }
@@ -353,6 +372,16 @@ pub mod packet {
         DigestMismatch(super::Empty),
         #[prost(message, tag = "31")]
         DigestVerdict(super::DigestVerdict),
+        /// The last zxid of a candidate that wants the learner's later records. Only for learners with
+        /// `knows_recovery`.
+        #[prost(sfixed64, tag = "33")]
+        Fetch(i64),
+        /// The learner's time, in a request for a lease. Only for a leader with `grants_leases`.
+        #[prost(uint64, tag = "34")]
+        Renew(u64),
+        /// The time in the request that this grants.
+        #[prost(uint64, tag = "35")]
+        Renewed(u64),
     }
 }
 /// Nothing.
@@ -376,15 +405,19 @@ pub struct FollowerInfo {
     /// It may have lost records or promises.
     #[prost(bool, tag = "5")]
     pub is_recovering: bool,
-    /// It can go on to a later epoch on the same link, and with the numbers of sequential nodes.
+    /// The numbers of sequential nodes may go on after an overflow. A leader of version 0.2.0 then also
+    /// offers its next epoch on the same link, which later versions answer by reconnecting.
     #[prost(bool, tag = "6")]
     pub knows_overflows: bool,
     /// With `is_recovering`: a candidate may still count a promise that it has forgotten.
     #[prost(bool, tag = "7")]
     pub may_have_promised: bool,
-    /// It applies only committed records, and compares digests.
+    /// It applies only committed records, compares digests, sends heartbeats, and answers `fetch`.
     #[prost(bool, tag = "8")]
     pub knows_recovery: bool,
+    /// Its `leaderPriority`; absent means 1.
+    #[prost(uint32, optional, tag = "9")]
+    pub priority: ::core::option::Option<u32>,
 }
 /// ACKEPOCH.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
@@ -451,6 +484,9 @@ pub struct Ping {
     /// Only in the regular pings.
     #[prost(message, repeated, tag = "3")]
     pub witnessed: ::prost::alloc::vec::Vec<Witnessed>,
+    /// After how many ms of silence the learner should look for another leader; absent for syncLimit.
+    #[prost(uint64, optional, tag = "4")]
+    pub timeout_ms: ::core::option::Option<u64>,
 }
 /// What a voter has on disk.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]

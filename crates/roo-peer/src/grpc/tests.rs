@@ -100,6 +100,7 @@ fn question() -> Notification {
         ensemble: Arc::new(ensemble(&[(1, 1)])),
         had: None,
         witnessed: Zxid::ZERO,
+        report: None,
     }
 }
 
@@ -499,7 +500,13 @@ fn a_server_that_is_to_be_added_need_not_be_in_its_own_ensemble() {
     };
     let nine = PeerLinks::start(joiner, &ensemble(&[(1, port)]), None, sink).unwrap();
     assert_eq!(nine.local_addresses(), []);
-    next!(&at_nine, PeerEvent::Reachable { peer: ServerId(1) });
+    next!(
+        &at_nine,
+        PeerEvent::Reachable {
+            peer: ServerId(1),
+            ..
+        }
+    );
     nine.open(LinkId(2), ServerId(1));
     next!(
         &at_one,
@@ -642,7 +649,7 @@ proptest! {
             round,
             state: PeerState::Observing,
             ensemble: Arc::clone(&ensemble),
-        had: None, witnessed: Zxid::ZERO,
+        had: None, witnessed: Zxid::ZERO, report: None,
 };
         let frame = encode::notification(&notification);
         assert!(frame.encoded_len() <= message_size::of_notification(&notification));
@@ -738,6 +745,7 @@ fn ensembles_that_cannot_be_written_to_a_file_are_refused_in_every_message() {
 fn invalid_messages_are_refused_with_a_reason() {
     let no_kind = generated::Packets {
         packets: vec![generated::Packet {
+            grants_leases: false,
             kind: None,
             in_force: None,
         }],
@@ -750,6 +758,7 @@ fn invalid_messages_are_refused_with_a_reason() {
     };
     let packets = generated::Packets {
         packets: vec![generated::Packet {
+            grants_leases: false,
             kind: Some(generated::packet::Kind::Touched(no_timeouts)),
             in_force: None,
         }],

@@ -48,6 +48,7 @@ fn notification(round: u64) -> Notification {
         ensemble: Arc::new(ensemble_of(&[(ServerId(1), &some_address())])),
         had: None,
         witnessed: Zxid::ZERO,
+        report: None,
     }
 }
 
@@ -80,7 +81,7 @@ fn closed(at: &Server, on: LinkId) {
 
 fn reachable(at: &Server, who: ServerId) {
     at.inbox.take("Reachable", |event| {
-        matches!(event, PeerEvent::Reachable { peer } if *peer == who).then_some(())
+        matches!(event, PeerEvent::Reachable { peer, .. } if *peer == who).then_some(())
     });
 }
 
@@ -148,6 +149,7 @@ fn every_kind_of_zab(ensemble: Arc<Ensemble>) -> Vec<Message> {
             observer: true,
             standing: Standing::Intact,
             knows_recovery: true,
+            priority: 1,
             listed: None,
             knows_overflows: true,
         },
@@ -157,14 +159,17 @@ fn every_kind_of_zab(ensemble: Arc<Ensemble>) -> Vec<Message> {
             observer: false,
             standing: Standing::MayHavePromised,
             knows_recovery: false,
+            priority: 1,
             listed: Some(Arc::clone(&ensemble)),
             knows_overflows: false,
         },
         Message::LeaderInfo {
             epoch: 4,
             in_force: None,
+            grants_leases: false,
         },
         Message::LeaderInfo {
+            grants_leases: false,
             epoch: 4,
             in_force: Some(Arc::clone(&ensemble)),
         },
@@ -196,6 +201,7 @@ fn every_kind_of_zab(ensemble: Arc<Ensemble>) -> Vec<Message> {
             round: 9,
             zxid,
             witnessed: Witnessed::new(),
+            timeout_ms: None,
         },
         Message::Pong { round: 9 },
     ]

@@ -7,7 +7,7 @@ use core::iter;
 
 use roo_proto::ensemble::Ensemble;
 use roo_proto::error_code::ErrorCode;
-use roo_proto::ids::{SessionId, Time, Zxid};
+use roo_proto::ids::{ServerId, SessionId, Time, Zxid};
 use roo_proto::op_code;
 use roo_proto::reply::{self, WriteResult};
 use roo_proto::txn::{self, Txn, TxnDigest, TxnHeader};
@@ -18,25 +18,26 @@ use super::Replica;
 use super::read_path::read_in_turn;
 use super::roles::{Machine, Ready};
 use crate::effect::{CloseReason, Deliveries, Effect};
+use crate::event::ConnId;
 use crate::keeper_reply::{KeeperReply, Part, put_multi};
-use crate::peer_message::{PeerMessage, ToLeader, ToLearner};
-use crate::requests::request_size;
+use crate::peer_message::{PeerMessage, ToLearner};
+use crate::requests::REQUEST_BYTES;
 use crate::server::{InFlight, Origin, Waiting};
-use crate::sessions::Owner;
+use crate::sessions::Tracked;
 
 impl Replica {
     /// Whether the first entry of the queue is ready. A read may still have to wait for the state.
     pub(crate) fn head_is_ready(&self) -> bool {
         match self.server.in_flight.front() {
-            None | Some(InFlight::Forwarded { .. }) => false,
+            None | Some(InFlight::Forwarded { .. } | InFlight::Held(_)) => false,
             Some(InFlight::Txn { header, .. }) => self.is_committed(header.zxid),
-            Some(InFlight::Read { round, .. }) => self.server.rounds.is_answered(*round),
+            Some(InFlight::Read { round, .. } | InFlight::SyncOf { round, .. }) => {
+                self.server.rounds.is_answered(*round)
+            }
             Some(InFlight::Sync(_)) => {
                 matches!(&self.machine, Machine::Learning(learner) if learner.syncs_done > 0)
             }
-            Some(InFlight::SyncOf { .. } | InFlight::Refused { .. } | InFlight::Answer { .. }) => {
-                true
-            }
+            Some(InFlight::Refused { .. } | InFlight::Answer { .. }) => true,
         }
     }
 
@@ -65,14 +66,23 @@ impl Replica {
                 Ready::Proposal(proposal) => {
                     self.apply_proposal(state, &proposal, deliveries);
                 }
-                Ready::Role(role) => self.change_role(now, role, state, deliveries),
+                Ready::Role { role, has_leases } => {
+                    self.change_role(now, role, has_leases, state, deliveries)
+                }
                 Ready::SyncDone { link } => {
                     if let Machine::Learning(learner) = &mut self.machine {
+                        let awaited = learner.awaits_outcomes;
                         learner.on_message(link, ToLearner::SyncDone, &mut self.server);
+                        if awaited && !learner.awaits_outcomes {
+                            self.submit_again(state);
+                        }
                     }
                 }
                 Ready::ReadOnly => self.become_read_only(deliveries),
-                Ready::Replace(effect) => self.server.effects.push(effect),
+                Ready::Replace(effect) => {
+                    self.prepare_replacement(now, deliveries);
+                    self.server.effects.push(effect);
+                }
                 Ready::Ensemble(ensemble) => show_ensemble(state, &ensemble, deliveries),
             }
         }
@@ -82,7 +92,6 @@ impl Replica {
     }
 
     fn commit_in_flight(&mut self, state: &mut State, deliveries: &mut dyn Deliveries) {
-        self.change_epoch_if_due(state, deliveries);
         while self.head_is_ready() {
             // Don't pause if `ready` has more work, which must come after the whole queue.
             if deliveries.must_rest() && self.ready.is_empty() {
@@ -94,7 +103,6 @@ impl Replica {
                 return;
             }
             self.serve_next(state, deliveries);
-            self.change_epoch_if_due(state, deliveries);
         }
     }
 
@@ -107,21 +115,21 @@ impl Replica {
                 txn,
                 digest,
                 origin,
+                ..
             }) => self.apply(state, header, txn, digest, origin, deliveries),
-            Some(InFlight::Read { ordered, .. }) => {
+            // A write is only held behind all that were sent.
+            Some(InFlight::Read { ordered, .. } | InFlight::Held(ordered)) => {
                 read_in_turn(state, &ordered, max_field_bytes, deliveries);
             }
             Some(InFlight::Sync(ordered)) => {
                 if let Machine::Learning(learner) = &mut self.machine {
                     learner.syncs_done -= 1;
-                    learner.is_answered(request_size(&ToLeader::Sync), &mut self.server);
+                    learner.is_answered(REQUEST_BYTES, &mut self.server);
                 }
                 read_in_turn(state, &ordered, max_field_bytes, deliveries);
             }
-            Some(InFlight::SyncOf { link, peer }) => {
-                if let Machine::Leading(leader) = &mut self.machine {
-                    leader.has_answered(peer, request_size(&ToLeader::Sync));
-                }
+            Some(InFlight::SyncOf { link, peer, .. }) => {
+                self.has_answered(peer, REQUEST_BYTES);
                 let answer = PeerMessage::ToLearner(ToLearner::SyncDone);
                 self.server.send(link, answer);
             }
@@ -158,34 +166,22 @@ impl Replica {
         }
     }
 
-    /// Applies the remaining committed transactions, even those behind a read that can't be served
-    /// any more. They won't be delivered again.
+    /// Applies this leader's remaining committed transactions, which won't be delivered again. The
+    /// reads before them needn't wait any longer: a quorum has acknowledged a later request.
     pub(crate) fn apply_what_is_committed(
         &mut self,
         state: &mut State,
         deliveries: &mut dyn Deliveries,
     ) {
-        for waiting in core::mem::take(&mut self.server.in_flight) {
-            match waiting {
-                InFlight::Txn {
-                    header,
-                    txn,
-                    digest,
-                    origin,
-                } if self.is_committed(header.zxid) => {
-                    // Don't reply, because an earlier read may remain unanswered. The connection
-                    // will be closed.
-                    let is_client = matches!(origin, Origin::Client(_));
-                    let origin = if is_client { Origin::Elsewhere } else { origin };
-                    self.apply(state, header, txn, digest, origin, deliveries);
-                }
-                InFlight::Txn { .. }
-                | InFlight::Forwarded { .. }
-                | InFlight::Read { .. }
-                | InFlight::Sync(_)
-                | InFlight::SyncOf { .. }
-                | InFlight::Refused { .. }
-                | InFlight::Answer { .. } => self.server.in_flight.push_back(waiting),
+        let is_committed = |entry: &InFlight| {
+            let InFlight::Txn { header, .. } = entry else {
+                return false;
+            };
+            self.is_committed(header.zxid)
+        };
+        if let Some(last) = self.server.in_flight.iter().rposition(is_committed) {
+            for _ in 0..=last {
+                self.serve_next(state, deliveries);
             }
         }
     }
@@ -278,21 +274,72 @@ impl Replica {
             deliveries.changed(state, header.zxid, change);
         }
         self.changes = changes;
-        let session = SessionId(header.client_id);
-        let ended = matches!(applied.outcome, Outcome::SessionClosed);
-        let owner = if ended {
-            self.server.sessions.remove(session).and_then(|t| t.owner)
-        } else {
-            None
+        let ended = match applied.outcome {
+            Outcome::SessionClosed | Outcome::SessionCreated { .. } => {
+                self.on_session_changed(&header, &applied.outcome, origin, deliveries)
+            }
+            Outcome::Nothing | Outcome::Single(_) | Outcome::Multi(_) => None,
         };
-        let conn = match origin {
+        let conn = self.respond(&header, &applied, origin, keeper.as_ref(), deliveries);
+        deliveries.applied(conn, op, &header, applied.error, &self.changes);
+        for owner in ended.iter().flat_map(Tracked::connections) {
+            let why = if conn == Some(owner) {
+                CloseReason::SessionClosed
+            } else {
+                CloseReason::SessionExpired
+            };
+            deliveries.close(owner, why);
+        }
+    }
+
+    /// Handles a transaction that creates, resumes or ends a session. Returns a session that has ended.
+    fn on_session_changed(
+        &mut self,
+        header: &TxnHeader,
+        outcome: &Outcome,
+        origin: Origin,
+        deliveries: &mut dyn Deliveries,
+    ) -> Option<Tracked> {
+        let session = SessionId(header.client_id);
+        if let Machine::Learning(learner) = &mut self.machine {
+            learner.revalidating.on_changed(session, header.zxid);
+        }
+        if matches!(outcome, Outcome::SessionClosed) {
+            return self.server.sessions.remove(session);
+        }
+        // A leader knows of a move as soon as it proposes it.
+        let tracked = self.server.sessions.find(session).copied()?;
+        let is_news = self.machine.decider().is_none() && header.zxid > tracked.since;
+        if is_news && matches!(origin, Origin::Elsewhere) {
+            self.server.leave_connection(session);
+            if self.holds_requests() {
+                // The session's next transaction could be taken for the answer to one of its requests.
+                for conn in tracked.connections() {
+                    deliveries.close(conn, CloseReason::SessionMoved);
+                }
+            }
+        }
+        None
+    }
+
+    /// Tells whoever waits for a transaction. Returns the connection if that is a client.
+    fn respond(
+        &mut self,
+        header: &TxnHeader,
+        applied: &Applied,
+        origin: Origin,
+        keeper: Option<&KeeperReply>,
+        deliveries: &mut dyn Deliveries,
+    ) -> Option<ConnId> {
+        let valid = matches!(applied.outcome, Outcome::SessionCreated { .. });
+        match origin {
             // The client is connected to another server now, so don't reply.
             Origin::Client(waiting) if applied.error == ErrorCode::SESSION_MOVED => {
                 deliveries.close(waiting.conn, CloseReason::SessionMoved);
                 Some(waiting.conn)
             }
             Origin::Client(waiting) => {
-                reply_to(waiting, header.zxid, &applied, keeper.as_ref(), deliveries);
+                reply_to(waiting, header.zxid, applied, keeper, deliveries);
                 Some(waiting.conn)
             }
             // The record of this very session has revealed a mismatch, or an earlier one has.
@@ -301,32 +348,35 @@ impl Replica {
                 Some(handshake.conn)
             }
             Origin::Handshake(mut handshake) => {
-                handshake.timeout_ms =
-                    if let Outcome::SessionCreated { timeout_ms } = applied.outcome {
-                        timeout_ms
-                    } else {
-                        0
-                    };
-                let response = self.server.handshake_response(handshake, true);
+                if let Outcome::SessionCreated { timeout_ms } = applied.outcome {
+                    handshake.timeout_ms = timeout_ms;
+                }
+                let response = self.server.handshake_response(handshake, valid);
                 deliveries.connected(handshake.conn, &response);
                 Some(handshake.conn)
             }
             Origin::Learner { peer, bytes } => {
-                if let Machine::Leading(leader) = &mut self.machine {
-                    leader.has_answered(peer, bytes);
-                }
+                self.has_answered(peer, bytes);
+                None
+            }
+            Origin::Revalidation { link, peer } => {
+                self.has_answered(peer, REQUEST_BYTES);
+                let (session, after) = (SessionId(header.client_id), header.zxid);
+                let answer = ToLearner::Revalidated {
+                    session,
+                    valid,
+                    after,
+                };
+                self.server.send(link, PeerMessage::ToLearner(answer));
                 None
             }
             Origin::Elsewhere | Origin::Upgrade => None,
-        };
-        deliveries.applied(conn, op, &header, applied.error, &self.changes);
-        if let Some(Owner::Connection(owner)) = owner {
-            let why = if conn == Some(owner) {
-                CloseReason::SessionClosed
-            } else {
-                CloseReason::SessionExpired
-            };
-            deliveries.close(owner, why);
+        }
+    }
+
+    fn has_answered(&mut self, learner: ServerId, bytes: usize) {
+        if let Machine::Leading(leader) = &mut self.machine {
+            leader.has_answered(learner, bytes);
         }
     }
 
@@ -361,7 +411,7 @@ const fn may_answer(txn: &Txn, origin: &Origin) -> bool {
     let asked = match origin {
         Origin::Client(waiting) => waiting.op,
         Origin::Handshake(_) | Origin::Upgrade => op_code::CREATE_SESSION,
-        Origin::Learner { .. } | Origin::Elsewhere => return false,
+        Origin::Learner { .. } | Origin::Revalidation { .. } | Origin::Elsewhere => return false,
     };
     match txn.op() {
         made @ (op_code::CREATE_SESSION | op_code::CLOSE_SESSION) => made == asked,

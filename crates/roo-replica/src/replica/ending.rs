@@ -21,6 +21,9 @@ impl Replica {
         xid: i32,
         state: &State,
     ) {
+        if self.holds_requests() {
+            return self.server.close(conn, CloseReason::NotServing);
+        }
         let server = &mut self.server;
         let op = op_code::CLOSE_SESSION;
         let origin = Origin::Client(Waiting { conn, xid, op });

@@ -9,6 +9,7 @@ use crate::config::LocalSessions;
 use crate::effect::CloseReason;
 use crate::event::{ConnId, Connect};
 use crate::leader::Leader;
+use crate::learner::Learner;
 use crate::peer_message::ToLeader;
 use crate::server::{Handshake, Origin};
 use crate::sessions::Owner;
@@ -20,6 +21,10 @@ impl Replica {
         let answers_clients = match self.machine {
             Machine::Looking { .. } => false,
             Machine::Leading(_) => server.config.leader_serves,
+            Machine::Learning(Learner {
+                awaits_outcomes: true,
+                ..
+            }) => false,
             Machine::Standalone(_) | Machine::ReadOnly | Machine::Learning(_) => true,
         };
         if !answers_clients || server.digests.refuses_clients() {
@@ -34,6 +39,7 @@ impl Replica {
             .timeout_ms
             .min(server.config.max_session_timeout_ms)
             .max(server.config.min_session_timeout_ms);
+        server.watch_lease(timeout_ms);
         let is_read_only = matches!(self.machine, Machine::ReadOnly);
         let handshake = Handshake {
             session: connect.session,
@@ -111,16 +117,21 @@ impl Replica {
             server.close(old, CloseReason::SessionMoved);
             server.sessions.detach(session, old);
         }
-        if let Machine::Learning(learner) = &mut self.machine
-            && knows_password
-            && !tracked.is_some_and(|tracked| tracked.closing || tracked.local)
-        {
+        // Only the leader knows whether a global session lives.
+        let is_global = knows_password && !tracked.is_some_and(|tracked| tracked.local);
+        if is_global && let Machine::Learning(learner) = &mut self.machine {
             learner.revalidating.push(handshake);
             let question = ToLeader::Revalidate {
                 session,
                 timeout_ms,
             };
-            learner.ask(question, server);
+            return learner.ask(question, server);
+        }
+        if is_global && let Machine::Leading(Leader { decider, .. }) = &mut self.machine {
+            let (owner, origin) = (Owner::Connection(conn), Origin::Handshake(handshake));
+            if !decider.resume_session((session, timeout_ms), owner, origin, state, server) {
+                server.close(conn, CloseReason::NotServing);
+            }
             return;
         }
         let resumed = tracked.is_some_and(|tracked| !tracked.closing) && knows_password;
@@ -136,12 +147,7 @@ impl Replica {
     pub(crate) fn on_disconnected(&mut self, conn: ConnId, session: SessionId) {
         self.server.sessions.detach(session, conn);
         if let Machine::Learning(learner) = &mut self.machine {
-            // Keep the entry, because the leader answers these requests in order.
-            for waiting in &mut learner.revalidating {
-                if waiting.conn == conn {
-                    waiting.conn = ConnId::NONE;
-                }
-            }
+            learner.revalidating.on_disconnected(conn);
         }
     }
 

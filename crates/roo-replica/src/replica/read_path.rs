@@ -18,9 +18,10 @@ use roo_state::state::State;
 use super::Replica;
 use super::roles::Machine;
 use crate::config::ReadMode;
-use crate::effect::{CloseReason, Deliveries, OrderedRead};
+use crate::effect::{CloseReason, Deliveries, Effect, OrderedRead};
 use crate::event::Ordered;
 use crate::event::ReadIndexRequest;
+use crate::rounds::NEVER;
 use crate::server::InFlight;
 
 impl Replica {
@@ -29,13 +30,17 @@ impl Replica {
     pub const fn needs_read_index(&self) -> bool {
         matches!(
             (self.server.config.read_mode, &self.machine),
-            (ReadMode::Leader | ReadMode::Quorum, Machine::Learning(_))
-                | (ReadMode::Quorum, Machine::Leading(_))
+            (
+                ReadMode::Leader | ReadMode::Quorum,
+                Machine::Learning(_) | Machine::Looking { .. }
+            ) | (ReadMode::Quorum, Machine::Leading(_))
         )
     }
 
     pub(crate) fn queue_read(&mut self, ordered: Ordered) {
-        let round = if self.needs_read_index() && op_code::reads_tree(ordered.op) {
+        // A leader may have been replaced without knowing it.
+        let is_sync = ordered.op == op_code::SYNC && matches!(self.machine, Machine::Leading(_));
+        let round = if is_sync || (self.needs_read_index() && op_code::reads_tree(ordered.op)) {
             self.join_round()
         } else {
             0
@@ -44,26 +49,30 @@ impl Replica {
         self.server.in_flight.push_back(read);
     }
 
-    /// Handles a read-index request from an I/O thread. If this role doesn't need one, the role has
-    /// just changed, and the thread will be told so.
+    /// Handles a read-index request from an I/O thread. If this role doesn't need one, the request is
+    /// from before its beginning, and the state has everything that was committed then.
     pub(crate) fn on_read_index_requested(&mut self, request: ReadIndexRequest) {
         if self.needs_read_index() {
-            let round = self.join_round();
+            let round = if self.holds_requests() {
+                NEVER
+            } else {
+                self.join_round()
+            };
             self.server.rounds.of_threads.push_back((round, request));
+        } else {
+            self.server
+                .effects
+                .push(Effect::ReadIndexConfirmed(request));
         }
     }
 
-    /// Returns the round for a new read, and starts it unless an earlier one is still unanswered.
+    /// Returns the round for a new read.
     fn join_round(&mut self) -> u64 {
-        let rounds = &mut self.server.rounds;
-        let round = rounds.asked + 1;
         match &mut self.machine {
-            _ if rounds.asked != rounds.answered => rounds.waiting = true,
-            Machine::Leading(leader) => leader.begin_round(&mut self.server),
-            Machine::Learning(learner) => learner.begin_round(&mut self.server),
-            Machine::Standalone(_) | Machine::Looking { .. } | Machine::ReadOnly => {}
+            Machine::Leading(leader) => leader.join_round(&mut self.server),
+            Machine::Learning(learner) => learner.join_round(&mut self.server),
+            Machine::Standalone(_) | Machine::Looking { .. } | Machine::ReadOnly => NEVER,
         }
-        round
     }
 
     /// Whether the state includes everything that a read of this round must see. That's always true

@@ -8,18 +8,16 @@ use roo_proto::recovery::Cause;
 use roo_state::state::State;
 use roo_zab::effect::{self, FileEffect};
 use roo_zab::message::LinkId;
-use roo_zab::{Message, Proposal};
+use roo_zab::{Message, Proposal, Zab};
 
 use super::Replica;
 use crate::decider::Decider;
-use crate::effect::Role;
-use crate::effect::{CloseReason, Deliveries, Effect};
-use crate::event::ConnId;
+use crate::effect::{Deliveries, Effect, Role};
 use crate::leader::Leader;
 use crate::learner::Learner;
-use crate::peer_message::{PeerMessage, ToLeader};
-use crate::rounds::Rounds;
-use crate::server::{InFlight, Origin, Server};
+use crate::lease::Lease;
+use crate::peer_message::PeerMessage;
+use crate::server::{Origin, Server};
 
 /// Work for [`Replica::commit`], in this order.
 #[derive(Debug)]
@@ -28,14 +26,17 @@ pub(crate) enum Ready {
     /// earlier role.
     Proposal(Proposal),
     /// Change the role. Everything before this belongs to the old one.
-    Role(effect::Role),
+    Role {
+        role: effect::Role,
+        has_leases: bool,
+    },
     /// Show the new ensemble in /zookeeper/config.
     Ensemble(Arc<Ensemble>),
     /// Answer a `sync`: the leader has confirmed it on this link.
     SyncDone { link: LinkId },
     /// Serve reads without a leader, because there hasn't been one for too long.
     ReadOnly,
-    /// Replace the state, now that nothing reads it.
+    /// Close all connections, and replace the state.
     Replace(Effect),
 }
 
@@ -92,17 +93,16 @@ impl Machine {
 }
 
 impl Replica {
-    /// Executes Zab's effects. If one of them causes others, those are executed before the next
-    /// one.
+    /// Executes Zab's effects in their order, including those that they cause.
     pub(crate) fn execute_zab(&mut self) {
-        let mut zab_effects = core::mem::take(&mut self.server.zab_effects);
-        for effect in zab_effects.drain(..) {
-            self.on_zab_effect(effect);
-            if !self.server.zab_effects.is_empty() {
-                self.execute_zab();
+        while !self.server.zab_effects.is_empty() {
+            let mut zab_effects = core::mem::take(&mut self.server.zab_effects);
+            for effect in zab_effects.drain(..) {
+                self.on_zab_effect(effect);
             }
+            zab_effects.append(&mut self.server.zab_effects);
+            self.server.zab_effects = zab_effects;
         }
-        self.server.zab_effects = zab_effects;
     }
 
     fn on_zab_effect(&mut self, effect: roo_zab::Effect) {
@@ -126,29 +126,22 @@ impl Replica {
             }
             roo_zab::Effect::RoleChanged { role } => {
                 self.server.on_zab_role(role);
-                if let Machine::Leading(leader) = &mut self.machine
-                    && self.ready.is_empty()
-                    && let effect::Role::Leading { epoch } = role
-                {
-                    // The queue may still contain committed transactions of the previous epoch.
-                    leader.next_epoch = Some((epoch, leader.decider.committed));
-                } else {
-                    self.ready.push_back(Ready::Role(role));
-                }
+                let has_leases = self.zab().is_some_and(Zab::has_leases);
+                self.ready.push_back(Ready::Role { role, has_leases });
             }
             roo_zab::Effect::LeadershipConfirmed { count } => {
                 for _ in 0..count {
                     if let Machine::Leading(leader) = &mut self.machine {
                         leader.on_confirmed(&mut self.server);
                     }
-                    self.execute_zab();
                 }
             }
             roo_zab::Effect::Send { link, message } => self.send_packet(link, message),
             roo_zab::Effect::Link(effect) => self.server.effects.push(Effect::Link(effect)),
 
             roo_zab::Effect::InstallSnapshot { link, zxid } => {
-                self.replace_state(Effect::InstallSnapshot { link, zxid });
+                let install = Effect::InstallSnapshot { link, zxid };
+                self.ready.push_back(Ready::Replace(install));
             }
             roo_zab::Effect::File(effect) => {
                 // A leader shows the new ensemble when it applies the transaction.
@@ -174,26 +167,14 @@ impl Replica {
     fn send_packet(&mut self, link: LinkId, message: Message) {
         if matches!(message, Message::Pong { .. })
             && let Machine::Learning(learner) = &mut self.machine
-            && !learner.touched.is_empty()
+            && learner.link == link
         {
-            let sessions = core::mem::take(&mut learner.touched).into_iter().collect();
-            let message = PeerMessage::ToLeader(ToLeader::Touched { sessions });
-            self.server.send(link, message);
+            learner.report_activity(&mut self.server);
         } else if matches!(message, Message::UpToDate) {
             // So the learner knows, before it serves, that this leader compares digests.
             self.server.begin_check();
         }
         self.server.send(link, PeerMessage::Zab(message));
-    }
-
-    /// Replaces the state. If the server is read-only, it stops serving reads first.
-    fn replace_state(&mut self, effect: Effect) {
-        if matches!(self.machine, Machine::ReadOnly) {
-            self.ready.push_back(Ready::Role(effect::Role::Looking));
-            self.ready.push_back(Ready::Replace(effect));
-        } else {
-            self.server.effects.push(effect);
-        }
     }
 
     /// Sends the snapshots whose transactions have all been applied. Pending reads can delay that.
@@ -207,71 +188,63 @@ impl Replica {
         }
     }
 
-    /// Goes on to the next epoch of the same role.
-    fn change_epoch(&mut self, epoch: u32, state: &mut State, deliveries: &mut dyn Deliveries) {
-        match &mut self.machine {
-            Machine::Leading(leader) => leader.epoch = epoch,
-            Machine::Learning(learner) => learner.epoch = epoch,
-            Machine::Standalone(_) | Machine::Looking { .. } | Machine::ReadOnly => return,
-        }
-        show_epoch(epoch, state, &mut self.server);
-        deliveries.epoch_changed(self.role());
-    }
-
-    /// Goes on to this leader's next epoch once everything before it has been applied.
-    pub(crate) fn change_epoch_if_due(
-        &mut self,
-        state: &mut State,
-        deliveries: &mut dyn Deliveries,
-    ) {
-        if let Machine::Leading(leader) = &mut self.machine
-            && let Some((epoch, _)) = leader
-                .next_epoch
-                .take_if(|(_, after)| *after <= state.last_zxid())
-        {
-            self.change_epoch(epoch, state, deliveries);
-        }
-    }
-
-    /// Whether a role only differs from the current one by its epoch: Zab has begun that without an
-    /// interruption.
-    fn continues_as(&self, role: effect::Role) -> Option<u32> {
-        match (&self.machine, role) {
-            (Machine::Leading(_), effect::Role::Leading { epoch }) => Some(epoch),
-            (Machine::Learning(learner), effect::Role::Learning { link, epoch, .. })
-                if link == learner.link =>
-            {
-                Some(epoch)
-            }
-            _ => None,
-        }
-    }
-
-    /// Switches to a new role. All clients are disconnected, because their requests may be lost and
-    /// their sessions may have moved.
+    /// Switches to a new role. Clients stay connected if both leaders grant leases.
     pub(crate) fn change_role(
         &mut self,
         now: Time,
         role: effect::Role,
+        has_leases: bool,
         state: &mut State,
         deliveries: &mut dyn Deliveries,
     ) {
-        if let Some(epoch) = self.continues_as(role) {
-            return self.change_epoch(epoch, state, deliveries);
-        }
+        let had_leases = match &self.machine {
+            Machine::Looking { .. } | Machine::Leading(_) => true,
+            Machine::Learning(_) => self.server.lease != Lease::UNLIMITED,
+            Machine::Standalone(_) | Machine::ReadOnly => false,
+        };
         self.apply_what_is_committed(state, deliveries);
-        self.close_handshakes(deliveries);
+        self.suspend_requests(deliveries);
         let server = &mut self.server;
-        server.in_flight.clear();
-        server.sessions.clear();
-        server.rounds = Rounds::new();
-        if let effect::Role::Leading { epoch } | effect::Role::Learning { epoch, .. } = role {
-            show_epoch(epoch, state, server);
-        }
         server.digests.on_role(role);
-        self.machine = match role {
+        let may_keep = match role {
+            effect::Role::Looking => server.zab.as_deref().and_then(Zab::recovering).is_none(),
+            effect::Role::Leading { .. } => server.config.leader_serves,
+            effect::Role::Learning { .. } => has_leases,
+        };
+        if !had_leases || !may_keep {
+            self.release_clients(deliveries);
+        }
+        self.machine = self.machine_for(now, role, state);
+        deliveries.role_changed(self.role(), self.needs_read_index());
+        let server = &mut self.server;
+        match &mut self.machine {
+            Machine::Learning(_) if !has_leases => {}
+            Machine::Learning(learner) => {
+                server.begin_lease();
+                learner.begin_leases(server);
+            }
+            Machine::Leading(leader) => {
+                server.begin_lease();
+                leader.renew_own_lease(server);
+                server.zab_event(roo_zab::Event::PingNow);
+            }
+            Machine::Standalone(_) | Machine::Looking { .. } | Machine::ReadOnly => {
+                server.lease.since = server.lease.since.min(now);
+            }
+        }
+        self.execute_zab();
+        if let effect::Role::Leading { epoch } | effect::Role::Learning { epoch, .. } = role {
+            let is_same_epoch = core::mem::replace(&mut self.epoch, epoch) == epoch;
+            self.resume_requests(is_same_epoch, state);
+        }
+    }
+
+    fn machine_for(&mut self, now: Time, role: effect::Role, state: &mut State) -> Machine {
+        let server = &mut self.server;
+        match role {
             effect::Role::Looking => Machine::Looking { since: now },
             effect::Role::Leading { epoch } => {
+                show_epoch(epoch, state, server);
                 server.track_all(now, state);
                 let decider = Decider::new(now, state, server.config.reaper);
                 Machine::Leading(Leader::new(epoch, decider))
@@ -281,9 +254,21 @@ impl Replica {
                 link,
                 epoch,
                 observer,
-            } => Machine::Learning(Learner::new(leader, link, epoch, observer)),
-        };
-        deliveries.role_changed(self.role(), self.needs_read_index());
+            } => {
+                show_epoch(epoch, state, server);
+                Machine::Learning(Learner::new(leader, link, epoch, observer))
+            }
+        }
+    }
+
+    /// Makes sure that nothing reads the state while a snapshot replaces it. The snapshot doesn't show
+    /// which watches to trigger, or which requests have had an effect.
+    pub(crate) fn prepare_replacement(&mut self, now: Time, deliveries: &mut dyn Deliveries) {
+        self.release_clients(deliveries);
+        if matches!(self.machine, Machine::ReadOnly) {
+            self.machine = Machine::Looking { since: now };
+            deliveries.role_changed(Role::Looking, self.needs_read_index());
+        }
     }
 
     /// When this server starts serving reads without a leader.
@@ -309,32 +294,10 @@ impl Replica {
 
     pub(crate) fn become_read_only(&mut self, deliveries: &mut dyn Deliveries) {
         if self.read_only_at().is_some() {
+            self.release_clients(deliveries);
             self.machine = Machine::ReadOnly;
-            deliveries.role_changed(Role::ReadOnly, false);
-        }
-    }
 
-    /// Closes the connections with pending handshakes.
-    fn close_handshakes(&self, deliveries: &mut dyn Deliveries) {
-        for waiting in &self.server.in_flight {
-            if let InFlight::Txn {
-                origin: Origin::Handshake(handshake),
-                ..
-            }
-            | InFlight::Forwarded {
-                origin: Origin::Handshake(handshake),
-                ..
-            } = waiting
-            {
-                deliveries.close(handshake.conn, CloseReason::NotServing);
-            }
-        }
-        if let Machine::Learning(learner) = &self.machine {
-            for waiting in &learner.revalidating {
-                if waiting.conn != ConnId::NONE {
-                    deliveries.close(waiting.conn, CloseReason::NotServing);
-                }
-            }
+            deliveries.role_changed(Role::ReadOnly, false);
         }
     }
 }

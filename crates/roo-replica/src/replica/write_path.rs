@@ -13,7 +13,7 @@ use roo_state::state::State;
 
 use super::Replica;
 use super::roles::Machine;
-use crate::config::LocalSessions;
+use crate::config::{LocalSessions, ReadMode};
 use crate::effect::CloseReason;
 use crate::event::Ordered;
 use crate::leader::Leader;
@@ -24,6 +24,7 @@ use crate::sessions::Owner;
 
 impl Replica {
     pub(crate) fn on_requested(&mut self, ordered: Ordered, state: &State) {
+        let must_wait = self.holds_requests();
         let server = &mut self.server;
         let (conn, session) = (ordered.conn, ordered.session);
         let Some(tracked) = server.sessions.find(session) else {
@@ -35,6 +36,11 @@ impl Replica {
             return;
         }
         let (closing, local) = (tracked.closing, tracked.local);
+        // Later requests must not overtake one that waits for the next leader.
+        if must_wait || matches!(server.in_flight.back(), Some(InFlight::Held(_))) {
+            server.in_flight.push_back(InFlight::Held(ordered));
+            return;
+        }
         if waited_too_long(&ordered, server) {
             server.refuse_in_turn(&ordered, ErrorCode::THROTTLED_OP);
             return;
@@ -49,12 +55,13 @@ impl Replica {
             server.refuse_in_turn(&ordered, ErrorCode::NOT_READ_ONLY);
             return;
         }
-        if local
-            && makes_ephemeral(ordered.op, &ordered.body, server.config.max_field_bytes)
-            && !upgrade(session, state, &mut self.machine, server)
-        {
-            server.refuse_in_turn(&ordered, ErrorCode::EPHEMERAL_ON_LOCAL_SESSION);
-            return;
+        if local && makes_ephemeral(ordered.op, &ordered.body, server.config.max_field_bytes) {
+            if server.config.local_sessions != LocalSessions::Upgrading {
+                return server.refuse_in_turn(&ordered, ErrorCode::EPHEMERAL_ON_LOCAL_SESSION);
+            }
+            if !upgrade(session, state, &mut self.machine, server) {
+                return server.in_flight.push_back(InFlight::Held(ordered));
+            }
         }
         if !op_code::is_write(ordered.op) {
             self.order_read(ordered);
@@ -74,9 +81,9 @@ impl Replica {
     /// Queues a read or a `sync`. A learner also forwards the `sync` to its leader.
     fn order_read(&mut self, ordered: Ordered) {
         let limit = self.server.config.max_field_bytes;
-        // Compat: C-82 if reads wait for the leader anyway, a sync is just a read.
+        // Compat: C-82 if reads wait for a quorum anyway, a sync is just a read.
         if ordered.op == op_code::SYNC
-            && !self.needs_read_index()
+            && self.server.config.read_mode != ReadMode::Quorum
             && let Machine::Learning(learner) = &mut self.machine
             && request::decode(ordered.op, &ordered.body, limit).is_ok()
         {
@@ -95,13 +102,12 @@ fn waited_too_long(ordered: &Ordered, server: &Server) -> bool {
         && server.now.millis_since(ordered.arrived) > limit
 }
 
-/// Upgrades a local session to a global one. Returns false if that isn't allowed.
+/// Upgrades a local session to a global one. Returns false if this leader can't propose that.
 fn upgrade(session: SessionId, state: &State, machine: &mut Machine, server: &mut Server) -> bool {
     let Some(timeout_ms) = server.sessions.find(session).map(|t| t.timeout_ms) else {
         return false;
     };
-    let is_global = server.config.local_sessions == LocalSessions::Upgrading
-        && machine.create_session(session, timeout_ms, Origin::Upgrade, state, server);
+    let is_global = machine.create_session(session, timeout_ms, Origin::Upgrade, state, server);
     if is_global {
         let is_attended = matches!(machine, Machine::Learning(_));
         server.sessions.make_global(session, is_attended);

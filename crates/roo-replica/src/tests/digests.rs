@@ -124,7 +124,8 @@ fn a_leader_asks_before_a_learner_serves_and_names_the_start_of_its_epoch() {
     let leader = Server::leading(config());
     let request = PeerMessage::ToLearner(ToLearner::DigestRequest { zxid: START });
     let up_to_date = PeerMessage::Zab(Message::UpToDate);
-    assert!(leader.sent.ends_with(&[request, up_to_date]));
+    let expected = [request, up_to_date];
+    assert!(leader.sent.windows(2).any(|pair| pair == expected));
 }
 
 #[test]
@@ -226,6 +227,7 @@ fn beside_an_older_server_nobody_is_repaired() {
         listed: None,
         knows_overflows: false,
         knows_recovery: false,
+        priority: 1,
     });
     leader.receive(Message::AckEpoch {
         current_epoch: Some(0),

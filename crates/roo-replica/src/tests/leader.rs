@@ -37,6 +37,7 @@ fn comes_on(leader: &mut Server, link: LinkId, observer: bool) -> LinkId {
         observer,
         standing: Standing::Intact,
         knows_recovery: true,
+        priority: 1,
         listed: None,
         knows_overflows: false,
     });
@@ -237,7 +238,7 @@ fn requests_from_a_moved_sessions_earlier_server_are_not_executed() {
         timeout_ms: 8000,
     });
     leader.hear_learner(request(session, 10, "/again"));
-    leader.ack(3);
+    leader.ack(4);
     assert!(leader.state.tree.find("/again").is_some());
 }
 

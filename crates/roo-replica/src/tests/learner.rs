@@ -153,6 +153,7 @@ fn requests(learner: &Server) -> Vec<&'static str> {
             ToLeader::Sync => Some("sync"),
             ToLeader::Revalidate { .. } => Some("revalidate"),
             ToLeader::Touched { .. }
+            | ToLeader::Renew { .. }
             | ToLeader::ReadIndex { .. }
             | ToLeader::Digest { .. }
             | ToLeader::DigestMismatch => None,
@@ -181,8 +182,9 @@ fn requests_beyond_the_leaders_limit_are_queued_in_order() {
     learner.commit(1, 1, &refusal());
     assert_eq!(requests(&learner), ["request"; 3]);
     learner.commit(2, 2, &refusal());
-    assert_eq!(requests(&learner)[3..], ["sync", "revalidate"]);
+    assert_eq!(requests(&learner)[3..], ["sync"]);
     learner.commit(3, 3, &refusal());
+    assert_eq!(requests(&learner)[3..], ["sync", "revalidate"]);
     learner.hear_leader(ToLearner::SyncDone);
     assert_eq!(learner.replica.outstanding(), 0);
     learner.request_delete(5);

@@ -24,6 +24,8 @@ fn a_local_session_of_the_leader_is_unknown_elsewhere() {
         session,
         timeout_ms: 8000,
     });
+    let zxid = Zxid::new(1, 1);
+    leader.receive(Message::Ack { zxid });
     assert!(matches!(
         leader.sent.last(),
         Some(PeerMessage::ToLearner(ToLearner::Revalidated {

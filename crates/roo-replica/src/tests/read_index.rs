@@ -61,7 +61,7 @@ fn a_threads_request_waits_for_the_read_index_and_for_the_state() {
 }
 
 #[test]
-fn a_read_index_request_ends_with_its_role() {
+fn a_read_index_request_is_not_answered_by_an_earlier_leader() {
     let mut learner = Server::following(quorum_reads());
     learner.handle(asked(0, 1));
     let link = learner.link;

@@ -3,22 +3,10 @@
 
 use super::leader::with_client;
 use super::*;
-use roo_proto::recovery::Witnessed;
 
 const TIMEOUT_MS: u64 = 8000;
 
 impl Server {
-    /// Runs the server for a while. It receives only what `hear` sends.
-    fn run(&mut self, ms: u64, mut hear: impl FnMut(&mut Self)) {
-        let end = self.now.0 + ms;
-        while let Some(at) = self.replica.next_deadline().filter(|at| at.0 <= end) {
-            self.now = self.now.max(at);
-            hear(self);
-            self.handle(Event::DeadlineReached);
-        }
-        self.now = Time(end);
-    }
-
     /// Suspends the server. Its deadlines are due before it reads any waiting messages.
     fn stand_still(&mut self, ms: u64) {
         self.now.0 += ms;
@@ -68,12 +56,7 @@ fn silent_clients_expire_on_a_repeatedly_suspended_server() {
 /// Sends a ping from the leader, and returns the active sessions that the follower reports.
 fn spoken_for(learner: &mut Server, round: u64) -> Vec<(SessionId, i32)> {
     learner.sent.clear();
-    let zxid = Zxid::new(1, 0);
-    learner.receive(Message::Ping {
-        round,
-        zxid,
-        witnessed: Witnessed::new(),
-    });
+    learner.ping(round);
     match learner.sent.first() {
         Some(PeerMessage::ToLeader(ToLeader::Touched { sessions })) => sessions.clone(),
         _ => Vec::new(),

@@ -145,8 +145,6 @@ pub struct IoShared {
     pub touched: Vec<u32>,
     /// Sessions that were active on connections that are closed now.
     pub touched_gone: Vec<(SessionId, Time)>,
-    /// The role has changed, so the thread's request for a read index won't be answered.
-    pub read_index_lost: bool,
 }
 
 impl IoShared {
@@ -174,7 +172,6 @@ impl IoShared {
             }
         }
         items.extend_from_slice(&closed);
-        self.read_index_lost = true;
         !closed.is_empty()
     }
 

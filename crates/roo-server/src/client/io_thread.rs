@@ -427,7 +427,7 @@ impl Sockets {
         let shared = Arc::clone(&self.shared);
         let state = shared.state.read();
         let mut own = io.shared.lock();
-        self.take_read_index(io, &mut own);
+        self.take_read_index(io);
         self.take_outbox(&shared, &mut own, now);
         self.update_tenants(&state, &mut own);
         let mut round = Round {
@@ -554,7 +554,10 @@ impl Sockets {
                 }
                 OutboxItem::Close { why, flush } => {
                     tracing::debug!(peer = %conn.peer, session = %conn.session, ?why, "close");
-                    if why == CloseReason::NotServing {
+                    if why == CloseReason::LeaseLapsed {
+                        report_lapsed_lease(shared, now);
+                    }
+                    if matches!(why, CloseReason::NotServing | CloseReason::LeaseLapsed) {
                         // The replica has given up all requests.
                         self.auditing.lose(conn.in_flight.iter_mut());
                     }
@@ -758,6 +761,17 @@ fn serve_input(round: &mut Round<'_>, slot: usize, conn: &mut Connection) {
     } else {
         input.drain(..served);
         conn.input = input;
+    }
+}
+
+/// Counts a connection that is closed because its server hasn't heard from a leader.
+pub(super) fn report_lapsed_lease(shared: &Shared, now: Time) {
+    Counters::inc(&shared.stats.counters.lease_lapsed);
+    if shared.clients.lease_warning.is_due(now) {
+        tracing::warn!(
+            "closing clients, so that they can reach another server before their sessions expire: \
+             this server has had no contact with a quorum for a third of their timeout"
+        );
     }
 }
 

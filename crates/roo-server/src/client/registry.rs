@@ -17,6 +17,7 @@ use crate::client::tenants::TenantRegistry;
 use crate::client::throttle::Throttle;
 use crate::config::ServerConfig;
 use crate::limits;
+use crate::rare_warning::RareWarning;
 use crate::stats::ConnectionStats;
 
 #[derive(Debug)]
@@ -40,6 +41,8 @@ pub struct Clients {
     pub tenants: TenantRegistry,
     /// `None` if no port for clients uses TLS.
     pub tls: Option<TlsAcceptor>,
+    /// For connections that are closed because the server's lease has lapsed.
+    pub lease_warning: RareWarning,
     /// The server has begun to stop, so it should get no new clients.
     pub is_leaving: AtomicBool,
     /// The I/O threads must end.
@@ -53,6 +56,7 @@ impl Clients {
         Self {
             io,
             next_local: AtomicUsize::new(0),
+            lease_warning: RareWarning::default(),
             connections: Mutex::default(),
             departed: Departed::default(),
             by_address: Mutex::default(),

@@ -30,6 +30,7 @@ use crate::client::connection::{Connection, NO_SESSION, Pending, Phase};
 use crate::client::dialect::{Dialect, Selection};
 use crate::client::fair_share;
 use crate::client::io_handle::{ConnectionKey, IoShared};
+use crate::client::io_thread::report_lapsed_lease;
 use crate::client::keeper::Translated;
 use crate::client::tenants::Tenants;
 use crate::client::tenants::admission::Delays;
@@ -113,6 +114,7 @@ impl Round<'_> {
         let was_held = std::mem::take(&mut conn.held);
         let (waited_ms, replies) = (conn.waited_ms(self.now), self.tally.replies.count);
         if conn.phase == Phase::Serving && !bytes.is_empty() {
+            self.check_lease(conn);
             self.io.touch(slot, self.now);
         }
         let worked = self.work;
@@ -168,6 +170,17 @@ impl Round<'_> {
         conn.read_index.consume(at);
         self.account_waiting(waited_ms, replies);
         at
+    }
+
+    /// The replica does the same, but after a pause of the process this thread may run first.
+    fn check_lease(&self, conn: &mut Connection) {
+        let lease = self.shared.state.lease();
+        if lease.since < self.now
+            && lease.ends_at(conn.stats.timeout_ms.load(Ordering::Relaxed)) <= self.now
+        {
+            report_lapsed_lease(self.shared, self.now);
+            conn.phase = Phase::Dead;
+        }
     }
 
     fn refuse_length(&self, conn: &Connection, length: i32, bytes: &[u8]) {
@@ -382,7 +395,8 @@ impl Round<'_> {
             if ordered && self.stalls(slot, conn) {
                 return false;
             }
-            if !ordered && self.needs_read_index(header.op) && !conn.read_index.covers(end) {
+            let is_read = !ordered && !self.must_order(header.op);
+            if is_read && self.needs_read_index(header.op) && !conn.read_index.covers(end) {
                 self.await_read_index(slot, conn);
                 return false;
             }
@@ -415,7 +429,7 @@ impl Round<'_> {
 
     /// Whether the leader must order an operation among the writes although it isn't one.
     fn must_order(&self, op: i32) -> bool {
-        op == op_code::SYNC && self.shared.ensemble.is_member && !self.needs_read_index(op)
+        op == op_code::SYNC && self.shared.ensemble.is_member
     }
 
     fn await_read_index(&mut self, slot: u32, conn: &mut Connection) {

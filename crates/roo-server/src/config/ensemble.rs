@@ -70,15 +70,17 @@ settings! {
         "ensemble.name" => name: Option<String> = None, text_or_none, "none";
         /// Ticks that a server has to connect to the leader and catch up.
         "initLimit" => init_limit: u64 = 10, within(1..=MAX_INT), "required in a file; 10";
-        /// Ticks without a message after which leader and follower give up their connection.
+        /// Ticks without a message after which leader and follower give up their connection. No server
+        /// keeps its clients for longer without a leader.
         "syncLimit" => sync_limit: u64 = 5, within(1..=MAX_INT), "required in a file; 5";
-        /// Time in ms between heartbeats from server to server.
+        /// Time in ms between heartbeats from server to server. At most a twelfth of
+        /// `minSessionTimeout` is used.
         "peer.heartbeatIntervalMs" => heartbeat_interval_ms: u64 = 0,
-            within(1..=MAX_INT), "tickTime / 2, or a quarter of the timeout";
-        /// Time in ms without a heartbeat after which a server counts as lost. May be shorter than
-        /// a tick.
+            within(1..=MAX_INT), "a fifth of the timeout";
+        /// Time in ms without a heartbeat after which the servers elect another leader. Twice the
+        /// round-trip time is added. Apache's servers and version 0.2.0 get `syncLimit`.
         "peer.heartbeatTimeoutMs" => heartbeat_timeout_ms: u64 = 0,
-            within(1..=MAX_INT), "tickTime x syncLimit";
+            within(1..=MAX_INT), "500, or tickTime x syncLimit if that is less";
         /// `participant` or `observer`. If `server.N` says otherwise, that counts. An observer needs no
         /// line of its own, so it can follow an ensemble that doesn't know it.
         "peerType" => peer_type: Option<MemberRole> = None, peer_type, "participant";
@@ -121,6 +123,9 @@ settings! {
         /// Time in ms between attempts to reach a new leader.
         "leaderConnectDelayDuringRetryMs" => leader_connect_delay_during_retry_ms: u64 = 10,
             within(0..);
+        /// A leader hands over to a follower with a higher number. 0 means that this server only leads
+        /// if no other can.
+        "leaderPriority" => leader_priority: u32 = roo_zab::config::DEFAULT_PRIORITY, within(0..);
         /// `no` keeps clients away from the leader.
         "leaderServes" => leader_serves: bool = true, yes_or_no, "yes";
         /// Makes an observer write logs and snapshots.

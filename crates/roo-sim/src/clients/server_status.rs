@@ -107,6 +107,32 @@ impl World {
         }
     }
 
+    /// Checks that a client that keeps pinging has lost its connection before its session expires. That
+    /// needs leaders that grant leases, and clocks that run at the same rate.
+    pub(crate) fn check_leases(&mut self) {
+        let expired = std::mem::take(&mut self.oracle.expired);
+        if expired.is_empty() || self.options.apache_links > 0 || self.options.skews > 0 {
+            return;
+        }
+        // A paused server answers nobody.
+        let wrong = self
+            .servers
+            .iter()
+            .filter(|it| !it.paused)
+            .find_map(|process| {
+                let Some(Subject::FullServer(full_server)) = &process.subject else {
+                    return None;
+                };
+                let mut steady = full_server.steady_sessions(process.clock.time(self.now));
+                Some((process.id.0, steady.find(|it| expired.contains(it))?))
+            });
+        if let Some((server, session)) = wrong {
+            let what =
+                format!("session {session} has expired while its client pings server {server}");
+            self.break_rule("leases", what);
+        }
+    }
+
     /// Checks that no server knows the local sessions of another one.
     pub(crate) fn check_local_sessions(&mut self) {
         if self.options.local_sessions == LocalSessions::Upgrading {

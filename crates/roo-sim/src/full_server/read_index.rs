@@ -73,7 +73,7 @@ impl FullServer {
         };
         let session = known.session;
         let needs_read_index = op_code::reads_tree(op) && self.needs_read_index;
-        let must_order = op_code::is_write(op) || (op == op_code::SYNC && !needs_read_index);
+        let must_order = op_code::is_write(op) || op == op_code::SYNC;
         if known.in_flight > 0 || must_order {
             known.in_flight += 1;
             return Way::Ordered(Ordered {

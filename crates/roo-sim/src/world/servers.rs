@@ -125,8 +125,17 @@ impl World {
         self.steps.extend(self.servers[server].take_steps());
         self.note_leader(server, &acts);
         self.note_ensembles(server);
-        for act in acts {
-            if let Some(left) = &mut self.servers[server].crash_in {
+        // Replies to requests that a server has kept precede its new role, from which the checks learn
+        // that these requests are committed.
+        let reply = acts
+            .iter()
+            .position(|it| matches!(it, Action::ToClient(..)));
+        let role = acts.iter().rposition(|it| matches!(it, Action::Role(_)));
+        let is_between = |at| reply.is_some_and(|it| it < at) && role.is_some_and(|it| at <= it);
+        for (at, act) in acts.into_iter().enumerate() {
+            if let Some(left) = &mut self.servers[server].crash_in
+                && !is_between(at)
+            {
                 if *left == 0 {
                     self.crash(server);
                     break;
@@ -185,6 +194,7 @@ impl World {
                 let us = self.rng.below(300);
                 self.after(us, SimEvent::Shown { server, life, nth });
             }
+            Action::Reached(branch) => self.counts.reach(branch),
             Action::CloseClient(conn) => self.send_down(conn, None),
             Action::Greeted(conn, greeting) => self.on_greeted(server, conn, greeting),
             Action::Snapshot => {
@@ -228,6 +238,12 @@ impl World {
                 if let Some(to) = self.position(to) {
                     self.network.channel(server, to).pending = Some(notification);
                     self.flush_election(server, to);
+                }
+            }
+            Effect::Link(LinkEffect::Redial { peer }) => {
+                self.counts.reach("suspected server");
+                if let Some(peer) = self.position(peer) {
+                    self.redial(server, peer);
                 }
             }
             Effect::Link(LinkEffect::Open { link, to }) => self.dial(server, link, to),
@@ -320,7 +336,6 @@ impl World {
         }
         let process = &mut self.servers[server];
         if is_leading && !self.clients.is_empty() {
-            // The replica's own role may still have the epoch before.
             let epoch = entry.zxid.epoch();
             self.counts.proposals += 1;
             let server = process.id;
@@ -381,6 +396,7 @@ impl World {
         if let Err(what) = self.oracle.committed(committed) {
             self.break_rule("sessions", what);
         }
+        self.check_leases();
     }
 
     pub(super) fn establish(&mut self, server: usize, epoch: u32, history: Vec<Entry>) {
@@ -408,7 +424,7 @@ impl World {
             Role::Looking if acts.iter().any(told) => Some(zab.status().epoch),
             Role::Looking | Role::Learning { .. } => None,
         };
-        // In one batch, a leader may begin its next epoch and step down.
+        // In one batch, a leader may establish its epoch and step down.
         let begun = acts.iter().filter_map(|act| match act {
             Action::Role(roo_replica::Role::Leading { epoch }) => Some(*epoch),
             _ => None,
@@ -466,8 +482,6 @@ impl World {
 
     pub(super) fn change_role(&mut self, server: usize, role: Role) {
         let process = &mut self.servers[server];
-        let leads = |role| matches!(role, Role::Leading { .. });
-        self.counts.renewed_epochs += u64::from(leads(process.role) && leads(role));
         process.role = role;
         let id = process.id;
         let Some(epoch) = process.epoch() else {

@@ -37,6 +37,26 @@ impl World {
         }
     }
 
+    pub(super) fn on_way(&mut self, at: usize, to: usize, open: bool) {
+        let (peer, connect_ms) = (self.servers[to].id, self.options.delay_max_us / 500);
+        if open {
+            return self.give(at, Event::Reachable { peer, connect_ms });
+        }
+        self.give(at, Event::Unreachable { peer });
+        // The transport keeps dialling, and the path may be open again by now.
+        self.redial(at, to);
+    }
+
+    /// Reports that a peer is reachable if a new connection to it can be opened. If not, the end of the
+    /// fault does that.
+    pub(super) fn redial(&mut self, at: usize, peer: usize) {
+        let is_blocked = self.network.is_blocked(at, peer) || self.network.is_blocked(peer, at);
+        let answers = self.servers[peer].is_up() && !self.servers[peer].paused;
+        if answers && !is_blocked && !self.options.is_behind_firewall(peer) {
+            self.way(at, peer, true);
+        }
+    }
+
     /// Sends the newest election message, if the path is open.
     pub fn flush_election(&mut self, from: usize, to: usize) {
         let open = !self.network.is_blocked(from, to) && !self.network.is_blocked(to, from);
@@ -331,6 +351,9 @@ impl World {
                 Standing::MayHavePromised => self.counts.reach("admission by all voters"),
                 Standing::Recovering => self.counts.reach("admission by a quorum"),
             }
+        }
+        if matches!(message, Message::Fetch { .. }) {
+            self.counts.reach("fetch");
         }
         let event = ReplicaEvent::Zab(Event::Received { link, message });
         let has_record = brings_record(&event);

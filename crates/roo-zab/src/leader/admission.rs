@@ -6,8 +6,6 @@
 
 use alloc::vec::Vec;
 
-use roo_proto::recovery::Witnessed;
-
 use super::{Leader, LeaderStage, LearnerLink, LearnerStep};
 use crate::effect::Effect;
 use crate::message::{LinkId, Standing};
@@ -34,7 +32,7 @@ impl Leader {
     /// Begins a round of pings if a learner waits for one and the epoch is established.
     pub(super) fn ping_for_admission(&mut self, server: &mut Server, effects: &mut Vec<Effect>) {
         if self.stage == LeaderStage::Broadcasting && self.learners.values().any(is_waiting) {
-            self.ping(&Witnessed::new(), server, effects);
+            self.ping_now(server, effects);
             self.admit_waiting(server, effects);
         }
     }
@@ -58,7 +56,7 @@ impl Leader {
         let has_answered = |other: &LearnerLink| other.is_live() && other.pong >= round;
         // A candidate that is recovering itself needs this leader's promise, too.
         let is_no_rival = |other: &LearnerLink| has_answered(other) || is_waiting(other);
-        self.has_quorum(server, has_answered)
+        self.is_confirmed(round, server)
             && (learner.standing != Standing::MayHavePromised
                 || self.has_all_voters(server, is_no_rival))
     }

@@ -8,14 +8,11 @@ use roo_proto::ensemble::Ensemble;
 use roo_proto::ids::{ServerId, Zxid};
 use roo_proto::recovery::Witnessed;
 
-use super::{Leader, LeaderStage, LearnerLink, LearnerStep};
+use super::{Leader, LeaderStage, LearnerLink};
 use crate::effect::{CloseReason, Effect, Role};
 use crate::message::{LinkId, Message, Proposal};
 use crate::quorum::is_quorum;
 use crate::server::{NextRole, Server};
-
-/// How long the learners have to leave a leader that transfers its leadership.
-const TRANSFER_MS: u64 = 100;
 
 impl Leader {
     /// The zxid of the next proposal; `None` while this server may not propose.
@@ -95,17 +92,20 @@ impl Leader {
             let Some(proposal) = server.log.window.after(server.log.committed).next() else {
                 break;
             };
-            if !self.is_acknowledged(proposal.zxid, server) {
+            // Clients would otherwise fill the memory with what the followers commit without this disk.
+            let must_wait = server.log.is_backlogged() && server.log.durable < proposal.zxid;
+            if must_wait || !self.is_acknowledged(proposal.zxid, server) {
                 break;
             }
             let proposal = proposal.clone();
             self.commit(&proposal, server, effects);
         }
         self.trim(server);
-        self.renew_epoch(server, effects)
-            .then(|| self.leave_if_exhausted(server))
+        self.complete_transfer(server, effects);
+        self.leave_if_exhausted(server)
     }
 
+    // Compat: C-223
     /// Ends this role if the epoch has no zxids left, so that an election begins a new one.
     fn leave_if_exhausted(&self, server: &Server) -> NextRole {
         let is_committed = server.log.committed == server.log.last();
@@ -174,36 +174,6 @@ impl Leader {
         }
     }
 
-    /// Lets another voter lead. Everything that this server has proposed is on its way to it, and a
-    /// leader that lacks something can't collect a quorum, so nothing is lost.
-    pub(crate) fn on_transfer(
-        &mut self,
-        to: ServerId,
-        server: &mut Server,
-        effects: &mut Vec<Effect>,
-    ) {
-        // A server that can't be elected must not begin an epoch: if it failed halfway, it could be
-        // ahead of every candidate.
-        if self.stage != LeaderStage::Broadcasting
-            || !server.membership.may_lead(to)
-            || !self.has_learner(to, LearnerLink::follows)
-        {
-            return;
-        }
-        // The learners already know what is committed. They may not have this leader's last zxid: if
-        // its history is from a snapshot, that can be the first of an epoch, which no record has.
-        let zxid = Zxid::ZERO;
-        for link in self.links_at(|step| matches!(step, LearnerStep::Live)) {
-            // Servers of earlier versions only know this message from reconfigurations. They ignore
-            // the new leader, and hold an election when their link closes.
-            let message = Message::CommitAndActivate { zxid, leader: to };
-            effects.push(Effect::Send { link, message });
-        }
-        self.stage = LeaderStage::Retiring { successor: to };
-        self.deadline = server.in_ms(TRANSFER_MS);
-        server.announce(Role::Looking, effects);
-    }
-
     /// The leader after a reconfiguration: this server if it's still a voter with the same address,
     /// otherwise the voter of the new ensemble that has acknowledged the most. Java:
     /// `Leader.getDesignatedLeader`.
@@ -252,6 +222,7 @@ impl Leader {
                         round: self.ping_round,
                         zxid: server.log.last().max(Zxid::new(self.epoch, 0)),
                         witnessed: witnessed.clone(),
+                        timeout_ms: learner.timeout_ms(server),
                     },
                 });
             }
@@ -262,13 +233,33 @@ impl Leader {
         &mut self,
         link: LinkId,
         round: u64,
-        server: &Server,
+        server: &mut Server,
         effects: &mut Vec<Effect>,
-    ) {
+    ) -> NextRole {
         if let Some(learner) = self.learners.get_mut(&link) {
             learner.pong = learner.pong.max(round.min(self.ping_round));
+            learner.detector.on_pong(learner.pong, server);
         }
         self.conclude_confirmation(server, effects);
+        self.admit_waiting(server, effects);
+        self.complete_transfer(server, effects);
+        NextRole::Stay
+    }
+
+    /// The number of the next round of pings.
+    pub(crate) const fn next_round(&self) -> u64 {
+        self.ping_round + 1
+    }
+
+    /// Whether a quorum has answered a round of pings, or a later one.
+    pub(crate) fn is_confirmed(&self, round: u64, server: &Server) -> bool {
+        let has_answered = |learner: &LearnerLink| learner.is_live() && learner.pong >= round;
+        self.stage == LeaderStage::Broadcasting && self.has_quorum(server, has_answered)
+    }
+
+    /// Begins a round of pings before it's due.
+    pub(crate) fn ping_now(&mut self, server: &Server, effects: &mut Vec<Effect>) {
+        self.ping(&Witnessed::new(), server, effects);
     }
 
     /// Confirms that this server still leads. A request needs a ping round that starts after it.
@@ -296,7 +287,7 @@ impl Leader {
 
     fn ask(&mut self, server: &Server, effects: &mut Vec<Effect>) {
         let count = core::mem::take(&mut self.confirmation.waiting);
-        self.ping(&Witnessed::new(), server, effects);
+        self.ping_now(server, effects);
         self.confirmation.asking = Some((self.ping_round, count));
         self.conclude_confirmation(server, effects);
     }
@@ -306,8 +297,7 @@ impl Leader {
         let Some((round, count)) = self.confirmation.asking else {
             return;
         };
-        let has_answered = |learner: &LearnerLink| learner.is_live() && learner.pong >= round;
-        if self.stage != LeaderStage::Broadcasting || !self.has_quorum(server, has_answered) {
+        if !self.is_confirmed(round, server) {
             return;
         }
         self.confirmation.asking = None;

@@ -10,11 +10,8 @@ use super::{Leader, LeaderStage, LearnerLink, LearnerStep};
 use crate::effect::{CloseReason, Effect};
 use crate::event::EpochKind;
 use crate::message::{LinkId, Message, Standing};
+use crate::rebreak::Bug;
 use crate::server::{MAX_EPOCH, MAX_EPOCH_LEAD, NextRole, Server};
-
-/// Before a leader steps down because a voter claims a later epoch, the voter must repeat its claim
-/// for some time. That time doubles with each such step-down, up to this many times.
-const MAX_DOUBLINGS: u32 = 10;
 
 impl Leader {
     /// FOLLOWERINFO or OBSERVERINFO.
@@ -65,9 +62,8 @@ impl Leader {
     }
 
     /// Handles a voter's claim that it has accepted a later epoch than this leader's. A single
-    /// packet isn't enough to make the leader step down: the voter must repeat its claim for some
-    /// time, which doubles whenever a claim succeeds. The next epoch will then be higher than the
-    /// claimed one.
+    /// packet isn't enough to make the leader step down: the voter must repeat its claim for
+    /// `syncLimit`. The next epoch will then be higher than the claimed one.
     fn on_later_promise(
         &mut self,
         link: LinkId,
@@ -78,21 +74,19 @@ impl Leader {
             return NextRole::Stay;
         };
         let (peer, epoch) = (learner.peer, learner.accepted_epoch);
-        let ticks = server.config.sync_limit << server.yielded.min(MAX_DOUBLINGS);
-        let patience_ms = server.ticks_ms(ticks);
+        let timeout_ms = server.config.sync_timeout_ms();
         // With short ticks, the voter's attempts can be further apart than that.
-        let silence_ms = patience_ms.max(server.ticks_ms(server.config.init_limit));
+        let silence_ms = timeout_ms.max(server.ticks_ms(server.config.init_limit));
         let fresh = (server.now, server.now);
         let (since, heard) = self.insisting.entry(peer).or_insert(fresh);
         if server.now.millis_since(*heard) > silence_ms {
             *since = server.now;
         }
         *heard = server.now;
-        if server.now.millis_since(*since) < patience_ms {
+        if server.now.millis_since(*since) < timeout_ms {
             return self.drop_learner(link, CloseReason::StaleEpoch, server, effects);
         }
         server.claimed_epoch = server.claimed_epoch.max(epoch);
-        server.yielded = server.yielded.saturating_add(1);
         NextRole::Look
     }
 
@@ -110,14 +104,14 @@ impl Leader {
                 learner.is_early = has_come(&learner.step);
             }
         }
-        self.epoch = epoch;
+        (self.epoch, self.gives_up_at) = (epoch, None);
         self.stage = LeaderStage::AwaitAcceptedEpoch;
         server.log.persist(EpochKind::Accepted, epoch, effects);
     }
 
     /// One more than the highest epoch that this server or a learner has accepted; `None` if the
     /// epoch files can't hold that.
-    pub(super) fn unused_epoch(&self, server: &Server) -> Option<u32> {
+    fn unused_epoch(&self, server: &Server) -> Option<u32> {
         let accepted = self.learners.values().map(|learner| learner.accepted_epoch);
         let highest = accepted.max().unwrap_or(0);
         let highest = highest.max(server.latest_epoch()).max(server.claimed_epoch);
@@ -147,13 +141,14 @@ impl Leader {
                 message: Message::LeaderInfo {
                     epoch: self.epoch,
                     in_force: server.membership.confirmed(),
+                    grants_leases: true,
                 },
             });
         }
     }
 
     /// Handles ACKEPOCH. While this server still collects its quorum, it must not lead a learner
-    /// whose history is ahead. Later, the learner's extra records can't be committed any more.
+    /// whose history is ahead without fetching its records. Later, the learner's extra records can't be committed any more.
     pub(super) fn on_ack_epoch(
         &mut self,
         link: LinkId,
@@ -165,12 +160,15 @@ impl Leader {
         let Some(learner) = self.learners.get_mut(&link) else {
             return NextRole::Stay;
         };
-        let (peer, is_collecting) = (learner.peer, self.stage == LeaderStage::AwaitAckEpochQuorum);
-        if is_collecting && current_epoch.is_some_and(|epoch| is_ahead(peer, epoch, last, server)) {
-            if !is_stranded(peer, last, server) {
+        (learner.current_epoch, learner.history.last) = (current_epoch.unwrap_or(0), last);
+        let is_collecting = self.stage == LeaderStage::AwaitAckEpochQuorum;
+        if is_collecting && current_epoch.is_some() && learner.is_ahead(self.history_epoch, server)
+        {
+            if is_stranded(learner.peer, last, server) {
+                learner.standing = Standing::Recovering;
+            } else if !learner.can_provide(server) {
                 return self.drop_learner(link, CloseReason::LearnerAhead, server, effects);
             }
-            learner.standing = Standing::Recovering;
         }
         if last < Zxid::ZERO {
             return self.drop_learner(link, CloseReason::UnexpectedPacket, server, effects);
@@ -181,7 +179,6 @@ impl Leader {
         if is_unfinished && !learner.knows_overflows {
             learner.standing = Standing::Recovering;
         }
-        learner.history.last = last;
         learner.step = LearnerStep::Promised {
             counts: current_epoch.is_some(),
         };
@@ -198,11 +195,14 @@ impl Leader {
         NextRole::Stay
     }
 
-    fn settle_promises(&mut self, server: &mut Server, effects: &mut Vec<Effect>) {
+    pub(super) fn settle_promises(&mut self, server: &mut Server, effects: &mut Vec<Effect>) {
         let counts =
             |learner: &LearnerLink| matches!(learner.step, LearnerStep::Promised { counts: true });
         // A paused process may get here before it notices its deadline. Recovering voters rely on it.
         if server.now >= self.deadline || !self.may_settle(server, counts) {
+            return;
+        }
+        if !server.rebreak.has(Bug::UnfetchedHistory) && !self.catch_up(server, effects) {
             return;
         }
         if self.has_all_voters(server, counts) {
@@ -230,18 +230,21 @@ fn highest_claim(server: &Server) -> u32 {
     plausible.min(MAX_EPOCH - 1)
 }
 
-/// Whether a learner's history is ahead, so that this server must not lead it.
-///
-/// A zxid with counter 0 in an epoch that this server has adopted stands for a history that this
-/// server has. A longer history in the same epoch matters only if the learner votes in the ensemble
-/// in force, because nothing is committed without a quorum of that ensemble. (A learner that has a
-/// later ensemble in force is refused earlier, with [`CloseReason::ConfigAhead`].) If this server
-/// has never served in the ensemble in force, the voters of all ensembles that it knows matter.
-fn is_ahead(peer: ServerId, epoch: u32, last: Zxid, server: &Server) -> bool {
-    let own = (server.log.current_epoch, server.log.last());
-    let is_beginning = last.counter() == 0 && last.epoch() <= own.0;
-    let is_longer = last > own.1 && !is_beginning && server.membership.decides(peer);
-    epoch > own.0 || (epoch == own.0 && is_longer)
+impl LearnerLink {
+    /// Whether a learner's history is ahead of this server's, which is of `own_epoch`.
+    ///
+    /// A zxid with counter 0 in an epoch that this server has adopted stands for a history that this
+    /// server has. A longer history in the same epoch matters only if the learner votes in the ensemble
+    /// in force, because nothing is committed without a quorum of that ensemble. (A learner that has a
+    /// later ensemble in force is refused earlier, with [`CloseReason::ConfigAhead`].) If this server
+    /// has never served in the ensemble in force, the voters of all ensembles that it knows matter.
+    pub(super) fn is_ahead(&self, own_epoch: u32, server: &Server) -> bool {
+        let (epoch, last) = (self.current_epoch, self.history.last);
+        let is_beginning = last.counter() == 0 && last.epoch() <= own_epoch;
+        let is_longer =
+            last > server.log.last() && !is_beginning && server.membership.decides(self.peer);
+        epoch > own_epoch || (epoch == own_epoch && is_longer)
+    }
 }
 
 /// Whether a learner is ahead only by its epoch, in an ensemble without data, and can't be elected.

@@ -213,6 +213,7 @@ impl Leader {
         let pin = learner.pin.unwrap_or(zxid);
         assert!(zxid >= pin, "the snapshot {zxid} lies before {pin}");
         learner.heard = server.now;
+        self.on_sync_progress(server);
         self.finish_sync(link, zxid, server, effects);
     }
 
@@ -282,7 +283,7 @@ impl Leader {
         }
         if let Some(learner) = self.learners.get_mut(&link) {
             learner.step = LearnerStep::Live;
-            learner.standing = Standing::Intact;
+            (learner.standing, learner.steady_since) = (Standing::Intact, server.now);
             learner.acked = learner.synced_to;
             let last = server.log.last();
             let owes = !learner.observer && last > learner.acked;
@@ -312,7 +313,6 @@ impl Leader {
         }
         self.stage = LeaderStage::Broadcasting;
         server.vote.peer_epoch = self.epoch;
-        server.desertions = 0;
         server.log.commit(server.log.last());
         let in_history = server.log.deliver(effects);
         // NEWLEADER announced this ensemble, whether it came from a proposal or from votes.

@@ -6,7 +6,7 @@ use alloc::vec::Vec;
 use roo_proto::ensemble::Ensemble;
 use roo_proto::ids::Zxid;
 
-use super::{Learner, LearnerStage};
+use super::{Learner, LearnerStage, connect_by};
 use crate::effect::{CloseReason, Effect, LinkEffect};
 use crate::event::EpochKind;
 use crate::message::{LinkId, Message, Notification, PeerState};
@@ -32,6 +32,7 @@ impl Learner {
     ) {
         self.close(why, effects);
         self.step = LearnerStage::Dialling;
+        self.connect_by = connect_by(self.leader, server);
         self.dial(server, effects);
     }
 
@@ -51,6 +52,7 @@ impl Learner {
                 listed: server.membership.listed.clone(),
                 knows_overflows: true,
                 knows_recovery: true,
+                priority: server.config.priority,
             },
         });
     }
@@ -61,11 +63,16 @@ impl Learner {
         server: &mut Server,
         effects: &mut Vec<Effect>,
     ) -> NextRole {
-        let Message::LeaderInfo { epoch, in_force } = message else {
+        let Message::LeaderInfo {
+            epoch,
+            in_force,
+            grants_leases,
+        } = message
+        else {
             return self.leave(CloseReason::UnexpectedPacket, effects);
         };
         let epoch = *epoch;
-        self.epoch = epoch;
+        (self.epoch, self.grants_leases) = (epoch, *grants_leases);
         let accepted = server.log.accepted_epoch;
         if epoch < accepted {
             if server.log.current_epoch > epoch {
@@ -133,15 +140,40 @@ impl Learner {
         });
     }
 
+    /// Sends a candidate the records that it lacks, if its history is a prefix of this one and they
+    /// are in memory.
+    pub(super) fn on_fetch(
+        &mut self,
+        after: Zxid,
+        server: &Server,
+        effects: &mut Vec<Effect>,
+    ) -> NextRole {
+        let (link, window) = (self.link, &server.log.window);
+        // The first zxid of an epoch stands for the whole history before that epoch.
+        let is_prefix = |common| common == after || (after.counter() == 0 && after > Zxid::ZERO);
+        if !window.at_or_before(after).is_some_and(is_prefix) {
+            return self.leave(CloseReason::LearnerAhead, effects);
+        }
+        for record in window.after(after) {
+            let message = Message::Proposal(record.clone());
+            effects.push(Effect::Send { link, message });
+        }
+        self.promise(Some(server.log.current_epoch), server, effects);
+        NextRole::Stay
+    }
+
     /// Whether a notification shows that the elected server won't lead, because it is looking for a
-    /// leader in a later round or follows another server.
+    /// leader in a later round, is cut off, or follows another server.
     pub(crate) fn is_deserted(&self, notification: &Notification, server: &Server) -> bool {
         let is_waiting = matches!(
             self.step,
             LearnerStage::Dialling | LearnerStage::AwaitLeaderInfo
         );
         let has_turned = match notification.state {
-            PeerState::Looking => notification.round > server.vote_round,
+            PeerState::Looking => {
+                notification.round > server.vote_round
+                    || notification.report.is_some_and(|it| it.is_cut_off)
+            }
             PeerState::Following | PeerState::Observing => {
                 notification.vote.leader != self.leader
                     && notification.vote.peer_epoch >= server.vote.peer_epoch

@@ -34,8 +34,12 @@ impl Learner {
                     .then(|| self.on_commit(zxid, leader, server, effects))
             }
             Message::Ping {
-                round, witnessed, ..
+                round,
+                witnessed,
+                timeout_ms,
+                ..
             } => {
+                self.timeout_ms = timeout_ms;
                 server.record_progress(&witnessed, effects);
                 effects.push(Effect::Send {
                     link: self.link,
@@ -43,9 +47,12 @@ impl Learner {
                 });
                 NextRole::Stay
             }
-            Message::LeaderInfo { epoch, .. } => self.on_invitation(epoch, server, effects),
-            Message::NewLeader { epoch, .. } => self.on_later_epoch(epoch, server, effects),
-            Message::FollowerInfo { .. }
+            // A leader of version 0.2.0 offers the next epoch in this way when its zxids run out. Leaving
+            // makes it begin one by an election.
+            Message::LeaderInfo { .. }
+            | Message::NewLeader { .. }
+            | Message::FollowerInfo { .. }
+            | Message::Fetch { .. }
             | Message::AckEpoch { .. }
             | Message::Diff { .. }
             | Message::Trunc { .. }
@@ -104,8 +111,7 @@ impl Learner {
     /// Whether this server may only observe its leader. One that has accepted a later epoch does so
     /// until it gets a vote. Then the leader must start a new epoch.
     fn must_observe(&self, server: &Server) -> bool {
-        let accepted = server.log.accepted_epoch;
-        let has_promised = accepted > self.epoch && accepted != self.next_epoch;
+        let has_promised = server.log.accepted_epoch > self.epoch;
         let is_voter = server.membership.current.is_voter(server.me());
         server.membership.learns_only() || (has_promised && !is_voter)
     }

@@ -24,6 +24,9 @@ impl Learner {
         server: &mut Server,
         effects: &mut Vec<Effect>,
     ) -> NextRole {
+        if let Message::Fetch { after } = *message {
+            return self.on_fetch(after, server, effects);
+        }
         if [Bug::Zk4643, Bug::Zk4785]
             .iter()
             .any(|bug| server.rebreak.has(*bug))
@@ -62,6 +65,7 @@ impl Learner {
             | Message::FollowerInfo { .. }
             | Message::LeaderInfo { .. }
             | Message::AckEpoch { .. }
+            | Message::Fetch { .. }
             | Message::Proposal(_)
             | Message::Ack { .. }
             | Message::Commit { .. }
@@ -188,6 +192,7 @@ impl Learner {
             | Message::FollowerInfo { .. }
             | Message::LeaderInfo { .. }
             | Message::AckEpoch { .. }
+            | Message::Fetch { .. }
             | Message::Diff { .. }
             | Message::Trunc { .. }
             | Message::Snap { .. }
@@ -347,7 +352,6 @@ impl Learner {
     fn on_up_to_date(&mut self, server: &mut Server, effects: &mut Vec<Effect>) -> NextRole {
         self.step = LearnerStage::Following;
         server.vote.peer_epoch = self.epoch;
-        server.desertions = 0;
         for proposal in core::mem::take(&mut self.unlogged) {
             server.append(proposal, effects);
         }

@@ -143,6 +143,7 @@ fn a_learner_gets_the_first_ensemble_before_any_data() {
     let expected = Message::LeaderInfo {
         epoch: 2,
         in_force: Some(first),
+        grants_leases: true,
     };
     let tells =
         |effect: &Effect| matches!(effect, Effect::Send { message, .. } if *message == expected);
@@ -159,7 +160,11 @@ fn after_a_failed_truncation(later_epoch: u32) -> (Zab, LinkId, Vec<Effect>) {
     let (mut zab, _) = started(config(ServerId(1)), recovered);
     let invitation = |link, epoch| {
         let (which, in_force) = (EpochKind::Accepted, None);
-        let message = Message::LeaderInfo { epoch, in_force };
+        let message = Message::LeaderInfo {
+            epoch,
+            in_force,
+            grants_leases: true,
+        };
         [
             Event::LinkOpened { link },
             Event::Received { link, message },
@@ -238,7 +243,11 @@ fn a_commit_mark_at_the_beginning_of_an_epoch_proves_no_loss() {
             notified(3, PeerState::Leading, 1, 3, 6),
             notified(2, PeerState::Following, 1, 3, 6),
             Event::LinkOpened { link },
-            received(Message::LeaderInfo { epoch: 2, in_force }),
+            received(Message::LeaderInfo {
+                epoch: 2,
+                in_force,
+                grants_leases: true,
+            }),
             received(Message::Trunc { to }),
         ];
         let closes = |effect: &Effect| matches!(effect, Effect::Link(LinkEffect::Close { why, .. }) if *why == expected);

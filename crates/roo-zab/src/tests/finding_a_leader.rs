@@ -42,6 +42,7 @@ fn a_server_asks_everyone_who_may_follow_a_leader() {
             ensemble: ensemble(Zxid::new(1, 9).0, &[1, 2, 4], &[3]),
             had: None,
             witnessed: Zxid::ZERO,
+            report: None,
         },
     };
     effects.clear();
@@ -75,6 +76,7 @@ fn a_server_unknown_to_the_ensemble_observes_if_its_list_says_so() {
                 ensemble: ensemble(0, &[1, 2, 3], &[]),
                 had: None,
                 witnessed: Zxid::ZERO,
+                report: None,
             };
             let from = ServerId(from);
             let event = Event::Notified { from, notification };

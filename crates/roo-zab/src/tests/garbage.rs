@@ -167,17 +167,20 @@ impl Victim {
                 observer: self.dice.one_in(2),
                 standing: Standing::Intact,
                 knows_recovery: true,
+                priority: 1,
                 listed: Some(ensemble(0, &[1, 2], &[])),
                 knows_overflows: self.dice.one_in(2),
             },
             1 | 2 => Message::LeaderInfo {
                 epoch,
                 in_force: None,
+                grants_leases: self.dice.one_in(2),
             },
             3 => Message::AckEpoch {
                 current_epoch: self.dice.one_in(2).then_some(epoch),
                 last_zxid: zxid,
             },
+            4 if self.dice.one_in(4) => Message::Fetch { after: zxid },
             4 => Message::Diff { upto: zxid },
             5 => Message::Trunc { to: zxid },
             6 => Message::Snap { zxid },
@@ -199,6 +202,7 @@ impl Victim {
                     round: 1,
                     zxid,
                     witnessed: Witnessed::new(),
+                    timeout_ms: None,
                 },
                 1 => Message::Inform(self.proposal()),
                 _ => Message::Pong { round: u64::MAX },
@@ -226,6 +230,7 @@ impl Victim {
             Phase::AwaitLeaderInfo => Message::LeaderInfo {
                 epoch: epoch + 1,
                 in_force: None,
+                grants_leases: false,
             },
             Phase::AwaitSync => match self.dice.roll(3) {
                 0 => Message::Diff { upto: last },
@@ -286,6 +291,7 @@ impl Victim {
             ensemble: self.ensemble(),
             had: None,
             witnessed: Zxid::ZERO,
+            report: None,
         }
     }
 

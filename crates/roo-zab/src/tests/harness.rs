@@ -201,6 +201,8 @@ pub(super) struct World {
     pipes: Vec<Pipe>,
     dials: VecDeque<(u64, ServerId, LinkId, ServerId)>,
     notices: BTreeMap<(ServerId, ServerId), (u64, Notification)>,
+    /// Pairs of servers of which the first keeps dialling the second one's election port.
+    redials: BTreeMap<(ServerId, ServerId), u64>,
     /// Pairs of servers that can't communicate, as sender and receiver.
     pub(super) cut: BTreeSet<(ServerId, ServerId)>,
     /// Servers whose acknowledgements are delayed.
@@ -228,6 +230,7 @@ pub(super) enum Choice {
     Pipe(usize),
     Dial(usize),
     Notice(ServerId, ServerId),
+    Redial(ServerId, ServerId),
 }
 
 pub(crate) fn config(me: ServerId) -> Config {
@@ -236,6 +239,9 @@ pub(crate) fn config(me: ServerId) -> Config {
         tick_ms: 100,
         init_limit: 10,
         sync_limit: 5,
+        heartbeat_ms: 50,
+        heartbeat_timeout_ms: 500,
+        priority: 1,
         finalize_wait_ms: 200,
         min_notification_ms: 200,
         max_notification_ms: 2_000,
@@ -315,6 +321,7 @@ pub(super) fn notified(
         ensemble: ensemble(0, &[1, 2, 3], &[]),
         had: None,
         witnessed: Zxid::ZERO,
+        report: None,
     };
     let from = ServerId(from);
     Event::Notified { from, notification }
@@ -328,6 +335,7 @@ pub(super) const fn follower_info(accepted_epoch: u32) -> Message {
         observer: false,
         standing: Standing::Intact,
         knows_recovery: true,
+        priority: 1,
         listed: None,
         knows_overflows: false,
     }
@@ -355,6 +363,7 @@ impl World {
             pipes: Vec::new(),
             dials: VecDeque::new(),
             notices: BTreeMap::new(),
+            redials: BTreeMap::new(),
             cut: BTreeSet::new(),
             held_acks: BTreeSet::new(),
             held_disks: BTreeSet::new(),
@@ -449,8 +458,20 @@ impl World {
         self.execute(id, effects);
         for peer in self.running() {
             if peer != id && self.connected(id, peer) {
-                self.handle(peer, Event::Reachable { peer: id });
-                self.handle(id, Event::Reachable { peer });
+                self.handle(
+                    peer,
+                    Event::Reachable {
+                        peer: id,
+                        connect_ms: 0,
+                    },
+                );
+                self.handle(
+                    id,
+                    Event::Reachable {
+                        peer,
+                        connect_ms: 0,
+                    },
+                );
             }
         }
     }
@@ -483,6 +504,7 @@ impl World {
         for peer in self.running() {
             if peer != id {
                 self.handle(peer, Event::Unreachable { peer: id });
+                self.redials.insert((peer, id), self.sequence);
             }
         }
     }
@@ -595,6 +617,12 @@ impl World {
                 all.push((*sequence, Choice::Notice(*from, *to)));
             }
         }
+        for (&(from, to), sequence) in &self.redials {
+            let is_up = self.nodes.get(&to).is_some_and(|node| node.zab.is_some());
+            if is_up && self.connected(from, to) && self.connected(to, from) {
+                all.push((*sequence, Choice::Redial(from, to)));
+            }
+        }
         all.sort_by_key(|(sequence, _)| *sequence);
         all.into_iter().map(|(_, choice)| choice).collect()
     }
@@ -627,6 +655,16 @@ impl World {
             }
             Choice::Pipe(at) => self.receive(at),
             Choice::Dial(at) => self.connect(at),
+            Choice::Redial(id, peer) => {
+                self.redials.remove(&(id, peer));
+                self.handle(
+                    id,
+                    Event::Reachable {
+                        peer,
+                        connect_ms: 0,
+                    },
+                );
+            }
             Choice::Notice(from, to) => {
                 if let Some((_, notification)) = self.notices.remove(&(from, to)) {
                     self.log.push(notice_text(from, to, &notification));

@@ -102,6 +102,7 @@ fn vote(leader: i64, ensemble: Arc<roo_proto::ensemble::Ensemble>) -> Notificati
         ensemble,
         had: None,
         witnessed: Zxid::ZERO,
+        report: None,
     }
 }
 

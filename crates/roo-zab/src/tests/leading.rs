@@ -121,117 +121,22 @@ fn when_the_counter_is_exhausted_a_new_epoch_begins() {
     assert_eq!(world.node(id).role, Role::Leading { epoch: 2 });
 }
 
-/// Three voters whose epochs have few zxids.
-fn short_epochs(last_counter: u32, observers: &[i64]) -> World {
+#[test]
+fn an_ensemble_begins_the_next_epoch_when_its_zxids_run_out() {
     let mut config = config(NO_VOTE);
-    config.last_counter = last_counter;
-    World::started(config, &[1, 2, 3], observers)
-}
-
-fn closed_links(world: &World) -> usize {
-    let closes = |line: &&std::string::String| line.contains("closes a link");
-    world.log.iter().filter(closes).count()
-}
-
-#[test]
-fn new_epochs_begin_on_the_same_links() {
-    let mut world = short_epochs(64, &[4]);
-    let leader = world.leader().unwrap();
-    let first = world.zab(leader).status().epoch;
-    let before = closed_links(&world);
-    for nth in 0..400 {
-        world.propose(leader, &std::format!("{nth}")).unwrap();
-        // The learners' answers arrive in the middle of the next writes.
-        let steps = if nth % 8 == 7 { 1_000 } else { nth % 7 };
-        for _ in 0..steps {
-            let Some(choice) = world.choices().first().copied() else {
-                break;
-            };
-            world.choose(choice);
-        }
-    }
-    world.settle();
-    assert_eq!(closed_links(&world), before);
-    assert_eq!(world.agreed.len(), 400);
-    let epoch = world.zab(leader).status().epoch;
-    assert!(epoch >= first + 6, "{epoch}");
-    for id in world.running() {
-        assert_eq!(world.node(id).state.len(), 400);
-        let disk = &world.node(id).disk;
-        assert_eq!((disk.accepted, disk.current), (epoch, epoch));
-    }
-}
-
-#[test]
-fn a_new_epoch_waits_for_slow_followers_until_few_zxids_are_left() {
-    let mut world = short_epochs(64, &[]);
-    let leader = world.leader().unwrap();
-    let first = world.zab(leader).status().epoch;
-    let slow = world.running().into_iter().find(|id| *id != leader);
-    let slow = slow.unwrap();
-    let before = closed_links(&world);
-    let write = |world: &mut World, count: usize| {
-        for _ in 0..count {
-            world.propose(leader, "x").unwrap();
-            world.settle();
-        }
-    };
-    world.held_disks.insert(slow);
-    write(&mut world, 55);
-    assert_eq!(world.zab(leader).status().epoch, first);
-    world.held_disks.clear();
-    world.settle();
-    assert_eq!(world.zab(leader).status().epoch, first + 1);
-    assert_eq!(closed_links(&world), before);
-
-    world.held_disks.insert(slow);
-    write(&mut world, 64);
-    assert_eq!(world.zab(leader).status().epoch, first + 2);
-    assert!(closed_links(&world) > before);
-    world.held_disks.clear();
-    world.advance(500);
-    assert_eq!(world.node(slow).disk.current, first + 2);
-    assert_eq!(world.node(slow).state.len(), 119);
-}
-
-#[test]
-fn the_ensemble_does_not_change_while_a_new_epoch_is_prepared() {
-    let mut world = short_epochs(64, &[]);
-    let leader = world.leader().unwrap();
-    let slow = world.running().into_iter().find(|id| *id != leader);
-    world.held_disks.insert(slow.unwrap());
-    for _ in 0..55 {
-        world.propose(leader, "x").unwrap();
+    config.last_counter = 16;
+    let mut world = World::started(config, &[1, 2, 3], &[4]);
+    let first = world.zab(world.leader().unwrap()).status().epoch;
+    for _ in 0..48 {
+        world.propose(world.leader().unwrap(), "x").unwrap();
         world.settle();
     }
-    let alone = ensemble(0, &[leader.0], &[]);
-    assert!(!world.zab(leader).is_in_step(&alone));
-    world.held_disks.clear();
-    world.settle();
-    assert!(world.zab(leader).is_in_step(&alone));
-}
-
-#[test]
-fn without_followers_that_can_change_epochs_the_leader_gives_up_at_the_end() {
-    let mut world = short_epochs(16, &[]);
+    assert_eq!(world.agreed.len(), 48);
     let leader = world.leader().unwrap();
-    let first = world.zab(leader).status().epoch;
-    world.are_learners_old = true;
-    world.break_links(leader, ServerId(1));
-    world.advance(200);
-    for _ in 0..16 {
-        let leader = world.leader().unwrap();
-        assert_eq!(world.zab(leader).status().epoch, first);
-        world.propose(leader, "x").unwrap();
-        world.settle();
-    }
-    world.advance(500);
-    let leader = world.leader().unwrap();
-    assert_eq!(world.zab(leader).status().epoch, first + 1);
     // Nothing has been proposed in this epoch, so it isn't exhausted although the last zxid is.
     world.break_links(leader, ServerId(1));
     world.advance(500);
-    assert_eq!(world.zab(leader).status().epoch, first + 1);
+    assert_eq!(world.zab(leader).status().epoch, first + 3);
 }
 
 #[test]
@@ -293,9 +198,9 @@ fn a_server_that_promised_a_later_epoch_observes_until_it_gets_a_vote() {
 }
 
 /// Three voters, and server 4, which follows their leader without a vote. Returns the leader, too.
-fn with_newcomer(last_counter: u32) -> (World, ServerId) {
+fn with_newcomer() -> (World, ServerId) {
     let mut config = config(NO_VOTE);
-    (config.reconfig_enabled, config.last_counter) = (true, last_counter);
+    config.reconfig_enabled = true;
     let mut world = World::started(config, &[1, 2, 3], &[]);
     world.add(ServerId(4), &ensemble(0, &[1, 2, 3], &[]));
     world.start(ServerId(4));
@@ -305,40 +210,19 @@ fn with_newcomer(last_counter: u32) -> (World, ServerId) {
 }
 
 #[test]
-fn a_server_that_observes_because_it_accepted_the_next_epoch_follows_when_that_begins() {
-    let (mut world, leader) = with_newcomer(64);
-    let observes = |world: &World| match world.node(ServerId(4)).role {
-        Role::Learning { observer, .. } => Some(observer),
-        Role::Looking | Role::Leading { .. } => None,
-    };
-    let slow = world.running().into_iter().find(|id| *id != leader);
-    world.held_disks.insert(slow.unwrap());
-    for _ in 0..55 {
-        world.propose(leader, "x").unwrap();
-        world.settle();
-    }
-    world.crash(ServerId(4), usize::MAX);
-    world.start(ServerId(4));
-    world.advance(250);
-    assert_eq!(observes(&world), Some(true));
-    world.held_disks.clear();
-    world.advance(2_000);
-    assert_eq!(observes(&world), Some(false));
-}
-
-#[test]
 fn a_server_that_only_votes_in_a_proposed_ensemble_is_not_made_the_leader() {
-    let (mut world, leader) = with_newcomer(u32::MAX);
+    let (mut world, leader) = with_newcomer();
     world.held_disks.extend([1, 2, 3].map(ServerId));
     let zxid = world.zab(leader).next_zxid().unwrap();
     let next = ensemble(zxid.0, &[1, 2, 3, 4], &[]);
     world.propose_at(leader, zxid, "reconfig", Some(next));
     world.handle(leader, Event::TransferLeadership { to: ServerId(4) });
+    world.settle();
     assert!(matches!(world.zab(leader).role(), Role::Leading { .. }));
 }
 
 #[test]
-fn a_leader_that_is_deserted_again_lets_the_others_finish_their_round() {
+fn a_leader_that_is_deserted_lets_the_others_finish_their_round() {
     let (mut zab, _) = started(config(ServerId(1)), recovered(ensemble(0, &[1, 2], &[])));
     // The last round in which server 1 has asked for votes.
     let mut round = 1;
@@ -352,13 +236,9 @@ fn a_leader_that_is_deserted_again_lets_the_others_finish_their_round() {
         }
         round
     };
-    let mut elect_and_desert = |round| {
-        handle(1, notified(2, PeerState::Looking, round, 1, 9));
-        handle(1, notified(2, PeerState::Looking, round, 3, 10))
-    };
-    assert_eq!(elect_and_desert(1), 2);
-    assert_eq!(elect_and_desert(2), 2);
+    handle(1, notified(2, PeerState::Looking, 1, 1, 9));
+    assert_eq!(handle(1, notified(2, PeerState::Looking, 1, 3, 10)), 1);
     // Twice `finalize_wait_ms`.
-    assert_eq!(handle(400, Event::DeadlineReached), 2);
-    assert_eq!(handle(401, Event::DeadlineReached), 3);
+    assert_eq!(handle(400, Event::DeadlineReached), 1);
+    assert_eq!(handle(401, Event::DeadlineReached), 2);
 }

@@ -130,9 +130,6 @@ impl Run {
         let Some(zxid) = self.world.zab(id).next_zxid() else {
             return;
         };
-        if self.world.zab(id).is_resting() {
-            return;
-        }
         self.written += 1;
         let text = format!("{}", self.written);
         let wants_change = self.world.config.reconfig_enabled && self.dice.one_in(8);

@@ -33,16 +33,6 @@ fn start(dirs: &[impl AsRef<Path>]) -> Vec<Server> {
     servers
 }
 
-/// Waits until a server has begun an epoch after this one.
-fn await_epoch_after(epoch: u32, dirs: &[impl AsRef<Path>]) {
-    await_true("the next epoch begins", || {
-        dirs.iter().any(|dir| {
-            let current = fs::read_to_string(dir.as_ref().join("data/version-2/currentEpoch"));
-            current.unwrap().parse::<u32>().unwrap() > epoch
-        })
-    });
-}
-
 #[test]
 fn clients_of_an_ensemble_write_through_the_ends_of_epochs() {
     let dir = tempfile::tempdir().unwrap();
@@ -69,18 +59,11 @@ fn clients_of_an_ensemble_write_through_the_ends_of_epochs() {
                 client.send(xid, op::SET_DATA, &data).unwrap();
             }
         }
-        let mut last = Zxid::ZERO;
         for client in &mut clients {
             for xid in xids.clone() {
                 let reply = client.receive(xid).unwrap();
                 assert_eq!(reply.error, 0);
-                last = last.max(Zxid(reply.zxid));
             }
-        }
-        // The leader prepares the next epoch from zxid 1500 on. From 1875 on, it disconnects followers
-        // that haven't accepted it yet, so the next round must not overtake a slow disk.
-        if last.counter() + 90 >= 1875 {
-            await_epoch_after(last.epoch(), &dirs);
         }
     }
     for server in &servers {

@@ -166,6 +166,7 @@ pub(super) fn question(round: u64) -> Notification {
         ensemble: Arc::new(ensemble_at(&[(2, (1, 2))])),
         had: None,
         witnessed: Zxid::ZERO,
+        report: None,
     }
 }
 
@@ -186,7 +187,7 @@ fn notified(server: &Server) -> (ServerId, Notification) {
 }
 
 pub(super) fn reachable(server: &Server, id: i64) {
-    next!(&server.events, PeerEvent::Reachable { peer } if peer.0 == id);
+    next!(&server.events, PeerEvent::Reachable { peer, .. } if peer.0 == id);
 }
 
 /// Checks that notifications arrive in both directions.
@@ -240,7 +241,7 @@ fn rookeeper_servers_with_election_ports_use_grpc() {
     for (server, others) in servers.iter().zip([[2, 3], [1, 3], [1, 2]]) {
         let mut missing: Vec<i64> = others.into();
         while !missing.is_empty() {
-            let peer = next!(&server.events, PeerEvent::Reachable { peer } => peer.0);
+            let peer = next!(&server.events, PeerEvent::Reachable { peer, .. } => peer.0);
             missing.retain(|id| *id != peer);
         }
     }
@@ -446,6 +447,7 @@ fn links_with_apache_servers_use_their_protocol() {
         observer: false,
         standing: Standing::Intact,
         knows_recovery: false,
+        priority: 1,
         listed: None,
         knows_overflows: false,
     };

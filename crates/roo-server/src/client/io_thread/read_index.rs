@@ -11,7 +11,7 @@ use slab::Slab;
 
 use super::{IoThread, PollPlan, Sockets};
 use crate::client::connection::Connection;
-use crate::client::io_handle::{ConnectionKey, IoHandle, IoShared};
+use crate::client::io_handle::{ConnectionKey, IoHandle};
 use crate::inbox::Input;
 use crate::limits;
 
@@ -62,10 +62,7 @@ impl Sockets {
     }
 
     /// Serves the connections of a confirmed request in this round.
-    pub(super) fn take_read_index(&mut self, io: &IoHandle, own: &mut IoShared) {
-        if std::mem::take(&mut own.read_index_lost) {
-            self.read_indexes.reset();
-        }
+    pub(super) fn take_read_index(&mut self, io: &IoHandle) {
         let number = io.read_index.load(Ordering::SeqCst);
         for conn in self.read_indexes.confirmed(number) {
             let key = ConnectionKey::of(conn);

@@ -168,8 +168,9 @@ impl Settings {
             }
         };
         unless_set(&mut options.handshake_timeout_ms, silence);
-        unless_set(&mut options.heartbeat_timeout_ms, silence);
-        let interval = (tick_ms / 2).min(options.heartbeat_timeout_ms / 4).max(1);
+        let timeout = crate::limits::HEARTBEAT_TIMEOUT_MS.max(options.heartbeat_interval_ms * 5);
+        unless_set(&mut options.heartbeat_timeout_ms, timeout.min(silence));
+        let interval = (options.heartbeat_timeout_ms / 5).max(1);
         unless_set(&mut options.heartbeat_interval_ms, interval);
         let longest = options.heartbeat_timeout_ms / 2;
         if options.heartbeat_interval_ms > longest.max(1) {

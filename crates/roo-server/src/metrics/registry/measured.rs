@@ -161,6 +161,8 @@ counters! {
     own scrubbed_bytes,
     /// Times that a leader lacked writes that this server knew to be acknowledged.
     own lost_commits,
+    /// Connections that were closed because their server had no contact with a quorum.
+    own lease_lapsed,
     /// Old logs removed before they were saved in the continuous backup.
     limit unsaved_logs,
     /// Lines of the audit log lost because it couldn't be written fast enough.

@@ -26,6 +26,9 @@ impl World {
                 assert_ne!(to, id, "a notification to oneself");
                 self.notices.insert((id, to), (sequence, notification));
             }
+            Effect::Link(LinkEffect::Redial { peer }) => {
+                self.redials.insert((id, peer), sequence);
+            }
             Effect::Link(LinkEffect::Open { link, to }) => {
                 assert_eq!(link.0 % 2, 0, "a dialled link's id is even");
                 self.dials.push_back((sequence, id, link, to));

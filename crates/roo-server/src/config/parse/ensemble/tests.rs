@@ -78,7 +78,7 @@ fn an_ordinary_ensemble_is_parsed() {
             ensemble.heartbeat_interval_ms,
             ensemble.heartbeat_timeout_ms
         ),
-        (1000, 10_000)
+        (100, 500)
     );
     assert_eq!(ensemble.handshake_timeout_ms, 10_000);
     assert_eq!(ensemble.election_port_bind_retry, BindAttempts::Sensible);

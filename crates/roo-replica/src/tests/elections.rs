@@ -1,0 +1,159 @@
+//! Clients that stay connected while the leader changes, and the lease that limits this.
+
+use super::leader::with_client;
+use super::*;
+
+/// A third of the session's timeout.
+const LEASE_MS: u64 = 2666;
+
+impl Server {
+    /// Follows server 3 in an epoch. `missed` are the session's transactions that it gets on the way.
+    fn rejoins(&mut self, epoch: u32, grants_leases: bool, missed: &[(u32, i32, Txn)]) {
+        self.finds_leader_of(epoch, grants_leases);
+        let upto = self.state.last_zxid();
+        self.receive(Message::Diff { upto });
+        for (counter, cxid, txn) in missed {
+            self.commit(*counter, *cxid, txn);
+        }
+        let ensemble = ensemble();
+        self.receive(Message::NewLeader { epoch, ensemble });
+        self.sent.clear();
+        self.receive(Message::UpToDate);
+    }
+
+    fn loses_link(&mut self) {
+        let link = self.link;
+        self.zab(roo_zab::Event::LinkClosed { link });
+    }
+
+    /// The cxids of the writes that it has sent.
+    fn forwarded(&self) -> Vec<i32> {
+        let cxid = |message: &PeerMessage| {
+            let PeerMessage::ToLeader(ToLeader::Request(request)) = message else {
+                return None;
+            };
+            Some(request.cxid)
+        };
+        self.sent.iter().filter_map(cxid).collect()
+    }
+}
+
+/// A follower whose client has sent writes with these xids when the link breaks.
+fn interrupted(xids: &[i32]) -> Server {
+    let mut learner = Server::started(config(), ServerId(1), None);
+    learner.rejoins(1, true, &[]);
+    learner.resume(Zxid::ZERO);
+    learner.commit(1, 9, &refusal());
+    xids.iter().for_each(|xid| learner.request_delete(*xid));
+    learner.loses_link();
+    learner.clients.releases = 0;
+    learner
+}
+
+#[test]
+fn writes_in_the_new_history_are_answered_and_the_others_sent_again() {
+    // The client's xids needn't be unique.
+    let mut learner = interrupted(&[5, 5, 6]);
+    learner.request_delete(7);
+    learner.rejoins(2, true, &[(2, 5, refusal())]);
+    assert_eq!(learner.clients.replies, [(5, Zxid::new(1, 2))]);
+    assert_eq!(learner.forwarded(), [5, 6, 7]);
+    assert_eq!(
+        (learner.clients.releases, &learner.clients.closed[..]),
+        (0, &[][..])
+    );
+}
+
+#[test]
+fn the_same_leader_first_commits_what_it_has_from_the_earlier_link() {
+    let mut learner = interrupted(&[5, 6]);
+    learner.rejoins(1, true, &[]);
+    assert_eq!(learner.forwarded(), []);
+    learner.commit(2, 5, &refusal());
+    learner.hear_leader(ToLearner::SyncDone);
+    assert_eq!(learner.clients.replies, [(5, Zxid::new(1, 2))]);
+    assert_eq!(learner.forwarded(), [6]);
+}
+
+#[test]
+fn writes_of_a_session_that_has_moved_are_not_sent_again() {
+    let mut learner = interrupted(&[5]);
+    learner.rejoins(2, true, &[(2, 0, Txn::CreateSession { timeout_ms: 8000 })]);
+    assert_eq!(learner.forwarded(), []);
+    assert_eq!(learner.clients.closed[0], (CONN, CloseReason::SessionMoved));
+}
+
+#[test]
+fn an_older_leader_or_a_snapshot_closes_all_connections() {
+    let mut learner = interrupted(&[5]);
+    learner.rejoins(2, false, &[]);
+    assert_eq!((learner.clients.releases, learner.forwarded()), (1, vec![]));
+
+    let mut learner = interrupted(&[5]);
+    learner.finds_leader_of(2, true);
+    let zxid = Zxid::new(2, 0);
+    learner.receive(Message::Snap { zxid });
+    assert_eq!(
+        (learner.clients.releases, learner.replica.outstanding()),
+        (1, 0)
+    );
+}
+
+#[test]
+fn without_a_leader_a_connection_is_closed_after_a_third_of_its_timeout() {
+    let mut learner = interrupted(&[]);
+    learner.run(LEASE_MS - 1, |_| {});
+    assert_eq!(learner.clients.closed, []);
+    learner.run(1, |_| {});
+    assert_eq!(learner.clients.closed, [(CONN, CloseReason::LeaseLapsed)]);
+}
+
+#[test]
+fn a_follower_keeps_its_clients_only_while_the_leader_renews_its_lease() {
+    let mut learner = interrupted(&[]);
+    learner.rejoins(1, true, &[]);
+    let ping = |learner: &mut Server| learner.ping(1);
+    learner.run(3 * LEASE_MS, |learner| {
+        ping(learner);
+        let at = learner.now;
+        learner.hear_leader(ToLearner::Renewed { at });
+    });
+    assert_eq!(learner.clients.closed, []);
+    learner.run(LEASE_MS, ping);
+    assert!(learner.replica.role().serves());
+    assert_eq!(learner.clients.closed, [(CONN, CloseReason::LeaseLapsed)]);
+}
+
+#[test]
+fn a_follower_reports_its_clients_even_if_no_ping_arrives() {
+    let mut learner = interrupted(&[]);
+    learner.rejoins(1, true, &[]);
+    learner.sent.clear();
+    let (session, at) = (SESSION, learner.now);
+    learner.handle(Event::Touched { session, at });
+    learner.run(1000, |_| {});
+    let sessions = vec![(SESSION, 8000)];
+    assert!(
+        learner
+            .sent
+            .contains(&PeerMessage::ToLeader(ToLeader::Touched { sessions }))
+    );
+}
+
+#[test]
+fn a_leader_says_that_a_session_has_ended_only_with_a_quorum() {
+    let mut leader = Server::leading(config());
+    leader.handle(connecting(CONN, SESSION));
+    assert_eq!(leader.clients.connected, []);
+    leader.ack(1);
+    assert_eq!(leader.clients.connected, [SessionId(0)]);
+}
+
+#[test]
+fn a_sync_at_a_leader_waits_for_a_quorum() {
+    let (mut leader, session) = with_client(config());
+    leader.request_in(session, 1, op_code::SYNC, root());
+    assert_eq!(leader.clients.reads, []);
+    leader.receive(Message::Pong { round: u64::MAX });
+    assert_eq!(leader.clients.reads, [1]);
+}

@@ -1,0 +1,176 @@
+//! Which servers this one can connect to, and whether a quorum can connect to it. Elections use that
+//! to find a leader that a quorum can follow; see "D: elect a server that can be reached" in
+//! docs/internals/protocol.md.
+
+use alloc::collections::{BTreeMap, BTreeSet};
+use alloc::vec::Vec;
+
+use roo_proto::ids::{ServerId, Time};
+use roo_proto::recovery::Position;
+
+use crate::config::Config;
+use crate::effect::{Effect, LinkEffect};
+use crate::membership::Membership;
+use crate::message::Report;
+
+#[derive(Clone, Debug, Default)]
+pub(crate) struct Connectivity {
+    /// The servers to which no connection has succeeded since the last failure.
+    unreachable: BTreeSet<ServerId>,
+    /// How long the last two connections to each server took to open, in ms.
+    connect_ms: BTreeMap<ServerId, [u64; 2]>,
+    /// The voters whose notifications have reports.
+    reporting: BTreeSet<ServerId>,
+    /// The voters that have sent a notification in this election, with their last reports and when
+    /// those arrived.
+    reports: BTreeMap<ServerId, (Option<Report>, Time)>,
+    /// When this election began.
+    began: Option<Time>,
+    /// The voters that would have sent a report by now, if their processes and disks worked.
+    silent: BTreeSet<ServerId>,
+    /// When this server counts as cut off, unless a quorum reaches it by then.
+    cut_off_at: Option<Time>,
+    is_cut_off: bool,
+}
+
+impl Connectivity {
+    pub(crate) fn on_reachable(&mut self, peer: ServerId, connect_ms: u64) {
+        self.unreachable.remove(&peer);
+        let samples = self.connect_ms.entry(peer).or_insert([connect_ms; 2]);
+        *samples = [samples[1], connect_ms];
+    }
+
+    pub(crate) fn on_unreachable(&mut self, peer: ServerId) {
+        if self.unreachable.insert(peer) {
+            self.reports.remove(&peer);
+        }
+    }
+
+    /// Takes a peer for unreachable until a new connection to it succeeds.
+    pub(crate) fn suspect(&mut self, peer: ServerId, effects: &mut Vec<Effect>) {
+        self.on_unreachable(peer);
+        effects.push(Effect::Link(LinkEffect::Redial { peer }));
+    }
+
+    /// Notes a voter's notification, in any role.
+    pub(crate) fn on_notified(&mut self, from: ServerId, has_report: bool) {
+        if has_report {
+            self.reporting.insert(from);
+        } else {
+            // Such a server can't give way to another candidate, so its notification has to do as
+            // evidence.
+            self.reporting.remove(&from);
+            self.unreachable.remove(&from);
+        }
+    }
+
+    /// Forgets the reports, because an election begins or has ended.
+    pub(crate) fn reset(&mut self) {
+        self.reports.clear();
+        self.silent.clear();
+        self.began = None;
+
+        (self.cut_off_at, self.is_cut_off) = (None, false);
+    }
+
+    /// Notes a voter's report during an election.
+    pub(crate) fn on_report(&mut self, from: ServerId, report: Option<Report>, now: Time) {
+        self.silent.remove(&from);
+        if self.reports.insert(from, (report, now)).is_none() {
+            // A server that has just appeared needs time to connect.
+            (self.cut_off_at, self.is_cut_off) = (None, false);
+        }
+    }
+
+    /// Decides which voters are silent, and whether this server is cut off: no quorum has reached it
+    /// for a timeout.
+    pub(crate) fn update(&mut self, now: Time, membership: &Membership, config: &Config) {
+        let began = *self.began.get_or_insert(now);
+        let is_silent = |id: &ServerId| {
+            let last = self.reports.get(id).map_or(began, |(_, at)| *at);
+            membership.is_voter(*id) && now.millis_since(last) >= self.timeout_ms(*id, config)
+        };
+        self.silent = self.reporting.iter().copied().filter(is_silent).collect();
+
+        let reaches_me = |id| match self.reports.get(&id) {
+            _ if id == membership.me => true,
+            Some((report, at)) => report.is_none_or(|it| {
+                it.reaches_receiver && now.millis_since(*at) < self.timeout_ms(id, config)
+            }),
+            None => false,
+        };
+        if membership.has_quorum(reaches_me) {
+            (self.cut_off_at, self.is_cut_off) = (None, false);
+        } else if !self.is_cut_off {
+            let voters = membership.other_voters().into_iter();
+            let timeouts = voters.map(|id| self.timeout_ms(id, config));
+            let at = Time(now.0.saturating_add(timeouts.max().unwrap_or(0)));
+            self.is_cut_off = *self.cut_off_at.get_or_insert(at) <= now;
+        }
+    }
+
+    /// When [`Self::update`] must be called.
+    pub(crate) fn next_deadline(&self) -> Option<Time> {
+        self.cut_off_at.filter(|_| !self.is_cut_off)
+    }
+
+    /// How long a new connection to a peer may take, in ms. One slow connection proves little: the
+    /// peer may have been paused.
+    pub(crate) fn timeout_ms(&self, peer: ServerId, config: &Config) -> u64 {
+        let samples = self.connect_ms.get(&peer);
+        let connect_ms = samples.map_or(0, |[older, newer]| *older.min(newer));
+        config.timeout_with(connect_ms)
+    }
+
+    /// The longest time between two notifications, in ms. Reports count only while they are recent.
+    pub(crate) fn max_interval_ms(&self, config: &Config) -> u64 {
+        if self.reporting.is_empty() {
+            config.max_notification_ms
+        } else {
+            config
+                .max_notification_ms
+                .min(config.heartbeat_timeout_ms / 2)
+        }
+    }
+
+    /// Whether a peer is neither Apache's nor of version 0.2.0.
+    pub(crate) fn sends_reports(&self, peer: ServerId) -> bool {
+        self.reporting.contains(&peer)
+    }
+
+    pub(crate) fn is_unreachable(&self, peer: ServerId) -> bool {
+        self.unreachable.contains(&peer)
+    }
+
+    /// Whether it's pointless to wait for a peer's vote.
+    pub(crate) fn is_absent(&self, peer: ServerId) -> bool {
+        self.is_unreachable(peer) && !self.reports.contains_key(&peer)
+    }
+
+    pub(crate) const fn is_cut_off(&self) -> bool {
+        self.is_cut_off
+    }
+
+    /// Whether this server could connect to another one, and a quorum could, too.
+    pub(crate) fn is_eligible(&self, peer: ServerId) -> bool {
+        let report = self.reports.get(&peer).and_then(|(report, _)| *report);
+        !self.is_unreachable(peer)
+            && !self.silent.contains(&peer)
+            && report.is_none_or(|it| !it.is_cut_off)
+    }
+
+    /// The positions that voters have reported in this election.
+    pub(crate) fn positions(&self) -> impl Iterator<Item = (ServerId, Position)> {
+        let reports = self.reports.iter();
+        reports.filter_map(|(id, (report, _))| Some((*id, report.as_ref()?.position)))
+    }
+
+    /// The report for a peer.
+    pub(crate) fn report_to(&self, peer: ServerId, position: Position) -> Report {
+        Report {
+            position,
+            reaches_receiver: !self.is_unreachable(peer),
+            is_cut_off: self.is_cut_off,
+        }
+    }
+}

@@ -1,0 +1,85 @@
+//! A candidate fetches the records that it lacks. That is needed if the server with the latest
+//! history can't be reached by a quorum, so that another one was elected.
+//!
+//! As in Zab's paper, the candidate continues the latest history among a quorum of promises. It only
+//! appends: if its own history isn't a prefix, or the records are no longer in the learner's memory,
+//! the learner closes its link.
+
+use alloc::vec::Vec;
+
+use super::{Leader, LearnerLink, LearnerStep};
+use crate::effect::{CloseReason, Effect};
+use crate::history::follows;
+use crate::message::{LinkId, Message, Proposal, Standing};
+use crate::server::{NextRole, Server};
+
+impl LearnerLink {
+    /// Whether this learner's records can be fetched and trusted.
+    pub(super) fn can_provide(&self, server: &Server) -> bool {
+        self.history.knows_recovery
+            && self.standing == Standing::Intact
+            && server.recovering().is_none()
+    }
+}
+
+impl Leader {
+    /// Asks the learner with the latest history for its records, if it's ahead. Returns whether this
+    /// server's durable history is the latest one already.
+    pub(super) fn catch_up(&mut self, server: &Server, effects: &mut Vec<Effect>) -> bool {
+        let is_fetching = |it: &LearnerLink| matches!(it.step, LearnerStep::Fetching);
+        if self.learners.values().any(is_fetching) || server.log.durable < server.log.last() {
+            return false;
+        }
+        let own_epoch = self.history_epoch;
+        let ahead = self.learners.iter_mut().filter(|(_, it)| {
+            matches!(it.step, LearnerStep::Promised { counts: true })
+                && it.can_provide(server)
+                && it.is_ahead(own_epoch, server)
+        });
+        let Some((link, latest)) = ahead.max_by_key(|(_, it)| (it.current_epoch, it.history.last))
+        else {
+            return true;
+        };
+        latest.step = LearnerStep::Fetching;
+        let after = server.log.last();
+        effects.push(Effect::Send {
+            link: *link,
+            message: Message::Fetch { after },
+        });
+        false
+    }
+
+    /// Appends a fetched record. A change of the ensemble would need other quorums than the one that
+    /// has answered.
+    pub(super) fn on_fetched(
+        &mut self,
+        link: LinkId,
+        record: Proposal,
+        server: &mut Server,
+        effects: &mut Vec<Effect>,
+    ) -> NextRole {
+        let is_next = follows(server.log.last(), record.zxid) && record.zxid.epoch() < self.epoch;
+        if !is_next || record.ensemble.is_some() {
+            return self.drop_learner(link, CloseReason::LearnerAhead, server, effects);
+        }
+        server.append(record, effects);
+        NextRole::Stay
+    }
+
+    /// The learner has sent all its records, so this server has its position.
+    pub(super) fn on_fetch_end(
+        &mut self,
+        link: LinkId,
+        server: &mut Server,
+        effects: &mut Vec<Effect>,
+    ) -> NextRole {
+        let is_complete = |it: &&mut LearnerLink| it.history.last <= server.log.last();
+        let Some(learner) = self.learners.get_mut(&link).filter(is_complete) else {
+            return self.drop_learner(link, CloseReason::LearnerAhead, server, effects);
+        };
+        learner.step = LearnerStep::Promised { counts: true };
+        self.history_epoch = self.history_epoch.max(learner.current_epoch);
+        self.settle_promises(server, effects);
+        NextRole::Stay
+    }
+}

@@ -1,0 +1,125 @@
+//! Heartbeats: the leader pings its learners, measures their round-trip times, and steps down if no
+//! quorum answers.
+//!
+//! Silence is counted in this server's own heartbeats, not by the clock. So a server that is slow
+//! itself, and may not have read what has arrived, accuses nobody.
+
+use alloc::vec::Vec;
+
+use roo_proto::ids::Time;
+
+use super::{Leader, LeaderStage, LearnerLink, LearnerStep};
+use crate::effect::{CloseReason, Effect};
+use crate::server::{NextRole, Server};
+
+/// With each sample, the estimate of the round-trip time falls by at most one part in this many.
+const RTT_DECAY: u64 = 16;
+
+/// The failure detector of one link.
+#[derive(Clone, Copy, Debug, Default)]
+pub(super) struct Detector {
+    /// The leader's heartbeats since the learner's last packet.
+    pub(super) missed: u64,
+    /// The round of pings that is being timed, and when it began.
+    probe: Option<(u64, Time)>,
+    /// The longest recent round-trip time in ms; `None` before the first pong.
+    rtt_ms: Option<u64>,
+}
+
+impl Detector {
+    pub(super) fn on_pong(&mut self, round: u64, server: &Server) {
+        if let Some((_, sent)) = self.probe.take_if(|(probed, _)| *probed <= round) {
+            let before = self.rtt_ms.unwrap_or(0);
+            // One long pause says little about the link.
+            let sample = server.now.millis_since(sent);
+            let sample = sample.min(server.config.timeout_with(before));
+            self.rtt_ms = Some(sample.max(before - before.div_ceil(RTT_DECAY)));
+        }
+    }
+}
+
+impl LearnerLink {
+    /// After how many ms of silence each end suspects the other. `None` if only `syncLimit` applies.
+    pub(super) fn timeout_ms(&self, server: &Server) -> Option<u64> {
+        let rtt_ms = self.detector.rtt_ms.filter(|_| self.history.knows_recovery);
+        rtt_ms.map(|rtt_ms| server.config.timeout_with(rtt_ms))
+    }
+
+    /// Whether the learner is synchronised, and hasn't been silent for its timeout.
+    pub(super) fn is_responsive(&self, server: &Server) -> bool {
+        let silent_ms = server.config.heartbeats_ms(self.detector.missed);
+        self.is_live() && self.timeout_ms(server).is_none_or(|ms| silent_ms < ms)
+    }
+}
+
+impl Leader {
+    pub(super) fn on_heartbeat(
+        &mut self,
+        server: &mut Server,
+        effects: &mut Vec<Effect>,
+    ) -> NextRole {
+        self.ping_at = server.in_ms(server.config.heartbeat_ms);
+        let probe = (self.ping_round + 1, server.now);
+        for learner in self.learners.values_mut().filter(|it| it.is_live()) {
+            learner.detector.missed += 1;
+            learner.detector.probe.get_or_insert(probe);
+        }
+        let is_established = self.stage == LeaderStage::Broadcasting;
+        if is_established && !self.has_quorum(server, |it| it.is_responsive(server)) {
+            return NextRole::Look;
+        }
+        self.drop_silent(server, effects).then(|| {
+            let witnessed = self.witnessed(server);
+            server.record_progress(&witnessed, effects);
+            self.ping(&witnessed, server, effects);
+            self.consider_transfer(server, effects);
+            NextRole::Stay
+        })
+    }
+
+    /// Gives learners at least one more tick to acknowledge proposals.
+    pub(crate) fn excuse_late_acks(&mut self, server: &Server) {
+        let spare_ticks = server.config.sync_limit.saturating_sub(1);
+        let earliest = Time(server.now.0.saturating_sub(server.ticks_ms(spare_ticks)));
+        for learner in self.learners.values_mut() {
+            if let Some((_, since)) = &mut learner.owed {
+                *since = earliest.max(*since);
+            }
+        }
+    }
+
+    /// Closes links that have been silent for `syncLimit`, or whose acknowledgements are that late.
+    /// A learner that is silent for less time can go on without a synchronisation.
+    fn drop_silent(&mut self, server: &mut Server, effects: &mut Vec<Effect>) -> NextRole {
+        let timeout_ms = server.ticks_ms(server.config.sync_limit);
+        let longer_ms = timeout_ms.saturating_add(server.ticks_ms(server.config.init_limit));
+        let mut lost = Vec::new();
+        for (link, learner) in &self.learners {
+            let limit = match learner.step {
+                // The shell monitors snapshot transfers; their progress isn't visible here.
+                LearnerStep::SendingSnapshot => u64::MAX,
+                LearnerStep::Live => timeout_ms,
+                LearnerStep::AwaitInfo
+                | LearnerStep::AwaitEpoch
+                | LearnerStep::AwaitAckEpoch
+                | LearnerStep::Promised { .. }
+                | LearnerStep::Fetching
+                | LearnerStep::AwaitAdmission { .. }
+                | LearnerStep::ReadingLog(_)
+                | LearnerStep::AwaitNewLeaderAck => longer_ms,
+            };
+            let is_late = |(_, since)| server.now.millis_since(since) > timeout_ms;
+            if server.now.millis_since(learner.heard) > limit {
+                lost.push((*link, CloseReason::Silent));
+            } else if learner.owed.is_some_and(is_late) {
+                lost.push((*link, CloseReason::SlowAck));
+            }
+        }
+        let mut next = NextRole::Stay;
+        for (link, why) in lost {
+            let after = self.drop_learner(link, why, server, effects);
+            next = next.then(|| after);
+        }
+        next
+    }
+}

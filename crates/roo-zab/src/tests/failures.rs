@@ -1,0 +1,150 @@
+//! Failures that close no connection, partial connectivity, and transfers of the leadership.
+
+use roo_proto::ids::ServerId;
+
+use super::harness::{World, config, zxids};
+use crate::message::NO_VOTE;
+use crate::{Event, Role};
+
+const TIMEOUT_MS: u64 = 500;
+
+/// Servers with the default timing that have committed a write, and the leader followed by the others.
+fn ensemble_of<const N: usize>() -> (World, [ServerId; N]) {
+    let mut config = config(NO_VOTE);
+    (config.tick_ms, config.finalize_wait_ms) = (2_000, 50);
+    (config.heartbeat_ms, config.heartbeat_timeout_ms) = (100, TIMEOUT_MS);
+    let voters: [i64; N] = core::array::from_fn(|at| i64::try_from(at).unwrap() + 1);
+    let mut world = World::started(config, &voters, &[]);
+    let leader = world.leader().unwrap();
+    world.propose(leader, "first");
+    world.advance(1_000);
+    let mut ids = voters.map(ServerId);
+    ids.sort_by_key(|id| *id != leader);
+    (world, ids)
+}
+
+fn epoch(world: &World) -> u32 {
+    world.zab(world.leader().unwrap()).status().epoch
+}
+
+#[test]
+fn a_leader_whose_packets_are_dropped_in_any_direction_is_replaced() {
+    for (outwards, inwards) in [(true, true), (true, false), (false, true)] {
+        let (mut world, [leader, a, b]) = ensemble_of();
+        for other in [a, b] {
+            world.cut.extend(outwards.then_some((leader, other)));
+            world.cut.extend(inwards.then_some((other, leader)));
+        }
+        // Without TCP, a follower only learns from a failed connection that nothing gets through.
+        world.advance(if outwards { 700 } else { 1_500 });
+        assert!(world.leader().is_some_and(|id| id != leader));
+        assert_eq!(world.node(leader).role, Role::Looking);
+    }
+}
+
+#[test]
+fn a_server_that_was_paused_accuses_nobody() {
+    let (mut world, [leader, ..]) = ensemble_of::<3>();
+    let before = epoch(&world);
+    world.now.0 += 10 * TIMEOUT_MS;
+    world.advance(10 * TIMEOUT_MS);
+    assert_eq!((world.leader(), epoch(&world)), (Some(leader), before));
+}
+
+#[test]
+fn the_only_server_that_all_can_reach_leads_and_fetches_what_it_lacks() {
+    let (mut world, ids @ [leader, hub, ..]) = ensemble_of::<5>();
+    world.cut.insert((leader, hub));
+    let acknowledged = world.propose(leader, "second").unwrap();
+    world.settle();
+    world.crash(leader, 0);
+    world.lose_sent(leader);
+    world.cut.clear();
+    for (from, to) in ids.into_iter().flat_map(|from| ids.map(|to| (from, to))) {
+        world
+            .cut
+            .extend((from != hub && to != hub).then_some((from, to)));
+    }
+    assert!(world.zab(hub).status().last_proposed < acknowledged);
+    world.advance(3_000);
+    assert_eq!(world.leader(), Some(hub));
+    assert!(zxids(&world.node(hub).state).contains(&acknowledged));
+}
+
+#[test]
+fn a_transfer_waits_for_its_target_and_is_dropped_if_that_hangs() {
+    for has_frozen in [true, false] {
+        let (mut world, [leader, target, _]) = ensemble_of();
+        let before = epoch(&world);
+        if has_frozen {
+            world.cut.insert((target, leader));
+        } else {
+            world.held_disks.insert(target);
+        }
+        world.propose(leader, "second");
+        world.handle(leader, Event::TransferLeadership { to: target });
+        world.advance(2 * TIMEOUT_MS);
+        world.cut.clear();
+        world.held_disks.clear();
+        world.advance(2 * TIMEOUT_MS);
+        assert_eq!((world.leader(), epoch(&world)), (Some(leader), before));
+        world.handle(leader, Event::TransferLeadership { to: target });
+        world.settle();
+        assert_eq!(world.leader(), Some(target));
+        // An epoch without records is no sign of a hanging disk.
+        world.advance(20 * TIMEOUT_MS);
+        assert_eq!(epoch(&world), before + 1);
+    }
+}
+
+#[test]
+fn a_leader_hands_over_if_only_its_own_disk_hangs() {
+    for is_alone in [true, false] {
+        let (mut world, ids @ [leader, ..]) = ensemble_of::<3>();
+        world
+            .held_disks
+            .extend(&ids[..if is_alone { 1 } else { 3 }]);
+        world.propose(leader, "second");
+        world.advance(3 * TIMEOUT_MS);
+        assert_eq!(world.leader().unwrap() != leader, is_alone);
+    }
+}
+
+#[test]
+fn a_leader_commits_only_so_much_ahead_of_its_disk() {
+    let (mut world, [leader, ..]) = ensemble_of::<3>();
+    world.held_disks.insert(leader);
+    let record = "x".repeat(8 << 20);
+    for _ in 0..10 {
+        world.propose(leader, &record);
+        world.settle();
+    }
+    let status = world.zab(leader).status();
+    assert_eq!(status.committed.0 - status.durable.0, 7);
+}
+
+#[test]
+fn the_leadership_moves_to_the_highest_priority() {
+    let (mut world, [leader, preferred, _]) = ensemble_of();
+    world.crash(preferred, 0);
+    world.config.priority = 2;
+    world.start(preferred);
+    world.advance(world.config.sync_timeout_ms() - 1_000);
+    assert_eq!(world.leader(), Some(leader));
+    world.advance(2_000);
+    assert_eq!(world.leader(), Some(preferred));
+}
+
+#[test]
+fn a_server_with_priority_0_hands_over_at_once() {
+    let (mut world, [leader, reluctant, _]) = ensemble_of();
+    world.crash(reluctant, 0);
+    world.config.priority = 0;
+    world.start(reluctant);
+    world.advance(1_000);
+    world.handle(leader, Event::TransferLeadership { to: reluctant });
+    world.settle();
+    assert_eq!(world.leader(), Some(reluctant));
+    world.advance(2 * TIMEOUT_MS);
+    assert!(world.leader().is_some_and(|id| id != reluctant));
+}
