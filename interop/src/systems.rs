@@ -1,6 +1,7 @@
 //! `interop systems`: runs systems that depend on ZooKeeper, from their package registries, on an
 //! ensemble that requires passwords. Its leader dies together with the system's, and each server is
 //! replaced by one without data. Afterwards, the system must still have all data that it acknowledged.
+//! Flink's job must also keep running, without a restart, while the leader is transferred.
 
 use std::fs::{self, File};
 use std::io::{BufRead, BufReader, Write};
@@ -10,9 +11,10 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, ensure};
 use roo_testkit::ensemble::Ensemble;
-use roo_testkit::servers::{Kind, await_child, empty_dir, hosts, root};
+use roo_testkit::servers::{Kind, await_child, empty_dir, hosts, output_of, root};
 
 use crate::clients::programs;
+use crate::leader_changes::transfer_command;
 
 /// Arguments of `interop systems`.
 #[derive(Clone, Debug, clap::Args)]
@@ -134,6 +136,9 @@ fn check(system: &System, dir: &Path) -> Result<()> {
     let mut ensemble = Ensemble::start(Kind::Roo, 3, 0, &dir.join("servers"), &lines)?;
     let mut trial = Trial::start(system, dir, &jaas, &ensemble)?;
     trial.tell("write", "starts")?;
+    if system.class == "Flink" {
+        transfer_to_each_server(&ensemble, &mut trial)?;
+    }
 
     let leader = ensemble.await_leader()?;
     ensemble.members[leader].kill()?;
@@ -155,6 +160,19 @@ fn check(system: &System, dir: &Path) -> Result<()> {
     trial.tell("fail", "replaces its own leader, with two new servers")?;
     trial.tell("finish", "has everything that it acknowledged")?;
     ensemble.examine()
+}
+
+fn transfer_to_each_server(ensemble: &Ensemble, trial: &mut Trial) -> Result<()> {
+    let members = &ensemble.members;
+    for _ in members {
+        let leader = ensemble.await_leader()?;
+        let next = &members[(leader + 1) % members.len()];
+        let mut transfer = transfer_command(&ensemble.addresses(), next.id);
+        transfer.args(["--user", "system"]);
+        output_of(transfer.env("ROO_PASSWORD", "secret"))?;
+        trial.tell("write", "writes after a transfer")?;
+    }
+    trial.tell("undisturbed", "hasn't restarted anything")
 }
 
 /// The process of a class in `interop/systems`.

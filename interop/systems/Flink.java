@@ -3,6 +3,8 @@ import java.nio.file.Path;
 import java.time.Duration;
 import java.util.List;
 import java.util.stream.Stream;
+import org.apache.flink.api.common.JobID;
+import org.apache.flink.api.common.JobStatus;
 import org.apache.flink.api.common.eventtime.WatermarkStrategy;
 import org.apache.flink.api.common.serialization.SimpleStringEncoder;
 import org.apache.flink.client.program.rest.RestClusterClient;
@@ -22,6 +24,8 @@ public class Flink extends Trial {
     Path input;
     Path output;
     RestClusterClient<String> client;
+    JobID jobId;
+    long firstStart;
 
     void startManager(int id) throws Exception {
         managers[id] = java("job-manager" + id,
@@ -44,6 +48,7 @@ public class Flink extends Trial {
             "parallelism.default: 1",
             "jobmanager.rpc.address: 127.0.0.1",
             "jobmanager.bind-host: 127.0.0.1",
+            "web.refresh-interval: 100",
             "rest.address: 127.0.0.1",
             "rest.bind-address: 127.0.0.1",
             "taskmanager.host: 127.0.0.1",
@@ -66,7 +71,18 @@ public class Flink extends Trial {
         job.fromSource(lines, WatermarkStrategy.noWatermarks(), "lines").sinkTo(FileSink
             .forRowFormat(flinkPath(output), new SimpleStringEncoder<String>())
             .withRollingPolicy(OnCheckpointRollingPolicy.build()).build());
-        job.executeAsync();
+        jobId = job.executeAsync().getJobID();
+        await("the job", () -> runningSince() > 0);
+        firstStart = runningSince();
+    }
+
+    /** When the job last began to run. It changes with every restart, and with a new job master. */
+    long runningSince() throws Exception {
+        return client.getJobDetails(jobId).get().getTimestamps().get(JobStatus.RUNNING);
+    }
+
+    @Override void checkUndisturbed() throws Exception {
+        if (runningSince() != firstStart) throw new IllegalStateException("the job has restarted");
     }
 
     static org.apache.flink.core.fs.Path flinkPath(Path path) {

@@ -43,6 +43,11 @@ abstract class Trial {
     /** Kills the system's leading process, waits until another one leads, and restarts it. */
     abstract void fail() throws Exception;
 
+    /** Fails if the system has restarted its work since `start`. Not every system can check this. */
+    void checkUndisturbed() throws Exception {
+        throw new UnsupportedOperationException();
+    }
+
     final void run(String[] args) throws Exception {
         PrintStream answers = System.out;
         System.setOut(System.err);
@@ -58,6 +63,7 @@ abstract class Trial {
             for (String line = commands.readLine(); line != null; line = commands.readLine()) {
                 switch (line) {
                     case "fail" -> fail();
+                    case "undisturbed" -> checkUndisturbed();
                     case "finish" -> {
                         over = true;
                         writer.join(PATIENCE.toMillis());
