@@ -191,6 +191,16 @@ pub(super) static STEPS: &[Step] = &[
     step("website", &[&MDBOOK], |_| book::build()),
     // The thread that saves backups has the lowest priority, so other steps would starve it.
     step("backup", &[&MINIO], |_| crate::interop(&["backup"])).group(Group::Exclusive),
+    // On a busy machine, a server may release its clients because an election takes too long.
+    step(
+        "leader changes",
+        &[&JAVA, &MAVEN, &PYTHON, &GO, &C_CLIENT],
+        |_| {
+            let changes = ["--transfers", "6", "--kills", "2", "--seed", "1"];
+            interop("leader-changes", &changes)
+        },
+    )
+    .group(Group::Exclusive),
     step("abuse", &[], |_| interop("abuse", &[]))
         .group(Group::Exclusive)
         .only_full(),
