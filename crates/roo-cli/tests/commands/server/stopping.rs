@@ -1,4 +1,4 @@
-//! What a server does between SIGTERM and its exit.
+//! What a server does between SIGTERM and its exit, and transfers to servers that don't respond.
 
 use std::fs;
 use std::io::Write;
@@ -6,23 +6,22 @@ use std::net::{SocketAddr, TcpStream};
 use std::path::{Path, PathBuf};
 
 use roo_testkit::ensemble::Ensemble;
-use roo_testkit::servers::{Kind, fetch, free_address};
+use roo_testkit::servers::{Kind, fetch, free_address, hosts};
 use roo_testkit::session::Session;
 use roo_testkit::wait::await_true;
 use roo_testkit::wire::{Client, Hello, Reply, create, op, packet, read};
 
 use super::failing_disk::failing_library;
 use crate::support::process::{Server, configure, roo, signal};
+use crate::support::{Said, command};
 
-/// Three servers that don't wait for their disks, and the index of their leader.
-fn three(dir: &Path, lines: &[&str]) -> (Ensemble, usize) {
+/// Servers that don't wait for their disks, and the index of their leader.
+fn start(dir: &Path, count: u16) -> (Ensemble, usize) {
     let kind = Kind::OtherRoo(Path::new(env!("CARGO_BIN_EXE_roo")));
-    let lines = [lines, &["forceSync=no"]].concat();
-    let ensemble = Ensemble::start(kind, 3, 0, dir, &lines).unwrap();
+    let ensemble = Ensemble::start(kind, count, 0, dir, &["forceSync=no"]).unwrap();
     let leader = ensemble.await_leader().unwrap();
-    await_true("both followers are in sync", || {
-        let followers = ensemble.members[leader].figure("zk_synced_followers");
-        followers.as_deref() == Some("2")
+    await_true("all followers are in sync", || {
+        ensemble.members[leader].figure("zk_synced_followers") == Some((count - 1).to_string())
     });
     (ensemble, leader)
 }
@@ -38,7 +37,7 @@ fn stop(ensemble: &mut Ensemble, index: usize) -> String {
 #[test]
 fn a_leader_hands_over_unless_the_others_are_no_quorum() {
     let dir = tempfile::tempdir().unwrap();
-    let (mut ensemble, leader) = three(dir.path(), &[]);
+    let (mut ensemble, leader) = start(dir.path(), 3);
     let log = stop(&mut ensemble, leader);
     assert!(log.contains("handed over leadership"), "{log}");
 
@@ -154,4 +153,55 @@ fn a_second_signal_stops_a_server_whose_disk_hangs() {
     let ended = server.ended();
     assert_eq!(ended.code, Some(0), "{ended:?}");
     assert!(ended.err.contains("stopping at once"), "{ended:?}");
+}
+
+#[test]
+fn a_transfer_to_a_frozen_server_fails_and_the_leader_stays() {
+    let dir = tempfile::tempdir().unwrap();
+    let (mut ensemble, leader) = start(dir.path(), 3);
+    let frozen = &mut ensemble.members[(leader + 1) % 3];
+    frozen.server().unwrap().freeze().unwrap();
+    let id = frozen.id.to_string();
+    let hosts = hosts(&[ensemble.members[leader].address()]);
+    let words = ["leader", "transfer", &id];
+    let said = Said::of(&mut command(&hosts, dir.path(), &words));
+    said.refused(1, &format!("cannot transfer leadership: server {id} d"));
+    assert_eq!(ensemble.members[leader].mode().as_deref(), Some("leader"));
+}
+
+#[test]
+fn a_leader_that_stops_skips_a_frozen_follower() {
+    let dir = tempfile::tempdir().unwrap();
+    let (mut ensemble, leader) = start(dir.path(), 5);
+    // Of followers that are equally up to date, the one with the highest id comes first.
+    let first = if leader == 4 { 3 } else { 4 };
+    ensemble.members[first].server().unwrap().freeze().unwrap();
+    let log = stop(&mut ensemble, leader);
+    assert!(log.contains("handed over leadership"), "{log}");
+}
+
+#[test]
+fn only_the_clients_of_a_stopping_leader_move_and_none_misses_a_reply() {
+    let dir = tempfile::tempdir().unwrap();
+    let (mut ensemble, leader) = start(dir.path(), 3);
+    let mut own = Session::open(ensemble.members[leader].address()).unwrap();
+    let mut other = Session::open(ensemble.members[(leader + 1) % 3].address()).unwrap();
+    let pid = ensemble.members[leader].server().unwrap().pid();
+    other.create("/own", b"").unwrap();
+    let answered = std::thread::scope(|scope| {
+        let writer = scope.spawn(move || {
+            let replies = (0..).map_while(|n| own.try_create(&format!("/own/{n}"), b"").ok());
+            replies.inspect(|it| assert_eq!(it.error, 0)).count()
+        });
+        await_true("the client writes", || other.exists("/own/10").unwrap());
+        signal(pid, "TERM");
+        while !writer.is_finished() {
+            other.set("/own", b"").unwrap();
+        }
+        writer.join().unwrap()
+    });
+    let server = ensemble.members[leader].server().unwrap();
+    assert!(server.await_end().unwrap().success());
+    other.sync().unwrap();
+    assert_eq!(other.children("/own").unwrap().len(), answered);
 }
