@@ -11,6 +11,7 @@ use super::{Leader, LearnerLink, LearnerStep};
 use crate::effect::{CloseReason, Effect};
 use crate::history::follows;
 use crate::message::{LinkId, Message, Proposal, Standing};
+use crate::rebreak::Bug;
 use crate::server::{NextRole, Server};
 
 impl LearnerLink {
@@ -27,7 +28,9 @@ impl Leader {
     /// server's durable history is the latest one already.
     pub(super) fn catch_up(&mut self, server: &Server, effects: &mut Vec<Effect>) -> bool {
         let is_fetching = |it: &LearnerLink| matches!(it.step, LearnerStep::Fetching);
-        if self.learners.values().any(is_fetching) || server.log.durable < server.log.last() {
+        let is_appending =
+            server.log.durable < server.log.last() && !server.rebreak.has(Bug::Zk4712);
+        if self.learners.values().any(is_fetching) || is_appending {
             return false;
         }
         let own_epoch = self.history_epoch;
