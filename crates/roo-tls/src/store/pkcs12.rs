@@ -87,7 +87,7 @@ fn open(bytes: &[u8], password: Option<&str>) -> Result<Pkcs12Archive, Problem> 
             Some(_) => Problem::Password("the password is wrong".into()),
             None => Problem::Password("it needs a password".into()),
         },
-                // One wrong password in 256 happens to give valid padding.
+        // One wrong password in 256 happens to give valid padding.
         Error::InvalidPrivateKey if password.is_some() => {
             Problem::Password("the password is wrong".into())
         }
