@@ -30,7 +30,8 @@ pub(crate) struct Connectivity {
     silent: BTreeSet<ServerId>,
     /// When this server counts as cut off, unless a quorum reaches it by then.
     cut_off_at: Option<Time>,
-    is_cut_off: bool,
+        is_cut_off: bool,
+    
 }
 
 impl Connectivity {
@@ -64,14 +65,20 @@ impl Connectivity {
         }
     }
 
-    /// Forgets the reports, because an election begins or has ended.
+    /// Forgets the reports, because the election has ended.
     pub(crate) fn reset(&mut self) {
         self.reports.clear();
         self.silent.clear();
-        self.began = None;
+                self.began = None;
+                (self.cut_off_at, self.is_cut_off) = (None, false);
 
-        (self.cut_off_at, self.is_cut_off) = (None, false);
     }
+
+    /// Notes that this server steps down because no quorum has answered it for a timeout.
+    pub(crate) const fn on_lost_quorum(&mut self) {
+        self.is_cut_off = true;
+    }
+
 
     /// Notes a voter's report during an election.
     pub(crate) fn on_report(&mut self, from: ServerId, report: Option<Report>, now: Time) {

@@ -9,7 +9,7 @@ use roo_proto::ids::Zxid;
 use super::{Learner, LearnerStage, connect_by};
 use crate::effect::{CloseReason, Effect, LinkEffect};
 use crate::event::EpochKind;
-use crate::message::{LinkId, Message, Notification, PeerState};
+use crate::message::{LinkId, Message, Notification, PeerState, Report};
 use crate::server::{MAX_EPOCH, NextRole, Server};
 
 impl Learner {
@@ -163,7 +163,9 @@ impl Learner {
     }
 
     /// Whether a notification shows that the elected server won't lead, because it is looking for a
-    /// leader in a later round, is cut off, or follows another server.
+    /// leader in a later round, is cut off, or follows another server. Or that it has stepped down,
+    /// which its link may not show for a while.
+
     pub(crate) fn is_deserted(&self, notification: &Notification, server: &Server) -> bool {
         let is_waiting = matches!(
             self.step,
@@ -180,6 +182,11 @@ impl Learner {
             }
             PeerState::Leading => false,
         };
-        is_waiting && has_turned
+        let has_led = |report: Report| report.position.epoch >= self.epoch;
+        if is_waiting {
+            has_turned
+        } else {
+            notification.state == PeerState::Looking && notification.report.is_some_and(has_led)
+        }
     }
 }

@@ -35,10 +35,27 @@ fn a_leader_whose_packets_are_dropped_in_any_direction_is_replaced() {
             world.cut.extend(outwards.then_some((leader, other)));
             world.cut.extend(inwards.then_some((other, leader)));
         }
-        // Without TCP, a follower only learns from a failed connection that nothing gets through.
-        world.advance(if outwards { 700 } else { 1_500 });
+        world.advance(700);
         assert!(world.leader().is_some_and(|id| id != leader));
         assert_eq!(world.node(leader).role, Role::Looking);
+    }
+}
+
+#[test]
+fn followers_leave_a_leader_that_has_stepped_down_although_their_links_seem_open() {
+    let (mut world, [leader, a, b]) = ensemble_of();
+    world.cut.extend([(a, leader), (b, leader)]);
+    while world.node(leader).role != Role::Looking {
+        let (at, id) = world.next_deadline().unwrap();
+        world.now = world.now.max(at);
+        world.handle(id, Event::DeadlineReached);
+        if world.node(leader).role == Role::Looking {
+            world.lose_sent(leader);
+        }
+        world.settle();
+    }
+    for follower in [a, b] {
+        assert_ne!(world.zab(follower).status().leader, Some(leader));
     }
 }
 
