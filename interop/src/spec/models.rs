@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use anyhow::Result;
 
-use self::Model::{Epochs, Storage};
+use self::Model::{Epochs, Leases, Membership, Requests, Storage};
 use super::tlc::{Check, Outcome, source};
 use super::trace::{self, Trace};
 
@@ -15,6 +15,12 @@ enum Model {
     Storage([u8; 4]),
     /// `Epochs.tla`: the servers, the kinds of faults, and epochs, records and faults.
     Epochs(Servers, &'static [&'static str], [u8; 3]),
+    /// `Membership.tla`: the changes of the ensemble, and epochs and records.
+    Membership(Changes, [u8; 2]),
+    /// `Leases.tla`: the timeout in ticks, and renewals that are under way at once.
+    Leases([u8; 2]),
+    /// `Requests.tla`: requests, moves of the session and lost links.
+    Requests([u8; 3]),
 }
 
 /// How many servers there are, and which of them may lead and may have faults.
@@ -42,11 +48,31 @@ const FIVE: Servers = Servers {
     fragile: "b",
 };
 
+/// The ensembles that may follow `{a, b, c}`, and the servers that may lead after `a`.
+#[derive(Clone, Copy)]
+struct Changes {
+    targets: &'static str,
+    candidates: &'static str,
+}
+
+const ANY_OF_THREE: Changes = Changes {
+    targets: "{a}, {b}, {c}, {a, b}, {a, c}, {b, c}, {a, b, c}",
+    candidates: "a, b, c",
+};
+/// Some bugs need a voter that the first ensemble lacks.
+const REPLACEMENT: Changes = Changes {
+    targets: "{a, b, d}",
+    candidates: "b",
+};
+
 /// Long checks come first, so that none is left running by itself at the end.
 const SMALL: &[Model] = &[
     Epochs(THREE, &["disk", "log", "rollback", "snapshot"], [2, 1, 1]),
     Epochs(THREE, &[], [3, 1, 0]),
     Storage([2, 2, 1, 1]),
+    Membership(ANY_OF_THREE, [2, 2]),
+    Leases([12, 1]),
+    Requests([2, 1, 2]),
 ];
 
 const LARGE: &[Model] = &[
@@ -57,9 +83,15 @@ const LARGE: &[Model] = &[
     Epochs(FIVE, &["disk"], [2, 1, 1]),
     Storage([2, 3, 2, 1]),
     Storage([3, 2, 2, 1]),
+    Membership(ANY_OF_THREE, [3, 2]),
+    Membership(REPLACEMENT, [2, 3]),
+    Leases([12, 2]),
+    Requests([3, 2, 2]),
 ];
 
 const COMPLETENESS: &str = "LeaderCompleteness";
+const ONE_LEADER: &str = "OneLeaderPerEpoch";
+const ENDS_FIRST: &str = "ConnectionEndsFirst";
 
 /// Each value of `Bug`, a model that shows it, and the invariant that it violates.
 const BUGS: &[(&str, Model, &str)] = &[
@@ -112,7 +144,7 @@ const BUGS: &[(&str, Model, &str)] = &[
     (
         "repeated promise",
         Epochs(THREE, &[], [2, 1, 0]),
-        "OneLeaderPerEpoch",
+        ONE_LEADER,
     ),
     ("early epoch", Epochs(THREE, &[], [3, 1, 0]), COMPLETENESS),
     (
@@ -151,6 +183,43 @@ const BUGS: &[(&str, Model, &str)] = &[
         "NoFalseAlarm",
     ),
     ("kept mark", Storage([2, 1, 1, 0]), "NoFalseAlarm"),
+    (
+        "older ensemble",
+        Membership(REPLACEMENT, [2, 2]),
+        COMPLETENESS,
+    ),
+    (
+        "no outgoing quorum",
+        Membership(REPLACEMENT, [2, 2]),
+        COMPLETENESS,
+    ),
+    (
+        "skipped ensemble",
+        Membership(ANY_OF_THREE, [2, 2]),
+        ONE_LEADER,
+    ),
+    (
+        "two changes",
+        Membership(ANY_OF_THREE, [2, 2]),
+        COMPLETENESS,
+    ),
+    (
+        "old quorum elects",
+        Membership(ANY_OF_THREE, [2, 1]),
+        ONE_LEADER,
+    ),
+    (
+        "new quorum commits",
+        Membership(ANY_OF_THREE, [2, 1]),
+        COMPLETENESS,
+    ),
+    ("unconfirmed lease", Leases([6, 1]), ENDS_FIRST),
+    ("revived lease", Leases([12, 1]), ENDS_FIRST),
+    ("lost report", Leases([6, 1]), ENDS_FIRST),
+    ("no new timeout", Leases([6, 1]), ENDS_FIRST),
+    ("early resubmission", Requests([1, 0, 1]), "AtMostOnce"),
+    ("no barrier", Requests([1, 0, 1]), "AtMostOnce"),
+    ("silent move", Requests([2, 1, 1]), "InOrder"),
 ];
 
 /// Bugs that need five servers and too long a search. Each has a trace in `spec/scenarios`, which
@@ -180,9 +249,9 @@ pub(super) fn large() -> Vec<Check> {
 }
 
 impl Model {
-    /// Checks all invariants, or that a bug violates one of them.
-    fn check(self, bug: Option<(&str, &'static str)>) -> Check {
-        let (module, constants, rules) = match self {
+    /// Its module, its constants and its invariants.
+    fn parts(self) -> (&'static str, String, &'static str) {
+        match self {
             Storage([epochs, records, crashes, damages]) => (
                 "Storage",
                 format!(
@@ -209,7 +278,36 @@ impl Model {
                 ),
                 "OneLeaderPerEpoch LeaderCompleteness Durability CommonPointIsShared",
             ),
-        };
+            Membership(
+                Changes {
+                    targets,
+                    candidates,
+                },
+                [epochs, records],
+            ) => (
+                "Membership",
+                format!(
+                    "First={{a, b, c}} FirstLeader=a Candidates={{{candidates}}} \
+                     Targets={{{targets}}} MaxEpoch={epochs} MaxRecords={records}"
+                ),
+                "OneLeaderPerEpoch LeaderCompleteness",
+            ),
+            Leases([timeout, renewals]) => (
+                "Leases",
+                format!("Timeout={timeout} MaxRenewals={renewals}"),
+                ENDS_FIRST,
+            ),
+            Requests([requests, moves, breaks]) => (
+                "Requests",
+                format!("MaxRequests={requests} MaxMoves={moves} MaxBreaks={breaks}"),
+                "AtMostOnce InOrder RepliesMatch",
+            ),
+        }
+    }
+
+    /// Checks all invariants, or that a bug violates one of them.
+    fn check(self, bug: Option<(&str, &'static str)>) -> Check {
+        let (module, constants, rules) = self.parts();
         let (value, rules) = bug.unwrap_or(("none", rules));
         let mut config = format!("SPECIFICATION Spec\nCONSTANTS {constants} Bug={value:?}\n");
         for rule in rules.split(' ') {

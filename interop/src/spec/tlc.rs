@@ -15,6 +15,16 @@ use crate::clients::programs::environment;
 /// How many lines of TLC's output explain a failure.
 const LAST_LINES: usize = 30;
 
+const MODULES: [&str; 7] = [
+    "Zxids",
+    "Storage",
+    "Epochs",
+    "Membership",
+    "Leases",
+    "Requests",
+    "Trace",
+];
+
 /// What TLC must report.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Outcome {
@@ -89,7 +99,7 @@ impl Check {
         let run = RUNS.fetch_add(1, Ordering::Relaxed);
         let dir = work().join(format!("{}-{run}", std::process::id()));
         fs::create_dir_all(&dir)?;
-        for module in ["Zxids", "Storage", "Epochs", "Trace"] {
+        for module in MODULES {
             let file = format!("{module}.tla");
             fs::copy(source().join(&file), dir.join(&file)).context(file)?;
         }
