@@ -200,6 +200,8 @@ impl Server {
 
     /// A leader has confirmed what this server knew at `at`.
     pub(crate) fn renew_lease(&mut self, at: Time) {
+        // After a pause, this may come before the deadline. The sessions may have ended meanwhile.
+        self.check_lease();
         let since = self.lease.since.min(self.now);
         self.lease.since = since.max(at.min(self.now));
     }

@@ -125,6 +125,16 @@ fn a_follower_keeps_its_clients_only_while_the_leader_renews_its_lease() {
 }
 
 #[test]
+fn a_late_renewal_does_not_revive_a_lease() {
+    let mut learner = interrupted(&[]);
+    learner.rejoins(1, true, &[]);
+    let at = Time(learner.now.0 + LEASE_MS / 2);
+    learner.now.0 += LEASE_MS;
+    learner.hear_leader(ToLearner::Renewed { at });
+    assert_eq!(learner.clients.closed, [(CONN, CloseReason::LeaseLapsed)]);
+}
+
+#[test]
 fn a_follower_reports_its_clients_even_if_no_ping_arrives() {
     let mut learner = interrupted(&[]);
     learner.rejoins(1, true, &[]);
