@@ -30,8 +30,7 @@ pub(crate) struct Connectivity {
     silent: BTreeSet<ServerId>,
     /// When this server counts as cut off, unless a quorum reaches it by then.
     cut_off_at: Option<Time>,
-        is_cut_off: bool,
-    
+    is_cut_off: bool,
 }
 
 impl Connectivity {
@@ -69,16 +68,14 @@ impl Connectivity {
     pub(crate) fn reset(&mut self) {
         self.reports.clear();
         self.silent.clear();
-                self.began = None;
-                (self.cut_off_at, self.is_cut_off) = (None, false);
-
+        self.began = None;
+        (self.cut_off_at, self.is_cut_off) = (None, false);
     }
 
-    /// Notes that this server steps down because no quorum has answered it for a timeout.
+    /// Notes that this server steps down because it has been without a quorum for a timeout.
     pub(crate) const fn on_lost_quorum(&mut self) {
         self.is_cut_off = true;
     }
-
 
     /// Notes a voter's report during an election.
     pub(crate) fn on_report(&mut self, from: ServerId, report: Option<Report>, now: Time) {

@@ -671,7 +671,7 @@ impl Election {
         is_newer && known.into_iter().any(|known| is_quorum(known, names_it))
     }
 
-    fn send_all(&mut self, server: &Server, effects: &mut Vec<Effect>) {
+    pub(crate) fn send_all(&mut self, server: &Server, effects: &mut Vec<Effect>) {
         self.answered.clear();
         self.was_cut_off = server.connectivity.is_cut_off();
         for to in server.membership.other_voters_and_listed() {

@@ -103,7 +103,10 @@ struct LearnerLink {
     is_early: bool,
     /// The ensemble in the learner's configuration.
     listed: Option<Arc<Ensemble>>,
+    /// The version of the ensemble that was in force when it was sent LEADERINFO.
+    told_version: Option<i64>,
     step: LearnerStep,
+
     /// See [`Message::FollowerInfo`].
     knows_overflows: bool,
     /// See [`crate::Config::priority`].
@@ -136,6 +139,7 @@ impl LearnerLink {
             standing: Standing::Intact,
             is_early: false,
             listed: None,
+            told_version: None,
             step: LearnerStep::AwaitInfo,
             knows_overflows: false,
             priority: 0,
@@ -208,7 +212,7 @@ pub(crate) struct Leader {
     /// records it has fetched.
     history_epoch: u32,
     transfer: Option<Transfer>,
-    /// The durable zxid at the last heartbeat, and for how many heartbeats it has been stuck there.
+    /// The durable zxid at the last heartbeat, and for how many heartbeats the disk has been stuck.
     stall: (Zxid, u64),
 }
 
@@ -374,6 +378,9 @@ impl Leader {
                 self.on_promise_durable(server, effects)
             }
             (EpochKind::Current, LeaderStage::AwaitCurrentEpoch) => {
+                server.has_withdrawn &= self.disk_hangs(&server.config);
+                self.stall.1 = 0;
+
                 self.on_epoch_adopted(server, effects)
             }
             _ => NextRole::Stay,

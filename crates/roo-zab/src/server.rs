@@ -53,6 +53,10 @@ pub(crate) struct Server {
     pub(crate) recovered_epoch: u32,
     /// The highest accepted epoch that a voter claimed while this server led an older epoch.
     pub(crate) claimed_epoch: u32,
+    /// Whether it has given up an election for its slow disk, and hasn't written an epoch in time
+    /// since. It doesn't do that twice in a row, because the others' disks may be no faster.
+    pub(crate) has_withdrawn: bool,
+
     pub(crate) connectivity: Connectivity,
 }
 

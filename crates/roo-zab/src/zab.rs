@@ -87,6 +87,7 @@ impl Zab {
                 rebreak: Rebreak::default(),
                 recovered_epoch,
                 claimed_epoch: 0,
+                has_withdrawn: false,
                 connectivity: Connectivity::default(),
                 last_link: 0,
             },
@@ -678,7 +679,16 @@ impl Zab {
             NextRole::Join(leader) => Some(leader),
         };
         match &mut self.machine {
-            Machine::Leading(leader) => leader.close_all(effects),
+            Machine::Leading(leader) => {
+                leader.close_all(effects);
+                // Its learners would otherwise wait for it for as long as its disk hangs.
+                if leader.is_stuck_candidate(&self.server) {
+                    self.server.has_withdrawn = true;
+                    self.server.connectivity.on_lost_quorum();
+                    self.election.send_all(&self.server, effects);
+                }
+            }
+
             Machine::Learning(learner) => learner.close(CloseReason::RoleChanged, effects),
             Machine::Draining { .. } | Machine::Looking => {}
         }

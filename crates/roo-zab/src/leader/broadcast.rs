@@ -9,7 +9,7 @@ use roo_proto::ids::{ServerId, Zxid};
 use roo_proto::recovery::Witnessed;
 
 use super::{Leader, LeaderStage, LearnerLink};
-use crate::effect::{CloseReason, Effect, Role};
+use crate::effect::{CloseReason, Effect, LinkEffect, Role};
 use crate::message::{LinkId, Message, Proposal};
 use crate::quorum::is_quorum;
 use crate::server::{NextRole, Server};
@@ -41,6 +41,7 @@ impl Leader {
                 server.membership.next.is_none(),
                 "a reconfiguration while another is under way"
             );
+            self.drop_outdated(server, effects);
         }
         server.append(proposal.clone(), effects);
         for (link, learner) in &mut self.learners {
@@ -57,7 +58,25 @@ impl Leader {
         }
     }
 
+    /// Before a change of the ensemble: closes the links of learners that don't have the previous one
+    /// in force, which they'd only do at UPTODATE. With the new record, their files would have the
+    /// ensembles before and after it, whose quorums needn't overlap with its own.
+    fn drop_outdated(&mut self, server: &mut Server, effects: &mut Vec<Effect>) {
+        let in_force = server.membership.current.version;
+        self.learners.retain(|link, learner| {
+            let is_outdated = learner.told_version.is_some_and(|told| told < in_force);
+            let stays = learner.is_live() || !is_outdated;
+            if !stays {
+                let (link, why) = (*link, CloseReason::Reconfigured);
+                effects.push(Effect::Link(LinkEffect::Close { link, why }));
+            }
+            stays
+        });
+        self.trim(server);
+    }
+
     /// Handles a learner's acknowledgement.
+
     pub(super) fn on_ack(
         &mut self,
         link: LinkId,

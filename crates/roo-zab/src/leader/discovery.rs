@@ -136,6 +136,8 @@ impl Leader {
     fn send_epoch(&mut self, link: LinkId, server: &Server, effects: &mut Vec<Effect>) {
         if let Some(learner) = self.learners.get_mut(&link) {
             learner.step = LearnerStep::AwaitAckEpoch;
+            learner.told_version = Some(server.membership.current.version);
+
             effects.push(Effect::Send {
                 link,
                 message: Message::LeaderInfo {
@@ -148,7 +150,8 @@ impl Leader {
     }
 
     /// Handles ACKEPOCH. While this server still collects its quorum, it must not lead a learner
-    /// whose history is ahead without fetching its records. Later, the learner's extra records can't be committed any more.
+    /// whose history is ahead without fetching its records. Later, the learner's extra records can't
+    /// be committed any more.
     pub(super) fn on_ack_epoch(
         &mut self,
         link: LinkId,

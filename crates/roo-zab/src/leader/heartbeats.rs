@@ -75,7 +75,11 @@ impl Leader {
             server.record_progress(&witnessed, effects);
             self.ping(&witnessed, server, effects);
             self.consider_transfer(server, effects);
-            NextRole::Stay
+            if self.is_stuck_candidate(server) {
+                NextRole::Look
+            } else {
+                NextRole::Stay
+            }
         })
     }
 

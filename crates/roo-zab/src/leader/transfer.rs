@@ -6,6 +6,7 @@ use alloc::vec::Vec;
 use roo_proto::ids::{ServerId, Time, Zxid};
 
 use super::{Leader, LeaderStage, LearnerLink, LearnerStep};
+use crate::config::Config;
 use crate::effect::{Effect, Role};
 use crate::message::Message;
 use crate::server::Server;
@@ -85,19 +86,36 @@ impl Leader {
         server.announce(Role::Looking, effects);
     }
 
+    pub(super) const fn disk_hangs(&self, config: &Config) -> bool {
+        config.heartbeats_ms(self.stall.1) / STALL_TIMEOUTS >= config.heartbeat_timeout_ms
+    }
+
+    const fn is_writing_epoch(&self) -> bool {
+        matches!(
+            self.stage,
+            LeaderStage::AwaitAcceptedEpoch | LeaderStage::AwaitCurrentEpoch
+        )
+    }
+
+    /// Whether this server has been elected, but should let another one try because its disk hangs.
+    pub(crate) const fn is_stuck_candidate(&self, server: &Server) -> bool {
+        self.is_writing_epoch() && self.disk_hangs(&server.config) && !server.has_withdrawn
+    }
+
     /// At each heartbeat: begins a transfer if another server would be a better leader.
     pub(super) fn consider_transfer(&mut self, server: &mut Server, effects: &mut Vec<Effect>) {
         let (log, config) = (&server.log, &server.config);
         // If the followers' disks are just as slow, nothing is gained.
         let durable = log.durable.max(Zxid::new(self.epoch, 0));
         let is_ahead = |it: &LearnerLink| it.acked > durable && it.acked >= log.committed;
-        let is_stuck = log.durable == self.stall.0 && self.successors(server).any(is_ahead);
+        let is_stuck = self.is_writing_epoch()
+            || (log.durable == self.stall.0 && self.successors(server).any(is_ahead));
         self.stall = (log.durable, if is_stuck { self.stall.1 + 1 } else { 0 });
         if self.transfer.is_some_and(|it| it.deadline >= server.now) {
             return;
         }
-        let hangs =
-            config.heartbeats_ms(self.stall.1) / STALL_TIMEOUTS >= config.heartbeat_timeout_ms;
+        let hangs = self.disk_hangs(config);
+
         // A server that has just handed over may be about to stop.
         let steady_ms = match config.priority {
             0 => config.heartbeat_timeout_ms,
@@ -109,6 +127,7 @@ impl Leader {
         let is_able = |it: &&LearnerLink| {
             it.history.knows_recovery
                 && it.is_responsive(server)
+                && !server.connectivity.is_unreachable(it.peer)
                 && (is_preferred(it) || (hangs && is_ahead(it)))
         };
         let able = self.successors(server).filter(is_able);

@@ -141,6 +141,27 @@ fn a_leader_commits_only_so_much_ahead_of_its_disk() {
 }
 
 #[test]
+fn a_candidate_whose_disk_hangs_gives_way() {
+    let (mut world, [leader, .., favourite]) = ensemble_of::<5>();
+    world.held_disks.insert(favourite);
+    world.crash(leader, 0);
+    world.advance(4 * TIMEOUT_MS);
+    assert!(world.leader().is_some());
+}
+
+#[test]
+fn a_leader_does_not_hand_over_to_a_preferred_server_that_it_cannot_reach() {
+    let (mut world, [leader, preferred, _]) = ensemble_of();
+    world.crash(preferred, 0);
+    world.config.priority = 2;
+    world.start(preferred);
+    world.advance(1_000);
+    world.handle(leader, Event::Unreachable { peer: preferred });
+    world.advance(2 * world.config.sync_timeout_ms());
+    assert_eq!(world.leader(), Some(leader));
+}
+
+#[test]
 fn the_leadership_moves_to_the_highest_priority() {
     let (mut world, [leader, preferred, _]) = ensemble_of();
     world.crash(preferred, 0);

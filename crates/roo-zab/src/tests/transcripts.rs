@@ -305,6 +305,7 @@ transcripts! {
     a_proposed_ensemble_that_was_truncated_is_forgotten_on_disk: "reconfig-truncated",
     a_missed_reconfiguration_is_learnt_from_notifications: "reconfig-missed",
     a_server_that_missed_an_ensemble_counts_it_with_the_next_one: "reconfig-twice",
+        a_synchronising_server_does_not_skip_an_ensemble: "reconfig-skipped",
     a_leader_activates_an_ensemble_known_from_votes: "reconfig-heard",
     three_servers_grow_to_five_by_their_configurations: "lists-grow",
     five_servers_shrink_to_three_by_their_configurations: "lists-shrink",
