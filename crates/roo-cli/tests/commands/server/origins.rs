@@ -232,7 +232,16 @@ fn rejoin_an_earlier_leader(list: &str) {
     serves(&server);
     assert!(has(&server, "/a") && !has(&server, "/b"));
     let ended = server.stop();
-    for words in ["this server needs a snapshot", "from the old files in"] {
-        assert!(ended.err.contains(words), "{}", ended.err);
-    }
+    // It knows that /b was committed if a heartbeat arrived before it stopped.
+    let reasons = [
+        "this server needs a snapshot",
+        "lacks writes that this server",
+    ];
+    let logs = |words: &str| ended.err.contains(words);
+    let is_explained = reasons.into_iter().any(logs);
+    assert!(
+        is_explained && logs("from the old files in"),
+        "{}",
+        ended.err
+    );
 }
