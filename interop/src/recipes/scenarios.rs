@@ -284,13 +284,16 @@ async fn put_and_take(queue: Queue, meeting: Meeting, what: &str, pops: bool) ->
     for item in 0..meeting.number {
         queue.put(format!("{NAME}-{item}")).await?;
     }
+    // A pop that is dropped halfway may have removed an item.
+    let mut pop = Box::pin(queue.pop());
     while meeting.noted(what).len() < 2 * meeting.number {
         let wait = Duration::from_millis(100);
         let data = if pops {
-            tokio::time::timeout(wait, queue.pop())
-                .await
-                .ok()
-                .transpose()?
+            let popped = tokio::time::timeout(wait, &mut pop).await.ok();
+            if popped.is_some() {
+                pop = Box::pin(queue.pop());
+            }
+            popped.transpose()?
         } else {
             match queue.try_take().await? {
                 None => None,
