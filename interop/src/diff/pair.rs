@@ -10,7 +10,7 @@ use anyhow::{Context, Result, ensure};
 use super::render::{self, Names, Zxids};
 use super::steps::{Reopen, Sent, Step};
 use roo_testkit::servers::pause;
-use roo_testkit::wire::op::{CLOSE_SESSION, PING, SYNC};
+use roo_testkit::wire::op::{CLOSE_SESSION, DELETE, PING, SYNC};
 use roo_testkit::wire::{self, Client, Frame, Hello, In, Out};
 
 /// The number of concurrent clients.
@@ -101,7 +101,35 @@ impl Pair {
         for (names, client) in self.names.iter_mut().zip(&clients) {
             names.learn(client.session);
         }
+        if left.session != 0 && self.is_ensemble() {
+            self.level_zxids()?;
+        }
         Ok(clients)
+    }
+
+    /// RooKeeper's leaders use a zxid for resuming a session (C-234), so the other side wastes one.
+    fn level_zxids(&mut self) -> Result<()> {
+        let write = |client: &mut Client, op, body: &[u8]| -> Result<i64> {
+            client.send(1, op, body)?;
+            let frames = client.receive_until(1)?;
+            Ok(zxid_of(frames.last().context("no reply")?))
+        };
+        let missing = Out::default().text("/missing").int(-1).0;
+        let mut sides = Vec::new();
+        for (side, names) in self.sides.iter().zip(&self.names) {
+            let address = *side.addresses.first().context("no address")?;
+            let mut client = Client::connect(address, &Hello::default())?;
+            let zxid = names.zxid(write(&mut client, DELETE, &missing)?);
+            sides.push((client, zxid));
+        }
+        let latest = sides.iter().map(|(_, zxid)| *zxid).max();
+        for ((client, zxid), reached) in sides.iter_mut().zip(&mut self.reached) {
+            if latest > Some(*zxid) {
+                write(client, DELETE, &missing)?;
+            }
+            *reached = write(client, CLOSE_SESSION, &[])?;
+        }
+        Ok(())
     }
 
     /// Performs a step on both sides and describes the difference, if there is one. `learn` gets
@@ -185,6 +213,9 @@ impl Pair {
         self.probe(&mut answers, &ops)?;
         if self.clients[client].iter().any(|half| half.closed) {
             self.resume(client, &mut answers)?;
+            if self.is_ensemble() {
+                self.catch_up(&mut answers, &[])?;
+            }
         }
         Ok(answers)
     }
@@ -418,6 +449,10 @@ impl Pair {
         for (side, half) in again.iter().enumerate() {
             answers[side].push(format!("resumed {} {}", half.session, half.timeout));
         }
+        if self.is_ensemble() {
+            self.catch_up(&mut answers, &[])?;
+        }
+
         Ok(answers)
     }
 
