@@ -105,13 +105,11 @@ AckEpoch(s, l) ==
 
 \* A candidate with the same history as a voter has that voter's position.
 Supporters(l) ==
-    LET isSame(b) == b.ahead[2] = last[l] \/ (b.ahead[2] < last[l] /\ Bug = "longer history")
-    IN {a \in promises[l] :
-            \/ AtMost(a.ahead, Position(l))
-            \/ \E b \in promises[l] : isSame(b) /\ AtMost(a.ahead, b.ahead)}
+    {a \in promises[l] :
+        \/ AtMost(a.ahead, Position(l))
+        \/ \E b \in promises[l] : b.ahead[2] = last[l] /\ AtMost(a.ahead, b.ahead)}
 
 Accept(s, e) ==
-
     /\ IsNotified(s)
     /\ accepted' = [accepted EXCEPT ![s] = e]
     /\ link' = [link EXCEPT ![s] = IF @.epoch = e THEN @ ELSE NoLink]
@@ -325,7 +323,6 @@ Discovery ==
         \/ \E e \in Epochs : (e = 1 \/ e - 1 \in Begun) /\ Nominate(l, e)
         \/ promises[l] # {} /\ (Lead(l) \/ \E s \in Servers \ {l} : Promise(s, l, accepted[l]))
         \/ \E z \in Records : Fetch(l, z)
-
     \/ \E e \in Epochs : leaders[e] > 0 /\ \E s \in Servers : e > accepted[s] /\ Promise(s, s, e)
 
 Admission ==

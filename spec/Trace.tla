@@ -21,7 +21,6 @@ ZxidArg(i) == IF Arg(i + 1) = 0 /\ Arg(i) > 0 THEN initial[Arg(i)] ELSE Zxid(Arg
 PositionArg(i) == <<Arg(i), ZxidArg(i + 1)>>
 
 Writes(e, z) == Log(S, e, z) \/ Retract(S, e, z) \/ Fetch(S, z)
-
 \* A server acts on the knowledge that z is committed in epoch e.
 Commits(e, z) == IF z > committed[e] THEN Commit(e, Max({z, initial[e]})) ELSE UNCHANGED vars
 Exists(z) == z = 0 \/ (z > 0 /\ z <= proposed[Epoch(z)])

@@ -102,7 +102,6 @@ impl ReplicaLoop {
             self.execute(&mut effects, &mut handover);
             // Only now, when the connections that the old lease no longer covered are closed.
             shared.state.set_lease(self.replica.lease());
-
             self.measure_election();
             let rests = self.replica.can_commit() && self.commit(&mut effects, &mut handover);
             self.report_mismatch();

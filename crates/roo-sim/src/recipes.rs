@@ -39,7 +39,6 @@ pub fn options(seed: u64) -> Options {
     options.wrong_trees = 0;
     // No session expires while epochs are shorter than its timeout, and users never stop writing.
     options.last_counter = u32::MAX;
-
     // Users write so much that the packets which back-pressure holds back take long to simulate.
     options.backlog_bytes = usize::MAX;
     options.duration_ms = options.duration_ms.min(6_000);

@@ -106,7 +106,6 @@ struct LearnerLink {
     /// The version of the ensemble that was in force when it was sent LEADERINFO.
     told_version: Option<i64>,
     step: LearnerStep,
-
     /// See [`Message::FollowerInfo`].
     knows_overflows: bool,
     /// See [`crate::Config::priority`].
@@ -202,6 +201,7 @@ pub(crate) struct Leader {
     insisting: BTreeMap<ServerId, (Time, Time)>,
     /// When this server stops leading unless the current stage is complete.
     deadline: Time,
+    elected_at: Time,
     ping_at: Time,
     ping_round: u64,
     confirmation: Confirmation,
@@ -227,6 +227,7 @@ impl Leader {
             gives_up_at: None,
             insisting: BTreeMap::new(),
             deadline: server.in_ticks(server.config.init_limit),
+            elected_at: server.now,
             ping_at: server.in_ms(server.config.heartbeat_ms),
             ping_round: 0,
             confirmation: Confirmation::default(),
@@ -356,7 +357,8 @@ impl Leader {
                 Message::Pong { .. },
                 LearnerStep::SendingSnapshot | LearnerStep::AwaitNewLeaderAck,
             ) => {
-                self.on_sync_progress(server);
+                let connected = learner.steady_since;
+                self.on_sync_progress(connected, server);
                 NextRole::Stay
             }
             (_, _) => self.drop_learner(link, CloseReason::UnexpectedPacket, server, effects),
@@ -380,7 +382,6 @@ impl Leader {
             (EpochKind::Current, LeaderStage::AwaitCurrentEpoch) => {
                 server.has_withdrawn &= self.disk_hangs(&server.config);
                 self.stall.1 = 0;
-
                 self.on_epoch_adopted(server, effects)
             }
             _ => NextRole::Stay,
@@ -398,8 +399,9 @@ impl Leader {
                 LearnerStep::SendingSnapshot | LearnerStep::ReadingLog(_)
             )
         };
-        if self.learners.values().any(is_sending) {
-            self.on_sync_progress(server);
+        let sending = self.learners.values().filter(|it| is_sending(it));
+        if let Some(connected) = sending.map(|it| it.steady_since).min() {
+            self.on_sync_progress(connected, server);
         }
         if self.stage != LeaderStage::Broadcasting && self.stage_deadline() <= server.now {
             return if let LeaderStage::Retiring { successor } = self.stage {
@@ -415,8 +417,11 @@ impl Leader {
     }
 
     /// A synchronisation may take as long as data flows. A link on which it doesn't is closed.
-    fn on_sync_progress(&mut self, server: &Server) {
-        if self.stage == LeaderStage::AwaitSyncQuorum {
+    /// Only early links count: learners that keep connecting again must not prolong the wait for ever.
+    fn on_sync_progress(&mut self, connected: Time, server: &Server) {
+        let init_ms = server.ticks_ms(server.config.init_limit);
+        let is_early = connected.millis_since(self.elected_at) <= init_ms;
+        if self.stage == LeaderStage::AwaitSyncQuorum && is_early {
             self.deadline = server.in_ticks(server.config.init_limit);
         }
     }

@@ -56,7 +56,6 @@ pub(crate) struct Server {
     /// Whether it has given up an election for its slow disk, and hasn't written an epoch in time
     /// since. It doesn't do that twice in a row, because the others' disks may be no faster.
     pub(crate) has_withdrawn: bool,
-
     pub(crate) connectivity: Connectivity,
 }
 

@@ -688,7 +688,6 @@ impl Zab {
                     self.election.send_all(&self.server, effects);
                 }
             }
-
             Machine::Learning(learner) => learner.close(CloseReason::RoleChanged, effects),
             Machine::Draining { .. } | Machine::Looking => {}
         }

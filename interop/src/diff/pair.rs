@@ -452,7 +452,6 @@ impl Pair {
         if self.is_ensemble() {
             self.catch_up(&mut answers, &[])?;
         }
-
         Ok(answers)
     }
 

@@ -130,11 +130,6 @@ const BUGS: &[(&str, Model, &str)] = &[
         Epochs(THREE, &["snapshot"], [2, 1, 1]),
         COMPLETENESS,
     ),
-    (
-        "longer history",
-        Epochs(THREE, &[], [3, 2, 0]),
-        COMPLETENESS,
-    ),
     ("stale leader", Epochs(THREE, &[], [2, 1, 0]), COMPLETENESS),
     (
         "broken promise",

@@ -76,7 +76,6 @@ impl Leader {
     }
 
     /// Handles a learner's acknowledgement.
-
     pub(super) fn on_ack(
         &mut self,
         link: LinkId,

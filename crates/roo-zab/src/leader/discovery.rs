@@ -77,6 +77,7 @@ impl Leader {
         let timeout_ms = server.config.sync_timeout_ms();
         // With short ticks, the voter's attempts can be further apart than that.
         let silence_ms = timeout_ms.max(server.ticks_ms(server.config.init_limit));
+        let silence_ms = silence_ms.saturating_add(server.config.connect_retry_ms);
         let fresh = (server.now, server.now);
         let (since, heard) = self.insisting.entry(peer).or_insert(fresh);
         if server.now.millis_since(*heard) > silence_ms {
@@ -137,7 +138,6 @@ impl Leader {
         if let Some(learner) = self.learners.get_mut(&link) {
             learner.step = LearnerStep::AwaitAckEpoch;
             learner.told_version = Some(server.membership.current.version);
-
             effects.push(Effect::Send {
                 link,
                 message: Message::LeaderInfo {

@@ -67,7 +67,6 @@ impl Leader {
         let is_established = self.stage == LeaderStage::Broadcasting;
         if is_established && !self.has_quorum(server, |it| it.is_responsive(server)) {
             server.connectivity.on_lost_quorum();
-
             return NextRole::Look;
         }
         self.drop_silent(server, effects).then(|| {

@@ -213,7 +213,8 @@ impl Leader {
         let pin = learner.pin.unwrap_or(zxid);
         assert!(zxid >= pin, "the snapshot {zxid} lies before {pin}");
         learner.heard = server.now;
-        self.on_sync_progress(server);
+        let connected = learner.steady_since;
+        self.on_sync_progress(connected, server);
         self.finish_sync(link, zxid, server, effects);
     }
 

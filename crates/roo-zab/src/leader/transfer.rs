@@ -115,7 +115,6 @@ impl Leader {
             return;
         }
         let hangs = self.disk_hangs(config);
-
         // A server that has just handed over may be about to stop.
         let steady_ms = match config.priority {
             0 => config.heartbeat_timeout_ms,

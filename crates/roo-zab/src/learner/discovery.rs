@@ -165,7 +165,6 @@ impl Learner {
     /// Whether a notification shows that the elected server won't lead, because it is looking for a
     /// leader in a later round, is cut off, or follows another server. Or that it has stepped down,
     /// which its link may not show for a while.
-
     pub(crate) fn is_deserted(&self, notification: &Notification, server: &Server) -> bool {
         let is_waiting = matches!(
             self.step,

@@ -162,6 +162,25 @@ fn a_leader_does_not_hand_over_to_a_preferred_server_that_it_cannot_reach() {
 }
 
 #[test]
+fn snapshots_for_an_observer_do_not_keep_a_leader_without_a_quorum() {
+    let mut config = config(NO_VOTE);
+    config.force_snapshot_sync = true;
+    let mut world = World::started(config, &[1, 2, 3], &[4]);
+    let [one, two, three, observer] = [1, 2, 3, 4].map(ServerId);
+    world.held_acks.extend([one, two]);
+    world.crash(three, 0);
+    world.advance(500);
+    let epochs = |world: &World| [one, two].map(|id| world.zab(id).status().epoch);
+    let before = epochs(&world);
+    for _ in 0..30 {
+        world.crash(observer, 0);
+        world.start(observer);
+        world.advance(100);
+    }
+    assert!(epochs(&world) > before);
+}
+
+#[test]
 fn the_leadership_moves_to_the_highest_priority() {
     let (mut world, [leader, preferred, _]) = ensemble_of();
     world.crash(preferred, 0);

@@ -55,7 +55,7 @@ fn an_impostor_does_not_replace_a_live_follower() {
 #[test]
 fn a_later_promise_ends_a_leader_only_if_the_voter_insists_and_then_once() {
     // syncLimit is 500 ms. A voter may not be able to retry as often as that.
-    for interval_ms in [20, 600] {
+    for interval_ms in [20, 600, 1_010] {
         let (mut world, leader) = world(&[1, 2, 3], &[2, 3]);
         let before = epoch(&world);
         let promised = before + 7;

@@ -3,7 +3,6 @@
 use std::fs;
 use std::path::Path;
 
-use roo_proto::ids::Zxid;
 use roo_testkit::servers::ask_word;
 use roo_testkit::session::Session;
 use roo_testkit::wait::await_true;
