@@ -178,7 +178,8 @@ impl Options {
         let init_ms = self.tick_ms * self.init_limit;
         self.finalize_wait_ms = self.finalize_wait_ms.min(init_ms / 4);
         // Clients that are disconnected by a change of epoch need a zxid each to come back.
-        self.last_counter = self.last_counter.max(8 * self.clients as u32);
+        let least = u32::try_from(8 * self.clients).unwrap_or(u32::MAX);
+        self.last_counter = self.last_counter.max(least);
     }
 
     /// Whether, and how, the ensemble changes.
@@ -319,8 +320,7 @@ impl Options {
     }
 
     fn draw_all(seed: u64, rng: &mut Rng) -> Self {
-        let tick_ms = rng.pick(&[20, 50, 100, 200]);
-        let delay_min_us = rng.pick(&[50, 200, 1000]);
+        let (tick_ms, delay_min_us) = (rng.pick(&[20, 50, 100, 200]), rng.pick(&[50, 200, 1000]));
         let delay_max_us = delay_min_us * rng.pick(&[1, 3, 10, 30]);
         let sync_min_us = rng.pick(&[0, 100, 1000]);
         Self {

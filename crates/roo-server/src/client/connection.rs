@@ -356,4 +356,13 @@ impl Connection {
         self.readable = false;
         self.stats.reading.store(false, Ordering::Relaxed);
     }
+
+    /// Closes it at once, or after its output has been sent.
+    pub fn close(&mut self, flush: bool) {
+        if flush {
+            self.end();
+        } else {
+            self.phase = Phase::Dead;
+        }
+    }
 }

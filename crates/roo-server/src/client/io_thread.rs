@@ -561,11 +561,7 @@ impl Sockets {
                         // The replica has given up all requests.
                         self.auditing.lose(conn.in_flight.iter_mut());
                     }
-                    if flush {
-                        conn.end();
-                    } else {
-                        conn.phase = Phase::Dead;
-                    }
+                    conn.close(flush);
                 }
             }
             self.enqueue(key);
