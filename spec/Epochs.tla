@@ -125,7 +125,7 @@ Nominate(l, e) ==
 Promise(s, l, e) ==
     /\ e > accepted[s] \/ (e = accepted[s] /\ Bug = "repeated promise")
     /\ Accept(s, e)
-    /\ LET counts == promises[l] # {}  /\ accepted[l] = e
+    /\ LET counts == promises[l] # {} /\ accepted[l] = e
        IN promises' = [promises EXCEPT ![s] = {}, ![l] = IF counts THEN @ \cup AckEpoch(s, l) ELSE @]
 
 \* A candidate appends records of a voter that is ahead.

@@ -38,11 +38,13 @@ UnreportedWrite ==
     ELSE IF ZxidArg(3) # last[S] THEN Writes(Arg(1), ZxidArg(3))
     ELSE (Arg(2) > current[S] \/ recovering[S]) /\ Adopt(S, Arg(2))
 
+\* A start takes the epoch of the last record, whose initial history the server has, if that is later.
 \* A server that has lost data without noticing may do nothing until a witness tells it.
 Starts ==
-    IF ~recovering[S] /\ Arg(1) = accepted[S] /\ PositionArg(2) = Position(S)
+    IF ~recovering[S] /\ Arg(1) = accepted[S] /\ PositionArg(2) \in {Position(S), Later(Position(S), PositionOf(last[S]))}
     THEN /\ promises' = [promises EXCEPT ![S] = {}]
-         /\ UNCHANGED <<disk, link, witnessed, epochs, acked, faults>>
+         /\ current' = [current EXCEPT ![S] = Arg(2)]
+         /\ UNCHANGED <<accepted, last, recovering, had, link, witnessed, epochs, acked, faults>>
     ELSE /\ Exists(ZxidArg(3))
          /\ Lose(S, Arg(1), PositionArg(2), NoLink)
          /\ witnessed' = [witnessed EXCEPT ![S] = last[S]]
