@@ -90,7 +90,9 @@ impl Event {
             }
         };
         require(outcome.has_resumed, "writes don't resume");
-        require(outcome.expired == 0, "sessions have expired");
+        // A frozen follower may have answered a ping that it never reports.
+        let may_expire = self == Self::FrozenTarget;
+        require(may_expire || outcome.expired == 0, "sessions have expired");
         if let Some(goal) = self.pause_goal() {
             let text = format!("the pause is longer than {goal:?}");
             require(outcome.pause <= goal, &text);
