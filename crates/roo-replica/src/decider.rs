@@ -102,8 +102,8 @@ impl Decider {
         self.propose_for(Some(ordered), header, prepared, origin, server);
     }
 
-    /// Proposes that a session moves to `owner`, with a new timeout, or that its client is told that it
-    /// has ended. The transaction shows the previous owner that it must not send the session's
+    /// Proposes moving a session to `owner` with a new timeout, or a refusal if the session has
+    /// ended. The transaction shows the previous owner that it must not send the session's
     /// requests again, and makes sure that an end is committed before anybody hears of it. Returns
     /// false if this leader can't assign zxids any more.
     // Compat: C-234

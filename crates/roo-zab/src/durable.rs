@@ -19,7 +19,7 @@ use crate::history::Window;
 use crate::message::{LinkId, Proposal};
 use crate::rebreak::{Bug, Rebreak};
 
-/// The log notes a zxid after every so many bytes of records.
+/// The distance between two marks in the log, in bytes of records.
 const MARK_BYTES: usize = 8 << 20;
 /// How many of these marks a leader's commits may be ahead of its own disk.
 const MAX_UNSYNCED_MARKS: usize = 8;

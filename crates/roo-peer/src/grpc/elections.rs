@@ -202,7 +202,7 @@ async fn keep_dialling(shared: Arc<Shared>, peer: ServerId, member: Arc<Dialled>
         };
         match dialled {
             Ok(connected) => {
-                // Whoever sees the event may ask for this at once.
+                // Subscribe first: the event may cause a redial at once.
                 let redial = member.redial.notified();
                 let took = began.elapsed();
                 shared.events.deliver(PeerEvent::Reachable { peer, took });

@@ -322,7 +322,7 @@ impl Replica {
         None
     }
 
-    /// Tells whoever waits for a transaction. Returns the connection if that is a client.
+    /// Answers the request that caused a transaction. Returns its connection if a client sent it.
     fn respond(
         &mut self,
         header: &TxnHeader,

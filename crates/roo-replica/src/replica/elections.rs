@@ -20,7 +20,7 @@ use crate::peer_message::ToLeader;
 use crate::server::{InFlight, Origin, Server};
 
 impl Replica {
-    /// The lease that covers this server's connections. Whoever serves them must check it, because
+    /// The lease that covers this server's connections. The I/O threads must check it, too, because
     /// the replica can't close them while it's paused.
     #[must_use]
     pub const fn lease(&self) -> Lease {
