@@ -79,6 +79,8 @@ pub(crate) struct Election {
     interval_ms: u64,
     resend_at: Option<Time>,
     finish_at: Option<Time>,
+    /// When [`Self::on_overdue`] is called, in whichever round.
+    overdue_at: Option<Time>,
 }
 
 impl Election {
@@ -101,6 +103,7 @@ impl Election {
             interval_ms: 0,
             resend_at: None,
             finish_at: None,
+            overdue_at: None,
         }
     }
 
@@ -108,6 +111,7 @@ impl Election {
         let all = [
             self.resend_at,
             self.finish_at,
+            self.overdue_at,
             server.connectivity.next_deadline(),
         ];
         all.into_iter().flatten().min()
@@ -129,6 +133,7 @@ impl Election {
         self.announced.clear();
         self.interval_ms = server.config.min_notification_ms;
         self.finish_at = None;
+        self.overdue_at.get_or_insert(next_overdue(server));
         server.update_connectivity();
         self.send_all(server, effects);
         let mut elected = self.conclude(server);
@@ -142,8 +147,9 @@ impl Election {
         elected
     }
 
-    /// Stops the timers of the round.
+    /// Stops the timers of the election.
     pub(crate) const fn stop(&mut self) {
+        self.overdue_at = None;
         self.resend_at = None;
         self.finish_at = None;
     }
@@ -337,6 +343,9 @@ impl Election {
         if server.membership.doubt(server.now, effects) {
             return self.start(server, effects);
         }
+        if self.overdue_at.is_some_and(|at| at <= server.now) {
+            return self.on_overdue(server, effects);
+        }
         if server
             .connectivity
             .next_deadline()
@@ -349,6 +358,23 @@ impl Election {
             self.interval_ms = doubled.min(server.config.max_notification_ms).max(1);
             self.send_all(server, effects);
             return self.reconsider(server, effects);
+        }
+        None
+    }
+
+    /// Handles an election that takes too long, because what a server knows may be out of date. An
+    /// observer may have become a voter. And a server without reports never takes back its vote for a
+    /// candidate that is gone, unless a new round makes it.
+    fn on_overdue(&mut self, server: &mut Server, effects: &mut Vec<Effect>) -> Option<Elected> {
+        self.overdue_at = Some(next_overdue(server));
+        for to in server.membership.observers() {
+            self.send(to, PeerState::Looking, server, effects);
+        }
+        let is_stale = |(from, ballot): (&ServerId, &Ballot)| {
+            !server.connectivity.sends_reports(*from) && !is_eligible(ballot.vote.leader, server)
+        };
+        if self.finish_at.is_none() && self.received.iter().any(is_stale) {
+            return self.start(server, effects);
         }
         None
     }
@@ -722,6 +748,11 @@ fn is_eligible(candidate: ServerId, server: &Server) -> bool {
     } else {
         connectivity.is_eligible(candidate) || server.rebreak.has(Bug::UnreachableCandidate)
     }
+}
+
+fn next_overdue(server: &Server) -> Time {
+    let limit = server.in_ticks(server.config.init_limit);
+    Time(limit.0.saturating_add(server.config.finalize_wait_ms))
 }
 
 const fn decided(ballot: Ballot) -> Elected {

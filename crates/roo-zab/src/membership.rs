@@ -164,6 +164,12 @@ impl Membership {
         all
     }
 
+    /// The members of the ensemble in force that don't vote.
+    pub(crate) fn observers(&self) -> impl Iterator<Item = ServerId> + '_ {
+        let members = self.current.members.keys().copied();
+        members.filter(|id| !self.is_voter(*id))
+    }
+
     /// All voters with a weight above zero, except this server.
     pub(crate) fn deciding_others(&self) -> impl Iterator<Item = ServerId> + '_ {
         let weighs = |id| {

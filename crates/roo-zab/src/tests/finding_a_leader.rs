@@ -6,7 +6,7 @@ use std::vec::Vec;
 use roo_proto::ensemble::Ensemble;
 use roo_proto::ids::{ServerId, Time, Zxid};
 
-use super::harness::{config, ensemble, recovered, started};
+use super::harness::{config, ensemble, notified, recovered, started};
 use crate::effect::LinkEffect;
 use crate::message::{PeerState, Vote};
 use crate::{Effect, Event, Listed, Message, Notification, Recovered, Zab};
@@ -104,4 +104,41 @@ fn a_server_unknown_to_the_ensemble_observes_if_its_list_says_so() {
     assert_eq!(observes, Some(true));
     let votes = joins_as_observer(ensemble(0, &[1, 2, 3, 4], &[]));
     assert_eq!(votes, Some(false));
+}
+
+/// The notifications that a server sends until its election has lasted for twice `initLimit`.
+fn sent_in_a_long_election(zab: &mut Zab) -> Vec<(ServerId, Notification)> {
+    let mut effects = Vec::new();
+    while let Some(now) = zab.next_deadline().filter(|at| *at <= Time(2_000)) {
+        zab.handle(now, Event::DeadlineReached, &mut effects);
+    }
+    let sent = effects.into_iter().filter_map(|effect| match effect {
+        Effect::Link(LinkEffect::Notify { to, notification }) => Some((to, notification)),
+        _ => None,
+    });
+    sent.collect()
+}
+
+#[test]
+fn a_server_asks_the_observers_if_the_voters_know_no_leader() {
+    let known = ensemble(Zxid::new(1, 1).0, &[1, 2], &[3]);
+    let (mut zab, _) = started(config(ServerId(1)), recovered(known));
+    let sent = sent_in_a_long_election(&mut zab);
+    assert!(sent.iter().any(|(to, _)| *to == ServerId(3)), "{sent:?}");
+}
+
+#[test]
+fn a_new_round_ends_a_vote_of_apaches_server_for_a_candidate_that_is_gone() {
+    for (is_gone, last_round) in [(true, 2), (false, 1)] {
+        let known = ensemble(0, &[1, 2, 3, 4, 5], &[]);
+        let (mut zab, mut effects) = started(config(ServerId(1)), recovered(known));
+        if is_gone {
+            let peer = ServerId(3);
+            zab.handle(Time(1), Event::Unreachable { peer }, &mut effects);
+        }
+        let vote = notified(2, PeerState::Looking, 1, 3, 9);
+        zab.handle(Time(2), vote, &mut effects);
+        let sent = sent_in_a_long_election(&mut zab);
+        assert_eq!(sent.last().unwrap().1.round, last_round);
+    }
 }
