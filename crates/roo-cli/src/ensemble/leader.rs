@@ -7,6 +7,7 @@ use anyhow::Result;
 use clap::{Args, Subcommand};
 use futures_util::future::select_all;
 use roo_client::ErrorKind;
+use roo_proto::ids::ServerId;
 use roo_server::admin::remote::Transfer;
 use roo_server::admin::status::Role;
 use roo_server::admin::survey::{ServerReport, Status, epoch};
@@ -20,7 +21,7 @@ use crate::servers::{NamedServer, Words};
 use crate::terminal;
 
 /// How long the next leader may take to serve.
-const PATIENCE: Duration = Duration::from_secs(20);
+const TIMEOUT: Duration = Duration::from_secs(20);
 /// Time between two questions whether it does.
 const INTERVAL: Duration = Duration::from_millis(5);
 
@@ -84,14 +85,16 @@ async fn transfer(to: Option<i64>, connect: &ConnectArguments) -> Result<String,
     let old_epoch = leader.heard().and_then(epoch);
     // All servers are asked at the same time, so that a frozen one doesn't delay the result.
     let waits = status.servers.iter().filter_map(|server| {
-        let (address, words) = (server.address.as_deref()?, &words);
-        let after = old_epoch.filter(|_| server.name == leader.name);
-        Some(Box::pin(async move {
-            await_leading(address, words, after).await;
-            server
-        }))
+        let wait = await_successor(
+            &status,
+            server,
+            server.address.as_deref()?,
+            &words,
+            old_epoch,
+        );
+        Some(Box::pin(wait))
     });
-    let (new, ..) = timeout(PATIENCE, select_all(waits)).await.map_err(|_| {
+    let (new, ..) = timeout(TIMEOUT, select_all(waits)).await.map_err(|_| {
         Failure::failed("the leader has stepped down, but no successor answers: see `roo status`")
     })?;
     let (name, ms) = (&new.name, began.elapsed().as_millis());
@@ -107,15 +110,32 @@ async fn transfer(to: Option<i64>, connect: &ConnectArguments) -> Result<String,
     Ok(format!("server {name} leads now, after {ms} ms"))
 }
 
-/// Waits until a server leads, in a later epoch than `after` if that is given.
-async fn await_leading(address: &str, words: &Words, after: Option<u64>) {
+/// Waits until a server leads in a later epoch, or follows a leader that can't be asked itself.
+/// Returns that leader.
+async fn await_successor<'a>(
+    before: &'a Status,
+    server: &'a ServerReport,
+    address: &str,
+    words: &Words,
+    old_epoch: Option<u64>,
+) -> &'a ServerReport {
+    let has_led = before.leader.as_ref() == Some(&server.name);
     loop {
         if let Ok(heard) = ask(address, words).await
-            && heard.status.role == Role::Leader
             && heard.is_serving()
-            && (after.is_none() || epoch(&heard) > after)
         {
-            return;
+            let is_later = epoch(&heard) > old_epoch;
+            if heard.status.role == Role::Leader && (is_later || !has_led || old_epoch.is_none()) {
+                return server;
+            }
+            let id = heard
+                .member()
+                .and_then(|member| member.leader)
+                .map(ServerId);
+            let mut silent = before.servers.iter().filter(|it| it.heard().is_none());
+            if is_later && let Some(leader) = silent.find(|it| id.is_some() && it.id() == id) {
+                return leader;
+            }
         }
         sleep(INTERVAL).await;
     }
