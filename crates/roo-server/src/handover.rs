@@ -79,7 +79,7 @@ fn hand_over(admin: &Admin, deadline: Instant) -> Result<(), &'static str> {
         // Apache's servers would hold an election, which this server could win.
         let is_rookeeper = |peer: &ServerId| shared.ensemble.speaks(*peer, MINOR_OF_ROOKEEPER);
         if !candidates.iter().all(is_rookeeper) {
-            return Err("some voters run Apache ZooKeeper");
+            return Err("some voters run Apache ZooKeeper, or this server can't connect to them");
         }
         let next = candidates.into_iter().find(|peer| tried.insert(*peer));
         if transfer(admin, next.ok_or(NO_RESPONSE)?, zab.epoch) {

@@ -523,7 +523,11 @@ impl ReplicaLoop {
         let links = &peers.links;
         match effect {
             LinkEffect::Notify { to, notification } => links.notify(to, notification),
-            LinkEffect::Redial { peer } => links.redial(peer),
+            LinkEffect::Redial { peer } => {
+                let now = self.shared.clock.now();
+                self.shared.ensemble.peers.lock().reached(peer, false, now);
+                links.redial(peer);
+            }
             LinkEffect::Open { link, to } => {
                 self.shared.ensemble.history.dials(to);
                 self.shared.ensemble.peers.lock().linked(link, to);
