@@ -416,12 +416,14 @@ impl Leader {
         self.on_heartbeat(server, effects)
     }
 
-    /// A synchronisation may take as long as data flows. A link on which it doesn't is closed.
+    /// A synchronisation may take as long as data flows, while the connected voters are a quorum. A
+    /// link on which nothing flows is closed.
     /// Only early links count: learners that keep connecting again must not prolong the wait for ever.
     fn on_sync_progress(&mut self, connected: Time, server: &Server) {
         let init_ms = server.ticks_ms(server.config.init_limit);
         let is_early = connected.millis_since(self.elected_at) <= init_ms;
-        if self.stage == LeaderStage::AwaitSyncQuorum && is_early {
+        let may_succeed = || self.has_quorum(server, |_| true);
+        if self.stage == LeaderStage::AwaitSyncQuorum && is_early && may_succeed() {
             self.deadline = server.in_ticks(server.config.init_limit);
         }
     }

@@ -185,8 +185,14 @@ impl Learner {
             Message::UpToDate if self.step == LearnerStage::AwaitUpToDate => {
                 self.on_up_to_date(server, effects)
             }
-            // Pings aren't answered during synchronisation.
-            Message::Ping { .. } => NextRole::Stay,
+            Message::Ping { .. } => {
+                // The leader may be waiting for a slower learner. Round 0 confirms nothing.
+                if self.grants_leases && self.step == LearnerStage::AwaitUpToDate {
+                    let (link, message) = (self.link, Message::Pong { round: 0 });
+                    effects.push(Effect::Send { link, message });
+                }
+                NextRole::Stay
+            }
             Message::NewLeader { .. }
             | Message::UpToDate
             | Message::FollowerInfo { .. }

@@ -4,6 +4,7 @@ use roo_proto::ids::ServerId;
 
 use super::harness::{World, config, zxids};
 use crate::message::NO_VOTE;
+use crate::status::Phase;
 use crate::{Event, Role};
 
 const TIMEOUT_MS: u64 = 500;
@@ -178,6 +179,33 @@ fn snapshots_for_an_observer_do_not_keep_a_leader_without_a_quorum() {
         world.advance(100);
     }
     assert!(epochs(&world) > before);
+}
+
+#[test]
+fn a_leader_waits_for_a_slow_snapshot_only_while_a_quorum_is_connected() {
+    let mut config = config(NO_VOTE);
+    config.force_snapshot_sync = true;
+    let mut world = World::started(config, &[1, 2, 3, 4, 5], &[]);
+    let [slow, fast, leader, four, five] = [1, 2, 3, 4, 5].map(ServerId);
+    world.crash(four, 0);
+    world.crash(five, 0);
+    let phase = |world: &World, id| world.zab(id).status().phase;
+    while phase(&world, slow) != Phase::AwaitSnapshot {
+        if let Some(choice) = world.choices().first() {
+            world.choose(*choice);
+        } else {
+            let (at, id) = world.next_deadline().unwrap();
+            world.now = world.now.max(at);
+            world.handle(id, Event::DeadlineReached);
+        }
+    }
+    world.held_disks.insert(slow);
+    world.advance(5_000);
+    assert_eq!(phase(&world, leader), Phase::AwaitSyncQuorum);
+    assert_eq!(phase(&world, fast), Phase::AwaitUpToDate);
+    world.crash(fast, 0);
+    world.advance(2_000);
+    assert_eq!(phase(&world, leader), Phase::AwaitVotes);
 }
 
 #[test]
