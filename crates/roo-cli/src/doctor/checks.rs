@@ -23,7 +23,7 @@ const RECENT_MS: i64 = 3_600_000;
 const LINES: usize = 3;
 
 /// Settings that may differ between servers, or that only concern the machine.
-const OWN_SETTINGS: [&str; 12] = [
+const OWN_SETTINGS: [&str; 13] = [
     "address",
     "datadir",
     "datalogdir",
@@ -32,6 +32,7 @@ const OWN_SETTINGS: [&str; 12] = [
     "host",
     "id",
     "iothreads",
+    "leaderpriority",
     "location",
     "loglevel",
     "memorylimitbytes",
@@ -576,6 +577,7 @@ mod tests {
         let found = problems(|_, details| {
             let settings = &mut details.diagnosis.settings;
             settings.insert("tickTime".into(), "3000".into());
+            settings.insert("leaderPriority".into(), "2".into());
         });
         assert_eq!(
             found,
