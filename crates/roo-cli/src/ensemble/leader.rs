@@ -72,6 +72,17 @@ async fn transfer(to: Option<i64>, connect: &ConnectArguments) -> Result<String,
         address.ok_or_else(|| Failure::failed(format!("server {name} has no address")))?;
     let place = NamedServer { name, address };
     let link = ServerLink::open(connect, place).await?;
+    let outcome = transfer_by(&link, to, &status, connect).await;
+    link.close().await;
+    outcome
+}
+
+async fn transfer_by(
+    link: &ServerLink,
+    to: Option<i64>,
+    status: &Status,
+    connect: &ConnectArguments,
+) -> Result<String, Failure> {
     let argument = to.map(|to| to.to_string());
     let arguments: Vec<(&str, &str)> = argument.iter().map(|to| ("to", to.as_str())).collect();
     let began = Instant::now();
@@ -82,11 +93,11 @@ async fn transfer(to: Option<i64>, connect: &ConnectArguments) -> Result<String,
         Err(error) => return Err(link.explain(&error)),
     };
     let words = Words::new(connect)?;
-    let old_epoch = leader.heard().and_then(epoch);
+    let old_epoch = leader_of(status)?.heard().and_then(epoch);
     // All servers are asked at the same time, so that a frozen one doesn't delay the result.
     let waits = status.servers.iter().filter_map(|server| {
         let wait = await_successor(
-            &status,
+            status,
             server,
             server.address.as_deref()?,
             &words,
