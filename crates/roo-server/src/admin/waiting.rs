@@ -123,8 +123,8 @@ impl fmt::Display for Waiting {
         };
         write!(
             f,
-            ". If that is impossible, run `roo recover zoo.cfg` on {place}; that can lose \
-             acknowledged writes"
+            ". If that is impossible, run `roo recover zoo.cfg` on {place}; with \
+             --accept-data-loss, that can lose acknowledged writes"
         )
     }
 }

@@ -123,9 +123,9 @@ settings! {
         /// Time in ms between attempts to reach a new leader.
         "leaderConnectDelayDuringRetryMs" => leader_connect_delay_during_retry_ms: u64 = 10,
             within(0..);
-        /// A leader hands over to a follower with a higher number. 0 means that this server only leads
-        /// if no other can.
-        "leaderPriority" => leader_priority: u32 = roo_zab::config::DEFAULT_PRIORITY, within(0..);
+        /// A leader hands over to a follower with a higher number. With 0, it does so as soon as
+        /// possible.
+        "leaderPriority" => leader_priority: u32 = roo_zab::config::DEFAULT_PRIORITY, within(0..), "1";
         /// `no` keeps clients away from the leader.
         "leaderServes" => leader_serves: bool = true, yes_or_no, "yes";
         /// Makes an observer write logs and snapshots.
