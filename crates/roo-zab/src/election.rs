@@ -64,7 +64,7 @@ pub(crate) struct Election {
     outside: BTreeMap<ServerId, Ballot>,
     /// The ensemble in force at each leader.
     leaders: BTreeMap<ServerId, Arc<Ensemble>>,
-    /// The ensembles with unknown voters that known servers have named.
+    /// The ensembles that known servers have named.
     announced: BTreeMap<ServerId, Arc<Ensemble>>,
     /// Notifications that arrived from looking servers while this server wasn't looking. They are
     /// kept because their senders won't repeat them soon.
@@ -446,6 +446,8 @@ impl Election {
         }
         if is_for_someone {
             self.received.insert(from, ballot);
+        } else {
+            self.received.remove(&from);
         }
         self.conclude(server)
     }
@@ -665,9 +667,9 @@ impl Election {
         ensemble.members != current.members || ensemble.voting != current.voting
     }
 
-    /// Whether this server must learn from a notification where its leader, or the quorum that
-    /// follows it, is. Neither the last ensemble that this server knows nor its own list may contain
-    /// them, if the former lacks a change and the latter replaces several servers.
+    /// Whether this server must learn from a notification who the voters are. Neither the last
+    /// ensemble that it knows nor its own list may name them, if the former lacks a change and the
+    /// latter is already the next one.
     ///
     /// A false leader could replace this server's data. So if it has any, a quorum of the servers
     /// that it knows must name the same ensemble.
@@ -677,17 +679,16 @@ impl Election {
         let Some(listed) = &membership.listed else {
             return false;
         };
-        if notification.state == PeerState::Looking
-            || !membership.knows(from)
-            || ensemble.voters().all(|id| membership.knows(id))
-        {
+        if !membership.knows(from) {
             return false;
         }
         self.announced.insert(from, Arc::clone(ensemble));
         let is_newer = ensemble.version > membership.current.version;
         if !membership.has_served && !server.has_history() {
             // Servers that know different ensembles must not make this one switch back and forth.
-            return is_newer || membership.unconfirmed.is_none();
+            return notification.state != PeerState::Looking
+                && ensemble.voters().any(|id| !membership.knows(id))
+                && (is_newer || membership.unconfirmed.is_none());
         }
         let names_it = |id| {
             let named = self.announced.get(&id).filter(|_| id != server.me());

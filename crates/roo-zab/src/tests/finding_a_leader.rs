@@ -106,6 +106,22 @@ fn a_server_unknown_to_the_ensemble_observes_if_its_list_says_so() {
     assert_eq!(votes, Some(false));
 }
 
+#[test]
+fn a_server_that_has_missed_a_change_votes_with_the_ensemble_that_a_quorum_names() {
+    let known = ensemble(Zxid::new(1, 1).0, &[1, 2, 4], &[3]);
+    let (mut zab, mut effects) = server_4(known, ensemble(0, &[1, 2], &[3, 4]));
+    for (from, round, is_quorum) in [(1, 5, false), (2, 9, true)] {
+        let mut event = notified(from, PeerState::Looking, round, 3, 9);
+        if let Event::Notified { notification, .. } = &mut event {
+            notification.ensemble = ensemble(Zxid::new(1, 9).0, &[1, 2, 3, 4], &[]);
+        }
+        effects.clear();
+        zab.handle(Time(1), event, &mut effects);
+        let votes_for_3 = |effect: &Effect| matches!(effect, Effect::Link(LinkEffect::Notify { notification, .. }) if notification.vote.leader == ServerId(3));
+        assert_eq!(effects.iter().any(votes_for_3), is_quorum, "{effects:?}");
+    }
+}
+
 /// The notifications that a server sends until its election has lasted for twice `initLimit`.
 fn sent_in_a_long_election(zab: &mut Zab) -> Vec<(ServerId, Notification)> {
     let mut effects = Vec::new();
