@@ -462,7 +462,8 @@ fn remove_marks(disk: &dyn Disk, dir: &DataDir, is_member: bool) -> Result<(), S
     dir.remove_force_mark(disk)
 }
 
-/// Writes down what was found, and then gives up the files that can't be used.
+/// Writes down what was found, and then gives up the files that can't be used. The predecessors of
+/// the lost epochs stay until the history goes on, so that logs that are put back can be verified.
 fn salvage(
     store: &mut Store,
     disk: &dyn Disk,
@@ -484,10 +485,6 @@ fn salvage(
         crate::small_file::remove(disk, &ensemble_file::path(dir.root()))?;
     }
     move_aside(disk, dir, settings, scan, &mut replaced)?;
-    // Only now: while the later logs are there, the table shows the gap before them.
-    if scan.loss.is_some() {
-        store.state.predecessors.forget_after(scan.replayed.last);
-    }
     Ok(replaced)
 }
 

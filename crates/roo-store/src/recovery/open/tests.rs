@@ -219,6 +219,7 @@ fn logs_that_are_put_back_restore_the_position() {
         (server.opened.epochs.current, server.store.last()),
         (had.epoch, had.zxid)
     );
+    assert_eq!(server.opened.doubts, []);
 }
 
 #[test]
