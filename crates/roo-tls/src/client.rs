@@ -58,6 +58,7 @@ fn build(settings: &TlsSettings, files: &Files) -> Result<Built<ClientConfig>, T
     config.resumption = Resumption::disabled();
     Ok(Built {
         config,
+        client_verifier: None,
         expiry,
         warnings,
     })

@@ -9,6 +9,8 @@ use std::time::SystemTime;
 
 use aws_lc_rs::digest::{Context, SHA256};
 use parking_lot::RwLock;
+use rustls::pki_types::{CertificateDer, UnixTime};
+use rustls::server::danger::ClientCertVerifier;
 
 use crate::error::{TlsError, Warning};
 use crate::settings::{PasswordSource, StoreSettings, TlsSettings};
@@ -32,6 +34,8 @@ pub struct Expiry {
 /// What a build returns.
 pub(crate) struct Built<C> {
     pub(crate) config: C,
+    /// What a server checks its clients' certificates with, if it asks for them.
+    pub(crate) client_verifier: Option<Arc<dyn ClientCertVerifier>>,
     pub(crate) expiry: Option<Expiry>,
     pub(crate) warnings: Vec<Warning>,
 }
@@ -48,6 +52,7 @@ pub struct Tls<C> {
 
 struct State<C> {
     config: Arc<C>,
+    client_verifier: Option<Arc<dyn ClientCertVerifier>>,
     expiry: Option<Expiry>,
     fingerprint: [u8; 32],
     /// Files that can't be used, and why, so that a caller who polls doesn't decrypt them again.
@@ -69,6 +74,7 @@ impl<C> Tls<C> {
         let built = build(&settings, &files)?;
         let state = RwLock::new(State {
             config: Arc::new(built.config),
+            client_verifier: built.client_verifier,
             expiry: built.expiry,
             fingerprint: files.fingerprint(),
             refused: None,
@@ -88,6 +94,17 @@ impl<C> Tls<C> {
     /// The configuration for new connections.
     pub fn config(&self) -> Arc<C> {
         Arc::clone(&self.state.read().config)
+    }
+
+    /// Whether a handshake would accept a client with this certificate and its authorities. The
+    /// caller must have checked that the client has the key.
+    pub fn accepts_client(&self, chain: &[CertificateDer<'_>]) -> bool {
+        let verifier = self.state.read().client_verifier.clone();
+        let both = verifier.zip(chain.split_first());
+        both.is_some_and(|(verifier, (own, authorities))| {
+            let verified = verifier.verify_client_cert(own, authorities, UnixTime::now());
+            verified.is_ok()
+        })
     }
 
     /// When the own certificate expires, if there is one.
@@ -120,6 +137,7 @@ impl<C> Tls<C> {
             Ok(built) => {
                 *state = State {
                     config: Arc::new(built.config),
+                    client_verifier: built.client_verifier,
                     expiry: built.expiry,
                     fingerprint,
                     refused: None,

@@ -56,6 +56,7 @@ fn build(settings: &TlsSettings, files: &Files) -> Result<Built<ServerConfig>, T
             Arc::new(ClientVerifier::new(trust, is_mandatory, &provider)?)
         }
     };
+    let client_verifier = verifier.offer_client_auth().then(|| Arc::clone(&verifier));
     let mut config = ServerConfig::builder_with_provider(provider)
         .with_protocol_versions(&offer.versions)
         .map_err(|error| TlsError::new("enabledProtocols", error.to_string()))?
@@ -67,6 +68,7 @@ fn build(settings: &TlsSettings, files: &Files) -> Result<Built<ServerConfig>, T
     config.send_tls13_tickets = 0;
     Ok(Built {
         config,
+        client_verifier,
         expiry: Some(identity.expiry),
         warnings,
     })
