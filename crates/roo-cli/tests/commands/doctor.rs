@@ -47,7 +47,8 @@ fn the_archive_contains_no_secrets_and_no_data() {
     let (key, digest) = ("5f".repeat(32), "D/InIHSb7yEEbrWz8b9l71RjZJU=");
     let lines = format!(
         "DigestAuthenticationProvider.superDigest=super:{digest}\n\
-         encryption.keyCommand=echo {key}\nssl.trustStore.password=hidden\n"
+         encryption.keyCommand=echo {key}\nssl.trustStore.password=hidden\n\
+         clientLimit.bob=watches=9 for digest:bob:DIGESTOFBOB=\n"
     );
     configure(dir.path(), &lines);
     let server = Server::of(dir.path());
@@ -65,6 +66,14 @@ fn the_archive_contains_no_secrets_and_no_data() {
         "znode content",
         "digest:bob:DIGESTOFBOB=:cdrwa",
     ]);
+    let tenants = Said::of(roo().args([
+        "client",
+        "limits",
+        "--json",
+        "-s",
+        &server.address.to_string(),
+    ]));
+    assert!(tenants.out.contains("\"digest:bob\""), "{tenants:?}");
     run(&["doctor", "--bundle", "all.tar.gz"]);
     let archive = dir.path().join("all.tar.gz");
     let unpacked = Command::new("tar")

@@ -108,8 +108,16 @@ pub(super) fn shown<'v>(name: &str, value: &'v str) -> &'v str {
     if name.to_ascii_lowercase().ends_with("password") || name == KEY_COMMAND {
         "***"
     } else {
-        value
+        without_hash(value)
     }
+}
+
+/// A text up to the hash in `digest:USER:HASH`, from which the password can be guessed.
+fn without_hash(text: &str) -> &str {
+    let user = text.split_once("digest:").map(|(_, rest)| rest);
+    let hash = user.and_then(|rest| rest.split_once(':'));
+    let end = hash.map_or(text.len(), |(_, hash)| text.len() - hash.len() - 1);
+    text.get(..end).unwrap_or_default()
 }
 
 /// A value as the log shows it, and admin commands to everyone who can reach them.

@@ -2,6 +2,7 @@
 
 use std::sync::atomic::Ordering;
 
+use roo_state::access::user_name;
 use serde::{Deserialize, Serialize};
 
 use super::Answer;
@@ -21,7 +22,7 @@ pub struct Tenants {
 pub struct Tenant {
     /// The path, or the name in the configuration.
     pub name: String,
-    /// The identity, for limits from the configuration.
+    /// The identity, for limits from the configuration, without the hash of a password.
     pub client: Option<String>,
     pub requests_per_second: Option<u64>,
     pub bytes_per_second: Option<u64>,
@@ -44,7 +45,7 @@ impl From<&tenants::Tenant> for Tenant {
             client: tenant
                 .client
                 .as_ref()
-                .map(|id| format!("{}:{}", id.scheme, id.id)),
+                .map(|id| format!("{}:{}", id.scheme, user_name(id))),
             requests_per_second: limits.requests_per_second,
             bytes_per_second: limits.bytes_per_second,
             max_watches: limits.watches,

@@ -62,6 +62,10 @@ fn admin_commands_show_no_passwords_in_urls_or_under_misspelled_keys() {
         ("ssl.keyStore.passwd=hidden", "***"),
         ("metricsProvider.secret=hidden", "***"),
         ("unheardOf=hidden", "***"),
+        (
+            "clientLimit.a=watches=1 for digest:ann:hidden",
+            "watches=1 for digest:ann",
+        ),
         ("snapCount=1000", "1000"),
     ] {
         // With a ratio of 0, the endpoint needs no feature.
