@@ -34,16 +34,12 @@ impl Client<'_> {
     /// The names of its identities. Java: `AuthUtil.getUsers`.
     #[must_use]
     pub fn users(&self) -> String {
-        let mut users = String::new();
-        for id in self.ids {
-            let name = access::user_name(id);
-            if name.trim().is_empty() {
-                continue;
-            }
-            if !users.is_empty() {
-                users.push(',');
-            }
-            users.push_str(&name);
+        let mut users = names(self.ids.iter());
+        if users.len() > limits::AUDIT_USER_BYTES {
+            // A client chooses its `digest` names, so they must not displace what it has proved.
+            let is_chosen = |id: &&Id| id.scheme == "digest";
+            let proved = self.ids.iter().filter(|id| !is_chosen(id));
+            users = names(proved.chain(self.ids.iter().filter(is_chosen)));
         }
         if users.len() > limits::AUDIT_USER_BYTES {
             users.truncate(users.floor_char_boundary(limits::AUDIT_USER_BYTES));
@@ -55,6 +51,12 @@ impl Client<'_> {
     pub(super) fn ip(&self) -> String {
         address_text(self.address)
     }
+}
+
+fn names<'a>(ids: impl Iterator<Item = &'a Id>) -> String {
+    let names = ids.map(access::user_name);
+    let names: Vec<String> = names.filter(|name| !name.trim().is_empty()).collect();
+    names.join(",")
 }
 
 /// A request, as it was when it arrived.

@@ -131,3 +131,20 @@ fn denied_access_names_the_client() {
         "{second}"
     );
 }
+
+#[test]
+fn invented_names_do_not_displace_proved_ones() {
+    let long = Id::new("digest", &format!("{}:hash", "x".repeat(5_000)));
+    let many = (0..1_000).map(|n| Id::new("digest", &format!("user{n}:hash")));
+    for mut ids in [vec![long], many.collect()] {
+        ids.extend([Id::new("x509", "CN=eve"), Id::new("sasl", "eve")]);
+        let client = Client {
+            session: SessionId(0),
+            ids: &ids,
+            address: [127, 0, 0, 1].into(),
+        };
+        let users = client.users();
+        assert!(users.starts_with("CN=eve,eve,"), "{users}");
+        assert_eq!(users.len(), limits::AUDIT_USER_BYTES + "...".len());
+    }
+}
