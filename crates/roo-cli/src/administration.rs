@@ -20,9 +20,9 @@ use crate::terminal::{self, table};
 use link::{Everywhere, ServerLink};
 
 /// What every command needs.
-const RIGHTS: &str = "Run this on the server's machine, or log in as a superuser: set \
-ROO_AUTH=digest:super:PASSWORD, for example. In an ensemble with protected nodes, only a superuser may \
-do this.";
+const RIGHTS: &str = "Run this on the server's machine as the user who runs the server, or log in as a \
+superuser: set ROO_AUTH=digest:super:PASSWORD, for example. Other users of that machine may only do \
+this while no ACL protects any node from them.";
 
 /// Arguments of `roo client`.
 #[derive(Args, Debug)]

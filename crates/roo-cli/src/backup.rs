@@ -49,8 +49,7 @@ enum Command {
     ///
     /// The least busy server takes it, preferably not the leader. It includes everything that was
     /// written before, and gets its name when it has been read and compared with its digest. Run
-    /// it on the server's machine, or log in as a superuser. If nodes are protected, only a superuser
-    /// may do this.
+    /// it on a server's machine as the user who runs the server, or log in as a superuser.
     #[command(after_help = "Examples:
   roo backup save monday.snapshot -s zk1,zk2,zk3
   roo backup save /backup/zookeeper/              named snapshot.ZXID

@@ -21,8 +21,8 @@ use examine::Examined;
 #[command(
     after_help = "It compares the servers' clocks, versions and settings, and checks disks, \
 connections between the servers, certificates, open files, and the latest errors in the logs. For \
-some of this, run it on the server's machine, or log in as a superuser, for example with \
-ROO_AUTH=digest:super:PASSWORD. In an ensemble with protected nodes, only a superuser may do it.
+some of this, run it on a server's machine as the user who runs the server, or log in as a \
+superuser, for example with ROO_AUTH=digest:super:PASSWORD.
 
 Exit codes: 0 nothing found, 1 problems found, 2 invalid arguments, 3 no server answered.
 

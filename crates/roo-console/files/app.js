@@ -19,7 +19,7 @@ const PAGES = [
   ['tree', 'Tree', treePage, 'M3 2v10.5h5.5M3 6.5h5.5M9 5h4.5v3H9zM9 11h4.5v3H9z', true],
   ['clients', 'Clients', clientsPage, 'M8 7.5a2.5 2.5 0 1 0 0-5 2.5 2.5 0 0 0 0 5zM3 13.5c0-2.5 2-4 5-4s5 1.5 5 4'],
   ['locks', 'Locks', locksPage, 'M3.5 7.5h9v6h-9zM5.5 7.5V5a2.5 2.5 0 0 1 5 0v2.5', true],
-  ['hot', 'Hot spots', hotPage, 'M3 13.5V9M6.5 13.5V3M10 13.5V6.5M13.5 13.5v-3'],
+  ['hot', 'Hot spots', hotPage, 'M3 13.5V9M6.5 13.5V3M10 13.5V6.5M13.5 13.5v-3', true],
   ['backups', 'Backups', backupsPage, 'M3 8a5 5 0 1 0 1.5-3.5L3 6M3 3v3h3M8 5.5V8l2 1.5'],
 ];
 const THEMES = { '': 'auto', light: 'light', dark: 'dark' };

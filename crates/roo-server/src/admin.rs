@@ -11,7 +11,6 @@ pub mod disk_thread;
 mod ensemble;
 pub mod environment;
 pub mod four_letter_word;
-pub mod guessing;
 pub mod health;
 pub mod heard;
 pub mod http;
@@ -32,6 +31,7 @@ pub mod waiting;
 mod watches;
 pub mod words;
 
+use std::net::IpAddr;
 use std::sync::Arc;
 use std::sync::atomic::AtomicI64;
 use std::sync::mpsc;
@@ -41,10 +41,13 @@ use parking_lot::Mutex;
 use roo_gateway::Gateway;
 use roo_peer::PeerLinks;
 use roo_proto::ids::Time;
+use roo_proto::op_code;
 use roo_replica::Replica;
 use roo_store::data_dir::DataDir;
 use roo_store::disk::Disk;
 
+use crate::access::login::Authenticator;
+use crate::access::{self, Principal, Refusal, Right};
 use crate::config::ServerConfig;
 use crate::gateway;
 use crate::inbox::Input;
@@ -58,7 +61,6 @@ use console::locks::Turns;
 use console::others::Remembered;
 use console::recorder::Recorder;
 use ensemble::Mode;
-use guessing::Attempts;
 
 /// What a server without a leader says to most commands.
 pub const NOT_SERVING: &str = "This ZooKeeper instance is not currently serving requests";
@@ -78,8 +80,6 @@ pub struct Admin {
     pub metrics: Metrics,
     /// The sessions of clients that use HTTP.
     pub gateway: Arc<Gateway>,
-    /// Attempts to log in over HTTP.
-    pub attempts: Arc<Attempts>,
     /// When the server started.
     pub started: Time,
     /// The links to the other servers; `None` without any.
@@ -105,13 +105,11 @@ impl Admin {
         config: Arc<ServerConfig>,
         links: Option<Arc<PeerLinks>>,
     ) -> Self {
-        let attempts = Arc::default();
         let departed = &shared.clients.departed;
         departed.load(shared.disk.as_ref(), &config.data_dir.join(DEPARTED_FILE));
         Self {
             metrics: Metrics::new(Arc::clone(&shared), Arc::clone(&config)),
-            gateway: gateway::new(&shared, &config, &attempts),
-            attempts,
+            gateway: gateway::new(&shared, &config),
             started: shared.clock.now(),
             links,
             recorder: Recorder::default(),
@@ -147,6 +145,25 @@ impl Admin {
     pub fn json(&self, name: &str, arguments: &Arguments) -> String {
         let shown = Command::find(name).map_or(name, |command| command.name());
         json::render(shown, &self.run(name, arguments))
+    }
+
+    /// Checks that a caller may use a command, according to the current ACLs.
+    fn check_command(&self, principal: &Principal, right: Right) -> Result<(), Refusal> {
+        access::check_command(&self.config, &self.shared.state.read(), principal, right)
+    }
+
+    fn authenticator(&self, address: IpAddr) -> Authenticator<'_> {
+        Authenticator {
+            shared: &self.shared,
+            settings: &self.config.auth,
+            address,
+        }
+    }
+
+    /// Whether commands that need an audit line must be refused, because it can't be written.
+    fn is_audit_stuck(&self) -> bool {
+        let audit = self.shared.audit();
+        audit.is_some_and(|audit| audit.refuses(op_code::DELETE))
     }
 
     /// In which mode the server serves clients; `None` if it has no leader and doesn't.

@@ -29,6 +29,8 @@ struct Queue {
     lines: Lines,
     /// Lines lost since the last one that was written.
     lost: u64,
+    /// The writer has taken lines that aren't in the file yet.
+    is_writing: bool,
     /// The writer waits to be woken.
     sleeps: bool,
     stops: bool,
@@ -43,6 +45,7 @@ pub struct AuditLog {
     clock: Clock,
     queue: Mutex<Queue>,
     arrived: Condvar,
+    written: Condvar,
     /// The disk is broken, or too slow for the lines that arrive.
     is_stuck: AtomicBool,
 }
@@ -54,6 +57,7 @@ impl AuditLog {
             queue: Mutex::new(Queue {
                 lines: Lines::new(settings.format),
                 lost: 0,
+                is_writing: false,
                 sleeps: false,
                 stops: false,
             }),
@@ -61,6 +65,7 @@ impl AuditLog {
             user,
             clock,
             arrived: Condvar::new(),
+            written: Condvar::new(),
             is_stuck: AtomicBool::new(false),
         }
     }
@@ -101,6 +106,13 @@ impl AuditLog {
         self.add(true, |add| add(&record));
     }
 
+    /// Waits until all lines are in the file, or until the timeout.
+    pub fn flush(&self, timeout: Duration) {
+        let is_busy = |queue: &mut Queue| queue.is_writing || !queue.lines.text.is_empty();
+        let mut queue = self.queue.lock();
+        self.written.wait_while_for(&mut queue, is_busy, timeout);
+    }
+
     /// Takes all lines for the writer. Waits for them for up to `patience`, and a moment longer for
     /// others that can be written together with them. Returns whether the server stops.
     fn take(&self, patience: Duration, lines: &mut Vec<u8>) -> bool {
@@ -123,6 +135,7 @@ impl AuditLog {
             queue.lines.add(now, &record);
         }
         std::mem::swap(&mut queue.lines.text, lines);
+        queue.is_writing = !lines.is_empty();
         queue.stops
     }
 
@@ -137,7 +150,9 @@ impl AuditLog {
 
     /// Records whether the writer could write.
     fn report(&self, is_writable: bool) {
-        let queue = self.queue.lock();
+        let mut queue = self.queue.lock();
+        queue.is_writing &= !is_writable;
+        self.written.notify_all();
         let is_full = queue.lines.text.len() >= limits::AUDIT_QUEUE_BYTES;
         self.is_stuck
             .store(!is_writable || is_full, Ordering::Relaxed);
@@ -229,7 +244,7 @@ impl Audit<'_> {
         }
         let (user, ip) = (client.users(), client.ip());
         let record = Record {
-            session: Some(client.session),
+            session: Some(client.session).filter(|session| *session != SessionId(0)),
             ip: Some(&ip),
             reason: Some(line::beginning(command, limits::REASON_BYTES)),
             ..Record::new(&user, "administer", result)

@@ -107,20 +107,6 @@ pub fn authenticate(
     }
 }
 
-/// The identities that `USER:PASSWORD` proves without SASL, for example over HTTP: those of a user in
-/// the JAAS file, or of the scheme `digest` on a server without one.
-#[must_use]
-pub fn log_in(login: &str, address: IpAddr, settings: &AuthSettings) -> Option<Vec<Id>> {
-    let Some(server) = &settings.login else {
-        return authenticate(Some("digest"), Some(login.as_bytes()), address, settings);
-    };
-    let (user, password) = login.split_once(':')?;
-    let known = server.users.password(user)?;
-    // Comparing hashes takes the same time for all wrong passwords.
-    let is_right = Sha256::digest(known) == Sha256::digest(password);
-    is_right.then(|| sasl_ids(user, settings))
-}
-
 /// Whether a client that names the ensemble it expects has reached the right one. `None` if the
 /// client or the server has no name for it.
 #[must_use]

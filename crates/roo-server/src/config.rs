@@ -184,9 +184,10 @@ settings! {
         /// allows all.
         "4lw.commands.whitelist".reloading() => four_letter_words: Vec<String> =
             vec!["srvr".into(), "peer".into()], list, "peer";
-        /// Answers commands such as `roo client list` on the ports for clients. The client needs
-        /// permission to change every node, and must be on the server's machine or have logged in
-        /// as a superuser, with SASL or with a certificate.
+        /// Answers commands such as `roo client list` on the ports for clients. The user who runs the
+        /// server may always use them on its machine. Other clients need permission to change every
+        /// node, and must be on that machine or have logged in as a superuser, with SASL or with a
+        /// certificate.
         "adminRequests" => admin_requests: bool = true, flag;
         /// Offers ClickHouse the extensions of ClickHouse Keeper. Other clients see none of them.
         "keeperExtensions".reloading() => keeper_extensions: bool = true, flag;

@@ -1,26 +1,33 @@
 //! Connects the gateway's sessions to this server's I/O threads.
 
 use std::sync::Arc;
-use std::time::Instant;
 
 use roo_gateway::{Caller, Gateway, Server};
 
-use crate::admin::guessing::Attempts;
-use crate::auth;
+use crate::access::Principal;
+use crate::access::login::Authenticator;
 use crate::client::local::{LocalStream, Origin};
 use crate::config::ServerConfig;
 use crate::limits;
 use crate::shared::Shared;
 
+impl From<&Principal> for Caller {
+    fn from(principal: &Principal) -> Self {
+        // The connection gets the identity of its address anyway.
+        let ids = principal.ids.iter().filter(|id| id.scheme != "ip");
+        Self {
+            address: principal.address,
+            ids: ids.cloned().collect(),
+            is_secure: principal.is_secure,
+        }
+    }
+}
+
 /// The gateway to this server.
 #[must_use]
-pub(crate) fn new(
-    shared: &Arc<Shared>,
-    config: &Arc<ServerConfig>,
-    attempts: &Arc<Attempts>,
-) -> Arc<Gateway> {
-    let (shared, settings) = (Arc::clone(shared), Arc::clone(config));
-    let attempts = Arc::clone(attempts);
+pub(crate) fn new(shared: &Arc<Shared>, config: &Arc<ServerConfig>) -> Arc<Gateway> {
+    let (for_logins, settings) = (Arc::clone(shared), Arc::clone(config));
+    let shared = Arc::clone(shared);
     Gateway::new(Server {
         connect: Box::new(move |caller: &Caller| {
             let origin = Origin {
@@ -31,8 +38,13 @@ pub(crate) fn new(
             Box::new(LocalStream::connect(&shared.clients, origin))
         }),
         log_in: Box::new(move |address, login| {
-            let prove = || auth::log_in(login, address, &settings.auth);
-            attempts.check(address, login, Instant::now(), prove)
+            let authenticator = Authenticator {
+                shared: &for_logins,
+                settings: &settings.auth,
+                address,
+            };
+            let ids = authenticator.password(login);
+            ids.inspect_err(|denied| authenticator.record_failure(*denied))
         }),
         request_bytes: config.jute_max_buffer,
         streams: limits::API_STREAMS,

@@ -8,7 +8,7 @@
 //! [`snapshot_thread`] write to the disk, in the order that [`snapshot_publisher`] keeps;
 //! [`peer_inbox`], [`peer_table`],
 //! [`history_thread`] and [`history_replacement`] handle the other servers, and `handover` passes
-//! leadership to one of them; [`auth`] and
+//! leadership to one of them; [`access`] decides what callers may do, [`auth`] and
 //! [`kerberos`] authenticate clients, [`mod@audit`] records what they change, and
 //! [`certificate_watch`] reloads certificates; [`encryption_keys`] gets the keys for the files;
 //! [`scrub_thread`] checks and repairs them;
@@ -18,6 +18,7 @@
 //! `gateway` gives sessions to clients that use HTTP; [`metrics`] has all metrics; [`stats`],
 //! [`limits`], [`memory`], [`clock`], [`queue`] and [`rare_warning`] are used by all of them.
 
+pub mod access;
 pub mod admin;
 pub mod applied_state;
 pub mod audit;

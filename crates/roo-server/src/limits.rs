@@ -193,6 +193,13 @@ pub const CONSOLE_STREAMS: usize = 32;
 /// Visitors of the console that the server remembers. Limit: pieces.
 pub const CONSOLE_VISITORS: usize = 1_000;
 
+/// Addresses whose attempts to log in are counted separately. Limit: pieces.
+pub const LOGIN_ADDRESSES: usize = 1_000;
+
+/// Pairs of an address and a `digest` user whose first password the server remembers, as a hash.
+/// Limit: pieces.
+pub const LOGIN_NAMES: usize = 50_000;
+
 /// Disconnected clients whose addresses the server remembers. Limit: pieces.
 pub const DEPARTED_CLIENTS: usize = 4_000;
 

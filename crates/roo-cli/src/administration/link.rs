@@ -37,9 +37,10 @@ impl ServerLink {
         command: &str,
         arguments: &[(&str, &str)],
     ) -> Result<T, Failure> {
-        let answer = self.client.admin(command, arguments).await;
-        let answer = answer.map_err(|error| self.explain(&error))?;
-        self.read(&answer.json)
+        match self.client.admin(command, arguments).await {
+            Ok(answer) => self.read(&answer.json),
+            Err(error) => Err(self.explain(command, &error).await),
+        }
     }
 
     pub(crate) fn read<T: DeserializeOwned>(&self, json: &str) -> Result<T, Failure> {
@@ -53,8 +54,8 @@ impl ServerLink {
         serde_json::from_value(value).map_err(wrong)
     }
 
-    /// Says what to do about an error.
-    pub(crate) fn explain(&self, error: &roo_client::Error) -> Failure {
+    /// Says why a command has failed, and what to do.
+    pub(crate) async fn explain(&self, command: &str, error: &roo_client::Error) -> Failure {
         let name = &self.place.address;
         match error.kind() {
             ErrorKind::Unimplemented => Failure::failed(format!(
@@ -62,18 +63,25 @@ impl ServerLink {
                  an older RooKeeper, or has adminRequests=false"
             )),
             ErrorKind::NoAuth => {
-                let here = if self.is_here() {
-                    ""
-                } else {
-                    "run this on the server's machine with -s localhost, or "
-                };
+                // Older servers don't say why.
+                let why = self.why_refused(command).await.unwrap_or_else(|| {
+                    "log in as a superuser (see superDigest); if no ACL protects any node, you can \
+                     also run this on the server's machine with -s localhost"
+                        .to_owned()
+                });
                 Failure::failed(format!(
-                    "{name} refuses: {here}log in as a superuser, for example with \
-                     ROO_AUTH=digest:super:PASSWORD (see superDigest)"
+                    "{name} refuses: {why}. To log in, set ROO_AUTH=digest:super:PASSWORD, for example"
                 ))
             }
             _ => Failure::from(error.clone()),
         }
+    }
+
+    async fn why_refused(&self, command: &str) -> Option<String> {
+        let arguments = [("command", command)];
+        let answer = self.client.admin("check_access", &arguments).await.ok()?;
+        let answer: Value = serde_json::from_str(&answer.json).ok()?;
+        Some(answer.get("error")?.as_str()?.to_owned())
     }
 
     /// Whether the server sees that the client is on the same machine.

@@ -27,8 +27,10 @@ pub(crate) async fn save(
     let (id, mut offset, mut crc32) = (id.to_string(), 0, Hasher::new());
     loop {
         let arguments = [("id", id.as_str()), ("offset", &offset.to_string())];
-        let answer = link.client.admin("snapshot_read", &arguments).await;
-        let answer = answer.map_err(|error| link.explain(&error))?;
+        let answer = match link.client.admin("snapshot_read", &arguments).await {
+            Ok(answer) => answer,
+            Err(error) => return Err(link.explain("snapshot_read", &error).await),
+        };
         let part: SnapshotPart = link.read(&answer.json)?;
         let Some(info) = part.snapshot else {
             tokio::time::sleep(PAUSE).await;

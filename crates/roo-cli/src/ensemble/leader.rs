@@ -79,7 +79,7 @@ async fn transfer(to: Option<i64>, connect: &ConnectArguments) -> Result<String,
         Ok(answer) => Some(link.read::<Transfer>(&answer.json)?.to),
         // Version 0.2.0 closes all connections, sometimes before the answer has arrived.
         Err(error) if *error.kind() == ErrorKind::ConnectionLoss => to,
-        Err(error) => return Err(link.explain(&error)),
+        Err(error) => return Err(link.explain("leader_transfer", &error).await),
     };
     let words = Words::new(connect)?;
     let old_epoch = leader.heard().and_then(epoch);

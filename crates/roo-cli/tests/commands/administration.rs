@@ -4,7 +4,7 @@ use serde_json::Value;
 
 use crate::support::ensemble::Ensemble;
 use crate::support::process::roo;
-use crate::support::{Running, Said};
+use crate::support::{Running, Said, Stage};
 
 fn said(hosts: &str, words: &[&str]) -> Said {
     Said::of(roo().env("ROO_SERVERS", hosts).args(words))
@@ -68,4 +68,27 @@ fn operators_see_and_end_connections_and_sessions_of_the_whole_ensemble() {
     assert_ne!(holder.ended().code, Some(0));
     let free = said(hosts[1], &["lock", "/l", "--", "true"]);
     assert_eq!(free.code, Some(0), "{free:?}");
+}
+
+#[test]
+fn a_protected_node_does_not_lock_out_the_user_who_runs_the_server() {
+    let protected = |lines: &str| {
+        let stage = Stage::new(lines);
+        let acl = "digest:bob:HASH=:cdrwa";
+        stage.good(&["--auth", "digest:a:b", "create", "/mine", "", acl]);
+        stage
+    };
+    let commands = [&["client", "list"][..], &["backup", "save", "all.snapshot"]];
+    for lines in ["", "enforce.auth.enabled=true\nenforce.auth.schemes=digest"] {
+        let stage = protected(lines);
+        for words in commands {
+            stage.good(words);
+        }
+    }
+    let stage = protected("admin.trustServerUser=false");
+    for words in commands {
+        let why = "an ACL protects at least one node from you, and this command would bypass it: \
+                   log in as a superuser";
+        stage.roo(words).refused(1, why);
+    }
 }

@@ -24,7 +24,8 @@ impl Client {
     /// # Errors
     /// `Unimplemented` from Apache ZooKeeper, and from a server with `adminRequests=false`; `NoAuth`
     /// without permission to change every node, or from another machine without a login (superuser,
-    /// SASL or certificate); `Throttled` if the server has too many commands to answer.
+    /// SASL or certificate), unless the program runs as the server's user: `check_access` says why;
+    /// `Throttled` if the server has too many commands to answer.
     pub async fn admin(&self, command: &str, arguments: &[(&str, &str)]) -> Result<AdminAnswer> {
         let what = What::of("admin");
         let arguments = arguments.iter();

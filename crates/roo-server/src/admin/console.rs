@@ -1,12 +1,12 @@
 //! What the web console shows, and what it does. `http::console` serves it.
 //!
 //! Any server shows the whole ensemble. [`question`] is what servers ask each other for that, and
-//! [`others`] asks them. [`recorder`] remembers the last hour. [`overview`], [`charts`], [`events`],
-//! [`clients`] and [`hot`] have facts about the ensemble; like the commands of the admin server,
-//! everybody who reaches the port may see them. [`tree`], [`history`], [`writes`] and [`locks`] show
-//! nodes, which their ACLs protect: they only see what the [`Visitor`] may read. So does [`backups`] where it compares
-//! nodes with those of the [`past`]. [`changes`] has what the console does, and [`deleted`] keeps what
-//! it deletes.
+//! [`others`] asks them. [`recorder`] remembers the last hour. [`overview`], [`charts`], [`events`]
+//! and [`clients`] have facts about the ensemble; like the commands of the admin server, everybody
+//! who reaches the port may see them. [`tree`], [`history`], [`hot`], [`writes`] and [`locks`] show
+//! nodes, which their ACLs protect: they only see what the [`Visitor`] may read (`visibility`). So
+//! does [`backups`] where it compares nodes with those of the [`past`]. [`changes`] has what the
+//! console does, and [`deleted`] keeps what it deletes.
 
 pub mod backups;
 pub mod changes;
@@ -24,31 +24,15 @@ pub mod past;
 pub mod question;
 pub mod recorder;
 pub mod tree;
+mod visibility;
 pub mod writes;
 
-use std::net::SocketAddr;
-use std::sync::Arc;
-
-use roo_proto::acl::{Id, PERM_READ};
-use roo_state::state::State;
-use roo_state::tree::NodeId;
 use serde::Serialize;
 
-/// Who looks at the console.
-#[derive(Clone, Debug)]
-pub struct Visitor {
-    pub address: SocketAddr,
-    pub is_secure: bool,
-    /// What the visitor has proved. Never the superuser.
-    pub ids: Arc<[Id]>,
-}
+use crate::access::{Principal, Refusal};
 
-impl Visitor {
-    /// Whether the visitor may read a node.
-    pub(super) fn may_read(&self, state: &State, node: NodeId) -> bool {
-        state.permits(state.tree.acl_id(node), PERM_READ, &self.ids)
-    }
-}
+/// Who looks at the console. Never the superuser.
+pub type Visitor = Principal;
 
 /// Why the console can't show or do something.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -69,8 +53,8 @@ pub enum Refused {
     NotKept,
     #[error("You may not change this: log in as somebody whom the ACL permits it.")]
     MayNotChange,
-    #[error("You may not take a snapshot: log in as somebody who may read all nodes.")]
-    MayNotSave,
+    #[error("You may not do this: {0}. The console never works as the superuser, but roo does.")]
+    Command(Refusal),
     #[error("There is a node with this path.")]
     Exists,
     #[error("Somebody has changed this in the meantime. Look at it again first.")]

@@ -1,7 +1,5 @@
 //! Administration over the client port: answers the requests of `roo_proto::admin`, on a thread of
-//! their own. Clients need permission to change every node, so the commands reveal and destroy
-//! nothing that these clients couldn't read or delete themselves. In many trees, everybody has this
-//! permission, so clients must also be trusted (`is_trusted`).
+//! their own. [`crate::access`] decides who may use them.
 
 mod clients;
 mod diagnosis;
@@ -10,16 +8,13 @@ mod sessions;
 mod snapshots;
 mod tenants;
 
-use std::net::IpAddr;
 use std::sync::Arc;
 use std::sync::mpsc::{Receiver, RecvTimeoutError, SyncSender};
 use std::time::Instant;
 
-use roo_proto::acl::Id;
 use roo_proto::admin::AdminResponse;
 use roo_proto::error_code::ErrorCode;
 use roo_proto::ids::SessionId;
-use roo_proto::op_code;
 use roo_proto::reply;
 use serde::Serialize;
 
@@ -32,10 +27,9 @@ pub use self::snapshots::{SnapshotBegun, SnapshotInfo, SnapshotPart};
 pub use self::tenants::{Tenant, Tenants};
 use super::Admin;
 use super::command::{Arguments, Command};
-use crate::audit::asked;
+use crate::access::{Principal, Right};
 use crate::audit::line::Outcome;
 use crate::client::io_handle::{ConnectionKey, OutboxItem};
-use crate::config::auth::{SASL, X509};
 use crate::limits;
 use crate::shared::Shared;
 use crate::snapshot_thread::SnapshotInput;
@@ -47,11 +41,7 @@ pub struct Call {
     /// The xid for the reply.
     pub xid: i32,
     pub session: SessionId,
-    /// The identities that the client has proved.
-    pub ids: Arc<[Id]>,
-    pub address: IpAddr,
-    /// Whether the client is a program on this machine.
-    pub is_from_here: bool,
+    pub principal: Principal,
     pub command: String,
     pub arguments: Arguments,
 }
@@ -98,14 +88,9 @@ struct RemoteCommand {
     run: fn(&mut Context, &Call) -> Result<Answer, String>,
 }
 
-/// What the client needs for a command.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Right {
-    /// To change every node.
-    ChangeAll,
-    /// To see every node.
-    SeeAll,
-}
+/// The command with which a client asks why it may not use the one in the argument `command`. The
+/// reply to a refused request has only a code.
+const CHECK_ACCESS: &str = "check_access";
 
 /// What commands use.
 struct Context {
@@ -198,37 +183,41 @@ fn is_connected(shared: &Shared, key: ConnectionKey) -> bool {
     io.is_some_and(|io| io.shared.lock().client(key).is_some())
 }
 
-/// Whether a client is on this machine, or has proved an identity that the operator has given it.
-///
-/// Anybody can invent a user of the scheme `digest`. An ACL that names one proves nothing either:
-/// where everybody may create nodes, strangers can protect one with a password of their own.
-pub(super) fn is_trusted(ids: &[Id], is_from_here: bool) -> bool {
-    let proves = |id: &Id| match id.scheme.as_str() {
-        "super" | X509 => true,
-        // Without a provider for the scheme, clients that log in have no name.
-        SASL => !id.id.is_empty(),
-        _ => false,
-    };
-    is_from_here || ids.iter().any(proves)
+fn find(name: &str) -> Option<&'static RemoteCommand> {
+    COMMANDS.iter().find(|command| command.name == name)
+}
+
+/// Checks that the client may use a command. The error says why not, and what to do.
+fn check(admin: &Admin, call: &Call, command: &str) -> Result<(), String> {
+    let right = find(command).map_or(Right::ChangeAll, |command| command.right);
+    let checked = admin.check_command(&call.principal, right);
+    checked.map_err(|refusal| {
+        if admin.config.admin.trusts_server_user {
+            format!("{refusal}; or run this on that server's machine, as the user who runs it")
+        } else {
+            refusal.to_string()
+        }
+    })
 }
 
 fn serve(context: &mut Context, call: &Call) {
     let admin = Arc::clone(&context.admin);
     let shared = &*admin.shared;
-    let own = COMMANDS.iter().find(|command| command.name == call.command);
-    let is_permitted = is_trusted(&call.ids, call.is_from_here) && {
-        let state = shared.state.read();
-        match own.map_or(Right::ChangeAll, |command| command.right) {
-            Right::ChangeAll => state.permits_everything(&call.ids),
-            Right::SeeAll => state.shows_everything(&call.ids),
-        }
-    };
-    if !is_permitted {
-        audit(shared, call, Outcome::Failure);
+    if call.command == CHECK_ACCESS {
+        let command = call.required("command");
+        let checked = command.and_then(|command| check(&admin, call, command));
+        let json = checked.map_or_else(|why| error_json(&why), |()| "{}".to_owned());
+        answer(shared, call, ErrorCode::OK, &json, &[]);
+        return;
+    }
+    let what = describe(call);
+    let audit = |outcome| call.principal.audit(shared, call.session, &what, outcome);
+    if check(&admin, call, &call.command).is_err() {
+        audit(Outcome::Failure);
         answer(shared, call, ErrorCode::NO_AUTH, "", &[]);
         return;
     }
-    let Some(command) = own else {
+    let Some(command) = find(&call.command) else {
         let json = match Command::find(&call.command) {
             Some(_) => admin.json(&call.command, &call.arguments),
             None => error_json(&format!(
@@ -239,21 +228,23 @@ fn serve(context: &mut Context, call: &Call) {
         answer(shared, call, ErrorCode::OK, &json, &[]);
         return;
     };
-    if command.is_audited
-        && let Some(audit) = shared.audit()
-        && audit.refuses(op_code::DELETE)
-    {
+    if command.is_audited && admin.is_audit_stuck() {
         answer(shared, call, ErrorCode::THROTTLED_OP, "", &[]);
         return;
     }
-    let result = (command.run)(context, call);
+    // Otherwise, a client could push the arguments that matter out of its audit line.
+    let result = if command.is_audited && what.len() > limits::REASON_BYTES {
+        Err(format!("{}: the arguments are too long", command.name))
+    } else {
+        (command.run)(context, call)
+    };
     if command.is_audited {
         let outcome = match &result {
             Ok(Answer::Now { .. }) => Outcome::Success,
             Ok(Answer::Later) => Outcome::Invoked,
             Err(_) => Outcome::Failure,
         };
-        audit(shared, call, outcome);
+        audit(outcome);
     }
     match result {
         Ok(Answer::Now { json, data }) => answer(shared, call, ErrorCode::OK, &json, &data),
@@ -262,21 +253,13 @@ fn serve(context: &mut Context, call: &Call) {
     }
 }
 
-/// Writes an audit line about a command.
-fn audit(shared: &Shared, call: &Call, outcome: Outcome) {
-    let Some(audit) = shared.audit() else {
-        return;
-    };
-    let client = asked::Client {
-        session: call.session,
-        ids: &call.ids,
-        address: call.address,
-    };
+/// A command with its arguments, for the audit log.
+fn describe(call: &Call) -> String {
     let mut what = call.command.clone();
     for (name, value) in &call.arguments.0 {
         what.push_str(&format!(" {name}={value}"));
     }
-    audit.administered(&client, &what, outcome);
+    what
 }
 
 fn error_json(error: &str) -> String {
@@ -321,24 +304,4 @@ fn page<K: Ord + Copy, V>(
     items.truncate(limits::ADMIN_PAGE);
     let next = items.last().map(|(key, _)| *key).filter(|_| more);
     (items, next)
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn strangers_from_other_machines_are_not_trusted_whatever_password_they_invent() {
-        let trusts = |is_from_here, scheme: &str, name: &str| {
-            let ids = [Id::new("ip", "10.0.0.1"), Id::new(scheme, name)];
-            is_trusted(&ids, is_from_here)
-        };
-        for (scheme, name) in [("digest", "super:hash"), ("sasl", ""), ("ip", "127.0.0.1")] {
-            assert!(!trusts(false, scheme, name), "{scheme}:{name}");
-            assert!(trusts(true, scheme, name), "{scheme}:{name}");
-        }
-        for (scheme, name) in [("super", ""), ("sasl", "ann"), ("x509", "CN=ann")] {
-            assert!(trusts(false, scheme, name), "{scheme}:{name}");
-        }
-    }
 }

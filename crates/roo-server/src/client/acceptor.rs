@@ -113,6 +113,16 @@ impl TlsAcceptor {
         Ok(ids)
     }
 
+    /// The identities that a certificate proves after a handshake on the admin port, which trusts
+    /// other authorities. Only what a client could use here counts.
+    #[must_use]
+    pub fn identify_elsewhere(&self, address: IpAddr, chain: &[CertificateDer<'_>]) -> Vec<Id> {
+        if !self.certificates.accepts_client(chain) {
+            return Vec::new();
+        }
+        self.identify(address, &[], chain).unwrap_or_default()
+    }
+
     /// Logs why a client was refused, unless there have been many of these lines recently.
     pub fn log_refusal(&self, peer: SocketAddr, why: &str, now: Time) {
         let Some(skipped) = self.refusals.lock().spend(now) else {

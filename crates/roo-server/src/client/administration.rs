@@ -1,7 +1,7 @@
 //! Passes requests for administration to the thread that answers them. Until then, the connection's
 //! next requests wait, so that replies stay in order.
 
-use std::sync::Arc;
+use std::sync::atomic::Ordering;
 
 use roo_proto::admin::AdminRequest;
 use roo_proto::error_code::ErrorCode;
@@ -9,11 +9,13 @@ use roo_proto::op_code;
 use roo_proto::reply;
 use roo_proto::request::RequestHeader;
 
+use crate::access::{Location, Port, Principal, server_user};
 use crate::admin::command::Arguments;
 use crate::admin::remote::Call;
 use crate::client::connection::Connection;
 use crate::client::serving::Round;
 use crate::client::turn;
+use crate::config::ServerConfig;
 use crate::limits;
 use crate::metrics::registry::Counters;
 
@@ -22,6 +24,30 @@ impl Connection {
     pub(super) fn awaits_administration(&self) -> bool {
         let first = self.in_flight.front();
         first.is_some_and(|pending| pending.op == op_code::ADMIN)
+    }
+
+    /// Whether the client is a program of the user who runs the server.
+    pub(super) fn is_server_user(&self, config: &ServerConfig) -> bool {
+        let local = self.stream.local_address();
+        local.is_some_and(|local| server_user::is_server_user(&config.admin, self.peer, local))
+    }
+
+    fn principal(&self, config: &ServerConfig) -> Principal {
+        let is_server_user = self.is_server_user(config);
+        let ids = self.ids.iter().cloned();
+        Principal {
+            port: Port::Client,
+            address: self.peer,
+            // What reaches the server through the gateway may come from elsewhere.
+            location: if self.stream.is_local() {
+                Location::Remote
+            } else {
+                Location::of(self.peer)
+            },
+            is_secure: self.stats.is_secure.load(Ordering::Relaxed),
+            is_server_user,
+            ids: ids.chain(is_server_user.then(server_user::id)).collect(),
+        }
     }
 }
 
@@ -34,7 +60,7 @@ impl Round<'_> {
         header: RequestHeader,
         body: &[u8],
     ) {
-        self.work += turn::work_of(body.len(), 0, 0);
+        self.work += turn::work_of(body.len(), 0, conn.ids.len());
         let refused = match AdminRequest::decode(body) {
             Ok(_) if body.len() > limits::ADMIN_REQUEST_BYTES => ErrorCode::BAD_ARGUMENTS,
             Ok(request) => {
@@ -44,9 +70,7 @@ impl Round<'_> {
                     key: self.key(slot, conn),
                     xid: header.xid,
                     session: conn.session,
-                    ids: Arc::clone(&conn.ids),
-                    address: conn.peer.ip(),
-                    is_from_here: conn.is_from_here(),
+                    principal: conn.principal(self.config),
                     command: request.command.into_owned(),
                     arguments: Arguments(arguments.collect()),
                 };

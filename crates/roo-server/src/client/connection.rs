@@ -166,13 +166,6 @@ impl Connection {
         buffers + layers + self.turn.bytes_in_flight + listed
     }
 
-    /// Whether the client is a program on this machine that has connected to the client port. What
-    /// reaches the server through a gateway may come from elsewhere.
-    #[must_use]
-    pub const fn is_from_here(&self) -> bool {
-        !self.stream.is_local() && self.peer.ip().to_canonical().is_loopback()
-    }
-
     /// Number of bytes that wait to be sent.
     #[must_use]
     pub const fn unsent(&self) -> usize {

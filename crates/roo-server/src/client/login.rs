@@ -3,8 +3,9 @@
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
+use roo_gateway::Denied;
 use roo_proto::acl::Id;
 use roo_proto::error_code::ErrorCode;
 use roo_proto::ids::{WallTime, Zxid};
@@ -13,6 +14,7 @@ use roo_proto::reply;
 use roo_proto::request::{self, Request, RequestHeader};
 use roo_sasl::{SaslError, SaslServer, ServerExchange, Step};
 
+use crate::access::login::Authenticator;
 use crate::audit::line::beginning;
 use crate::auth;
 use crate::client::connection::{Connection, Phase};
@@ -60,13 +62,19 @@ impl Round<'_> {
         // The TLS handshake has already proved the certificate.
         let is_proved = scheme == Some(X509) && conn.ids.iter().any(|id| id.scheme == X509);
         let proved = if is_proved {
-            Some(Vec::new())
+            Ok(Vec::new())
         } else {
-            auth::authenticate(scheme, data, conn.peer.ip(), settings)
+            let authenticator = Authenticator {
+                shared: self.shared,
+                settings,
+                address: conn.peer.ip(),
+            };
+            authenticator.scheme(scheme, data)
         };
         let code = match proved {
-            Some(ids) => self.add_ids(slot, conn, ids),
-            None => {
+            Ok(ids) => self.add_ids(slot, conn, ids),
+            Err(Denied::TooMany(_)) => return self.drop_throttled(conn),
+            Err(Denied::Wrong) => {
                 Counters::inc(&self.shared.stats.counters.auth_failed_count);
                 let scheme = shown(scheme.unwrap_or("null"));
                 tracing::warn!(peer = %conn.peer, scheme, "authentication failed");
@@ -79,6 +87,27 @@ impl Round<'_> {
         if code != ErrorCode::OK {
             conn.end();
         }
+    }
+
+    /// Closes a connection without telling whether its password was right. An error would end the
+    /// client, but it should try again later.
+    // Compat: C-241
+    fn drop_throttled(&self, conn: &mut Connection) {
+        Counters::inc(&self.shared.stats.counters.auth_failed_count);
+        self.audit_denied(conn, "too many different passwords");
+        conn.phase = Phase::Dead;
+    }
+
+    /// Counts a step of SASL that has checked a password, and returns whether there were too many.
+    fn is_throttled(&self, conn: &Connection, step: &Result<Step, SaslError>) -> bool {
+        let (user, is_right) = match step {
+            Ok(Step::Done { identity, .. }) => (identity, true),
+            Err(SaslError::UnknownUser(user) | SaslError::WrongPassword(user)) => (user, false),
+            Ok(Step::Continue(_)) | Err(_) => return false,
+        };
+        let throttle = &self.shared.clients.login_throttle;
+        let checked = throttle.check(conn.peer.ip(), user, None, is_right, Instant::now());
+        matches!(checked, Err(Denied::TooMany(_)))
     }
 
     /// Adds proven identities to a connection, unless it already has too many.
@@ -122,7 +151,11 @@ impl Round<'_> {
             Some(server) => {
                 self.work += PASSWORD_WORK;
                 let now = self.shared.clock.wall();
-                match step(server, conn, token, now) {
+                let step = step(server, conn, token, now);
+                if self.is_throttled(conn, &step) {
+                    return self.drop_throttled(conn);
+                }
+                match step {
                     Ok(Step::Continue(token)) => (ErrorCode::OK, Some(token)),
                     Ok(Step::Done { token, identity }) => {
                         let ids = auth::sasl_ids(&identity, &self.config.auth);

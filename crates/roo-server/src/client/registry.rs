@@ -10,6 +10,7 @@ use parking_lot::Mutex;
 use roo_proto::ids::Time;
 use roo_replica::effect::CloseReason;
 
+use crate::access::login_throttle::LoginThrottle;
 use crate::client::acceptor::TlsAcceptor;
 use crate::client::departed::Departed;
 use crate::client::io_handle::{IoHandle, IoShared, OutboxItem};
@@ -31,6 +32,8 @@ pub struct Clients {
     pub by_address: Mutex<HashMap<IpAddr, usize>>,
     /// Tokens for handshakes.
     pub throttle: Mutex<Throttle>,
+    /// Attempts to log in, on all ports.
+    pub login_throttle: LoginThrottle,
     /// Requests that the replica hasn't answered yet.
     pub outstanding: AtomicUsize,
     /// Bytes of large requests among them.
@@ -61,6 +64,7 @@ impl Clients {
             departed: Departed::default(),
             by_address: Mutex::default(),
             throttle: Mutex::new(throttle),
+            login_throttle: LoginThrottle::new(config.auth.throttles_logins),
             outstanding: AtomicUsize::new(0),
             large_bytes: AtomicUsize::new(0),
             held: AtomicUsize::new(0),

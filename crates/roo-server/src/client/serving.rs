@@ -23,6 +23,7 @@ use roo_state::read::{self, Listed, Reader};
 use roo_state::state::State;
 use roo_state::watch::WatcherId;
 
+use crate::access;
 use crate::admin::four_letter_word::{FourLetterWord, WordRequest};
 use crate::admin::remote::Call;
 use crate::audit::asked::Answer;
@@ -361,7 +362,8 @@ impl Round<'_> {
                 return false;
             }
         } else {
-            if !self.config.auth.accepts(&conn.ids) && header.op != op_code::PING {
+            let is_server_user = || conn.is_server_user(self.config);
+            if !access::serves_request(self.config, &conn.ids, header.op, is_server_user) {
                 let code = ErrorCode::SESSION_CLOSED_REQUIRE_SASL_AUTH;
                 self.audit_denied(conn, "the client must authenticate first");
                 reply::header_only(conn.output(self.spare), header.xid, Zxid::ZERO, code);

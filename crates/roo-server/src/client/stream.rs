@@ -1,7 +1,7 @@
 //! What a connection is made of: a socket, or a pair of buffers inside the process.
 
 use std::io::{self, IoSlice, Read, Write};
-use std::net::Shutdown;
+use std::net::{Shutdown, SocketAddr};
 
 use mio::net::TcpStream;
 use mio::{Interest, Registry, Token};
@@ -18,6 +18,15 @@ impl Stream {
     #[must_use]
     pub const fn is_local(&self) -> bool {
         matches!(self, Self::Local(_))
+    }
+
+    /// The server's end of the socket, if there is one.
+    #[must_use]
+    pub fn local_address(&self) -> Option<SocketAddr> {
+        match self {
+            Self::Socket(socket) => socket.local_addr().ok(),
+            Self::Local(_) => None,
+        }
     }
 
     /// Begins to report events for a slot. Returns whether the client has already left.

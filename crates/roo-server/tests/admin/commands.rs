@@ -118,3 +118,39 @@ fn only_a_port_that_the_operator_has_chosen_must_be_free() {
         "{error}"
     );
 }
+
+#[test]
+fn a_port_for_other_machines_only_answers_to_its_own_names() {
+    let server = Server::start(|config| {
+        config.admin.address = Some(([0, 0, 0, 0], 0).into());
+        config.admin.allowed_hosts = vec!["zk.example.com".into()];
+    });
+    let is_answered = |target: &str, host: &str| {
+        let mut stream = connect(([127, 0, 0, 1], server.address.port()).into());
+        let request = format!("GET {target} HTTP/1.1\r\nHost: {host}\r\nConnection: close\r\n\r\n");
+        stream.write_all(request.as_bytes()).unwrap();
+        let mut answer = String::new();
+        stream.read_to_string(&mut answer).unwrap();
+        !answer.contains("admin.allowedHosts")
+    };
+    for target in ["/commands/dump", "/console/api/clients", "/v1/whoami"] {
+        for host in [
+            "10.1.1.1:8080",
+            "zoo1:8080",
+            "zk.a.svc.cluster.local",
+            "ZK.example.com:80",
+        ] {
+            assert!(is_answered(target, host), "{host}{target}");
+        }
+        for host in [
+            "evil.example:8080",
+            "zoo1.evil.example",
+            "0.0.0.0:8080",
+            "[::]",
+            "0",
+        ] {
+            assert!(!is_answered(target, host), "{host}{target}");
+        }
+    }
+    assert!(is_answered("/metrics", "evil.example"));
+}

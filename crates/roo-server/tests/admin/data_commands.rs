@@ -3,8 +3,11 @@
 use std::fs;
 
 use roo_proto::op_code;
+use roo_server::config::audit::OnFailure;
 use roo_server::config::auth::DigestAlgorithm;
+use roo_testkit::wait::await_true;
 use roo_testkit::wire::{Client, Hello, Out, read};
+use serde_json::Value;
 
 use crate::client::{Answer, LOGIN, Server};
 
@@ -15,17 +18,20 @@ fn start() -> Server {
     Server::start(|config| config.admin.rate_limit = std::time::Duration::ZERO)
 }
 
-fn error(text: &str) -> String {
-    format!("{{\n  \"command\" : \"snapshot\",\n  \"error\" : \"{text}\"\n}}")
+/// The status and the error of a refusal, which must also have a reason.
+fn refusal(answer: &Answer, reason: &str) -> (u16, String) {
+    let body: Value = serde_json::from_str(answer.text()).unwrap();
+    assert!(body["reason"].as_str().unwrap().contains(reason), "{body}");
+    (answer.status, body["error"].as_str().unwrap().to_owned())
 }
 
 #[test]
 fn a_login_is_required() {
     let server = start();
     let login = |header: &str| server.ask("GET", SNAPSHOT, header);
-    let missing = error("Auth info is missing for the command");
-    assert_eq!(login("").says(), (401, missing.as_str()));
-    let refused = error("Not authenticated");
+    let missing = "Auth info is missing for the command";
+    assert_eq!(refusal(&login(""), "Authorization"), (401, missing.into()));
+    let refused = (401, "Not authenticated".to_owned());
     for wrong in [
         "nosuch ann:secret",
         "digest",
@@ -34,10 +40,11 @@ fn a_login_is_required() {
         "x509",
         "sasl ann",
         "super",
+        "server-user",
         "",
     ] {
         let answer = login(&format!("Authorization: {wrong}\r\n"));
-        assert_eq!(answer.says(), (401, refused.as_str()), "{wrong}");
+        assert_eq!(refusal(&answer, "Authorization"), refused, "{wrong}");
     }
     for right in ["digest ann:secret", "ip", "ip 9.9.9.9"] {
         let answer = login(&format!("Authorization: {right}\r\n"));
@@ -87,6 +94,8 @@ fn the_acls_of_other_nodes_count_as_well() {
         assert_eq!(ask("ann:secret"), 403, "{command}");
         assert_ne!(ask("root:x"), 403, "{command}");
     }
+    let refused = refusal(&server.ask("GET", SNAPSHOT, LOGIN), "superDigest");
+    assert_eq!(refused, (403, "Not authorized".into()));
 }
 
 #[test]
@@ -113,9 +122,12 @@ fn only_a_configured_proxy_can_speak_for_others() {
     let one_line = "X-Forwarded-For: 127.0.0.1, 10.0.0.9\r\n";
     let two_lines = "X-Forwarded-For: 127.0.0.1\r\nX-Forwarded-For: 10.0.0.9\r\n";
     for (trusts_proxy, chain, expected) in [
-        (false, one_line, 200),
-        (true, one_line, 403),
-        (true, two_lines, 403),
+        (false, "", 200),
+        (false, one_line, 401),
+        (true, "X-Forwarded-For: 10.0.0.9, 127.0.0.1\r\n", 200),
+        (true, "X-Real-IP: 10.0.0.9\r\n", 401),
+        (true, one_line, 401),
+        (true, two_lines, 401),
     ] {
         let header = format!("Authorization: ip\r\n{chain}");
         let server = Server::start(|config| {
@@ -245,5 +257,76 @@ fn clients_can_be_sent_to_other_servers() {
     ] {
         let (status, text) = says(shed(body));
         assert!(status == 400 && text.contains(why), "{text}");
+    }
+}
+
+#[test]
+fn commands_and_failed_logins_are_in_the_audit_log() {
+    let Server { running, dir, .. } = {
+        let server = Server::start(|config| {
+            config.audit.is_enabled = true;
+            config.audit.denied = true;
+        });
+        assert_eq!(server.ask("GET", SNAPSHOT, LOGIN).status, 200);
+        let shed = server.send("POST", "/commands/shed", LOGIN, b"{\"percentage\": 0}");
+        assert_eq!(shed.status, 200);
+        assert_eq!(server.ask("POST", "/commands/restore", LOGIN).status, 500);
+        assert_eq!(server.get(SNAPSHOT).status, 401);
+        let wrong = server.ask("GET", "/v1/whoami", "Authorization: nosuch\r\n");
+        assert_eq!(wrong.status, 401);
+        server
+    };
+    running.stop();
+    let log = fs::read_to_string(dir.path().join("audit.log")).unwrap();
+    for (user, end) in [
+        ("ann", "administer\treason=snapshot\tresult=success"),
+        ("ann", "administer\treason=shed_connections\tresult=success"),
+        ("ann", "administer\treason=restore\tresult=failure"),
+        ("127.0.0.1", "administer\treason=snapshot\tresult=failure"),
+        ("127.0.0.1", "wrong login on the admin port\tresult=failure"),
+    ] {
+        let is_it = |line: &str| line.contains(user) && line.ends_with(end);
+        assert!(log.lines().any(is_it), "{end}: {log}");
+    }
+}
+
+#[test]
+fn commands_are_refused_if_they_need_an_audit_line_that_cannot_be_written() {
+    let server = Server::start(|config| {
+        config.audit.is_enabled = true;
+        config.audit.on_failure = OnFailure::Refuse;
+        let file = config.data_dir.join("audit.log");
+        std::os::unix::fs::symlink("/dev/full", file).unwrap();
+    });
+    await_true("the command is refused", || {
+        let answer = server.send("POST", "/commands/shed", LOGIN, b"{\"percentage\": 0}");
+        answer.status == 503 && answer.text().contains("the audit log")
+    });
+}
+
+#[test]
+fn digest_passwords_cannot_be_guessed_on_any_port() {
+    let over_http = |target: &'static str| {
+        move |server: &Server, login: &str| {
+            let header = format!("Authorization: digest {login}\r\n");
+            server.ask("HEAD", target, &header).status != 429
+        }
+    };
+    let with_addauth = |server: &Server, login: &str| {
+        let mut client = Client::connect(server.clients, &Hello::default()).unwrap();
+        let body = Out::default().int(0).text("digest").text(login);
+        client.send(-4, op_code::AUTH, &body.0).unwrap();
+        client.receive().unwrap().is_some()
+    };
+    let ways: [&dyn Fn(&Server, &str) -> bool; 3] = [
+        &over_http("/commands/restore"),
+        &over_http("/v1/whoami"),
+        &with_addauth,
+    ];
+    for (way, is_answered) in ways.into_iter().enumerate() {
+        let server = start();
+        let is_stopped = (0..1_000).any(|guess| !is_answered(&server, &format!("super:{guess}")));
+        assert!(is_stopped, "{way}");
+        assert!(is_answered(&server, "ann:secret"), "{way}");
     }
 }

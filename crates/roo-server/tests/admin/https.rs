@@ -13,6 +13,7 @@ use rustls::{ClientConnection, StreamOwned};
 use tempfile::TempDir;
 
 use crate::client::{Answer, DEADLINE, Server, connect, exchange};
+use crate::config::FREE;
 
 struct Pki {
     dir: TempDir,
@@ -149,13 +150,16 @@ fn a_certificate_is_a_login_if_the_caller_asks_for_it() {
     let certificate = pki.authority.client("CN=ann", days()).unwrap();
     let certificate = Some(&certificate);
     let server = start(|config| {
-        config.auth.added_schemes.insert("x509".into());
+        config.client_tls.secure_address = Some(FREE);
+        config.client_tls.certificates = config.admin.certificates.clone();
     });
     let login = "Authorization: x509\r\n";
     assert_eq!(pki.get(&server, certificate, "").status, 401);
     assert_eq!(pki.get(&server, certificate, login).status, 200);
-    // Without a provider for x509, a certificate proves nothing.
-    let server = start(|_| {});
+    // Without authorities for clients, a certificate proves nothing.
+    let server = start(|config| {
+        config.auth.added_schemes.insert("x509".into());
+    });
     assert_eq!(pki.get(&server, certificate, login).status, 401);
     let mut stranger = pki.connect(&server, None);
     let asked = std::io::Write::write_all(&mut stranger, b"GET /livez HTTP/1.1\r\n\r\n");

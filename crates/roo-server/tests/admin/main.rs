@@ -1,6 +1,7 @@
 //! Tests the admin server of a whole server, over HTTP.
 #![allow(clippy::unwrap_used, clippy::disallowed_methods)]
 
+mod access;
 mod api;
 mod client;
 mod commands;

@@ -167,6 +167,14 @@ fn a_client_that_may_not_change_every_node_can_not_administer_the_server() {
         ask(&mut owner, "client_kill", &[("address", "10.1.1.1")]),
         Ok(json!({ "killed": 0 }))
     );
+    let why = ask(&mut stranger, "check_access", &[("command", "client_list")]).unwrap();
+    assert!(
+        why["error"].as_str().unwrap().contains("an ACL protects"),
+        "{why}"
+    );
+    let padded = format!("{}{:x}", "0".repeat(300), stranger.session);
+    let hidden = ask(&mut owner, "client_kill", &[("session", &padded)]).unwrap();
+    assert_eq!(hidden["error"], "client_kill: the arguments are too long");
     server.stop();
     let lines = fs::read_to_string(&log).unwrap();
     let line = |what: &str, result: &str| {

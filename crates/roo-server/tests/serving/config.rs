@@ -4,6 +4,7 @@ use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::path::Path;
 
 use roo_server::config::ServerConfig;
+use roo_server::config::admin::AdminConfig;
 use roo_server::config::backup::BackupSettings;
 use tracing::Level;
 use tracing_subscriber::fmt::TestWriter;
@@ -22,6 +23,11 @@ pub(crate) fn local(dir: &Path) -> ServerConfig {
         io_threads: 1,
         pre_alloc_size: 0,
         four_letter_words: vec!["*".into()],
+        // Tests run as the server's user, but most of their clients stand for other users.
+        admin: AdminConfig {
+            trusts_server_user: false,
+            ..AdminConfig::default()
+        },
         backup: BackupSettings {
             has_low_priority: false,
             ..BackupSettings::default()

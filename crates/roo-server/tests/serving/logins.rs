@@ -235,6 +235,27 @@ fn a_failed_login_ends_the_connection() {
 }
 
 #[test]
+fn passwords_cannot_be_guessed() {
+    let (_server, address) = with_users(&[PROVIDER]);
+    let is_answered = |password: String| {
+        let mut client = Client::new(address);
+        let login = credentials("bob", &password);
+        let mut exchange = ClientExchange::digest_md5(Service::CLIENTS, login, [2; 32]);
+        let mut next = |token: &[u8]| match exchange.step(token).unwrap() {
+            Step::Continue(token) => token,
+            Step::Done { .. } => panic!("the server hasn't proved itself yet"),
+        };
+        let token = client.sasl(&next(&[])).1.unwrap();
+        let proof = Out::default().buffer(Some(&next(&token)));
+        client.0.send(1, op_code::SASL, &proof.0).unwrap();
+        !client.is_closed()
+    };
+    let answered = (0..1_000).take_while(|guess| is_answered(guess.to_string()));
+    assert!((10..1_000).contains(&answered.count()));
+    assert_eq!(Client::new(address).log_in("root", "rootsecret"), code::OK);
+}
+
+#[test]
 fn clients_can_stay_after_a_failed_login() {
     let (_server, address) = with_users(&[PROVIDER, "allowSaslFailedClients=true"]);
     let mut eve = Client::new(address);

@@ -35,7 +35,7 @@ fn a_restored_server_has_the_data_of_the_snapshot_for_good() {
     let dir = tempfile::tempdir().unwrap();
     let ports = free_ports(2).unwrap();
     let text = format!(
-        "dataDir={}\nclientPort={}\nclientPortAddress=127.0.0.1\nadmin.serverPort={}\n",
+        "audit.enable=true\ndataDir={}\nclientPort={}\nclientPortAddress=127.0.0.1\nadmin.serverPort={}\n",
         dir.path().join("data").display(),
         ports[0],
         ports[1],
@@ -70,6 +70,9 @@ fn a_restored_server_has_the_data_of_the_snapshot_for_good() {
     let has = ["/old", "/later", "/new"].map(|path| open().exists(path).unwrap());
     assert_eq!(has, [true, true, false]);
     server.stop();
+    let audit = fs::read_to_string(dir.path().join("data/audit.log")).unwrap();
+    let line = "operation=administer\treason=restore\tresult=success";
+    assert_eq!(audit.matches(line).count(), 1, "{audit}");
     let names = fs::read_dir(dir.path().join("data")).unwrap();
     let mut names = names.map(|entry| entry.unwrap().file_name().into_string().unwrap());
     assert!(names.any(|name| name.starts_with("version-2.replaced-")));

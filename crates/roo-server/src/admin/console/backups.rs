@@ -17,6 +17,7 @@ use roo_store::file_name::{SnapshotFile, list_snapshots};
 use roo_store::snapshot_file::looks_whole;
 use serde::Serialize;
 
+use super::deleted::parent;
 use super::past::Past;
 use super::{Refused, Visitor};
 use crate::admin::Admin;
@@ -166,6 +167,7 @@ impl Admin {
             rules: load_settings(&self.config).rules,
             hasher: RandomState::new(),
             saved: HashSet::new(),
+            listable: HashSet::new(),
             found: Comparison::default(),
         };
         let examined = past.examine(self.disk.as_ref(), &mut |node| search.saved(node));
@@ -199,6 +201,8 @@ struct Search<'s> {
     hasher: RandomState,
     /// Hashes of the paths that existed.
     saved: HashSet<u64>,
+    /// Hashes of those that the visitor can find and read, then and now.
+    listable: HashSet<u64>,
     found: Comparison,
 }
 
@@ -220,28 +224,35 @@ impl Search<'_> {
 
     /// Compares a node of the past. Returns whether to go on.
     fn saved(&mut self, node: &SavedNode<'_>) -> bool {
-        if !self.is_wanted(node.path) {
+        // Snapshots have an empty path for the root.
+        let path = if node.path.is_empty() { "/" } else { node.path };
+        if !self.is_wanted(path) {
             return true;
         }
         if self.saved.len() >= limits::CONSOLE_COMPARED {
             self.found.cut = true;
             return false;
         }
-        self.saved.insert(self.hasher.hash_one(node.path));
+        let hash = self.hasher.hash_one(path);
+        self.saved.insert(hash);
         let allows = |acl: &Arc<[Acl]>| permits(acl, PERM_READ, &self.visitor.ids);
         let is_ephemeral = matches!(kind_of(node.owner, &self.rules), NodeKind::Ephemeral(_));
-        if is_ephemeral || !node.acl.is_some_and(allows) {
+        let above = self.hasher.hash_one(parent(path));
+        let is_listed = path == self.top || self.listable.contains(&above);
+        if is_ephemeral || !is_listed || !node.acl.is_some_and(allows) {
             return true;
         }
         let kind = {
             let state = self.admin.shared.state.read();
-            match state.tree.find(node.path) {
+            match state.tree.find(path) {
                 None => Some(Kind::Removed),
-                Some(id) if !self.visitor.may_read(&state, id) => None,
+                Some(id) if !self.visitor.may_read(&state, id) => return true,
+                Some(_) if path == "/" => None,
                 Some(id) => (state.tree.data(id) != node.data).then_some(Kind::Changed),
             }
         };
-        kind.is_none_or(|kind| self.add(node.path, kind))
+        self.listable.insert(hash);
+        kind.is_none_or(|kind| self.add(path, kind))
     }
 
     /// Looks for nodes that didn't exist. Those below them aren't listed.

@@ -4,7 +4,6 @@
 use std::net::SocketAddr;
 
 use bytes::Bytes;
-use roo_gateway::Caller;
 use roo_gateway::roo_client::{self, Client, CreateOptions, ErrorKind, Multi, NodeKind, Version};
 use roo_proto::acl::{Acl, Id};
 use roo_proto::ids::{ServerId, SessionId};
@@ -18,8 +17,8 @@ use super::past::Past;
 use super::question::Question;
 use super::tree::{Stat, find};
 use super::{Refused, Visitor};
+use crate::access::{Location, Port, Right};
 use crate::admin::Admin;
-use crate::audit::asked;
 use crate::audit::line::Outcome;
 use crate::inbox::Input;
 use crate::limits;
@@ -87,13 +86,7 @@ impl From<roo_client::Error> for Refused {
 
 impl Admin {
     async fn session(&self, visitor: &Visitor) -> Result<Client, Refused> {
-        let ids = visitor.ids.iter().filter(|id| id.scheme != "ip");
-        let caller = Caller {
-            address: visitor.address,
-            ids: ids.cloned().collect(),
-            is_secure: visitor.is_secure,
-        };
-        Ok(self.gateway.client(&caller).await?)
+        Ok(self.gateway.client(&visitor.into()).await?)
     }
 
     /// Creates a node with the ACL of its parent.
@@ -265,7 +258,10 @@ impl Admin {
     pub(super) fn undo_for(&self, undoing: Undoing) -> Result<(), String> {
         let ids = undoing.ids.into_iter();
         let visitor = Visitor {
+            port: Port::Admin,
             address: undoing.address,
+            location: Location::Remote,
+            is_server_user: false,
             is_secure: undoing.is_secure,
             ids: ids.map(|(scheme, id)| Id { scheme, id }).collect(),
         };
@@ -358,26 +354,22 @@ impl Admin {
     /// # Errors
     /// If the visitor may not.
     pub fn may_save(&self, visitor: &Visitor) -> Result<(), Refused> {
-        let is_permitted = self.shared.state.read().shows_everything(&visitor.ids);
-        self.audit(visitor, "snapshot_begin", is_permitted);
-        is_permitted.then_some(()).ok_or(Refused::MayNotSave)
+        self.begin_command(visitor, "snapshot_begin", Right::SeeAll)
     }
 
-    /// Writes an audit line about a command that doesn't come from a session.
-    fn audit(&self, visitor: &Visitor, command: &str, is_permitted: bool) {
-        if let Some(audit) = self.shared.audit() {
-            let client = asked::Client {
-                session: SessionId(0),
-                ids: &visitor.ids,
-                address: visitor.address.ip(),
-            };
-            let outcome = if is_permitted {
-                Outcome::Invoked
-            } else {
-                Outcome::Failure
-            };
-            audit.administered(&client, command, outcome);
+    /// Checks that the visitor may use a command for the server, and writes its audit line.
+    fn begin_command(&self, visitor: &Visitor, command: &str, right: Right) -> Result<(), Refused> {
+        let audit = |outcome| visitor.audit(&self.shared, SessionId(0), command, outcome);
+        if let Err(refusal) = self.check_command(visitor, right) {
+            audit(Outcome::Failure);
+            return Err(Refused::Command(refusal));
         }
+        if self.is_audit_stuck() {
+            let text = "The audit log can't be written: the server's log says why.";
+            return Err(Refused::Failed(text.into()));
+        }
+        audit(Outcome::Invoked);
+        Ok(())
     }
 
     /// Ends a session, as if it had expired. The visitor needs permission to change every node,
@@ -387,18 +379,11 @@ impl Admin {
     /// If there is no such session, or the visitor may not.
     pub fn end_session(&self, visitor: &Visitor, session: i64) -> Result<(), Refused> {
         let session = SessionId(session);
-        let is_permitted = {
-            let state = self.shared.state.read();
-            if !state.sessions().contains_key(&session) {
-                return Err(Refused::NoSession);
-            }
-            state.permits_everything(&visitor.ids)
-        };
-        let command = format!("session_kill session={session}");
-        self.audit(visitor, &command, is_permitted);
-        if !is_permitted {
-            return Err(Refused::MayNotChange);
+        if !self.shared.state.read().sessions().contains_key(&session) {
+            return Err(Refused::NoSession);
         }
+        let command = format!("session_kill session={session}");
+        self.begin_command(visitor, &command, Right::ChangeAll)?;
         // There is no connection that waits for a reply.
         let conn = ConnId(u64::MAX);
         let event = Event::SessionEnded {

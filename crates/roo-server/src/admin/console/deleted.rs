@@ -22,6 +22,7 @@ use serde::{Deserialize, Serialize};
 
 use super::Visitor;
 use super::question::Question;
+use super::visibility::may_find;
 use crate::admin::Admin;
 use crate::limits;
 use crate::loading::examine_snapshot;
@@ -175,7 +176,7 @@ impl Admin {
             })
         });
         let mut all: Vec<Deleted> = self.deleted_here().into_iter().chain(others).collect();
-        all.retain(|one| self.owner(visitor, parent(&one.label.path)).is_ok());
+        all.retain(|one| may_find(&self.shared.state.read(), visitor, "/", &one.label.path));
         all.sort_by_key(|one| Reverse(one.label.at));
         all
     }

@@ -86,7 +86,8 @@ struct Found {
     header: TxnHeader,
     what: What,
     data: Option<Bytes>,
-    acl: Option<Arc<[Acl]>>,
+    /// Whether the visitor could read the node afterwards; `None` if its ACL isn't known yet.
+    is_readable: Option<bool>,
 }
 
 /// What the logs say about a node.
@@ -94,15 +95,26 @@ struct Found {
 struct Past {
     /// Oldest first.
     found: Vec<Found>,
-    /// Deleted children, oldest first.
-    deleted: Vec<(TxnHeader, String)>,
+    /// Deleted children, oldest first, and whether the visitor could list them then.
+    deleted: Vec<(TxnHeader, String, Option<bool>)>,
+    /// Whether the visitor may read the node by the last ACL in these logs; `None` without any.
+    is_readable: Option<bool>,
     from: Option<i64>,
 }
 
 impl Past {
     /// Adds a change, if it's of the node or the deletion of one of its children.
-    fn add(&mut self, header: &TxnHeader, change: &Changed<'_>, path: &str) {
+    fn add(
+        &mut self,
+        header: &TxnHeader,
+        change: &Changed<'_>,
+        path: &str,
+        may_read: impl Fn(&[Acl]) -> bool,
+    ) {
         if change.path == path {
+            if let Some(acl) = change.acl {
+                self.is_readable = Some(may_read(acl));
+            }
             // A copy, because the record is in the same memory as many others.
             let kept = |data: &[u8]| {
                 let kept = data.get(..limits::CONSOLE_PAST_BYTES).unwrap_or(data);
@@ -112,13 +124,14 @@ impl Past {
                 header: *header,
                 what: change.what,
                 data: change.data.map(kept),
-                acl: change.acl.cloned(),
+                is_readable: self.is_readable,
             });
         } else if change.what == What::Deleted
             && let Some((parent, name)) = change.path.rsplit_once('/')
             && parent == path.trim_end_matches('/')
         {
-            self.deleted.push((*header, name.to_owned()));
+            self.deleted
+                .push((*header, name.to_owned(), self.is_readable));
         }
         if self.found.len().max(self.deleted.len()) >= 2 * limits::CONSOLE_CHANGES {
             self.shorten(limits::CONSOLE_CHANGES);
@@ -133,8 +146,18 @@ impl Past {
         self.deleted.drain(..surplus);
     }
 
+    /// Applies an earlier ACL to the changes before the first known one.
+    fn assume(&mut self, is_readable: Option<bool>) {
+        let found = self.found.iter_mut().map(|it| &mut it.is_readable);
+        for known in found.chain(self.deleted.iter_mut().map(|it| &mut it.2)) {
+            *known = known.or(is_readable);
+        }
+    }
+
     /// Adds an older part.
     fn begin_with(&mut self, mut older: Self) {
+        self.assume(older.is_readable);
+        older.is_readable = self.is_readable.or(older.is_readable);
         older.found.append(&mut self.found);
         older.deleted.append(&mut self.deleted);
         older.from = older.from.or(self.from);
@@ -149,8 +172,14 @@ impl Admin {
     /// If the visitor may not read the node, or the closest one above it.
     pub async fn details(&self, visitor: &Visitor, path: &str) -> Result<Details, Refused> {
         let (exists, owner) = self.owner(visitor, path)?;
-        let past = self.past(path);
-        let mut history = self.show(visitor, path, exists, &past.found);
+        let mut past = self.past(visitor, path);
+        // If the logs lack the ACL, an existing node had the one that was checked, unless they have a
+        // later one.
+        let is_same = exists && past.is_readable.is_none();
+        past.assume(Some(is_same || self.config.skip_acl));
+        let mut history = self.show(path, &past.found);
+        past.deleted
+            .retain(|(.., is_listed)| *is_listed == Some(true));
         let mut deleted: Vec<Deleted> = past.deleted.into_iter().map(Deleted::from).collect();
         deleted.reverse();
         let sessions = history.iter().map(|change| change.session);
@@ -201,12 +230,14 @@ impl Admin {
     }
 
     /// The latest changes of a node.
-    fn past(&self, path: &str) -> Past {
+    fn past(&self, visitor: &Visitor, path: &str) -> Past {
+        let may_read = |acl: &[Acl]| self.config.skip_acl || permits(acl, PERM_READ, &visitor.ids);
         let mut past = Past::default();
         for log in self.latest_logs() {
             let mut older = Past::default();
-            let mut add =
-                |header: &TxnHeader, change: Changed<'_>| older.add(header, &change, path);
+            let mut add = |header: &TxnHeader, change: Changed<'_>| {
+                older.add(header, &change, path, may_read)
+            };
             older.from = self.changes_in(&log, &mut add);
             past.begin_with(older);
             if past.found.len() >= limits::CONSOLE_CHANGES {
@@ -254,27 +285,21 @@ impl Admin {
         first
     }
 
-    /// The changes, newest first, with the data that the visitor may read.
-    fn show(&self, visitor: &Visitor, path: &str, exists: bool, found: &[Found]) -> Vec<Change> {
+    /// The changes after which the visitor could read the node, newest first.
+    fn show(&self, path: &str, found: &[Found]) -> Vec<Change> {
         let is_hidden = is_masked(&self.config.admin.console_mask, path);
-        // If the logs lack the ACL, an existing node still has the one that was checked, unless they
-        // have a later one.
-        let is_same = exists && found.iter().all(|change| change.acl.is_none());
-        let may_read = |acl: &Option<Arc<[Acl]>>| {
-            let allows = |acl: &Arc<[Acl]>| permits(acl, PERM_READ, &visitor.ids);
-            !is_hidden && (self.config.skip_acl || acl.as_ref().map_or(is_same, allows))
-        };
         let mut changes = Vec::new();
-        let (mut data, mut acl): (Option<Bytes>, _) = (None, None);
+        let (mut data, mut was_readable): (Option<Bytes>, _) = (None, false);
         for change in found {
-            let before = data.clone().filter(|_| may_read(&acl));
+            let before = data.clone().filter(|_| was_readable && !is_hidden);
             if change.what != What::Acl {
                 data.clone_from(&change.data);
             }
-            if change.acl.is_some() {
-                acl.clone_from(&change.acl);
+            was_readable = change.is_readable == Some(true);
+            if !was_readable {
+                continue;
             }
-            let after = data.as_ref().filter(|_| may_read(&acl));
+            let after = data.as_ref().filter(|_| !is_hidden);
             changes.push(Change {
                 at: change.header.time,
                 zxid: change.header.zxid.0,
@@ -291,8 +316,8 @@ impl Admin {
     }
 }
 
-impl From<(TxnHeader, String)> for Deleted {
-    fn from((header, name): (TxnHeader, String)) -> Self {
+impl From<(TxnHeader, String, Option<bool>)> for Deleted {
+    fn from((header, name, _): (TxnHeader, String, Option<bool>)) -> Self {
         Self {
             name,
             at: header.time,

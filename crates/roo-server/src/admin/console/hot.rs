@@ -5,7 +5,9 @@ use std::collections::{BTreeMap, HashMap};
 use roo_state::quota::StatsTrack;
 use serde::Serialize;
 
+use super::Visitor;
 use super::recorder::per_second;
+use super::visibility::may_find;
 use crate::admin::Admin;
 use crate::limits;
 
@@ -54,9 +56,9 @@ impl Quota {
 }
 
 impl Admin {
-    /// The subtrees with their sizes, writes and quotas.
+    /// The subtrees that the visitor may see, with their sizes, writes and quotas.
     #[must_use]
-    pub fn hot(&self) -> Hot {
+    pub fn hot(&self, visitor: &Visitor) -> Hot {
         let now = self.shared.clock.now();
         let before = self.recorder.written().unwrap_or_default();
         let since = if before.counts.is_empty() {
@@ -71,7 +73,7 @@ impl Admin {
         });
         let written: HashMap<String, f64> = written.collect();
         let watches = self.watches_by_top();
-        let mut subtrees = self.subtrees(&written);
+        let mut subtrees = self.subtrees(visitor, &written);
         for subtree in subtrees.values_mut() {
             let is_top = subtree.path.rfind('/') == Some(0);
             if let Some(watches) = watches.as_ref().filter(|_| is_top) {
@@ -91,11 +93,18 @@ impl Admin {
         }
     }
 
-    fn subtrees(&self, written: &HashMap<String, f64>) -> BTreeMap<String, Subtree> {
+    fn subtrees(
+        &self,
+        visitor: &Visitor,
+        written: &HashMap<String, f64>,
+    ) -> BTreeMap<String, Subtree> {
         let state = self.shared.state.read();
         let tree = &state.tree;
         let measure = |path: &str| {
             let node = tree.find(path)?;
+            if !visitor.may_read(&state, node) || !may_find(&state, visitor, "/", path) {
+                return None;
+            }
             let (nodes, bytes) = tree.below(node);
             Some(Subtree {
                 path: path.to_owned(),

@@ -6,12 +6,12 @@ use std::collections::{BTreeMap, HashMap};
 use parking_lot::Mutex;
 use roo_proto::path::is_under;
 use roo_state::state::State;
-use roo_state::tree::NodeId;
 use serde::Serialize;
 
 use super::Visitor;
 use super::history::What;
 use super::masks::is_masked;
+use super::visibility::may_find;
 use crate::admin::Admin;
 use crate::limits;
 
@@ -54,7 +54,7 @@ pub enum Layout {
 
 #[derive(Clone, Debug, Serialize)]
 pub struct Holder {
-    /// The text in the node, if the visitor may read it.
+    /// The text in the node, unless it's masked.
     pub name: Option<String>,
     pub node: String,
     #[serde(with = "super::hexadecimal")]
@@ -64,6 +64,9 @@ pub struct Holder {
     pub since_at: i64,
     #[serde(skip)]
     place: Place,
+    /// Whether the visitor may read the node, which says whose it is.
+    #[serde(skip)]
+    is_readable: bool,
 }
 
 /// What a contender wants.
@@ -153,11 +156,13 @@ impl Admin {
                 break;
             }
             for path in state.ephemerals(owner).filter(|path| is_under(path, top)) {
-                self.join_line(&state, visitor, &path, &mut lines);
+                self.join_line(&state, visitor, top, &path, &mut lines);
             }
         }
         let mut locks: Vec<Lock> = lines
             .into_iter()
+            // Without some of its contenders, a lock would show the wrong holder.
+            .filter(|(_, (_, line))| line.values().all(|holder| holder.is_readable))
             .map(|((path, layout), (kind, line))| Lock::of(path, layout, kind, line))
             .collect();
         cut |= locks.len() > limits::CONSOLE_LOCKS;
@@ -224,6 +229,7 @@ impl Admin {
         &self,
         state: &State,
         visitor: &Visitor,
+        top: &str,
         path: &str,
         lines: &mut BTreeMap<(String, Layout), (Kind, Line)>,
     ) {
@@ -237,11 +243,10 @@ impl Admin {
         let Some((kind, layout, place, mut sequence)) = found else {
             return;
         };
-        let may_read = |node: NodeId| visitor.may_read(state, node);
         let Some(node) = state.tree.find(path) else {
             return;
         };
-        if !state.tree.parent(node).is_some_and(may_read) {
+        if !may_find(state, visitor, top, path) {
             return;
         }
         let parent = if parent.is_empty() { "/" } else { parent };
@@ -255,7 +260,7 @@ impl Admin {
             .or_insert_with(|| (kind, Line::new()));
         *known = (*known).max(kind);
         let stat = state.tree.stat(node);
-        let shows = may_read(node) && !is_masked(&self.config.admin.console_mask, path);
+        let shows = !is_masked(&self.config.admin.console_mask, path);
         let holder = Holder {
             name: shows.then(|| text(state.tree.data(node)?)).flatten(),
             node: path.to_owned(),
@@ -263,6 +268,7 @@ impl Admin {
             address: None,
             since_at: stat.ctime,
             place,
+            is_readable: visitor.may_read(state, node),
         };
         if sequence == i32::MIN {
             // Leases without a number come before those who wait for one.
@@ -338,6 +344,7 @@ mod tests {
                 address: None,
                 since_at: 0,
                 place: *place,
+                is_readable: true,
             };
             let line = (0..).zip(places.iter().map(holder)).collect();
             let lock = Lock::of("/l".into(), Layout::Curator, Kind::ReadWrite, line);

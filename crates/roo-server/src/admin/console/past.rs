@@ -50,7 +50,8 @@ impl Past {
             Self::Moment(state, _) => state,
         };
         let tree = &state.tree;
-        Ok(tree.descendant_ids(state.root()).all(|id| {
+        let mut all = std::iter::once(state.root()).chain(tree.descendant_ids(state.root()));
+        Ok(all.all(|id| {
             each(&SavedNode {
                 path: &tree.path_of(id),
                 data: tree.data(id),

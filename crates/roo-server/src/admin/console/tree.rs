@@ -86,7 +86,8 @@ pub struct Permission {
     pub words: String,
 }
 
-#[derive(Clone, Debug, Serialize)]
+/// A child. If the visitor may not read it, only the name is filled in.
+#[derive(Clone, Debug, Default, Serialize)]
 pub struct Child {
     pub name: String,
     pub children: u32,
@@ -119,15 +120,14 @@ impl Admin {
     /// # Errors
     /// If there is no such node, or the visitor may not read it.
     pub fn node(&self, visitor: &Visitor, path: &str, page: &Page) -> Result<Node, Refused> {
-        let (mut node, id) = {
+        let mut node = {
             let state = self.shared.state.read();
             let id = find(&state, visitor, path)?;
-            (self.describe_node(&state, visitor, path, id), id)
+            self.describe_node(&state, visitor, path, id)
         };
-        let is_same = |found: &NodeId| *found == id;
         let children = self.collect(
-            |state| state.tree.find(path).filter(is_same).ok_or(Refused::NoNode),
-            |children: &mut Children, state, child| children.add(state, child, page),
+            |state| find(state, visitor, path),
+            |children: &mut Children, state, child| children.add(state, visitor, child, page),
         )?;
         node.total = children.total;
         let has_more = children.first.len() > limits::CONSOLE_PAGE;
@@ -230,10 +230,13 @@ impl Admin {
             let Some(next) = open.pop() else {
                 break;
             };
+            if !visitor.may_read(&state, next) {
+                continue;
+            }
             if tree.stat(next).ephemeral_owner != 0 {
                 subtree.ephemerals += 1;
             }
-            if next != id && subtree.examples.len() < EXAMPLES && visitor.may_read(&state, next) {
+            if next != id && subtree.examples.len() < EXAMPLES {
                 subtree.examples.push(tree.path_of(next));
             }
             let room = limits::LISTING_STEP - open.len();
@@ -260,7 +263,7 @@ struct Children {
 }
 
 impl Children {
-    fn add(&mut self, state: &State, child: NodeId, page: &Page) {
+    fn add(&mut self, state: &State, visitor: &Visitor, child: NodeId, page: &Page) {
         let tree = &state.tree;
         let name = tree.name(child);
         if !name.contains(&page.filter) {
@@ -274,13 +277,16 @@ impl Children {
         if is_late || after.is_some_and(|after| name <= after) {
             return;
         }
-        let child = Child {
+        let mut shown = Child {
             name: name.to_owned(),
-            children: tree.num_children(child),
-            bytes: tree.data(child).map_or(0, <[u8]>::len),
-            ephemeral: tree.stat(child).ephemeral_owner != 0,
+            ..Child::default()
         };
-        self.first.insert(name.to_owned(), child);
+        if visitor.may_read(state, child) {
+            shown.children = tree.num_children(child);
+            shown.bytes = tree.data(child).map_or(0, <[u8]>::len);
+            shown.ephemeral = tree.stat(child).ephemeral_owner != 0;
+        }
+        self.first.insert(name.to_owned(), shown);
         if self.first.len() > limits::CONSOLE_PAGE + 1 {
             self.first.pop_last();
         }

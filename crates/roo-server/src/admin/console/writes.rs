@@ -8,9 +8,9 @@ use roo_proto::txn::TxnHeader;
 use serde::Serialize;
 
 use super::clients::Client;
-use super::deleted::parent;
 use super::history::What;
 use super::recorder::per_second;
+use super::visibility::{ChangeFilter, may_find};
 use super::{Refused, Visitor};
 use crate::admin::Admin;
 use crate::limits;
@@ -87,16 +87,24 @@ impl Admin {
     /// What a client has in the tree and has changed there, as far as the visitor may see it.
     #[must_use]
     pub fn works(&self, visitor: &Visitor, session: i64) -> Works {
-        let may_see = |path: &str| self.owner(visitor, parent(path)).is_ok();
-        let nodes: Vec<String> = {
+        let nodes = {
             let state = self.shared.state.read();
+            let is_visible = |path: &String| {
+                let node = state.tree.find(path);
+                node.is_some_and(|node| visitor.may_read(&state, node))
+                    && may_find(&state, visitor, "/", path)
+            };
             let nodes = state.ephemerals(SessionId(session));
-            nodes.take(limits::CONSOLE_PAGE).collect()
+            nodes
+                .take(limits::CONSOLE_PAGE)
+                .filter(is_visible)
+                .collect()
         };
         let now = self.shared.clock.wall().0;
+        let filter = ChangeFilter::new(self, visitor, "/", now - CHANGES_MS);
         let (mut latest, mut number) = (BTreeMap::new(), 0);
         self.read_back(now - CHANGES_MS, &mut |header, what, path| {
-            if header.client_id == session {
+            if header.client_id == session && filter.shows(header.zxid, what, path) {
                 let (at, path) = (header.time, path.to_owned());
                 number += 1;
                 latest.insert((header.zxid, number), Work { at, what, path });
@@ -105,11 +113,8 @@ impl Admin {
                 }
             }
         });
-        let changes = latest.into_values().rev();
-        Works {
-            nodes: nodes.into_iter().filter(|path| may_see(path)).collect(),
-            changes: changes.filter(|work| may_see(&work.path)).collect(),
-        }
+        let changes = latest.into_values().rev().collect();
+        Works { nodes, changes }
     }
 
     /// Where the writes at and below a node went in the last minutes, and who made them.
@@ -121,7 +126,9 @@ impl Admin {
         let prefix = top.trim_end_matches('/');
         let now = self.shared.clock.wall().0;
         let (mut subtrees, mut sessions) = (HashMap::new(), HashMap::new());
-        let since_at = self.read_back(now - RATES_MS, &mut |header, _, path| {
+        let top = if prefix.is_empty() { "/" } else { prefix };
+        let filter = ChangeFilter::new(self, visitor, top, now - RATES_MS);
+        let since_at = self.read_back(now - RATES_MS, &mut |header, what, path| {
             let Some(rest) = path.strip_prefix(prefix) else {
                 return;
             };
@@ -130,8 +137,10 @@ impl Admin {
                 None if rest.is_empty() => "",
                 None => return,
             };
-            count(&mut subtrees, name.to_owned());
-            count(&mut sessions, header.client_id);
+            if filter.shows(header.zxid, what, path) {
+                count(&mut subtrees, name.to_owned());
+                count(&mut sessions, header.client_id);
+            }
         });
         let ms = u64::try_from(now - since_at).unwrap_or(0).max(1_000);
         let sessions = most(sessions);

@@ -1,5 +1,5 @@
-//! The API for clients, `/v1/`. The crate `roo-gateway` has its operations. This module knows who the
-//! callers are and which web sites may use it.
+//! The API for clients, `/v1/`. The crate `roo-gateway` has its operations. This module lets
+//! callers in, and knows which web sites may use it.
 
 use std::sync::Arc;
 
@@ -20,9 +20,9 @@ use super::connection::Caller;
 use super::content::{Content, keeping};
 use super::probes;
 use super::site::{Site, empty};
+use crate::access;
 use crate::admin::Admin;
 use crate::limits;
-use crate::metrics::registry::Counters;
 
 /// Why a request doesn't reach an operation.
 type Refused = Box<Problem>;
@@ -63,29 +63,6 @@ impl Site {
             share(response.headers_mut(), origin, is_question);
         }
         response
-    }
-
-    /// Whether everybody who reaches the admin server could also be a client without TLS. Otherwise, it
-    /// would let in clients whom the operator keeps out.
-    pub(super) fn adds_nobody(&self, admin: &Admin) -> bool {
-        self.is_local && admin.config.client_address.is_some()
-    }
-
-    /// Why nobody can use the API; `None` if it's on.
-    fn why_off(&self, admin: &Admin) -> Option<&'static str> {
-        match self.config.api {
-            Some(true) => None,
-            Some(false) => Some("the API is off (admin.api.enabled=false)"),
-            None if self.adds_nobody(admin) => None,
-            None if self.is_local => Some(
-                "the API is off because this server has no clientPort, so its clients need TLS: to \
-                 let everybody who can reach this port use the API, set admin.api.enabled=true",
-            ),
-            None => Some(
-                "the API is off because other machines can reach this port: to let them use the \
-                 API, set admin.api.enabled=true",
-            ),
-        }
     }
 
     async fn api_answer(
@@ -140,9 +117,8 @@ impl Site {
             ));
         };
         let admin = &running.admin;
-        if let Some(why) = self.why_off(admin) {
-            return Err(refused(StatusCode::NOT_FOUND, "UNIMPLEMENTED", why));
-        }
+        access::check_api(&admin.config)
+            .map_err(|why| refused(StatusCode::NOT_FOUND, "UNIMPLEMENTED", &why.to_string()))?;
         Ok((admin, identify(admin, caller, headers)?))
     }
 
@@ -265,25 +241,11 @@ fn identify(
     caller: &Caller,
     headers: &HeaderMap,
 ) -> Result<roo_gateway::Caller, Refused> {
-    if is_from_unknown_proxy(admin, caller, headers) {
-        let why = "the request comes through a proxy, so nobody knows its sender's address: set \
-                   IPAuthenticationProvider.usexforwardedfor=true if all requests do";
-        return Err(refused(StatusCode::FORBIDDEN, "NO_AUTH", why));
-    }
-    authorization::client(admin, caller, headers).map_err(|denied| {
-        Counters::inc(&admin.shared.stats.counters.auth_failed_count);
-        Box::new(denied.into())
-    })
-}
-
-/// Whether a program on this machine passes on requests of others. They would get the rights of this
-/// machine's address.
-pub(super) fn is_from_unknown_proxy(admin: &Admin, caller: &Caller, headers: &HeaderMap) -> bool {
-    let is_near = caller.address.ip().to_canonical().is_loopback();
-    let is_passed_on = ["x-forwarded-for", "forwarded", "x-real-ip", "via"]
-        .iter()
-        .any(|name| headers.contains_key(*name));
-    is_near && is_passed_on && !admin.config.admin.trusts_forwarded_for
+    let mut principal = authorization::connected(admin, caller, headers);
+    access::check_address(&principal)
+        .map_err(|why| refused(StatusCode::FORBIDDEN, "NO_AUTH", &why.to_string()))?;
+    authorization::log_in(admin, &mut principal, headers).map_err(|it| Box::new(it.into()))?;
+    Ok((&principal).into())
 }
 
 #[cfg(test)]

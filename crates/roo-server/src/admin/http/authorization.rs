@@ -1,167 +1,134 @@
-//! Who may use the commands that read or change all data: callers with every permission on the root,
-//! from whom no other node is protected. They log in with the header `Authorization`. Java:
+//! Collects what a request says about its sender, for [`crate::access`]. Java:
 //! `Commands.handleAuthentication`.
 
-use std::net::{IpAddr, SocketAddr};
+use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 
 use base64::Engine;
 use base64::prelude::BASE64_STANDARD;
-use hyper::StatusCode;
 use hyper::header::{AUTHORIZATION, HeaderMap};
 use roo_gateway::Denied;
-use roo_proto::acl::{Id, PERM_ADMIN, PERM_CREATE, PERM_DELETE, PERM_READ, PERM_WRITE};
-use roo_state::tree::ROOT;
-use rustls::pki_types::CertificateDer;
+use roo_proto::acl::Id;
 
 use super::connection::Caller;
-use super::data_commands::DataCommand;
+use crate::access::login::Authenticator;
+use crate::access::{Location, Port, Principal, SUPER, server_user};
 use crate::admin::Admin;
 use crate::auth;
 use crate::config::auth::X509;
-use crate::metrics::registry::Counters;
 
-/// Why a caller may not use a command. The texts are Apache's.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Refusal {
-    NoLogin,
-    WrongLogin,
-    NoPermission,
-}
+/// The login with which the user who runs the server becomes a superuser for one command.
+const SERVER_USER: &str = "server-user";
 
-impl Refusal {
-    pub(super) const fn status(self) -> StatusCode {
-        match self {
-            Self::NoLogin | Self::WrongLogin => StatusCode::UNAUTHORIZED,
-            Self::NoPermission => StatusCode::FORBIDDEN,
-        }
-    }
-
-    pub(super) const fn text(self) -> &'static str {
-        match self {
-            Self::NoLogin => "Auth info is missing for the command",
-            Self::WrongLogin => "Not authenticated",
-            Self::NoPermission => "Not authorized",
-        }
-    }
-}
-
-/// Checks that a caller may use the command, and returns the caller's identities.
-///
-/// # Errors
-/// Why not.
-pub(super) fn authorize(
-    admin: &Admin,
-    caller: &Caller,
-    headers: &HeaderMap,
-    command: DataCommand,
-) -> Result<Vec<Id>, Refusal> {
-    let login = headers.get(AUTHORIZATION).ok_or(Refusal::NoLogin)?;
-    let login = String::from_utf8_lossy(login.as_bytes());
+/// A caller with the identities of its address and its certificate.
+pub(super) fn connected(admin: &Admin, caller: &Caller, headers: &HeaderMap) -> Principal {
     let address = address(admin, caller, headers);
-    let ids = address.and_then(|address| authenticate(admin, caller, address, login.trim_end()));
-    let Some(ids) = ids.filter(|ids| is_enough(admin, ids)) else {
-        Counters::inc(&admin.shared.stats.counters.auth_failed_count);
-        return Err(Refusal::WrongLogin);
+    let location = match address {
+        None => Location::BehindProxy,
+        // A proxy on another machine may have its own local callers.
+        Some(_) if Location::of(caller.address) == Location::Remote => Location::Remote,
+        Some(address) => Location::of((address, 0).into()),
     };
-    if is_permitted(admin, &ids, command) {
-        Ok(ids)
-    } else {
-        Err(Refusal::NoPermission)
+    // Sessions and attempts to log in must not count as those of the proxy's machine.
+    let ip = address.unwrap_or(IpAddr::V4(Ipv4Addr::UNSPECIFIED));
+    let mut principal = Principal {
+        port: Port::Admin,
+        address: SocketAddr::new(ip, caller.address.port()),
+        location,
+        is_secure: caller.uses_tls,
+        is_server_user: false,
+        ids: address.map(auth::address_id).into_iter().collect(),
+    };
+    add_ids(&mut principal, certified(admin, caller).iter().cloned());
+    principal
+}
+
+pub(super) fn add_ids(principal: &mut Principal, more: impl IntoIterator<Item = Id>) {
+    let mut ids = principal.ids.to_vec();
+    for id in more {
+        auth::add_id(&mut ids, id);
     }
+    principal.ids = ids.into();
 }
 
-/// Whether a login with these identities counts. The superuser is always accepted, because nobody
-/// can log in with SASL over HTTP.
-// Compat: C-216 Apache's AdminServer ignores `enforce.auth.*`.
-fn is_enough(admin: &Admin, ids: &[Id]) -> bool {
-    let is_super = ids.iter().any(|id| id.scheme == "super");
-    !ids.is_empty() && (is_super || admin.config.auth.accepts(ids))
+/// The caller of a command for the server, before its login. Only here does it matter whose program
+/// it is: browsers send requests for the console and the API on behalf of others.
+pub(super) fn operator(admin: &Admin, caller: &Caller, headers: &HeaderMap) -> Principal {
+    let mut principal = connected(admin, caller, headers);
+    if caller.is_server_user && !is_forwarded(headers) {
+        principal.is_server_user = true;
+        add_ids(&mut principal, [server_user::id()]);
+    }
+    principal
 }
 
-/// Whether these identities may use a command, according to the current ACLs.
-pub(super) fn is_permitted(admin: &Admin, ids: &[Id], command: DataCommand) -> bool {
-    let state = admin.shared.state.read();
-    let acl = state.tree.acl_id(ROOT);
-    let all = [PERM_READ, PERM_WRITE, PERM_CREATE, PERM_DELETE, PERM_ADMIN];
-    let has_root = all.iter().all(|perm| state.permits(acl, *perm, ids));
-    // Compat: C-211 these would otherwise circumvent the ACLs of all other nodes.
-    let has_others = match command {
-        DataCommand::Snapshot => state.shows_everything(ids),
-        DataCommand::Restore => state.permits_everything(ids),
-        DataCommand::ShedConnections => true,
-    };
-    has_root && has_others
-}
-
-/// A client of the API, with the identities that its certificate and its login prove.
+/// Adds the identities that the header `Authorization` proves, if there is one.
 ///
 /// # Errors
-/// If it logs in with something wrong.
-pub(super) fn client(
+/// If the login is wrong, or comes too soon after many wrong ones.
+pub(super) fn log_in(
     admin: &Admin,
-    caller: &Caller,
+    principal: &mut Principal,
     headers: &HeaderMap,
-) -> Result<roo_gateway::Caller, Denied> {
-    let address = address(admin, caller, headers).ok_or(Denied::Wrong)?;
-    let certificate = caller.certificate.as_ref();
-    let certified = certificate.and_then(|it| certified(admin, it));
-    let mut ids = certified.unwrap_or_default();
-    if let Some(login) = headers.get(AUTHORIZATION) {
-        let login = String::from_utf8_lossy(login.as_bytes());
-        let login = login.trim_end();
-        ids.extend(match login.split_once(' ') {
-            Some((scheme, encoded)) if scheme.eq_ignore_ascii_case("basic") => {
-                let decoded = BASE64_STANDARD.decode(encoded.trim()).ok();
-                let decoded = decoded.and_then(|login| String::from_utf8(login).ok());
-                admin
-                    .gateway
-                    .prove(address, &decoded.ok_or(Denied::Wrong)?)?
-            }
-            _ => authenticate(admin, caller, address, login).ok_or(Denied::Wrong)?,
-        });
-    }
-    Ok(roo_gateway::Caller {
-        address: SocketAddr::new(address, caller.address.port()),
-        ids: ids.into(),
-        is_secure: caller.uses_tls,
-    })
+) -> Result<(), Denied> {
+    let Some(login) = headers.get(AUTHORIZATION) else {
+        return Ok(());
+    };
+    let login = String::from_utf8_lossy(login.as_bytes());
+    let authenticator = admin.authenticator(principal.address.ip());
+    let ids = prove(authenticator, principal, login.trim_end());
+    let ids = ids.inspect_err(|denied| authenticator.record_failure(*denied))?;
+    add_ids(principal, ids);
+    Ok(())
 }
 
-/// Where a caller connects from, according to the last proxy if the configuration trusts it.
-pub(super) fn address(admin: &Admin, caller: &Caller, headers: &HeaderMap) -> Option<IpAddr> {
-    // A proxy may add a line of its own below the one that the caller has sent.
-    match headers.get_all("x-forwarded-for").iter().next_back() {
-        Some(chain) if admin.config.admin.trusts_forwarded_for => {
-            chain.to_str().ok()?.rsplit(',').next()?.trim().parse().ok()
+/// The identities that `SCHEME [DATA]` adds.
+fn prove(
+    authenticator: Authenticator<'_>,
+    principal: &Principal,
+    login: &str,
+) -> Result<Vec<Id>, Denied> {
+    let parts = login.split_once(' ');
+    let (scheme, data) = parts.map_or((login, None), |(scheme, data)| (scheme, Some(data)));
+    match (scheme, data) {
+        (_, Some(encoded)) if scheme.eq_ignore_ascii_case("basic") => {
+            let decoded = BASE64_STANDARD.decode(encoded.trim()).ok();
+            let decoded = decoded.and_then(|login| String::from_utf8(login).ok());
+            authenticator.password(&decoded.ok_or(Denied::Wrong)?)
         }
-        _ => Some(caller.address.ip()),
+        (_, Some(data)) if data.contains(' ') => Err(Denied::Wrong),
+        ("digest", _) => authenticator.scheme(Some(scheme), data.map(str::as_bytes)),
+        // Compat: C-242
+        (SERVER_USER, None) if principal.is_server_user => Ok(vec![Id::new(SUPER, "")]),
+        // The connection has proved these.
+        ("ip" | X509, _) if principal.ids.iter().any(|id| id.scheme == scheme) => Ok(Vec::new()),
+        _ => Err(Denied::Wrong),
     }
 }
 
-/// The identities that `SCHEME [DATA]` proves; `None` if it proves nothing.
-fn authenticate(admin: &Admin, caller: &Caller, address: IpAddr, text: &str) -> Option<Vec<Id>> {
-    let mut words = text.split(' ');
-    let (scheme, data) = (words.next()?, words.next());
-    if words.next().is_some() {
-        return None;
-    }
-    if scheme == X509 {
-        return certified(admin, caller.certificate.as_ref()?);
-    }
-    let data = data.map(str::as_bytes);
-    auth::authenticate(Some(scheme), data, address, &admin.config.auth)
+fn is_forwarded(headers: &HeaderMap) -> bool {
+    let names = ["x-forwarded-for", "forwarded", "x-real-ip", "via"];
+    names.iter().any(|name| headers.contains_key(*name))
 }
 
-/// The identities of the owner of a certificate, which has been checked.
-pub(super) fn certified(admin: &Admin, certificate: &CertificateDer<'_>) -> Option<Vec<Id>> {
-    let config = &admin.config;
-    if !config.auth.has_scheme(X509) && !config.client_tls.is_used() {
-        return None;
+/// Where a caller connects from, according to the last proxy if the configuration trusts it. `None`
+/// if the caller would get the rights of this machine's address, or of a trusted proxy's.
+fn address(admin: &Admin, caller: &Caller, headers: &HeaderMap) -> Option<IpAddr> {
+    // A proxy may add a line of its own below the one that the caller has sent.
+    let chain = headers.get_all("x-forwarded-for").iter().next_back();
+    if let Some(chain) = chain.filter(|_| admin.config.admin.trusts_forwarded_for) {
+        return chain.to_str().ok()?.rsplit(',').next()?.trim().parse().ok();
     }
-    let subject = roo_tls::subject(certificate).ok()?;
-    let mut ids = vec![Id::new(X509, &subject)];
-    if config.client_tls.super_user.as_ref() == Some(&subject) {
-        ids.push(Id::new("super", ""));
-    }
-    Some(ids)
+    let is_local_proxy = Location::of(caller.address) == Location::Local && is_forwarded(headers);
+    (!is_local_proxy).then_some(caller.address.ip())
+}
+
+/// The identities that the client port would give the owner of the connection's certificate.
+fn certified<'c>(admin: &Admin, caller: &'c Caller) -> &'c [Id] {
+    caller.certified.get_or_init(|| {
+        let address = caller.address.ip().to_canonical();
+        let tls = admin.shared.clients.tls.as_ref();
+        tls.map_or_else(Vec::new, |tls| {
+            tls.identify_elsewhere(address, &caller.chain)
+        })
+    })
 }

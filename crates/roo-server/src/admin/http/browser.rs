@@ -21,22 +21,34 @@ pub(super) fn is_from_another_site(headers: &HeaderMap) -> bool {
     !own.is_some_and(|(_, own)| host(headers).is_some_and(|host| host.eq_ignore_ascii_case(own)))
 }
 
-/// Whether a request names a host that this machine can't have. A web site can make its own name
-/// lead to 127.0.0.1, and a browser then takes this server for a part of the site.
-pub(super) fn has_foreign_host(headers: &HeaderMap) -> bool {
+/// Whether a request names a host that isn't this machine, and that `is_allowed` doesn't know. A web
+/// site can make its own name lead to this server, and a browser then takes it for a part of the site.
+pub(super) fn has_foreign_host(headers: &HeaderMap, is_allowed: impl Fn(&str) -> bool) -> bool {
+    let is_known = |name: &str| is_here(name) || is_allowed(name);
     // Browsers always name one.
-    headers.contains_key(HOST) && !host(headers).is_some_and(is_here)
+    headers.contains_key(HOST) && !host(headers).map(without_port).is_some_and(is_known)
+}
+
+/// Whether no web site can have this name, such as that of a container or a Kubernetes service.
+pub(super) fn is_private_name(name: &str) -> bool {
+    let name = name.to_ascii_lowercase();
+    let is_label = name.starts_with(|c: char| c.is_ascii_alphabetic()) && !name.contains('.');
+    let domains = [".internal", ".local", ".svc"];
+    is_label || domains.iter().any(|domain| name.ends_with(domain))
 }
 
 fn host(headers: &HeaderMap) -> Option<&str> {
     headers.get(HOST)?.to_str().ok()
 }
 
-fn is_here(host: &str) -> bool {
-    let name = match host.rsplit_once(':') {
+fn without_port(host: &str) -> &str {
+    match host.rsplit_once(':') {
         Some((name, port)) if port.bytes().all(|byte| byte.is_ascii_digit()) => name,
         _ => host,
-    };
+    }
+}
+
+fn is_here(name: &str) -> bool {
     let address = name
         .strip_prefix('[')
         .and_then(|name| name.strip_suffix(']'));
@@ -78,6 +90,7 @@ mod tests {
 
     #[test]
     fn a_name_must_belong_to_this_machine() {
+        let has_foreign_host = |headers: &HeaderMap| has_foreign_host(headers, |_| false);
         let own = format!("{}:8080", uname().nodename().to_string_lossy());
         for host in ["127.0.0.1:8080", "[::1]:8080", "[::1]", "LocalHost", &own] {
             assert!(!has_foreign_host(&headers(&[("host", host)])), "{host}");

@@ -4,7 +4,7 @@ use std::convert::Infallible;
 use std::io;
 use std::net::SocketAddr;
 use std::os::fd::AsRawFd;
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 
 use hyper::header::{CONNECTION, HeaderValue};
 use hyper::server::conn::{http1, http2};
@@ -12,6 +12,7 @@ use hyper::service::service_fn;
 use hyper_util::rt::{TokioExecutor, TokioIo, TokioTimer};
 use parking_lot::Mutex;
 use roo_gateway::Patience;
+use roo_proto::acl::Id;
 use roo_tls::ServerTls;
 use rustix::process::{Resource, getrlimit};
 use rustls::ServerConfig;
@@ -25,6 +26,7 @@ use tokio_rustls::TlsAcceptor;
 use super::site::Site;
 use super::slow_reader::SlowReader;
 use super::unread::{Unread, Watched};
+use crate::access::server_user::is_server_user;
 use crate::config::admin::AdminConfig;
 use crate::limits;
 
@@ -53,8 +55,12 @@ const HEADER_BYTES: u32 = limits::ADMIN_HEADER_BYTES as u32;
 pub(super) struct Caller {
     pub(super) address: SocketAddr,
     pub(super) uses_tls: bool,
-    /// The certificate that the caller has proved to own.
-    pub(super) certificate: Option<CertificateDer<'static>>,
+    /// Whether it's a program of the user who runs the server.
+    pub(super) is_server_user: bool,
+    /// The certificate that the caller has proved to own, and its authorities; empty without one.
+    pub(super) chain: Vec<CertificateDer<'static>>,
+    /// The identities that they prove, once a request has needed them.
+    pub(super) certified: OnceLock<Vec<Id>>,
     /// The place that the connection takes from others.
     place: Arc<Mutex<Option<OwnedSemaphorePermit>>>,
 }
@@ -145,7 +151,9 @@ impl Entrance {
         let caller = Caller {
             address,
             uses_tls: false,
-            certificate: None,
+            is_server_user: is_server_user(&self.site.config, address, stream.local_addr()?),
+            chain: Vec::new(),
+            certified: OnceLock::new(),
             place: Arc::new(Mutex::new(place)),
         };
         let Some(tls) = &self.tls else {
@@ -163,11 +171,10 @@ impl Entrance {
         config.alpn_protocols = [HTTP2, b"http/1.1"].map(Vec::from).into();
         let handshake = TlsAcceptor::from(Arc::new(config)).accept(stream);
         let stream = self.patience.limit(handshake).await??;
-        let certificates = stream.get_ref().1.peer_certificates();
-        let certificate = certificates.and_then(|chain| chain.first());
+        let chain = stream.get_ref().1.peer_certificates();
         let caller = Caller {
             uses_tls: true,
-            certificate: certificate.map(|it| it.clone().into_owned()),
+            chain: chain.unwrap_or_default().to_vec(),
             ..caller
         };
         if stream.get_ref().1.alpn_protocol() == Some(HTTP2) {

@@ -89,7 +89,7 @@ impl From<Refused> for Problem {
             Refused::NoNode | Refused::NoSnapshot | Refused::NoSession | Refused::NotKept => {
                 StatusCode::NOT_FOUND
             }
-            Refused::NoPermission | Refused::MayNotChange | Refused::MayNotSave => {
+            Refused::NoPermission | Refused::MayNotChange | Refused::Command(_) => {
                 StatusCode::FORBIDDEN
             }
             Refused::Exists | Refused::Changed => StatusCode::CONFLICT,
@@ -177,8 +177,7 @@ impl Site {
             Problem::new(StatusCode::SERVICE_UNAVAILABLE, text)
         })?;
         let visitors = &self.console.visitors;
-        let is_open = self.adds_nobody(&running.admin) || self.config.api == Some(true);
-        let visit = visitors.visit(&running.admin, caller, request.headers(), is_open);
+        let visit = visitors.visit(&running.admin, caller, request.headers());
         if is_read(request.method()) {
             let outcome = self.show(running, visit, call, &request).await;
             if call == "stream" && outcome.is_ok() {

@@ -4,19 +4,23 @@ use std::time::{Duration, Instant};
 
 use http_body_util::{BodyExt, Limited};
 use hyper::body::Incoming;
-use hyper::header::{HeaderName, HeaderValue};
+use hyper::header::{AUTHORIZATION, HeaderMap, HeaderName, HeaderValue};
 use hyper::{Method, Request, Response, StatusCode};
 use parking_lot::Mutex;
+use roo_gateway::Denied;
 use roo_proto::acl::Id;
+use roo_proto::ids::SessionId;
 use serde_json::{Value, json};
 
-use super::authorization::authorize;
+use super::authorization;
 use super::commands::{JSON, arguments};
 use super::connection::Caller;
 use super::content::Content;
 use super::site::{Running, Site, answer, page};
+use crate::access::{Principal, Refusal, Right};
 use crate::admin::answer::{Failure, Pairs};
-use crate::admin::json;
+use crate::admin::{Admin, json};
+use crate::audit::line::Outcome;
 use crate::limits;
 
 /// A command that needs a login.
@@ -48,6 +52,19 @@ impl DataCommand {
         all.find(|command| command.names().contains(&name))
     }
 
+    pub(super) const fn right(self) -> Right {
+        match self {
+            Self::Restore => Right::ChangeAll,
+            Self::ShedConnections => Right::ChangeRoot,
+            Self::Snapshot => Right::SeeAll,
+        }
+    }
+
+    /// Writes the audit line about a use of this command.
+    pub(super) fn audit(self, admin: &Admin, principal: &Principal, outcome: Outcome) {
+        principal.audit(&admin.shared, SessionId(0), self.name(), outcome);
+    }
+
     const fn method(self) -> Method {
         match self {
             Self::Snapshot => Method::GET,
@@ -55,6 +72,13 @@ impl DataCommand {
         }
     }
 }
+
+const NOT_AUTHENTICATED: &str = "Not authenticated";
+
+const LOGINS: &str = "the header Authorization must have one of these: `digest USER:PASSWORD`; \
+    `Basic` with the right password of a user in the JAAS file; `x509`, with a certificate that the \
+    client port accepts; `ip`, without an untrusted proxy in between; `server-user`, from a program \
+    of the user who runs the server, on its machine (see admin.trustServerUser)";
 
 /// What such a command answers, unless it sends a file.
 pub(super) struct Report {
@@ -77,6 +101,47 @@ impl Report {
         Self {
             fields: vec![("error", Value::String(why.into()))],
             ..Self::of(status)
+        }
+    }
+
+    /// A refusal with Apache's status and text, and with its reason and the remedy.
+    // Compat: C-242
+    fn unauthorized(status: StatusCode, error: &str, reason: &str) -> Self {
+        Self {
+            fields: vec![("error", json!(error)), ("reason", json!(reason))],
+            ..Self::of(status)
+        }
+    }
+
+    pub(super) fn refused(admin: &Admin, refusal: Refusal) -> Self {
+        let mut reason = refusal.to_string();
+        if admin.config.admin.trusts_server_user {
+            reason.push_str(
+                "; or send `Authorization: server-user` from the server's machine, as the user who \
+                 runs the server",
+            );
+        }
+        match refusal {
+            Refusal::RootProtected | Refusal::NodesProtected => {
+                Self::unauthorized(StatusCode::FORBIDDEN, "Not authorized", &reason)
+            }
+            _ => Self::unauthorized(StatusCode::UNAUTHORIZED, NOT_AUTHENTICATED, &reason),
+        }
+    }
+
+    fn denied(denied: Denied) -> Self {
+        match denied {
+            Denied::Wrong => {
+                Self::unauthorized(StatusCode::UNAUTHORIZED, NOT_AUTHENTICATED, LOGINS)
+            }
+            Denied::TooMany(wait) => {
+                let wait = wait.as_secs() + 1;
+                let why = format!("too many wrong passwords came from your address: wait {wait} s");
+                Self {
+                    headers: vec![("retry-after", wait.to_string())],
+                    ..Self::unauthorized(StatusCode::TOO_MANY_REQUESTS, NOT_AUTHENTICATED, &why)
+                }
+            }
         }
     }
 
@@ -151,8 +216,7 @@ impl RateLimit {
 }
 
 impl Site {
-    /// Runs a command for a caller with every permission on the root. `asked` is the name or alias
-    /// in the request.
+    /// Runs a command for a caller who may use it. `asked` is the name or alias in the request.
     pub(super) async fn data_command(
         &self,
         caller: &Caller,
@@ -170,32 +234,44 @@ impl Site {
         let Some(running) = running else {
             return refuse(StatusCode::OK, &Failure::NotServing.to_string());
         };
-        let ids = match authorize(&running.admin, caller, request.headers(), command) {
-            Ok(ids) => ids,
-            Err(refusal) => {
-                let text = refusal.text();
-                tracing::warn!(from = %caller.address, command = asked, "admin command refused: {text}");
-                return refuse(refusal.status(), text);
-            }
-        };
+        let (admin, headers) = (&*running.admin, request.headers());
+        let mut principal = authorization::operator(admin, caller, headers);
+        if let Err(report) = authorize(admin, &mut principal, headers, command) {
+            let status = report.status;
+            tracing::warn!(from = %caller.address, command = asked, %status, "admin command refused");
+            command.audit(admin, &principal, Outcome::Failure);
+            return report.response(None, command);
+        }
         let method = command.method();
         let is_head = request.method() == Method::HEAD && method == Method::GET;
         if *request.method() != method && !is_head {
             let text = format!("Use {method} for this command.");
             return page(StatusCode::INTERNAL_SERVER_ERROR, &text);
         }
-        tracing::info!(from = %caller.address, user = user(&ids), "admin command {}", command.name());
-        match command {
+        if admin.is_audit_stuck() {
+            let why = "the audit log can't be written: see the server's log";
+            return Report::failed(StatusCode::SERVICE_UNAVAILABLE, why).response(None, command);
+        }
+        let user = user(&principal.ids);
+        tracing::info!(from = %caller.address, user, "admin command {}", command.name());
+        let response = match command {
             DataCommand::Snapshot => {
                 let arguments = arguments(request.uri().query());
-                self.snapshot(running, &ids, &arguments).await
+                self.snapshot(running, &principal, &arguments).await
             }
-            DataCommand::Restore => self.restore(running, request.into_body()).await,
+            DataCommand::Restore => self.restore(running, &principal, request.into_body()).await,
             DataCommand::ShedConnections => {
                 let report = self.shed(running, request.into_body()).await;
                 report.response(None, command)
             }
+        };
+        match (response.status().is_success(), command) {
+            (false, _) => command.audit(admin, &principal, Outcome::Failure),
+            // It has its line already, because it also succeeds if the caller leaves.
+            (true, DataCommand::Restore) => {}
+            (true, _) => command.audit(admin, &principal, Outcome::Success),
         }
+        response
     }
 
     /// Closes some of the clients' connections, so that they spread over the other servers.
@@ -232,6 +308,27 @@ impl Site {
             ..Report::of(StatusCode::OK)
         }
     }
+}
+
+/// Adds the caller's login, and checks that it may use the command.
+fn authorize(
+    admin: &Admin,
+    principal: &mut Principal,
+    headers: &HeaderMap,
+    command: DataCommand,
+) -> Result<(), Report> {
+    // Other web sites can't make a browser send this header, but they can use its certificate.
+    if !headers.contains_key(AUTHORIZATION) {
+        let error = "Auth info is missing for the command";
+        return Err(Report::unauthorized(
+            StatusCode::UNAUTHORIZED,
+            error,
+            LOGINS,
+        ));
+    }
+    authorization::log_in(admin, principal, headers).map_err(Report::denied)?;
+    let checked = admin.check_command(principal, command.right());
+    checked.map_err(|refusal| Report::refused(admin, refusal))
 }
 
 /// The name of a caller in the log.

@@ -20,7 +20,9 @@ use tokio::time::timeout;
 use super::content::{Content, keeping};
 use super::data_commands::{DataCommand, Report};
 use super::site::{Running, Site};
+use crate::access::Principal;
 use crate::admin::restoring::RestoreError;
+use crate::audit::line::Outcome;
 use crate::fatal::start_again;
 use crate::limits;
 use crate::metrics::registry::Counters;
@@ -55,9 +57,14 @@ impl Read for Upload {
 
 impl Site {
     /// Replaces all data, answers, and starts the server again.
-    pub(super) async fn restore(&self, running: &Running, body: Incoming) -> Response<Content> {
+    pub(super) async fn restore(
+        &self,
+        running: &Running,
+        principal: &Principal,
+        body: Incoming,
+    ) -> Response<Content> {
         let command = DataCommand::Restore;
-        let Restored { zxid, answered } = match self.receive(running, body).await {
+        let Restored { zxid, answered } = match self.receive(running, principal, body).await {
             Ok(restored) => restored,
             Err(report) => return report.response(None, command),
         };
@@ -72,7 +79,12 @@ impl Site {
         response
     }
 
-    async fn receive(&self, running: &Running, body: Incoming) -> Result<Restored, Report> {
+    async fn receive(
+        &self,
+        running: &Running,
+        principal: &Principal,
+        body: Incoming,
+    ) -> Result<Restored, Report> {
         if !self.config.restore_enabled {
             let why = "admin.restore.enabled=false forbids this";
             return Err(Report::failed(StatusCode::SERVICE_UNAVAILABLE, why));
@@ -104,10 +116,16 @@ impl Site {
             parts,
             part: Bytes::new(),
         };
-        let admin = Arc::clone(&running.admin);
+        let (admin, principal) = (Arc::clone(&running.admin), principal.clone());
         let work = spawn_blocking(move || {
             let _turn = turn;
-            admin.restore(Box::new(upload))
+            let zxid = admin.restore(Box::new(upload))?;
+            DataCommand::Restore.audit(&admin, &principal, Outcome::Success);
+            // The process is about to start again, which loses the lines that wait.
+            if let Some(audit) = admin.shared.audit() {
+                audit.log.flush(limits::ADMIN_STOP);
+            }
+            Ok(zxid)
         });
         let (done, outcome) = oneshot::channel();
         tokio::spawn(finish(work, done));

@@ -1,6 +1,6 @@
 //! Finds the page for a request.
 
-use std::net::SocketAddr;
+use std::net::{IpAddr, SocketAddr};
 use std::sync::{Arc, OnceLock};
 
 use bytes::Bytes;
@@ -12,7 +12,7 @@ use roo_gateway::Patience;
 use tokio::sync::Semaphore;
 
 use super::api;
-use super::browser::{has_foreign_host, is_from_another_site};
+use super::browser::{has_foreign_host, is_from_another_site, is_private_name};
 use super::connection::Caller;
 use super::console::{self, Console};
 use super::content::{Content, keeping};
@@ -36,7 +36,7 @@ pub(super) enum Pages {
 pub(super) struct Site {
     pages: Pages,
     /// Whether only programs on this machine can connect.
-    pub(super) is_local: bool,
+    is_local: bool,
     pub(super) config: AdminConfig,
     pub(super) patience: Patience,
     /// Empty until the server has loaded its data.
@@ -137,6 +137,20 @@ impl Site {
         response
     }
 
+    /// Whether callers may use this name for the server, besides those of its machine.
+    fn has_name(&self, name: &str) -> bool {
+        let is = |known: &String| known == "*" || known.eq_ignore_ascii_case(name);
+        let is_member = |running: &Running| {
+            let ensemble = Arc::clone(&running.admin.shared.ensemble.current.lock());
+            let mut addresses = ensemble.members.values().flat_map(|it| &it.addresses);
+            // Browsers connect to this machine for 0.0.0.0.
+            name.parse::<IpAddr>().is_err() && addresses.any(|address| is(&address.host))
+        };
+        // A server that is loading doesn't know its members yet, and has nothing to show.
+        let is_reached = || is_private_name(name) || self.running().is_none_or(is_member);
+        self.config.allowed_hosts.iter().any(is) || (!self.is_local && is_reached())
+    }
+
     async fn find(&self, caller: &Caller, request: Request<Incoming>) -> Response<Content> {
         let path = request.uri().path();
         match path {
@@ -150,8 +164,12 @@ impl Site {
             "/livez" => return probes::live(),
             "/readyz" => return probes::ready(self.running()),
             // Compat: C-218
-            _ if self.is_local && has_foreign_host(request.headers()) => {
-                let text = "Use localhost or 127.0.0.1 as the host.";
+            // With HTTPS, browsers compare the name with the server's certificate.
+            _ if !caller.uses_tls
+                && has_foreign_host(request.headers(), |name| self.has_name(name)) =>
+            {
+                let text = "This server doesn't know the host name in the request. Use localhost \
+                            or an IP address, or add the name to admin.allowedHosts.";
                 return page(StatusCode::FORBIDDEN, text);
             }
             _ => {}

@@ -5,16 +5,15 @@ use std::sync::mpsc::TrySendError;
 use std::time::Instant;
 
 use hyper::{Response, StatusCode};
-use roo_proto::acl::Id;
 use roo_store::file_name::SnapshotFile;
 use roo_store::snapshot_file::{SnapshotContent, content};
 use tokio::sync::oneshot;
 use tokio::task::spawn_blocking;
 
-use super::authorization::{Refusal, is_permitted};
 use super::content::Content;
 use super::data_commands::{DataCommand, Report};
 use super::site::{Running, Site};
+use crate::access::Principal;
 use crate::admin::command::Arguments;
 use crate::member::keeps_log;
 use crate::metrics::registry::Counters;
@@ -24,10 +23,10 @@ impl Site {
     pub(super) async fn snapshot(
         &self,
         running: &Running,
-        ids: &[Id],
+        principal: &Principal,
         arguments: &Arguments,
     ) -> Response<Content> {
-        let (report, content) = match self.take(running, ids, arguments).await {
+        let (report, content) = match self.take(running, principal, arguments).await {
             Ok(taken) => taken,
             Err(report) => (report, None),
         };
@@ -38,12 +37,13 @@ impl Site {
     async fn take(
         &self,
         running: &Running,
-        ids: &[Id],
+        principal: &Principal,
         arguments: &Arguments,
     ) -> Result<(Report, Option<Content>), Report> {
         let (config, counters) = (&running.admin.config, &running.admin.shared.stats.counters);
         if !self.config.snapshot_enabled {
-            return Err(Report::of(StatusCode::SERVICE_UNAVAILABLE));
+            let why = "admin.snapshot.enabled=false forbids this";
+            return Err(Report::failed(StatusCode::SERVICE_UNAVAILABLE, why));
         }
         let failed = |why: &str| Report::failed(StatusCode::INTERNAL_SERVER_ERROR, why);
         if !config.serialize_last_processed_zxid {
@@ -56,14 +56,14 @@ impl Site {
         }
         if !self.rate_limits.snapshot.allows(Instant::now()) {
             Counters::inc(&counters.snapshot_rate_limited_count);
-            return Err(Report::of(StatusCode::TOO_MANY_REQUESTS));
+            let why = "the last snapshot was too recent: see admin.rateLimiterIntervalInMS";
+            return Err(Report::failed(StatusCode::TOO_MANY_REQUESTS, why));
         }
         let file = write(running).await.map_err(failed)?;
         // Nodes that have been protected since the login may be in it.
-        if !is_permitted(&running.admin, ids, DataCommand::Snapshot) {
-            let refusal = Refusal::NoPermission;
-            return Err(Report::failed(refusal.status(), refusal.text()));
-        }
+        let right = DataCommand::Snapshot.right();
+        let checked = running.admin.check_command(principal, right);
+        checked.map_err(|refusal| Report::refused(&running.admin, refusal))?;
         let zxid = file.zxid;
         let disk = Arc::clone(&running.admin.disk);
         let opened = spawn_blocking(move || content(disk.as_ref(), &file)).await;

@@ -153,9 +153,7 @@ impl Transfer {
             }
         };
         // The snapshot may contain nodes that are newer than the last check.
-        if !admin.shared.state.read().shows_everything(&call.ids) {
-            return Err("the snapshot contains nodes that you may not read".into());
-        }
+        super::check(admin, call, &call.command)?;
         let reading = self.reading.insert(Reading::open(admin, &file)?);
         reading.part(offset)
     }

@@ -260,7 +260,7 @@ fn a_snapshot_needs_permission_to_read_every_node() {
     assert_eq!(created.status, 201);
     let refused = browser(&server).post("backups/save", &json!({}));
     assert_eq!(refused.status, 403);
-    assert!(refused.text().contains("may read all nodes"));
+    assert!(refused.text().contains("an ACL protects"));
 }
 
 #[test]

@@ -93,7 +93,7 @@ fn a_server_with_enforced_logins_shows_no_nodes_without_one() {
     });
     let mut browser = Browser::open(&server);
     assert_eq!(browser.get("me")["needs_login"], true);
-    for call in ["tree", "node", "locks", "tree/subtree"] {
+    for call in ["tree", "node", "locks", "hot", "tree/subtree"] {
         assert_eq!(browser.ask(call).status, 401, "{call}");
     }
     assert_eq!(browser.ask("ensemble").status, 200);

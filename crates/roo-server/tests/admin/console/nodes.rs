@@ -1,10 +1,12 @@
 //! Nodes, their history, and locks.
 
 use roo_proto::op_code;
+use roo_server::config::admin::ConsoleMode;
 use roo_server::config::auth::DigestAlgorithm;
 use roo_testkit::wire::{Client, Hello, Out, create, delete, set};
 use serde_json::{Value, json};
 
+use super::changes::done;
 use super::{Browser, start};
 use crate::client::Server;
 
@@ -112,12 +114,102 @@ fn data_from_before_a_node_was_opened_stays_hidden() {
     let node = Browser::open(&server).get("node?path=/a");
     let history = node["history"].as_array().unwrap();
     assert_eq!(history[0]["after"], "b3Blbg==");
-    for change in &history[1..] {
-        assert_eq!(
-            (&change["before"], &change["after"]),
-            (&json!(null), &json!(null))
-        );
+    assert_eq!((history.len(), &history[0]["before"]), (1, &json!(null)));
+}
+
+/// Creates a node that only ann may use.
+fn create_for_ann(client: &mut Client, path: &str, flags: i32) {
+    let owner = roo_server::auth::digest_id("ann:secret", DigestAlgorithm::Sha1);
+    let body = Out::default().text(path).buffer(Some(b"hers")).int(1);
+    let body = body.int(31).text("digest").text(&owner).int(flags);
+    assert_eq!(client.ask(1, op_code::CREATE, &body.0).unwrap().error, 0);
+}
+
+fn client_of_ann(server: &Server) -> Client {
+    let mut client = Client::connect(server.clients, &Hello::default()).unwrap();
+    let login = Out::default().int(0).text("digest").text("ann:secret");
+    assert_eq!(client.ask(-4, op_code::AUTH, &login.0).unwrap().error, 0);
+    client
+}
+
+#[test]
+fn names_below_a_node_that_may_not_be_listed_stay_hidden() {
+    let server = start(|config| config.admin.console = ConsoleMode::Write);
+    let mut client = client_of_ann(&server);
+    client.create("/top", b"").unwrap();
+    let mut ann = Browser::open(&server);
+    ann.log_in("digest", "ann", "secret");
+    assert_eq!(ann.post("writing", &json!({ "on": true })).status, 200);
+    create_for_ann(&mut client, "/top/ann", 0);
+    for path in ["/top/ann/hidden", "/top/ann/hidden/gone"] {
+        client.create(path, b"").unwrap();
     }
+    let quota = "/zookeeper/quota/top/ann/hidden";
+    for end in [20, 24, quota.len()] {
+        client.create(&quota[..end], b"").unwrap();
+    }
+    for name in ["zookeeper_limits", "zookeeper_stats"] {
+        client
+            .create(&format!("{quota}/{name}"), b"count=9,bytes=9")
+            .unwrap();
+    }
+    let mut holder = client_of_ann(&server);
+    let lock = create("/top/ann/hidden/_c_1-lock-0000000001", b"", EPHEMERAL);
+    assert_eq!(holder.ask(1, op_code::CREATE, &lock).unwrap().error, 0);
+    let snapshot = done(&ann, "backups/save", &json!({}))["name"].clone();
+    let gone = json!({ "path": "/top/ann/hidden/gone", "name": "gone", "nodes": 1 });
+    done(&ann, "tree/delete", &gone);
+    let stranger = Browser::open(&server);
+    for call in [
+        "tree/subtree?path=/top",
+        "locks",
+        "hot",
+        "undo",
+        &format!("client?session={:x}", holder.session),
+        &format!("backups/compare?path=/&name={}", snapshot.as_str().unwrap()),
+    ] {
+        assert!(ann.get(call).to_string().contains("hidden"), "{call}");
+        let shown = stranger.get(call).to_string();
+        assert!(!shown.contains("hidden"), "{call}: {shown}");
+    }
+    let child = |browser: &Browser<'_>| browser.get("tree?path=/top")["children"][0].clone();
+    let facts = |child: Value| json!([child["name"], child["bytes"], child["children"]]);
+    assert_eq!(facts(child(&ann)), json!(["ann", 4, 1]));
+    assert_eq!(facts(child(&stranger)), json!(["ann", 0, 0]));
+}
+
+#[test]
+fn protected_nodes_have_no_history_for_strangers_after_their_deletion() {
+    let server = start(|_| {});
+    let mut client = client_of_ann(&server);
+    create_for_ann(&mut client, "/ann", 0);
+    client.create("/ann/hidden", b"").unwrap();
+    for (op, body) in [
+        (op_code::SET_DATA, set("/ann", b"new")),
+        (op_code::DELETE, delete("/ann/hidden")),
+        (op_code::DELETE, delete("/ann")),
+    ] {
+        assert_eq!(client.ask(1, op, &body).unwrap().error, 0);
+    }
+    let (mut ann, stranger) = (Browser::open(&server), Browser::open(&server));
+    ann.log_in("digest", "ann", "secret");
+    let counts = |browser: &Browser<'_>| {
+        let node = browser.get("node?path=/ann");
+        ["history", "deleted"].map(|list| node[list].as_array().unwrap().len())
+    };
+    assert_eq!((counts(&ann), counts(&stranger)), ([3, 1], [0, 0]));
+    // A stranger doesn't inherit the past by creating the node again.
+    let mut other = Client::connect(server.clients, &Hello::default()).unwrap();
+    other.create("/ann", b"").unwrap();
+    assert_eq!(counts(&stranger), [1, 0]);
+    let works = stranger.get(&format!("client?session={:x}", client.session));
+    let changes = works["changes"].as_array().unwrap().iter();
+    let changes: Vec<Value> = changes.map(|it| json!([it["what"], it["path"]])).collect();
+    assert_eq!(
+        changes,
+        [json!(["deleted", "/ann"]), json!(["created", "/ann"])]
+    );
+    assert_eq!(stranger.get("writes?path=/ann")["subtrees"], json!([]));
 }
 
 #[test]

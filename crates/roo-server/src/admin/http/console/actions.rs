@@ -10,6 +10,7 @@ use hyper::{Request, StatusCode};
 use serde::Deserialize;
 use serde_json::json;
 
+use super::facts::check_login;
 use super::visitors::Visit;
 use super::{Outcome, Problem, object, unknown};
 use crate::admin::Admin;
@@ -74,10 +75,7 @@ impl Site {
             let text = "Changes are off. Turn them on first: they stay on for 15 minutes.";
             return Err(Problem::new(StatusCode::FORBIDDEN, text));
         }
-        if visit.needs_login {
-            let text = "This server only lets users change something who have logged in.";
-            return Err(Problem::new(StatusCode::UNAUTHORIZED, text));
-        }
+        check_login(&visit)?;
         tracing::info!(from = %visit.who.address, user = visit.user, "the console: {call}");
         let who = visit.who;
         match call {

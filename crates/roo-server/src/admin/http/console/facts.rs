@@ -9,6 +9,7 @@ use serde_json::json;
 
 use super::visitors::Visit;
 use super::{Outcome, Problem, Query, object, unknown};
+use crate::access::Refusal;
 use crate::admin::console::clients::Search;
 use crate::admin::console::hexadecimal;
 use crate::admin::console::tree::Page;
@@ -48,17 +49,13 @@ impl Site {
                 )
                 .await
             }
-            "hot" => {
-                self.long(running, |admin| async move { Ok(admin.hot()) })
-                    .await
-            }
             "backups" => {
                 self.long(running, |admin| async move { admin.backups() })
                     .await
             }
             "stream" => self.stream(running, visit, &query).await,
-            "backups/compare" | "client" | "locks" | "node" | "tree" | "tree/subtree" | "undo"
-            | "writes" => self.show_nodes(running, visit, call, &query).await,
+            "backups/compare" | "client" | "hot" | "locks" | "node" | "tree" | "tree/subtree"
+            | "undo" | "writes" => self.show_nodes(running, visit, call, &query).await,
             _ => Err(unknown()),
         }
     }
@@ -79,6 +76,10 @@ impl Site {
                     Ok(admin.locks(&who, &path).await)
                 })
                 .await
+            }
+            "hot" => {
+                self.long(running, |admin| async move { Ok(admin.hot(&who)) })
+                    .await
             }
             "client" => {
                 let session = query.get("session").and_then(hexadecimal::parse);
@@ -160,7 +161,7 @@ impl Site {
                 ConsoleMode::Read | ConsoleMode::Off => "read",
             },
             "user": visit.user,
-            "needs_login": visit.needs_login,
+            "needs_login": visit.refusal.is_some(),
             "writing_until_at": writing,
             "csrf": self.console.visitors.token(visit),
             "server": {
@@ -180,15 +181,26 @@ impl Site {
 }
 
 /// Refuses visitors who must log in to see nodes.
-fn check_login(visit: &Visit) -> Result<(), Problem> {
-    if !visit.needs_login {
-        return Ok(());
-    }
-    let text = if visit.knows_digest {
-        "Log in to see nodes."
-    } else {
-        "Log in to see nodes, as a user of the server's JAAS file or with a client certificate. If \
-         everybody who reaches this port may see them, set admin.api.enabled=true."
+pub(super) fn check_login(visit: &Visit) -> Result<(), Problem> {
+    // The console never works as the superuser, so it has remedies of its own.
+    let text = match visit.refusal {
+        None => return Ok(()),
+        Some(Refusal::LoginRequired) => {
+            "Log in to see nodes: this server requires one of the schemes in enforce.auth.schemes."
+        }
+        Some(Refusal::CertificateRequired) => {
+            "This server's clients need a certificate. To see nodes, use HTTPS with one that the \
+             client port accepts. If everybody who reaches this port may see them, set \
+             admin.api.enabled=true."
+        }
+        Some(Refusal::UnknownProxy) => {
+            "Your address is unknown behind this proxy. Log in to see nodes, as a user of the \
+             server's JAAS file, or set IPAuthenticationProvider.usexforwardedfor=true."
+        }
+        Some(_) => {
+            "Log in to see nodes, as a user of the server's JAAS file or with a client certificate. \
+             If everybody who reaches this port may see them, set admin.api.enabled=true."
+        }
     };
     Err(Problem::new(StatusCode::UNAUTHORIZED, text))
 }

@@ -43,7 +43,7 @@ impl Site {
             path: query
                 .get("path")
                 .map(Into::into)
-                .filter(|_| !visit.needs_login),
+                .filter(|_| visit.refusal.is_none()),
             who: visit.who,
             login_until: visit.login_until,
             sender,

@@ -4,7 +4,6 @@
 //! both: other web sites can make a browser send the cookie, but they can't read the token.
 
 use std::collections::HashMap;
-use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::time::{Duration, Instant};
 
 use base64::Engine;
@@ -12,23 +11,21 @@ use base64::prelude::BASE64_URL_SAFE_NO_PAD;
 use hyper::StatusCode;
 use hyper::header::{COOKIE, HeaderMap, HeaderValue};
 use parking_lot::Mutex;
+use roo_gateway::Denied;
 use roo_kerberos::is_same;
 use roo_proto::acl::Id;
 use serde::Deserialize;
 use sha2::{Digest, Sha256};
 
 use super::Problem;
+use crate::access::{self, Refusal, SUPER};
 use crate::admin::Admin;
 use crate::admin::console::Visitor;
 use crate::admin::console::clients::user;
-use crate::admin::http::api::is_from_unknown_proxy;
 use crate::admin::http::authorization;
 use crate::admin::http::connection::Caller;
-use crate::admin::remote::is_trusted;
-use crate::auth;
 use crate::config::auth::SASL;
 use crate::limits;
-use crate::metrics::registry::Counters;
 
 /// How long the switch for changes stays on.
 const WRITING: Duration = Duration::from_secs(15 * 60);
@@ -62,8 +59,8 @@ pub(super) struct Visit {
     pub(super) who: Visitor,
     /// `None` without a login or a certificate.
     pub(super) user: Option<String>,
-    /// Whether the server has nothing to show to such a visitor.
-    pub(super) needs_login: bool,
+    /// Why the server shows no nodes to this visitor.
+    pub(super) refusal: Option<Refusal>,
     /// Whether a user of the scheme `digest`, whom anybody can invent, sees any nodes.
     pub(super) knows_digest: bool,
     /// How long the switch for changes stays on.
@@ -109,15 +106,8 @@ impl Visitors {
         }
     }
 
-    /// Finds out who sends a request. Unless `is_open`, only visitors whom the operator knows see nodes:
-    /// others may not be able to reach the port for clients.
-    pub(super) fn visit(
-        &self,
-        admin: &Admin,
-        caller: &Caller,
-        headers: &HeaderMap,
-        is_open: bool,
-    ) -> Visit {
+    /// Finds out who sends a request.
+    pub(super) fn visit(&self, admin: &Admin, caller: &Caller, headers: &HeaderMap) -> Visit {
         let sent = self.sent(headers);
         let now = Instant::now();
         let known = sent.and_then(|cookie| {
@@ -125,40 +115,27 @@ impl Visitors {
             all.retain(|_, known| known.until > now);
             all.get(&hash(&[&cookie])).cloned()
         });
-        let address = authorization::address(admin, caller, headers);
-        let address = address.filter(|_| !is_from_unknown_proxy(admin, caller, headers));
-        let is_unknown = address.is_none();
-        // Sessions and attempts to log in must not count as those of the proxy's machine.
-        let address = address.unwrap_or(IpAddr::V4(Ipv4Addr::UNSPECIFIED));
-        let mut ids = Vec::new();
-        if !is_unknown {
-            ids.push(auth::address_id(address));
-        }
-        let certificate = caller.certificate.as_ref();
-        let certified = certificate.and_then(|it| authorization::certified(admin, it));
-        let proved = known.iter().flat_map(|known| known.ids.clone());
-        for id in certified.into_iter().flatten().chain(proved) {
-            if id.scheme != SUPER {
-                auth::add_id(&mut ids, id);
-            }
-        }
+        let mut who = authorization::connected(admin, caller, headers);
+        authorization::add_ids(&mut who, known.iter().flat_map(|known| known.ids.clone()));
+        who.ids = who
+            .ids
+            .iter()
+            .filter(|id| id.scheme != SUPER)
+            .cloned()
+            .collect();
         let writing = known.as_ref().and_then(|known| known.writing_until);
         let writing = writing.and_then(|until| until.checked_duration_since(now));
         let cookie = sent.or_else(random).unwrap_or_default();
         Visit {
-            user: user(&ids),
-            needs_login: !admin.config.auth.accepts(&ids)
-                || !is_trusted(&ids, is_open && !is_unknown),
-            knows_digest: is_open && !is_unknown,
+            user: user(&who.ids),
+            refusal: access::check_nodes(&admin.config, &who).err(),
+            knows_digest: access::admits_anonymous(&admin.config)
+                && access::check_address(&who).is_ok(),
             writing_ms: writing.and_then(|left| i64::try_from(left.as_millis()).ok()),
             new_cookie: sent.is_none().then(|| self.set_cookie(caller, &cookie)),
             is_signed_out: sent.is_some() && known.is_none(),
             login_until: known.filter(|it| !it.ids.is_empty()).map(|it| it.until),
-            who: Visitor {
-                address: SocketAddr::new(address, caller.address.port()),
-                is_secure: caller.uses_tls,
-                ids: ids.into(),
-            },
+            who,
             cookie,
         }
     }
@@ -205,25 +182,14 @@ impl Visitors {
         visit: &Visit,
         login: &Login,
     ) -> Result<HeaderValue, Problem> {
-        let attempt = admin.attempts.count(visit.who.address.ip(), Instant::now());
-        attempt.map_err(|wait| Problem {
-            retry_after_s: Some(wait.as_secs() + 1),
-            ..Problem::new(
-                StatusCode::TOO_MANY_REQUESTS,
-                "There were too many attempts to log in. Wait a minute, then try again.",
-            )
-        })?;
+        let throttle = &admin.shared.clients.login_throttle;
+        throttle.count_console(visit.who.address.ip(), Instant::now())?;
         if is_superuser(admin, login) {
             let text =
                 "The console never works as the superuser. Log in as somebody else, or use roo.";
             return Err(Problem::new(StatusCode::FORBIDDEN, text));
         }
-        let Some(ids) = prove(admin, visit, login) else {
-            Counters::inc(&admin.shared.stats.counters.auth_failed_count);
-            tracing::warn!(from = %visit.who.address, "a login to the console has failed");
-            let text = "The user or the password is wrong.";
-            return Err(Problem::new(StatusCode::UNAUTHORIZED, text));
-        };
+        let ids = prove(admin, visit, login)?;
         // A cookie that somebody else knows must not become that of a login.
         let cookie = random().ok_or_else(|| {
             let text = "The server has no random numbers.";
@@ -271,7 +237,23 @@ impl Visitors {
     }
 }
 
-const SUPER: &str = "super";
+impl From<Denied> for Problem {
+    fn from(denied: Denied) -> Self {
+        match denied {
+            Denied::Wrong => Self::new(
+                StatusCode::UNAUTHORIZED,
+                "The user or the password is wrong.",
+            ),
+            Denied::TooMany(wait) => Self {
+                retry_after_s: Some(wait.as_secs() + 1),
+                ..Self::new(
+                    StatusCode::TOO_MANY_REQUESTS,
+                    "There were too many attempts to log in. Wait a minute, then try again.",
+                )
+            },
+        }
+    }
+}
 
 /// Whether somebody tries to log in as the superuser, whatever the password: otherwise, this would
 /// tell whether it's right.
@@ -287,24 +269,20 @@ fn is_superuser(admin: &Admin, login: &Login) -> bool {
 }
 
 /// The identities that a login proves.
-fn prove(admin: &Admin, visit: &Visit, login: &Login) -> Option<Vec<Id>> {
-    let settings = &admin.config.auth;
-    match login.scheme.as_str() {
+fn prove(admin: &Admin, visit: &Visit, login: &Login) -> Result<Vec<Id>, Denied> {
+    let authenticator = admin.authenticator(visit.who.address.ip());
+    let ids = match login.scheme.as_str() {
         "digest" if !login.user.is_empty() && !login.user.contains(':') => {
             let text = format!("{}:{}", login.user, login.password);
-            let address = visit.who.address.ip();
-            auth::authenticate(Some("digest"), Some(text.as_bytes()), address, settings)
+            authenticator.scheme(Some("digest"), Some(text.as_bytes()))
         }
-        SASL => {
-            let password = settings.login.as_ref()?.users.password(&login.user)?;
-            let is_right = is_same(
-                &hash(&[password.as_bytes()]),
-                &hash(&[login.password.as_bytes()]),
-            );
-            is_right.then(|| auth::sasl_ids(&login.user, settings))
-        }
-        _ => None,
-    }
+        SASL => authenticator.jaas_user(&login.user, &login.password),
+        _ => Err(Denied::Wrong),
+    };
+    ids.inspect_err(|denied| {
+        authenticator.record_failure(*denied);
+        tracing::warn!(from = %visit.who.address, "a login to the console has failed");
+    })
 }
 
 #[cfg(test)]

@@ -1,0 +1,339 @@
+//! Decides who a caller is and what it may do, for every port that serves clients or operators.
+//!
+//! A port collects what it knows about a caller in a [`Principal`], with identities from [`login`]
+//! and from `TlsAcceptor`. The functions here make all decisions, except those about single nodes,
+//! which `roo_state::access` makes for the same identities. [`login_throttle`] slows down guessing,
+//! and [`server_user`] recognises the user who runs the server. ADR 0035 has the reasons.
+//!
+//! Other servers aren't principals: `roo-peer` admits members, and these may do everything.
+
+pub mod login;
+pub mod login_throttle;
+pub mod server_user;
+
+use std::net::SocketAddr;
+use std::sync::Arc;
+
+use roo_proto::acl::{Id, PERM_ADMIN, PERM_CREATE, PERM_DELETE, PERM_READ, PERM_WRITE};
+use roo_proto::ids::SessionId;
+use roo_proto::op_code;
+use roo_state::state::State;
+use roo_state::tree::{NodeId, ROOT};
+use roo_tls::ClientAuth;
+use thiserror::Error;
+
+use crate::audit::asked;
+use crate::audit::line::Outcome;
+use crate::config::ServerConfig;
+use crate::config::auth::{SASL, X509};
+use crate::shared::Shared;
+
+/// The scheme of the identity that every ACL permits.
+pub const SUPER: &str = "super";
+
+/// A caller, and what it has proved.
+#[derive(Clone, Debug)]
+pub struct Principal {
+    pub port: Port,
+    /// The caller's own address, also behind a trusted proxy.
+    pub address: SocketAddr,
+    pub location: Location,
+    /// Whether the caller uses TLS.
+    pub is_secure: bool,
+    /// Whether the caller is a program of the user who runs the server.
+    pub is_server_user: bool,
+    /// Its identities, including that of its address.
+    pub ids: Arc<[Id]>,
+}
+
+/// Where a request arrives.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Port {
+    /// `clientPort` or `secureClientPort`.
+    Client,
+    /// The admin port, with its commands, the console, `/v1` and gRPC.
+    Admin,
+}
+
+/// Where a caller is.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Location {
+    /// On this machine.
+    Local,
+    Remote,
+    /// Behind a proxy that the operator doesn't trust, so its address is unknown.
+    BehindProxy,
+}
+
+/// What a command for the server needs. The commands reveal and destroy nothing that a client with
+/// this right couldn't read or delete itself.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Right {
+    /// All permissions on the root.
+    ChangeRoot,
+    /// All permissions on the root, and permission to read every node.
+    SeeAll,
+    /// All permissions on every node.
+    ChangeAll,
+}
+
+/// Why a caller is refused, and what it can do about that.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Error)]
+pub enum Refusal {
+    #[error(
+        "this server requires a login with one of the schemes in enforce.auth.schemes, or as a \
+         superuser"
+    )]
+    LoginRequired,
+    #[error(
+        "this server's clients need a certificate: use HTTPS with one that the client port accepts \
+         (see admin.needClientAuth), or log in as a superuser"
+    )]
+    CertificateRequired,
+    #[error(
+        "strangers may reach this port: log in as a superuser, as a user of the JAAS file, or with a \
+         client certificate"
+    )]
+    Untrusted,
+    #[error(
+        "the request comes through a proxy, so nobody knows its sender's address: set \
+         IPAuthenticationProvider.usexforwardedfor=true if all requests do"
+    )]
+    UnknownProxy,
+    #[error(
+        "the ACL of / doesn't give you all permissions: log in as a user who has them, or as a \
+         superuser"
+    )]
+    RootProtected,
+    #[error(
+        "an ACL protects at least one node from you, and this command would bypass it: log in as a \
+         superuser (see superDigest)"
+    )]
+    NodesProtected,
+    #[error("the API is off (admin.api.enabled=false)")]
+    ApiDisabled,
+    #[error(
+        "the API is off because this server has no clientPort, so its clients need TLS: to let \
+         everybody who can reach this port use the API, set admin.api.enabled=true"
+    )]
+    ApiWithoutTls,
+    #[error(
+        "the API is off because other machines can reach this port: to let them use the API, set \
+         admin.api.enabled=true"
+    )]
+    ApiExposed,
+}
+
+impl Location {
+    /// Where a caller is that connects directly from this address.
+    #[must_use]
+    pub const fn of(address: SocketAddr) -> Self {
+        if is_loopback(address) {
+            Self::Local
+        } else {
+            Self::Remote
+        }
+    }
+}
+
+const fn is_loopback(address: SocketAddr) -> bool {
+    address.ip().to_canonical().is_loopback()
+}
+
+impl Principal {
+    fn has(&self, scheme: &str) -> bool {
+        self.ids.iter().any(|id| id.scheme == scheme)
+    }
+
+    /// Whether the caller has an identity that the operator has given it.
+    ///
+    /// Anybody can invent a user of the scheme `digest`. An ACL that names one proves nothing either:
+    /// where everybody may create nodes, strangers can protect one with a password of their own.
+    fn has_issued_identity(&self) -> bool {
+        self.ids.iter().any(|id| match id.scheme.as_str() {
+            SUPER | X509 => true,
+            // Without a provider for the scheme, clients that log in have no name.
+            SASL => !id.id.is_empty(),
+            _ => false,
+        })
+    }
+
+    /// Whether the caller may read a node and list its children.
+    #[must_use]
+    pub fn may_read(&self, state: &State, node: NodeId) -> bool {
+        state.permits(state.tree.acl_id(node), PERM_READ, &self.ids)
+    }
+
+    /// Writes an audit line about the caller's command for the server. Without a session, it's 0.
+    pub fn audit(&self, shared: &Shared, session: SessionId, command: &str, outcome: Outcome) {
+        let client = asked::Client {
+            session,
+            ids: &self.ids,
+            address: self.address.ip(),
+        };
+        if let Some(audit) = shared.audit() {
+            audit.administered(&client, command, outcome);
+        }
+    }
+}
+
+/// Whether the client port serves a request of a session, or ends the connection.
+pub fn serves_request(
+    config: &ServerConfig,
+    ids: &[Id],
+    op: i32,
+    is_server_user: impl FnOnce() -> bool,
+) -> bool {
+    // `roo backup save` syncs before its command.
+    let is_for_commands = matches!(op, op_code::ADMIN | op_code::SYNC);
+    config.auth.accepts(ids) || op == op_code::PING || (is_for_commands && is_server_user())
+}
+
+/// Checks that the API (`/v1` and gRPC) is on. Its callers get sessions, to which
+/// [`serves_request`] applies.
+///
+/// # Errors
+/// If it's off. By default, it's only on where it lets in nobody whom the client port keeps out.
+pub fn check_api(config: &ServerConfig) -> Result<(), Refusal> {
+    match config.admin.api {
+        Some(false) => Err(Refusal::ApiDisabled),
+        _ if admits_anonymous(config) => Ok(()),
+        _ if config.admin.address.is_some_and(is_loopback) => Err(Refusal::ApiWithoutTls),
+        _ => Err(Refusal::ApiExposed),
+    }
+}
+
+/// Checks that a caller's address is known, which the API's sessions need.
+///
+/// # Errors
+/// If it isn't.
+pub const fn check_address(principal: &Principal) -> Result<(), Refusal> {
+    match principal.location {
+        Location::BehindProxy => Err(Refusal::UnknownProxy),
+        Location::Local | Location::Remote => Ok(()),
+    }
+}
+
+/// Whether the admin port treats callers without an issued identity as clients: the operator says
+/// so, or all who reach it could also use the client port without TLS.
+#[must_use]
+pub fn admits_anonymous(config: &ServerConfig) -> bool {
+    let is_local = config.admin.address.is_some_and(is_loopback);
+    config.admin.api == Some(true) || (is_local && config.client_address.is_some())
+}
+
+/// Checks that a caller may use nodes, as far as their ACLs permit.
+///
+/// # Errors
+/// If the server wouldn't serve it as a client.
+pub fn check_nodes(config: &ServerConfig, principal: &Principal) -> Result<(), Refusal> {
+    check_credentials(config, principal)?;
+    if principal.port == Port::Client || principal.has_issued_identity() {
+        return Ok(());
+    }
+    check_address(principal)?;
+    if admits_anonymous(config) {
+        Ok(())
+    } else {
+        Err(Refusal::Untrusted)
+    }
+}
+
+/// Checks that a caller may use a command for the server.
+///
+/// # Errors
+/// Why not.
+pub fn check_command(
+    config: &ServerConfig,
+    state: &State,
+    principal: &Principal,
+    right: Right,
+) -> Result<(), Refusal> {
+    if principal.is_server_user {
+        // This user can read and replace the files, so ACLs hide nothing from it. A login over HTTP
+        // names another identity, which must be one that the client port would serve.
+        return match principal.port {
+            Port::Client => Ok(()),
+            Port::Admin => check_credentials(config, principal),
+        };
+    }
+    // Compat: C-240
+    check_nodes(config, principal)?;
+    // In many trees, everybody has all permissions.
+    if principal.location != Location::Local && !principal.has_issued_identity() {
+        return Err(Refusal::Untrusted);
+    }
+    let (ids, root) = (&principal.ids, state.tree.acl_id(ROOT));
+    let all = [PERM_READ, PERM_WRITE, PERM_CREATE, PERM_DELETE, PERM_ADMIN];
+    if !all.iter().all(|perm| state.permits(root, *perm, ids)) {
+        return Err(Refusal::RootProtected);
+    }
+    // Compat: C-211
+    let has_others = match right {
+        Right::ChangeRoot => true,
+        Right::SeeAll => state.shows_everything(ids),
+        Right::ChangeAll => state.permits_everything(ids),
+    };
+    has_others.then_some(()).ok_or(Refusal::NodesProtected)
+}
+
+/// Checks that a caller has the login and the certificate that clients need. A superuser needs
+/// neither.
+// Compat: C-216 Apache's AdminServer ignores `enforce.auth.*`.
+fn check_credentials(config: &ServerConfig, principal: &Principal) -> Result<(), Refusal> {
+    if principal.has(SUPER) {
+        return Ok(());
+    }
+    if !config.auth.accepts(&principal.ids) {
+        return Err(Refusal::LoginRequired);
+    }
+    // On the client port, the handshake has checked this.
+    let is_checked = principal.port == Port::Client || config.admin.api == Some(true);
+    if !is_checked && !principal.has(X509) && needs_certificate(config, principal) {
+        return Err(Refusal::CertificateRequired);
+    }
+    Ok(())
+}
+
+/// Whether all client ports that the caller can reach require a certificate.
+fn needs_certificate(config: &ServerConfig, principal: &Principal) -> bool {
+    let is_reached = |plain| !is_loopback(plain) || principal.location == Location::Local;
+    let tls = config.client_tls.certificates.as_ref();
+    tls.is_some_and(|tls| tls.settings().client_auth == ClientAuth::Need)
+        && !config.client_address.is_some_and(is_reached)
+}
+
+#[cfg(test)]
+mod tests {
+    use roo_state::state::Rules;
+
+    use super::*;
+
+    #[test]
+    fn strangers_from_other_machines_are_not_trusted_whatever_password_they_invent() {
+        let mut config = ServerConfig::default();
+        config.admin.api = Some(true);
+        let state = State::new(Rules::default(), 0);
+        for port in [Port::Client, Port::Admin] {
+            let check = |location, scheme: &str, name: &str| {
+                let principal = Principal {
+                    port,
+                    address: ([10, 0, 0, 1], 1).into(),
+                    location,
+                    is_secure: false,
+                    is_server_user: false,
+                    ids: [Id::new("ip", "10.0.0.1"), Id::new(scheme, name)].into(),
+                };
+                check_command(&config, &state, &principal, Right::ChangeAll)
+            };
+            for (scheme, name) in [("digest", "super:hash"), ("sasl", ""), ("ip", "127.0.0.1")] {
+                let remote = check(Location::Remote, scheme, name);
+                assert_eq!(remote, Err(Refusal::Untrusted), "{scheme}:{name}");
+                assert_eq!(check(Location::Local, scheme, name), Ok(()));
+            }
+            for (scheme, name) in [("super", ""), ("sasl", "ann"), ("x509", "CN=ann")] {
+                assert_eq!(check(Location::Remote, scheme, name), Ok(()), "{scheme}");
+            }
+        }
+    }
+}
