@@ -14,7 +14,7 @@ use std::sync::Arc;
 use parking_lot::RwLock;
 use roo_proto::ensemble::{Ensemble, Member};
 use roo_proto::ids::ServerId;
-use roo_tls::{Names, TlsError, names};
+use roo_tls::{Names, explain, names};
 use rustls::pki_types::ServerName;
 use rustls::{AlertDescription, CertificateError, ClientConfig, ServerConfig};
 use socket2::SockRef;
@@ -72,24 +72,6 @@ pub struct Credentials {
     pub server: Arc<ServerConfig>,
     /// The same for the servers that this one dials.
     pub client: Arc<ClientConfig>,
-}
-
-impl Credentials {
-    /// The names in this server's own certificate; `None` if it has none.
-    ///
-    /// # Errors
-    ///
-    /// If the certificate can't be read.
-    pub fn names(&self) -> Result<Option<Names>, TlsError> {
-        let own = &self.client.client_auth_cert_resolver;
-        let schemes = self
-            .client
-            .crypto_provider()
-            .signature_verification_algorithms;
-        let own = own.resolve(&[], &schemes.supported_schemes());
-        let certificate = own.as_ref().and_then(|own| own.cert.first());
-        certificate.map(names).transpose()
-    }
 }
 
 /// How this server uses TLS with other servers (Java: `ssl.quorum.*`, `sslQuorum`).
@@ -351,7 +333,8 @@ fn rejection(alert: AlertDescription) -> String {
         }
         AlertDescription::UnknownCA | AlertDescription::DecryptError => {
             "doesn't trust the authority of this server's certificate: add the authority to \
-             ssl.quorum.trustStore.location there, or replace the certificate here"
+             ssl.quorum.trustStore.location there (or to ssl.quorum.server.trustStore.location, if \
+             that is set), or replace the certificate here"
                 .into()
         }
         _ => format!(
@@ -474,7 +457,8 @@ impl fmt::Display for Problem<'_> {
                 Certificate::Revoked => "its certificate is revoked",
                 Certificate::UnknownIssuer => {
                     "its certificate is signed by an authority that is not in \
-                     ssl.quorum.trustStore.location"
+                     ssl.quorum.trustStore.location (for a server that connects: in \
+                     ssl.quorum.server.trustStore.location, if that is set)"
                 }
                 Certificate::BadSignature => {
                     "the authority of its certificate has the name of one in \
@@ -482,9 +466,9 @@ impl fmt::Display for Problem<'_> {
                 }
                 Certificate::InvalidPurpose | Certificate::InvalidPurposeContext { .. } => {
                     "its certificate must allow both server and client authentication (extended \
-                     key usage)"
+                     key usage), unless it has a second one in ssl.quorum.client.keyStore.location"
                 }
-                _ => return write!(f, "{}", self.0),
+                _ => return write!(f, "its certificate can't be accepted: {}", explain(problem)),
             },
             _ => return write!(f, "the TLS handshake failed: {}", self.0),
         };

@@ -8,14 +8,14 @@ use roo_peer::PeerTls;
 use roo_peer::tls::{CheckedNames, Credentials, misnamed};
 use roo_proto::ensemble::Member;
 use roo_proto::ids::ServerId;
-use roo_tls::{ClientTls, Expiry, ServerTls, TlsError, Warning};
+use roo_tls::{ClientAuth, ClientTls, Expiry, ServerTls, Tls, TlsError, Warning, names};
 
 use crate::config::peer_tls::PeerTlsConfig;
 
 /// This server's certificates, and what they must match.
 pub struct PeerCertificates {
-    /// Of the certificate in use, which may be older than the files.
-    expiry: Mutex<Option<Expiry>>,
+    /// The certificates in use, which may be older than the files, and when the first one expires.
+    in_use: Mutex<(Credentials, Option<Expiry>)>,
     server: ServerTls,
     client: ClientTls,
     links: PeerTls,
@@ -27,6 +27,7 @@ struct OwnLine {
     id: ServerId,
     /// `None` if the certificate's names don't count, or the line has no usable host.
     member: Option<Member>,
+    checked: CheckedNames,
 }
 
 impl fmt::Debug for PeerCertificates {
@@ -54,19 +55,23 @@ impl PeerCertificates {
         };
         let settings = config.tls_settings();
         let checked = config.checked_names();
-        if settings.trust_store.is_none() && checked == CheckedNames::None {
+        let trusts_any_caller = checked == CheckedNames::Dialled
+            && settings.client_auth != ClientAuth::None
+            && settings.server_trust_store.is_none();
+        if settings.trust_store.is_none() && (checked == CheckedNames::None || trusts_any_caller) {
             return Err(TlsError {
                 key: "trustStore.location",
                 problem: "name the authority of the servers' certificates: with \
-                          ssl.quorum.hostnameVerification=false, every certificate of the system's \
-                          authorities would be accepted"
+                          ssl.quorum.hostnameVerification=false or \
+                          ssl.quorum.clientHostnameVerification=false, every certificate of the \
+                          system's authorities would be accepted"
                     .into(),
             });
         }
         let (server, more) = ServerTls::load(settings.clone())?;
         warnings.extend(more);
         let (client, more) = ClientTls::load(settings)?;
-        // Both read the same files, and may say the same.
+        // Both may read the same files, and then say the same.
         for warning in more {
             if !warnings.contains(&warning) {
                 warnings.push(warning);
@@ -78,11 +83,12 @@ impl PeerCertificates {
         let own = OwnLine {
             id,
             member: member.filter(is_usable).cloned(),
+            checked,
         };
         let credentials = own.credentials(&server, &client)?;
-        let links = PeerTls::new(encryption, checked, credentials);
+        let links = PeerTls::new(encryption, checked, credentials.clone());
         Ok(Some(Arc::new(Self {
-            expiry: Mutex::new(server.expires_at()),
+            in_use: Mutex::new((credentials, first_expiry(&server, &client))),
             server,
             client,
             links,
@@ -102,47 +108,58 @@ impl PeerCertificates {
     /// # Errors
     /// When the new files can't be used.
     pub fn reload(&self) -> Result<bool, TlsError> {
-        // Both read the same files, so either may see a change first.
-        let has_changed = [self.server.reload()?, self.client.reload()?];
-        if has_changed == [false, false] {
+        // One side may have taken its new files in an earlier call, which failed for the other.
+        self.server.reload()?;
+        self.client.reload()?;
+        let credentials = self.own.credentials(&self.server, &self.client)?;
+        let mut in_use = self.in_use.lock();
+        if Arc::ptr_eq(&in_use.0.server, &credentials.server)
+            && Arc::ptr_eq(&in_use.0.client, &credentials.client)
+        {
             return Ok(false);
         }
-        self.links
-            .replace(self.own.credentials(&self.server, &self.client)?);
-        *self.expiry.lock() = self.server.expires_at();
+        self.links.replace(credentials.clone());
+        *in_use = (credentials, first_expiry(&self.server, &self.client));
         Ok(true)
     }
 
-    /// When the certificate in use expires.
+    /// When the first of the certificates in use expires.
     #[must_use]
     pub fn expires_at(&self) -> Option<Expiry> {
-        *self.expiry.lock()
+        self.in_use.lock().1
     }
+}
+
+fn first_expiry(server: &ServerTls, client: &ClientTls) -> Option<Expiry> {
+    let both = [server.expires_at(), client.expires_at()];
+    both.into_iter().flatten().min_by_key(|expiry| expiry.chain)
 }
 
 impl OwnLine {
     /// The newest certificates. Other servers would refuse one that doesn't name this server.
     fn credentials(&self, server: &ServerTls, client: &ClientTls) -> Result<Credentials, TlsError> {
-        let credentials = Credentials {
+        self.check(server)?;
+        if self.checked == CheckedNames::All {
+            self.check(client)?;
+        }
+        Ok(Credentials {
             server: server.config(),
             client: client.config(),
+        })
+    }
+
+    fn check<C>(&self, side: &Tls<C>) -> Result<(), TlsError> {
+        let (Some(member), Some(certificate), Some(Expiry { key, .. })) =
+            (&self.member, side.certificate(), side.expires_at())
+        else {
+            return Ok(());
         };
-        let names = credentials.names()?;
-        let is_named = |member: &Member| {
-            let mut hosts = member.addresses.iter().map(|at| &at.host);
-            names
-                .as_ref()
-                .is_some_and(|names| hosts.any(|host| names.matches(host)))
-        };
-        match &self.member {
-            Some(member) if !is_named(member) => Err(TlsError {
-                key: "keyStore.location",
-                problem: format!(
-                    "other servers would refuse this one: {}",
-                    misnamed(self.id, Some(member), names.as_ref())
-                ),
-            }),
-            _ => Ok(credentials),
+        let names = names(&certificate)?;
+        if member.addresses.iter().any(|at| names.matches(&at.host)) {
+            return Ok(());
         }
+        let problem = misnamed(self.id, Some(member), Some(&names));
+        let problem = format!("other servers would refuse this one: {problem}");
+        Err(TlsError { key, problem })
     }
 }

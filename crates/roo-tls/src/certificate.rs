@@ -2,12 +2,13 @@
 
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
+use rustls::CertificateError;
 use rustls::pki_types::{CertificateDer, UnixTime};
-use rustls::{CertificateError, Error};
 use x509_parser::certificate::X509Certificate;
 use x509_parser::prelude::FromDer;
 use x509_parser::time::ASN1Time;
-use x509_parser::x509::X509Version;
+
+use crate::settings::Side;
 
 /// Reads a certificate, or says why it can't be read.
 pub(crate) fn parse<'c>(
@@ -23,24 +24,24 @@ pub(crate) fn parse<'c>(
 pub(crate) fn check_validity(
     certificate: &X509Certificate<'_>,
     now: UnixTime,
-) -> Result<(), Error> {
+) -> Result<(), CertificateError> {
     let now = i64::try_from(now.as_secs()).unwrap_or(i64::MAX);
     let validity = certificate.validity();
     if now < validity.not_before.timestamp() {
-        Err(CertificateError::NotValidYet.into())
+        Err(CertificateError::NotValidYet)
     } else if now > validity.not_after.timestamp() {
-        Err(CertificateError::Expired.into())
+        Err(CertificateError::Expired)
     } else {
         Ok(())
     }
 }
 
-/// Whether the owner of this trusted certificate may issue others. As in Java, those of X.509
-/// version 1 may, since they can't say otherwise.
+/// Whether the owner of this certificate may issue others.
+// Compat: C-250 one of X.509 version 1 can't say so, and may just as well belong to a client.
 pub(crate) fn is_authority(certificate: &X509Certificate<'_>) -> bool {
-    let usage = certificate.key_usage().ok().flatten();
-    let may_sign = usage.is_none_or(|usage| usage.value.key_cert_sign());
-    certificate.version() == X509Version::V1 || certificate.is_ca() && may_sign
+    let usage = certificate.key_usage();
+    let may_sign = usage.is_ok_and(|usage| usage.is_none_or(|it| it.value.key_cert_sign()));
+    certificate.is_ca() && may_sign
 }
 
 /// The moment after which the certificate is no longer valid.
@@ -52,8 +53,11 @@ pub(crate) fn time(time: ASN1Time) -> SystemTime {
     UNIX_EPOCH + Duration::from_secs(u64::try_from(time.timestamp()).unwrap_or(0))
 }
 
-/// Whether clients accept the certificate from a server.
-pub(crate) fn is_for_servers(certificate: &X509Certificate<'_>) -> bool {
+/// Whether the extended key usage lets this side of a connection use the certificate.
+pub(crate) fn is_for(certificate: &X509Certificate<'_>, side: Side) -> bool {
     let usage = certificate.extended_key_usage().ok().flatten();
-    usage.is_none_or(|usage| usage.value.any || usage.value.server_auth)
+    usage.is_none_or(|usage| match side {
+        Side::Client => usage.value.any || usage.value.client_auth,
+        Side::Server => usage.value.any || usage.value.server_auth,
+    })
 }

@@ -10,7 +10,7 @@ use rustls::version::{TLS12, TLS13};
 use crate::error::{TlsError, Warning};
 use crate::identity;
 use crate::live::{Built, Files, Tls};
-use crate::settings::TlsSettings;
+use crate::settings::{Side, TlsSettings};
 use crate::suites::offer;
 use crate::trust::Trust;
 use crate::verify::ServerVerifier;
@@ -21,7 +21,7 @@ pub type ClientTls = Tls<ClientConfig>;
 impl ClientTls {
     /// Reads all files. The warnings name settings that have no effect.
     pub fn load(settings: TlsSettings) -> Result<(Self, Vec<Warning>), TlsError> {
-        Self::with(settings, build)
+        Self::with(settings, Side::Client, build)
     }
 }
 
@@ -40,15 +40,24 @@ fn build(settings: &TlsSettings, files: &Files) -> Result<Built<ClientConfig>, T
                     the server's certificate";
         warnings.push(Warning::new("allowReverseDnsLookup", text));
     }
-    let verifier = ServerVerifier::new(trust, settings.checks_server_names, &provider)?;
+    let verifier = ServerVerifier::new(trust, settings.checks_server_names, &provider);
     let builder = ClientConfig::builder_with_provider(provider)
         .with_protocol_versions(&offer.versions)
         .map_err(|error| TlsError::new("enabledProtocols", error.to_string()))?
         .dangerous()
         .with_custom_certificate_verifier(Arc::new(verifier));
     let expiry = identity.as_ref().map(|identity| identity.expiry);
+    let certificate = identity
+        .as_ref()
+        .and_then(|it| it.key.cert.first().cloned());
     let mut config = match identity {
         Some(identity) => {
+            if !identity.is_for(Side::Client) {
+                let text = "the certificate isn't valid for clients, so servers that ask for one \
+                            will refuse it; name one with the extended key usage clientAuth in \
+                            the setting client.keyStore.location with the same prefix";
+                warnings.push(Warning::new(identity.expiry.key, text));
+            }
             warnings.extend(identity.warnings);
             builder.with_client_cert_resolver(Arc::new(SingleCertAndKey::from(identity.key)))
         }
@@ -58,6 +67,7 @@ fn build(settings: &TlsSettings, files: &Files) -> Result<Built<ClientConfig>, T
     config.resumption = Resumption::disabled();
     Ok(Built {
         config,
+        certificate,
         expiry,
         warnings,
     })

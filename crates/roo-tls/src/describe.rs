@@ -2,10 +2,11 @@
 
 use x509_parser::extensions::GeneralName;
 
-use crate::certificate::{is_for_servers, parse, time};
+use crate::certificate::{is_for, parse, time};
 use crate::error::TlsError;
 use crate::names::address;
 use crate::pki::Validity;
+use crate::settings::Side;
 use crate::subject::write_name;
 
 /// The content of a certificate.
@@ -48,7 +49,7 @@ pub fn describe(text: &str) -> Result<Description, TlsError> {
         issuer: write_name(parsed.issuer()),
         names: names.collect(),
         is_authority: parsed.is_ca(),
-        is_for_servers: is_for_servers(&parsed),
+        is_for_servers: is_for(&parsed, Side::Server),
         valid: Validity {
             from: time(parsed.validity().not_before),
             to: time(parsed.validity().not_after),

@@ -4,13 +4,14 @@ use rustls::crypto::CryptoProvider;
 use rustls::pki_types::CertificateDer;
 use rustls::sign::CertifiedKey;
 
-use crate::certificate::{expires_at, parse};
+use crate::certificate::{expires_at, is_for, parse};
 use crate::error::{TlsError, Warning};
 use crate::live::{Expiry, StoreFile};
-use crate::store::{self, KeyEntry, Role};
+use crate::settings::Side;
+use crate::store::{self, KeyEntry};
 
-/// The longest chain that is sent.
-const MAX_CHAIN: usize = 10;
+/// The longest chain that is sent or checked.
+pub(crate) const MAX_CHAIN: usize = 10;
 
 /// A private key with its certificate and those of the authorities above it.
 pub(crate) struct Identity {
@@ -19,13 +20,21 @@ pub(crate) struct Identity {
     pub(crate) warnings: Vec<Warning>,
 }
 
+impl Identity {
+    /// Whether the other side accepts this certificate from `side`, as far as its usage goes.
+    pub(crate) fn is_for(&self, side: Side) -> bool {
+        let own = self.key.cert.first().and_then(|own| parse(own).ok());
+        own.is_none_or(|own| is_for(&own, side))
+    }
+}
+
 /// Reads the own certificate. If there are several, the first one counts.
 pub(crate) fn load(file: &StoreFile, provider: &CryptoProvider) -> Result<Identity, TlsError> {
-    let store = store::read(file, Role::Key)?;
+    let store = store::read(file)?;
     let path = file.settings.path.display();
     let error = |problem| {
         TlsError::new(
-            Role::Key.location(),
+            file.role.location(),
             format!("cannot use {path}: {problem}"),
         )
     };
@@ -33,13 +42,13 @@ pub(crate) fn load(file: &StoreFile, provider: &CryptoProvider) -> Result<Identi
         let problem = "it contains no private key, only certificates";
         return Err(error(problem.into()));
     };
-    let (key, expiry) = certify(first, provider).map_err(error)?;
+    let (key, expiry) = certify(first, file.role.location(), provider).map_err(error)?;
     let mut warnings = Vec::new();
     if !others.is_empty() {
         let name = first.alias.as_deref().unwrap_or("the first");
         let count = store.keys.len();
         let text = format!("{path} contains {count} private keys; only {name:?} is used");
-        warnings.push(Warning::new(Role::Key.location(), text));
+        warnings.push(Warning::new(file.role.location(), text));
     }
     Ok(Identity {
         key,
@@ -48,7 +57,11 @@ pub(crate) fn load(file: &StoreFile, provider: &CryptoProvider) -> Result<Identi
     })
 }
 
-fn certify(entry: &KeyEntry, provider: &CryptoProvider) -> Result<(CertifiedKey, Expiry), String> {
+fn certify(
+    entry: &KeyEntry,
+    setting: &'static str,
+    provider: &CryptoProvider,
+) -> Result<(CertifiedKey, Expiry), String> {
     let key = provider
         .key_provider
         .load_private_key(entry.key.clone_key())
@@ -81,6 +94,7 @@ fn certify(entry: &KeyEntry, provider: &CryptoProvider) -> Result<(CertifiedKey,
     let expiry = Expiry {
         certificate,
         chain: chain_expiry.unwrap_or(certificate),
+        key: setting,
     };
     let chain: Vec<CertificateDer<'static>> = chain
         .iter()

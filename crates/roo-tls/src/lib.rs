@@ -3,10 +3,13 @@
 //!
 //! In reading order: [`TlsSettings`], Java's `ssl.*` keys; [`ServerTls`] and [`ClientTls`], which
 //! turn them into configurations for rustls and reload them; [`store`], which reads their files;
-//! [`subject`] and [`names`], whom a certificate belongs to; [`pki`], which creates authorities and
+//! `chain`, which decides whether a certificate is trusted, and [`explain`] and [`check`], which say
+//! why not; [`subject`] and [`names`], whom it belongs to; [`pki`], which creates authorities and
 //! certificates.
 
 mod certificate;
+mod chain;
+mod check;
 mod client;
 mod der;
 mod describe;
@@ -14,7 +17,9 @@ mod error;
 mod identity;
 mod live;
 mod names;
+mod normalize;
 pub mod pki;
+mod refusal;
 mod server;
 mod settings;
 pub mod store;
@@ -22,13 +27,14 @@ mod subject;
 mod suites;
 mod trust;
 mod verify;
-mod version_1;
 
+pub use check::{Verdict, check};
 pub use client::ClientTls;
 pub use describe::{Description, describe};
 pub use error::{TlsError, Warning};
 pub use live::{Expiry, Tls};
 pub use names::{Names, names};
+pub use refusal::explain;
 pub use server::ServerTls;
 pub use settings::{ClientAuth, PasswordSource, StoreKind, StoreSettings, TlsSettings};
 pub use subject::subject;

@@ -9,9 +9,10 @@ use std::time::SystemTime;
 
 use aws_lc_rs::digest::{Context, SHA256};
 use parking_lot::RwLock;
+use rustls::pki_types::CertificateDer;
 
 use crate::error::{TlsError, Warning};
-use crate::settings::{PasswordSource, StoreSettings, TlsSettings};
+use crate::settings::{PasswordSource, Side, StoreSettings, TlsSettings};
 use crate::store::Role;
 
 /// The longest file that is read. The authorities of a whole system take less than one MiB.
@@ -27,11 +28,14 @@ pub struct Expiry {
     pub certificate: SystemTime,
     /// When the first certificate of its chain expires, which may be that of an authority.
     pub chain: SystemTime,
+    /// The setting that names its file, without the prefix.
+    pub key: &'static str,
 }
 
 /// What a build returns.
 pub(crate) struct Built<C> {
     pub(crate) config: C,
+    pub(crate) certificate: Option<CertificateDer<'static>>,
     pub(crate) expiry: Option<Expiry>,
     pub(crate) warnings: Vec<Warning>,
 }
@@ -42,12 +46,14 @@ pub(crate) type Build<C> = fn(&TlsSettings, &Files) -> Result<Built<C>, TlsError
 /// A TLS configuration that follows the files that it was made from.
 pub struct Tls<C> {
     settings: TlsSettings,
+    side: Side,
     build: Build<C>,
     state: RwLock<State<C>>,
 }
 
 struct State<C> {
     config: Arc<C>,
+    certificate: Option<CertificateDer<'static>>,
     expiry: Option<Expiry>,
     fingerprint: [u8; 32],
     /// Files that can't be used, and why, so that a caller who polls doesn't decrypt them again.
@@ -63,18 +69,21 @@ impl<C> fmt::Debug for Tls<C> {
 impl<C> Tls<C> {
     pub(crate) fn with(
         settings: TlsSettings,
+        side: Side,
         build: Build<C>,
     ) -> Result<(Self, Vec<Warning>), TlsError> {
-        let files = Files::read(&settings)?;
+        let files = Files::read(&settings, side)?;
         let built = build(&settings, &files)?;
         let state = RwLock::new(State {
             config: Arc::new(built.config),
+            certificate: built.certificate,
             expiry: built.expiry,
             fingerprint: files.fingerprint(),
             refused: None,
         });
         let tls = Self {
             settings,
+            side,
             build,
             state,
         };
@@ -90,6 +99,11 @@ impl<C> Tls<C> {
         Arc::clone(&self.state.read().config)
     }
 
+    /// The own certificate, if there is one.
+    pub fn certificate(&self) -> Option<CertificateDer<'static>> {
+        self.state.read().certificate.clone()
+    }
+
     /// When the own certificate expires, if there is one.
     pub fn expires_at(&self) -> Option<Expiry> {
         self.state.read().expiry
@@ -99,7 +113,7 @@ impl<C> Tls<C> {
     /// used, the old configuration stays, and each call returns the same error until the files
     /// change again. Unchanged files cost nothing but their reading.
     pub fn reload(&self) -> Result<bool, TlsError> {
-        let files = Files::read(&self.settings)?;
+        let files = Files::read(&self.settings, self.side)?;
         let fingerprint = files.fingerprint();
         {
             let mut state = self.state.write();
@@ -120,6 +134,7 @@ impl<C> Tls<C> {
             Ok(built) => {
                 *state = State {
                     config: Arc::new(built.config),
+                    certificate: built.certificate,
                     expiry: built.expiry,
                     fingerprint,
                     refused: None,
@@ -133,12 +148,13 @@ impl<C> Tls<C> {
         }
     }
 
-    /// All files that the settings name.
+    /// All files that this side reads.
     pub fn files(&self) -> Vec<PathBuf> {
         let mut files = Vec::new();
         let it = &self.settings;
-        for store in [&it.key_store, &it.trust_store, &it.local_server] {
-            let Some(store) = store else { continue };
+        let stores = [it.key_store_of(self.side), it.trust_store_of(self.side)];
+        let stores = stores.into_iter().flatten().map(|(store, _)| store);
+        for store in stores.chain(&it.local_server) {
             files.push(store.path.clone());
             if let PasswordSource::File(path) = &store.password {
                 files.push(path.clone());
@@ -162,17 +178,18 @@ pub(crate) struct Files {
 /// A store as it's on disk.
 pub(crate) struct StoreFile {
     pub(crate) settings: StoreSettings,
+    pub(crate) role: Role,
     pub(crate) bytes: Vec<u8>,
     pub(crate) password: Option<String>,
 }
 
 impl Files {
-    fn read(settings: &TlsSettings) -> Result<Self, TlsError> {
-        let read = |store: &Option<StoreSettings>, role| {
-            let store = store.as_ref();
-            store.map(|store| StoreFile::read(store, role)).transpose()
+    pub(crate) fn read(settings: &TlsSettings, side: Side) -> Result<Self, TlsError> {
+        let read = |store: Option<(&StoreSettings, Role)>| {
+            let file = store.map(|(store, role)| StoreFile::read(store, role));
+            file.transpose()
         };
-        let mut key_store = read(&settings.key_store, Role::Key)?;
+        let mut key_store = read(settings.key_store_of(side))?;
         if let (Some(store), Some(path)) = (&mut key_store, &settings.key_file) {
             let key = read_file(path);
             let key = key.map_err(|problem| TlsError::new(Role::Key.location(), problem))?;
@@ -187,8 +204,8 @@ impl Files {
         }
         Ok(Self {
             key_store,
-            trust_store: read(&settings.trust_store, Role::Trust)?,
-            local_server: read(&settings.local_server, Role::Key)?,
+            trust_store: read(settings.trust_store_of(side))?,
+            local_server: read(settings.local_server.as_ref().map(|it| (it, Role::Key)))?,
             crls,
         })
     }
@@ -233,6 +250,7 @@ impl StoreFile {
         };
         Ok(Self {
             settings: settings.clone(),
+            role,
             bytes,
             password,
         })

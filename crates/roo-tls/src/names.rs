@@ -2,7 +2,8 @@
 
 use std::net::IpAddr;
 
-use rustls::pki_types::CertificateDer;
+use rustls::pki_types::{CertificateDer, DnsName};
+use x509_parser::certificate::X509Certificate;
 use x509_parser::extensions::GeneralName;
 
 use crate::certificate::parse;
@@ -19,10 +20,42 @@ pub struct Names {
 pub fn names(certificate: &CertificateDer<'_>) -> Result<Names, TlsError> {
     let error = |problem| TlsError::new("hostnameVerification", problem);
     let parsed = parse(certificate).map_err(error)?;
+    let mut names = alternative_names(&parsed).map_err(error)?;
+    match common_name_as_host(&parsed) {
+        Some(Host::Name(name)) => names.hosts.push(name),
+        Some(Host::Address(address)) => names.addresses.push(address),
+        None => {}
+    }
+    Ok(names)
+}
+
+/// What a common name can stand for.
+pub(crate) enum Host {
+    Name(String),
+    Address(IpAddr),
+}
+
+/// The host that the common name stands for, if `subjectAltName` has none. Name constraints apply to
+/// it, so nothing else in a subject may ever be taken for a host.
+pub(crate) fn common_name_as_host(parsed: &X509Certificate<'_>) -> Option<Host> {
+    if alternative_names(parsed).ok()? != Names::default() {
+        return None;
+    }
+    // The last one is the most specific.
+    let name = parsed.subject().iter_common_name().last()?.as_str().ok()?;
+    if let Ok(address) = name.parse() {
+        return Some(Host::Address(address));
+    }
+    let name = name.trim_end_matches('.');
+    DnsName::try_from(name.strip_prefix("*.").unwrap_or(name)).ok()?;
+    Some(Host::Name(name.to_owned()))
+}
+
+fn alternative_names(parsed: &X509Certificate<'_>) -> Result<Names, String> {
     let mut names = Names::default();
     let alternatives = parsed
         .subject_alternative_name()
-        .map_err(|problem| error(format!("its subjectAltName can't be read: {problem}")))?;
+        .map_err(|problem| format!("its subjectAltName can't be read: {problem}"))?;
     for name in alternatives
         .iter()
         .flat_map(|found| &found.value.general_names)
@@ -33,16 +66,6 @@ pub fn names(certificate: &CertificateDer<'_>) -> Result<Names, TlsError> {
             _ => {}
         }
     }
-    if names.hosts.is_empty() && names.addresses.is_empty() {
-        // The last one is the most specific.
-        let common = parsed.subject().iter_common_name().last();
-        if let Some(name) = common.and_then(|name| name.as_str().ok()) {
-            match name.parse() {
-                Ok(address) => names.addresses.push(address),
-                Err(_) => names.hosts.push(name.to_owned()),
-            }
-        }
-    }
     Ok(names)
 }
 
@@ -50,9 +73,8 @@ impl Names {
     /// Whether the certificate is valid for this host, a name or an address.
     pub fn matches(&self, host: &str) -> bool {
         if let Ok(address) = host.parse::<IpAddr>() {
-            let address = address.to_canonical();
-            let mut addresses = self.addresses.iter();
-            return addresses.any(|own| own.to_canonical() == address);
+            // An IPv4 address that the certificate writes as IPv6 would evade name constraints.
+            return self.addresses.contains(&address.to_canonical());
         }
         let host = host.trim_end_matches('.');
         let mut hosts = self.hosts.iter();

@@ -7,11 +7,10 @@ use rustls::server::{NoServerSessionStorage, WebPkiClientVerifier};
 use rustls::sign::SingleCertAndKey;
 use rustls::version::TLS13;
 
-use crate::certificate::{is_for_servers, parse};
 use crate::error::{TlsError, Warning};
 use crate::identity;
 use crate::live::{Built, Files, Tls};
-use crate::settings::{ClientAuth, TlsSettings};
+use crate::settings::{ClientAuth, Side, TlsSettings};
 use crate::suites::offer;
 use crate::trust::Trust;
 use crate::verify::ClientVerifier;
@@ -22,7 +21,7 @@ pub type ServerTls = Tls<ServerConfig>;
 impl ServerTls {
     /// Reads all files. The warnings name settings that have no effect.
     pub fn load(settings: TlsSettings) -> Result<(Self, Vec<Warning>), TlsError> {
-        Self::with(settings, build)
+        Self::with(settings, Side::Server, build)
     }
 }
 
@@ -35,9 +34,8 @@ fn build(settings: &TlsSettings, files: &Files) -> Result<Built<ServerConfig>, T
         return Err(TlsError::new("keyStore.location", text));
     };
     let identity = identity::load(key_store, &provider)?;
-    warnings.extend(identity.warnings);
-    let own = identity.key.cert.first().map(parse);
-    if own.is_some_and(|own| own.is_ok_and(|own| !is_for_servers(&own))) {
+    warnings.extend_from_slice(&identity.warnings);
+    if !identity.is_for(Side::Server) {
         let text = "the certificate is only valid for clients, so clients will refuse this server; \
                     use one whose extended key usage includes serverAuth";
         warnings.push(Warning::new("keyStore.location", text));
@@ -53,9 +51,10 @@ fn build(settings: &TlsSettings, files: &Files) -> Result<Built<ServerConfig>, T
         auth @ (ClientAuth::Want | ClientAuth::Need) => {
             let trust = Trust::load(settings, files, &mut warnings)?;
             let is_mandatory = auth == ClientAuth::Need;
-            Arc::new(ClientVerifier::new(trust, is_mandatory, &provider)?)
+            Arc::new(ClientVerifier::new(trust, is_mandatory, &provider))
         }
     };
+    let certificate = identity.key.cert.first().cloned();
     let mut config = ServerConfig::builder_with_provider(provider)
         .with_protocol_versions(&offer.versions)
         .map_err(|error| TlsError::new("enabledProtocols", error.to_string()))?
@@ -67,6 +66,7 @@ fn build(settings: &TlsSettings, files: &Files) -> Result<Built<ServerConfig>, T
     config.send_tls13_tickets = 0;
     Ok(Built {
         config,
+        certificate,
         expiry: Some(identity.expiry),
         warnings,
     })

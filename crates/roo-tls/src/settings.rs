@@ -3,15 +3,21 @@
 use std::fmt;
 use std::path::PathBuf;
 
+use crate::store::Role;
+
 /// What an operator can configure. The default is what Apache does without any key.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct TlsSettings {
     /// The own certificate and its private key. Servers need it.
     pub key_store: Option<StoreSettings>,
+    /// Replaces `key_store` on the side that connects.
+    pub client_key_store: Option<StoreSettings>,
     /// The private key in PEM, if `key_store` is a PEM file that doesn't contain it.
     pub key_file: Option<PathBuf>,
     /// The authorities that issue the certificates of others, or the system's if it's absent.
     pub trust_store: Option<StoreSettings>,
+    /// Replaces `trust_store` on the side that accepts connections.
+    pub server_trust_store: Option<StoreSettings>,
     /// The key store of a server on this machine. Its certificate is trusted regardless of its issuer,
     /// and the system's authorities aren't.
     pub local_server: Option<StoreSettings>,
@@ -38,8 +44,10 @@ impl Default for TlsSettings {
     fn default() -> Self {
         Self {
             key_store: None,
+            client_key_store: None,
             key_file: None,
             trust_store: None,
+            server_trust_store: None,
             local_server: None,
             protocol: None,
             enabled_protocols: Vec::new(),
@@ -53,6 +61,33 @@ impl Default for TlsSettings {
             crl_files: Vec::new(),
         }
     }
+}
+
+impl TlsSettings {
+    /// The key store of one side.
+    pub(crate) fn key_store_of(&self, side: Side) -> Option<(&StoreSettings, Role)> {
+        match (&self.client_key_store, side) {
+            (Some(store), Side::Client) => Some((store, Role::ClientKey)),
+            _ => Some((self.key_store.as_ref()?, Role::Key)),
+        }
+    }
+
+    /// The trust store of one side.
+    pub(crate) fn trust_store_of(&self, side: Side) -> Option<(&StoreSettings, Role)> {
+        match (&self.server_trust_store, side) {
+            (Some(store), Side::Server) => Some((store, Role::ServerTrust)),
+            _ => Some((self.trust_store.as_ref()?, Role::Trust)),
+        }
+    }
+}
+
+/// An end of a connection.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Side {
+    /// It connects.
+    Client,
+    /// It accepts connections.
+    Server,
 }
 
 /// Whether a server asks its clients for certificates.

@@ -19,28 +19,36 @@ const JCEKS: &[u8] = b"\xce\xce\xce\xce";
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Role {
     Key,
+    ClientKey,
     Trust,
+    ServerTrust,
 }
 
 impl Role {
     pub(crate) fn location(self) -> &'static str {
         match self {
             Self::Key => "keyStore.location",
+            Self::ClientKey => "client.keyStore.location",
             Self::Trust => "trustStore.location",
+            Self::ServerTrust => "server.trustStore.location",
         }
     }
 
     pub(crate) fn password(self) -> &'static str {
         match self {
             Self::Key => "keyStore.password",
+            Self::ClientKey => "client.keyStore.password",
             Self::Trust => "trustStore.password",
+            Self::ServerTrust => "server.trustStore.password",
         }
     }
 
     pub(crate) fn password_path(self) -> &'static str {
         match self {
             Self::Key => "keyStore.passwordPath",
+            Self::ClientKey => "client.keyStore.passwordPath",
             Self::Trust => "trustStore.passwordPath",
+            Self::ServerTrust => "server.trustStore.passwordPath",
         }
     }
 }
@@ -76,14 +84,17 @@ impl Problem {
     }
 }
 
-pub(crate) fn read(file: &StoreFile, role: Role) -> Result<Store, TlsError> {
-    let path = &file.settings.path;
+pub(crate) fn read(file: &StoreFile) -> Result<Store, TlsError> {
+    let (path, role) = (&file.settings.path, file.role);
     let is_bcfks = match file.settings.kind {
         Some(kind) => kind == StoreKind::Bcfks,
         None => path.extension().is_some_and(|ext| ext == "bcfks"),
     };
     let read = if is_bcfks {
         Err(Problem::Content(bcfks_problem(&path.to_string_lossy())))
+    } else if matches!(role, Role::Trust | Role::ServerTrust) && file.bytes.starts_with(jks::MAGIC)
+    {
+        jks::parse(&file.bytes, file.password.as_deref(), jks::Keys::Skip)
     } else {
         parse(&file.bytes, file.password.as_deref())
     };
@@ -100,7 +111,7 @@ pub(crate) fn read(file: &StoreFile, role: Role) -> Result<Store, TlsError> {
 /// written since Java 9 is a PKCS#12 store.
 pub fn parse(bytes: &[u8], password: Option<&str>) -> Result<Store, Problem> {
     if bytes.starts_with(jks::MAGIC) {
-        jks::parse(bytes, password)
+        jks::parse(bytes, password, jks::Keys::Decrypt)
     } else if bytes.starts_with(JCEKS) {
         Err(Problem::content(
             "JCEKS stores aren't supported. Convert it: keytool -importkeystore -srcstoretype \

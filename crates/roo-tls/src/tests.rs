@@ -1,8 +1,10 @@
 //! Handshakes in memory, with certificates that are made for each test.
 
+mod chains;
 mod descriptions;
 mod handshakes;
 mod identities;
+mod kinds;
 mod reloads;
 mod stores;
 

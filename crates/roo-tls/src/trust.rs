@@ -1,29 +1,34 @@
 //! Whom to trust: authorities, single certificates, and lists of revoked ones.
 
-use std::sync::Arc;
+use rustls::pki_types::CertificateDer;
+use rustls::{DistinguishedName, RootCertStore};
+use webpki::{CertRevocationList, OwnedCertRevocationList};
+use x509_parser::x509::X509Version;
 
-use rustls::pki_types::{CertificateDer, CertificateRevocationListDer, UnixTime};
-use rustls::{CertificateError, DistinguishedName, Error, RootCertStore};
-
-use crate::certificate::{check_validity, is_authority, parse};
+use crate::certificate::{is_authority, parse};
 use crate::der;
 use crate::error::{TlsError, Warning};
 use crate::live::{CRL_FILES, Files, StoreFile};
 use crate::settings::TlsSettings;
 use crate::store::{self, Role};
 
+/// How an authority of X.509 version 1 becomes one that counts.
+pub(crate) const VERSION_1_REMEDY: &str = "If it is one, sign it again with the same key and \
+    basicConstraints=CA:TRUE; the certificates that it has issued stay valid";
+
 /// The contents of a trust store.
 #[derive(Debug)]
 pub(crate) struct Trust {
-    pub(crate) authorities: Arc<RootCertStore>,
+    pub(crate) authorities: RootCertStore,
     /// Certificates that are trusted themselves, whoever issued them.
     ///
     /// Many trust stores list self-signed certificates of servers and clients. These must not count
     /// as authorities, or each of them could issue certificates in the name of all others.
-    pinned: Vec<CertificateDer<'static>>,
+    pub(crate) pinned: Vec<CertificateDer<'static>>,
+    /// For a trust store, in the order of `pinned`.
     pub(crate) subjects: Vec<DistinguishedName>,
     /// Empty if revocation doesn't matter.
-    pub(crate) crls: Vec<CertificateRevocationListDer<'static>>,
+    pub(crate) crls: Vec<CertRevocationList<'static>>,
 }
 
 impl Trust {
@@ -38,14 +43,14 @@ impl Trust {
             (Some(file), _) => Self::of_store(file, warnings)?,
             (None, None) => Self::of_system()?,
             (None, Some(_)) => Self {
-                authorities: Arc::new(RootCertStore::empty()),
+                authorities: RootCertStore::empty(),
                 pinned: Vec::new(),
                 subjects: Vec::new(),
                 crls: Vec::new(),
             },
         };
         if let Some(file) = &files.local_server {
-            for key in store::read(file, Role::Key)?.keys {
+            for key in store::read(file)?.keys {
                 trust.pinned.extend(key.certificates.into_iter().next());
             }
         }
@@ -53,9 +58,9 @@ impl Trust {
     }
 
     fn of_store(file: &StoreFile, warnings: &mut Vec<Warning>) -> Result<Self, TlsError> {
-        let key = Role::Trust.location();
+        let key = file.role.location();
         let path = file.settings.path.display();
-        let store = store::read(file, Role::Trust)?;
+        let store = store::read(file)?;
         let mut authorities = RootCertStore::empty();
         let mut pinned = Vec::new();
         let mut subjects = Vec::new();
@@ -74,6 +79,15 @@ impl Trust {
                 let text = format!("{path} contains an authority that's ignored: {subject}");
                 warnings.push(Warning::new(key, text));
             }
+            let is_self_issued = parsed.subject().as_raw() == parsed.issuer().as_raw();
+            if parsed.version() == X509Version::V1 && is_self_issued {
+                let text = format!(
+                    "{path} contains a certificate of X.509 version 1, {}, which is trusted itself \
+                     but not as an authority. {VERSION_1_REMEDY}",
+                    parsed.subject()
+                );
+                warnings.push(Warning::new(key, text));
+            }
             pinned.push(certificate);
         }
         if pinned.is_empty() {
@@ -81,7 +95,7 @@ impl Trust {
             return Err(TlsError::new(key, text));
         }
         Ok(Self {
-            authorities: Arc::new(authorities),
+            authorities,
             pinned,
             subjects,
             crls: Vec::new(),
@@ -102,24 +116,10 @@ impl Trust {
         }
         Ok(Self {
             subjects: authorities.subjects(),
-            authorities: Arc::new(authorities),
+            authorities,
             pinned: Vec::new(),
             crls: Vec::new(),
         })
-    }
-
-    /// Whether the trust store lists this very certificate. If so, it must be valid.
-    pub(crate) fn pins(
-        &self,
-        certificate: &CertificateDer<'_>,
-        now: UnixTime,
-    ) -> Result<bool, Error> {
-        if !self.pinned.iter().any(|pinned| pinned == certificate) {
-            return Ok(false);
-        }
-        let parsed = parse(certificate).map_err(|_| CertificateError::BadEncoding)?;
-        check_validity(&parsed, now)?;
-        Ok(true)
     }
 }
 
@@ -128,7 +128,7 @@ fn revocation_lists(
     settings: &TlsSettings,
     files: &Files,
     warnings: &mut Vec<Warning>,
-) -> Result<Vec<CertificateRevocationListDer<'static>>, TlsError> {
+) -> Result<Vec<CertRevocationList<'static>>, TlsError> {
     if !settings.crl && !settings.ocsp {
         return Ok(Vec::new());
     }
@@ -145,17 +145,26 @@ fn revocation_lists(
     }
     let mut lists = Vec::new();
     for (path, bytes) in &files.crls {
-        if bytes.first() == Some(&der::SEQUENCE) {
-            lists.push(bytes.clone().into());
-            continue;
-        }
-        let sections = pem::parse_many(bytes).unwrap_or_default();
-        let before = lists.len();
-        let found = sections.into_iter().filter(|one| one.tag() == "X509 CRL");
-        lists.extend(found.map(|one| one.into_contents().into()));
-        if lists.len() == before {
+        let found = if bytes.first() == Some(&der::SEQUENCE) {
+            vec![bytes.clone()]
+        } else {
+            let sections = pem::parse_many(bytes).unwrap_or_default().into_iter();
+            let sections = sections.filter(|one| one.tag() == "X509 CRL");
+            sections.map(pem::Pem::into_contents).collect()
+        };
+        if found.is_empty() {
             let text = format!("{} contains no revocation list", path.display());
             return Err(TlsError::new(CRL_FILES, text));
+        }
+        for list in found {
+            let list = OwnedCertRevocationList::from_der(&list).map_err(|error| {
+                let text = format!(
+                    "cannot use {} ({error}): it must be a complete revocation list of version 2",
+                    path.display()
+                );
+                TlsError::new(CRL_FILES, text)
+            })?;
+            lists.push(list.into());
         }
     }
     Ok(lists)

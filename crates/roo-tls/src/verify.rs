@@ -1,50 +1,22 @@
 //! The checks of certificates during handshakes.
 
-use std::sync::Arc;
-
 use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
-use rustls::client::{VerifierBuilderError, WebPkiServerVerifier};
 use rustls::crypto::{
-    CryptoProvider, WebPkiSupportedAlgorithms, verify_tls12_signature, verify_tls13_signature,
+    CryptoProvider, WebPkiSupportedAlgorithms, verify_tls13_signature_with_raw_key,
 };
-use rustls::pki_types::{CertificateDer, ServerName, UnixTime};
-use rustls::server::WebPkiClientVerifier;
+use rustls::pki_types::{CertificateDer, ServerName, SubjectPublicKeyInfoDer, UnixTime};
 use rustls::server::danger::{ClientCertVerified, ClientCertVerifier};
 use rustls::{CertificateError, DigitallySignedStruct, DistinguishedName, Error, SignatureScheme};
+use webpki::RawPublicKeyEntity;
 
-use crate::error::TlsError;
-use crate::live::CRL_FILES;
+use crate::certificate::parse;
+use crate::chain;
 use crate::names::names;
+use crate::settings::Side;
 use crate::trust::Trust;
-use crate::version_1::{self, is_version_1};
 
-/// What clients and servers have in common: a trust store, and the algorithms that are allowed.
-#[derive(Debug)]
-struct Checks {
-    trust: Trust,
-    algorithms: WebPkiSupportedAlgorithms,
-}
-
-impl Checks {
-    /// Checks a certificate, with the help of rustls unless the trust store contains it.
-    fn verify(
-        &self,
-        certificate: &CertificateDer<'_>,
-        now: UnixTime,
-        verify_chain: impl FnOnce() -> Result<(), Error>,
-    ) -> Result<(), Error> {
-        if self.trust.pins(certificate, now)? {
-            return Ok(());
-        }
-        if is_version_1(certificate) && self.trust.crls.is_empty() {
-            let authorities = &self.trust.authorities;
-            return version_1::verify_issuer(certificate, authorities, &self.algorithms, now);
-        }
-        verify_chain()
-    }
-}
-
-/// The checks of signatures, which are the same for clients and servers.
+/// The checks of signatures, which are the same for clients and servers. They use only the key,
+/// because rustls would refuse some certificates that [`chain::verify`] has accepted.
 macro_rules! check_signatures {
     () => {
         fn verify_tls12_signature(
@@ -53,11 +25,7 @@ macro_rules! check_signatures {
             cert: &CertificateDer<'_>,
             dss: &DigitallySignedStruct,
         ) -> Result<HandshakeSignatureValid, Error> {
-            let verify = match is_version_1(cert) {
-                true => version_1::verify_tls12,
-                false => verify_tls12_signature,
-            };
-            verify(message, cert, dss, &self.checks.algorithms)
+            verify_tls12(message, &public_key(cert)?, dss, &self.algorithms)
         }
 
         fn verify_tls13_signature(
@@ -66,53 +34,58 @@ macro_rules! check_signatures {
             cert: &CertificateDer<'_>,
             dss: &DigitallySignedStruct,
         ) -> Result<HandshakeSignatureValid, Error> {
-            let verify = match is_version_1(cert) {
-                true => version_1::verify_tls13,
-                false => verify_tls13_signature,
-            };
-            verify(message, cert, dss, &self.checks.algorithms)
+            verify_tls13_signature_with_raw_key(message, &public_key(cert)?, dss, &self.algorithms)
         }
 
         fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
-            self.checks.algorithms.supported_schemes()
+            self.algorithms.supported_schemes()
         }
     };
 }
 
-/// Only a revocation list can still be wrong.
-fn unusable(error: VerifierBuilderError) -> TlsError {
-    TlsError::new(CRL_FILES, error.to_string())
+fn public_key<'c>(
+    certificate: &'c CertificateDer<'_>,
+) -> Result<SubjectPublicKeyInfoDer<'c>, Error> {
+    let parsed = parse(certificate).map_err(|_| CertificateError::BadEncoding)?;
+    Ok(parsed.tbs_certificate.subject_pki.raw.into())
+}
+
+/// In TLS 1.2, a scheme doesn't determine the curve, so it can stand for several algorithms.
+fn verify_tls12(
+    message: &[u8],
+    key: &SubjectPublicKeyInfoDer<'_>,
+    signed: &DigitallySignedStruct,
+    algorithms: &WebPkiSupportedAlgorithms,
+) -> Result<HandshakeSignatureValid, Error> {
+    let key = RawPublicKeyEntity::try_from(key).map_err(|_| CertificateError::BadEncoding)?;
+    let schemes = algorithms.mapping.iter();
+    let schemes = schemes.filter(|(scheme, _)| *scheme == signed.scheme);
+    let mut candidates = schemes.flat_map(|(_, all)| all.iter());
+    if candidates.any(|it| {
+        key.verify_signature(*it, message, signed.signature())
+            .is_ok()
+    }) {
+        Ok(HandshakeSignatureValid::assertion())
+    } else {
+        Err(CertificateError::BadSignature.into())
+    }
 }
 
 /// Checks the certificates of clients.
 #[derive(Debug)]
 pub(crate) struct ClientVerifier {
-    checks: Checks,
-    /// None if the trust store has no authorities.
-    chains: Option<Arc<dyn ClientCertVerifier>>,
+    trust: Trust,
+    algorithms: WebPkiSupportedAlgorithms,
     is_mandatory: bool,
 }
 
 impl ClientVerifier {
-    pub(crate) fn new(
-        trust: Trust,
-        is_mandatory: bool,
-        provider: &Arc<CryptoProvider>,
-    ) -> Result<Self, TlsError> {
-        let chains = (!trust.authorities.is_empty()).then(|| {
-            let (roots, provider) = (Arc::clone(&trust.authorities), Arc::clone(provider));
-            WebPkiClientVerifier::builder_with_provider(roots, provider)
-                .with_crls(trust.crls.iter().cloned())
-                .enforce_revocation_expiration()
-                .build()
-        });
-        let chains = chains.transpose().map_err(unusable)?;
-        let algorithms = provider.signature_verification_algorithms;
-        Ok(Self {
-            checks: Checks { trust, algorithms },
-            chains,
+    pub(crate) fn new(trust: Trust, is_mandatory: bool, provider: &CryptoProvider) -> Self {
+        Self {
+            trust,
+            algorithms: provider.signature_verification_algorithms,
             is_mandatory,
-        })
+        }
     }
 }
 
@@ -122,7 +95,7 @@ impl ClientCertVerifier for ClientVerifier {
     }
 
     fn root_hint_subjects(&self) -> &[DistinguishedName] {
-        &self.checks.trust.subjects
+        &self.trust.subjects
     }
 
     fn verify_client_cert(
@@ -131,12 +104,8 @@ impl ClientCertVerifier for ClientVerifier {
         intermediates: &[CertificateDer<'_>],
         now: UnixTime,
     ) -> Result<ClientCertVerified, Error> {
-        self.checks.verify(end_entity, now, || {
-            let chains = self.chains.as_ref();
-            let chains = chains.ok_or(CertificateError::UnknownIssuer)?;
-            let verified = chains.verify_client_cert(end_entity, intermediates, now);
-            verified.map(|_| ())
-        })?;
+        let sent = (end_entity, intermediates);
+        chain::verify(&self.trust, self.algorithms.all, Side::Client, sent, now)?;
         Ok(ClientCertVerified::assertion())
     }
 
@@ -146,32 +115,18 @@ impl ClientCertVerifier for ClientVerifier {
 /// Checks the certificates of servers.
 #[derive(Debug)]
 pub(crate) struct ServerVerifier {
-    checks: Checks,
-    /// None if the trust store has no authorities.
-    chains: Option<Arc<WebPkiServerVerifier>>,
+    trust: Trust,
+    algorithms: WebPkiSupportedAlgorithms,
     checks_names: bool,
 }
 
 impl ServerVerifier {
-    pub(crate) fn new(
-        trust: Trust,
-        checks_names: bool,
-        provider: &Arc<CryptoProvider>,
-    ) -> Result<Self, TlsError> {
-        let chains = (!trust.authorities.is_empty()).then(|| {
-            let (roots, provider) = (Arc::clone(&trust.authorities), Arc::clone(provider));
-            WebPkiServerVerifier::builder_with_provider(roots, provider)
-                .with_crls(trust.crls.iter().cloned())
-                .enforce_revocation_expiration()
-                .build()
-        });
-        let chains = chains.transpose().map_err(unusable)?;
-        let algorithms = provider.signature_verification_algorithms;
-        Ok(Self {
-            checks: Checks { trust, algorithms },
-            chains,
+    pub(crate) fn new(trust: Trust, checks_names: bool, provider: &CryptoProvider) -> Self {
+        Self {
+            trust,
+            algorithms: provider.signature_verification_algorithms,
             checks_names,
-        })
+        }
     }
 
     fn verify_name(
@@ -199,19 +154,8 @@ impl ServerCertVerifier for ServerVerifier {
         _ocsp_response: &[u8],
         now: UnixTime,
     ) -> Result<ServerCertVerified, Error> {
-        self.checks.verify(end_entity, now, || {
-            let chains = self.chains.as_ref();
-            let chains = chains.ok_or(CertificateError::UnknownIssuer)?;
-            match chains.verify_server_cert(end_entity, intermediates, server_name, &[], now) {
-                // rustls compares the name last, and ignores the common name.
-                Ok(_)
-                | Err(Error::InvalidCertificate(
-                    CertificateError::NotValidForName
-                    | CertificateError::NotValidForNameContext { .. },
-                )) => Ok(()),
-                Err(error) => Err(error),
-            }
-        })?;
+        let sent = (end_entity, intermediates);
+        chain::verify(&self.trust, self.algorithms.all, Side::Server, sent, now)?;
         self.verify_name(end_entity, server_name)?;
         Ok(ServerCertVerified::assertion())
     }

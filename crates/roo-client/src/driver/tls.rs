@@ -88,7 +88,10 @@ fn certificate(problem: &CertificateError) -> String {
         ),
         CertificateError::NotValidForName => "the server's certificate is for another name".into(),
         CertificateError::Revoked => "the server's certificate has been revoked".into(),
-        other => format!("the server's certificate can't be accepted: {other}"),
+        other => format!(
+            "the server's certificate can't be accepted: {}",
+            roo_tls::explain(other)
+        ),
     }
 }
 

@@ -8,7 +8,7 @@ use roo_tls::pki::{Authority, Issued, Validity};
 use roo_tls::{ClientTls, PasswordSource, ServerTls, StoreSettings, TlsSettings};
 
 /// An authority that all servers of a test trust.
-pub(crate) struct Trusted(Authority);
+pub(crate) struct Trusted(pub(crate) Authority);
 
 /// The configurations of one server.
 pub(crate) type Configurations = (ServerTls, ClientTls);

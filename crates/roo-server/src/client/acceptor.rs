@@ -1,7 +1,7 @@
 //! Lets clients in over TLS: how many handshakes at a time, who the clients are, and why some are
 //! refused. Java: `NettyServerCnxnFactory.CertificateVerifier`, `X509AuthenticationProvider`.
 
-pub mod refusal;
+mod refusal;
 
 use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
@@ -111,6 +111,16 @@ impl TlsAcceptor {
             return Err("the subject of its certificate is too long".into());
         }
         Ok(ids)
+    }
+
+    /// Why a handshake has failed, for the operator.
+    #[must_use]
+    pub fn explain(&self, error: &rustls::Error) -> String {
+        let trust_store = match self.certificates.settings().server_trust_store {
+            Some(_) => "ssl.server.trustStore.location",
+            None => "ssl.trustStore.location",
+        };
+        refusal::explain(error, trust_store)
     }
 
     /// Logs why a client was refused, unless there have been many of these lines recently.

@@ -14,7 +14,15 @@ const DIGEST: usize = 20;
 /// 1.3.6.1.4.1.42.2.17.1.1
 const KEY_PROTECTION: &[u8] = b"\x2b\x06\x01\x04\x01\x2a\x02\x11\x01\x01";
 
-pub(super) fn parse(bytes: &[u8], password: Option<&str>) -> Result<Store, Problem> {
+/// What to do with private keys.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Keys {
+    Decrypt,
+    /// A trust store may contain keys whose password the server doesn't have.
+    Skip,
+}
+
+pub(super) fn parse(bytes: &[u8], password: Option<&str>, keys: Keys) -> Result<Store, Problem> {
     let (content, checksum) = bytes
         .split_last_chunk::<DIGEST>()
         .ok_or_else(|| Problem::content("it's cut off"))?;
@@ -36,6 +44,9 @@ pub(super) fn parse(bytes: &[u8], password: Option<&str>) -> Result<Store, Probl
             Some(1) => {
                 let entry = reader.key_entry(version).ok_or_else(damaged)?;
                 store.trusted.extend(entry.certificates.first().cloned());
+                if keys == Keys::Skip {
+                    continue;
+                }
                 store.keys.push(KeyEntry {
                     alias: Some(entry.alias),
                     key: decrypt(entry.encrypted, password)?,
@@ -96,8 +107,9 @@ impl<'b> Reader<'b> {
     }
 
     fn certificate(&mut self, version: u32) -> Option<CertificateDer<'static>> {
-        // Version 1 has only X.509 certificates.
-        if version > 1 && self.text()? != "X.509" {
+        // Version 1 has only X.509 certificates. Java accepts both names, in any case.
+        let is_x509 = |kind: String| ["X.509", "X509"].contains(&kind.to_uppercase().as_str());
+        if version > 1 && !is_x509(self.text()?) {
             return None;
         }
         Some(CertificateDer::from(self.block()?.to_vec()))

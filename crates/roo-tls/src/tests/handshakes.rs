@@ -1,11 +1,11 @@
 //! Who gets in, as in Apache's outcomes.
 
-use rcgen::{KeyPair, SigningKey};
+use rustls::sign::{CertifiedKey, SingleCertAndKey};
 use rustls::{CertificateError, Error, PeerIncompatible, ProtocolVersion};
 
+use super::chains::version_1;
 use super::*;
 use crate::ClientAuth;
-use crate::der::{BIT_STRING, SEQUENCE, take, wrap};
 use crate::pki::{Request, Usage};
 
 fn with(auth: ClientAuth, pki: &Pki) -> ServerTls {
@@ -244,32 +244,6 @@ fn revoked_and_unlisted_clients_are_refused() {
     assert!(result.is_err(), "an expired list");
 }
 
-/// The same certificate in X.509 version 1, as `openssl x509 -req` issues it.
-fn version_1(authority: &Authority, issued: &Issued) -> Issued {
-    let der = certificate(&issued.certificates);
-    let (_, mut content) = take(&mut der.as_ref()).unwrap();
-    let (_, mut fields) = take(&mut content).unwrap();
-    let mut kept = Vec::new();
-    while let Some((tag, value)) = take(&mut fields) {
-        // The version and the extensions.
-        if ![0xa0, 0xa3].contains(&tag) {
-            kept.push(wrap(tag, &[value]));
-        }
-    }
-    let signed = wrap(SEQUENCE, &[&kept.concat()]);
-    let (_, algorithm) = take(&mut content).unwrap();
-    let signature = KeyPair::from_pem(&authority.key()).unwrap().sign(&signed);
-    let signature = wrap(BIT_STRING, &[&[0], &signature.unwrap()]);
-    let der = wrap(
-        SEQUENCE,
-        &[&signed, &wrap(SEQUENCE, &[algorithm]), &signature],
-    );
-    Issued {
-        certificates: ::pem::encode(&::pem::Pem::new("CERTIFICATE", der)),
-        key: issued.key.clone(),
-    }
-}
-
 #[test]
 fn certificates_of_version_1_are_accepted_from_trusted_authorities() {
     let pki = Pki::new();
@@ -294,7 +268,60 @@ fn certificates_of_version_1_are_accepted_from_trusted_authorities() {
         };
         let refused = |reason| Err(Error::InvalidCertificate(reason));
         assert_eq!(connect(&good), Ok(Some("CN=alice".into())));
-        assert_eq!(connect(&forged), refused(CertificateError::UnknownIssuer));
-        assert_eq!(connect(&old), refused(CertificateError::Expired));
+        assert_eq!(connect(&forged), refused(CertificateError::BadSignature));
+        let Err(Error::InvalidCertificate(problem)) = connect(&old) else {
+            panic!("an expired certificate is accepted");
+        };
+        assert!(matches!(problem, CertificateError::ExpiredContext { .. }));
+    }
+}
+
+#[test]
+fn each_side_can_have_a_store_of_its_own() {
+    let pki = Pki::new();
+    let clients = Authority::create("Clients", valid()).unwrap();
+    let outgoing = clients.client("CN=outgoing", valid()).unwrap();
+    let settings = TlsSettings {
+        client_key_store: pki.store("outgoing.pem", outgoing.key_store()),
+        server_trust_store: pki.store("clients.pem", clients.certificate()),
+        ..pki.server_settings()
+    };
+    let (accepting, connecting) = (server(settings.clone()), client(settings.clone()));
+    let id = Ok(Some("CN=outgoing".to_owned()));
+    assert_eq!(handshake(&accepting, &connecting, "localhost"), id);
+    // The authority in the common trust store no longer counts for clients.
+    let alice = client(pki.client_settings(Some(&pki.client("CN=alice"))));
+    let refused = Err(Error::InvalidCertificate(CertificateError::UnknownIssuer));
+    assert_eq!(handshake(&accepting, &alice, "localhost"), refused);
+    pki.write("clients.pem", pki.authority.certificate());
+    assert_eq!(accepting.reload(), Ok(true));
+    assert!(handshake(&accepting, &alice, "localhost").is_ok());
+    pki.write("clients.pem", "");
+    pki.write("outgoing.pem", "");
+    let errors = [accepting.reload(), connecting.reload()].map(|it| it.unwrap_err().key);
+    let keys = ["server.trustStore.location", "client.keyStore.location"];
+    assert_eq!(errors, keys);
+}
+
+#[test]
+fn a_certificate_is_useless_without_its_private_key() {
+    let pki = Pki::new();
+    let server = server(TlsSettings {
+        enabled_protocols: vec!["TLS".into()],
+        ..pki.server_settings()
+    });
+    let stolen = certificate(&pki.client("CN=admin").certificates);
+    for protocol in ["TLSv1.2", "TLSv1.3"] {
+        let thief = client(TlsSettings {
+            protocol: Some(protocol.into()),
+            ..pki.client_settings(Some(&pki.client("CN=thief")))
+        });
+        let mut config = ClientConfig::clone(&thief.config());
+        let schemes = [rustls::SignatureScheme::ECDSA_NISTP256_SHA256];
+        let own = config.client_auth_cert_resolver.resolve(&[], &schemes);
+        let key = CertifiedKey::new(vec![stolen.clone()], Arc::clone(&own.unwrap().key));
+        config.client_auth_cert_resolver = Arc::new(SingleCertAndKey::from(key));
+        let result = connect(server.config(), Arc::new(config), "localhost").map(|_| ());
+        assert_eq!(result, Err(CertificateError::BadSignature.into()));
     }
 }

@@ -43,6 +43,11 @@ fn sha1(parts: &[&[u8]]) -> Vec<u8> {
 
 /// A JKS store with the password `secret`.
 fn jks(key: Option<&Issued>, trusted: &[&str]) -> Vec<u8> {
+    jks_with("X.509", key, trusted)
+}
+
+/// The same, with this name for the type of its certificates.
+fn jks_with(kind: &str, key: Option<&Issued>, trusted: &[&str]) -> Vec<u8> {
     let password: Vec<u8> = "secret".encode_utf16().flat_map(u16::to_be_bytes).collect();
     let number = |number: usize| u32::try_from(number).unwrap().to_be_bytes();
     let text = |text: &str| [&[0, u8::try_from(text.len()).unwrap()], text.as_bytes()].concat();
@@ -63,11 +68,11 @@ fn jks(key: Option<&Issued>, trusted: &[&str]) -> Vec<u8> {
         let info = wrap(SEQUENCE, &[&algorithm, &wrap(OCTET_STRING, &[&encrypted])]);
         store.extend([&number(1)[..], &text("server"), &[0; 8], &block(&info)].concat());
         store.extend(number(1));
-        store.extend([text("X.509"), block(&certificate(&issued.certificates))].concat());
+        store.extend([text(kind), block(&certificate(&issued.certificates))].concat());
     }
     for pem in trusted {
         store.extend([&number(2)[..], &text("ca"), &[0; 8]].concat());
-        store.extend([text("X.509"), block(&certificate(pem))].concat());
+        store.extend([text(kind), block(&certificate(pem))].concat());
     }
     store.extend(sha1(&[&password, b"Mighty Aphrodite", &store]));
     store
@@ -143,6 +148,39 @@ fn a_key_store_that_serves_as_trust_store_only_trusts_its_own_certificate() {
     assert!(connects(&pki, key.clone(), own));
     let other = secret(pki.store("other.jks", jks(Some(&other), &[])));
     assert!(!connects(&pki, key, other));
+}
+
+#[test]
+fn a_jks_store_may_name_the_type_of_certificates_as_cert_manager_does() {
+    let pki = Pki::new();
+    let issued = pki.authority.server(&["localhost"], valid()).unwrap();
+    let ca = [pki.authority.certificate()];
+    for kind in ["X509", "x509", "x.509"] {
+        let key = secret(pki.store("key.jks", jks_with(kind, Some(&issued), &ca)));
+        let trust = secret(pki.store("trust.jks", jks_with(kind, None, &ca)));
+        assert!(connects(&pki, key, trust), "{kind}");
+    }
+    assert!(crate::store::parse(&jks_with("PGP", None, &ca), None).is_err());
+}
+
+#[test]
+fn a_jks_trust_store_needs_no_password_even_if_it_contains_a_key() {
+    let pki = Pki::new();
+    let both = jks(Some(&pki.client("CN=bob")), &[pki.authority.certificate()]);
+    assert!(connects(&pki, None, pki.store("both.jks", both)));
+}
+
+#[test]
+fn of_several_private_keys_the_first_is_used() {
+    let pki = Pki::new();
+    let (first, second) = (pki.client("CN=first"), pki.client("CN=second"));
+    let (client, warnings) = ClientTls::load(TlsSettings {
+        key_store: pki.store("two.pem", first.key_store() + &second.key_store()),
+        ..pki.client_settings(None)
+    })
+    .unwrap();
+    assert_eq!(client.certificate(), Some(certificate(&first.certificates)));
+    assert!(warnings[0].problem.contains("contains 2 private keys"));
 }
 
 #[test]

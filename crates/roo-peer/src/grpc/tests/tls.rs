@@ -1,6 +1,11 @@
 //! Tests of TLS between servers.
 
-use roo_tls::pki::Authority;
+use rcgen::{
+    BasicConstraints, CertificateParams, ExtendedKeyUsagePurpose, GeneralSubtree, IsCa, Issuer,
+    KeyPair, NameConstraints,
+};
+use roo_tls::pki::{Authority, Request, Usage};
+use roo_tls::{ClientTls, ServerTls, StoreSettings, TlsSettings};
 
 use super::certificates::{Configurations, Trusted, always, until_day};
 use super::outsiders::{SECRET, pair_of, reachable, with_secret};
@@ -134,6 +139,78 @@ fn a_valid_certificate_of_another_service_is_not_enough() {
             "ssl.quorum.hostnameVerification=false",
         ],
     );
+}
+
+#[test]
+fn an_authority_can_not_vouch_for_a_member_outside_its_name_constraints() {
+    let trusted = Trusted::new();
+    let mut params = CertificateParams::default();
+    params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
+    params.name_constraints = Some(NameConstraints {
+        permitted_subtrees: vec![GeneralSubtree::IpAddress("10.0.0.0/8".parse().unwrap())],
+        excluded_subtrees: Vec::new(),
+    });
+    let key = KeyPair::generate().unwrap();
+    let shop = params.signed_by(&key, &issuer(&trusted.0)).unwrap().pem();
+    let authority = Authority::from_pem(&shop, &key.serialize_pem()).unwrap();
+    let request = Request {
+        subject: "CN=127.0.0.1",
+        names: &[],
+        usage: Usage::Server,
+        validity: always(),
+    };
+    let mut forged = authority.issue(&request).unwrap();
+    forged.certificates.push_str(&shop);
+    let [(_one, at_one), _two] = pair_of(
+        (parameters(1), strict(&trusted.server(HERE))),
+        (parameters(2), strict(&trusted.load(&forged))),
+    );
+    let text = refusal(&at_one, RefusalReason::WrongCertificate, "is refused");
+    check(&text, &["the name constraints of its authority"]);
+}
+
+#[test]
+fn servers_can_have_a_certificate_and_an_authority_for_each_direction() {
+    let directory = tempfile::tempdir().unwrap();
+    let store = |name: String, content: String| {
+        let path = directory.path().join(name);
+        std::fs::write(&path, content).unwrap();
+        Some(StoreSettings::at(path))
+    };
+    let issue = |usage: ExtendedKeyUsagePurpose| {
+        let name = format!("{usage:?}");
+        let authority = Authority::create(&name, always()).unwrap();
+        let mut params = CertificateParams::new([HERE[0].to_owned()]).unwrap();
+        params.extended_key_usages = vec![usage];
+        let key = KeyPair::generate().unwrap();
+        let own = params.signed_by(&key, &issuer(&authority)).unwrap().pem();
+        let trusted = store(format!("{name}-ca"), authority.certificate().to_owned());
+        (store(name, own + &key.serialize_pem()), trusted)
+    };
+    let (key_store, trust_store) = issue(ExtendedKeyUsagePurpose::ServerAuth);
+    let (client_key_store, server_trust_store) = issue(ExtendedKeyUsagePurpose::ClientAuth);
+    let settings = TlsSettings {
+        key_store,
+        client_key_store,
+        trust_store,
+        server_trust_store,
+        checks_server_names: false,
+        ..TlsSettings::default()
+    };
+    let (server, _) = ServerTls::load(settings.clone()).unwrap();
+    let own = (server, ClientTls::load(settings.clone()).unwrap().0);
+    check_both_ways(strict(&own), strict(&own));
+    let (_, warnings) = ClientTls::load(TlsSettings {
+        client_key_store: None,
+        ..settings
+    })
+    .unwrap();
+    check(&warnings[0].problem, &["client.keyStore.location"]);
+}
+
+fn issuer(authority: &Authority) -> Issuer<'static, KeyPair> {
+    let key = KeyPair::from_pem(&authority.key()).unwrap();
+    Issuer::from_ca_cert_pem(authority.certificate(), key).unwrap()
 }
 
 #[test]

@@ -2,14 +2,13 @@
 
 use rustls::{AlertDescription, CertificateError, Error, InvalidMessage, PeerIncompatible};
 
-/// A text for the log.
-#[must_use]
-pub fn explain(error: &Error) -> String {
+/// A text for the log. `trust_store` is the key that names the clients' authorities.
+pub(super) fn explain(error: &Error, trust_store: &str) -> String {
     let text = match error {
         Error::NoCertificatesPresented => {
             "it showed no certificate; give the client one, or set ssl.clientAuth=want"
         }
-        Error::InvalidCertificate(problem) => return certificate(problem),
+        Error::InvalidCertificate(problem) => return certificate(problem, trust_store),
         Error::PeerIncompatible(
             PeerIncompatible::SupportedVersionsExtensionRequired
             | PeerIncompatible::ServerTlsVersionIsDisabledByOurConfig
@@ -32,7 +31,7 @@ pub fn explain(error: &Error) -> String {
     text.into()
 }
 
-fn certificate(problem: &CertificateError) -> String {
+fn certificate(problem: &CertificateError, trust_store: &str) -> String {
     let text = match problem {
         CertificateError::Expired | CertificateError::ExpiredContext { .. } => {
             "its certificate has expired; renew it"
@@ -42,12 +41,16 @@ fn certificate(problem: &CertificateError) -> String {
         }
         CertificateError::Revoked => "its certificate is revoked",
         CertificateError::UnknownIssuer => {
-            "the authority of its certificate isn't in ssl.trustStore.location; add it there, or \
-             let the client send the intermediate certificates as well"
+            return format!(
+                "the authority of its certificate isn't in {trust_store}; add it there, or let the \
+                 client send the intermediate certificates as well"
+            );
         }
         CertificateError::BadSignature => {
-            "the authority of its certificate has the name of one in ssl.trustStore.location, but \
-             another key; was it created again?"
+            return format!(
+                "the authority of its certificate has the name of one in {trust_store}, but another \
+                 key; was it created again?"
+            );
         }
         CertificateError::InvalidPurpose | CertificateError::InvalidPurposeContext { .. } => {
             "its certificate isn't for clients; issue one with the extended key usage clientAuth"
@@ -57,7 +60,12 @@ fn certificate(problem: &CertificateError) -> String {
         | CertificateError::ExpiredRevocationListContext { .. } => {
             "there is no current revocation list for its certificate, and ssl.crl=true needs one"
         }
-        _ => return format!("its certificate is invalid: {problem}"),
+        _ => {
+            return format!(
+                "its certificate can't be accepted: {}",
+                roo_tls::explain(problem)
+            );
+        }
     };
     text.into()
 }

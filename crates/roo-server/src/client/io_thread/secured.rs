@@ -7,7 +7,7 @@ use std::sync::atomic::Ordering;
 
 use roo_proto::ids::Time;
 
-use crate::client::acceptor::{TlsAcceptor, refusal};
+use crate::client::acceptor::TlsAcceptor;
 use crate::client::connection::{Connection, Phase};
 use crate::client::stream::Stream;
 use crate::client::transport::{self, Broken, Transport};
@@ -110,7 +110,7 @@ fn refuse(
             let counters = &shared.stats.counters;
             Counters::inc(&counters.unsuccessful_handshake);
             Counters::inc(&counters.auth_failed_count);
-            report(shared, acceptor, conn, &refusal::explain(error), now);
+            report(shared, acceptor, conn, &acceptor.explain(error), now);
         }
         Broken::Tls(error) => {
             tracing::debug!(peer = %conn.peer, %error, "closed a client that violates TLS");

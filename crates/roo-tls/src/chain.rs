@@ -1,0 +1,97 @@
+//! Decides whether a certificate is trusted. All ports, clients and `roo cert check` ask here.
+
+use rustls::CertificateError;
+use rustls::pki_types::{CertificateDer, SignatureVerificationAlgorithm, UnixTime};
+use webpki::{EndEntityCert, ExpirationPolicy, KeyUsage, RevocationOptionsBuilder};
+use x509_parser::certificate::X509Certificate;
+
+use crate::certificate::{check_validity, parse};
+use crate::identity::MAX_CHAIN;
+use crate::normalize::{OverOriginal, Position, normalize};
+use crate::refusal::{Refused, in_words, key_problem};
+use crate::settings::Side;
+use crate::trust::Trust;
+
+/// The algorithms that signatures may use.
+pub(crate) type Algorithms = &'static [&'static dyn SignatureVerificationAlgorithm];
+
+/// Checks the certificate of one side of a connection, but not whom it names.
+pub(crate) fn verify(
+    trust: &Trust,
+    algorithms: Algorithms,
+    side: Side,
+    (leaf, intermediates): (&CertificateDer<'_>, &[CertificateDer<'_>]),
+    now: UnixTime,
+) -> Result<(), CertificateError> {
+    let parsed = parse(leaf).map_err(|_| CertificateError::BadEncoding)?;
+    if let Some(problem) = key_problem(&parsed, algorithms) {
+        return Err(in_words(format!("it has {problem}")));
+    }
+    if trust.pinned.iter().any(|pinned| pinned == leaf) {
+        return check_validity(&parsed, now);
+    }
+    check_key_usage(&parsed)?;
+    let normal = normalize(leaf, &parsed, Position::Leaf(side));
+    let mut chain = vec![normal.ok_or(CertificateError::BadEncoding)?];
+    let mut issuers = Vec::new();
+    for certificate in intermediates.iter().take(MAX_CHAIN) {
+        // Key stores often contain certificates that the chain doesn't need.
+        if let Ok(issuer) = parse(certificate) {
+            chain.extend(normalize(certificate, &issuer, Position::Issuer));
+            issuers.push(issuer);
+        }
+    }
+    let chain = &chain[..];
+    let wrapped = algorithms.iter();
+    let wrapped: Vec<_> = wrapped
+        .map(|&algorithm| OverOriginal { algorithm, chain })
+        .collect();
+    let certificates: Vec<_> = chain.iter().map(|it| it.certificate.clone()).collect();
+    find_path(trust, &wrapped, side, &certificates, now).map_err(|error| {
+        let refused = Refused {
+            trust,
+            algorithms,
+            side,
+            leaf: &parsed,
+            issuers: &issuers,
+        };
+        refused.reason(error)
+    })
+}
+
+/// Every cipher suite that rustls has signs with the key.
+fn check_key_usage(leaf: &X509Certificate<'_>) -> Result<(), CertificateError> {
+    let usage = leaf.key_usage();
+    match usage.map_err(|_| CertificateError::BadEncoding)? {
+        Some(usage) if !usage.value.digital_signature() => Err(in_words(
+            "its key usage doesn't allow signatures; issue one with the key usage digitalSignature",
+        )),
+        _ => Ok(()),
+    }
+}
+
+fn find_path(
+    trust: &Trust,
+    algorithms: &[OverOriginal<'_>],
+    side: Side,
+    chain: &[CertificateDer<'_>],
+    now: UnixTime,
+) -> Result<(), webpki::Error> {
+    let (leaf, issuers) = chain.split_first().ok_or(webpki::Error::BadDer)?;
+    let algorithms: Vec<_> = algorithms
+        .iter()
+        .map(|it| it as &dyn SignatureVerificationAlgorithm)
+        .collect();
+    let usage = match side {
+        Side::Client => KeyUsage::client_auth(),
+        Side::Server => KeyUsage::server_auth(),
+    };
+    // With any list, every authority in the chain needs one.
+    let lists: Vec<_> = trust.crls.iter().collect();
+    let revocation = RevocationOptionsBuilder::new(&lists).ok();
+    let revocation =
+        revocation.map(|it| it.with_expiration_policy(ExpirationPolicy::Enforce).build());
+    let (leaf, roots) = (EndEntityCert::try_from(leaf)?, &trust.authorities.roots);
+    leaf.verify_for_usage(&algorithms, roots, issuers, now, usage, revocation, None)?;
+    Ok(())
+}

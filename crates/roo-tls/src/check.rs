@@ -1,0 +1,80 @@
+//! Checks a certificate without a connection.
+
+use std::time::{SystemTime, UNIX_EPOCH};
+
+use rustls::crypto::aws_lc_rs::default_provider;
+use rustls::pki_types::{CertificateDer, UnixTime};
+
+use crate::certificate::parse;
+use crate::error::{TlsError, Warning};
+use crate::live::Files;
+use crate::names::names;
+use crate::refusal::explain;
+use crate::settings::{Side, TlsSettings};
+use crate::subject::subject;
+use crate::trust::Trust;
+use crate::{chain, store};
+
+/// What a handshake would make of a certificate.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Verdict {
+    /// Its owner, as in access control lists.
+    pub subject: String,
+    /// Why it would be refused; `None` if it would be accepted.
+    pub refusal: Option<String>,
+    /// About the trust store.
+    pub warnings: Vec<Warning>,
+}
+
+/// Checks the certificate in the key store of `settings` against their trust store and revocation
+/// lists: as that of a server if there is a `host`, otherwise as that of a client. The key store
+/// needs no private key.
+///
+/// # Errors
+/// When a file can't be used.
+pub fn check(
+    settings: &TlsSettings,
+    host: Option<&str>,
+    now: SystemTime,
+) -> Result<Verdict, TlsError> {
+    let side = host.map_or(Side::Client, |_| Side::Server);
+    let files = Files::read(settings, side)?;
+    let mut warnings = Vec::new();
+    let trust = Trust::load(settings, &files, &mut warnings)?;
+    let store = files.key_store.as_ref().map(store::read).transpose()?;
+    let store = store.unwrap_or_default();
+    let all = store.keys.first();
+    let all = all.map_or(&store.trusted, |key| &key.certificates);
+    let missing = || TlsError::new("keyStore.location", "the file contains no certificate");
+    let leaf = leaf(all).ok_or_else(missing)?;
+    let algorithms = default_provider().signature_verification_algorithms.all;
+    let now = UnixTime::since_unix_epoch(now.duration_since(UNIX_EPOCH).unwrap_or_default());
+    let refusal = match (
+        chain::verify(&trust, algorithms, side, (leaf, all), now),
+        host,
+    ) {
+        (Err(problem), _) => Some(explain(&problem)),
+        (Ok(()), Some(host)) if !names(leaf)?.matches(host) => Some(format!(
+            "it doesn't name {host}; issue one with that name in subjectAltName"
+        )),
+        (Ok(()), _) => None,
+    };
+    Ok(Verdict {
+        subject: subject(leaf)?,
+        refusal,
+        warnings,
+    })
+}
+
+/// The first certificate that hasn't issued another one.
+fn leaf<'a>(all: &'a [CertificateDer<'static>]) -> Option<&'a CertificateDer<'static>> {
+    let parsed: Vec<_> = all
+        .iter()
+        .filter_map(|it| Some((it, parse(it).ok()?)))
+        .collect();
+    let found = parsed.iter().find(|(own, candidate)| {
+        let mut others = parsed.iter().filter(|(other, _)| other != own);
+        !others.any(|(_, other)| other.issuer().as_raw() == candidate.subject().as_raw())
+    });
+    found.map(|(own, _)| *own).or(all.first())
+}

@@ -1,0 +1,238 @@
+//! Says in words why a certificate is refused.
+
+use std::fmt;
+use std::iter::once;
+use std::sync::Arc;
+
+use rustls::{CertificateError, OtherError};
+use webpki::Error;
+use x509_parser::certificate::X509Certificate;
+use x509_parser::public_key::PublicKey;
+use x509_parser::x509::X509Version;
+
+use crate::certificate::{is_for, parse};
+use crate::chain::Algorithms;
+use crate::der::take;
+use crate::normalize::{Position, is_dropped};
+use crate::settings::Side;
+use crate::trust::{Trust, VERSION_1_REMEDY};
+
+const RSA_BITS: std::ops::RangeInclusive<usize> = 2048..=8192;
+
+/// The extensions that webpki understands: key usage, alternative names, basic constraints, name
+/// constraints, distribution points and extended key usage.
+const UNDERSTOOD: [[u8; 3]; 6] = [
+    [0x55, 0x1d, 15],
+    [0x55, 0x1d, 17],
+    [0x55, 0x1d, 19],
+    [0x55, 0x1d, 30],
+    [0x55, 0x1d, 31],
+    [0x55, 0x1d, 37],
+];
+
+/// How many characters of an extension's id to show. A stranger chooses it.
+const MAX_SHOWN: usize = 64;
+
+/// A reason for which rustls has no variant.
+#[derive(thiserror::Error)]
+#[error("{0}")]
+struct Reason(String);
+
+/// rustls shows the errors of others in this form.
+impl fmt::Debug for Reason {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(&self.0)
+    }
+}
+
+pub(crate) fn in_words(text: impl Into<String>) -> CertificateError {
+    CertificateError::Other(OtherError(Arc::new(Reason(text.into()))))
+}
+
+/// What is wrong with a certificate, which the text calls "it", and what to do.
+pub fn explain(problem: &CertificateError) -> String {
+    let text = match problem {
+        CertificateError::Other(reason) => return reason.to_string(),
+        CertificateError::BadEncoding => "it isn't a well-formed X.509 certificate",
+        CertificateError::Expired | CertificateError::ExpiredContext { .. } => {
+            "it has expired, or an intermediate certificate has; renew it"
+        }
+        CertificateError::NotValidYet | CertificateError::NotValidYetContext { .. } => {
+            "it isn't valid yet; check the clocks"
+        }
+        CertificateError::Revoked => "it is revoked",
+        CertificateError::UnknownIssuer => {
+            "its authority isn't in the trust store; add it there, or add the intermediate \
+             certificates to the key store"
+        }
+        CertificateError::BadSignature => {
+            "its authority has the name of a trusted one, but another key; was it created again?"
+        }
+        CertificateError::InvalidPurpose => {
+            "its extended key usage doesn't allow this; clients need clientAuth, and servers need \
+             serverAuth"
+        }
+        CertificateError::UnknownRevocationStatus
+        | CertificateError::ExpiredRevocationListContext { .. } => {
+            "an authority in its chain has no current revocation list; download one"
+        }
+        other => return other.to_string(),
+    };
+    text.into()
+}
+
+/// Describes the public key of a certificate, if it can't be used.
+pub(crate) fn key_problem(parsed: &X509Certificate<'_>, algorithms: Algorithms) -> Option<String> {
+    const REMEDY: &str = "use RSA with 2048 to 8192 bits, P-256, P-384, P-521 or Ed25519";
+    let key = parsed.public_key();
+    let mut raw = key.raw;
+    let kind = take(&mut raw).and_then(|(_, mut content)| take(&mut content));
+    let kind = kind.map_or(&[][..], |(_, kind)| kind);
+    let mut known = algorithms.iter().map(|it| it.public_key_alg_id());
+    if !known.any(|known| known.as_ref() == kind) {
+        return Some(format!("a type of key that isn't supported; {REMEDY}"));
+    }
+    match key.parsed() {
+        Ok(PublicKey::RSA(key)) if !RSA_BITS.contains(&key.key_size()) => {
+            Some(format!("an RSA key with {} bits; {REMEDY}", key.key_size()))
+        }
+        _ => None,
+    }
+}
+
+/// A chain that webpki has refused.
+pub(crate) struct Refused<'a> {
+    pub(crate) trust: &'a Trust,
+    pub(crate) algorithms: Algorithms,
+    pub(crate) side: Side,
+    pub(crate) leaf: &'a X509Certificate<'a>,
+    pub(crate) issuers: &'a [X509Certificate<'a>],
+}
+
+impl Refused<'_> {
+    /// The reason as rustls wants it, which determines the alert for the other side.
+    pub(crate) fn reason(&self, error: Error) -> CertificateError {
+        match error {
+            Error::BadDer | Error::BadDerTime | Error::TrailingData(_) => {
+                CertificateError::BadEncoding
+            }
+            Error::CertNotValidYet { time, not_before } => {
+                CertificateError::NotValidYetContext { time, not_before }
+            }
+            Error::CertExpired { time, not_after } => {
+                CertificateError::ExpiredContext { time, not_after }
+            }
+            Error::InvalidCertValidity => CertificateError::Expired,
+            Error::CertRevoked => CertificateError::Revoked,
+            Error::UnknownRevocationStatus => CertificateError::UnknownRevocationStatus,
+            Error::CrlExpired { time, next_update } => {
+                CertificateError::ExpiredRevocationListContext { time, next_update }
+            }
+            Error::UnknownIssuer => self
+                .unfit_issuer()
+                .unwrap_or(CertificateError::UnknownIssuer),
+            Error::InvalidSignatureForPublicKey
+            | Error::UnsupportedSignatureAlgorithmForPublicKeyContext(_) => self
+                .unfit_issuer()
+                .unwrap_or(CertificateError::BadSignature),
+            Error::RequiredEkuNotFoundContext(_) if !is_for(self.leaf, self.side) => {
+                CertificateError::InvalidPurpose
+            }
+            Error::UnsupportedCriticalExtension => in_words(format!(
+                "its chain has the critical extension {:.MAX_SHOWN$}, which isn't supported; issue \
+                 the certificate without it, or don't mark it as critical",
+                self.critical_extension().unwrap_or_default()
+            )),
+            other => in_words(text(&other)),
+        }
+    }
+
+    /// Why an issuer that the chain names can't vouch for it.
+    fn unfit_issuer(&self) -> Option<CertificateError> {
+        let is_named = |issuer: &X509Certificate<'_>| {
+            let mut chain = once(self.leaf).chain(self.issuers);
+            chain.any(|it| it.issuer().as_raw() == issuer.subject().as_raw())
+        };
+        // Strangers get here, so parse only the trusted certificates that the chain names.
+        let trusted = self.trust.pinned.iter().zip(&self.trust.subjects);
+        let trusted = trusted.filter(|(_, subject)| {
+            let mut chain = once(self.leaf).chain(self.issuers);
+            chain.any(|it| it.issuer().as_raw() == subject.as_ref())
+        });
+        let trusted: Vec<_> = trusted.filter_map(|(it, _)| parse(it).ok()).collect();
+        if trusted.iter().any(|it| it.version() == X509Version::V1) {
+            return Some(in_words(format!(
+                "its issuer is in the trust store, but has a certificate of X.509 version 1, which \
+                 doesn't count as an authority. {VERSION_1_REMEDY}"
+            )));
+        }
+        let mut sent = self.issuers.iter().filter(|it| is_named(it));
+        let problem = |issuer: &X509Certificate<'_>| key_problem(issuer, self.algorithms);
+        let problem = trusted
+            .iter()
+            .find_map(problem)
+            .or_else(|| sent.find_map(problem))?;
+        Some(in_words(format!("its authority has {problem}")))
+    }
+
+    /// The id of the first critical extension that nobody understands.
+    fn critical_extension(&self) -> Option<String> {
+        let issuers = self.issuers.iter().map(|it| (it, Position::Issuer));
+        let mut chain = once((self.leaf, Position::Leaf(self.side))).chain(issuers);
+        chain.find_map(|(parsed, position)| {
+            let mut critical = parsed.extensions().iter().filter(|it| it.critical);
+            let unknown = critical.find(|it| {
+                !UNDERSTOOD.iter().any(|id| id == it.oid.as_bytes())
+                    && !is_dropped(it, parsed, position)
+            });
+            unknown.map(|it| it.oid.to_id_string())
+        })
+    }
+}
+
+// Compat: C-251
+fn text(error: &Error) -> String {
+    let text = match error {
+        Error::UnsupportedSignatureAlgorithmContext(_) => {
+            "its chain is signed with an algorithm that isn't supported, such as SHA-1 or DSA; \
+             have it signed with SHA-256, SHA-384 or SHA-512, and RSA, ECDSA or Ed25519"
+        }
+        Error::RequiredEkuNotFoundContext(_) => {
+            "the extended key usage of an intermediate authority doesn't allow this; use an \
+             authority that has clientAuth for clients, and serverAuth for servers"
+        }
+        Error::EndEntityUsedAsCa => {
+            "its issuer isn't an authority, which needs basicConstraints=CA:TRUE and, if it lists \
+             key usages, keyCertSign"
+        }
+        Error::PathLenConstraintViolated => {
+            "its chain is longer than the pathlen of an authority allows"
+        }
+        Error::NameConstraintViolation => {
+            "the name constraints of its authority don't allow its names. The common name counts \
+             if there is no host in subjectAltName, and only constraints on hosts and IP addresses \
+             are supported"
+        }
+        Error::MalformedDnsIdentifier => {
+            "its authority has name constraints, and one of its host names is malformed"
+        }
+        Error::MalformedNameConstraint | Error::InvalidNetworkMaskConstraint => {
+            "its authority has a malformed name constraint"
+        }
+        Error::MaximumNameConstraintComparisonsExceeded
+        | Error::MaximumPathBuildCallsExceeded
+        | Error::MaximumPathDepthExceeded
+        | Error::MaximumSignatureChecksExceeded => {
+            "its chain is too long or too complex; use at most six intermediate authorities"
+        }
+        Error::InvalidCrlSignatureForPublicKey
+        | Error::IssuerNotCrlSigner
+        | Error::UnsupportedCrlSignatureAlgorithmContext(_)
+        | Error::UnsupportedCrlSignatureAlgorithmForPublicKeyContext(_) => {
+            "the revocation list of its authority has no valid signature; it must be signed by \
+             that authority, with the key usage cRLSign and a supported algorithm"
+        }
+        other => return format!("its chain is malformed ({other}); issue the certificate again"),
+    };
+    text.into()
+}
