@@ -14,7 +14,7 @@ use clap::{Args, Subcommand};
 use jiff::Timestamp;
 use jiff::tz::TimeZone;
 use roo_tls::pki::{Authority, Request, Usage, Validity};
-use roo_tls::{Description, describe};
+use roo_tls::{Description, PasswordSource, StoreSettings, TlsSettings, describe};
 
 use crate::connect::Failure;
 use crate::terminal;
@@ -25,7 +25,8 @@ use crate::terminal;
   roo cert ca                                 once
   roo cert server zk1 zk1.example.com 10.0.0.1    for each server
   roo cert client alice                       for each client
-  roo cert renew server-zk1.pem               before it expires")]
+  roo cert renew server-zk1.pem               before it expires
+  roo cert check alice.p12 --ca trust.pem     would a server accept it?")]
 pub(crate) struct CertArguments {
     #[command(subcommand)]
     command: Command,
@@ -82,6 +83,31 @@ enum Command {
         #[arg(required = true, value_name = "FILE")]
         files: Vec<PathBuf>,
     },
+    /// Check whether a certificate would be accepted, and say why not.
+    ///
+    /// Applies the same rules as a handshake. Exits with 1 if the certificate would be refused.
+    Check(CheckArguments),
+}
+
+#[derive(Args, Debug)]
+struct CheckArguments {
+    /// The certificate with its intermediate ones, in PEM, PKCS12 or JKS; it needs no private key
+    file: PathBuf,
+    /// The trust store of the other side [default: ca.pem in --dir]
+    #[arg(long, value_name = "FILE")]
+    ca: Option<PathBuf>,
+    /// Check it as the certificate of the server with this name or address, not of a client
+    #[arg(long, value_name = "NAME")]
+    host: Option<String>,
+    /// A list of revoked certificates; repeat it for each authority
+    #[arg(long, value_name = "FILE")]
+    crl: Vec<PathBuf>,
+    /// File that contains the password of FILE
+    #[arg(long, value_name = "FILE")]
+    password_file: Option<PathBuf>,
+    /// File that contains the password of the trust store
+    #[arg(long, value_name = "FILE")]
+    ca_password_file: Option<PathBuf>,
 }
 
 const CA: &str = "ca.pem";
@@ -105,6 +131,7 @@ pub(crate) fn run(arguments: &CertArguments) -> Result<ExitCode> {
                 show(file)?;
             }
         }
+        Command::Check(arguments) => check(dir, arguments)?,
     }
     Ok(ExitCode::SUCCESS)
 }
@@ -258,6 +285,51 @@ fn show(file: &Path) -> Result<()> {
         date(valid.from),
         date(valid.to)
     ))?;
+    Ok(())
+}
+
+fn check(dir: &Path, arguments: &CheckArguments) -> Result<()> {
+    let store = |path: PathBuf, password: Option<PathBuf>| StoreSettings {
+        password: password.map_or(PasswordSource::None, PasswordSource::File),
+        ..StoreSettings::at(path)
+    };
+    let ca = arguments.ca.clone().unwrap_or_else(|| dir.join(CA));
+    let settings = TlsSettings {
+        key_store: Some(store(
+            arguments.file.clone(),
+            arguments.password_file.clone(),
+        )),
+        trust_store: Some(store(ca, arguments.ca_password_file.clone())),
+        crl: !arguments.crl.is_empty(),
+        crl_files: arguments.crl.clone(),
+        ..TlsSettings::default()
+    };
+    let verdict = roo_tls::check(&settings, arguments.host.as_deref(), now());
+    let verdict = verdict.map_err(|error| {
+        let advice = match error.key {
+            "keyStore.password" => " (--password-file)",
+            "trustStore.password" => " (--ca-password-file)",
+            "trustStore.location" => " (--ca)",
+            _ => "",
+        };
+        Failure::usage(format!("{error}{advice}"))
+    })?;
+    for warning in &verdict.warnings {
+        terminal::complain(format!("roo: {warning}"));
+    }
+    let shown = arguments.file.display();
+    if let Some(reason) = verdict.refusal {
+        bail!(Failure::failed(format!(
+            "{shown} would be refused: {reason}"
+        )));
+    }
+    match &arguments.host {
+        Some(host) => terminal::print(format_args!("{shown}: accepted as the server {host}"))?,
+        None => terminal::print(format_args!(
+            "{shown}: accepted as the client x509:{}",
+            verdict.subject
+        ))?,
+    }
     Ok(())
 }
 
