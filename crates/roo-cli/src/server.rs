@@ -46,7 +46,7 @@ Exit codes:
   1   failed, or this server isn't in the list of its ensemble
   2   invalid configuration
   3   problem with the data directory
-  4   cannot listen on admin.serverPort or metricsProvider.httpPort
+  4   cannot listen on admin.serverPort or a port for Prometheus
   14  cannot listen for the other servers, after 10 s if the port is in use")]
 pub(crate) struct ServerArguments {
     #[command(flatten)]

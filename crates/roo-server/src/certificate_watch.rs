@@ -70,7 +70,12 @@ pub fn start(
     let peers = peers.map(|it| Watched::new(it, "other servers", "ssl.quorum."));
     let admin = config.admin.certificates.clone();
     let admin = admin.map(|it| Watched::new(it, "the admin server", "ssl.quorum."));
-    let watched: Vec<_> = clients.into_iter().chain(peers).chain(admin).collect();
+    let metrics = config.metrics.certificates.clone();
+    let metrics = metrics.map(|it| Watched::new(it, "Prometheus", "metricsProvider.ssl."));
+    let watched: Vec<_> = [clients, peers, admin, metrics]
+        .into_iter()
+        .flatten()
+        .collect();
     if watched.is_empty() {
         return Ok(None);
     }
@@ -168,17 +173,17 @@ impl Watched {
             return;
         }
         self.warned = Some(now);
-        let (whom, prefix) = (self.whom, self.prefix);
+        let (whom, prefix, key) = (self.whom, self.prefix, expiry.key);
         if left.is_zero() {
             tracing::error!(
                 "the certificate for {whom} has expired, and they refuse it: replace the file in \
-                 {prefix}keyStore.location; a restart isn't needed"
+                 {prefix}{key}; a restart isn't needed"
             );
         } else {
             tracing::warn!(
                 days,
                 "the certificate for {whom} expires soon: replace the file in \
-                 {prefix}keyStore.location; a restart isn't needed"
+                 {prefix}{key}; a restart isn't needed"
             );
         }
     }

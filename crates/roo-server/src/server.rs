@@ -99,8 +99,8 @@ pub struct RunningServer {
     backup: Option<oneshot::Sender<()>>,
     /// `None` if the admin server is off.
     http: Option<HttpServer>,
-    /// `None` without a port for Prometheus.
-    metrics: Option<HttpServer>,
+    /// The ports for Prometheus.
+    metrics: Vec<HttpServer>,
     /// Those of the data directory, until the server has stopped.
     _locks: Vec<DiskLock>,
 }
@@ -254,10 +254,10 @@ impl RunningServer {
         self.http.as_ref().map(|http| http.address)
     }
 
-    /// The address for Prometheus, if it has a port of its own.
+    /// The address for Prometheus, if it has a port of its own. Of two, it's the one without TLS.
     #[must_use]
     pub fn metrics_address(&self) -> Option<SocketAddr> {
-        self.metrics.as_ref().map(|port| port.address)
+        self.metrics.first().map(|port| port.address)
     }
 
     /// Where a browser on this machine finds the list of admin commands.
@@ -487,7 +487,7 @@ impl Starter {
             audit: None,
             backup,
             http: None,
-            metrics: None,
+            metrics: Vec::new(),
             _locks: Vec::new(),
         })
     }

@@ -129,7 +129,11 @@ impl SecurityArguments {
         tls.trust_store = tls.trust_store.or_else(|| server.trust_store.clone());
         tls.local_server.clone_from(&server.key_store);
         if server.client_auth == ClientAuth::Need {
-            tls.key_store = tls.key_store.or_else(|| server.key_store.clone());
+            let own = server
+                .client_key_store
+                .as_ref()
+                .or(server.key_store.as_ref());
+            tls.key_store = tls.key_store.or_else(|| own.cloned());
         }
         load_tls(tls)
     }
@@ -191,6 +195,8 @@ struct Settings {
     is_secure: Option<bool>,
     tls: TlsSettings,
     key_store: Store,
+    /// Java's `ssl.client.keyStore`, which replaces `key_store`.
+    client_key_store: Store,
     trust_store: Store,
     /// The private key, if it isn't in the key store.
     key: Option<PathBuf>,
@@ -307,6 +313,7 @@ impl Settings {
             }
             "cert" => {
                 self.key_store = Store::at(value);
+                self.client_key_store = Store::default();
                 self.key = None;
                 self.is_secure = Some(true);
             }
@@ -348,6 +355,9 @@ impl Settings {
         };
         if let Some(rest) = key.strip_prefix("ssl.keyStore.") {
             return self.key_store.set(rest, value);
+        }
+        if let Some(rest) = key.strip_prefix("ssl.client.keyStore.") {
+            return self.client_key_store.set(rest, value);
         }
         if let Some(rest) = key.strip_prefix("ssl.trustStore.") {
             return self.trust_store.set(rest, value);
@@ -397,6 +407,7 @@ impl Settings {
     fn tls_settings(self) -> TlsSettings {
         let mut tls = self.tls;
         tls.key_store = self.key_store.settings();
+        tls.client_key_store = self.client_key_store.settings();
         tls.key_file = self.key;
         tls.trust_store = self.trust_store.settings();
         tls

@@ -4,7 +4,8 @@ use std::fs;
 use std::os::unix::fs::PermissionsExt as _;
 use std::path::Path;
 
-use roo_testkit::servers::free_ports;
+use roo_testkit::servers::{ask_word, free_ports};
+use roo_testkit::wait::await_true;
 
 use crate::support::process::{Server, configure, roo};
 use crate::support::{Said, Stage, command};
@@ -64,6 +65,28 @@ fn certificates_are_created_and_renewed_but_never_overwritten() {
         "{shown}"
     );
     cert(path, &["renew", "--dir", "pki", "pki/ca.pem"]).refused(2, "belongs to an authority");
+}
+
+#[test]
+fn a_certificate_can_be_checked_in_advance() {
+    let dir = tempfile::tempdir().unwrap();
+    let path = dir.path();
+    good(path, &["ca"]);
+    good(path, &["ca", "--dir", "other", "--name", "Other"]);
+    good(path, &["server", "zk1"]);
+    good(path, &["client", "alice"]);
+    let (client, server) = ("client-alice.pem", "server-zk1.pem");
+    let said = good(path, &["check", client]);
+    assert_eq!(
+        said,
+        "client-alice.pem: accepted as the client x509:CN=alice\n"
+    );
+    good(path, &["check", server, "--host", "zk1"]);
+    cert(path, &["check", server, "--host", "zk2"]).refused(1, "it doesn't name zk2");
+    cert(path, &["check", client, "--host", "alice"]).refused(1, "servers need serverAuth");
+    cert(path, &["check", client, "--ca", "other/ca.pem"]).refused(1, "isn't in the trust store");
+    cert(path, &["check", client, "--crl", "ca.pem"]).refused(2, "contains no revocation list");
+    cert(path, &["check", client, "--dir", "missing"]).refused(2, "(--ca)");
 }
 
 /// A server with TLS and the user bob, the address of its port for TLS, and files for clients.
@@ -137,6 +160,55 @@ fn every_kind_of_command_speaks_tls_and_can_log_in() {
 }
 
 #[test]
+fn without_a_trust_store_the_authorities_of_the_system_count() {
+    let dir = tempfile::tempdir().unwrap();
+    let path = dir.path();
+    let (_stage, hosts) = secure_server(path);
+    good(path, &["ca", "--dir", "other", "--name", "Other"]);
+    let run = |system: &str| {
+        let mut command = command(&hosts, path, &["whoami"]);
+        command.env("ROO_CERT", path.join("client-alice.pem"));
+        command.env("SSL_CERT_FILE", path.join(system));
+        Said::of(command.env_remove("SSL_CERT_DIR"))
+    };
+    assert_eq!(run("ca.pem").code, Some(0));
+    let said = run("other/ca.pem");
+    assert!(said.err.contains("unknown authority"), "{said:?}");
+}
+
+#[test]
+fn a_server_warns_before_its_certificates_expire_and_notices_their_renewal() {
+    let dir = tempfile::tempdir().unwrap();
+    let path = dir.path();
+    good(path, &["ca"]);
+    good(path, &["server", "127.0.0.1", "--days", "10"]);
+    let (shown, ports) = (path.display(), free_ports(3).unwrap());
+    let mut lines = format!(
+        "secureClientPort={}\nsecureClientPortAddress=127.0.0.1\nsslQuorum=true\n\
+         standaloneEnabled=false\ninitLimit=10\nsyncLimit=5\nserver.1=127.0.0.1:{}:{}\n\
+         4lw.commands.whitelist=*\n",
+        ports[0], ports[1], ports[2]
+    );
+    for prefix in ["ssl", "ssl.quorum"] {
+        lines.push_str(&format!(
+            "{prefix}.keyStore.location={shown}/server-127.0.0.1.pem\n\
+             {prefix}.trustStore.location={shown}/ca.pem\n"
+        ));
+    }
+    configure(path, &lines);
+    fs::create_dir_all(path.join("data")).unwrap();
+    fs::write(path.join("data/myid"), "1").unwrap();
+    let server = Server::of(path);
+    server.await_log("the certificate for other servers expires soon");
+    good(path, &["renew", "server-127.0.0.1.pem", "--days", "51"]);
+    await_true("both metrics show the new certificate", || {
+        let metrics = ask_word(server.address, "mntr").unwrap_or_default();
+        let is_new = |name| metrics.contains(&format!("zk_roo_{name}_days_left\t5"));
+        is_new("certificate") && is_new("peer_certificate")
+    });
+}
+
+#[test]
 fn the_status_of_a_server_with_tls_needs_only_its_configuration() {
     let dir = tempfile::tempdir().unwrap();
     let path = dir.path();
@@ -187,6 +259,9 @@ fn the_status_of_a_server_with_tls_needs_only_its_configuration() {
         &["tls.cfg"],
         &[("ROO_CERT", "clients/client-alice.pem")],
     ));
+    let outgoing = "-Dzookeeper.ssl.client.keyStore.location=clients/client-alice.pem";
+    serves(status(&["tls.cfg", outgoing], &[]));
+    serves(status(&["tls.cfg"], &[("CLIENT_JVMFLAGS", outgoing)]));
 }
 
 #[test]

@@ -73,14 +73,14 @@ impl HttpServer {
         listener.map(run).transpose()
     }
 
-    /// Opens the port for Prometheus. `None` if the configuration has none.
+    /// Opens the ports for Prometheus that the configuration has.
     ///
     /// # Errors
-    /// When the port can't be used, or the system refuses to create a thread.
-    pub fn start_metrics(config: &ServerConfig) -> Result<Option<Self>, PortError> {
-        let listener = port::open_metrics(&config.metrics)?;
-        let run = |listener| Self::run(listener, &AdminConfig::default(), Pages::Metrics);
-        listener.map(run).transpose()
+    /// When a port can't be used, or the system refuses to create a thread.
+    pub fn start_metrics(config: &ServerConfig) -> Result<Vec<Self>, PortError> {
+        let ports = port::open_metrics(&config.metrics)?.into_iter();
+        let run = |(listener, config)| Self::run(listener, &config, Pages::Metrics);
+        ports.map(run).collect()
     }
 
     fn run(

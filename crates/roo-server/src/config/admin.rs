@@ -53,7 +53,7 @@ settings! {
         "admin.idleTimeout" => idle_timeout: Duration = Duration::from_secs(30), timeout, "30000";
         /// Accepts HTTP and HTTPS on the same port. Uses the files in `ssl.quorum.*`.
         "admin.portUnification".protecting() => port_unification: bool = false, flag;
-        /// Accepts only HTTPS. Uses the files in `ssl.quorum.*`.
+        /// Accepts only HTTPS. Uses the files, versions and cipher suites in `ssl.quorum.*`.
         "admin.forceHttps".protecting() => force_https: bool = false, flag;
         /// Requires a certificate of everybody, from an authority in
         /// `ssl.quorum.trustStore.location`. Needs `admin.forceHttps=true`.

@@ -47,6 +47,30 @@ settings! {
             file, "none";
         /// `PEM`, `PKCS12` or `JKS`.
         "ssl.trustStore.type" => trust_store_kind: Option<StoreKind> = None, kind, "by the content";
+        /// Replaces `ssl.trustStore.location` as the authorities of the clients' certificates.
+        "ssl.server.trustStore.location".protecting() => server_trust_store: Option<PathBuf> = None,
+            file, "ssl.trustStore.location";
+        /// Password of that file.
+        "ssl.server.trustStore.password" => server_trust_store_password: PasswordSource =
+            PasswordSource::None, password, "none";
+        /// File that contains the password. Takes precedence over the password itself.
+        "ssl.server.trustStore.passwordPath" => server_trust_store_password_file: Option<PathBuf> =
+            None, file, "none";
+        /// `PEM`, `PKCS12` or `JKS`.
+        "ssl.server.trustStore.type" => server_trust_store_kind: Option<StoreKind> = None,
+            kind, "by the content";
+        /// File with the private key and certificate that `roo server --status` connects with.
+        "ssl.client.keyStore.location".protecting() => client_key_store: Option<PathBuf> = None,
+            file, "ssl.keyStore.location";
+        /// Password of that file.
+        "ssl.client.keyStore.password" => client_key_store_password: PasswordSource =
+            PasswordSource::None, password, "none";
+        /// File that contains the password. Takes precedence over the password itself.
+        "ssl.client.keyStore.passwordPath" => client_key_store_password_file: Option<PathBuf> =
+            None, file, "none";
+        /// `PEM`, `PKCS12` or `JKS`.
+        "ssl.client.keyStore.type" => client_key_store_kind: Option<StoreKind> = None,
+            kind, "by the content";
         /// The version of TLS that clients must use: `TLSv1.3` or `TLSv1.2`.
         "ssl.protocol" => protocol: Option<String> = None, text_or_none, "TLSv1.3";
         /// All versions that clients may use, separated by commas.
@@ -107,20 +131,25 @@ pub(super) fn client_auth(text: &str, default: ClientAuth) -> Result<ClientAuth,
     ClientAuth::from_name(text).ok_or_else(|| "need, want or none".into())
 }
 
+/// A store, if it has a path. A file with the password wins over the password itself.
+pub(super) fn store(
+    path: &Option<PathBuf>,
+    kind: Option<StoreKind>,
+    password: &PasswordSource,
+    password_file: &Option<PathBuf>,
+) -> Option<StoreSettings> {
+    let file = password_file.clone().map(PasswordSource::File);
+    Some(StoreSettings {
+        path: path.clone()?,
+        kind,
+        password: file.unwrap_or_else(|| password.clone()),
+    })
+}
+
 /// The settings that the configurations of TLS for clients and between servers share.
 macro_rules! tls_settings {
     ($config:expr) => {{
-        let config = $config;
-        let store =
-            |path: &Option<PathBuf>, kind, password: &PasswordSource, file: &Option<PathBuf>| {
-                // A file with the password wins over the password itself.
-                let file = file.clone().map(PasswordSource::File);
-                Some(StoreSettings {
-                    path: path.clone()?,
-                    kind,
-                    password: file.unwrap_or_else(|| password.clone()),
-                })
-            };
+        let (config, store) = ($config, $crate::config::client_tls::store);
         TlsSettings {
             key_store: store(
                 &config.key_store,
@@ -133,6 +162,18 @@ macro_rules! tls_settings {
                 config.trust_store_kind,
                 &config.trust_store_password,
                 &config.trust_store_password_file,
+            ),
+            client_key_store: store(
+                &config.client_key_store,
+                config.client_key_store_kind,
+                &config.client_key_store_password,
+                &config.client_key_store_password_file,
+            ),
+            server_trust_store: store(
+                &config.server_trust_store,
+                config.server_trust_store_kind,
+                &config.server_trust_store_password,
+                &config.server_trust_store_password_file,
             ),
             protocol: config.protocol.clone(),
             enabled_protocols: config.enabled_protocols.clone(),

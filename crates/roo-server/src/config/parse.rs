@@ -16,10 +16,8 @@ use super::audit::{self, AuditSettings};
 use super::auth::AuthSettings;
 use super::backup::BackupSettings;
 use super::client_limits::{self, ClientLimit};
-use super::client_tls::ClientTlsConfig;
 use super::dynamic::is_member_key;
 use super::encryption::EncryptionSettings;
-use super::metrics::MetricsSettings;
 use super::read::{flag, one_of, within};
 use super::scrub::ScrubSettings;
 use super::table::{KEY_COMMAND, Setting, Status, Values, published};
@@ -49,8 +47,10 @@ pub struct Settings {
 mod admin;
 mod client_tls;
 mod ensemble;
+mod java_tls;
 mod kerberos;
 mod login;
+mod metrics;
 mod peers;
 mod protection;
 mod variables;
@@ -209,6 +209,7 @@ impl Settings {
     fn set(&mut self, name: &str, value: String, place: String) {
         let name = name.strip_prefix("zookeeper.").unwrap_or(name);
         let Some((status, why)) = keys::status(name) else {
+            // `Settings::protection` reports the others.
             if keys::misspelled_protection(name).is_none() {
                 let near = keys::nearest(name, keys::all().map(|key| key.name));
                 self.warnings
@@ -303,12 +304,12 @@ impl Settings {
         config.auth = AuthSettings::read(&self.values)?;
         self.authentication(&mut config.auth)?;
         config.audit = AuditSettings::read(&self.values)?;
-        config.metrics = MetricsSettings::read(&self.values)?;
+        config.metrics = self.metrics()?;
         config.encryption = EncryptionSettings::read(&self.values)?;
         config.backup = BackupSettings::read(&self.values)?;
         config.scrub = ScrubSettings::read(&self.values)?;
         config.admin = self.admin()?;
-        config.client_tls = ClientTlsConfig::read(&self.values)?;
+        config.client_tls = self.client_tls_config()?;
         config.traces = TraceSettings::read(&self.values)?;
         self.check(&config)?;
         self.require_features(&config)?;

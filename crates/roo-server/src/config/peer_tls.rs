@@ -3,7 +3,7 @@
 use std::path::PathBuf;
 
 use roo_peer::tls::{CheckedNames, Encryption};
-use roo_tls::{ClientAuth, PasswordSource, StoreKind, StoreSettings, TlsSettings};
+use roo_tls::{ClientAuth, PasswordSource, StoreKind, TlsSettings};
 
 use super::client_tls::{client_auth, kind, password, paths, tls_settings};
 use super::read::{file, flag, list, text_or_none};
@@ -23,7 +23,8 @@ settings! {
         /// Uses new contents of the files below without a restart.
         "sslQuorumReloadCertFiles" => reloads: bool = true, flag;
         /// File with this server's private key and its certificates. The first certificate must
-        /// name the host in this server's line and be valid for servers and clients.
+        /// name the host in this server's line and be valid for servers, and for clients unless
+        /// there is a second one in `ssl.quorum.client.keyStore.location`.
         "ssl.quorum.keyStore.location".protecting() => key_store: Option<PathBuf> = None,
             file, "none";
         /// Password of that file.
@@ -46,6 +47,31 @@ settings! {
             file, "none";
         /// `PEM`, `PKCS12` or `JKS`.
         "ssl.quorum.trustStore.type" => trust_store_kind: Option<StoreKind> = None,
+            kind, "by the content";
+        /// Replaces `ssl.quorum.keyStore.location` when this server connects to others. Its
+        /// certificate must name the same host.
+        "ssl.quorum.client.keyStore.location".protecting() => client_key_store: Option<PathBuf> = None,
+            file, "ssl.quorum.keyStore.location";
+        /// Password of that file.
+        "ssl.quorum.client.keyStore.password" => client_key_store_password: PasswordSource =
+            PasswordSource::None, password, "none";
+        /// File that contains the password. Takes precedence over the password itself.
+        "ssl.quorum.client.keyStore.passwordPath" => client_key_store_password_file: Option<PathBuf> =
+            None, file, "none";
+        /// `PEM`, `PKCS12` or `JKS`.
+        "ssl.quorum.client.keyStore.type" => client_key_store_kind: Option<StoreKind> = None,
+            kind, "by the content";
+        /// Replaces `ssl.quorum.trustStore.location` when other servers connect to this one.
+        "ssl.quorum.server.trustStore.location".protecting() => server_trust_store: Option<PathBuf> = None,
+            file, "ssl.quorum.trustStore.location";
+        /// Password of that file.
+        "ssl.quorum.server.trustStore.password" => server_trust_store_password: PasswordSource =
+            PasswordSource::None, password, "none";
+        /// File that contains the password. Takes precedence over the password itself.
+        "ssl.quorum.server.trustStore.passwordPath" => server_trust_store_password_file: Option<PathBuf> =
+            None, file, "none";
+        /// `PEM`, `PKCS12` or `JKS`.
+        "ssl.quorum.server.trustStore.type" => server_trust_store_kind: Option<StoreKind> = None,
             kind, "by the content";
         /// The version of TLS between servers: `TLSv1.3` or `TLSv1.2`.
         "ssl.quorum.protocol" => protocol: Option<String> = None,

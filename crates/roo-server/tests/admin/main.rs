@@ -10,6 +10,7 @@ mod console;
 mod data_commands;
 mod grpc;
 mod https;
+mod https_settings;
 mod limits;
 mod probes;
 mod prometheus;

@@ -16,7 +16,7 @@ fn prometheus_has_a_port_of_its_own_with_apaches_provider() {
     let server = Server::start(|config| {
         config.metrics.provider = MetricsProvider::Prometheus;
         config.metrics.host = "127.0.0.1".into();
-        config.metrics.port = 0;
+        config.metrics.port = Some(0);
     });
     let answer = ask(
         &server,

@@ -121,7 +121,7 @@ fn mntr_has_prometheus_names_and_values_with_its_provider() {
     let (_server, address) = serve(|config| {
         config.metrics.provider = MetricsProvider::Prometheus;
         config.metrics.host = "127.0.0.1".into();
-        config.metrics.port = 0;
+        config.metrics.port = Some(0);
     });
     let answer = ask_word(address, "mntr").unwrap();
     let lines: Vec<&str> = answer.lines().collect();

@@ -23,9 +23,13 @@ pub enum PortError {
     /// The port for Prometheus can't be used.
     #[error(
         "cannot listen on {address} for Prometheus: {source}; choose another \
-         metricsProvider.httpPort or metricsProvider.httpHost"
+         {key} or metricsProvider.httpHost"
     )]
-    Metrics { address: String, source: io::Error },
+    Metrics {
+        address: String,
+        key: &'static str,
+        source: io::Error,
+    },
     /// The operating system refuses something else.
     #[error("cannot start the admin server: {0}")]
     System(#[from] io::Error),
@@ -37,20 +41,42 @@ fn listen(address: impl ToSocketAddrs) -> io::Result<TcpListener> {
     Ok(listener)
 }
 
-/// Listens on the port for Prometheus; `None` if there is none.
+/// Listens on the ports for Prometheus, and says how to serve each of them.
 ///
 /// # Errors
-/// When the port can't be used.
-pub(super) fn open_metrics(settings: &MetricsSettings) -> Result<Option<TcpListener>, PortError> {
+/// When a port can't be used.
+pub(super) fn open_metrics(
+    settings: &MetricsSettings,
+) -> Result<Vec<(TcpListener, AdminConfig)>, PortError> {
+    let mut opened = Vec::new();
     if settings.provider != MetricsProvider::Prometheus {
-        return Ok(None);
+        return Ok(opened);
     }
     let host = settings.host.as_str();
-    let opened = listen((host, settings.port));
-    opened.map(Some).map_err(|source| PortError::Metrics {
-        address: format!("{host}:{}", settings.port),
-        source,
-    })
+    let open = |key, port| {
+        listen((host, port)).map_err(|source| PortError::Metrics {
+            address: format!("{host}:{port}"),
+            key,
+            source,
+        })
+    };
+    let is_shared = settings.port == settings.secure_port;
+    if let Some(port) = settings.port.filter(|_| !is_shared) {
+        opened.push((
+            open("metricsProvider.httpPort", port)?,
+            AdminConfig::default(),
+        ));
+    }
+    if let Some(port) = settings.secure_port {
+        let config = AdminConfig {
+            certificates: settings.certificates.clone(),
+            port_unification: is_shared,
+            force_https: !is_shared,
+            ..AdminConfig::default()
+        };
+        opened.push((open("metricsProvider.httpsPort", port)?, config));
+    }
+    Ok(opened)
 }
 
 /// Listens on the port; `None` if the admin server is off.

@@ -97,9 +97,9 @@ impl Site {
         Content::Whole(keeping(answer, share))
     }
 
-    /// Counts a connection without TLS on a port that offers it.
+    /// Counts a connection without TLS on an admin port that offers it.
     pub(super) fn count_insecure(&self) {
-        if let Some(running) = self.running() {
+        if let Some(running) = self.running().filter(|_| self.pages == Pages::All) {
             Counters::inc(&running.admin.shared.stats.counters.insecure_admin_count);
         }
     }

@@ -48,16 +48,19 @@ impl Settings {
     }
 
     fn admin_certificates(&mut self, admin: &AdminConfig) -> Result<ServerTls, TlsError> {
-        let peers = PeerTlsConfig::read(&self.values).map_err(|error| TlsError {
+        let mut peers = PeerTlsConfig::read(&self.values).map_err(|error| TlsError {
             key: "*",
             problem: error.to_string(),
         })?;
+        peers.accept_old_releases();
         let settings = TlsSettings {
             client_auth: if admin.need_client_auth {
                 ClientAuth::Need
             } else {
                 ClientAuth::None
             },
+            // As in Apache's server, this store is only for other servers.
+            server_trust_store: None,
             ..peers.tls_settings()
         };
         if admin.need_client_auth && settings.trust_store.is_none() {

@@ -10,9 +10,10 @@ use crate::config::ServerConfig;
 use crate::config::read::{limit, one_of};
 
 /// Keys that somebody sets who expects TLS.
-const EXPECTATIONS: [&str; 3] = [
+const EXPECTATIONS: [&str; 4] = [
     "ssl.clientAuth",
     "ssl.keyStore.location",
+    "ssl.server.trustStore.location",
     "ssl.trustStore.location",
 ];
 

@@ -7,7 +7,6 @@ use super::login::JAAS_FILE;
 use super::{Parsed, Settings};
 use crate::config::ServerConfig;
 use crate::config::peer_login::PeerLoginConfig;
-use crate::config::peer_tls::PeerTlsConfig;
 use crate::peer_tls::PeerCertificates;
 
 const ENABLE: &str = "quorum.auth.enableSasl";
@@ -17,7 +16,7 @@ const SERVER: &str = "quorum.auth.serverRequireSasl";
 impl Settings {
     /// Reads the certificates and passwords for other servers.
     pub(super) fn peer_security(&mut self, config: &mut ServerConfig) -> Parsed<()> {
-        let mut tls = PeerTlsConfig::read(&self.values)?;
+        let mut tls = self.peer_tls_config()?;
         let login = self.peer_login(config)?;
         let Some(member) = &mut config.ensemble else {
             return Ok(());

@@ -75,6 +75,35 @@ fn clients_without_a_valid_certificate_are_refused_and_counted() {
 }
 
 #[test]
+fn the_trust_store_for_incoming_connections_replaces_the_common_one() {
+    let pki = Pki::new();
+    let clients = Authority::create("CN=Clients", days(30)).unwrap();
+    fs::write(pki.path("clients.pem"), clients.certificate()).unwrap();
+    let file = pki.path("audit.log");
+    let server = pki.serve(|config| {
+        config.client_tls.server_trust_store = Some(pki.path("clients.pem"));
+        config.audit.is_enabled = true;
+        config.audit.denied = true;
+        config.audit.file = Some(file.clone());
+    });
+    let alice = clients.client("CN=alice", days(30)).unwrap();
+    Client::connect(server.secure, pki.client_with(Some(&alice)));
+    assert!(is_refused(&server, pki.client(Some("CN=alice"))));
+    let forger = Authority::from_pem(&alice.certificates, &alice.key).unwrap();
+    let mut forged = forger.client("CN=admin", days(30)).unwrap();
+    forged.certificates.push_str(&alice.certificates);
+    assert!(is_refused(&server, pki.client_with(Some(&forged))));
+    drop(server);
+    let log = fs::read_to_string(file).unwrap();
+    for reason in [
+        "in ssl.server.trustStore.location",
+        "its issuer isn't an authority",
+    ] {
+        assert!(log.contains(reason), "{log}");
+    }
+}
+
+#[test]
 fn refused_clients_have_lines_in_the_audit_log() {
     let pki = Pki::new();
     let file = pki.path("audit.log");

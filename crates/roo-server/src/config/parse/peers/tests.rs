@@ -80,14 +80,124 @@ fn the_servers_own_certificate_must_name_its_line() {
 }
 
 #[test]
+fn the_certificate_for_outgoing_connections_must_name_the_line_too() {
+    let directory = tempfile::tempdir().unwrap();
+    let elsewhere = tempfile::tempdir().unwrap();
+    let outgoing = elsewhere.path().join("own.pem");
+    let lines = format!(
+        "{}ssl.quorum.client.keyStore.location={}\n",
+        certificate(directory.path(), "zk-1"),
+        outgoing.display()
+    );
+    certificate(elsewhere.path(), "other");
+    assert_eq!(
+        parsed(&lines).unwrap_err().key,
+        "ssl.quorum.client.keyStore.location"
+    );
+    assert!(
+        parsed(&format!(
+            "{lines}ssl.quorum.clientHostnameVerification=false"
+        ))
+        .is_ok()
+    );
+    certificate(elsewhere.path(), "zk-1");
+    let certificates = parsed(&lines)
+        .unwrap()
+        .ensemble
+        .unwrap()
+        .certificates
+        .unwrap();
+    // A renewal of one file isn't lost because the other one is broken for a while.
+    let good = fs::read(&outgoing).unwrap();
+    certificate(directory.path(), "zk-1");
+    fs::write(&outgoing, "").unwrap();
+    assert_eq!(
+        certificates.reload().unwrap_err().key,
+        "client.keyStore.location"
+    );
+    fs::write(&outgoing, good).unwrap();
+    assert_eq!(certificates.reload(), Ok(true));
+    assert_eq!(certificates.reload(), Ok(false));
+}
+
+#[test]
+fn the_defaults_of_java_for_trust_and_revocation_apply() {
+    let directory = tempfile::tempdir().unwrap();
+    certificate(directory.path(), "zk-1");
+    let own = directory.path().join("own.pem");
+    for (switch, prefix) in [
+        ("sslQuorum=true", "ssl.quorum."),
+        ("secureClientPort=2281", "ssl."),
+    ] {
+        let refused_key = |property: &str, more: &str| {
+            let mut settings = Settings::of(Outside {
+                my_id: |_| Ok(Some(1)),
+                ..Outside::default()
+            });
+            settings.java_arguments(&[property.to_owned()]);
+            let text = format!(
+                "{ENSEMBLE}{switch}\n{prefix}keyStore.location={}\n{more}",
+                own.display()
+            );
+            settings.read_text("zoo.cfg", text.as_bytes()).unwrap();
+            settings.config().err().map(|error| error.key)
+        };
+        let trusted = format!("{prefix}trustStore.location={}\n", own.display());
+        let store = "-Djavax.net.ssl.trustStore=/nowhere";
+        assert_eq!(
+            refused_key(store, ""),
+            Some(format!("{prefix}trustStore.location"))
+        );
+        assert_eq!(refused_key(store, &trusted), None);
+        let revocation = "-Dcom.sun.net.ssl.checkRevocation=true";
+        assert_eq!(
+            refused_key(revocation, &trusted),
+            Some(format!("{prefix}crl"))
+        );
+        assert_eq!(
+            refused_key(revocation, &format!("{trusted}{prefix}crl=false")),
+            None
+        );
+    }
+}
+
+#[test]
+fn a_password_file_takes_precedence_for_every_store() {
+    let stores = [
+        "keyStore",
+        "client.keyStore",
+        "trustStore",
+        "server.trustStore",
+    ];
+    let lines = stores.map(|store| {
+        let key = format!("ssl.quorum.{store}");
+        format!("{key}.location=/{store}\n{key}.passwordPath=/{store}.txt\n{key}.password=x\n")
+    });
+    let member = parsed(&lines.concat()).unwrap().ensemble.unwrap();
+    let tls = member.tls.tls_settings();
+    let found = [
+        tls.key_store,
+        tls.client_key_store,
+        tls.trust_store,
+        tls.server_trust_store,
+    ];
+    for (store, found) in stores.into_iter().zip(found.map(Option::unwrap)) {
+        assert_eq!(found.path, Path::new(&format!("/{store}")));
+        let file = roo_tls::PasswordSource::File(format!("/{store}.txt").into());
+        assert_eq!(found.password, file);
+    }
+}
+
+#[test]
 fn tls_without_its_files_stops_the_start() {
     for lines in ["sslQuorum=true", "portUnification=true"] {
         let error = parsed(lines).unwrap_err();
         assert_eq!(error.key, "ssl.quorum.keyStore.location", "{error}");
     }
-    let everybody = "sslQuorum=true\nssl.quorum.hostnameVerification=false";
-    let error = parsed(everybody).unwrap_err();
-    assert_eq!(error.key, "ssl.quorum.trustStore.location", "{error}");
+    for key in ["hostnameVerification", "clientHostnameVerification"] {
+        let error = parsed(&format!("sslQuorum=true\nssl.quorum.{key}=false")).unwrap_err();
+        assert_eq!(error.key, "ssl.quorum.trustStore.location", "{error}");
+    }
 }
 
 #[test]

@@ -1,0 +1,44 @@
+//! Properties of Java itself that Apache's keys for TLS fall back to. Ignoring them would trust the
+//! system's authorities instead of the operator's, or admit revoked certificates.
+
+use std::path::PathBuf;
+
+use roo_tls::{ClientAuth, PasswordSource};
+
+use super::{Parsed, Settings};
+use crate::config::client_tls::ClientTlsConfig;
+use crate::config::peer_tls::PeerTlsConfig;
+
+impl Settings {
+    /// The keys of TLS for clients, with Java's defaults.
+    pub(super) fn client_tls_config(&self) -> Parsed<ClientTlsConfig> {
+        let mut tls = ClientTlsConfig::read(&self.values)?;
+        if tls.client_auth != ClientAuth::None {
+            self.java_trust_store(&mut tls.trust_store, &mut tls.trust_store_password);
+            tls.crl |= self.java_checks_revocation("ssl.crl");
+        }
+        Ok(tls)
+    }
+
+    /// The keys of TLS between servers, with Java's defaults.
+    pub(super) fn peer_tls_config(&self) -> Parsed<PeerTlsConfig> {
+        let mut tls = PeerTlsConfig::read(&self.values)?;
+        self.java_trust_store(&mut tls.trust_store, &mut tls.trust_store_password);
+        tls.crl |= self.java_checks_revocation("ssl.quorum.crl");
+        Ok(tls)
+    }
+
+    fn java_trust_store(&self, path: &mut Option<PathBuf>, password: &mut PasswordSource) {
+        let property = |name| self.java_properties.get(name).filter(|it| !it.is_empty());
+        if let (None, Some(store)) = (&path, property("javax.net.ssl.trustStore")) {
+            *path = Some(store.into());
+            let text = property("javax.net.ssl.trustStorePassword").cloned();
+            *password = text.map_or(PasswordSource::None, PasswordSource::Text);
+        }
+    }
+
+    fn java_checks_revocation(&self, key: &str) -> bool {
+        let property = self.java_properties.get("com.sun.net.ssl.checkRevocation");
+        self.text(key).is_none() && property.is_some_and(|it| it.eq_ignore_ascii_case("true"))
+    }
+}
