@@ -79,19 +79,6 @@ pub const PREFIXES: &[(&str, Status, &str)] = &[
         Status::Stops(security::PROVIDERS),
         "other authentication providers",
     ),
-    ("ssl.", Status::Unsupported, "this detail of TLS"),
-    ("sasl.", Status::Inert, "only clients use it"),
-    ("client.secure", Status::Inert, "only clients use it"),
-    (
-        "quorum.auth.",
-        Status::Unsupported,
-        "Kerberos between servers",
-    ),
-    (
-        "metricsProvider.ssl.",
-        Status::Unsupported,
-        "metrics over HTTPS on a port of their own",
-    ),
     (
         "metricsProvider.",
         Status::Inert,
@@ -99,7 +86,6 @@ pub const PREFIXES: &[(&str, Status, &str)] = &[
     ),
     ("superUser.", Status::Effective, ""),
     (client_limits::PREFIX, Status::Effective, ""),
-    ("kerberos.", Status::Inert, NO_TICKETS),
     ("netty.", Status::Inert, ONE_LOOP),
     ("nio.", Status::Inert, ONE_LOOP),
     ("log.", Status::Inert, OWN_LOG),
@@ -210,6 +196,9 @@ pub fn status(name: &str) -> Option<(Status, &'static str)> {
     if let Some(key) = find(name) {
         return Some((key.status, key.doc));
     }
+    if security::family(name).is_some() {
+        return None;
+    }
     let mut prefixes = PREFIXES.iter();
     let (_, status, why) = prefixes.find(|(prefix, ..)| name.starts_with(prefix))?;
     Some((*status, *why))
@@ -230,6 +219,12 @@ pub fn misspelled_protection(name: &str) -> Option<&'static Key> {
     };
     let near = all().filter(|key| key.protects && key.name != name && slips(key) <= SLIPS);
     near.min_by_key(|key| slips(key))
+}
+
+/// Whether a key or variable that isn't known may ask for a protection.
+#[must_use]
+pub fn is_unknown_protection(name: &str) -> bool {
+    security::family(name).is_some() || misspelled_protection(name).is_some()
 }
 
 /// Suggests the most similar known name, as the end of an error message; empty if none is similar.
@@ -296,6 +291,10 @@ pub fn page() -> String {
             page.push_str(&format!("| {name} | {why} | {harmless} |\n"));
         }
     }
+    let families = security::FAMILIES.iter().map(|it| format!("`{it}*`"));
+    page.push_str(FAMILIES);
+    page.push_str(&families.collect::<Vec<_>>().join(", "));
+    page.push_str(".\n");
     page
 }
 
@@ -355,6 +354,13 @@ A misspelled security key, such as `enforce.auth.enable`, prevents the start as 
 |---|---|---|
 ";
 
+const FAMILIES: &str = "
+An unknown key in one of the families below prevents the start, too, in upper or lower case and with any value but an empty one.
+A later release of Apache ZooKeeper may use it for a protection.
+If you know that it's harmless, remove it or list it in `insecure.ignoreSecurityKeys`.
+
+";
+
 const UNSUPPORTED: &str = ".
 
 ## Keys that are not supported yet
@@ -386,7 +392,7 @@ From the strongest to the weakest, these are:
 4. `-Dzookeeper.KEY=VALUE` in the variables `JVMFLAGS`, `SERVER_JVMFLAGS`, `JDK_JAVA_OPTIONS` and `JAVA_TOOL_OPTIONS`, or in `java.env`, `zookeeper-env.sh` and `environment` beside the file, where Apache's and Debian's scripts look for it
 
 An invalid value stops the server from starting; one line says where it is and what is allowed.
-An unknown key causes a warning with the most similar known one.
+An unknown key causes a warning with the most similar known one, unless it [concerns security](#security-keys-that-prevent-the-start).
 Numbers may be hexadecimal, such as `0x400000`.
 Variables that Kubernetes sets for its services, such as `ROO_CLIENT_PORT=tcp://10.0.0.1:2181`, are ignored.
 

@@ -210,7 +210,7 @@ impl Settings {
         let name = name.strip_prefix("zookeeper.").unwrap_or(name);
         let Some((status, why)) = keys::status(name) else {
             // `Settings::protection` reports the others.
-            if keys::misspelled_protection(name).is_none() {
+            if !keys::is_unknown_protection(name) {
                 let near = keys::nearest(name, keys::all().map(|key| key.name));
                 self.warnings
                     .push(format!("{place}: unknown key {name}{near}"));

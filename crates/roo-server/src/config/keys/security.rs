@@ -20,6 +20,49 @@ pub(in crate::config) const PROVIDERS: &[&str] = &[
     "org.apache.zookeeper.server.auth.x509authenticationprovider",
 ];
 
+/// The beginnings of keys that concern security. An unknown one stops the start, so every key of
+/// these families that Apache's server knows must be declared by its full name.
+pub(in crate::config) const FAMILIES: &[&str] = &[
+    "4lw.",
+    "admin.",
+    "audit.",
+    "client.",
+    "encryption.",
+    "enforce.",
+    "fips",
+    "kerberos.",
+    "metricsProvider.https",
+    "metricsProvider.ssl",
+    "peer.secret",
+    "quorum.auth.",
+    "sasl",
+    "secure",
+    "security.",
+    "ssl",
+    "tls",
+    "DigestAuthenticationProvider.",
+    "EnsembleAuthenticationProvider.",
+    "IPAuthenticationProvider.",
+    "SASLAuthenticationProvider.",
+    "X509AuthenticationProvider.",
+];
+
+/// The family of a key, or of its variable, if it concerns security.
+pub(in crate::config) fn family(name: &str) -> Option<&'static str> {
+    let begins = |with: &str| {
+        name.get(..with.len())
+            .is_some_and(|it| it.eq_ignore_ascii_case(with))
+    };
+    // Variables of `roo` itself and of `clientPort` begin with ROO_CLIENT_ as well.
+    let is_variable = |family: &str| family != "client." && begins(&super::variable(family));
+    let mut families = FAMILIES.iter().copied();
+    families.find(|family| begins(family) || is_variable(family))
+}
+
+const FOR_CLIENTS: &str = "only clients use it";
+const OLD_GUIDES: &str = "it has no effect in Apache's server either, although guides for Kerberos \
+                          mention it; the key ends with saslLoginContext";
+
 pub const KEYS: &[Key] = &[
     stops(
         "ssl.context.supplier.class",
@@ -47,4 +90,23 @@ pub const KEYS: &[Key] = &[
         "only the hosts in the server.N lines count",
     ),
     inert("fips-mode", "names are checked in either mode"),
+    inert("client.secure", FOR_CLIENTS),
+    inert("sasl.client", FOR_CLIENTS),
+    inert("sasl.client.allowReverseDnsLookup", FOR_CLIENTS),
+    inert("sasl.client.canonicalize.hostname", FOR_CLIENTS),
+    inert("sasl.client.username", FOR_CLIENTS),
+    inert("sasl.clientconfig", FOR_CLIENTS),
+    inert("audit.logger", "it's a setting of Log4j; see audit.file"),
+    inert("quorum.auth.learner.loginContext", OLD_GUIDES),
+    inert("quorum.auth.server.loginContext", OLD_GUIDES),
+    inert(
+        "kerberos.minReLoginTimeMs",
+        "it tunes the login thread of Java",
+    ),
+    inert("kerberos.canonicalizeHostNames", super::NO_TICKETS),
+    inert("kerberos.shutdownTimeoutMs", super::NO_TICKETS),
+    super::no(
+        "quorum.auth.kerberos.servicePrincipal",
+        "Kerberos between servers",
+    ),
 ];

@@ -16,8 +16,8 @@ struct Demand {
     value: String,
     place: String,
     reason: String,
-    /// Whether the key is unknown, but similar to one that protects something.
-    is_misspelled: bool,
+    /// Whether the key is unknown, but looks like one that protects something.
+    is_unknown: bool,
 }
 
 impl Settings {
@@ -60,7 +60,7 @@ impl Settings {
                 value: setting.value.clone(),
                 place: setting.place.clone(),
                 reason: reason(key, &setting.value)?,
-                is_misspelled: keys::status(key).is_none(),
+                is_unknown: keys::status(key).is_none(),
             })
         });
         found.collect()
@@ -76,7 +76,19 @@ fn reason(key: &str, value: &str) -> Option<String> {
     if keys::find(key).is_some() {
         return None;
     }
-    let meant = keys::misspelled_protection(key)?;
+    let Some(meant) = keys::misspelled_protection(key) else {
+        // Compat: C-254 even `false` may ask for a protection, by turning something off.
+        let family = keys::security::family(key).filter(|_| !value.trim().is_empty())?;
+        let near = keys::nearest(key, keys::all().map(|key| key.name));
+        let near = if near.is_empty() {
+            ".".to_owned()
+        } else {
+            near
+        };
+        return Some(format!(
+            "this key is unknown, and {family}* concerns security{near}"
+        ));
+    };
     let status = match meant.status {
         status @ Status::Stops(_) => status,
         _ => Status::Stops(keys::security::FALSE),
@@ -87,7 +99,7 @@ fn reason(key: &str, value: &str) -> Option<String> {
 
 fn refusal(first: &Demand, others: &[Demand], ignored: &[Demand]) -> ConfigError {
     let mut problem = first.reason.clone();
-    let remedy = if first.is_misspelled {
+    let remedy = if first.is_unknown {
         problem.push_str(" The server doesn't start without a protection that it may ask for. ");
         "Correct"
     } else {
@@ -112,7 +124,8 @@ fn refusal(first: &Demand, others: &[Demand], ignored: &[Demand]) -> ConfigError
     ConfigError {
         place: first.place.clone(),
         key: first.key.clone(),
-        value: Some(first.value.clone()),
+        // The value of an unknown key can be a password.
+        value: Some(first.value.clone()).filter(|value| !first.is_unknown || value == "true"),
         problem,
         exit_code: INVALID,
     }

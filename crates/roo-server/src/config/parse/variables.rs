@@ -7,7 +7,7 @@ use std::io;
 use std::path::Path;
 
 use super::{Parsed, Settings};
-use crate::config::keys::{self, PREFIXES};
+use crate::config::keys::{self, PREFIXES, is_unknown_protection};
 use crate::config::table::{Status, published};
 use crate::config::{ConfigError, properties};
 
@@ -126,7 +126,10 @@ impl Settings {
             };
             // The value of a key that protects the server must stop the start if it's unknown.
             let protects = keys::find(key).is_some_and(|key| key.protects)
-                || keys::status(key).is_some_and(|(status, _)| status.stops_for(value));
+                || keys::status(key).map_or_else(
+                    || is_unknown_protection(key),
+                    |(status, _)| status.stops_for(value),
+                );
             if value.contains(['$', '`']) && !protects {
                 let value = published(name, value);
                 self.warnings.push(format!(
@@ -189,7 +192,9 @@ fn key_of_flag(name: &str) -> Option<&str> {
 /// The same, if the key takes effect or stops the start.
 fn effective_key(name: &str) -> Option<&str> {
     let key = key_of_flag(name)?;
-    let (status, _) = keys::status(key)?;
+    let Some((status, _)) = keys::status(key) else {
+        return is_unknown_protection(key).then_some(key);
+    };
     matches!(status, Status::Effective | Status::Stops(_)).then_some(key)
 }
 
@@ -224,8 +229,7 @@ fn security_key(variable: &str) -> Option<String> {
         matches!(status, Status::Stops(_)).then(|| format!("{prefix}{rest}"))
     });
     // Other programs use names such as SSL_KEYSTORE_LOCATION, too.
-    let is_misspelled =
-        variable.starts_with("ROO_") && keys::misspelled_protection(variable).is_some();
+    let is_misspelled = variable.starts_with("ROO_") && is_unknown_protection(variable);
     numbered.or_else(|| is_misspelled.then(|| variable.to_owned()))
 }
 

@@ -71,6 +71,96 @@ fn a_misspelled_security_key_stops_the_start_too() {
 }
 
 #[test]
+fn an_unknown_key_of_a_security_family_stops_the_start_wherever_it_is_set() {
+    let families = keys::security::FAMILIES.iter();
+    let more = ["ssl.quorum.", "ssl.server.", "SSL.", "metricsProvider.ssl."];
+    for key in families.chain(&more).map(|it| format!("{it}nextRelease")) {
+        for value in ["hidden", "false"] {
+            let flag = format!("-Dzookeeper.{key}={value}");
+            let sources: [&dyn Fn(&mut Settings); 4] = [
+                &|it| {
+                    let text = format!("dataDir=/nowhere\n{key}={value}");
+                    it.read_text("zoo.cfg", text.as_bytes()).unwrap();
+                },
+                &|it| it.argument(&flag[2..]).unwrap(),
+                &|it| it.java_arguments(std::slice::from_ref(&flag)),
+                &|it| it.java_variables([("JVMFLAGS".into(), flag.clone().into())].into_iter()),
+            ];
+            for source in sources {
+                let mut settings = Settings::default();
+                source(&mut settings);
+                let error = settings.config().unwrap_err();
+                assert_eq!((&error.key, error.exit_code), (&key, 2));
+                assert!(error.problem.contains("concerns security"), "{error}");
+                assert!(!error.to_string().contains("hidden"), "{error}");
+            }
+        }
+        assert!(parsed(&format!("{key}=")).0.is_ok());
+        assert!(parsed(&format!("{key}=1\n{IGNORE}={key}")).0.is_ok());
+    }
+}
+
+#[test]
+fn the_value_of_a_misspelled_key_stays_secret() {
+    let error = parsed("ssl.keystore.password=hidden").0.unwrap_err();
+    let text = error.to_string();
+    assert!(
+        text.contains("did you mean ssl.keyStore.password?"),
+        "{text}"
+    );
+    assert!(!text.contains("hidden"), "{text}");
+}
+
+#[test]
+fn all_keys_of_these_families_in_apache_3_10_are_known() {
+    let stores = [
+        "keyStore",
+        "trustStore",
+        "client.keyStore",
+        "server.trustStore",
+    ];
+    let parts = ["location", "password", "passwordPath", "type"];
+    let stores = stores.map(|store| parts.map(|part| format!("{store}.{part}")));
+    let details = "protocol enabledProtocols ciphersuites context.supplier.class crl ocsp clientAuth \
+        hostnameVerification clientHostnameVerification allowReverseDnsLookup \
+        handshakeDetectionTimeoutMillis";
+    let details = stores
+        .as_flattened()
+        .iter()
+        .map(String::as_str)
+        .chain(details.split(' '));
+    let tls = details.flat_map(|it| [format!("ssl.{it}"), format!("ssl.quorum.{it}")]);
+    let metrics = "keyStore.location keyStore.password keyStore.type trustStore.location \
+        trustStore.password trustStore.type need.client.auth want.client.auth enabledProtocols \
+        ciphersuites";
+    let metrics = metrics
+        .split(' ')
+        .map(|it| format!("metricsProvider.ssl.{it}"));
+    let others = "4lw.commands.whitelist DigestAuthenticationProvider.digestAlg \
+        DigestAuthenticationProvider.enabled DigestAuthenticationProvider.superDigest \
+        IPAuthenticationProvider.usexforwardedfor SASLAuthenticationProvider.superPassword \
+        X509AuthenticationProvider.superUser admin.commandURL admin.enableServer admin.forceHttps \
+        admin.httpVersion admin.idleTimeout admin.needClientAuth admin.portUnification \
+        admin.rateLimiterIntervalInMS admin.restore.enabled admin.serverAddress admin.serverPort \
+        admin.snapshot.enabled audit.enable audit.impl.class client.certReload \
+        client.portUnification client.secure enforce.auth.enabled enforce.auth.schemes fips-mode \
+        kerberos.canonicalizeHostNames kerberos.minReLoginTimeMs kerberos.removeHostFromPrincipal \
+        kerberos.removeRealmFromPrincipal kerberos.shutdownTimeoutMs metricsProvider.httpsPort \
+        quorum.auth.enableSasl quorum.auth.kerberos.servicePrincipal \
+        quorum.auth.learner.saslLoginContext quorum.auth.learnerRequireSasl \
+        quorum.auth.server.saslLoginContext quorum.auth.serverRequireSasl sasl.client \
+        sasl.client.allowReverseDnsLookup sasl.client.canonicalize.hostname sasl.client.username \
+        sasl.clientconfig sasl.serverconfig secureClientPort secureClientPortAddress \
+        security.auth_to_local ssl.authProvider ssl.sslProvider sslQuorum sslQuorumReloadCertFiles";
+    for key in tls
+        .chain(metrics)
+        .chain(others.split(' ').map(str::to_owned))
+    {
+        assert!(keys::find(&key).is_some(), "{key}");
+    }
+}
+
+#[test]
 fn one_message_names_all_keys_and_each_must_be_accepted() {
     let lines = format!(
         "{TOKEN_PROVIDER}\nssl.context.supplier.class=com.example.A\n\
@@ -120,6 +210,7 @@ fn variables_demand_protection_as_well() {
         ("ROO_SSL_QUORUM", "sslQuorum"),
         ("ROO_AUTH_PROVIDER_1", "authProvider.1"),
         ("ROO_SSLQUORUM", "ROO_SSLQUORUM"),
+        ("ROO_SSL_NEXT_RELEASE", "ROO_SSL_NEXT_RELEASE"),
     ] {
         let mut settings = Settings::default();
         let variables = [(variable.into(), "1234".into())];
