@@ -32,9 +32,20 @@ pub(crate) struct KeyArguments {
     /// Command that prints the keys of encrypted files [default: $ROO_ENCRYPTION_KEY_COMMAND]
     #[arg(long, value_name = "COMMAND")]
     key_command: Option<String>,
+    /// With keys, also accept files that aren't encrypted, although anybody could have written them
+    #[arg(long)]
+    allow_unencrypted: bool,
 }
 
 impl KeyArguments {
+    /// The keys in the environment, for files that are trusted even without encryption.
+    pub(crate) fn for_trusted_files() -> Self {
+        Self {
+            allow_unencrypted: true,
+            ..Self::default()
+        }
+    }
+
     fn source(&self) -> Option<KeySource> {
         let variable = |name| std::env::var(name).ok().filter(|value| !value.is_empty());
         let file = |path: &PathBuf| KeySource::File(path.clone());
@@ -53,7 +64,16 @@ impl KeyArguments {
 
     /// This machine's disk, with the keys if there are any.
     pub(crate) fn disk(&self) -> Result<Arc<dyn Disk>> {
-        Ok(disk(self.keys()?))
+        Ok(disk(self.keys()?.map(|keys| self.restrict(keys))))
+    }
+
+    /// Only encryption proves that a file comes from a server. Without this, a command would turn a
+    /// forged file into an encrypted one.
+    fn restrict(&self, keys: Keys) -> Keys {
+        if self.allow_unencrypted {
+            return keys;
+        }
+        keys.refusing_plain_files()
     }
 }
 
@@ -93,8 +113,8 @@ To replace a key, put a new one on the first line, above the old one.")]
     /// Encrypt all files of a stopped server with the newest key.
     ///
     /// Files that have this key already stay as they are. Servers read files of all their keys, so
-    /// this is only needed to retire a key, or to remove files from before encryption was turned
-    /// on.
+    /// this is only needed to retire a key, or, with --allow-unencrypted, for files from before
+    /// encryption was turned on.
     Rewrite {
         #[command(flatten)]
         place: Place,
@@ -152,8 +172,8 @@ fn show(place: &Place, as_json: bool) -> Result<()> {
     Ok(())
 }
 
-fn rewrite_files(place: &Place, keys: &KeyArguments, decrypt: bool) -> Result<()> {
-    let keys = keys.keys()?;
+fn rewrite_files(place: &Place, arguments: &KeyArguments, decrypt: bool) -> Result<()> {
+    let keys = arguments.keys()?;
     ensure!(
         keys.is_some(),
         "no keys: name the file with --key-file, or the command that prints them with --key-command"
@@ -163,7 +183,7 @@ fn rewrite_files(place: &Place, keys: &KeyArguments, decrypt: bool) -> Result<()
         if decrypt {
             keys.only_for_reading()
         } else {
-            keys
+            arguments.restrict(keys)
         }
     });
     let disk = disk(keys);

@@ -240,8 +240,9 @@ pub(crate) fn accept_plain(disk: &dyn Disk, path: &Path) -> Result<(), StoreErro
     }
     Err(StoreError::layout(
         path,
-        "this file isn't encrypted, but encryption.required=true",
-        "somebody may have forged it; if you trust it, encrypt it with `roo encryption rewrite`",
+        "this file isn't encrypted, so somebody may have forged it",
+        "if you trust it, add --allow-unencrypted to this command, or for a server with \
+         encryption.required=true, run `roo encryption rewrite --allow-unencrypted`",
     ))
 }
 

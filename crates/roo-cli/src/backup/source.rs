@@ -137,14 +137,14 @@ impl Contents {
 }
 
 impl Place {
-    /// A file or directory without encryption, or with the keys in the environment.
+    /// A trusted file or directory without encryption, or with the keys in the environment.
     pub(crate) fn at(path: &Path) -> Self {
         Self {
             path: path.to_owned(),
             logs: None,
             credentials: None,
             ensemble: None,
-            keys: KeyArguments::default(),
+            keys: KeyArguments::for_trusted_files(),
         }
     }
 

@@ -504,7 +504,7 @@ fn encrypting_old_files_names_a_way_out_if_they_are_damaged() {
         Said::of(roo().args(["encryption", "key"])).out,
     )
     .unwrap();
-    let words = ["encryption", "rewrite", "data", "--key-file", "key"];
+    let words = "encryption rewrite data --key-file key --allow-unencrypted".split(' ');
     let said = Said::of(roo().args(words).current_dir(home));
     said.refused(1, "the server doesn't need its directory: delete that");
 }

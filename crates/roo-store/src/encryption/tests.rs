@@ -227,7 +227,7 @@ fn plain_files_and_those_of_several_keys_are_one_history() {
     let strict = disk.with_keys(Some(keys(&[2, 1]).refusing_plain_files()));
     let error = read_logs(&strict).unwrap_err();
     assert!(!error.is_corrupt());
-    let expected = "/d/log.1: this file isn't encrypted, but encryption.required=true";
+    let expected = "/d/log.1: this file isn't encrypted, so somebody may have forged it";
     assert!(error.to_string().starts_with(expected), "{error}");
 
     let error = read_logs(&with(&[2])).unwrap_err();

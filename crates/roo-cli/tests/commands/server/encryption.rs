@@ -107,7 +107,8 @@ fn a_server_goes_on_while_encryption_is_turned_on_rotated_and_turned_off() {
     let strict = format!("encryption.required=true\n{keep}");
     with_keys(dir, &format!("{new}{old}"), &strict);
     create(dir, "/strict-node");
-    good(&rewrite, &data);
+    Said::of(roo().args(rewrite).arg(&data)).refused(1, "may have forged it");
+    good(&[&rewrite[..], &["--allow-unencrypted"]].concat(), &data);
     assert_eq!(keys_used(dir).len(), 1);
     assert!(!shows(dir, "/plain-node"));
     with_keys(dir, &new, &strict);
@@ -222,6 +223,59 @@ fn commands_read_encrypted_files_with_the_key_only() {
         let by_variable = Said::of(command().env("ROO_ENCRYPTION_KEY_FILE", &keys));
         assert_eq!(by_variable.out, by_file.out);
     }
+}
+
+#[test]
+fn with_a_key_unencrypted_backups_are_refused() {
+    let dir = tempfile::tempdir().unwrap();
+    let dir = dir.path();
+    configure(dir, "");
+    create(dir, "/forged");
+    let server = Server::of(dir);
+    let address = server.address.to_string();
+    let run = |line: &str| Said::of(roo().args(line.split(' ')).current_dir(dir));
+    let url = format!("file://{}/continuous", dir.display());
+    for target in ["saved", &url] {
+        let saved = run(&format!("-s {address} backup save {target}"));
+        assert_eq!(saved.code, Some(0), "{saved:?}");
+    }
+    fs::write(dir.join("keys"), new_key()).unwrap();
+    for (backup, target) in [("data", "one"), ("saved", "two"), ("continuous", "three")] {
+        let subtree = format!("-s {address} restore {backup} /forged --apply --key-file keys");
+        run(&subtree).refused(1, "may have forged it");
+        let restore = format!("restore {backup} --new-ensemble {target} --key-file keys");
+        run(&restore).refused(1, "may have forged it");
+        assert!(!dir.join(target).exists());
+        let checked = run(&format!("backup check {backup} --key-file keys"));
+        assert_eq!(checked.code, Some(1), "{checked:?}");
+        let allowed = run(&format!("{restore} --allow-unencrypted"));
+        assert_eq!(allowed.code, Some(0), "{allowed:?}");
+    }
+}
+
+#[test]
+fn an_unencrypted_log_after_an_encrypted_snapshot_is_refused() {
+    let dir = tempfile::tempdir().unwrap();
+    let (dir, data) = (dir.path(), dir.path().join("data"));
+    let keys = with_keys(dir, &new_key(), "");
+    create(dir, "/genuine");
+    with_keys(
+        dir,
+        &fs::read_to_string(&keys).unwrap(),
+        "encryption.enabled=false\n",
+    );
+    create(dir, "/forged");
+    for (path, content) in files(&data) {
+        if content.starts_with(b"ZKSN") {
+            fs::remove_file(path).unwrap();
+        }
+    }
+    let mut restore = roo();
+    restore.arg("restore").arg(&data).arg("--new-ensemble");
+    restore.arg(dir.join("new"));
+    let said = Said::of(restore.env("ROO_ENCRYPTION_KEY_FILE", &keys));
+    said.refused(1, "may have forged it");
+    assert!(said.err.contains("/log."), "{said:?}");
 }
 
 #[test]
