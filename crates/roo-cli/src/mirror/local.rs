@@ -1,19 +1,17 @@
 //! Reads the directory's files, and replaces them one by one and atomically.
 
-use std::fs::{self, File, Metadata};
+use std::fs::{self, File};
 use std::io::{self, Write};
-use std::os::unix::fs::{OpenOptionsExt, PermissionsExt};
+use std::os::unix::fs::{MetadataExt, OpenOptionsExt, PermissionsExt};
 use std::path::{Path, PathBuf};
 
+use super::dir::{Dir, outside};
 use super::plan::{Action, Files, Plan, is_ignored, join, parents};
 use super::state::PREFIX;
 use crate::connect::Failure;
 
 /// Maximum depth of directories, because symbolic links may form a cycle.
 const DEPTH_MAX: usize = 64;
-
-/// How often to read a file that keeps changing.
-const READS_MAX: usize = 20;
 
 /// Maximum size of a node's data: a reply with it must fit into a packet of 1 MiB.
 pub(super) const NODE_BYTES_MAX: u64 = 0xF_FFFF - 2048;
@@ -30,7 +28,7 @@ pub(super) struct Found {
 #[derive(Debug)]
 pub(super) struct Scan<'a> {
     /// The directory, or the set of files that it currently shows.
-    pub root: &'a Path,
+    pub root: &'a Dir,
     pub ignore: &'a [String],
 }
 
@@ -41,8 +39,6 @@ impl Scan<'_> {
     /// If a file cannot be read, has a name that no node can have, or is too large. The message
     /// names the file.
     pub(super) fn read(&self) -> Result<Found, Failure> {
-        let root = fs::canonicalize(self.root);
-        let root = root.map_err(|error| failed("cannot read", self.root, &error))?;
         let mut found = Found::default();
         let mut pending = vec![String::new()];
         while let Some(dir) = pending.pop() {
@@ -51,24 +47,23 @@ impl Scan<'_> {
                     "{dir} is more than {DEPTH_MAX} directories deep; is there a link to a parent directory?"
                 )));
             }
-            let at = root.join(&dir);
-            let entries = fs::read_dir(&at).map_err(|error| failed("cannot read", &at, &error))?;
-            for entry in entries {
-                let entry = entry.map_err(|error| failed("cannot read", &at, &error))?;
+            let at = self.root.path().join(&dir);
+            let unread = |error| failed("cannot read", &at, &error);
+            let opened = self.root.descend(&dir).map_err(unread)?;
+            for entry in fs::read_dir(opened.entry(".")).map_err(unread)? {
+                let entry = entry.map_err(unread)?;
+                let path = at.join(entry.file_name());
                 let Ok(name) = entry.file_name().into_string() else {
-                    return Err(unfit(&entry.path(), "because it is not UTF-8"));
+                    return Err(unfit(&path, "because it is not UTF-8"));
                 };
                 if is_ignored(&name, self.ignore) {
                     continue;
                 }
                 if !roo_proto::path::is_valid(&format!("/{name}")) {
-                    return Err(unfit(
-                        &entry.path(),
-                        "because it contains control characters",
-                    ));
+                    return Err(unfit(&path, "because it contains control characters"));
                 }
                 let below = join(&dir, &name);
-                if self.entry(&root, &below, &mut found)? {
+                if self.entry(&below, &mut found)? {
                     pending.push(below);
                 }
             }
@@ -77,23 +72,20 @@ impl Scan<'_> {
     }
 
     /// Reads a file; returns true if it's a directory.
-    fn entry(&self, root: &Path, below: &str, found: &mut Found) -> Result<bool, Failure> {
-        let path = root.join(below);
-        // A link to a file outside of the directory might publish it by accident.
-        match fs::canonicalize(&path) {
-            Ok(real) if !real.starts_with(root) => {
-                let line = format!("{below}: skipped, the link leads out of the directory");
-                found.left_out.push(line);
-                return Ok(false);
-            }
-            Ok(_) => {}
-            Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(false),
-            Err(error) => return Err(failed("cannot read", &path, &error)),
-        }
-        let facts = match fs::metadata(&path) {
-            Ok(facts) => facts,
-            Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(false),
-            Err(error) => return Err(failed("cannot read", &path, &error)),
+    fn entry(&self, below: &str, found: &mut Found) -> Result<bool, Failure> {
+        let path = self.root.path().join(below);
+        let unread = |error| failed("cannot read", &path, &error);
+        let Some(resolved) = existing(self.root.resolve(below)).map_err(unread)? else {
+            return Ok(false);
+        };
+        // A link to a file outside of the directory would publish it.
+        let Some((dir, name)) = resolved else {
+            let line = format!("{below}: skipped, the link leads out of the directory");
+            found.left_out.push(line);
+            return Ok(false);
+        };
+        let Some(facts) = existing(fs::symlink_metadata(dir.entry(&name))).map_err(unread)? else {
+            return Ok(false);
         };
         if facts.is_dir() {
             return Ok(true);
@@ -111,7 +103,7 @@ impl Scan<'_> {
                 facts.len()
             )));
         }
-        if let Some(data) = read_whole(&path)? {
+        if let Some(data) = existing(dir.read(&name, NODE_BYTES_MAX)).map_err(unread)? {
             found.files.insert(below.to_owned(), data);
         }
         Ok(false)
@@ -125,33 +117,23 @@ fn unfit(path: &Path, why: &str) -> Failure {
     ))
 }
 
-/// Reads a file, again if it changes meanwhile; `None` if it doesn't exist.
-fn read_whole(path: &Path) -> Result<Option<Vec<u8>>, Failure> {
-    let read = || -> io::Result<Option<Vec<u8>>> {
-        for _ in 0..READS_MAX {
-            let before = fs::metadata(path)?;
-            let data = fs::read(path)?;
-            if same(&before, &fs::metadata(path)?) && before.len() == data.len() as u64 {
-                return Ok(Some(data));
-            }
-        }
-        Err(io::Error::other("the file keeps changing"))
-    };
-    match read() {
+/// Turns the error for a missing file into `None`.
+pub(super) fn existing<T>(result: io::Result<T>) -> io::Result<Option<T>> {
+    match result {
         Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
-        read => read.map_err(|error| failed("cannot read", path, &error)),
+        result => result.map(Some),
     }
 }
 
-fn same(a: &Metadata, b: &Metadata) -> bool {
-    use std::os::unix::fs::MetadataExt;
-    (a.ino(), a.len(), a.modified().ok()) == (b.ino(), b.len(), b.modified().ok())
+/// The directory and the name in a relative path.
+fn split(below: &str) -> (&str, &str) {
+    below.rsplit_once('/').unwrap_or(("", below))
 }
 
 /// Replaces files one by one.
 #[derive(Debug)]
 pub(super) struct Plain<'a> {
-    pub dir: &'a Path,
+    pub dir: &'a Dir,
     pub mode: Option<u32>,
 }
 
@@ -173,38 +155,21 @@ impl Plain<'_> {
                 continue;
             };
             self.untouched(below, seen)?;
-            let path = self.dir.join(below);
-            let parent = path.parent().unwrap_or(self.dir);
-            fs::create_dir_all(parent).map_err(|error| failed("cannot create", parent, &error))?;
-            self.stays_inside(parent)?;
-            write(parent, &path, data, self.mode)?;
+            write(self.dir, below, data, self.mode)?;
         }
         Ok(())
     }
 
-    /// Checks that no symbolic link leads outside of the directory.
-    fn stays_inside(&self, parent: &Path) -> Result<(), Failure> {
-        let real = |path: &Path| {
-            fs::canonicalize(path).map_err(|error| failed("cannot read", path, &error))
-        };
-        if real(parent)?.starts_with(real(self.dir)?) {
-            return Ok(());
-        }
-        Err(Failure::failed(format!(
-            "{} is outside of {} because of a link; nothing was written there",
-            parent.display(),
-            self.dir.display()
-        )))
-    }
-
     /// Checks that a file hasn't changed since the comparison.
     fn untouched(&self, below: &str, seen: &Files) -> Result<(), Failure> {
-        let path = self.dir.join(below);
-        let now = match fs::metadata(&path) {
-            Ok(facts) if facts.is_file() => read_whole(&path)?,
-            _ => None,
+        let path = self.dir.path().join(below);
+        let read = || -> io::Result<Option<Vec<u8>>> {
+            let (dir, name) = self.dir.resolve(below)?.ok_or_else(outside)?;
+            let is_file = fs::symlink_metadata(dir.entry(&name))?.is_file();
+            is_file.then(|| dir.read(&name, NODE_BYTES_MAX)).transpose()
         };
-        if now.as_ref() == seen.get(below) {
+        let now = existing(read()).map_err(|error| failed("cannot replace", &path, &error))?;
+        if now.flatten().as_ref() == seen.get(below) {
             return Ok(());
         }
         Err(Failure::failed(format!(
@@ -214,16 +179,16 @@ impl Plain<'_> {
     }
 
     fn delete(&self, below: &str) -> Result<(), Failure> {
-        let path = self.dir.join(below);
-        match fs::remove_file(&path) {
-            Err(error) if error.kind() != io::ErrorKind::NotFound => {
-                return Err(failed("cannot delete", &path, &error));
-            }
-            _ => {}
-        }
+        let remove = |below: &str, remove: fn(PathBuf) -> io::Result<()>| {
+            let (parent, name) = split(below);
+            let parent = self.dir.descend(parent)?;
+            remove(parent.entry(name))
+        };
+        existing(remove(below, fs::remove_file))
+            .map_err(|error| failed("cannot delete", &self.dir.path().join(below), &error))?;
         for parent in parents(below) {
             // This only removes empty directories.
-            if fs::remove_dir(self.dir.join(parent)).is_err() {
+            if remove(parent, fs::remove_dir).is_err() {
                 break;
             }
         }
@@ -231,38 +196,49 @@ impl Plain<'_> {
     }
 }
 
-/// Writes a file under a temporary name, syncs it, and renames it.
+/// Writes a file under a temporary name, syncs it, and renames it. Creates missing directories.
 pub(super) fn write(
-    dir: &Path,
-    path: &Path,
+    root: &Dir,
+    below: &str,
     data: &[u8],
     mode: Option<u32>,
 ) -> Result<(), Failure> {
-    let name = path.file_name().unwrap_or_default().to_string_lossy();
+    let (parent, name) = split(below);
+    let dir = root.create_all(parent);
+    let dir = dir.map_err(|error| failed("cannot create", &root.path().join(parent), &error))?;
     // No other mirror uses this name, since we hold the directory's lock.
-    let beside = dir.join(temporary(&name));
-    let kept = fs::metadata(path)
-        .ok()
-        .map(|facts| facts.permissions().mode() & 0o7777);
+    let (beside, path) = (dir.entry(temporary(name)), dir.entry(name));
+    // Bits such as setuid would apply to other contents, and perhaps to another owner.
+    let permissions = |facts: fs::Metadata| facts.mode() & 0o777;
+    let me = rustix::process::geteuid().as_raw();
+    let own = fs::symlink_metadata(&path).ok();
+    let own = own.filter(|facts| facts.is_file() && facts.uid() == me);
+    let exact = mode.or(own.map(permissions));
+    // Another user's file, or a link, can only make the new one less accessible than the umask does.
+    let limit = exact.or_else(|| fs::metadata(&path).ok().map(permissions));
     let put = || -> io::Result<()> {
         remove(&beside)?;
         let mut options = File::options();
         options.write(true).create_new(true);
-        options.mode(mode.or(kept).unwrap_or(0o666) & 0o777);
-        let mut file = options.open(&beside)?;
+        let mut file = options.mode(limit.unwrap_or(0o666)).open(&beside)?;
         file.write_all(data)?;
-        if let Some(mode) = mode.or(kept) {
+        if let Some(mode) = exact {
             file.set_permissions(fs::Permissions::from_mode(mode))?;
         }
         file.sync_all()?;
-        fs::rename(&beside, path)?;
-        sync_dir(dir)
+        fs::rename(&beside, &path)?;
+        dir.sync()
     };
     put().map_err(|error| {
         // Delete the incomplete file.
         let _ = fs::remove_file(&beside);
-        failed("cannot write", path, &error)
+        failed("cannot write", &root.path().join(below), &error)
     })
+}
+
+/// Opens the directory that the user has named.
+pub(super) fn open(dir: &Path) -> Result<Dir, Failure> {
+    Dir::open(dir).map_err(|error| failed("cannot read", dir, &error))
 }
 
 /// The temporary name for a file. It's a digest, since the name itself may have the maximum length
@@ -274,10 +250,7 @@ pub(super) fn temporary(name: &str) -> PathBuf {
 
 /// Removes a file if it exists.
 pub(super) fn remove(path: &Path) -> io::Result<()> {
-    match fs::remove_file(path) {
-        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
-        done => done,
-    }
+    existing(fs::remove_file(path)).map(drop)
 }
 
 /// Syncs a directory, so that renames survive a power failure.
@@ -298,6 +271,7 @@ pub(super) mod tests {
     use crate::mirror::plan::{Base, Rules, compare};
 
     fn scan(root: &Path) -> Result<Found, Failure> {
+        let root = &open(root)?;
         Scan { root, ignore: &[] }.read()
     }
 
@@ -352,22 +326,22 @@ pub(super) mod tests {
         fs::create_dir(&root).unwrap();
         fs::create_dir(&other).unwrap();
         symlink("../other", root.join("sub")).unwrap();
-        let source = files(&[("sub/x", "1")]);
+        let source = files(&[("sub/new/x", "1")]);
         let plan = compare(&source, &Files::new(), &Base::new(), Rules::default());
         let plain = Plain {
-            dir: &root,
+            dir: &open(&root).unwrap(),
             mode: None,
         };
         let said = plain.apply(&plan, &source, &Files::new()).unwrap_err().text;
         assert!(said.contains("is outside of"), "{said}");
-        assert!(!other.join("x").exists());
+        assert!(!other.join("new").exists());
     }
 
     #[test]
     fn files_are_replaced_and_keep_their_mode() {
         let dir = tempfile::tempdir().unwrap();
         let plain = Plain {
-            dir: dir.path(),
+            dir: &open(dir.path()).unwrap(),
             mode: None,
         };
         fs::create_dir(dir.path().join("d")).unwrap();
@@ -393,5 +367,19 @@ pub(super) mod tests {
         assert_eq!(mode & 0o777, 0o600);
         let said = plain.apply(&plan, &source, &seen).unwrap_err().text;
         assert!(said.contains("has just changed"), "{said}");
+    }
+
+    #[test]
+    fn replaced_files_lose_their_special_bits() {
+        let dir = tempfile::tempdir().unwrap();
+        let path = dir.path().join("program");
+        fs::write(&path, "1").unwrap();
+        fs::set_permissions(&path, fs::Permissions::from_mode(0o6750)).unwrap();
+        symlink("program", dir.path().join("link")).unwrap();
+        for name in ["link", "program"] {
+            write(&open(dir.path()).unwrap(), name, b"2", None).unwrap();
+            let mode = fs::symlink_metadata(dir.path().join(name)).unwrap().mode();
+            assert_eq!(mode & 0o7707, 0o700, "{name}");
+        }
     }
 }

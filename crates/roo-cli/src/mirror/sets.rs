@@ -9,6 +9,7 @@ use std::io;
 use std::os::unix::fs::symlink;
 use std::path::{Path, PathBuf};
 
+use super::dir::Dir;
 use super::local::{self, failed};
 use super::plan::Files;
 use super::state::PREFIX;
@@ -26,11 +27,25 @@ pub(super) fn is_shown(dir: &Path) -> bool {
 }
 
 /// The directory with the current files: the set, or `dir` itself.
-pub(super) fn shown(dir: &Path) -> PathBuf {
-    match fs::canonicalize(dir.join(DATA)) {
-        Ok(set) if is_shown(dir) => set,
-        _ => dir.to_owned(),
-    }
+///
+/// # Errors
+/// If `..data` leads anywhere else. Whoever can write to `dir` could otherwise publish any directory.
+pub(super) fn shown(dir: &Path) -> Result<Dir, Failure> {
+    let top = local::open(dir)?;
+    let Ok(link) = fs::read_link(dir.join(DATA)) else {
+        return Ok(top);
+    };
+    let set = match link.file_name().filter(|name| *name == link.as_os_str()) {
+        Some(name) => local::existing(top.child(name)),
+        None => Err(super::dir::outside()),
+    };
+    set.map(|set| set.unwrap_or(top)).map_err(|error| {
+        let link = dir.join(DATA);
+        Failure::failed(format!(
+            "{} must be a link to a directory beside it ({error}); remove it",
+            link.display()
+        ))
+    })
 }
 
 /// Refuses a directory that contains anything but our links, since it would be replaced.
@@ -89,7 +104,7 @@ pub(super) fn show(dir: &Path, files: &Files, mode: Option<u32>) -> Result<(), F
     tidy(dir)?;
     let last = set_of(dir).as_deref().and_then(number).unwrap_or(0);
     let set = format!("{SET}{}", last.saturating_add(1));
-    let written = write_set(&dir.join(&set), files, mode);
+    let written = write_set(dir, &set, files, mode);
     if written.is_err() {
         // Nobody uses this set yet, and it may have filled the disk.
         let _ = fs::remove_dir_all(dir.join(&set));
@@ -103,15 +118,12 @@ pub(super) fn show(dir: &Path, files: &Files, mode: Option<u32>) -> Result<(), F
     tidy(dir)
 }
 
-fn write_set(set: &Path, files: &Files, mode: Option<u32>) -> Result<(), Failure> {
-    let make =
-        |dir: &Path| fs::create_dir_all(dir).map_err(|error| failed("cannot create", dir, &error));
-    make(set)?;
+fn write_set(dir: &Path, name: &str, files: &Files, mode: Option<u32>) -> Result<(), Failure> {
+    let (top, path) = (local::open(dir)?, dir.join(name));
+    let set = fs::create_dir(&path).and_then(|()| top.child(name));
+    let set = set.map_err(|error| failed("cannot create", &path, &error))?;
     for (below, data) in files {
-        let path = set.join(below);
-        let parent = path.parent().unwrap_or(set);
-        make(parent)?;
-        local::write(parent, &path, data, mode)?;
+        local::write(&set, below, data, mode)?;
     }
     Ok(())
 }
@@ -133,7 +145,11 @@ fn link(dir: &Path, to: &Path, name: &str) -> io::Result<()> {
 pub(super) fn tidy(dir: &Path) -> Result<(), Failure> {
     let set = set_of(dir);
     let tops = match &set {
-        Some(set) => names(&dir.join(set))?,
+        Some(_) if !dir.join(DATA).exists() => BTreeSet::new(),
+        Some(_) => {
+            let current = shown(dir)?;
+            names(&current.entry("."))?
+        }
         None => BTreeSet::new(),
     };
     let put = || -> io::Result<()> {
@@ -146,13 +162,13 @@ pub(super) fn tidy(dir: &Path) -> Result<(), Failure> {
     };
     put().map_err(|error| failed("cannot write the links in", dir, &error))?;
     let all = names(dir)?;
-    let shown = set.as_deref().and_then(number);
+    let current = set.as_deref().and_then(number);
     let numbers = all.iter().filter_map(|name| number(name));
-    let last = numbers.filter(|number| Some(*number) < shown).max();
+    let last = numbers.filter(|number| Some(*number) < current).max();
     for name in &all {
         let path = dir.join(name);
         let is_set = number(name);
-        let done = if is_set.is_some() && is_set != shown && is_set != last {
+        let done = if is_set.is_some() && is_set != current && is_set != last {
             fs::remove_dir_all(&path)
         } else if !name.starts_with('.') && !tops.contains(name) {
             fs::remove_file(&path)
@@ -185,7 +201,7 @@ mod tests {
         )
         .unwrap();
         assert_eq!(fs::read_to_string(dir.join("d/b")).unwrap(), "1");
-        let held = shown(dir);
+        let held = shown(dir).unwrap().path().to_owned();
         show(dir, &files(&[("a", "2"), ("d/b", "2"), ("new", "2")]), None).unwrap();
         for name in ["a", "d/b", "new"] {
             assert_eq!(fs::read_to_string(dir.join(name)).unwrap(), "2");

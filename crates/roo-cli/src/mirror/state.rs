@@ -3,12 +3,14 @@
 //! at a time.
 
 use std::collections::BTreeMap;
-use std::fs::{self, File};
+use std::fs::File;
 use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
 
+use rustix::fs::OFlags;
 use serde::{Deserialize, Serialize};
 
+use super::dir::{Dir, options};
 use super::local;
 use super::plan::Base;
 use crate::connect::Failure;
@@ -18,6 +20,8 @@ use crate::terminal::visible;
 pub(super) const PREFIX: &str = ".roo-mirror";
 const STATE: &str = ".roo-mirror.json";
 const LOCK: &str = ".roo-mirror.lock";
+/// Enough for the digests of a million files.
+const STATE_BYTES_MAX: u64 = 256 << 20;
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
@@ -47,7 +51,7 @@ impl State {
             subtree: subtree.to_owned(),
             ..Self::default()
         };
-        let text = match fs::read(&path) {
+        let text = match Dir::open(dir).and_then(|dir| dir.read(STATE, STATE_BYTES_MAX)) {
             Ok(text) => text,
             Err(error) if error.kind() == ErrorKind::NotFound => return Ok(fresh),
             Err(error) => return Err(local::failed("cannot read", &path, &error)),
@@ -78,7 +82,7 @@ impl State {
         let text = serde_json::to_string_pretty(self);
         let mut text = text.map_err(|error| Failure::failed(error.to_string()))?;
         text.push('\n');
-        local::write(dir, &dir.join(STATE), text.as_bytes(), Some(0o600))
+        local::write(&local::open(dir)?, STATE, text.as_bytes(), Some(0o600))
     }
 
     /// The contents when both sides were last equal, including changes in progress that have taken
@@ -106,7 +110,10 @@ impl Lock {
     /// Takes the lock, waiting for another mirror if necessary.
     pub(super) async fn take(dir: &Path) -> Result<Self, Failure> {
         let path: PathBuf = dir.join(LOCK);
-        let file = File::options().create(true).append(true).open(&path);
+        let file = options(OFlags::empty())
+            .create(true)
+            .append(true)
+            .open(&path);
         let file = file.map_err(|error| local::failed("cannot write", &path, &error))?;
         let locked = tokio::task::spawn_blocking(move || file.lock().map(|()| file));
         let locked = locked
@@ -120,6 +127,8 @@ impl Lock {
 
 #[cfg(test)]
 mod tests {
+    use std::fs;
+
     use super::*;
 
     #[test]

@@ -176,7 +176,7 @@ impl<'a> SyncStep<'a> {
     async fn sides(&self, subtree: &mut Subtree<'_>) -> Result<Sides, Failure> {
         let (dir, common) = (self.task.dir.as_path(), &self.task.common);
         let found = if dir.is_dir() {
-            let root = sets::shown(dir);
+            let root = sets::shown(dir)?;
             let scan = Scan {
                 root: &root,
                 ignore: &common.ignore,
@@ -236,6 +236,7 @@ impl<'a> SyncStep<'a> {
                 is_plain: true,
                 mode,
             } => {
+                let dir = &local::open(dir)?;
                 let plain = Plain { dir, mode: *mode };
                 plain.apply(plan, &sides.source, &sides.target)?;
             }

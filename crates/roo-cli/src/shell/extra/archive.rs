@@ -184,6 +184,10 @@ pub(super) fn read_folder(folder: &Path) -> Result<Vec<Entry>, Failure> {
             let text = format!("cannot import {}: {why}", file.display());
             Failure::failed(visible(&text))
         };
+        if file.is_symlink() || (!path.is_empty() && folder.is_symlink()) {
+            let why = "exports contain no links, and this one could publish another export";
+            return Err(unread(why.to_owned()));
+        }
         let text = fs::read_to_string(&file).map_err(|error| unread(error.to_string()))?;
         let entry: Entry =
             serde_json::from_str(&text).map_err(|error| unread(error.to_string()))?;

@@ -1,6 +1,7 @@
 //! `export`: saves a subtree to a file or a directory.
 
 use std::fs::{self, DirBuilder, File, OpenOptions};
+use std::hash::{BuildHasher, RandomState};
 use std::io::{self, BufWriter, Write};
 use std::os::unix::fs::{DirBuilderExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
@@ -284,8 +285,9 @@ fn parent(target: &Path) -> &Path {
     parent.unwrap_or(Path::new("."))
 }
 
-/// The temporary name of an incomplete export, which contains the process id. Also deletes
-/// incomplete exports to the same target whose processes have ended.
+/// The temporary name of an incomplete export. It contains the process id, and a random part, so that
+/// other users can't put a link there in advance. Also deletes incomplete exports to the same target
+/// whose processes have ended.
 pub(crate) fn beside(target: &Path) -> PathBuf {
     let name = target.file_name().and_then(|name| name.to_str());
     let prefix = format!(".{}.unfinished-", name.unwrap_or("export"));
@@ -293,11 +295,24 @@ pub(crate) fn beside(target: &Path) -> PathBuf {
     for left in found {
         let name = left.file_name();
         let writer = name.to_str().and_then(|name| name.strip_prefix(&prefix));
-        let writer = writer.and_then(|pid| Pid::from_raw(pid.parse().ok()?));
+        let writer = writer.and_then(|pid| Pid::from_raw(pid.split('-').next()?.parse().ok()?));
         if writer.is_some_and(|pid| test_kill_process(pid) == Err(Errno::SRCH)) {
             // If this fails, the old files do no harm.
             let _ = fs::remove_file(left.path()).or_else(|_| fs::remove_dir_all(left.path()));
         }
     }
-    target.with_file_name(format!("{prefix}{}", std::process::id()))
+    let (pid, random) = (std::process::id(), RandomState::new().hash_one(target));
+    target.with_file_name(format!("{prefix}{pid}-{random:016x}"))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn temporary_names_cannot_be_predicted() {
+        let dir = tempfile::tempdir().unwrap();
+        let target = dir.path().join("app.json");
+        assert_ne!(beside(&target), beside(&target));
+    }
 }

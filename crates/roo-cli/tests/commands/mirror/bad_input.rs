@@ -1,6 +1,7 @@
 //! Invalid requests are refused with a one-line message.
 
 use std::fs;
+use std::os::unix::fs::symlink;
 
 use roo_testkit::servers::free_address;
 
@@ -97,4 +98,44 @@ fn the_permissions_of_the_subtree_are_respected() {
         .roo(&["mirror", "pull", "/app", "there"])
         .refused(1, "permission denied");
     stage.good(&["mirror", "pull", "/app", "there", auth]);
+}
+
+#[test]
+fn links_do_not_publish_other_directories() {
+    let stage = Stage::new("");
+    let (here, private) = (host(&stage, "here"), host(&stage, "private"));
+    save(&private, "secret", "1");
+    symlink(&private, here.join("..set-1")).unwrap();
+    for target in [private.to_str().unwrap(), "../private", "..", "..set-1"] {
+        symlink(target, here.join("..data")).unwrap();
+        let pushed = stage.roo(&["mirror", "push", "here", "/app"]);
+        pushed.refused(1, "..data must be a link to a directory beside it");
+        fs::remove_file(here.join("..data")).unwrap();
+    }
+    assert_eq!(stage.roo(&["get", "/app/secret"]).code, Some(1));
+
+    stage.good(&["create", "/a"]);
+    stage.good(&["export", "/a", "one/"]);
+    stage.good(&["export", "/a", "two/"]);
+    symlink("../two", stage.path().join("one/link")).unwrap();
+    let imported = stage.roo(&["import", "one/", "/b"]);
+    imported.refused(1, "exports contain no links");
+}
+
+#[test]
+fn the_files_of_the_mirror_itself_must_not_be_links() {
+    let stage = Stage::new("");
+    let here = host(&stage, "here");
+    let (missing, secret) = (stage.path().join("missing"), stage.path().join("secret"));
+    fs::write(&secret, r#"{"hunter2": 1}"#).unwrap();
+    for (target, name) in [
+        (&missing, ".roo-mirror.lock"),
+        (&secret, ".roo-mirror.json"),
+    ] {
+        symlink(target, here.join(name)).unwrap();
+        let said = stage.roo(&["mirror", "push", "here", "/app"]);
+        said.refused(1, name);
+        assert!(!missing.exists() && !said.err.contains("hunter2"));
+        fs::remove_file(here.join(name)).unwrap();
+    }
 }
