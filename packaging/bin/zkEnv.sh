@@ -23,6 +23,10 @@ for file in zookeeper-env.sh java.env; do
   # shellcheck source=/dev/null
   [ ! -f "$ZOOCFGDIR/$file" ] || . "$ZOOCFGDIR/$file"
 done
+# Apache's scripts pass these to Java even if the files don't export them.
+export SERVER_JVMFLAGS JVMFLAGS CLIENT_JVMFLAGS ZOO_DATADIR_AUTOCREATE_DISABLE
+# The files are written for bash. After another shell, the server evaluates them itself.
+[ -z "$BASH_VERSION" ] || export ROO_SOURCED_DIR="$ZOOCFGDIR"
 ZOOCFG=$ZOOCFGDIR/${ZOOCFG:-zoo.cfg}
 
 if [ -z "$ROO" ]; then

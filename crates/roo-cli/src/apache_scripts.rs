@@ -21,6 +21,10 @@ pub(crate) fn translate(called: Option<&OsStr>, mut words: Vec<OsString>) -> Vec
         words.insert(0, name.to_owned());
     }
     let ours: &[&str] = match words.as_slice() {
+        [command, ..] if command == "server" => {
+            words.retain(|word| !word.to_str().is_some_and(is_jvm_option));
+            return words;
+        }
         [script, ..] if script == "zkCli.sh" => {
             words.splice(..1, ["shell".into()]);
             return words;
@@ -38,6 +42,19 @@ pub(crate) fn translate(called: Option<&OsStr>, mut words: Vec<OsString>) -> Vec
     words
 }
 
+/// Whether an argument only means something to Java. Start commands pass `$JVMFLAGS` as it is.
+fn is_jvm_option(word: &str) -> bool {
+    let prefixes = [
+        "-X",
+        "-javaagent:",
+        "-agentlib:",
+        "-verbose:",
+        "-Dcom.sun.management.",
+    ];
+    let may_have_flags = word.starts_with("-XX:VMOptionsFile");
+    word == "-server" || (prefixes.iter().any(|it| word.starts_with(it)) && !may_have_flags)
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -53,6 +70,11 @@ mod tests {
             ("zkServer.sh", "", "zkServer.sh"),
             ("zkCli.sh", "-server a:1 ls /", "shell -server a:1 ls /"),
             ("roo", "zkCli.sh", "shell"),
+            (
+                "roo",
+                "server -Xmx1g -Dcom.sun.management.jmxremote -Da=b zoo.cfg",
+                "server -Da=b zoo.cfg",
+            ),
         ];
         for (called, words, expected) in cases {
             let words = words.split_whitespace().map(Into::into).collect();

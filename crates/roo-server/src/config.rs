@@ -24,6 +24,7 @@ pub mod peer_tls;
 pub mod properties;
 pub(crate) mod read;
 pub mod scrub;
+mod shell;
 pub mod table;
 pub mod throttling;
 pub mod traces;

@@ -117,6 +117,7 @@ pub const PREFIXES: &[(&str, Status, &str)] = &[
         Status::Inert,
         "there is no Java virtual machine",
     ),
+    ("jmx.", Status::Inert, "there is no Java virtual machine"),
     ("leader.", Status::Accepted, ENSEMBLE),
     ("learner.", Status::Accepted, ENSEMBLE),
     ("follower.", Status::Accepted, ENSEMBLE),
@@ -383,7 +384,7 @@ From the strongest to the weakest, these are:
 1. an argument: `-Dzookeeper.KEY=VALUE`, or `-DKEY=VALUE`
 2. an environment variable: see the last column
 3. the file
-4. `-Dzookeeper.KEY=VALUE` in the variables `JVMFLAGS`, `SERVER_JVMFLAGS`, `JDK_JAVA_OPTIONS` and `JAVA_TOOL_OPTIONS`, or in `java.env`, `zookeeper-env.sh` and `environment` beside the file, where Apache's and Debian's scripts look for it
+4. [a Java flag](java-flags.md), `-Dzookeeper.KEY=VALUE`, in a variable such as `JVMFLAGS`, which `java.env` and `zookeeper-env.sh` beside the file can set
 
 An invalid value stops the server from starting; one line says where it is and what is allowed.
 An unknown key causes a warning with the most similar known one.

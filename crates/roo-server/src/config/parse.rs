@@ -42,6 +42,7 @@ pub struct Settings {
     file_text: Option<String>,
     /// Properties that were set for Java, which a JAAS file may use.
     java_properties: BTreeMap<String, String>,
+    java: java_flags::JavaEnvironment,
     /// To be logged when the server starts.
     pub warnings: Vec<String>,
 }
@@ -49,11 +50,14 @@ pub struct Settings {
 mod admin;
 mod client_tls;
 mod ensemble;
+mod java_flags;
 mod kerberos;
 mod login;
 mod peers;
 mod protection;
 mod variables;
+
+pub use variables::is_of_kubernetes;
 
 /// No configuration is this long, but a device may never end.
 const MAX_FILE_BYTES: u64 = 1 << 20;
@@ -173,6 +177,7 @@ impl Settings {
                 "PORT DATADIR [tickTime] [maxClientCnxns]",
             ));
         }
+        self.apply_java_flags();
         let names = ["clientPort", "dataDir", "tickTime", "maxClientCnxns"];
         for (name, value) in names.into_iter().zip(arguments) {
             self.set(name, value.clone(), "arguments".into());
@@ -294,6 +299,7 @@ impl Settings {
     /// # Errors
     /// The first invalid value.
     pub fn config(&mut self) -> Parsed<ServerConfig> {
+        self.require_java_flags()?;
         self.protection()?;
         let mut config = ServerConfig::read(&self.values)?;
         config.group_commit = GroupCommit::read(&self.values)?;
@@ -325,6 +331,7 @@ impl Settings {
         self.peer_security(&mut config)?;
         self.addresses(&mut config, client.as_ref())?;
         self.client_tls(&mut config)?;
+        self.check_java_trust_store(&config)?;
         // Scripts use srvr to check whether the server is alive, and clients use isro to check
         // whether it's read-only.
         let answers_isro = self.values.get("readonlymode.enabled", false, flag)?;

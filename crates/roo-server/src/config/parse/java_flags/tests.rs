@@ -1,0 +1,252 @@
+use super::*;
+
+fn of<const N: usize>(
+    variables: [(&str, &str); N],
+) -> impl Iterator<Item = (OsString, OsString)> + use<N> {
+    variables
+        .map(|(name, value)| (name.into(), value.into()))
+        .into_iter()
+}
+
+#[test]
+fn java_flags_of_apaches_scripts_take_effect_below_the_file() {
+    let dir = tempfile::tempdir().unwrap();
+    let write = |name: &str, text: &str| std::fs::write(dir.path().join(name), text).unwrap();
+    write(
+        "java.env",
+        "#export JVMFLAGS=-Dzookeeper.snapCount=1\n\
+         export SERVER_JVMFLAGS='-Djute.maxbuffer=0x9fffff -Xmx4g -Dfile.encoding=utf-8'\n\
+         export CLIENT_JVMFLAGS=\"-Djava.security.auth.login.config=/client_jaas.conf\"\n",
+    );
+    write(
+        "zookeeper-env.sh",
+        "JVMFLAGS=\"$JVMFLAGS -Dzookeeper.snapCount=$N\"\n",
+    );
+    write("zoo.cfg", "dataDir=/d\ncommitLogCount=700\n");
+    let mut settings = Settings::default();
+    let variables = of([
+        (
+            "JVMFLAGS",
+            "-Dzookeeper.snapCount=9 -Dzookeeper.commitLogCount=800",
+        ),
+        ("SERVER_JVMFLAGS", "-Dzookeeper.snapCount=8"),
+        (
+            "JAVA_TOOL_OPTIONS",
+            "-Dzookeeper.snapCount=6 -Dzookeeper.maxCnxns=5",
+        ),
+        ("CLIENT_JVMFLAGS", "-Dzookeeper.snapCount=7"),
+        ("N", "10"),
+    ]);
+    settings.java_variables(variables);
+    settings.read_file(&dir.path().join("zoo.cfg")).unwrap();
+    assert_eq!(settings.text("commitLogCount"), Some("700"));
+    assert_eq!(settings.text("maxCnxns"), Some("5"));
+    let config = settings.config().unwrap();
+    assert_eq!((config.jute_max_buffer, config.snap_count), (0x9f_ffff, 10));
+    assert_eq!(settings.warnings, [""; 0]);
+}
+
+/// The settings of a `zoo.cfg` with another file beside it.
+fn beside(name: &str, text: &str) -> Settings {
+    let dir = tempfile::tempdir().unwrap();
+    let path = dir.path().join("zoo.cfg");
+    std::fs::write(&path, "dataDir=/d\n").unwrap();
+    std::fs::write(dir.path().join(name), text).unwrap();
+    let mut settings = Settings::default();
+    settings.read_file(&path).unwrap();
+    settings
+}
+
+#[test]
+fn java_flags_of_debians_package_take_effect() {
+    let flags = "ZOO_LOG_DIR=/var/log/zookeeper\nJAVA_OPTS=\"-Xmx1g -Dzookeeper.snapCount=9\"\n";
+    let mut settings = beside("environment", flags);
+    assert_eq!(settings.config().unwrap().snap_count, 9);
+}
+
+#[test]
+fn java_flags_that_only_the_running_server_has_are_known() {
+    let files = beside("java.env", "JVMFLAGS=-Dzookeeper.snapCount=9\n");
+    let mut settings = Settings::default();
+    let arguments = [
+        "-Xmx1g",
+        "-Dzookeeper.snapCount=9",
+        "-Dzookeeper.log.dir=/var/log/zookeeper",
+        "-Dcom.sun.management.jmxremote.local.only=false",
+        "-Djute.maxbuffer=9",
+        "-Dzookeeper.skipACL=yes",
+    ];
+    settings.java_arguments(&arguments.map(str::to_owned));
+    assert_eq!(settings.warnings, [""; 0]);
+    assert_eq!(settings.text("jute.maxbuffer"), Some("9"));
+    let missing = settings.java_flags_missing_in(&files);
+    assert_eq!(missing, ["jute.maxbuffer", "zookeeper.skipACL"]);
+}
+
+#[test]
+fn java_flags_are_found_in_start_scripts_and_systemd_units() {
+    for line in [
+        "export SERVER_JVMFLAGS=\"-Xmx1g -Dzookeeper.snapCount=9\"; zkServer.sh start",
+        "exec java -Dzookeeper.snapCount=9 -cp \"$CLASSPATH\" $MAIN zoo.cfg",
+        "cd /opt; JVMFLAGS=-Dzookeeper.snapCount=9 nohup zkServer.sh start-foreground >log &",
+        "[Service]\n#Environment=JVMFLAGS=-Dzookeeper.snapCount=1\nDescription=Bob's\n\
+         EnvironmentFile=-/nonexistent\nExecStart=java \\\n  -Dzookeeper.snapCount=9 Main",
+        "Environment=SERVER_JVMFLAGS=-Dzookeeper.snapCount=9",
+        "Environment=\"SERVER_JVMFLAGS=-Dzookeeper.snapCount=9 -Xmx1g\"",
+    ] {
+        let file = tempfile::NamedTempFile::new().unwrap();
+        std::fs::write(&file, line).unwrap();
+        let mut settings = Settings::default();
+        settings.java_file(file.path()).unwrap();
+        settings.require_java_flags().unwrap();
+        assert_eq!(settings.text("snapCount"), Some("9"), "{line}");
+    }
+}
+
+#[test]
+fn a_java_flag_needs_no_quotes() {
+    let flags = "export SERVER_JVMFLAGS=-Dzookeeper.snapCount=9\n";
+    assert_eq!(beside("java.env", flags).config().unwrap().snap_count, 9);
+}
+
+#[test]
+fn a_java_flag_can_demand_protection() {
+    let script = "export SERVER_JVMFLAGS=\"$SERVER_JVMFLAGS \n\
+                  -Djava.security.auth.login.config=$CONF/jaas.conf\"\n";
+    let error = beside("java.env", script).config().unwrap_err();
+    assert!(error.place.ends_with("java.env:1"), "{error}");
+    assert_eq!(error.key, "java.security.auth.login.config");
+    assert_eq!(error.value.as_deref(), Some("/jaas.conf"));
+    let mut settings = Settings::default();
+    let flags = "-Dzookeeper.sessionRequireClientSASLAuth=$REQUIRED";
+    settings.java_variables(of([("JVMFLAGS", flags)]));
+    assert_eq!(settings.config().unwrap_err().place, "JVMFLAGS");
+    let mut settings = Settings::default();
+    settings.java_variables(of([(
+        "JVMFLAGS",
+        "-Dzookeeper.authProvider.1=com.example.Tokens",
+    )]));
+    assert_eq!(settings.config().unwrap_err().place, "JVMFLAGS");
+}
+
+#[test]
+fn flags_that_the_shell_would_not_pass_have_no_effect() {
+    for script in [
+        "export SERVER_JVMFLAGS=\"-Xmx1g\" # to repair: -Dzookeeper.skipACL=yes",
+        "JVMFLAGS=-Dzookeeper.skipACL=yes\nJVMFLAGS=-Xmx1g",
+        "JVMFLAGS=-Dzookeeper.skipACL=yes\nunset JVMFLAGS",
+        "if [ \"$REPAIR\" = 1 ]; then\n  JVMFLAGS=-Dzookeeper.skipACL=yes\nfi",
+        "echo 'try -Dzookeeper.skipACL=yes'",
+        "CLIENT_JVMFLAGS=\"-Xmx1g\n  -Dfile.encoding=utf-8 -Dzookeeper.skipACL=yes\"",
+        "JVMFLAGS=-Dnote=\\\"-Dzookeeper.skipACL=yes",
+        "export JAVA_TOOL_OPTIONS=\"-Dnote='a -Dzookeeper.skipACL=yes'\"",
+    ] {
+        let mut settings = beside("zookeeper-env.sh", script);
+        settings.config().unwrap();
+        assert_eq!(settings.text("skipACL"), None, "{script}");
+    }
+    for variable in ["REPAIR_FLAGS", "JAVA_OPTS", "JAVA_TOOL_OPTIONS"] {
+        let settings = beside("java.env", &format!("{variable}=-Dzookeeper.skipACL=yes"));
+        assert_eq!(settings.text("skipACL"), None, "{variable}");
+        let expected = format!("{variable}: -Dzookeeper.skipACL has no effect");
+        assert!(settings.warnings[0].starts_with(&expected));
+    }
+}
+
+#[test]
+fn a_script_can_replace_the_flags_of_the_environment() {
+    let dir = tempfile::tempdir().unwrap();
+    let path = dir.path().join("zoo.cfg");
+    std::fs::write(&path, "dataDir=/d\n").unwrap();
+    let script = "JVMFLAGS=-Djava.security.auth.login.config=$ZOOCFGDIR/jaas.conf";
+    std::fs::write(dir.path().join("java.env"), script).unwrap();
+    std::fs::write(dir.path().join("jaas.conf"), "").unwrap();
+    let mut settings = Settings::default();
+    settings.java_variables(of([
+        ("JVMFLAGS", "-Dzookeeper.skipACL=yes"),
+        ("SERVER_JVMFLAGS", "-Dzookeeper.snapCount=8"),
+        ("_JAVA_OPTIONS", "'-Dzookeeper.snapCount=9'"),
+        ("ZOO_DATADIR_AUTOCREATE_DISABLE", "1"),
+    ]));
+    settings.read_file(&path).unwrap();
+    let config = settings.config().unwrap();
+    assert_eq!(config.auth.jaas_file, Some(dir.path().join("jaas.conf")));
+    assert_eq!((settings.text("skipACL"), config.snap_count), (None, 9));
+    assert_eq!(settings.text("datadir.autocreate"), Some("false"));
+}
+
+#[test]
+fn options_for_a_jvm_do_not_stop_the_start() {
+    let script = r#"#!/usr/bin/env bash
+export JAVA_HOME=$(dirname "$(readlink -f `which java`)")
+ulimit -n 65536
+mkdir -p /var/log/zookeeper 2>/dev/null
+for jar in $ZOOBINDIR/../extra/*.jar; do CLASSPATH=$CLASSPATH:$jar; done
+JVMFLAGS="-Xmx$(($(nproc) * 512))m -Xloggc:gc-$(date +%F).log -Dzookeeper.snapCount=9"
+if java -version 2>&1 | grep -q 1.8; then
+  JVMFLAGS="$JVMFLAGS -XX:+UseConcMarkSweepGC"
+else
+  JVMFLAGS="$JVMFLAGS -XX:+UseG1GC --add-opens java.base/java.lang=ALL-UNNAMED"
+fi
+JVMFLAGS+=" -Dcom.sun.management.jmxremote -Djava.rmi.server.hostname=$(hostname -i)"
+JVMFLAGS+=" -Dzookeeper.log.file=$HOSTNAME.log -javaagent:$ZOOBINDIR/jmx.jar=7070:jmx.yml"
+"#;
+    let config = beside("zookeeper-env.sh", script).config().unwrap();
+    assert_eq!(config.snap_count, 9);
+}
+
+#[test]
+fn unknown_flags_stop_the_start() {
+    for (script, expected) in [
+        ("JVMFLAGS=$(cat flags)", "JVMFLAGS depends on a command"),
+        (
+            "JVMFLAGS=-Dzookeeper.snapCount=$(nproc)",
+            "-Dzookeeper.snapCount depends on a command",
+        ),
+        (
+            "JVMFLAGS=-Djava.security.auth.login.config=$ZOOBINDIR/../jaas.conf",
+            "-Djava.security.auth.login.config depends on",
+        ),
+        (
+            "grep -q x y && JVMFLAGS=-Dzookeeper.skipACL=yes",
+            "JVMFLAGS depends on a command",
+        ),
+        (
+            "grep -q x y && A=' -Dzookeeper.skipACL=yes'; JVMFLAGS=-Xmx1g$A",
+            "JVMFLAGS depends on a command",
+        ),
+        (
+            "export JVMFLAGS=-Xmx1g -Dzookeeper.skipACL=yes",
+            "-Dzookeeper.skipACL isn't part of a variable's value",
+        ),
+        (
+            "JVMFLAGS='-Xmx1g # -Dzookeeper.skipACL=yes'",
+            "Java wouldn't get -Dzookeeper.skipACL",
+        ),
+        (
+            "JVMFLAGS='\"-Dzookeeper.skipACL=yes\"'",
+            "Java wouldn't get -Dzookeeper.skipACL",
+        ),
+        (
+            "JVMFLAGS = '-Xmx1g -Dzookeeper.skipACL=yes'",
+            "-Dzookeeper.skipACL isn't part of a variable's value",
+        ),
+        ("JVMFLAGS=@jvm.options", "jvm.options may contain"),
+        ("eval JVMFLAGS=-Xmx1g", "cannot evaluate `eval`"),
+    ] {
+        let error = beside("java.env", script).config().unwrap_err().to_string();
+        let expected = format!("java.env:1: {expected}");
+        assert!(error.contains(&expected), "{script}: {error}");
+    }
+}
+
+#[test]
+fn javas_trust_store_is_not_replaced_by_the_systems() {
+    let mut settings = beside("java.env", "JVMFLAGS=-Djavax.net.ssl.trustStore=/ca.jks");
+    let mut config = settings.config().unwrap();
+    config.client_tls.port_unification = true;
+    let error = settings.check_java_trust_store(&config).unwrap_err();
+    assert!(error.problem.contains("set ssl.trustStore.location"));
+    settings.option("test", "ssl.trustStore.location", "/ca.jks");
+    settings.check_java_trust_store(&config).unwrap();
+}
