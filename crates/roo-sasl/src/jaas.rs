@@ -23,6 +23,12 @@ use tokens::{Token, Tokens};
 
 /// The module for names and passwords, at servers and clients.
 const DIGEST: &str = "org.apache.zookeeper.server.auth.DigestLoginModule";
+/// Kafka's modules for names and passwords. Like [`DIGEST`], they only hold options, and Apache's
+/// server takes the users of any module that Java can load.
+const KAFKA: &[&str] = &[
+    "org.apache.kafka.common.security.plain.PlainLoginModule",
+    "org.apache.kafka.common.security.scram.ScramLoginModule",
+];
 /// The modules for Kerberos, of several vendors.
 const KERBEROS: &[&str] = &[
     "com.sun.security.auth.module.Krb5LoginModule",
@@ -130,7 +136,7 @@ impl JaasFile {
         for module in modules {
             if KERBEROS.contains(&module.class.as_str()) {
                 login.kerberos = Some(module.options.clone());
-            } else if module.class != DIGEST {
+            } else if module.class != DIGEST && !KAFKA.contains(&module.class.as_str()) {
                 return Err(JaasError::UnknownModule {
                     section: section.to_owned(),
                     class: module.class.clone(),
@@ -229,45 +235,48 @@ impl Parser<'_> {
             };
             self.symbol('=', &format!("after {name:?}"))?;
             let value = self.text(&format!("a value for {name:?}"))?;
-            let value = self.expand(&value)?;
+            let value = expand(&value, self.property).or_else(|problem| self.fail(problem))?;
             options.insert(name, value);
         }
     }
+}
 
-    /// Replaces `${name}` by the property's value, and `${/}` by a slash. `${{name}}` stays.
-    fn expand(&self, value: &str) -> Result<String, JaasError> {
-        let mut out = String::new();
-        let mut rest = value;
-        while let Some((before, after)) = rest.split_once("${") {
-            out.push_str(before);
-            let is_double = after.starts_with('{');
-            let end = if is_double { "}}" } else { "}" };
-            let Some((name, following)) = after.split_once(end) else {
-                out.push_str("${");
-                rest = after;
-                break;
-            };
-            if is_double {
-                out.push_str(&format!("${{{name}}}}}"));
-            } else if name == "/" {
-                out.push('/');
-            } else if let Some(value) = (self.property)(name) {
-                out.push_str(&value);
-            } else {
-                return self.fail(format!(
-                    "unknown property {name:?}: set it with -D{name}=..."
-                ));
-            }
-            rest = following;
-        }
-        out.push_str(rest);
-        if out.is_empty() && !value.is_empty() {
-            return self.fail(format!(
-                "{value:?} is empty after its properties are replaced"
+/// Replaces `${name}` by the property's value, and `${/}` by a slash. `${{name}}` stays.
+///
+/// # Errors
+/// When a property is unknown, or nothing is left.
+pub fn expand(value: &str, property: Property<'_>) -> Result<String, String> {
+    let mut out = String::new();
+    let mut rest = value;
+    while let Some((before, after)) = rest.split_once("${") {
+        out.push_str(before);
+        let is_double = after.starts_with('{');
+        let end = if is_double { "}}" } else { "}" };
+        let Some((name, following)) = after.split_once(end) else {
+            out.push_str("${");
+            rest = after;
+            break;
+        };
+        if is_double {
+            out.push_str(&format!("${{{name}}}}}"));
+        } else if name == "/" {
+            out.push('/');
+        } else if let Some(value) = property(name) {
+            out.push_str(&value);
+        } else {
+            return Err(format!(
+                "unknown property {name:?}: set it with -D{name}=..."
             ));
         }
-        Ok(out)
+        rest = following;
     }
+    out.push_str(rest);
+    if out.is_empty() && !value.is_empty() {
+        return Err(format!(
+            "{value:?} is empty after its properties are replaced"
+        ));
+    }
+    Ok(out)
 }
 
 #[cfg(test)]

@@ -16,6 +16,7 @@ pub mod client_tls;
 pub mod dynamic;
 pub mod encryption;
 pub mod ensemble;
+pub mod jaas_location;
 pub mod keys;
 pub mod metrics;
 pub mod parse;

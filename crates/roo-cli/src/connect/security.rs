@@ -1,6 +1,7 @@
 //! TLS and logins for every command that connects. The settings come from zkCli's Java flags, a
 //! configuration file, environment variables and the command line; each overrides those before it.
 
+use std::collections::BTreeMap;
 use std::fmt::Display;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -8,6 +9,7 @@ use std::sync::Arc;
 use clap::Args;
 use roo_client::{Login, Options};
 use roo_sasl::jaas::JaasFile;
+use roo_server::config::jaas_location;
 use roo_tls::{ClientAuth, ClientTls, PasswordSource, StoreKind, StoreSettings, TlsSettings};
 
 use super::{Failure, parse_auth};
@@ -206,7 +208,10 @@ struct Settings {
     server_realm: Option<String>,
     /// Java's `sasl.client`.
     is_sasl_off: bool,
-    jaas: Option<PathBuf>,
+    /// The location of the JAAS file.
+    jaas: Option<String>,
+    /// Java's properties, which that file may use.
+    properties: BTreeMap<String, String>,
     /// The section of the JAAS file; `None` is Java's default.
     section: Option<String>,
     auth: Vec<(String, Vec<u8>)>,
@@ -266,8 +271,17 @@ const JAAS: &str = "java.security.auth.login.config";
 
 impl Settings {
     fn java_flags(&mut self, flags: &str) -> Result<(), Failure> {
-        let words = flags.split(|c: char| c.is_whitespace() || "\"'".contains(c));
-        for (key, value) in words.filter_map(|word| word.strip_prefix("-D")?.split_once('=')) {
+        // As in zkCli.sh, quotes in the variable are ordinary characters.
+        for word in flags.split_ascii_whitespace() {
+            if word.starts_with(['"', '\'']) && word.contains("-D") {
+                let problem = "Java doesn't accept a flag that begins with a quote; remove it";
+                return Err(Failure::usage(format!("{JAVA_FLAGS}: {problem}")));
+            }
+            let Some((key, value)) = word.strip_prefix("-D").and_then(|it| it.split_once('='))
+            else {
+                continue;
+            };
+            self.properties.insert(key.to_owned(), value.to_owned());
             if key.starts_with(JAVA_PREFIX) || key == JAAS {
                 self.set(key, value, &JAVA_FLAGS)?;
             }
@@ -435,12 +449,17 @@ impl Settings {
     }
 
     /// The login in a JAAS file, as Java's clients use it.
-    fn login_of_jaas(&self, path: &Path) -> Result<Option<Login>, Failure> {
-        let shown = path.display();
-        let text = std::fs::read_to_string(path)
-            .map_err(|error| Failure::usage(format!("cannot read {shown}: {error}")))?;
-        let wrong = |error: &dyn Display| Failure::usage(format!("{shown}: {error}"));
-        let file = JaasFile::parse(&text, &|_| None).map_err(|error| wrong(&error))?;
+    fn login_of_jaas(&self, location: &str) -> Result<Option<Login>, Failure> {
+        let wrong = |error: &dyn Display| Failure::usage(format!("{location}: {error}"));
+        let property = |name: &str| {
+            let given = self.properties.get(name).cloned();
+            given.or_else(|| jaas_location::system_property(name, &variable))
+        };
+        let path = jaas_location::path(location, &property).map_err(|error| wrong(&error))?;
+        let bytes = std::fs::read(&path)
+            .map_err(|error| Failure::usage(format!("cannot read {}: {error}", path.display())))?;
+        let text = roo_server::config::properties::text(&bytes);
+        let file = JaasFile::parse(&text, &property).map_err(|error| wrong(&error))?;
         let section = self.section.as_deref().unwrap_or("Client");
         let login = file.login(section).map_err(|error| wrong(&error))?;
         let Some(login) = login else {

@@ -83,6 +83,16 @@ fn clients_have_a_name_and_a_password() {
 }
 
 #[test]
+fn kafkas_modules_hold_users_and_credentials() {
+    for class in KAFKA {
+        let text = format!("S {{ {class} required username=a password=b user_bob=c; }};");
+        let login = parse(&text).unwrap().login("S").unwrap().unwrap();
+        assert_eq!(login.users.password("bob"), Some("c"));
+        assert_eq!(login.credentials.unwrap().password, "b");
+    }
+}
+
+#[test]
 fn errors_say_where_and_what() {
     let error = |text: &str| parse(text).unwrap_err().to_string();
     assert_eq!(

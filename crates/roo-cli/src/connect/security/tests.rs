@@ -17,7 +17,7 @@ fn later_sources_override_earlier_ones() {
     let variables = [
         (
             JAVA_FLAGS,
-            "-Xmx1g '-Dzookeeper.ssl.trustStore.location=java.jks' -Djava.io.tmpdir=/t".to_owned(),
+            "-Xmx1g -Dzookeeper.ssl.trustStore.location=java.jks -Djava.io.tmpdir=/t".to_owned(),
         ),
         (CONFIGURATION, file.display().to_string()),
         ("ROO_USER", "variable".to_owned()),
@@ -94,7 +94,7 @@ fn kerberos_uses_the_ticket_of_kinit_or_a_key_tab() {
     );
     fs::write(&jaas, text).unwrap();
     let mut settings = Settings {
-        jaas: Some(jaas),
+        jaas: Some(jaas.display().to_string()),
         service: Some("zk".to_owned()),
         ..Settings::default()
     };
@@ -138,4 +138,27 @@ fn mistakes_are_explained_without_secrets() {
     );
     let error = user.unwrap().login().unwrap_err();
     assert!(error.text.contains("ROO_PASSWORD"), "{error}");
+}
+
+#[test]
+fn java_flags_are_split_as_the_shell_does_it() {
+    let mut settings = Settings::default();
+    let flags = "-Dzookeeper.ssl.keyStore.password=it's";
+    settings.java_flags(flags).unwrap();
+    let expected = PasswordSource::Text("it's".into());
+    assert_eq!(settings.key_store.password, Some(expected));
+    let quoted = settings.java_flags("'-Dzookeeper.client.secure=true'");
+    assert!(quoted.unwrap_err().text.contains("begins with a quote"));
+}
+
+#[test]
+fn a_jaas_file_can_be_a_url_and_use_properties() {
+    let file = tempfile::NamedTempFile::new().unwrap();
+    let text = b"// caf\xe9\nClient { org.apache.kafka.common.security.plain.PlainLoginModule \
+                 required username=bob password=\"${secret}\"; };";
+    fs::write(&file, text).unwrap();
+    let mut settings = Settings::default();
+    let flags = format!("-Dsecret=x -D{JAAS}==file:{}", file.path().display());
+    settings.java_flags(&flags).unwrap();
+    assert!(settings.login().unwrap().is_some());
 }

@@ -1,14 +1,14 @@
 //! Who may log in: the JAAS file, and the rules that depend on several keys.
 
 use std::io;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 use roo_sasl::jaas::JaasFile;
 
 use super::{Parsed, Settings};
 use crate::config::auth::{AuthSettings, SASL, X509};
 use crate::config::keys::security::PROVIDERS;
-use crate::config::{ConfigError, properties};
+use crate::config::{ConfigError, jaas_location, properties};
 
 pub(super) const JAAS_FILE: &str = "java.security.auth.login.config";
 const SASL_PROVIDER: &str =
@@ -38,6 +38,7 @@ impl Settings {
             auth.enforced_schemes = vec![SASL.into()];
         }
         self.check_schemes(auth)?;
+        self.locate_jaas_file(auth)?;
         self.login(auth)?;
         if auth.login.is_some() && !auth.has_scheme(SASL) {
             self.warnings.push(format!(
@@ -65,6 +66,29 @@ impl Settings {
             expected.push_str(&format!(" (for sasl, set {SASL_PROVIDER})"));
         }
         Err(self.error("enforce.auth.schemes", expected))
+    }
+
+    /// Turns the location of the JAAS file into a path, or finds the file that Java uses by default.
+    fn locate_jaas_file(&self, auth: &mut AuthSettings) -> Parsed<()> {
+        let property = |name: &str| self.java_property(name);
+        if let Some(location) = &auth.jaas_file {
+            let path = jaas_location::path(&location.to_string_lossy(), &property);
+            auth.jaas_file = Some(path.map_err(|problem| self.unusable(JAAS_FILE, problem))?);
+        } else if auth.has_scheme(SASL) || self.text("quorum.auth.enableSasl") == Some("true") {
+            let home = property("user.home").map(PathBuf::from);
+            let path = home.map(|home| home.join(".java.login.config"));
+            auth.jaas_file = path.filter(|path| (self.outside.read)(path).is_ok());
+        }
+        Ok(())
+    }
+
+    /// A property as Apache's server would have it: it also makes them of the keys in zoo.cfg.
+    fn java_property(&self, name: &str) -> Option<String> {
+        let key = name.strip_prefix("zookeeper.");
+        let given = key.and_then(|key| self.text(key)).map(str::to_owned);
+        let given = given.or_else(|| self.java_properties.get(name).cloned());
+        let variable = |name: &str| self.java.variable(name).map(str::to_owned);
+        given.or_else(|| jaas_location::system_property(name, &variable))
     }
 
     /// Reads the section for clients in the JAAS file.
@@ -129,7 +153,7 @@ impl Settings {
             self.unusable(JAAS_FILE, format!("cannot read this file: {error}{advice}"))
         })?;
         let text = properties::text(&bytes);
-        let property = |name: &str| self.java_properties.get(name).cloned();
+        let property = |name: &str| self.java_property(name);
         JaasFile::parse(&text, &property)
             .map_err(|error| self.unusable(JAAS_FILE, error.to_string()))
     }

@@ -16,6 +16,10 @@ fn read(path: &Path) -> io::Result<Vec<u8>> {
              Kerberos {{ com.sun.security.auth.module.Krb5LoginModule required; }};\n\
              Ldap {{ com.sun.security.auth.module.LdapLoginModule required; }};"
         ),
+        "/home/.java.login.config" => "Server {
+            org.apache.kafka.common.security.plain.PlainLoginModule required
+            username=admin password=secret user_kafka=\"${zookeeper.ensembleAuthName}\"; };"
+            .into(),
         "/bad.conf" => "Server { \n}".into(),
         _ => return Err(io::ErrorKind::NotFound.into()),
     };
@@ -45,6 +49,25 @@ fn the_jaas_file_lists_the_users() {
     let login = config.unwrap().auth.login.unwrap();
     assert_eq!(login.users.password("eve"), Some("b"));
     assert_eq!(login.users.password("bob"), None);
+}
+
+#[test]
+fn the_jaas_file_is_found_where_java_finds_it() {
+    for location in ["=file:///jaas.conf", "${file.separator}jaas.conf"] {
+        let (config, _) = parsed(&format!("{PROVIDER}{JAAS_FILE}={location}"));
+        let login = config.unwrap().auth.login.unwrap();
+        assert_eq!(login.users.password("bob"), Some("bobsecret"));
+    }
+    let mut settings = Settings::of(Outside {
+        read,
+        ..Outside::default()
+    });
+    settings.java_variables([("HOME".into(), "/home".into())].into_iter());
+    let text = format!("dataDir=/nowhere\nensembleAuthName=ours\n{PROVIDER}");
+    settings.read_text("zoo.cfg", text.as_bytes()).unwrap();
+    let login = settings.config().unwrap().auth.login.unwrap();
+    assert_eq!(login.users.password("kafka"), Some("ours"));
+    assert_eq!(login.users.password("admin"), None);
 }
 
 #[test]
