@@ -92,7 +92,7 @@ pub(crate) struct ConfigArguments {
     #[arg(long, value_name = "DIR")]
     data_dir: Option<String>,
     /// Write zoo.cfg and myid, unless they exist, from the variables of the official zookeeper
-    /// image: ZOO_MY_ID, ZOO_SERVERS, ZOO_CFG_EXTRA and so on.
+    /// image or of Bitnami's: ZOO_MY_ID, ZOO_SERVERS, ZOO_CFG_EXTRA and so on.
     #[arg(long, conflicts_with = "what")]
     container: bool,
 }
@@ -198,8 +198,7 @@ fn configure(
 ) -> Result<ServerConfig, ConfigError> {
     settings.java_variables(std::env::vars_os());
     if arguments.config.container {
-        let file = Container::here().prepare(&mut settings.warnings)?;
-        settings.read_file(&file)?;
+        Container::here().configure(settings)?;
     }
     match arguments.config.what.as_slice() {
         [] => {}

@@ -1,16 +1,23 @@
-//! `roo server --container`: the variables and directories of the official `zookeeper` image.
+//! `roo server --container`: the variables and directories of the official `zookeeper` image and of
+//! Bitnami's.
 //!
-//! As in that image, they're only used while there is no `zoo.cfg` and no `myid`, so a mounted file
-//! takes precedence, and the server can change the file when the ensemble changes.
+//! As in those images, most are only used while there is no `zoo.cfg` and no `myid`, so a mounted
+//! file takes precedence, and the server can change the file when the ensemble changes. A variable
+//! that asks for TLS or a login either takes effect or stops the start.
+
+mod bitnami;
 
 use std::collections::BTreeMap;
 use std::ffi::OsString;
 use std::fmt::Write as _;
-use std::fs::{self, OpenOptions};
-use std::io::{ErrorKind, Write as _};
+use std::fs::{self, DirBuilder, OpenOptions};
+use std::io::{self, ErrorKind, Write as _};
+use std::os::unix::fs::DirBuilderExt as _;
 use std::path::{Path, PathBuf};
 
-use roo_server::config::ConfigError;
+use roo_server::config::parse::{Settings, is_of_kubernetes};
+use roo_server::config::{ConfigError, keys, properties};
+use rustix::fs::{Access, access};
 use rustix::system::uname;
 
 /// Variables, the keys that they set, and the image's defaults. Without a default, the server's
@@ -47,17 +54,30 @@ const OTHERS: [&str; 6] = [
     "ZOO_LOG4J_PROP",
 ];
 
-/// Parts of the names of other images' variables that stop the start. Without them, the server would
-/// be open to everybody, or alone instead of a member of its ensemble.
-const NEEDED: [&str; 4] = ["AUTH", "TLS", "SSL", "SERVERS"];
-
-/// The value of `ZOO_SERVERS` in a container that is a server of its own.
-const ALONE: &str = "server.1=localhost:2888:3888;2181";
+/// Parts of the names of unknown variables that stop the start, because they ask for TLS or a login.
+const PROTECTING: [&str; 11] = [
+    "AUTH",
+    "TLS",
+    "SSL",
+    "SASL",
+    "SECURE",
+    "UNIFICATION",
+    "JAAS",
+    "KERBEROS",
+    "KEYSTORE",
+    "TRUSTSTORE",
+    "PASSWORD",
+];
+/// The same for those without which the server would be alone instead of a member of its ensemble,
+/// or listen on all addresses.
+const NEEDED: [&str; 2] = ["SERVERS", "ADDRESS"];
 
 /// The environment of a container.
 pub(super) struct Container {
     pub(super) variables: BTreeMap<String, String>,
     pub(super) host_name: String,
+    /// Where to look for the directories of Bitnami's image.
+    pub(super) root: PathBuf,
 }
 
 impl Container {
@@ -68,31 +88,85 @@ impl Container {
         Self {
             variables: variables.collect(),
             host_name: uname().nodename().to_string_lossy().into_owned(),
+            root: "/".into(),
         }
     }
 
+    /// Reads all settings of the container.
+    pub(super) fn configure(mut self, settings: &mut Settings) -> Result<(), ConfigError> {
+        self.read_secret_files()?;
+        let variables = self.variables.iter();
+        settings.java_variables(variables.map(|(name, value)| (name.into(), value.into())));
+        settings.use_kafka_variables();
+        self.apply_bitnami(&self.conf_dir(), settings)?;
+        let file = self.prepare(&mut settings.warnings)?;
+        settings.read_file(&file)
+    }
+
+    /// The directory for files that the server writes.
+    fn conf_dir(&self) -> PathBuf {
+        let bitnamis = Some(self.root.join(bitnami::CONF_DIR));
+        let bitnamis = bitnamis.filter(|dir| access(dir, Access::WRITE_OK).is_ok());
+        let given = self.value("ZOO_CONF_DIR").map(PathBuf::from);
+        given.or(bitnamis).unwrap_or("/conf".into())
+    }
+
+    fn conf_file(&self) -> PathBuf {
+        let bitnamis = Some(self.root.join(bitnami::CONF_DIR));
+        let bitnamis = bitnamis.filter(|dir| dir.join("zoo.cfg").exists());
+        // Apache's scripts, which the official image runs, have variables of their own.
+        let given = self.value("ZOOCFGDIR").or(self.value("ZOO_CONF_DIR"));
+        let dir = given.map(PathBuf::from).or(bitnamis);
+        let name = self.value("ZOOCFG").unwrap_or("zoo.cfg".into());
+        dir.unwrap_or_else(|| self.conf_dir()).join(name)
+    }
+
+    /// The data directory in the volume of Bitnami's image, if that is mounted and no other is named.
+    fn bitnamis_data_dir(&self) -> Option<PathBuf> {
+        let volume = self.root.join(bitnami::VOLUME);
+        let is_mounted = volume.parent().is_some_and(Path::is_dir);
+        (is_mounted && self.value("ZOO_DATA_DIR").is_none()).then(|| volume.join("data"))
+    }
+
     /// Writes `zoo.cfg` and `myid` unless they exist, and returns the path of `zoo.cfg`.
-    pub(super) fn prepare(&self, warnings: &mut Vec<String>) -> Result<PathBuf, ConfigError> {
-        let dir = self.value("ZOO_CONF_DIR").unwrap_or("/conf".into());
-        let file = Path::new(&dir).join("zoo.cfg");
+    fn prepare(&self, warnings: &mut Vec<String>) -> Result<PathBuf, ConfigError> {
+        self.check_variables(warnings)?;
+        let file = self.conf_file();
         let configuration = match fs::read(&file) {
-            Ok(text) => String::from_utf8_lossy(&text).into_owned(),
+            Ok(text) => {
+                self.check_extra(&file, &text)?;
+                String::from_utf8_lossy(&text).into_owned()
+            }
+            // The operator has named a file, and reading it will fail.
+            Err(_) if self.value("ZOOCFG").or(self.value("ZOOCFGDIR")).is_some() => {
+                return Ok(file);
+            }
             Err(_) => {
-                self.check_variables(warnings)?;
-                let text = self.configuration();
+                let text = self.configuration()?;
                 write_new(&file, &text)?;
                 text
             }
         };
-        let data = self.value("ZOO_DATA_DIR").unwrap_or("/data".into());
-        let my_id = Path::new(&data).join("myid");
-        let given = self.value("ZOO_MY_ID");
+        let data = match self.bitnamis_data_dir() {
+            Some(dir) => {
+                let created = DirBuilder::new().recursive(true).mode(0o700).create(&dir);
+                created.map_err(|error| unwritten(&dir, &error))?;
+                dir
+            }
+            None => self.value("ZOO_DATA_DIR").unwrap_or("/data".into()).into(),
+        };
+        let my_id = data.join("myid");
+        let mut names = ["ZOO_MY_ID", "ZOO_SERVER_ID"].into_iter();
+        let (variable, given) = names
+            .find_map(|name| Some((name, self.value(name)?)))
+            .unzip();
         match fs::read_to_string(&my_id) {
             Ok(found) => {
                 if let Some(given) = given.filter(|given| *given != found.trim()) {
                     let (path, found) = (my_id.display(), found.trim());
+                    let variable = variable.unwrap_or_default();
                     warnings.push(format!(
-                        "ZOO_MY_ID={given} has no effect: {path} says {found}"
+                        "{variable}={given} has no effect: {path} says {found}"
                     ));
                 }
             }
@@ -110,63 +184,102 @@ impl Container {
         (!value.is_empty()).then(|| value.to_owned())
     }
 
-    /// Checks for variables of other images, such as Bitnami's.
+    /// Checks for variables without effect, such as those of Confluent's image.
     fn check_variables(&self, warnings: &mut Vec<String>) -> Result<(), ConfigError> {
-        let servers = self.value("ZOO_SERVERS").unwrap_or_default();
-        let mut entries = servers.split_whitespace();
-        if let Some(entry) = entries.find(|entry| !entry.starts_with("server.")) {
-            let expected = "entries such as server.1=zk1:2888:3888;2181, separated by spaces";
-            let entry = Some(entry.to_owned());
-            return Err(ConfigError::expected(
-                "environment",
-                "ZOO_SERVERS",
-                entry,
-                expected,
-            ));
-        }
-        // Every container of Confluent's image has this one.
-        let port = self.value("ZOOKEEPER_CLIENT_PORT");
-        let is_confluents = port.is_some_and(|port| port.parse::<u16>().is_ok());
+        // Every container of Confluent's image has one of these.
+        let ports = ["ZOOKEEPER_CLIENT_PORT", "ZOOKEEPER_SECURE_CLIENT_PORT"];
+        let mut ports = ports.iter().filter_map(|name| self.value(name));
+        let is_confluents = ports.any(|port| port.parse::<u16>().is_ok());
         for (name, value) in &self.variables {
-            let is_known = OTHERS.contains(&name.as_str()) || KEYS.iter().any(|key| key.0 == name);
-            // Kubernetes sets these for a service named `zoo`.
-            let is_link =
-                name.contains("_SERVICE_") || value.contains("://") || name.contains("_TCP_");
-            let is_confluents = is_confluents && name.starts_with("ZOOKEEPER_");
-            if !(is_confluents || name.starts_with("ZOO_")) || is_known || is_link {
+            let is_known = OTHERS.contains(&name.as_str())
+                || KEYS.iter().any(|key| key.0 == name)
+                || bitnami::is_variable(name);
+            let is_ours = name.starts_with("ZOO_") || name.starts_with("ZOOKEEPER_");
+            if !is_ours || is_known || is_of_kubernetes(name, value) {
                 continue;
             }
+            // Applications use such names, too, to find their servers.
+            let is_for_server = is_confluents || name.starts_with("ZOO_");
             let text = format!(
-                "{name} has no effect: the official image has no such variable; use ZOO_SERVERS, \
-                 ZOO_CFG_EXTRA or zoo.cfg instead"
+                "{name} has no effect: the official image and Bitnami's have no such variable; use \
+                 ZOO_SERVERS, ZOO_CFG_EXTRA or zoo.cfg instead"
             );
+            let has = |words: &[&str]| words.iter().any(|word| name.contains(word));
             let is_off = ["", "0", "no", "false"].contains(&value.to_ascii_lowercase().as_str());
-            if !is_off && NEEDED.iter().any(|word| name.contains(word)) {
+            if !is_off && (has(&PROTECTING) || (is_for_server && has(&NEEDED))) {
                 return Err(ConfigError::at("environment", text));
             }
-            warnings.push(text);
+            if is_for_server {
+                warnings.push(text);
+            }
         }
         Ok(())
     }
 
+    /// Refuses lines for TLS or logins in `ZOO_CFG_EXTRA` that an existing file lacks.
+    fn check_extra(&self, file: &Path, text: &[u8]) -> Result<(), ConfigError> {
+        let extra = self.value("ZOO_CFG_EXTRA").unwrap_or_default();
+        let extra = extra.split_whitespace().collect::<Vec<_>>().join("\n");
+        let [extra, lines] = [extra.as_bytes(), text].map(|text| {
+            let found = properties::parse(text).into_iter().flatten();
+            let found = found.map(|line| (line.key, line.value));
+            found.collect::<BTreeMap<_, _>>()
+        });
+        let protects = |key: &str| {
+            let key = key.strip_prefix("zookeeper.").unwrap_or(key);
+            keys::find(key).is_some_and(|key| key.protects)
+                || key.starts_with("ssl.")
+                || key.starts_with("authProvider.")
+        };
+        let mut ignored = extra.iter();
+        match ignored.find(|(key, value)| protects(key) && lines.get(*key) != Some(*value)) {
+            None => Ok(()),
+            Some((key, _)) => Err(ConfigError::at(
+                "environment",
+                format!(
+                    "{key} in ZOO_CFG_EXTRA has no effect, because {} exists already; set the key \
+                     there, or delete the file",
+                    file.display()
+                ),
+            )),
+        }
+    }
+
+    /// The keys that variables set, and the defaults of the image that they were written for.
+    fn keys(&self) -> Result<Vec<(&'static str, String)>, ConfigError> {
+        let (is_bitnamis, data_dir) = (self.is_bitnamis(), self.bitnamis_data_dir());
+        let mut keys = self.bitnami_keys()?;
+        for (variable, key, default) in KEYS {
+            let default = match (key, &data_dir) {
+                ("dataDir", Some(dir)) => dir.to_str(),
+                ("dataLogDir", Some(_)) => None,
+                ("initLimit", _) if is_bitnamis => Some("10"),
+                ("syncLimit", _) if is_bitnamis => Some("5"),
+                ("4lw.commands.whitelist", _) if is_bitnamis => Some("srvr, mntr, peer"),
+                _ => default,
+            };
+            let value = self.value(variable).or(default.map(str::to_owned));
+            keys.extend(value.map(|value| (key, value)));
+        }
+        Ok(keys)
+    }
+
     /// The text of `zoo.cfg`.
-    fn configuration(&self) -> String {
+    fn configuration(&self) -> Result<String, ConfigError> {
         let mut text = String::from("# Written by `roo server --container`.\n");
         let extra = self.value("ZOO_CFG_EXTRA").unwrap_or_default();
         let is_extra = |key: &str| {
             let mut entries = extra
                 .split_whitespace()
                 .filter_map(|entry| entry.split_once('='));
-            entries.any(|(extra, _)| extra == key)
+            entries.any(|(extra, _)| extra == key) || self.overrides(key)
         };
-        for (variable, key, default) in KEYS.into_iter().filter(|row| !is_extra(row.1)) {
-            if let Some(value) = self.value(variable).or(default.map(str::to_owned)) {
-                let _ = writeln!(text, "{key}={value}");
-            }
+        for (key, value) in self.keys()?.iter().filter(|row| !is_extra(row.0)) {
+            let _ = writeln!(text, "{key}={value}");
         }
         // By default, only programs in the same container could reach it.
         text.push_str("admin.serverAddress=0.0.0.0\n");
-        let servers = self.value("ZOO_SERVERS").unwrap_or(ALONE.to_owned());
+        let servers = self.servers()?;
         if !servers.contains(';') && !is_extra("clientPort") {
             // As for the image of version 3.4, which had no port for clients in these entries.
             text.push_str("clientPort=2181\n");
@@ -174,7 +287,7 @@ impl Container {
         for entry in servers.split_whitespace().chain(extra.split_whitespace()) {
             let _ = writeln!(text, "{entry}");
         }
-        text
+        Ok(text)
     }
 
     /// This server's number according to the `server.N` lines: that of the only server, that of the
@@ -210,16 +323,18 @@ fn write_new(path: &Path, text: &str) -> Result<(), ConfigError> {
     let mut options = OpenOptions::new();
     let done = options.write(true).create_new(true).open(path);
     let done = done.and_then(|mut file| file.write_all(text.as_bytes()));
-    done.map_err(|error| {
-        let advice = match error.kind() {
-            ErrorKind::NotFound => "; mount a volume there",
-            ErrorKind::PermissionDenied => "; the volume must belong to the container's user",
-            ErrorKind::ReadOnlyFilesystem => "; mount a writable volume there",
-            _ => "",
-        };
-        let problem = format!("cannot write this file: {error}{advice}");
-        ConfigError::at(path.display().to_string(), problem)
-    })
+    done.map_err(|error| unwritten(path, &error))
+}
+
+fn unwritten(path: &Path, error: &io::Error) -> ConfigError {
+    let advice = match error.kind() {
+        ErrorKind::NotFound => "; mount a volume there",
+        ErrorKind::PermissionDenied => "; the volume must belong to the container's user",
+        ErrorKind::ReadOnlyFilesystem => "; mount a writable volume there",
+        _ => "",
+    };
+    let problem = format!("cannot write this file: {error}{advice}");
+    ConfigError::at(path.display().to_string(), problem)
 }
 
 #[cfg(test)]
@@ -231,6 +346,7 @@ mod tests {
         Container {
             variables: variables.iter().map(owned).collect(),
             host_name: host_name.to_owned(),
+            root: "/nonexistent".into(),
         }
     }
 
@@ -249,7 +365,7 @@ mod tests {
             ],
         );
         assert_eq!(
-            container.configuration(),
+            container.configuration().unwrap(),
             "# Written by `roo server --container`.\ndataDir=/data\ndataLogDir=/datalog\n\
              initLimit=5\nsyncLimit=2\nadmin.serverAddress=0.0.0.0\nserver.1=a:2888:3888;2181\n\
              server.2=b:2888:3888;2181\ntickTime=1000\nsnapCount=500\n"
@@ -284,7 +400,7 @@ mod tests {
     #[test]
     fn servers_without_a_port_for_clients_get_one() {
         let container = container("zk", &[("ZOO_SERVERS", "server.1=a:2888:3888")]);
-        let text = container.configuration();
+        let text = container.configuration().unwrap();
         assert!(text.contains("\nclientPort=2181\nserver.1="), "{text}");
     }
 
@@ -300,15 +416,19 @@ mod tests {
                 .map_err(|error| error.to_string())
         };
         for (name, value) in [
-            ("ZOO_SERVERS", "zk-0:2888:3888::1 zk-1:2888:3888::2"),
-            ("ZOO_ENABLE_AUTH", "yes"),
-            ("ZOO_TLS_CLIENT_ENABLE", "true"),
+            ("ZOO_ENABLE_KERBEROS", "yes"),
+            ("ZOO_TLS_ENABLE", "true"),
+            ("ZOOKEEPER_SECURE_CLIENT_PORT", "2182"),
+            ("ZOOKEEPER_CLIENT_PORT_UNIFICATION", "true"),
+            ("ZOOKEEPER_CLIENT_PORT_ADDRESS", "127.0.0.1"),
+            ("ZOOKEEPER_SSL_KEYSTORE_LOCATION", "file:///keys.jks"),
+            ("ZOOKEEPER_AUTH_PROVIDER_SASL", "a.Class"),
             ("ZOOKEEPER_SERVERS", "zk1:2888:3888;zk2:2888:3888"),
         ] {
             let error = check(name, value).unwrap_err();
             assert!(error.contains(name), "{error}");
         }
-        for (name, value) in [("ZOO_PORT_NUMBER", "2182"), ("ZOO_ENABLE_AUTH", "no")] {
+        for (name, value) in [("ZOO_COLOR", "red"), ("ZOOKEEPER_SASL_ENABLED", "false")] {
             let warning = check(name, value).unwrap();
             assert!(warning.contains(name), "{warning}");
         }
@@ -317,10 +437,40 @@ mod tests {
             ("ZOO_SERVICE_HOST", "10.0.0.1"),
             ("ZOO_PORT", "tcp://10.0.0.1:2181"),
             ("ZOO_PORT_2181_TCP_ADDR", "10.0.0.1"),
+            ("ZOOKEEPER_TLS_PORT", "tcp://10.0.0.1:2281"),
             ("HOME", "/opt"),
         ] {
             assert_eq!(check(name, value), Ok(String::new()), "{name}");
         }
+    }
+
+    #[test]
+    fn protection_is_not_dropped_because_the_file_exists() {
+        let dir = tempfile::tempdir().unwrap();
+        let path = dir.path().to_str().unwrap();
+        let prepare = |name, value| {
+            let variables = [
+                ("ZOO_CONF_DIR", path),
+                ("ZOO_DATA_DIR", path),
+                (name, value),
+            ];
+            let prepared = container("zk", &variables).prepare(&mut Vec::new());
+            prepared.map_err(|error| error.to_string())
+        };
+        prepare("ZOO_CFG_EXTRA", "ssl.clientAuth=want").unwrap();
+        prepare("ZOO_CFG_EXTRA", "ssl.clientAuth=want snapCount=9").unwrap();
+        for (name, value) in [
+            ("ZOO_CFG_EXTRA", "ssl.clientAuth=need"),
+            ("ZOO_CFG_EXTRA", "sessionRequireClientSASLAuth=true"),
+            ("ZOOKEEPER_SECURE_CLIENT_PORT", "2182"),
+            ("ZOOKEEPER_SSL_QUORUM", "true"),
+        ] {
+            let error = prepare(name, value).unwrap_err();
+            assert!(error.contains(name), "{error}");
+        }
+        let other = prepare("ZOOCFG", "secure.cfg").unwrap();
+        assert_eq!(other, dir.path().join("secure.cfg"));
+        assert!(!other.exists());
     }
 
     #[test]

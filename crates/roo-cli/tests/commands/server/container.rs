@@ -5,9 +5,9 @@ use std::os::unix::process::CommandExt;
 use std::path::Path;
 use std::process::Command;
 
-use roo_testkit::servers::free_ports;
+use roo_testkit::servers::{free_ports, root};
 
-use crate::support::process::{Server, roo};
+use crate::support::process::{Server, configure, roo};
 use crate::support::{LIMIT, Said};
 
 /// `roo` with the variables of a container.
@@ -67,4 +67,65 @@ fn systemd_learns_when_the_server_is_ready_and_when_it_stops() {
     assert_eq!(said(), "READY=1\n");
     server.stop();
     assert_eq!(said(), "STOPPING=1\n");
+}
+
+#[test]
+fn bitnamis_variables_keep_clients_without_a_login_out() {
+    let dir = tempfile::tempdir().unwrap();
+    let mut command = container(dir.path(), free_ports(1).unwrap()[0]);
+    command.args(["server", "--container"]).envs([
+        ("ZOO_ENABLE_AUTH", "yes"),
+        ("ZOO_SERVER_USERS", "ann,bob"),
+        ("ZOO_SERVER_PASSWORDS", "one,two"),
+    ]);
+    let server = Server::start(command);
+    let create = |login: &[(&str, &str)]| {
+        let mut command = roo();
+        command.args(["-s", &server.address.to_string(), "create", "/a"]);
+        Said::of(command.envs(login.iter().copied()))
+    };
+    assert_ne!(create(&[]).code, Some(0));
+    let said = create(&[("ROO_USER", "bob"), ("ROO_PASSWORD", "two")]);
+    assert_eq!(said.code, Some(0), "{said:?}");
+}
+
+#[test]
+fn the_start_script_lets_bash_evaluate_the_java_flags() {
+    let dir = tempfile::tempdir().unwrap();
+    configure(dir.path(), "");
+    let script = "flags() { echo -Dzookeeper.snapCount=many; }\nJVMFLAGS+=$(flags)\n";
+    std::fs::write(dir.path().join("java.env"), script).unwrap();
+    let direct = Said::of(roo().arg("server").arg(dir.path().join("zoo.cfg")));
+    assert_eq!(direct.code, Some(2), "{direct:?}");
+    assert!(direct.err.contains("zkServer.sh"), "{direct:?}");
+    let mut command = Command::new(root().join("packaging/bin/zkServer.sh"));
+    command.arg("--config").arg(dir.path());
+    command.env("ROO", env!("CARGO_BIN_EXE_roo"));
+    let said = Said::of(command.arg("start-foreground"));
+    assert!(said.err.contains("JVMFLAGS: snapCount=many"), "{said:?}");
+}
+
+#[test]
+fn bitnamis_variables_open_a_port_for_clients_with_certificates() {
+    let dir = tempfile::tempdir().unwrap();
+    let run = |line: &str| Said::of(roo().args(line.split(' ')).current_dir(&dir));
+    for line in ["cert ca", "cert server zk 127.0.0.1", "cert client ann"] {
+        assert_eq!(run(line).code, Some(0));
+    }
+    let ports = free_ports(2).unwrap();
+    let mut command = container(dir.path(), ports[0]);
+    command.args(["server", "--container"]).current_dir(&dir);
+    command.envs([
+        ("ZOO_TLS_CLIENT_ENABLE", "yes"),
+        ("ZOO_TLS_PORT_NUMBER", &ports[1].to_string()),
+        ("ZOO_TLS_CLIENT_KEYSTORE_FILE", "server-zk.pem"),
+        ("ZOO_TLS_CLIENT_TRUSTSTORE_FILE", "ca.pem"),
+        ("ZOO_CFG_secureClientPortAddress", "127.0.0.1"),
+    ]);
+    let _server = Server::start(command);
+    let port = ports[1];
+    let said = run(&format!(
+        "-s 127.0.0.1:{port} --ca ca.pem --cert client-ann.pem whoami"
+    ));
+    assert!(said.out.contains("CN=ann"), "{said:?}");
 }
