@@ -2,7 +2,7 @@
 //! and without an outage. It doesn't change them: operators run the commands themselves.
 //!
 //! `check` examines the old configuration ([`configuration`]) and the running ensemble
-//! ([`health`], [`needs`]). [`plan`] writes down the steps. `verify` compares all servers after each
+//! ([`health`], [`needs`], [`defaults`]). [`plan`] writes down the steps. `verify` compares all servers after each
 //! of them: their state ([`health`]), their progress and sessions ([`agreement`]), and their trees
 //! ([`trees`]). [`facts`] are what servers of both kinds tell about themselves.
 //!
@@ -11,6 +11,7 @@
 mod agreement;
 mod configuration;
 mod copy;
+mod defaults;
 mod facts;
 mod health;
 mod needs;
@@ -159,7 +160,9 @@ async fn check(
     let facts = Facts::of_all(&Words::new(&connect)?, &status.servers).await;
     let mut findings = health::findings(&status);
     findings.extend(health::before(&status));
-    findings.extend(needs::findings(&status, &facts, configured.config.as_ref()));
+    let config = configured.config.as_ref();
+    findings.extend(needs::findings(&status, &facts, config));
+    findings.extend(defaults::findings(&status, &facts, config));
     findings.extend(configured.findings);
     let go = if replaced(&status) == status.servers.len() {
         "Nothing to do: all servers run RooKeeper already."

@@ -284,7 +284,7 @@ fn differences(config: &ServerConfig) -> Vec<Finding> {
     noticed.map(|(_, finding)| finding).collect()
 }
 
-fn is_set(config: &ServerConfig, key: &str) -> bool {
+pub(super) fn is_set(config: &ServerConfig, key: &str) -> bool {
     let mut names = config.properties.iter().map(|(name, _)| name);
     names.any(|name| name.strip_prefix("zookeeper.") == Some(key))
 }

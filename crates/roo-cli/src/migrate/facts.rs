@@ -20,6 +20,8 @@ pub(super) struct Facts {
     /// The size of its logs and snapshots.
     pub(super) file_bytes: Option<u64>,
     pub(super) data_dir: Option<String>,
+    /// Whether it has a port for clients with TLS.
+    pub(super) has_secure_port: bool,
     pub(super) sessions: Option<u64>,
     pub(super) ephemerals: Option<u64>,
     /// How often the digest of its tree wasn't the one in the log.
@@ -82,6 +84,7 @@ impl Facts {
             data_dir: settings
                 .get("dataDir")
                 .map(|dir| dir.trim().trim_end_matches("/version-2").to_owned()),
+            has_secure_port: size("secureClientPort").is_some(),
             sessions: number("global_sessions"),
             ephemerals: number("ephemerals_count"),
             mismatches: number("digest_mismatches_count"),
@@ -129,6 +132,7 @@ mod tests {
             data_bytes: Some(607),
             file_bytes: Some(67_110_248),
             data_dir: Some("/var/lib/zookeeper".into()),
+            has_secure_port: false,
             sessions: Some(7),
             ephemerals: Some(6),
             mismatches: Some(0),

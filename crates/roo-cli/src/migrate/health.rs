@@ -6,6 +6,7 @@ use roo_proto::ids::ServerId;
 use roo_server::admin::status::Product;
 use roo_server::admin::survey::{ServerReport, Status};
 
+use super::defaults::{Release, release};
 use crate::doctor::examine::{Examined, NoDetails};
 use crate::doctor::{Finding, checks, error, warning};
 use crate::ensemble::view;
@@ -13,7 +14,7 @@ use crate::servers::NamedServer;
 use crate::servers::status::Heard;
 
 /// The oldest version of Apache ZooKeeper that can share an ensemble with RooKeeper.
-const OLDEST: (u32, u32) = (3, 5);
+const OLDEST: Release = (3, 5, 0);
 
 /// What is wrong at any time of the replacement.
 pub(super) fn findings(status: &Status) -> Vec<Finding> {
@@ -95,7 +96,7 @@ pub(super) fn before(status: &Status) -> Vec<Finding> {
             "complete the upgrade first",
         ));
     }
-    let is_old = |version| number(version).is_some_and(|number| number < OLDEST);
+    let is_old = |version| release(version).is_some_and(|release| release < OLDEST);
     for old in checks::by_value(apaches.filter(|(version, _)| is_old(version))) {
         findings.push(error(
             format!("Apache ZooKeeper {old} is too old"),
@@ -119,12 +120,6 @@ fn spare(status: &Status) -> Option<usize> {
         let voters: BTreeSet<ServerId> = voters.filter(|id| ensemble.is_voter(*id)).collect();
         ensemble.tolerated_failures(&voters)
     })
-}
-
-/// Major and minor version.
-fn number(version: &str) -> Option<(u32, u32)> {
-    let mut parts = version.split('.').map(str::parse);
-    Some((parts.next()?.ok()?, parts.next()?.ok()?))
 }
 
 #[cfg(test)]

@@ -1,0 +1,259 @@
+//! What clients will notice because the release of Apache ZooKeeper that is being replaced has other
+//! defaults, or ignores keys that it doesn't know yet.
+
+use std::collections::BTreeSet;
+use std::ops::Range;
+
+use roo_server::admin::status::Product;
+use roo_server::admin::survey::Status;
+use roo_server::config::{ServerConfig, keys};
+
+use super::configuration::is_set;
+use super::facts::Facts;
+use crate::doctor::{Finding, error, note, warning};
+
+/// Major, minor and patch version.
+pub(super) type Release = (u32, u32, u32);
+
+const FIRST: Release = (0, 0, 0);
+const LAST: Release = (u32::MAX, 0, 0);
+const V3_10: Release = (3, 10, 0);
+const NEVER_USED: &str = "znode.container.maxNeverUsedIntervalMs";
+
+/// Keys, releases, the value that these releases behave like, and what clients notice otherwise.
+const DEFAULTS: [(&str, Range<Release>, &str, &str); 4] = [
+    (
+        NEVER_USED,
+        FIRST..V3_10,
+        "0",
+        "containers that never had a child will be deleted",
+    ),
+    (
+        NEVER_USED,
+        V3_10..LAST,
+        "300000",
+        "containers that never had a child will stay longer",
+    ),
+    (
+        "multiRead.maxOps",
+        (3, 6, 0)..V3_10,
+        "0",
+        "a multi with more reads than the limit will fail",
+    ),
+    (
+        "admin.enableServer",
+        FIRST..V3_10,
+        "true",
+        "programs that use the admin server will fail",
+    ),
+];
+
+/// Keys that restrict clients, and the first releases that know them.
+const INTRODUCED: [(&str, Release); 11] = [
+    ("maxCnxns", (3, 6, 0)),
+    ("ensembleAuthName", (3, 6, 0)),
+    ("connection_throttle_tokens", (3, 6, 0)),
+    ("request_throttle_max_requests", (3, 6, 0)),
+    ("enforce.auth.enabled", (3, 7, 0)),
+    ("enforceQuota", (3, 7, 0)),
+    ("throttled_op_wait_time", (3, 7, 0)),
+    ("DigestAuthenticationProvider.enabled", (3, 7, 0)),
+    ("DigestAuthenticationProvider.digestAlg", (3, 7, 0)),
+    ("ssl.server.trustStore.location", V3_10),
+    ("multiRead.maxOps", V3_10),
+];
+
+/// Parses a version such as `3.8.4` or `3.5.4-beta`.
+pub(super) fn release(version: &str) -> Option<Release> {
+    let mut parts = version.split(['.', '-']).map(str::parse);
+    let (major, minor) = (parts.next()?.ok()?, parts.next()?.ok()?);
+    Some((major, minor, parts.next().and_then(Result::ok).unwrap_or(0)))
+}
+
+/// The findings for each release that a server still runs.
+pub(super) fn findings(
+    status: &Status,
+    facts: &[Facts],
+    config: Option<&ServerConfig>,
+) -> Vec<Finding> {
+    let servers = status.servers.iter().filter_map(|report| report.heard());
+    let apaches = servers.filter(|heard| heard.status.product == Product::Apache);
+    let releases = apaches.filter_map(|heard| release(&heard.status.version));
+    let uses_tls = facts.iter().any(|facts| facts.has_secure_port)
+        || config.is_some_and(|config| config.client_tls.is_used());
+    let mut findings = Vec::new();
+    for release in releases.collect::<BTreeSet<_>>() {
+        let old = OldServer {
+            release,
+            name: format!("Apache ZooKeeper {}.{}.{}", release.0, release.1, release.2),
+            config,
+            our_default: |key| Some(keys::find(key)?.default),
+        };
+        findings.extend(old.findings());
+        if uses_tls {
+            findings.extend(old.tls_findings());
+        }
+    }
+    findings
+}
+
+struct OldServer<'c> {
+    release: Release,
+    name: String,
+    /// `None` if the file wasn't given.
+    config: Option<&'c ServerConfig>,
+    /// RooKeeper's default for a key, as the book shows it.
+    our_default: fn(&str) -> Option<&'static str>,
+}
+
+impl OldServer<'_> {
+    fn is_set(&self, key: &str) -> bool {
+        self.config.is_some_and(|config| is_set(config, key))
+    }
+
+    fn findings(&self) -> Vec<Finding> {
+        let (release, name) = (self.release, &self.name);
+        let mut findings = Vec::new();
+        for (key, releases, old, effect) in DEFAULTS {
+            let ours = (self.our_default)(key).and_then(|it| it.split([':', ';']).next());
+            let ours = ours.filter(|ours| *ours != old && releases.contains(&release));
+            if let Some(ours) = ours.filter(|_| !self.is_set(key)) {
+                findings.push(warning(
+                    format!("{key} defaults to {ours}, but {name} behaves as with {old}"),
+                    effect,
+                    format!("to change nothing for clients, set {key}={old}"),
+                ));
+            }
+        }
+        for (key, first) in INTRODUCED {
+            if release < first && self.is_set(key) {
+                findings.push(warning(
+                    format!("{name} ignores {key}, but RooKeeper doesn't"),
+                    "clients that work today may be refused",
+                    "check that clients are ready for it, or remove the key",
+                ));
+            }
+        }
+        if release < (3, 8, 4) || ((3, 9, 0)..(3, 9, 2)).contains(&release) {
+            findings.push(warning(
+                format!("{name} doesn't check ACLs for exists and for watch events"),
+                "RooKeeper requires READ for them, as Apache's servers do since 3.8.4 and 3.9.2",
+                "give READ to clients that check or watch protected nodes",
+            ));
+        }
+        findings
+    }
+
+    fn tls_findings(&self) -> Vec<Finding> {
+        let name = &self.name;
+        // Since 3.9.6, only `ssl.enabledProtocols` restricts the versions on the port for clients.
+        let accepts_both = self.release >= (3, 9, 6);
+        let accepts_old = !self.is_set("ssl.enabledProtocols")
+            && (accepts_both || (self.release < (3, 9, 2) && !self.is_set("ssl.protocol")));
+        let protocol = self.config.and_then(|it| it.client_tls.protocol.as_deref());
+        let is_refused = protocol.or((self.our_default)("ssl.protocol")) == Some("TLSv1.3");
+        let mut findings = Vec::new();
+        if accepts_old && is_refused {
+            let problem = format!("{name} accepts TLS 1.2 by default, but RooKeeper doesn't");
+            let why = "clients that only offer TLS 1.2 will be locked out, such as Java clients \
+                       before 3.9.2 with their defaults";
+            let advice = "set ssl.enabledProtocols=TLSv1.2,TLSv1.3 on every server";
+            findings.push(match self.config {
+                Some(_) => error(problem, why, advice),
+                // The file may have that key already.
+                None => warning(problem, why, advice),
+            });
+        }
+        if !self.is_set("ssl.ciphersuites") {
+            findings.push(note(
+                format!("{name} has cipher suites with CBC for TLS 1.2, but RooKeeper doesn't"),
+                "clients that offer neither AES-GCM nor ChaCha20 will be locked out",
+                "check clients that have their own list of cipher suites",
+            ));
+        }
+        findings
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use roo_server::config::parse::Settings;
+
+    use super::super::tests::{apache, problems, status};
+    use super::*;
+    use crate::doctor::Severity;
+
+    fn config(lines: &str) -> ServerConfig {
+        let mut settings = Settings::default();
+        let text = format!("dataDir=/nowhere\n{lines}");
+        settings.read_text("zoo.cfg", text.as_bytes()).unwrap();
+        settings.config().unwrap()
+    }
+
+    fn old<'c>(version: &str, config: &'c ServerConfig) -> OldServer<'c> {
+        OldServer {
+            release: release(version).unwrap(),
+            name: version.into(),
+            config: Some(config),
+            our_default: |key| match key {
+                "ssl.protocol" => Some("TLSv1.3"),
+                NEVER_USED => Some("300000: five minutes"),
+                _ => None,
+            },
+        }
+    }
+
+    #[test]
+    fn clients_that_would_lose_tls_1_2_are_an_error() {
+        for (version, lines, is_error) in [
+            ("3.5.10", "", true),
+            ("3.8.6", "", true),
+            ("3.9.1", "", true),
+            ("3.9.2", "", false),
+            ("3.9.5", "", false),
+            ("3.9.6", "", true),
+            ("3.10.0", "ssl.protocol=TLSv1.3", true),
+            ("3.10.0", "ssl.protocol=TLSv1.2", false),
+            ("3.8.6", "ssl.protocol=TLSv1.3", false),
+            ("3.8.6", "ssl.enabledProtocols=TLSv1.2,TLSv1.3", false),
+        ] {
+            let found = old(version, &config(lines)).tls_findings();
+            let has_error = found.iter().any(|it| it.severity == Severity::Error);
+            assert_eq!(has_error, is_error, "{version} {lines}");
+        }
+    }
+
+    #[test]
+    fn other_defaults_and_ignored_keys_are_warnings() {
+        let found = old("3.6.4", &config("enforceQuota=true\nmaxCnxns=9")).findings();
+        assert_eq!(
+            problems(&found),
+            [
+                &format!("{NEVER_USED} defaults to 300000, but 3.6.4 behaves as with 0"),
+                "3.6.4 ignores enforceQuota, but RooKeeper doesn't",
+                "3.6.4 doesn't check ACLs for exists and for watch events"
+            ]
+        );
+        for (version, lines) in [
+            ("3.10.0", String::new()),
+            ("3.8.4", format!("{NEVER_USED}=0")),
+        ] {
+            let found = old(version, &config(&lines)).findings();
+            assert_eq!(problems(&found), [""; 0], "{version}");
+        }
+    }
+
+    #[test]
+    fn the_release_and_the_use_of_tls_come_from_the_running_servers() {
+        let status = status(vec![apache(1, "leader", "3.8.3")]);
+        for (conf, uses_tls) in [
+            ("secureClientPort=2281", true),
+            ("secureClientPort=-1", false),
+        ] {
+            let found = findings(&status, &[Facts::of("1", "", conf, "")], None);
+            let found = problems(&found).join("\n");
+            assert!(found.contains("3.8.3 doesn't check ACLs"), "{found}");
+            assert_eq!(found.contains("TLS 1.2"), uses_tls, "{found}");
+        }
+    }
+}
