@@ -40,6 +40,7 @@ pub struct Settings {
     file_text: Option<String>,
     /// Properties that were set for Java, which a JAAS file may use.
     java_properties: BTreeMap<String, String>,
+    java: java_flags::JavaEnvironment,
     /// To be logged when the server starts.
     pub warnings: Vec<String>,
 }
@@ -48,12 +49,15 @@ mod admin;
 mod client_tls;
 mod ensemble;
 mod java_tls;
+mod java_flags;
 mod kerberos;
 mod login;
 mod metrics;
 mod peers;
 mod protection;
 mod variables;
+
+pub use variables::is_of_kubernetes;
 
 /// No configuration is this long, but a device may never end.
 const MAX_FILE_BYTES: u64 = 1 << 20;
@@ -173,6 +177,7 @@ impl Settings {
                 "PORT DATADIR [tickTime] [maxClientCnxns]",
             ));
         }
+        self.apply_java_flags();
         let names = ["clientPort", "dataDir", "tickTime", "maxClientCnxns"];
         for (name, value) in names.into_iter().zip(arguments) {
             self.set(name, value.clone(), "arguments".into());
@@ -295,6 +300,7 @@ impl Settings {
     /// # Errors
     /// The first invalid value.
     pub fn config(&mut self) -> Parsed<ServerConfig> {
+        self.require_java_flags()?;
         self.protection()?;
         let mut config = ServerConfig::read(&self.values)?;
         config.group_commit = GroupCommit::read(&self.values)?;

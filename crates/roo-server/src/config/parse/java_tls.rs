@@ -9,6 +9,12 @@ use super::{Parsed, Settings};
 use crate::config::client_tls::ClientTlsConfig;
 use crate::config::peer_tls::PeerTlsConfig;
 
+const TRUST_STORE: &str = "javax.net.ssl.trustStore";
+const TRUST_STORE_PASSWORD: &str = "javax.net.ssl.trustStorePassword";
+const CHECK_REVOCATION: &str = "com.sun.net.ssl.checkRevocation";
+/// The properties that take effect here.
+pub(super) const PROPERTIES: [&str; 3] = [TRUST_STORE, TRUST_STORE_PASSWORD, CHECK_REVOCATION];
+
 impl Settings {
     /// The keys of TLS for clients, with Java's defaults.
     pub(super) fn client_tls_config(&self) -> Parsed<ClientTlsConfig> {
@@ -30,15 +36,15 @@ impl Settings {
 
     fn java_trust_store(&self, path: &mut Option<PathBuf>, password: &mut PasswordSource) {
         let property = |name| self.java_properties.get(name).filter(|it| !it.is_empty());
-        if let (None, Some(store)) = (&path, property("javax.net.ssl.trustStore")) {
+        if let (None, Some(store)) = (&path, property(TRUST_STORE)) {
             *path = Some(store.into());
-            let text = property("javax.net.ssl.trustStorePassword").cloned();
+            let text = property(TRUST_STORE_PASSWORD).cloned();
             *password = text.map_or(PasswordSource::None, PasswordSource::Text);
         }
     }
 
     fn java_checks_revocation(&self, key: &str) -> bool {
-        let property = self.java_properties.get("com.sun.net.ssl.checkRevocation");
+        let property = self.java_properties.get(CHECK_REVOCATION);
         self.text(key).is_none() && property.is_some_and(|it| it.eq_ignore_ascii_case("true"))
     }
 }
