@@ -6,7 +6,7 @@
 
 pub(crate) mod usage;
 
-use alloc::collections::BTreeMap;
+use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::format;
 use alloc::string::String;
 use alloc::sync::Arc;
@@ -16,7 +16,7 @@ use roo_proto::error_code::ErrorCode;
 use roo_proto::path;
 
 use crate::state::State;
-use crate::tree::{NodeId, NodeKind, kind_of};
+use crate::tree::{NodeKind, kind_of};
 use usage::{PendingUsage, Usage};
 
 /// A write, and the sizes that matter for quotas.
@@ -53,9 +53,9 @@ fn length(bytes: usize) -> i64 {
 /// The paths that have a quota.
 #[derive(Debug, Default)]
 pub struct Quotas {
-    /// The number of ephemeral nodes at or below each path. Apache's counts have no place for it, so
-    /// it isn't stored in a node.
-    prefixes: BTreeMap<Arc<str>, i64>,
+    prefixes: BTreeSet<Arc<str>>,
+    /// The limits of those that have any for requests or watches.
+    service_limits: BTreeMap<Arc<str>, ServiceLimits>,
     changes: u64,
 }
 
@@ -75,7 +75,7 @@ impl Quotas {
     fn longest(&self, path: &str) -> Option<&Arc<str>> {
         let mut at = path;
         while at != "/" {
-            if let Some((prefix, _)) = self.prefixes.get_key_value(at) {
+            if let Some(prefix) = self.prefixes.get(at) {
                 return Some(prefix);
             }
             at = path::split(at)?.0;
@@ -83,27 +83,8 @@ impl Quotas {
         None
     }
 
-    /// Adds to the number of ephemeral nodes of every quota at or above `path`.
-    fn count_ephemerals(&mut self, path: &str, more: i64) {
-        let mut at = path;
-        while at != "/" {
-            if let Some(ephemerals) = self.prefixes.get_mut(at) {
-                *ephemerals += more;
-            }
-            let Some((parent, _)) = path::split(at) else {
-                return;
-            };
-            at = parent;
-        }
-    }
-
-    /// The number of ephemeral nodes at or below a path with a quota.
-    #[must_use]
-    pub fn ephemerals(&self, path: &str) -> i64 {
-        self.prefixes.get(path).copied().unwrap_or(0)
-    }
-
-    /// Counts the changes of limits, so that others notice them. A loaded state begins at any number.
+    /// Counts the changes of enforced [`ServiceLimits`], so that others notice them. A loaded state
+    /// begins at any number.
     #[must_use]
     pub const fn changes(&self) -> u64 {
         self.changes
@@ -337,7 +318,7 @@ pub(crate) fn check(
         let sum = now.saturating_add(pending).saturating_add(more);
         limit >= 0 && more != 0 && sum > limit
     };
-    let ephemerals = state.quotas.ephemerals(prefix);
+    let ephemerals = state.ephemerals_in(prefix);
     if over(
         limits.ephemerals(),
         ephemerals,
@@ -388,47 +369,48 @@ impl State {
     }
 
     pub(crate) fn on_deleted_for_quota(&mut self, path: &str) {
-        let prefix = subject(path, path::QUOTA_LIMITS).and_then(in_trie);
-        if let Some(prefix) = prefix {
+        if let Some(prefix) = subject(path, path::QUOTA_LIMITS).and_then(in_trie) {
             self.quotas.prefixes.remove(prefix.as_str());
-            self.quotas.changes = self.quotas.changes.wrapping_add(1);
+            self.read_service_limits(&prefix);
         }
     }
 
     pub(crate) fn on_changed_for_quota(&mut self, path: &str) {
-        if subject(path, path::QUOTA_LIMITS).is_some() {
-            self.quotas.changes = self.quotas.changes.wrapping_add(1);
+        if let Some(prefix) = subject(path, path::QUOTA_LIMITS).and_then(in_trie) {
+            self.read_service_limits(&prefix);
         }
     }
 
     fn add_quota(&mut self, subject: &str) {
         // Compat: C-60 limits on the root have no effect; they crash a Java server.
         if let Some(prefix) = in_trie(subject) {
-            let top = self.tree.find(&prefix);
-            let ephemerals = top.map_or(0, |top| self.ephemerals_in(top));
-            self.quotas.prefixes.insert(prefix.into(), ephemerals);
+            self.quotas.prefixes.insert(prefix.as_str().into());
+            self.read_service_limits(&prefix);
+        }
+    }
+
+    /// Updates the [`ServiceLimits`] of one quota. A change makes the server count all its watches
+    /// again, so other changes of quotas must not look like one.
+    fn read_service_limits(&mut self, prefix: &str) {
+        let limits = self.quotas.prefixes.get(prefix).and_then(|known| {
+            let limits = self.track(&limits_path(prefix))?.service_limits();
+            (!limits.is_empty()).then(|| (Arc::clone(known), limits))
+        });
+        let all = &mut self.quotas.service_limits;
+        let is_changed = match limits {
+            Some((prefix, limits)) => all.insert(prefix, limits) != Some(limits),
+            None => all.remove(prefix).is_some(),
+        };
+        if is_changed && self.rules.enforce_quota {
             self.quotas.changes = self.quotas.changes.wrapping_add(1);
         }
     }
 
-    /// The number of ephemeral nodes in a subtree. Examines all ephemeral nodes, but looks only once
-    /// for each directory whether it's in the subtree.
-    fn ephemerals_in(&self, top: NodeId) -> i64 {
-        let mut directory = None;
-        let mut is_inside = false;
-        let mut count = 0;
-        for session in self.tree.sessions_with_ephemerals() {
-            for node in self.tree.ephemerals_of(session) {
-                let parent = self.tree.parent(node);
-                if parent != directory {
-                    directory = parent;
-                    let mut above = core::iter::successors(parent, |node| self.tree.parent(*node));
-                    is_inside = above.any(|node| node == top);
-                }
-                count += i64::from(is_inside || node == top);
-            }
-        }
-        count
+    /// The number of ephemeral nodes at or below a path.
+    #[must_use]
+    pub fn ephemerals_in(&self, path: &str) -> i64 {
+        let top = self.tree.find(path);
+        top.map_or(0, |top| self.tree.ephemerals_in(top).into())
     }
 
     pub(crate) fn is_ephemeral(&self, owner: i64) -> bool {
@@ -437,12 +419,6 @@ impl State {
 
     /// Adds a change at `path` to the counts of its quota.
     pub(crate) fn count_for_quota(&mut self, path: &str, more: Usage) {
-        if self.quotas.prefixes.is_empty() {
-            return;
-        }
-        if more.ephemerals != 0 {
-            self.quotas.count_ephemerals(path, more.ephemerals);
-        }
         let Some(prefix) = self.quotas.prefix_of(path) else {
             return;
         };
@@ -485,6 +461,7 @@ impl State {
     pub(crate) fn recount_quotas(&mut self) {
         let Self { tree, quotas, .. } = self;
         quotas.prefixes.clear();
+        quotas.service_limits.clear();
         let Some(top) = tree.find(path::QUOTA) else {
             return;
         };
@@ -497,18 +474,9 @@ impl State {
             let limits = limits.iter();
             limits.filter_map(|path| subject(path, path::QUOTA_LIMITS))
         };
-        for prefix in subjects().filter_map(in_trie) {
-            quotas.prefixes.insert(prefix.into(), 0);
-        }
         quotas.changes = quotas.changes.wrapping_add(1);
-        if !quotas.prefixes.is_empty() {
-            // One pass for all quotas: there can be thousands of them, and many more ephemeral nodes.
-            let sessions = tree.sessions_with_ephemerals();
-            for node in sessions.flat_map(|session| tree.ephemerals_of(session)) {
-                quotas.count_ephemerals(&tree.path_of(node), 1);
-            }
-        }
         for prefix in subjects() {
+            self.add_quota(prefix);
             self.recount(prefix);
         }
     }
@@ -519,7 +487,7 @@ impl State {
 
     /// All paths with a quota, with their limits and counts.
     pub fn quota_usages(&self) -> impl Iterator<Item = (&str, StatsTrack, StatsTrack)> {
-        self.quotas.prefixes.keys().filter_map(move |prefix| {
+        self.quotas.prefixes.iter().filter_map(move |prefix| {
             Some((
                 &**prefix,
                 self.track(&limits_path(prefix))?,
@@ -529,13 +497,16 @@ impl State {
     }
 
     /// The limits that this server must enforce for its clients, by path.
-    pub fn service_limits(&self) -> impl Iterator<Item = (&Arc<str>, ServiceLimits)> {
-        let quotas = self.quotas.prefixes.keys();
-        let quotas = quotas.filter(|_| self.rules.enforce_quota);
-        quotas.filter_map(|prefix| {
-            let limits = self.track(&limits_path(prefix))?.service_limits();
-            (!limits.is_empty()).then_some((prefix, limits))
-        })
+    pub fn service_limits(&self) -> impl ExactSizeIterator<Item = (&Arc<str>, ServiceLimits)> {
+        let all = &self.quotas.service_limits;
+        let enforced = if self.rules.enforce_quota {
+            all.len()
+        } else {
+            0
+        };
+        all.iter()
+            .take(enforced)
+            .map(|(path, limits)| (path, *limits))
     }
 
     /// The quotas, for those who keep something that depends on them.

@@ -68,6 +68,9 @@ pub struct Tree {
     /// The children of large nodes in the order of their creation, by their parent's slot.
     orders: BTreeMap<u32, order::Order>,
     pub(crate) snapshot: Option<SnapshotCursor>,
+    /// How often a node was read, so that tests can count work.
+    #[cfg(test)]
+    pub(crate) visits: core::cell::Cell<u64>,
 }
 
 /// A node to insert.
@@ -124,10 +127,14 @@ impl Tree {
             collectable: BTreeSet::new(),
             orders: BTreeMap::new(),
             snapshot: None,
+            #[cfg(test)]
+            visits: core::cell::Cell::new(0),
         }
     }
 
     fn at(&self, id: NodeId) -> &Node {
+        #[cfg(test)]
+        self.visits.set(self.visits.get() + 1);
         self.nodes.at(id.0)
     }
 
@@ -349,6 +356,16 @@ impl Tree {
             .map_or((0, 0), |f| (f.below as usize, f.bytes_below))
     }
 
+    /// The number of ephemeral nodes at or below a node.
+    #[must_use]
+    pub fn ephemerals_in(&self, id: NodeId) -> u32 {
+        u32::from(self.is_ephemeral(id)) + self.family(id).map_or(0, |f| f.ephemerals_below)
+    }
+
+    fn is_ephemeral(&self, id: NodeId) -> bool {
+        matches!(kind_of(self.owner(id), &self.rules), NodeKind::Ephemeral(_))
+    }
+
     /// Changes the counts of all nodes from `top` up to the root.
     fn count_below(&mut self, top: NodeId, change: impl Fn(&mut Family)) {
         let mut at = top.0;
@@ -454,8 +471,10 @@ impl Tree {
         self.link(id);
         self.index.insert(sums.hash, id.0, &self.nodes);
         let bytes = new.data.map_or(0, <[u8]>::len) as u64;
+        let ephemerals = u32::from(self.is_ephemeral(id));
         self.count_below(parent, |family| {
             family.below += 1;
+            family.ephemerals_below += ephemerals;
             family.bytes_below += bytes;
         });
         self.put_in_order(parent, id);
@@ -561,8 +580,10 @@ impl Tree {
             above.first_child = next;
         }
         above.num_children -= 1;
+        let ephemerals = u32::from(self.is_ephemeral(id));
         self.count_below(parent, |family| {
             family.below -= 1;
+            family.ephemerals_below -= ephemerals;
             family.bytes_below -= bytes;
         });
         self.index.remove(hash, id.0);

@@ -269,7 +269,7 @@ impl TenantRegistry {
             new.subtrees.insert(Arc::clone(path), new.all.len());
             new.all.push(tenant(path, None, limits));
         }
-        let omitted = limited.count();
+        let omitted = limited.len();
         if omitted > 0 {
             Counters::add(&shared.stats.counters.tenant_subtrees, omitted);
             tracing::warn!(

@@ -202,7 +202,7 @@ fn tree(shared: &Shared) -> Option<Tree> {
             max_count: hard_or_soft(limits.count_hard_limit(), limits.count()),
             count: usage.count(),
             max_ephemerals: limits.ephemerals(),
-            ephemerals: state.quotas().ephemerals(path),
+            ephemerals: state.ephemerals_in(path),
         }
     };
     Some(Tree {

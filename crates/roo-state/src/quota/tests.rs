@@ -354,3 +354,44 @@ fn limits_of_servers_are_found_by_path_where_quotas_are_enforced() {
     scene.0.rules.enforce_quota = false;
     assert_eq!(found(&scene), []);
 }
+
+#[test]
+fn creating_a_quota_costs_the_same_however_many_ephemeral_nodes_there_are() {
+    let visits = |ephemerals: i64| {
+        let mut scene = Scene::new();
+        scene.create("/p", "");
+        for number in 0..ephemerals {
+            scene.create_as(&format!("/p/{number}"), "", true);
+        }
+        let before = scene.0.tree.visits.get();
+        scene.limit("ephemerals=5");
+        let visits = scene.0.tree.visits.get() - before;
+        assert_eq!(scene.0.ephemerals_in("/p"), ephemerals);
+        visits
+    };
+    assert_eq!(visits(2000), visits(1));
+}
+
+#[test]
+fn only_new_limits_for_requests_or_watches_concern_the_server() {
+    let mut scene = Scene::new();
+    let (path, start) = ("/zookeeper/quota/p/zookeeper_limits", 0);
+    scene.limit("count=5");
+    scene.delete(path);
+    assert_eq!(scene.0.quotas().changes(), start);
+    scene.create(path, "watches=5");
+    scene.set(path, Some("count=9,watches=5"));
+    assert_eq!(scene.0.quotas().changes(), start + 1);
+    let before = scene.0.tree.visits.get();
+    assert_eq!(scene.0.service_limits().count(), 1);
+    assert_eq!(scene.0.tree.visits.get(), before);
+    scene.0.repair_after_load();
+    assert_eq!(scene.0.service_limits().count(), 1);
+    scene.delete(path);
+    assert_eq!(scene.0.service_limits().count(), 0);
+    // Without enforcement, no client can make the server count its watches again.
+    scene.0.rules.enforce_quota = false;
+    let changes = scene.0.quotas().changes();
+    scene.create(path, "watches=6");
+    assert_eq!(scene.0.quotas().changes(), changes);
+}

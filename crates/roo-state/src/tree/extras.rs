@@ -15,6 +15,8 @@ pub(super) struct Family {
     pub(super) num_children: u32,
     /// The number of nodes below it, at any depth.
     pub(super) below: u32,
+    /// How many of them are ephemeral.
+    pub(super) ephemerals_below: u32,
     /// The slot of its [`History`], or `NONE`.
     history: u32,
 }
@@ -83,6 +85,7 @@ impl Extras {
                 first_child: NONE,
                 num_children: 0,
                 below: 0,
+                ephemerals_below: 0,
                 history: node.extras,
             };
             node.extras = self.families.place(family);

@@ -140,7 +140,9 @@ impl Tree {
                     below += family.below;
                     bytes += family.bytes_below;
                 }
+                let ephemerals = self.ephemerals_in(NodeId(slot));
                 let above = self.family_mut(parent);
+                above.ephemerals_below += ephemerals;
                 above.below += below;
                 above.bytes_below += bytes;
                 self.order_if_large(NodeId(slot));
