@@ -334,6 +334,7 @@ impl Preparer<'_> {
         let bytes = create.data.map_or(0, <[u8]>::len);
         let ephemeral = matches!(making, NodeKind::Ephemeral(_));
         let op = QuotaOp::Create { bytes, ephemeral };
+        quota::check_text(&full, create.data)?;
         quota::check(self.state, &self.overlay.usage, &full, op)?;
         self.demand_memory()?;
         // Compat: C-224
@@ -483,6 +484,7 @@ impl Preparer<'_> {
             old_bytes: node.data_length,
             new_bytes,
         };
+        quota::check_text(path, data)?;
         quota::check(self.state, &self.overlay.usage, path, op)?;
         let version = next_version(node.stat.version, version)?;
         if new_bytes > node.data_length {

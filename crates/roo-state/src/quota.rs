@@ -273,10 +273,27 @@ fn subject<'p>(path: &'p str, name: &str) -> Option<&'p str> {
         .strip_suffix('/')
 }
 
-/// Whether the node at `path` contains limits or counts.
-fn is_text(path: &str) -> bool {
-    let names = [path::QUOTA_LIMITS, path::QUOTA_STATS];
-    names.iter().any(|name| subject(path, name).is_some())
+/// Checks the new data of a node, if it contains limits or counts. Only the leader does that, because
+/// all servers must apply the same text in the same way. Java: `validateQuotaData`.
+///
+/// # Errors
+/// BAD_ARGUMENTS if the data is malformed or too long, or if no quota can be at this path.
+pub(crate) fn check_text(path: &str, data: Option<&[u8]>) -> Result<(), ErrorCode> {
+    let limited = subject(path, path::QUOTA_LIMITS);
+    let Some(subject) = limited.or_else(|| subject(path, path::QUOTA_STATS)) else {
+        return Ok(());
+    };
+    let is_valid = match data {
+        // Limit: the counts are parsed and written again with each change below the quota.
+        // Compat: C-131
+        Some(text) if text.len() > MAX_TEXT => false,
+        _ if subject.is_empty() => false,
+        // Compat: C-260 limits in /zookeeper/quotaX would apply to /X.
+        _ if !subject.starts_with('/') => limited.is_none(),
+        Some(text) => StatsTrack::parse(text).is_some_and(|it| !it.values.contains_key("")),
+        None => false,
+    };
+    is_valid.then_some(()).ok_or(ErrorCode::BAD_ARGUMENTS)
 }
 
 /// Checks a write against the quota. Only hard limits can refuse it, and only if they are enforced.
@@ -284,8 +301,7 @@ fn is_text(path: &str) -> bool {
 /// requests at once can exceed them.
 ///
 /// # Errors
-/// QUOTA_EXCEEDED; MARSHALLING_ERROR if the limits or counts are malformed; BAD_ARGUMENTS if new
-/// limits or counts are too long.
+/// QUOTA_EXCEEDED; MARSHALLING_ERROR if the limits or counts are malformed.
 // Compat: C-225
 pub(crate) fn check(
     state: &State,
@@ -293,16 +309,6 @@ pub(crate) fn check(
     path: &str,
     op: QuotaOp,
 ) -> Result<(), ErrorCode> {
-    let (QuotaOp::Create { bytes, .. }
-    | QuotaOp::SetData {
-        new_bytes: bytes, ..
-    }) = op;
-    // Limit: the counts are parsed and written again with each change below the quota. Only the
-    // leader refuses long texts, because all servers must parse the same text in the same way.
-    // Compat: C-131
-    if bytes > MAX_TEXT && is_text(path) {
-        return Err(ErrorCode::BAD_ARGUMENTS);
-    }
     let Some(prefix) = state.enforced_quota(path) else {
         return Ok(());
     };
@@ -310,6 +316,10 @@ pub(crate) fn check(
     let Some(limits) = state.tree.find(&limits_path(prefix)) else {
         return Ok(());
     };
+    // Compat: C-261 "/ /a" counts towards the quota of "/a", whose ACL doesn't protect it.
+    if !path::is_under(path, prefix) && (more.nodes > 0 || more.bytes > 0) {
+        return Err(ErrorCode::QUOTA_EXCEEDED);
+    }
     // Malformed limits refuse the write even if there are no counts.
     let limits = state.tree.data(limits).and_then(StatsTrack::parse);
     let limits = limits.ok_or(ErrorCode::MARSHALLING_ERROR)?;

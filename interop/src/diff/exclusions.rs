@@ -69,6 +69,12 @@ const EXCLUSIONS: &[Exclusion] = &[
             one.op == DELETE && parent.is_some_and(is_in_no_quota)
         })
     }),
+    // Apache ZooKeeper takes them for the limits of /X (C-260).
+    ("limits beside the quotas", None, |sent| {
+        any(sent, |one| {
+            is_create(one.op) && one.path == "/zookeeper/quotaX/zookeeper_limits"
+        })
+    }),
     // Apache ZooKeeper ignores changes in progress when it checks a quota (C-225).
     ("concurrent changes", Some(Purpose::Quotas), |sent| {
         sent.len() > 1 || has(sent, MULTI)

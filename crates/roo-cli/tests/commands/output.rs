@@ -94,7 +94,9 @@ fn text_from_servers_cannot_control_a_terminal() {
     stage.good(&["create", "/a/c\u{202e}d", "x"]);
     stage.good(&["setquota", "-n", "5", "/a"]);
     let limits = "/zookeeper/quota/a/zookeeper_limits";
-    stage.good(&["set", limits, &format!("count=5,bytes=-1,{evil}=1")]);
+    // A semicolon would end the key.
+    let key = evil.replace(';', "");
+    stage.good(&["set", limits, &format!("count=5,bytes=-1,{key}=1")]);
     let all: &[&[&str]] = &[
         &["get", "/a"],
         &["get", "--json", "/a"],

@@ -565,6 +565,48 @@ fn hard_quotas_refuse_growth_and_even_shrinking_while_above() {
     assert_eq!(scene.state.tree.data(stats), Some(&b"count=3,bytes=6"[..]));
 }
 
+#[test]
+fn malformed_and_misplaced_quotas_are_refused() {
+    let mut scene = Scene::new(Rules::default());
+    for path in ["/zookeeper/quota/q", "/zookeeper/quotaq"] {
+        assert_eq!(scene.ask(&create(path, 0)), ErrorCode::OK);
+    }
+    let node = |path, data: Option<&'static str>| {
+        Request::Create(Create {
+            data: data.map(str::as_bytes),
+            ..create_op(op_code::CREATE, path, 0, -1)
+        })
+    };
+    let set = |path: &'static str, data: Option<&'static str>| Request::SetData {
+        path: Some(path.into()),
+        data: data.map(str::as_bytes),
+        version: -1,
+    };
+    let bad = [None, Some("count"), Some("count=x"), Some("=1")];
+    for path in [
+        "/zookeeper/quota/q/zookeeper_limits",
+        "/zookeeper/quota/q/zookeeper_stats",
+    ] {
+        for data in bad {
+            assert_eq!(scene.ask(&node(path, data)), ErrorCode::BAD_ARGUMENTS);
+        }
+        assert_eq!(scene.ask(&node(path, Some(""))), ErrorCode::OK);
+        for data in bad {
+            assert_eq!(scene.ask(&set(path, data)), ErrorCode::BAD_ARGUMENTS);
+        }
+        let good = Some("count=1,bytes=-1=;byteHardLimit=3");
+        assert_eq!(scene.ask(&set(path, good)), ErrorCode::OK);
+    }
+    for path in [
+        "/zookeeper/quota/zookeeper_limits",
+        "/zookeeper/quota/zookeeper_stats",
+        "/zookeeper/quotaq/zookeeper_limits",
+    ] {
+        let refused = scene.ask(&node(path, Some("count=1")));
+        assert_eq!(refused, ErrorCode::BAD_ARGUMENTS, "{path}");
+    }
+}
+
 /// A scene with a quota for `/q`, which exists.
 fn limited(limits: &str) -> Scene {
     let mut scene = Scene::new(Rules {

@@ -395,3 +395,15 @@ fn only_new_limits_for_requests_or_watches_concern_the_server() {
     scene.create(path, "watches=6");
     assert_eq!(scene.0.quotas().changes(), changes);
 }
+
+#[test]
+fn nodes_outside_a_subtree_cannot_use_up_its_quota() {
+    let mut scene = Scene::new();
+    scene.create("/p", "");
+    scene.limit("countHardLimit=9");
+    assert_eq!(scene.may_create("/p/ /a", 0), Ok(()));
+    let refused = Err(ErrorCode::QUOTA_EXCEEDED);
+    assert_eq!(scene.may_create("/ /p", 0), refused);
+    assert_eq!(scene.may_set("/ /p", 1, 2), refused);
+    assert_eq!(scene.may_set("/ /p", 2, 1), Ok(()));
+}
