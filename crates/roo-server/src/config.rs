@@ -47,7 +47,7 @@ use encryption::EncryptionSettings;
 use ensemble::EnsembleConfig;
 use metrics::MetricsSettings;
 use read::{
-    directory, flag, hours, kib, limit, list, millis, one_of, raised_to, within, yes_or_no,
+    ceiling, directory, flag, hours, kib, limit, list, millis, one_of, raised_to, within, yes_or_no,
 };
 use scrub::ScrubSettings;
 use table::settings;
@@ -164,6 +164,11 @@ settings! {
         /// Total size in bytes of the large requests in progress. Connections that exceed it are
         /// closed.
         "largeRequestMaxBytes".reloading() => large_request_max_bytes: usize = 104857600, limit;
+        /// Operations in a multiRead. A request with more fails with BADARGUMENTS. 0 means no limit.
+        "multiRead.maxOps" => multi_read_max_ops: usize = 1000, ceiling;
+        /// Bytes of data and names in the reply to a multiRead, or to one of ClickHouse's reads. A
+        /// request for more fails. 0 means no limit.
+        "multiRead.maxResponseBytes" => multi_read_max_bytes: usize = 67108864, ceiling;
         /// `yes` disables access control: every client may read and change every node.
         "skipACL" => skip_acl: bool = false, yes_or_no, "no";
         /// Allows nodes with a time to live (TTL).
@@ -190,6 +195,8 @@ settings! {
         "adminRequests" => admin_requests: bool = true, flag;
         /// Offers ClickHouse the extensions of ClickHouse Keeper. Other clients see none of them.
         "keeperExtensions".reloading() => keeper_extensions: bool = true, flag;
+        /// Nodes that one of ClickHouse's reads may examine. 0 means no limit.
+        "keeperExtensions.maxExaminedNodes" => keeper_max_examined: usize = 2000000, ceiling;
         /// Transactions between two snapshots. Less than 2 counts as 2.
         "snapCount" => snap_count: u64 = 100000, raised_to(2, within(0..));
         /// Log size in KiB after which a snapshot is taken. 0 or less disables it.

@@ -61,7 +61,7 @@ pub fn serve(
         state,
         watches,
         reader,
-        examinable: keeper::EXAMINABLE,
+        examinable: state.rules.reads.max_examined,
     })
     .answer(request, out)
     {
@@ -76,8 +76,26 @@ pub fn serve(
     code
 }
 
-/// Limit for the reply to a multiRead in bytes. It's checked before each read.
-const MULTI_READ_BYTES: usize = 16 * 1024 * 1024;
+/// Limits that keep a small request from producing a reply of several gigabytes, or from keeping
+/// the state for minutes.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct ReadLimits {
+    /// Operations in a multiRead, unless it has the form of ClickHouse Keeper.
+    pub max_ops: usize,
+    /// Bytes of data and names in the reply to a multiRead, or to a read of ClickHouse Keeper.
+    pub max_response_bytes: usize,
+    /// Nodes that a read of ClickHouse Keeper examines, most of which may not be in its reply.
+    pub max_examined: usize,
+}
+
+impl ReadLimits {
+    /// The first two are the defaults of Apache ZooKeeper 3.10.
+    pub const DEFAULT: Self = Self {
+        max_ops: 1000,
+        max_response_bytes: 64 * 1024 * 1024,
+        max_examined: 2_000_000,
+    };
+}
 
 enum Refusal {
     Bare(ErrorCode),
@@ -273,12 +291,16 @@ impl Serving<'_> {
     }
 
     fn multi_read(&self, ops: &[MultiReadOp<'_>], out: &mut Vec<u8>) -> Result<(), Refusal> {
-        let start = out.len();
+        let limits = self.state.rules.reads;
+        if ops.len() > limits.max_ops {
+            return Err(ErrorCode::BAD_ARGUMENTS.into());
+        }
+        let mut left = limits.max_response_bytes;
+        let mut spend = |bytes: usize| -> Result<(), ErrorCode> {
+            left = left.checked_sub(bytes).ok_or(ErrorCode::BAD_ARGUMENTS)?;
+            Ok(())
+        };
         for op in ops {
-            // Compat: C-132 a small request must not produce a reply of several gigabytes.
-            if out.len() - start > MULTI_READ_BYTES {
-                return Err(ErrorCode::MARSHALLING_ERROR.into());
-            }
             let (path, number) = match op {
                 MultiReadOp::GetData { path } => (path, op_code::GET_DATA),
                 MultiReadOp::GetChildren { path } => (path, op_code::GET_CHILDREN),
@@ -292,10 +314,15 @@ impl Serving<'_> {
                 Ok(node) => {
                     reply::multi_header(out, number, ErrorCode::OK);
                     if number == op_code::GET_DATA {
-                        jute::put_buffer(out, self.state.tree.data(node));
+                        let data = self.state.tree.data(node);
+                        spend(data.map_or(0, <[u8]>::len))?;
+                        jute::put_buffer(out, data);
                         self.state.tree.stat(node).encode(out);
                     } else {
+                        // As in Java, the number before the names doesn't count.
+                        let names = out.len() + size_of::<i32>();
                         put_children(&self.state.tree, node, out);
+                        spend(out.len() - names)?;
                     }
                 }
             }
@@ -539,10 +566,37 @@ mod tests {
             let code = serve(&state, &mut watches, READER, 1, &request, &mut out);
             (code, out.len(), out.capacity())
         };
-        assert_eq!(ask(16).0, ErrorCode::OK);
-        let (code, length, capacity) = ask(8_000);
-        assert_eq!((code, length), (ErrorCode::MARSHALLING_ERROR, 20));
-        assert!(capacity < 4 * MULTI_READ_BYTES, "{capacity}");
+        assert_eq!(ask(64).0, ErrorCode::OK);
+        for (count, most) in [(65, 130 << 20), (1000, 130 << 20), (1001, 100)] {
+            let (code, length, capacity) = ask(count);
+            assert_eq!((code, length), (ErrorCode::BAD_ARGUMENTS, 20));
+            assert!(capacity < most, "{count}: {capacity}");
+        }
+    }
+
+    #[test]
+    fn a_multi_read_counts_data_and_names_as_apache_does() {
+        let mut state = State::new(Rules::default(), 1);
+        let parent = CreateTxn {
+            data: Some(vec![7; 10].into()),
+            ..node("/a")
+        };
+        create(&mut state, parent, 0);
+        create(&mut state, node("/a/bc"), 0);
+        let path = |path: &'static str| Some(path.into());
+        let request = Request::MultiRead(vec![
+            MultiReadOp::GetData { path: path("/a") },
+            MultiReadOp::GetData { path: path("/b") },
+            MultiReadOp::GetChildren { path: path("/a") },
+        ]);
+        let (ok, bad) = (ErrorCode::OK, ErrorCode::BAD_ARGUMENTS);
+        for (max_ops, max_bytes, expected) in [(3, 16, ok), (2, 16, bad), (3, 15, bad)] {
+            state.rules.reads.max_ops = max_ops;
+            state.rules.reads.max_response_bytes = max_bytes;
+            let (mut watches, mut out) = (WatchTable::new(), Vec::new());
+            let code = serve(&state, &mut watches, READER, 1, &request, &mut out);
+            assert_eq!(code, expected, "{max_ops}, {max_bytes}");
+        }
     }
 
     #[test]

@@ -14,9 +14,10 @@ use roo_proto::stat::StatPersisted;
 
 use crate::acl_table::AclId;
 use crate::quota::Quotas;
+use crate::read::ReadLimits;
 use crate::tree::{NewNode, ROOT, Tree};
 
-/// Settings that affect the state. They must be the same on all servers.
+/// Settings that affect the state. Except for `reads`, they must be the same on all servers.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Rules {
     /// Whether TTL nodes are supported.
@@ -31,6 +32,8 @@ pub struct Rules {
     pub skip_acl: bool,
     /// An id in ACLs that stands for every user of the scheme `sasl`.
     pub any_sasl_user: Option<Id>,
+    /// The limits for a single read request.
+    pub reads: ReadLimits,
 }
 
 impl Default for Rules {
@@ -42,6 +45,7 @@ impl Default for Rules {
             digest: true,
             skip_acl: false,
             any_sasl_user: None,
+            reads: ReadLimits::DEFAULT,
         }
     }
 }

@@ -5,7 +5,7 @@ use std::time::Duration;
 use anyhow::{Result, ensure};
 
 use super::{Scene, patient};
-use roo_testkit::wire::code::{BAD_ARGUMENTS, MARSHALLING_ERROR, NO_NODE, THROTTLED_OP};
+use roo_testkit::wire::code::{BAD_ARGUMENTS, NO_NODE, THROTTLED_OP};
 use roo_testkit::wire::{self, Client, Out, packet};
 
 const BIG: usize = 1_000_000;
@@ -26,7 +26,7 @@ pub(super) fn multi_read(scene: &Scene<'_>) -> Result<String> {
     }
     let body = body.int(-1).flag(true).int(-1).0;
     let refused = ask(&mut client, 22, &body)?;
-    ensure!(refused == MARSHALLING_ERROR, "{refused:?}");
+    ensure!(refused == BAD_ARGUMENTS, "{refused:?}");
     scene.bystander.await_rounds(50)?;
     Ok(format!("{TIMES} x {BIG} bytes refused"))
 }

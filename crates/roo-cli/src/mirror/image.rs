@@ -8,6 +8,8 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use roo_state::read::ReadLimits;
+
 use super::plan::parents;
 use super::remote::Tree;
 
@@ -82,7 +84,7 @@ impl Image {
         let candidates = self.stale.iter().chain(hot);
         let mut budget = (REQUEST_BYTES_MAX, ANSWER_BYTES_MAX);
         let mut together = BTreeSet::new();
-        for below in candidates {
+        for below in candidates.take(ReadLimits::DEFAULT.max_ops) {
             let data = self.nodes.get(below).map_or(0, |node| node.data.len());
             // The approximate size of a request without the relative path.
             let path = below.len() + 512;
@@ -159,6 +161,16 @@ mod tests {
             (WatchOutcome::Later, WatchOutcome::Later)
         );
         assert!(image.next_request().is_empty());
+    }
+
+    #[test]
+    fn no_request_has_more_operations_than_servers_accept() {
+        let mut image = Image::default();
+        for below in (0..1001).map(|number| number.to_string()) {
+            image.put(below.clone(), content(""));
+            image.told(&below);
+        }
+        assert_eq!(image.next_request().len(), 1000);
     }
 
     #[test]

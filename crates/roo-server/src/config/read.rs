@@ -61,6 +61,12 @@ pub(crate) fn limit<T: TryFrom<i64>>(text: &str, _: T) -> Read<T> {
     T::try_from(number.max(0)).map_err(|_| "a smaller number".into())
 }
 
+/// Like [`limit`], but no limit becomes the largest number.
+pub(crate) fn ceiling(text: &str, default: usize) -> Read<usize> {
+    let limit = limit(text, default)?;
+    Ok(if limit == 0 { usize::MAX } else { limit })
+}
+
 /// A limit in KiB, converted to bytes.
 pub(crate) fn kib(text: &str, default: u64) -> Read<u64> {
     Ok(limit(text, default)?.saturating_mul(1024))

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use roo_peer::secret::Trust;
 use roo_proto::acl::Id;
 use roo_proto::ids::{WallTime, Zxid};
+use roo_state::read::ReadLimits;
 use roo_state::state::Rules;
 use roo_store::data_dir::{DataDir, read_my_id};
 use roo_store::disk::Disk;
@@ -175,6 +176,11 @@ pub(crate) fn load_settings(config: &ServerConfig) -> LoadSettings {
                 .any_sasl_user
                 .as_ref()
                 .map(|id| Id::new(SASL, id)),
+            reads: ReadLimits {
+                max_ops: config.multi_read_max_ops,
+                max_response_bytes: config.multi_read_max_bytes,
+                max_examined: config.keeper_max_examined,
+            },
         },
         hash_seed: random(),
         max_record: config.max_record_bytes(),

@@ -16,12 +16,6 @@ use crate::acl_table::AclId;
 use crate::tree::{NodeId, NodeKind, kind_of};
 use crate::watch::Modes;
 
-/// Limit for the reply to one of these reads in bytes. ClickHouse reads whole tables at once.
-const REPLY_BYTES: usize = 64 * 1024 * 1024;
-
-/// Limit for the nodes that one request examines, most of which may not be in its reply.
-pub(super) const EXAMINABLE: usize = 2_000_000;
-
 /// Whether a node has the expected version and fields; -1 means any.
 pub(crate) fn is_expected(stat: &Stat, version: i32, expected: &Stat) -> bool {
     let long = |actual: i64, expected: i64| expected == -1 || actual == expected;
@@ -40,15 +34,15 @@ pub(crate) fn is_expected(stat: &Stat, version: i32, expected: &Stat) -> bool {
         && long(stat.pzxid, expected.pzxid)
 }
 
-// Compat: C-132 a small request must not produce a reply of several gigabytes.
-fn check_size(out: &[u8], start: usize) -> Result<(), ErrorCode> {
-    if out.len() - start > REPLY_BYTES {
-        return Err(ErrorCode::MARSHALLING_ERROR);
-    }
-    Ok(())
-}
-
 impl Serving<'_> {
+    // Compat: C-132 a small request must not produce a reply of several gigabytes.
+    fn check_size(&self, out: &[u8], start: usize) -> Result<(), ErrorCode> {
+        if out.len() - start > self.state.rules.reads.max_response_bytes {
+            return Err(ErrorCode::MARSHALLING_ERROR);
+        }
+        Ok(())
+    }
+
     // Compat: C-132 a small request must not keep the state for minutes.
     fn examine(&mut self, nodes: usize) -> Result<(), ErrorCode> {
         let left = self.examinable.checked_sub(nodes);
@@ -123,10 +117,10 @@ impl Serving<'_> {
             jute::put_count(out, with(details.data).len());
             for child in with(details.data) {
                 jute::put_buffer(out, tree.data(*child));
-                check_size(out, start)?;
+                self.check_size(out, start)?;
             }
         }
-        check_size(out, start)?;
+        self.check_size(out, start)?;
         self.watch(&list.path, list.watch, Modes::CHILD)
     }
 
@@ -189,7 +183,7 @@ impl Serving<'_> {
                     continue;
                 }
                 jute::put_string(out, &format!("{parent_path}/{}", tree.name(child)));
-                check_size(out, start)?;
+                self.check_size(out, start)?;
                 count += 1;
                 if tree.num_children(child) > 0 {
                     parents.push_back(child);
@@ -211,12 +205,12 @@ impl Serving<'_> {
         // What failed reads have written costs as much as what the client gets.
         let mut in_vain = 0;
         for read in reads {
-            check_size(out, start)?;
+            self.check_size(out, start)?;
             let at = out.len();
             reply::multi_header(out, read.op(), ErrorCode::OK);
             if let Err(code) = self.read_one(read, out) {
                 in_vain += out.len() - at;
-                if in_vain > 2 * REPLY_BYTES {
+                if in_vain / 2 > self.state.rules.reads.max_response_bytes {
                     return Err(ErrorCode::MARSHALLING_ERROR);
                 }
                 out.truncate(at);

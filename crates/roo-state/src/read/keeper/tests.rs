@@ -209,7 +209,7 @@ fn reads_that_fail_because_of_their_size_are_not_repeated_for_long() {
     let mut state = state();
     create(&mut state, node("/large"), 0);
     let data = Bytes::from(vec![0; 1 << 20]);
-    for at in 0..=REPLY_BYTES >> 20 {
+    for at in 0..=Rules::default().reads.max_response_bytes >> 20 {
         let node = CreateTxn {
             data: Some(data.clone()),
             ..node(&format!("/large/{at}"))
