@@ -284,8 +284,8 @@ pub const SPARE_BUFFER_BYTES: usize = 256 * 1024;
 /// each of them uses.
 pub const TENANT_SUBTREES: usize = 256;
 
-/// How far above its rate a tenant can get before the rest is forgotten, in ms. This is also the
-/// longest time that a request waits because of it. Limit: pieces.
+/// The longest time that a request waits for its tenant's rate, in ms. A multi can have as many
+/// operations as the rate allows in this time. Limit: pieces; each tenant counts its refusals.
 pub const RATE_DEBT_MS: u64 = 10_000;
 
 /// Top-level nodes for which `mntr` shows how much was written below them.

@@ -10,8 +10,10 @@ use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::format;
 use alloc::string::String;
 use alloc::sync::Arc;
+use alloc::vec::Vec;
 use core::fmt::Write;
 
+use roo_proto::acl::{Id, PERM_ALL};
 use roo_proto::error_code::ErrorCode;
 use roo_proto::path;
 
@@ -367,6 +369,31 @@ impl State {
         self.quotas.prefix_of(path)
     }
 
+    /// Whether an operation on `path` counts towards the [`ServiceLimits`] of the subtree `top`: the
+    /// client must have some permission on the top, or on one of the nodes that decide about the
+    /// operation. Otherwise, strangers could use up the limits with requests that are refused.
+    #[must_use]
+    pub fn may_use_subtree(&self, top: &str, path: &str, ids: &[Id]) -> bool {
+        let tree = &self.tree;
+        let permits = |node| self.permits(tree.acl_id(node), PERM_ALL, ids);
+        let Some(top_node) = tree.find(top).filter(|node| !permits(*node)) else {
+            return true;
+        };
+        if !path::is_under(path, top) {
+            return false;
+        }
+        // A binary search, because a path can have 500,000 components.
+        let slashes = path.match_indices('/').map(|(at, _)| at);
+        let ends: Vec<usize> = slashes
+            .chain([path.len()])
+            .filter(|end| *end > top.len())
+            .collect();
+        let find = |end: &usize| tree.find(path.get(..*end)?);
+        let existing = ends.partition_point(|end| find(end).is_some());
+        let deepest = existing.checked_sub(1).and_then(|at| find(ends.get(at)?));
+        deepest.is_some_and(|node| permits(node) || permits(tree.parent(node).unwrap_or(top_node)))
+    }
+
     pub(crate) fn on_created_for_quota(&mut self, path: &str) {
         if !path.starts_with(path::QUOTA) {
             return;
@@ -475,7 +502,7 @@ impl State {
         let Some(top) = tree.find(path::QUOTA) else {
             return;
         };
-        let limits: alloc::vec::Vec<String> = tree
+        let limits: Vec<String> = tree
             .descendant_ids(top)
             .filter(|id| tree.name(*id) == path::QUOTA_LIMITS)
             .map(|id| tree.path_of(id))

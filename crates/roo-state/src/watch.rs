@@ -230,12 +230,22 @@ impl WatchTable {
     }
 
     /// Counts watches with other meters from now on. Watchers have to be assigned to theirs again.
-    pub fn set_meters(&mut self, mut meters: Option<Meters>) {
+    /// `admits` tells whether the subtree that contains a path admits a watcher.
+    pub fn set_meters(
+        &mut self,
+        mut meters: Option<Meters>,
+        admits: impl Fn(WatcherId, &str) -> bool,
+    ) {
         if let Some(meters) = &mut meters {
             for watched in self.slots.iter().flatten() {
                 let path = &watched.path;
-                let count = |watcher, _| meters.count(watcher, path, 1);
-                watched.watchers.for_each(count);
+                let subtree = meters.of_path(path);
+                watched.watchers.for_each(|watcher, _| {
+                    meters.count(watcher, path, 1);
+                    if let Some(meter) = subtree.filter(|_| admits(watcher, path)) {
+                        meters.admit(watcher, meter);
+                    }
+                });
             }
         }
         self.meters = meters;
@@ -405,7 +415,7 @@ impl WatchTable {
             self.change(slot, watcher, old, Modes::NONE);
         }
         if let Some(meters) = &mut self.meters {
-            meters.forget(watcher, 0);
+            meters.forget(watcher);
         }
     }
 

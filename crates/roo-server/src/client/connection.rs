@@ -95,6 +95,8 @@ pub struct Connection {
     pub stalled: Option<Time>,
     /// When its next request is served, if a tenant's limit slows it down.
     pub delayed_until: Option<Time>,
+    /// That request is refused then, because it's too large to be served out of turn.
+    pub is_over_limit: bool,
     /// Its tenants, once a limit needs them.
     pub membership: Option<Box<Membership>>,
     /// The limit on the requests of all connections holds back some of `input`.
@@ -144,6 +146,7 @@ impl Connection {
             hung_up: false,
             stalled: None,
             delayed_until: None,
+            is_over_limit: false,
             membership: None,
             held: false,
             in_line: false,

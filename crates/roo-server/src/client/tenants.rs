@@ -2,7 +2,8 @@
 //! quota has [`ServiceLimits`], or the clients with an identity that the configuration limits.
 //!
 //! Above a rate, a request waits in the input buffer of its connection (`admission`), so its client
-//! becomes slower. Above a number of watches, reads that set another one are refused.
+//! becomes slower. Above a number of watches, reads that set another one are refused. A subtree only
+//! counts clients that have a permission in it.
 //!
 //! Each server counts only what its own clients do. Limits that the whole ensemble must keep are
 //! checked by `roo_state::quota` when a write is prepared.
@@ -20,8 +21,9 @@ use roo_proto::ids::Time;
 use roo_state::access;
 use roo_state::quota::ServiceLimits;
 use roo_state::state::State;
-use roo_state::watch::{Meters, WatchTable};
+use roo_state::watch::{Meters, WatchTable, WatcherId};
 
+use crate::client::io_handle::IoShared;
 use crate::config::client_limits::ClientLimit;
 use crate::limits;
 use crate::metrics::registry::Counters;
@@ -50,6 +52,8 @@ pub struct Usage {
     pub delayed: AtomicU64,
     pub delayed_ms: AtomicU64,
     pub watches_refused: AtomicU64,
+    /// Large requests refused because they would have exceeded a rate.
+    pub requests_refused: AtomicU64,
     /// The watches that each I/O thread has counted.
     watches: Box<[AtomicUsize]>,
     request_rate: Rate,
@@ -73,9 +77,38 @@ impl Usage {
     }
 }
 
+/// The name and the value of a limit.
+type Limit = (&'static str, u64);
+
+/// Bytes that a request or a reply may have if it's served out of turn.
+const SMALL_BYTES: u64 = limits::LIGHT_DATA_BYTES as u64;
+
 impl Tenant {
+    /// The limit that forbids a request which can wait for `longest_ms`. `is_large` tells whether the
+    /// request or its reply has many bytes.
+    fn refusal(
+        &self,
+        now: Time,
+        operations: u64,
+        is_large: bool,
+        longest_ms: u64,
+    ) -> Option<Limit> {
+        let Self { limits, usage, .. } = self;
+        let [requests, bytes, _] = ServiceLimits::NAMES;
+        let is_late = |rate: &Rate| rate.wait_ms(now) > longest_ms;
+        let too_many = limits.requests_per_second.filter(|per_second| {
+            let most = per_second.saturating_mul(limits::RATE_DEBT_MS / 1000);
+            operations > most || (operations > 1 && is_late(&usage.request_rate))
+        });
+        let too_large = limits
+            .bytes_per_second
+            .filter(|_| is_large && is_late(&usage.byte_rate));
+        let too_many = too_many.map(|limit| (requests, limit));
+        too_many.or(too_large.map(|limit| (bytes, limit)))
+    }
+
     /// How long the next request must wait in ms, and the limit that it waits for.
-    fn wait(&self, now: Time) -> Option<(u64, (&'static str, u64))> {
+    fn wait(&self, now: Time) -> Option<(u64, Limit)> {
         let Self { limits, usage, .. } = self;
         let [requests, bytes, _] = ServiceLimits::NAMES;
         let rates = [
@@ -93,10 +126,10 @@ impl Tenant {
         usage.requests.fetch_add(requests, Ordering::Relaxed);
         usage.bytes.fetch_add(bytes, Ordering::Relaxed);
         if let Some(per_second) = limits.requests_per_second {
-            usage.request_rate.charge(now, requests, per_second);
+            usage.request_rate.charge(now, requests, per_second, 1);
         }
         if let Some(per_second) = limits.bytes_per_second {
-            usage.byte_rate.charge(now, bytes, per_second);
+            usage.byte_rate.charge(now, bytes, per_second, SMALL_BYTES);
         }
     }
 }
@@ -139,12 +172,30 @@ impl Tenants {
         own.map(|(_, at)| *at).collect()
     }
 
+    /// The top and the position of the tenant whose subtree contains a path.
+    fn subtree_of<'s>(&self, state: &'s State, path: &str) -> Option<(&'s str, usize)> {
+        let top = state.enforced_quota(path)?;
+        Some((top, *self.subtrees.get(top)?))
+    }
+
     /// Makes an I/O thread count its watches, if a limit needs that.
-    fn measure(&self, io: usize, watches: &mut WatchTable) {
+    fn measure(&self, state: &State, io: usize, own: &mut IoShared) {
+        let IoShared {
+            watches, clients, ..
+        } = own;
+        let admits = |WatcherId(slot), path: &str| {
+            let client = clients.get(slot as usize);
+            client.is_some_and(|client| {
+                !is_superuser(&client.ids)
+                    && self
+                        .subtree_of(state, path)
+                        .is_some_and(|(top, _)| state.may_use_subtree(top, path, &client.ids))
+            })
+        };
         let mut tenants = self.all.iter();
         let is_needed = tenants.any(|tenant| tenant.limits.watches.is_some());
         let meters = || Meters::new(self.all.len(), self.subtrees.clone());
-        watches.set_meters(is_needed.then(meters));
+        watches.set_meters(is_needed.then(meters), admits);
         if is_needed {
             self.show_watches(io, watches);
         } else {
@@ -167,6 +218,10 @@ impl Tenants {
             }
         }
     }
+}
+
+fn is_superuser(ids: &[Id]) -> bool {
+    ids.iter().any(|id| id.scheme == "super")
 }
 
 fn is_one(limited: &Id, ids: &[Id]) -> bool {
@@ -218,7 +273,7 @@ impl TenantRegistry {
         own: &mut Arc<Tenants>,
         shared: &Shared,
         state: &State,
-        (io, watches): (usize, &mut WatchTable),
+        (io, data): (usize, &mut IoShared),
     ) {
         let version = Version {
             settings: self.settings.load(Ordering::Relaxed),
@@ -234,7 +289,7 @@ impl TenantRegistry {
         }
         *own = Arc::clone(&current);
         drop(current);
-        own.measure(io, watches);
+        own.measure(state, io, data);
     }
 
     fn build(&self, old: &Tenants, version: Version, shared: &Shared, state: &State) -> Tenants {
@@ -242,16 +297,23 @@ impl TenantRegistry {
             version,
             ..Tenants::default()
         };
-        let used: BTreeMap<&str, &Arc<Usage>> = old
+        let used: BTreeMap<&str, &Tenant> = old
             .iter()
-            .map(|tenant| (tenant.name.as_str(), &tenant.usage))
+            .map(|tenant| (tenant.name.as_str(), tenant))
             .collect();
-        let tenant = |name: &str, client: Option<&Id>, limits| Tenant {
+        let tenant = |name: &str, client: Option<&Id>, limits: ServiceLimits| Tenant {
             name: name.to_owned(),
             client: client.cloned(),
             limits,
             usage: match used.get(name) {
-                Some(usage) => Arc::clone(usage),
+                Some(old) => {
+                    // Otherwise, a long debt would outlast a higher limit.
+                    if old.limits != limits {
+                        old.usage.request_rate.reset();
+                        old.usage.byte_rate.reset();
+                    }
+                    Arc::clone(&old.usage)
+                }
                 None => Arc::new(Usage::new(shared.clients.io.len())),
             },
         };

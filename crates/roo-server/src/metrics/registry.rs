@@ -511,6 +511,12 @@ const COMPUTED: &[Metric] = &[
         "Total time in ms that they had to wait.",
         |facts| facts.tenants(|usage| usage.delayed_ms.load(Ordering::Relaxed)),
     )),
+    counter(set(
+        "roo_tenant_requests_refused",
+        "tenant",
+        "Large requests refused because they would have exceeded a tenant's rate.",
+        |facts| facts.tenants(|usage| usage.requests_refused.load(Ordering::Relaxed)),
+    )),
     set(
         "roo_tenant_watches",
         "tenant",

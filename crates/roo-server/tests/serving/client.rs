@@ -89,6 +89,12 @@ pub(crate) fn session(address: SocketAddr) -> wire::Client {
     wire::Client::connect(address, &Hello::default()).unwrap()
 }
 
+/// The body of a multi or a multiRead that repeats one operation.
+pub(crate) fn multi(op: i32, body: &[u8], count: usize) -> Vec<u8> {
+    let one = Out::default().int(op).flag(false).int(-1).raw(body).0;
+    Out(one.repeat(count)).int(-1).flag(true).int(-1).0
+}
+
 /// The next reply or watch event.
 pub(crate) fn next(client: &mut wire::Client) -> Reply {
     Reply::read(&client.receive().unwrap().expect("a reply")).unwrap()

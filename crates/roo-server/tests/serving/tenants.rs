@@ -4,6 +4,7 @@ use std::net::SocketAddr;
 use std::time::Instant;
 
 use roo_proto::acl::Id;
+use roo_proto::op_code;
 use roo_proto::pages::PageRequest;
 use roo_proto::request::Request;
 use roo_server::auth::digest_id;
@@ -14,7 +15,7 @@ use roo_state::quota::ServiceLimits;
 use roo_testkit::wait::{LONG_TIMEOUT_MS, SHORT_TIMEOUT_MS};
 use roo_testkit::wire::{self, Client, Hello, Out, code, op};
 
-use crate::client::{metric, next, serve, wait_for};
+use crate::client::{metric, multi, next, serve, wait_for};
 
 fn enforcing(config: &mut ServerConfig) {
     config.enforce_quota = true;
@@ -234,4 +235,129 @@ fn limits_for_identities_come_and_go_with_the_configuration() {
     assert_eq!(watch(&mut other, "/3"), code::NO_NODE);
     server.reload(&ServerConfig::default());
     assert_eq!(watch(&mut client, "/3"), code::NO_NODE);
+}
+
+fn ask(client: &mut Client, op: i32, body: &[u8]) -> i32 {
+    client.ask(1, op, body).unwrap().error
+}
+
+/// Logs in as the only user who has any permission on `path`.
+fn owner_of(address: SocketAddr, path: &str) -> Client {
+    let mut owner = session(address);
+    let proof = Out::default().int(0).text("digest").text("ann:secret");
+    assert_eq!(owner.ask(-4, op::AUTH, &proof.0).unwrap().error, code::OK);
+    let acl = Out::default().text(path).int(1).int(31).text("auth");
+    let acl = acl.text("").int(-1);
+    assert_eq!(ask(&mut owner, op::SET_ACL, &acl.0), code::OK);
+    owner
+}
+
+/// A setWatches request for a node that doesn't exist.
+fn watch_again(path: &str) -> Vec<u8> {
+    let again = Out::default().long(1 << 40).int(0).int(1).text(path);
+    again.int(0).0
+}
+
+#[test]
+fn the_requests_of_strangers_do_not_count_for_a_subtree() {
+    let (_server, address) = serve(enforcing);
+    limit(
+        address,
+        &["app"],
+        "requestsPerSecond=100,bytesPerSecond=1000",
+    );
+    let (mut owner, mut stranger) = (owner_of(address, "/app"), session(address));
+    let used = || ["requests", "bytes"].map(|it| metric(address, &format!("roo_tenant_{it}_/app")));
+    let before = used();
+    for path in ["/app", "/app/missing", "/ /app"] {
+        let reads = multi(op::GET_DATA, &wire::read(path), 1000);
+        assert_eq!(ask(&mut stranger, op_code::MULTI_READ, &reads), code::OK);
+        let writes = multi(op::SET_DATA, &wire::set(path, b"x"), 1000);
+        ask(&mut stranger, op::MULTI, &writes);
+    }
+    let too_many = multi(op::GET_DATA, &wire::read("/app"), 1001);
+    let refused = ask(&mut owner, op_code::MULTI_READ, &too_many);
+    assert_eq!((refused, used()), (code::BAD_ARGUMENTS, before));
+    assert_eq!(ask(&mut owner, op::GET_DATA, &wire::read("/app")), code::OK);
+    assert_eq!(used()[0], before[0] + 1);
+    assert_eq!(metric(address, "roo_tenant_delayed_requests_/app"), 0);
+}
+
+#[test]
+fn the_watches_of_strangers_do_not_count_for_a_subtree() {
+    let (_server, address) = serve(enforcing);
+    limit(address, &["app"], "watches=2");
+    let (mut owner, mut stranger) = (owner_of(address, "/app"), session(address));
+    let watch = |client: &mut Client, path| ask(client, op::EXISTS, &wire::read_and_watch(path));
+    for path in ["/app/a", "/app/b", "/app/c"] {
+        assert_eq!(watch(&mut stranger, path), code::NO_NODE);
+    }
+    let persistent = Out::default().text("/app").int(0);
+    assert_eq!(ask(&mut stranger, op::ADD_WATCH, &persistent.0), code::OK);
+    let again = watch_again("/app/d");
+    assert_eq!(ask(&mut stranger, op::SET_WATCHES, &again), code::OK);
+    assert_eq!(watch(&mut owner, "/app/a"), code::NO_NODE);
+    // New limits make the server count again.
+    let limits = wire::set("/zookeeper/quota/app/zookeeper_limits", b"watches=3");
+    assert_eq!(ask(&mut owner, op::SET_DATA, &limits), code::OK);
+    assert_eq!(watch(&mut owner, "/app/b"), code::NO_NODE);
+    assert_eq!(watch(&mut owner, "/app/c"), code::NO_NODE);
+    assert_eq!(watch(&mut owner, "/app/d"), code::THROTTLED_OP);
+}
+
+#[test]
+fn watches_count_when_their_client_has_reconnected() {
+    let (_server, address) = serve(enforcing);
+    limit(address, &["app"], "watches=2");
+    let mut client = session(address);
+    let again = watch_again("/app/a");
+    assert_eq!(ask(&mut client, op::SET_WATCHES, &again), code::OK);
+    wait_for(address, "roo_tenant_watches_/app", |n| n == 1);
+}
+
+#[test]
+fn multis_do_not_get_around_a_rate() {
+    let (_server, address) = serve(enforcing);
+    limit(address, &["app"], "requestsPerSecond=10");
+    let writes = |count| multi(op::SET_DATA, &wire::set("/app", b"x"), count);
+    let mut client = session(address);
+    for count in [6000, 101] {
+        let refused = ask(&mut client, op::MULTI, &writes(count));
+        assert_eq!(refused, code::THROTTLED_OP);
+    }
+    assert_eq!(metric(address, "roo_tenant_requests_refused_/app"), 2);
+    assert_eq!(ask(&mut client, op::MULTI, &writes(100)), code::OK);
+    assert_eq!(metric(address, "roo_tenant_requests_/app"), 102);
+}
+
+#[test]
+fn a_large_request_is_refused_until_the_last_one_is_paid_for() {
+    let (_server, address) = serve(enforcing);
+    limit(address, &["app"], "bytesPerSecond=10");
+    let mut client = session_with(address, SHORT_TIMEOUT_MS);
+    // This takes the rate hours.
+    let write = wire::set("/app", &vec![0; 500_000]);
+    assert_eq!(ask(&mut client, op::SET_DATA, &write), code::OK);
+    assert_eq!(ask(&mut client, op::SET_DATA, &write), code::THROTTLED_OP);
+    let read = wire::read("/app");
+    assert_eq!(ask(&mut client, op::GET_DATA, &read), code::THROTTLED_OP);
+    assert_eq!(ask(&mut client, op::EXISTS, &read), code::OK);
+    let limits = "/zookeeper/quota/app/zookeeper_limits";
+    let raised = wire::set(limits, b"bytesPerSecond=1000000");
+    assert_eq!(ask(&mut client, op::SET_DATA, &raised), code::OK);
+    assert_eq!(ask(&mut client, op::GET_DATA, &read), code::OK);
+}
+
+#[test]
+fn replies_to_reads_behind_a_write_are_charged() {
+    let (_server, address) = serve(enforcing);
+    limit(address, &["app", "other"], "bytesPerSecond=1000000");
+    let mut client = session(address);
+    client.create("/app/a", &[0; 10_000]).unwrap();
+    let before = metric(address, "roo_tenant_bytes_/app");
+    let write = wire::packet(1, op::SET_DATA, &wire::set("/other", b""));
+    let read = wire::packet(2, op::GET_DATA, &wire::read("/app/a"));
+    client.send_raw(&[write, read].concat());
+    assert_eq!([next(&mut client).xid, next(&mut client).xid], [1, 2]);
+    assert!(metric(address, "roo_tenant_bytes_/app") > before + 10_000);
 }

@@ -1,6 +1,7 @@
 use alloc::string::ToString;
 use alloc::vec::Vec;
 
+use roo_proto::acl::Acl;
 use roo_proto::op_code;
 use roo_proto::reply::WriteResult;
 use roo_proto::txn::{CreateTxn, Txn};
@@ -406,4 +407,32 @@ fn nodes_outside_a_subtree_cannot_use_up_its_quota() {
     assert_eq!(scene.may_create("/ /p", 0), refused);
     assert_eq!(scene.may_set("/ /p", 1, 2), refused);
     assert_eq!(scene.may_set("/ /p", 2, 1), Ok(()));
+}
+
+#[test]
+fn a_subtree_is_only_used_by_clients_with_a_permission_in_it() {
+    let mut state = Scene::new().0;
+    for (path, user) in [("/p", "ann"), ("/p/a", "bob"), ("/p/a/b", "cy")] {
+        let acl = [Acl::new(PERM_ALL, "sasl", user)].into();
+        testing::create(
+            &mut state,
+            CreateTxn {
+                acl,
+                ..testing::node(path)
+            },
+            0,
+        );
+    }
+    let users = |path: &str| -> Vec<&str> {
+        let all = ["ann", "bob", "cy", "eve"].into_iter();
+        all.filter(|user| state.may_use_subtree("/p", path, &[Id::new("sasl", user)]))
+            .collect()
+    };
+    for path in ["/p", "/p/missing/a", "/ /p/a"] {
+        assert_eq!(users(path), ["ann"], "{path}");
+    }
+    assert_eq!(users("/p/a/new"), ["ann", "bob"]);
+    assert_eq!(users("/p/a/b"), ["ann", "bob", "cy"]);
+    let deep = format!("/p/a/b{}", "/x".repeat(10_000));
+    assert_eq!(users(&deep), ["ann", "bob", "cy"]);
 }

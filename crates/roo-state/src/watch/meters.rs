@@ -1,4 +1,6 @@
 //! Counts the watches that share a limit: those in a subtree, and those of certain watchers.
+//!
+//! Any client can watch any path, so a subtree only counts the watchers that it has admitted.
 
 use alloc::collections::BTreeMap;
 use alloc::sync::Arc;
@@ -17,8 +19,18 @@ pub struct Meters {
     subtrees: BTreeMap<Arc<str>, usize>,
     /// The meters of each watcher.
     watchers: HashMap<WatcherId, Arc<[usize]>>,
+    /// The watches of each watcher in subtrees.
+    parts: HashMap<WatcherId, Vec<Part>>,
     /// Whether a count has changed since [`Self::take_changed`].
     is_changed: bool,
+}
+
+/// The watches of one watcher in one subtree.
+#[derive(Debug)]
+struct Part {
+    meter: usize,
+    watches: isize,
+    is_admitted: bool,
 }
 
 impl Meters {
@@ -29,6 +41,7 @@ impl Meters {
             counts: [0].repeat(count),
             subtrees,
             watchers: HashMap::new(),
+            parts: HashMap::new(),
             is_changed: true,
         }
     }
@@ -53,15 +66,41 @@ impl Meters {
 
     /// Counts a watch (1) or its end (-1).
     pub(super) fn count(&mut self, watcher: WatcherId, path: &str, more: isize) {
-        if let Some(meter) = self.of_path(path) {
-            self.change(meter, more);
+        if let Some(meter) = self.of_path(path)
+            && let Some(part) = self.part(watcher, meter)
+        {
+            part.watches += more;
+            if part.is_admitted {
+                self.change(meter, more);
+            }
         }
         if let Some(meters) = self.watchers.get(&watcher).cloned() {
             meters.iter().for_each(|meter| self.change(*meter, more));
         }
     }
 
-    fn of_path(&self, path: &str) -> Option<usize> {
+    fn part(&mut self, watcher: WatcherId, meter: usize) -> Option<&mut Part> {
+        let parts = self.parts.entry(watcher).or_default();
+        if parts.iter().all(|part| part.meter != meter) {
+            parts.push(Part {
+                meter,
+                watches: 0,
+                is_admitted: false,
+            });
+        }
+        parts.iter_mut().find(|part| part.meter == meter)
+    }
+
+    /// Makes the meter of a subtree count a watcher's watches there, including those that it has.
+    pub fn admit(&mut self, watcher: WatcherId, meter: usize) {
+        if let Some(part) = self.part(watcher, meter).filter(|part| !part.is_admitted) {
+            part.is_admitted = true;
+            let watches = part.watches;
+            self.change(meter, watches);
+        }
+    }
+
+    pub(super) fn of_path(&self, path: &str) -> Option<usize> {
         let mut at = path;
         while !self.subtrees.is_empty() && at != "/" {
             if let Some(meter) = self.subtrees.get(at) {
@@ -75,15 +114,20 @@ impl Meters {
     /// Sets the meters of a watcher, which has `watches` at the moment.
     pub(super) fn assign(&mut self, watcher: WatcherId, meters: Arc<[usize]>, watches: usize) {
         let watches = isize::try_from(watches).unwrap_or(isize::MAX);
-        self.forget(watcher, watches);
+        self.unassign(watcher, watches);
         meters.iter().for_each(|meter| self.change(*meter, watches));
         if !meters.is_empty() {
             self.watchers.insert(watcher, meters);
         }
     }
 
-    /// Removes the meters of a watcher.
-    pub(super) fn forget(&mut self, watcher: WatcherId, watches: isize) {
+    /// Forgets a watcher that has no watches any more.
+    pub(super) fn forget(&mut self, watcher: WatcherId) {
+        self.unassign(watcher, 0);
+        self.parts.remove(&watcher);
+    }
+
+    fn unassign(&mut self, watcher: WatcherId, watches: isize) {
         if let Some(old) = self.watchers.remove(&watcher) {
             old.iter().for_each(|meter| self.change(*meter, -watches));
         }

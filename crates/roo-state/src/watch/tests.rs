@@ -152,7 +152,7 @@ fn meters_count_watches_by_subtree_and_by_watcher() {
     table.add(WatcherId(1), "/a/x", Modes::DATA);
     table.add(WatcherId(1), "/ab", Modes::DATA);
     let subtrees = [("/a", 0), ("/a/in", 1)].map(|(path, meter)| (path.into(), meter));
-    table.set_meters(Some(Meters::new(3, subtrees.into())));
+    table.set_meters(Some(Meters::new(3, subtrees.into())), |_, _| true);
     let counts = |table: &mut WatchTable| table.meters().unwrap().counts().to_vec();
     assert_eq!(counts(&mut table), [1, 0, 0], "those from before count");
     table.assign_meters(WatcherId(1), [2].into());
@@ -161,6 +161,10 @@ fn meters_count_watches_by_subtree_and_by_watcher() {
     table.add(WatcherId(1), "/a/x", Modes::CHILD);
     table.add(WatcherId(1), "/a/in/y", Modes::CHILD);
     table.add(WatcherId(2), "/a", Modes::RECURSIVE);
+    assert_eq!(counts(&mut table), [1, 0, 3], "they aren't admitted there");
+    for (watcher, meter) in [(1, 1), (2, 0), (2, 0)] {
+        table.meters().unwrap().admit(WatcherId(watcher), meter);
+    }
     assert_eq!(counts(&mut table), [2, 1, 3]);
     assert!(table.meters().unwrap().take_changed());
     assert!(!table.meters().unwrap().take_changed());
@@ -171,6 +175,6 @@ fn meters_count_watches_by_subtree_and_by_watcher() {
     table.remove_watcher(WatcherId(1));
     assert_eq!(counts(&mut table), [1, 0, 0]);
     // Another client in the same slot has other meters.
-    table.add(WatcherId(1), "/b", Modes::DATA);
+    table.add(WatcherId(1), "/a/y", Modes::DATA);
     assert_eq!(counts(&mut table), [1, 0, 0]);
 }

@@ -12,9 +12,15 @@ impl Sockets {
     /// Takes over changed limits.
     pub(super) fn update_tenants(&mut self, state: &State, own: &mut IoShared) {
         let shared = &self.shared;
-        let watches = (self.index, &mut own.watches);
         let registry = &shared.clients.tenants;
-        registry.update(&mut self.tenants, shared, state, watches);
+        let had_limits = !self.tenants.is_empty();
+        registry.update(&mut self.tenants, shared, state, (self.index, own));
+        if had_limits && self.tenants.is_empty() {
+            // Nothing else would reset these. The connections continue when their time has come.
+            for (_, conn) in &mut self.connections {
+                (conn.delayed_until, conn.is_over_limit) = (None, false);
+            }
+        }
     }
 
     /// Notes the number and the size of this thread's watches.

@@ -2,8 +2,9 @@
 //!
 //! A request pays when it arrives, and then waits until it would have been its turn. So connections
 //! of the same tenant take turns. A wait never takes more than a third of the session timeout, the
-//! interval at which idle clients send pings: no session is lost, and what a client can do beyond its
-//! limit costs no more than the pings that nobody limits.
+//! interval at which idle clients send pings, so no session is lost. A request whose turn is later than
+//! that is only served if it's small, so what a client can do beyond its limit costs little more than
+//! the pings that nobody limits.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -18,9 +19,11 @@ use roo_proto::op_code;
 use roo_proto::request::{self, MultiOp, MultiReadOp, Request, RequestHeader};
 use roo_state::watch::WatcherId;
 
-use super::{Tenant, Tenants};
+use super::{Limit, SMALL_BYTES, Tenant, Tenants, is_superuser};
 use crate::client::connection::{Connection, Phase};
 use crate::client::serving::Round;
+use crate::client::turn;
+use crate::limits;
 
 /// The tenants of a connection, as far as its identities decide.
 #[derive(Debug)]
@@ -33,7 +36,7 @@ pub struct Membership {
 
 impl Membership {
     fn of(tenants: &Arc<Tenants>, ids: &Arc<[Id]>) -> Self {
-        let is_superuser = ids.iter().any(|id| id.scheme == "super");
+        let is_superuser = is_superuser(ids);
         Self {
             tenants: Arc::clone(tenants),
             ids: Arc::clone(ids),
@@ -47,8 +50,16 @@ impl Membership {
     }
 }
 
-/// A tenant that a request belongs to, and how many of its operations.
-type Share = (usize, u64);
+/// A tenant that a request belongs to.
+#[derive(Clone, Copy, Debug)]
+struct Share {
+    tenant: usize,
+    /// How many of the request's operations are the tenant's.
+    operations: u64,
+    /// Whether the client may use the tenant's limits for any of them. The others count too then,
+    /// because an operation in a multi can change what the next one may do.
+    is_permitted: bool,
+}
 
 /// What an I/O thread keeps to slow clients down.
 #[derive(Debug, Default)]
@@ -59,12 +70,17 @@ pub struct Delays {
     shares: Vec<Share>,
 }
 
-/// Adds operations to the share of a tenant.
-fn add(shares: &mut Vec<Share>, tenant: usize, operations: u64) {
-    if let Some((_, sum)) = shares.iter_mut().find(|(other, _)| *other == tenant) {
-        *sum += operations;
+/// Adds an operation to the share of a subtree.
+fn add(shares: &mut Vec<Share>, tenant: usize, is_permitted: impl FnOnce() -> bool) {
+    if let Some(share) = shares.iter_mut().find(|share| share.tenant == tenant) {
+        share.operations += 1;
+        share.is_permitted = share.is_permitted || is_permitted();
     } else {
-        shares.push((tenant, operations));
+        shares.push(Share {
+            tenant,
+            operations: 1,
+            is_permitted: is_permitted(),
+        });
     }
 }
 
@@ -73,6 +89,8 @@ fn each_path(op: i32, body: &[u8], max_length: usize, f: &mut dyn FnMut(&str)) {
     let decoded = match op {
         op_code::MULTI
         | op_code::MULTI_READ
+        | op_code::SET_WATCHES
+        | op_code::SET_WATCHES2
         | op_code::KEEPER_MULTI
         | op_code::KEEPER_MULTI_READ => request::decode(op, body, max_length).ok(),
         _ => None,
@@ -92,6 +110,11 @@ fn each_path(op: i32, body: &[u8], max_length: usize, f: &mut dyn FnMut(&str)) {
         }),
         Some(Request::KeeperMultiRead(reads)) if !reads.is_empty() => {
             reads.iter().for_each(|read| f(path_of(read)));
+        }
+        Some(Request::SetWatches(again)) => {
+            let one_shot = again.data.iter().chain(&again.exist).chain(&again.child);
+            let persistent = again.persistent.iter().chain(&again.persistent_recursive);
+            one_shot.chain(persistent).for_each(|path| f(path));
         }
         Some(_) => f(""),
         // Others begin with the path, or with something that can't be one.
@@ -149,7 +172,11 @@ const fn may_watch(op: i32) -> bool {
 /// The longest time that a request of this connection waits.
 fn longest_wait_ms(conn: &Connection) -> u64 {
     let timeout_ms = conn.stats.timeout_ms.load(Ordering::Relaxed);
-    u64::try_from(timeout_ms).unwrap_or(0) / 3
+    (u64::try_from(timeout_ms).unwrap_or(0) / 3).min(limits::RATE_DEBT_MS)
+}
+
+const fn is_set_watches(op: i32) -> bool {
+    matches!(op, op_code::SET_WATCHES | op_code::SET_WATCHES2)
 }
 
 /// Lets a request wait. If its client has gone, closes the connection instead.
@@ -184,38 +211,87 @@ impl<'a> Round<'a> {
         }
         self.find_shares(tenants, slot, conn, header.op, body);
         // A request that has waited, or was served in part, has paid already.
-        if conn.delayed_until.take().is_some() || conn.turn.is_within_request() {
+        if conn.turn.is_within_request() {
             return None;
         }
-        if let Some((tenant, max)) = self.full_of_watches(tenants, slot, header.op, body) {
+        if conn.delayed_until.take().is_none() {
+            // Only the replies that this thread makes are charged.
+            let is_behind = !conn.in_flight.is_empty() && !op_code::is_write(header.op);
+            let counts_bytes = |(it, _): (&Tenant, u64)| it.limits.bytes_per_second.is_some();
+            if is_behind && self.tenants_of_request(tenants).any(counts_bytes) {
+                return Some(false);
+            }
+            if let Some(waits) = self.pay(tenants, slot, conn, header.op, body) {
+                return Some(waits);
+            }
+        }
+        if !std::mem::take(&mut conn.is_over_limit) {
+            let (tenant, max) = self.full_of_watches(tenants, slot, header.op, body)?;
             tenant.usage.watches_refused.fetch_add(1, Ordering::Relaxed);
             self.warn(conn, tenant, "refused a watch", ("watches", max));
-            self.received(conn);
-            self.refuse(slot, conn, header, ErrorCode::THROTTLED_OP);
-            return Some(true);
         }
-        self.pay(tenants, slot, conn, body.len())
+        self.received(conn);
+        self.refuse(slot, conn, header, ErrorCode::THROTTLED_OP);
+        Some(true)
     }
 
-    /// Charges a request to its tenants. Returns false if it must wait.
+    /// The tenants of the current request, with their numbers of operations.
+    fn tenants_of_request(&self, tenants: &'a Tenants) -> impl Iterator<Item = (&'a Tenant, u64)> {
+        let shares = self.delays.shares.iter();
+        shares.filter_map(move |share| Some((tenants.all.get(share.tenant)?, share.operations)))
+    }
+
+    /// Whether a request would exceed a rate by so much that it must be refused.
+    fn is_over_limit(&self, tenants: &'a Tenants, conn: &Connection, op: i32, body: &[u8]) -> bool {
+        // The client believes that it has these watches.
+        if is_set_watches(op) {
+            return false;
+        }
+        let longest_ms = longest_wait_ms(conn);
+        let refusal = self
+            .tenants_of_request(tenants)
+            .find_map(|(tenant, operations)| {
+                let is_large = tenant.limits.bytes_per_second.is_some()
+                    && (body.len() as u64 > SMALL_BYTES || turn::is_heavy(self.state, op, body));
+                Some((
+                    tenant,
+                    tenant.refusal(self.now, operations, is_large, longest_ms)?,
+                ))
+            });
+        if let Some((tenant, limit)) = refusal {
+            tenant
+                .usage
+                .requests_refused
+                .fetch_add(1, Ordering::Relaxed);
+            self.warn(conn, tenant, "refused a large request", limit);
+        }
+        refusal.is_some()
+    }
+
+    /// Charges a request to its tenants. Returns false if it must wait. A refusal waits and is charged
+    /// like a small request, because the client may try again at once.
     fn pay(
         &mut self,
         tenants: &'a Tenants,
         slot: u32,
         conn: &mut Connection,
-        bytes: usize,
+        op: i32,
+        body: &[u8],
     ) -> Option<bool> {
         let now = self.now;
-        let shares = self.delays.shares.iter();
-        let of_all =
-            shares.filter_map(|(at, operations)| Some((tenants.all.get(*at)?, *operations)));
-        let slowest = of_all.clone().filter_map(|(tenant, _)| {
+        conn.is_over_limit = self.is_over_limit(tenants, conn, op, body);
+        let slowest = self.tenants_of_request(tenants).filter_map(|(tenant, _)| {
             let (wait_ms, limit) = tenant.wait(now)?;
             Some((wait_ms, limit, tenant))
         });
         let slowest = slowest.max_by_key(|(wait_ms, ..)| *wait_ms);
-        for (tenant, operations) in of_all {
-            tenant.charge(now, operations, bytes as u64);
+        let bytes = body.len() as u64;
+        for (tenant, operations) in self.tenants_of_request(tenants) {
+            if conn.is_over_limit || is_set_watches(op) {
+                tenant.charge(now, 1, bytes.min(SMALL_BYTES));
+            } else {
+                tenant.charge(now, operations, bytes);
+            }
         }
         let (wait_ms, limit, tenant) = slowest?;
         let wait_ms = wait_ms.min(longest_wait_ms(conn));
@@ -236,8 +312,8 @@ impl<'a> Round<'a> {
 
     /// Charges the reply to a read, whose size is only known now.
     pub(in crate::client) fn charge_reply(&mut self, tenants: &Tenants, bytes: usize) {
-        for (at, _) in self.delays.shares.drain(..) {
-            if let Some(tenant) = tenants.all.get(at) {
+        for share in self.delays.shares.drain(..) {
+            if let Some(tenant) = tenants.all.get(share.tenant) {
                 tenant.charge(self.now, 0, bytes as u64);
             }
         }
@@ -265,18 +341,37 @@ impl<'a> Round<'a> {
         let Some(membership) = membership.filter(|known| !known.is_superuser) else {
             return;
         };
+        // Decoding it again for each of its parts would take long.
+        if is_set_watches(op) && conn.turn.is_within_request() {
+            return;
+        }
         let (state, shares) = (self.state, &mut self.delays.shares);
         let mut operations = 0;
         each_path(op, body, self.config.max_record_bytes(), &mut |path| {
             operations += 1;
-            let quota = state.enforced_quota(path);
-            if let Some(tenant) = quota.and_then(|quota| tenants.subtrees.get(quota)) {
-                add(shares, *tenant, 1);
+            if let Some((top, tenant)) = tenants.subtree_of(state, path) {
+                add(shares, tenant, || {
+                    state.may_use_subtree(top, path, &conn.ids)
+                });
             }
         });
-        for tenant in &*membership.own {
-            add(shares, *tenant, operations);
+        shares.retain(|share| share.is_permitted);
+        if let Some(meters) = self.io.watches.meters() {
+            for share in &*shares {
+                meters.admit(WatcherId(slot), share.tenant);
+            }
         }
+        let is_too_long = op == op_code::MULTI_READ && operations > state.rules.reads.max_ops;
+        if is_too_long || is_set_watches(op) {
+            // Neither reads anything in the subtrees.
+            shares.clear();
+            operations = 1;
+        }
+        shares.extend(membership.own.iter().map(|tenant| Share {
+            tenant: *tenant,
+            operations: operations as u64,
+            is_permitted: true,
+        }));
     }
 
     /// The tenant that would have more watches than it may have, if the request sets new ones.
@@ -300,9 +395,9 @@ impl<'a> Round<'a> {
         let paths = reads.iter().filter_map(watched);
         let new = paths.filter(|path| !watches.has_watch(WatcherId(slot), path));
         let new = new.count() as u64;
-        let mut limited = self.delays.shares.iter().filter_map(|(at, operations)| {
-            let tenant = tenants.all.get(*at)?;
-            Some((tenant, tenant.limits.watches?, new.min(*operations)))
+        let all = self.tenants_of_request(tenants);
+        let mut limited = all.filter_map(|(tenant, operations)| {
+            Some((tenant, tenant.limits.watches?, new.min(operations)))
         });
         let full = limited.find(|(tenant, max, more)| {
             *more > 0 && (tenant.usage.watches() as u64).saturating_add(*more) > *max
@@ -310,7 +405,7 @@ impl<'a> Round<'a> {
         full.map(|(tenant, max, _)| (tenant, max))
     }
 
-    fn warn(&self, conn: &Connection, tenant: &Tenant, what: &str, limit: (&str, u64)) {
+    fn warn(&self, conn: &Connection, tenant: &Tenant, what: &str, limit: Limit) {
         if tenant.usage.warning.is_due(self.now) {
             let (name, value) = limit;
             let user = conn.client().users();

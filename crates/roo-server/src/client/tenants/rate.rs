@@ -22,17 +22,26 @@ impl Rate {
         ahead.saturating_sub(SECOND_NS) / MS_NS
     }
 
-    /// Charges `amount`, of which `per_second` are allowed. What can't be made up for within
-    /// [`limits::RATE_DEBT_MS`] is forgotten.
-    pub(super) fn charge(&self, now: Time, amount: u64, per_second: u64) {
+    /// Charges `amount`, of which `per_second` are allowed. If it's at most `small`, what can't be made
+    /// up for within [`limits::RATE_DEBT_MS`] is forgotten: such requests are served even out of turn.
+    pub(super) fn charge(&self, now: Time, amount: u64, per_second: u64, small: u64) {
         let now = in_ns(now);
         let cost = amount.saturating_mul(SECOND_NS) / per_second.max(1);
-        let latest = now + SECOND_NS + limits::RATE_DEBT_MS * MS_NS;
-        let charged = |until: u64| Some(until.max(now).saturating_add(cost).min(latest));
+        let latest = if amount <= small {
+            now + SECOND_NS + limits::RATE_DEBT_MS * MS_NS
+        } else {
+            u64::MAX
+        };
+        let charged = |until: u64| Some(until.max(now).saturating_add(cost).min(latest).max(until));
         // This closure never refuses.
         let _ = self
             .0
             .fetch_update(Ordering::Relaxed, Ordering::Relaxed, charged);
+    }
+
+    /// Forgets everything that was charged.
+    pub(super) fn reset(&self) {
+        self.0.store(0, Ordering::Relaxed);
     }
 }
 
@@ -54,7 +63,7 @@ mod tests {
                 while until.is_none_or(|until| until <= now) {
                     passed += u64::from(until.is_some());
                     let wait = rate.wait_ms(Time(now));
-                    rate.charge(Time(now), 1, per_second);
+                    rate.charge(Time(now), 1, per_second, 1);
                     *until = Some(now + wait);
                 }
             }
@@ -78,15 +87,18 @@ mod tests {
     }
 
     #[test]
-    fn a_burst_is_free_and_debts_are_limited() {
+    fn a_burst_is_free_and_only_small_debts_are_forgotten() {
         let (rate, now) = (Rate::default(), Time(5_000));
-        rate.charge(now, 100, 100);
+        rate.charge(now, 100, 100, 1);
         assert_eq!(rate.wait_ms(now), 0);
-        rate.charge(now, 50, 100);
+        rate.charge(now, 50, 100, 1);
         assert_eq!(rate.wait_ms(now), 500);
         assert_eq!(rate.wait_ms(Time(5_300)), 200);
-        rate.charge(now, u64::MAX, 1);
+        (0..100).for_each(|_| rate.charge(now, 1, 1, 1));
         assert_eq!(rate.wait_ms(now), limits::RATE_DEBT_MS);
         assert_eq!(rate.wait_ms(Time(5_000 + limits::RATE_DEBT_MS)), 0);
+        rate.charge(now, 60, 1, 1);
+        rate.charge(now, 1, 1, 1);
+        assert_eq!(rate.wait_ms(now), limits::RATE_DEBT_MS + 60_000);
     }
 }

@@ -47,3 +47,43 @@ fn a_tenant_waits_for_the_slower_of_its_rates() {
     tenant.charge(now, 60, 0);
     assert_eq!(tenant.wait(now), Some((5100, ("requestsPerSecond", 10))));
 }
+
+/// How many operations and bytes pass in 1,000 s if 20 connections always have such a request waiting.
+fn passed(limits: ServiceLimits, operations: u64, bytes: u64) -> (u64, u64) {
+    const LONGEST_MS: u64 = 1333;
+    let tenant = Tenant {
+        name: "/app".into(),
+        client: None,
+        limits,
+        usage: Arc::new(Usage::new(1)),
+    };
+    let (mut free_at, mut passed) = ([0; 20], 0);
+    for now in (0..1_000_000).step_by(100).map(Time) {
+        for at in free_at.iter_mut().filter(|at| **at <= now.0) {
+            *at = now.0 + tenant.wait(now).map_or(0, |(ms, _)| ms).min(LONGEST_MS);
+            let refusal = tenant.refusal(now, operations, bytes > SMALL_BYTES, LONGEST_MS);
+            if refusal.is_none() {
+                tenant.charge(now, operations, bytes);
+                passed += 1;
+            }
+        }
+    }
+    (passed * operations, passed * bytes)
+}
+
+#[test]
+fn large_requests_do_not_get_around_a_rate() {
+    let requests = ServiceLimits {
+        requests_per_second: Some(10),
+        ..ServiceLimits::default()
+    };
+    let (operations, _) = passed(requests, 100, 0);
+    assert!((10_000..=10_200).contains(&operations), "{operations}");
+    assert_eq!(passed(requests, 101, 0), (0, 0));
+    let bytes = ServiceLimits {
+        bytes_per_second: Some(10_000),
+        ..ServiceLimits::default()
+    };
+    let (_, bytes) = passed(bytes, 1, 1_000_000);
+    assert!((10_000_000..=11_000_000).contains(&bytes), "{bytes}");
+}
