@@ -17,15 +17,11 @@ use crate::gateway::Gateway;
 use crate::patience::{Deadline, Patience};
 use crate::places::Place;
 
-/// Memory for messages of sessions. Limit: pieces; a session that needs more waits, and slow ones lose
-/// their connection.
-pub(crate) const MESSAGES_BYTES: usize = 256 * 1024 * 1024;
-
 /// Bytes of a message that must arrive within the server's patience.
 const STEP_BYTES: usize = 256 * 1024;
 
 /// Bytes before each gRPC message: a flag, and the length.
-const GRPC_HEAD_BYTES: usize = 5;
+pub(crate) const GRPC_HEAD_BYTES: usize = 5;
 
 /// The memory of a message, until this is dropped.
 pub(crate) type Held = Option<OwnedSemaphorePermit>;
@@ -157,18 +153,18 @@ impl Arriving {
 
 /// Cuts the frames of a body where gRPC's messages end, so that each message is counted by itself.
 #[derive(Default)]
-struct Cutter {
+pub(crate) struct Cutter {
     /// What is left of the last frame.
-    rest: Bytes,
+    pub(crate) rest: Bytes,
     /// Bytes of the current message's header that have arrived.
     head: usize,
     /// Bytes of its content that are missing.
-    missing: u32,
+    pub(crate) missing: u32,
 }
 
 impl Cutter {
     /// Takes the bytes that belong to the current message.
-    fn next(&mut self) -> Bytes {
+    pub(crate) fn next(&mut self) -> Bytes {
         let head = self.rest.len().min(GRPC_HEAD_BYTES - self.head);
         for byte in self.rest.iter().take(head) {
             // The length pushes the flag out.

@@ -17,7 +17,6 @@ use tokio::sync::{OnceCell, OwnedSemaphorePermit, Semaphore};
 use tokio::task::{JoinError, spawn_blocking};
 use tokio::time::{Instant, sleep};
 
-use crate::arriving::MESSAGES_BYTES;
 use crate::caller::{Caller, Key};
 use crate::grpc::Reflection;
 use crate::patience::Patience;
@@ -47,8 +46,14 @@ const EVENTS_MAX: usize = 4096;
 /// connection, and a watch ends if its caller needs more than is left for the others.
 const EVENTS_BYTES: usize = 64 * 1024 * 1024;
 
-/// Memory for answers that are on their way. Limit: pieces; further requests wait.
-const ANSWERS_BYTES: usize = 256 * 1024 * 1024;
+/// Bytes that a change or a permission takes at least in a request for the server.
+const ITEM_WIRE_BYTES: usize = 12;
+
+/// Memory that it takes until its request is answered, with its part of the answer.
+const ITEM_BYTES: usize = 512;
+
+/// A request with so few of them takes no memory that matters.
+const FREE_ITEMS: usize = 32;
 
 /// Memory that a page of children takes.
 const LIST_BYTES: usize = 4 * 1024 * 1024;
@@ -65,6 +70,9 @@ pub type Connect = Box<dyn Fn(&Caller) -> Box<dyn Duplex> + Send + Sync>;
 /// The identities that `USER:PASSWORD` from this address proves.
 pub type LogIn = Box<dyn Fn(IpAddr, &str) -> Result<Vec<Id>, Denied> + Send + Sync>;
 
+/// Tells the operator that a limit has refused a caller, and which setting changes it.
+pub type Warn = Box<dyn Fn(&Caller, &str) + Send + Sync>;
+
 /// Why a login fails.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Denied {
@@ -79,6 +87,10 @@ pub struct Server {
     pub log_in: LogIn,
     /// The longest request that the server accepts, in bytes.
     pub request_bytes: usize,
+    /// Bytes for each of these: unanswered messages of sessions, decoded lists in requests, and
+    /// answers that are on their way.
+    pub memory_bytes: usize,
+    pub warn: Warn,
     /// Streams that may be open at the same time: watches and sessions of their own.
     pub streams: usize,
     /// How long a client may take for a part of a message.
@@ -93,6 +105,8 @@ pub struct Gateway {
     answers: Arc<Semaphore>,
     /// Memory for messages of sessions, in KiB.
     pub(crate) messages: Arc<Semaphore>,
+    /// Bytes for the decoded lists of requests.
+    items: Arc<Places>,
     shared: Mutex<HashMap<Key, Shared>>,
     /// The users of sessions that can be resumed, with their numbers.
     resumable: Mutex<HashMap<SessionId, (u64, Client)>>,
@@ -177,8 +191,9 @@ impl Gateway {
     pub fn new(server: Server) -> Arc<Self> {
         Arc::new(Self {
             streams: Places::new(server.streams),
-            answers: Arc::new(Semaphore::new(ANSWERS_BYTES / 1024)),
-            messages: Arc::new(Semaphore::new(MESSAGES_BYTES / 1024)),
+            answers: Arc::new(Semaphore::new(server.memory_bytes / 1024)),
+            messages: Arc::new(Semaphore::new(server.memory_bytes / 1024)),
+            items: Places::new(server.memory_bytes),
             server: Arc::new(server),
             shared: Mutex::default(),
             resumable: Mutex::default(),
@@ -304,7 +319,7 @@ impl Gateway {
     pub(crate) async fn room(&self, size: Size) -> Room {
         let bytes = match size {
             // The data itself, and the JSON with it.
-            Size::Node => self.body_bytes().min(ANSWERS_BYTES - 1024),
+            Size::Node => self.body_bytes().min(self.server.memory_bytes - 1024),
             Size::List => LIST_BYTES,
             Size::Small => SMALL_BYTES,
         };
@@ -313,6 +328,40 @@ impl Gateway {
                 .wait_for(&self.answers, bytes / 1024 + 1)
                 .await,
         )
+    }
+
+    /// Refuses more changes, permissions or other items of lists than fit into a request for the server.
+    pub(crate) fn check_items(&self, items: usize) -> Result<(), Problem> {
+        let most = (self.server.request_bytes / ITEM_WIRE_BYTES).max(FREE_ITEMS);
+        if items > most {
+            let why = format!(
+                "the request has {items} items in lists, but at most {most} are possible (see jute.maxbuffer)"
+            );
+            return Err(Problem::too_large(&why));
+        }
+        Ok(())
+    }
+
+    /// Takes memory for the lists of a request. It can't wait for that, because they may be decoded already.
+    pub(crate) fn hold_items(
+        &self,
+        caller: &Caller,
+        items: usize,
+    ) -> Result<Option<Place>, Problem> {
+        self.check_items(items)?;
+        if items <= FREE_ITEMS {
+            return Ok(None);
+        }
+        let bytes = (items * ITEM_BYTES).min(self.server.memory_bytes / 3);
+        let place = self.items.take(caller.address.ip(), bytes).ok_or_else(|| {
+            (self.server.warn)(
+                caller,
+                "its requests with long lists take too much of memoryLimitBytes",
+            );
+            let why = "too many requests with long lists are in progress: try again later";
+            Problem::new(StatusCode::TOO_MANY_REQUESTS, "THROTTLED_OP", why)
+        })?;
+        Ok(Some(place))
     }
 
     /// Reads a text of this length. A long one takes many times longer than other requests, which would have
@@ -430,10 +479,34 @@ pub(crate) mod tests {
         Gateway::new(Server {
             connect: Box::new(|_| Box::new(duplex(1).0)),
             log_in: Box::new(|_, _| Err(Denied::Wrong)),
-            request_bytes: 1,
+            request_bytes: 1 << 20,
+            memory_bytes: 64 << 20,
+            warn: Box::new(|_, _| {}),
             streams: 1,
             patience: Duration::from_secs(60),
         })
+    }
+
+    fn caller(address: &str) -> Caller {
+        Caller {
+            address: address.parse().unwrap(),
+            ids: Arc::from([]),
+            is_secure: false,
+        }
+    }
+
+    #[test]
+    fn long_lists_take_limited_memory_and_leave_some_to_other_callers() {
+        let gateway = gateway();
+        let hold = |address, items| gateway.hold_items(&caller(address), items);
+        let all = |address| iter::from_fn(|| hold(address, 2048).ok()).collect::<Vec<_>>();
+        let held = [all("10.0.0.1:1"), all("10.0.0.1:2"), all("10.0.0.2:1")];
+        assert_eq!(held.each_ref().map(Vec::len), [32, 0, 16]);
+        assert!(hold("10.0.0.1:1", FREE_ITEMS).is_ok());
+        drop(held);
+        let most = (1 << 20) / ITEM_WIRE_BYTES;
+        assert!(hold("10.0.0.1:1", most).is_ok());
+        assert!(hold("10.0.0.1:1", most + 1).is_err());
     }
 
     #[tokio::test]

@@ -4,6 +4,7 @@
 //! requests on a shared session.
 
 mod calls;
+mod counting;
 #[rustfmt::skip]
 #[allow(clippy::all, clippy::pedantic, missing_docs, unreachable_pub, unnameable_types, unused_qualifications)]
 mod generated;
@@ -23,6 +24,7 @@ use tonic::server::NamedService;
 use tonic::{Code, Request, Response, Status, Streaming};
 use tonic_health::ServingStatus;
 
+use self::counting::{Counted, Shape};
 use self::generated::session_reply::Reply;
 use self::generated::session_request::Request as Ask;
 use self::generated::zoo_keeper_server::{ZooKeeper, ZooKeeperServer};
@@ -90,6 +92,9 @@ impl Gateway {
         }
         if request.uri().path().starts_with("/grpc.reflection.") {
             return self.reflection.get_or_init(reflection)(request).await;
+        }
+        if let Some(shape) = Shape::of(request.uri().path()) {
+            request = request.map(|body| Body::new(Counted::new(body, shape, self)));
         }
         let most = self.body_bytes();
         let mut server = ZooKeeperServer::new(Service(Arc::clone(self)))
@@ -181,8 +186,10 @@ impl Service {
         ask: fn(T) -> Ask,
         result: fn(Reply) -> Option<R>,
     ) -> Result<Response<R>, Status> {
-        let client = self.client(&request).await?;
+        let caller = of::<Caller, _>(&request)?;
         let ask = ask(request.into_inner());
+        let _items = self.0.hold_items(&caller, calls::items(&ask))?;
+        let client = self.0.client(&caller).await.map_err(Problem::from)?;
         let room = self.0.room(calls::size(&ask)).await;
         let reply = calls::perform(&client, ask).await?;
         let result = result(reply).ok_or_else(|| Status::internal("another kind of reply"));

@@ -80,8 +80,11 @@ impl Gateway {
         }
         let path = node_path(node)?;
         let query = Query::parse(request.uri().query());
-        let client = self.client(caller).await?;
         let (head, body) = request.into_parts();
+        let is_data = name == "nodes" && !has_json(&head.headers);
+        let items = if is_data { 0 } else { reading::items(&body) };
+        let _items = self.hold_items(caller, items)?;
+        let client = self.client(caller).await?;
         let call = Call {
             gateway: Arc::clone(self),
             client,
@@ -121,6 +124,11 @@ impl Gateway {
             _ => nodes::who_am_i(call).await,
         }
     }
+}
+
+fn has_json(headers: &HeaderMap) -> bool {
+    let kind = headers.get(CONTENT_TYPE).map(HeaderValue::as_bytes);
+    kind.is_some_and(|kind| kind.starts_with(JSON.as_bytes()))
 }
 
 /// The path of a node in a URL. A client may encode its slashes.
@@ -242,8 +250,7 @@ impl Call {
 
     /// Whether the body is JSON; otherwise it's data as it is.
     pub(crate) fn has_json(&self) -> bool {
-        let kind = self.headers.get(CONTENT_TYPE).map(HeaderValue::as_bytes);
-        kind.is_some_and(|kind| kind.starts_with(JSON.as_bytes()))
+        has_json(&self.headers)
     }
 
     /// The body as JSON, whatever its type.

@@ -57,6 +57,10 @@ impl Problem {
         Self::new(StatusCode::BAD_REQUEST, "BAD_ARGUMENTS", error)
     }
 
+    pub(crate) fn too_large(error: &str) -> Self {
+        Self::new(StatusCode::PAYLOAD_TOO_LARGE, "BAD_ARGUMENTS", error)
+    }
+
     /// The same problem for a request that has named a version or a state of the node.
     pub(crate) fn of_condition(self) -> Self {
         let is_condition = matches!(self.code, "NO_NODE" | "NODE_EXISTS" | "BAD_VERSION");

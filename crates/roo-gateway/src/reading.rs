@@ -35,6 +35,21 @@ pub(crate) fn read<T: DeserializeOwned>(text: &[u8], whole: &str) -> Result<T, P
     })
 }
 
+/// The objects and lists in a text. They take far more memory than their text.
+pub(crate) fn items(text: &[u8]) -> usize {
+    let (mut items, mut is_quoted, mut is_escaped) = (0, false, false);
+    for byte in text {
+        match byte {
+            _ if is_escaped => is_escaped = false,
+            b'\\' => is_escaped = true,
+            b'"' => is_quoted = !is_quoted,
+            b'{' | b'[' if !is_quoted => items += 1,
+            _ => {}
+        }
+    }
+    items
+}
+
 /// Converts a value, which errors call `whole`.
 pub(crate) fn convert<T: DeserializeOwned>(value: Value, whole: &str) -> Result<T, Problem> {
     serde_path_to_error::deserialize(value).map_err(|error| {
@@ -155,6 +170,11 @@ mod tests {
     fn errors_repeat_only_the_beginning_of_long_values() {
         let text = format!("{{\"mode\":\"{}\"}}", "\u{e9}".repeat(100_000));
         assert!(why::<NewNode>(&text).len() < 300);
+    }
+
+    #[test]
+    fn objects_and_lists_are_counted_outside_of_strings() {
+        assert_eq!(items(br#"{"a":"[\"{\\","b":[{},[]]}"#), 4);
     }
 
     #[test]

@@ -35,7 +35,7 @@ use tokio::time::{Instant, MissedTickBehavior, interval_at, timeout};
 use tokio_tungstenite::WebSocketStream;
 use tokio_tungstenite::tungstenite::protocol::frame::coding::CloseCode;
 use tokio_tungstenite::tungstenite::protocol::{CloseFrame, Role, WebSocketConfig};
-use tokio_tungstenite::tungstenite::{Error as SocketError, Message};
+use tokio_tungstenite::tungstenite::{Error as SocketError, Message, Utf8Bytes};
 use utoipa::ToSchema;
 
 use crate::arriving::{Arriving, Held, Limited};
@@ -258,11 +258,11 @@ async fn run(gateway: Arc<Gateway>, caller: Caller, upgrade: OnUpgrade, place: P
     let arriving = source.arriving();
     let stream = join(source, sink);
     let mut socket = WebSocketStream::from_raw_socket(stream, Role::Server, Some(config)).await;
-    let greeting = timeout(GREETING, greet(&gateway, caller, &mut socket)).await;
+    let greeting = timeout(GREETING, greet(&gateway, caller.clone(), &mut socket)).await;
     drop(arriving.finish());
     let problem = match greeting {
         Ok(Ok(own)) => {
-            let session = Session::new(gateway, own.client.clone(), socket, arriving);
+            let session = Session::new(gateway, caller, own.client.clone(), socket, arriving);
             Box::pin(session.serve()).await;
             return;
         }
@@ -283,6 +283,7 @@ async fn first<S: AsyncRead + AsyncWrite + Unpin>(
     loop {
         match socket.next().await {
             Some(Ok(Message::Text(text))) => {
+                gateway.check_items(reading::items(text.as_bytes()))?;
                 let length = text.len();
                 let read = move || reading::read(text.as_bytes(), "the message");
                 return gateway.read(length, read).await?;
@@ -356,6 +357,20 @@ fn parse(text: &str) -> Result<(u64, Operation), (u64, Problem)> {
         .map_err(|problem| (id, problem))
 }
 
+/// Reads a request, and takes memory for its lists.
+async fn read(
+    gateway: &Gateway,
+    caller: &Caller,
+    text: Utf8Bytes,
+) -> Result<(u64, Operation, Option<Place>), (u64, Problem)> {
+    let items = reading::items(text.as_bytes());
+    gateway.check_items(items).map_err(|problem| (0, problem))?;
+    let read = gateway.read(text.len(), move || parse(&text)).await;
+    let (id, operation) = read.unwrap_or_else(|problem| Err((0, problem)))?;
+    let place = gateway.hold_items(caller, items);
+    Ok((id, operation, place.map_err(|problem| (id, problem))?))
+}
+
 /// How a session has ended.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum End {
@@ -380,6 +395,7 @@ type Told = (WatchEvent, Option<HeldEvent>);
 
 struct Session {
     gateway: Arc<Gateway>,
+    caller: Caller,
     client: Client,
     socket: Socket,
     arriving: Arriving,
@@ -391,9 +407,16 @@ struct Session {
 }
 
 impl Session {
-    fn new(gateway: Arc<Gateway>, client: Client, socket: Socket, arriving: Arriving) -> Self {
+    fn new(
+        gateway: Arc<Gateway>,
+        caller: Caller,
+        client: Client,
+        socket: Socket,
+        arriving: Arriving,
+    ) -> Self {
         Self {
             gateway,
+            caller,
             client,
             socket,
             arriving,
@@ -472,8 +495,7 @@ impl Session {
             Message::Frame(_) => return Ok(None),
         };
         let held = self.arriving.finish();
-        let read = self.gateway.read(text.len(), move || parse(&text)).await;
-        let (id, operation) = match read.unwrap_or_else(|problem| Err((0, problem))) {
+        let (id, operation, items) = match read(&self.gateway, &self.caller, text).await {
             Ok(request) => request,
             Err((id, problem)) => {
                 self.reply(id, Err(problem)).await?;
@@ -505,7 +527,7 @@ impl Session {
             },
             operation => {
                 let (gateway, client) = (Arc::clone(&self.gateway), self.client.clone());
-                let call = answer(gateway, client, id, operation, held);
+                let call = answer(gateway, client, id, operation, (held, items));
                 self.calls.push(call.boxed());
             }
         }
@@ -613,7 +635,7 @@ async fn answer(
     client: Client,
     id: u64,
     operation: Operation,
-    _held: Held,
+    _held: (Held, Option<Place>),
 ) -> Done {
     let mut room = gateway
         .room(match operation {

@@ -10,6 +10,7 @@ use crate::auth;
 use crate::client::local::{LocalStream, Origin};
 use crate::config::ServerConfig;
 use crate::limits;
+use crate::rare_warning::RareWarning;
 use crate::shared::Shared;
 
 /// The gateway to this server.
@@ -19,6 +20,8 @@ pub(crate) fn new(
     config: &Arc<ServerConfig>,
     attempts: &Arc<Attempts>,
 ) -> Arc<Gateway> {
+    let memory_bytes = shared.memory.for_api(config.jute_max_buffer);
+    let (warning, clock) = (RareWarning::default(), shared.clock);
     let (shared, settings) = (Arc::clone(shared), Arc::clone(config));
     let attempts = Arc::clone(attempts);
     Gateway::new(Server {
@@ -35,6 +38,12 @@ pub(crate) fn new(
             attempts.check(address, login, Instant::now(), prove)
         }),
         request_bytes: config.jute_max_buffer,
+        memory_bytes,
+        warn: Box::new(move |caller, why| {
+            if warning.is_due(clock.now()) {
+                tracing::warn!(client = %caller.address, "refused a client of the API: {why}");
+            }
+        }),
         streams: limits::API_STREAMS,
         patience: config.admin.idle_timeout,
     })

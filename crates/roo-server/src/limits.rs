@@ -132,13 +132,9 @@ pub const API_REQUESTS: usize = 10_000;
 /// Requests that may be in progress on such a connection. Limit: pieces; clients open another one.
 pub const API_CALLS: u32 = 1000;
 
-/// Bytes in the bodies of requests that are in progress. Limit: pieces; the answer to further ones says
-/// so.
-pub const API_BODIES_BYTES: usize = 256 * 1024 * 1024;
-
-/// Bytes that clients with HTTP/2 haven't read yet. Limit: pieces; further answers wait, and slow readers
-/// lose their connection.
-pub const API_UNREAD_BYTES: usize = 256 * 1024 * 1024;
+/// Bytes for each thing that clients of the API can make the server keep, such as bodies of requests
+/// and unread answers: at least and at most. Limit: pieces; others wait, and slow clients are ended.
+pub const API_MEMORY_BYTES: [usize; 2] = [64 * 1024 * 1024, 256 * 1024 * 1024];
 
 /// Admin commands that run at the same time; further ones wait. Limit: pieces.
 pub const ADMIN_COMMANDS: usize = 4;

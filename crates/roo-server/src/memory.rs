@@ -8,6 +8,7 @@ use std::fs;
 use std::path::Path;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
+use crate::limits;
 use crate::rare_warning::RareWarning;
 
 #[derive(Debug)]
@@ -45,6 +46,17 @@ impl Memory {
     #[must_use]
     pub const fn max_tree_bytes(&self) -> u64 {
         self.limit / 4 * 3
+    }
+
+    /// Bytes for each thing that clients of the API can make the server keep. That must be enough for a
+    /// few of the longest requests.
+    #[must_use]
+    pub fn for_api(&self, request_bytes: usize) -> usize {
+        let [least, most] = limits::API_MEMORY_BYTES;
+        let share = usize::try_from(self.limit / 16).unwrap_or(most);
+        share
+            .max(request_bytes.saturating_mul(8))
+            .clamp(least, most)
     }
 
     /// Bytes that are left for other purposes beside a tree that uses `tree`.
@@ -126,6 +138,14 @@ mod tests {
         assert_eq!(limit("0::/\n"), None);
         write("memory.max", "1000\n");
         assert_eq!(limit("0::/\n"), Some(1000));
+    }
+
+    #[test]
+    fn the_api_gets_less_memory_on_a_small_server() {
+        let mib =
+            |limit: u64, request: usize| Memory::new(limit << 20).for_api(request << 20) >> 20;
+        assert_eq!([512, 2048, 65536].map(|it| mib(it, 1)), [64, 128, 256]);
+        assert_eq!(mib(512, 16), 128);
     }
 
     #[test]

@@ -23,6 +23,20 @@ pub(super) const fn size(ask: &Ask) -> Size {
     }
 }
 
+/// The changes and permissions in a request.
+pub(super) fn items(ask: &Ask) -> usize {
+    let of_change = |change: &Change| match &change.change {
+        Some(Kind::Create(create)) => 1 + create.acl.len(),
+        _ => 1,
+    };
+    match ask {
+        Ask::Create(create) => create.acl.len(),
+        Ask::SetAcl(set) => set.acl.len(),
+        Ask::Multi(multi) => multi.changes.iter().map(of_change).sum(),
+        _ => 0,
+    }
+}
+
 /// Answers a request that concerns neither watches nor the session itself.
 pub(super) async fn perform(client: &Client, ask: Ask) -> Result<Reply, Problem> {
     Ok(match ask {

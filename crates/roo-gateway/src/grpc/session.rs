@@ -21,6 +21,7 @@ use super::generated::{
 use crate::arriving::{Arriving, Held};
 use crate::caller::Caller;
 use crate::gateway::{Gateway, Own, Room};
+use crate::places::Place;
 use crate::problem::Problem;
 use crate::watching::begin;
 
@@ -55,7 +56,7 @@ pub(super) async fn run(
         }
     };
     let client = &own.client;
-    match serve(gateway, client, &mut requests, &replies).await {
+    match serve(gateway, caller, client, &mut requests, &replies).await {
         // If the server has no leader, the session ends when it times out.
         Some(id) => {
             let closed = client.close().await;
@@ -114,6 +115,7 @@ async fn open(
 /// resume it.
 async fn serve(
     gateway: &Arc<Gateway>,
+    caller: &Caller,
     client: &Client,
     (requests, arriving): &mut Requests,
     replies: &Replies,
@@ -136,6 +138,14 @@ async fn serve(
                 match request {
                     Some(Ask::Close(_)) => return Some(id),
                     Some(ask) => {
+                        let held = match gateway.hold_items(caller, calls::items(&ask)) {
+                            Ok(items) => (held, items),
+                            Err(problem) => {
+                                drop(ask);
+                                send(replies, id, Err(problem)).await;
+                                continue;
+                            }
+                        };
                         let (gateway, client) = (Arc::clone(gateway), client.clone());
                         let list = if matches!(ask, Ask::Watch(_)) { &mut watches } else { &mut calls };
                         let call = answer(gateway, client, id, (ask, held), replies.clone());
@@ -167,7 +177,7 @@ async fn answer(
     gateway: Arc<Gateway>,
     client: Client,
     id: u64,
-    (ask, held): (Ask, Held),
+    (ask, held): (Ask, (Held, Option<Place>)),
     replies: Replies,
 ) {
     let Ask::Watch(watch) = ask else {

@@ -184,3 +184,40 @@ async fn answers_that_are_not_read_do_not_delay_others() {
     assert!(answers.iter().any(Result::is_err));
     assert_eq!(server.get("/commands/monitor").status, 200);
 }
+
+/// A field with a message in it.
+fn field(number: u8, message: &[u8]) -> Vec<u8> {
+    let length = u32::try_from(message.len()).unwrap();
+    // Always in three bytes.
+    let groups = [length | 128, length >> 7 | 128, length >> 14];
+    let length = groups.map(|group| group.to_le_bytes()[0]);
+    [&[number << 3 | 2], &length[..], message].concat()
+}
+
+#[tokio::test]
+async fn requests_with_impossibly_long_lists_are_not_decoded() {
+    let server = Server::start(|_| {});
+    let mut sender = connect(&server).await;
+    let many = |number: u8| [number << 3 | 2, 0].repeat(100_000);
+    let in_change = field(1, &field(1, &many(5)));
+    for (method, message) in [
+        ("Multi", many(1)),
+        ("Multi", in_change.clone()),
+        ("Create", many(5)),
+        ("SetAcl", many(2)),
+        ("Session", field(12, &in_change)),
+    ] {
+        let path = format!("rookeeper.v1.ZooKeeper/{method}");
+        let (_, status) = call(&mut sender, &path, &message).await;
+        let why = status["grpc-message"].to_str().unwrap();
+        assert!(why.contains("lists"), "{method}: {why}");
+        assert_eq!(status["grpc-status"], "8");
+    }
+    // A long multi that the server can take.
+    let checks = field(1, &field(4, b"\x0a\x01/")).repeat(10_000);
+    let (_, status) = call(&mut sender, "rookeeper.v1.ZooKeeper/Multi", &checks).await;
+    assert_eq!(status["grpc-status"], "0");
+    let nested = format!("{{\"changes\":[{}{{}}]}}", "{},".repeat(100_000));
+    let refused = server.send("POST", "/v1/multi", "", nested.as_bytes());
+    assert_eq!(refused.status, 413);
+}

@@ -87,8 +87,6 @@ pub(super) struct Entrance {
     lasting: Arc<Semaphore>,
     /// Requests with HTTP/2 that may wait for their answers.
     requests: Arc<Semaphore>,
-    /// Memory for answers that clients with HTTP/2 haven't read yet, in KiB.
-    unread: Arc<Semaphore>,
 }
 
 impl Entrance {
@@ -101,7 +99,6 @@ impl Entrance {
             places: Arc::new(Semaphore::new(limits::ADMIN_CONNECTIONS)),
             lasting: Arc::new(Semaphore::new(limits::API_CONNECTIONS)),
             requests: Arc::new(Semaphore::new(limits::API_REQUESTS)),
-            unread: Arc::new(Semaphore::new(limits::API_UNREAD_BYTES / 1024)),
         }
     }
 
@@ -196,7 +193,7 @@ impl Entrance {
         };
         caller.give_up_place();
         let (site, caller) = (Arc::clone(&self.site), Arc::new(caller));
-        let unread = Unread::new(&self.unread, &self.patience);
+        let unread = Unread::new(&site.unread, &self.patience);
         let answers = Arc::clone(&unread);
         let requests = Arc::clone(&self.requests);
         let service = service_fn(move |request| {

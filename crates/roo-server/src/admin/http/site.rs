@@ -45,6 +45,8 @@ pub(super) struct Site {
     pub(super) answers: Arc<Semaphore>,
     /// Memory for the bodies of requests to the API, in KiB.
     pub(super) bodies: Arc<Semaphore>,
+    /// Memory for answers that clients with HTTP/2 haven't read yet, in KiB.
+    pub(super) unread: Arc<Semaphore>,
     /// Commands that may run at the same time.
     pub(super) turns: Arc<Semaphore>,
     /// Only one restore at a time, because each occupies a thread while it receives data.
@@ -72,7 +74,8 @@ impl Site {
             running: OnceLock::new(),
             turns: Arc::new(Semaphore::new(limits::ADMIN_COMMANDS)),
             restoring: Arc::new(Semaphore::new(1)),
-            bodies: Arc::new(Semaphore::new(limits::API_BODIES_BYTES / 1024)),
+            bodies: Arc::new(Semaphore::new(limits::API_MEMORY_BYTES[0] / 1024)),
+            unread: Arc::new(Semaphore::new(limits::API_MEMORY_BYTES[0] / 1024)),
             answers: Arc::new(Semaphore::new(limits::ADMIN_ANSWERS_BYTES / 1024)),
         }
     }
@@ -80,6 +83,10 @@ impl Site {
     pub(super) fn open(&self, running: Running) {
         if self.pages == Pages::All {
             running.admin.gateway.share_patience(&self.patience);
+            let Admin { shared, config, .. } = &*running.admin;
+            let more = shared.memory.for_api(config.jute_max_buffer) - limits::API_MEMORY_BYTES[0];
+            self.bodies.add_permits(more / 1024);
+            self.unread.add_permits(more / 1024);
         }
         // The server opens it only once.
         let _ = self.running.set(running);

@@ -55,7 +55,7 @@ impl Unread {
 
     /// Waits for memory for data, and keeps it until all of the data is read.
     async fn hold(self: Arc<Self>, data: Bytes) -> Bytes {
-        let size = data.len().min(limits::API_UNREAD_BYTES - 1024) / 1024 + 1;
+        let size = data.len().min(limits::API_MEMORY_BYTES[0] - 1024) / 1024 + 1;
         let memory = self.patience.wait_for(&self.memory, size).await;
         keeping(data, memory)
     }
