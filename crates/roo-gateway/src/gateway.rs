@@ -3,7 +3,7 @@
 
 use std::collections::HashMap;
 use std::fmt;
-use std::net::IpAddr;
+use std::net::{IpAddr, SocketAddr};
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock, Weak};
 use std::time::Duration;
@@ -17,11 +17,12 @@ use tokio::sync::{OnceCell, OwnedSemaphorePermit, Semaphore};
 use tokio::task::{JoinError, spawn_blocking};
 use tokio::time::{Instant, sleep};
 
-use crate::caller::{Caller, Key};
+use crate::caller::{Caller, Key, network};
 use crate::grpc::Reflection;
 use crate::patience::Patience;
 use crate::places::{Place, Places};
 use crate::problem::Problem;
+use crate::shares::Shares;
 
 /// How long a shared session is kept after its last use.
 const IDLE: Duration = Duration::from_secs(10);
@@ -54,6 +55,13 @@ const ITEM_BYTES: usize = 512;
 
 /// A request with so few of them takes no memory that matters.
 const FREE_ITEMS: usize = 32;
+
+/// Memory for the answers of one connection, unless nodes can be very large. Limit: pieces; its further
+/// requests wait.
+const CONNECTION_BYTES: usize = 2 * (LIST_BYTES + 1024);
+
+/// An address gets as much as this many connections. Limit: pieces.
+const ADDRESS_CONNECTIONS: usize = 4;
 
 /// Memory that a page of children takes.
 const LIST_BYTES: usize = 4 * 1024 * 1024;
@@ -103,6 +111,9 @@ pub struct Gateway {
     streams: Arc<Places>,
     /// In KiB.
     answers: Arc<Semaphore>,
+    /// The parts of it that a connection and an address may wait for or hold.
+    connections: Shares<SocketAddr>,
+    networks: Shares<IpAddr>,
     /// Memory for messages of sessions, in KiB.
     pub(crate) messages: Arc<Semaphore>,
     /// Bytes for the decoded lists of requests.
@@ -131,12 +142,12 @@ pub(crate) enum Size {
 
 /// Memory for one answer, until this is dropped.
 #[derive(Debug, Default)]
-pub(crate) struct Room(Option<OwnedSemaphorePermit>);
+pub(crate) struct Room([Option<OwnedSemaphorePermit>; 3]);
 
 impl Room {
     /// Gives back what the answer doesn't need.
     pub(crate) fn keep(&mut self, bytes: usize) {
-        if let Some(permits) = &mut self.0 {
+        for permits in self.0.iter_mut().flatten() {
             let rest = permits.num_permits().saturating_sub(bytes / 1024 + 1);
             drop(permits.split(rest));
         }
@@ -189,7 +200,10 @@ impl Gateway {
     /// A gateway to this server.
     #[must_use]
     pub fn new(server: Server) -> Arc<Self> {
+        let share = (server.request_bytes / 1024 * 4 + 8).max(CONNECTION_BYTES / 1024);
         Arc::new(Self {
+            connections: Shares::new(share),
+            networks: Shares::new(share * ADDRESS_CONNECTIONS),
             streams: Places::new(server.streams),
             answers: Arc::new(Semaphore::new(server.memory_bytes / 1024)),
             messages: Arc::new(Semaphore::new(server.memory_bytes / 1024)),
@@ -315,19 +329,23 @@ impl Gateway {
         self.patience.get_or_init(alone)
     }
 
-    /// Waits until there is memory for an answer. Meanwhile, clients that don't read theirs must go.
-    pub(crate) async fn room(&self, size: Size) -> Room {
+    /// Waits until there is memory for an answer: first behind the other requests of the connection at
+    /// `address`, then of its network, then of all. So a caller with many requests has only a few of them
+    /// ahead of others. While several connections compete, clients that don't read their answers must go.
+    pub(crate) async fn room(&self, address: SocketAddr, size: Size) -> Room {
         let bytes = match size {
             // The data itself, and the JSON with it.
             Size::Node => self.body_bytes().min(self.server.memory_bytes - 1024),
             Size::List => LIST_BYTES,
             Size::Small => SMALL_BYTES,
         };
-        Room(
-            self.patience()
-                .wait_for(&self.answers, bytes / 1024 + 1)
-                .await,
-        )
+        let (kib, patience) = (bytes / 1024 + 1, self.patience());
+        let own = self.connections.of(address);
+        let own = own.acquire_many_owned(u32::try_from(kib).unwrap_or(u32::MAX));
+        let own = own.await.ok();
+        let near = self.networks.of(network(address.ip()));
+        let near = patience.wait_for(&near, kib).await;
+        Room([own, near, patience.wait_for(&self.answers, kib).await])
     }
 
     /// Refuses more changes, permissions or other items of lists than fit into a request for the server.
@@ -507,6 +525,18 @@ pub(crate) mod tests {
         let most = (1 << 20) / ITEM_WIRE_BYTES;
         assert!(hold("10.0.0.1:1", most).is_ok());
         assert!(hold("10.0.0.1:1", most + 1).is_err());
+    }
+
+    #[tokio::test]
+    async fn neither_a_connection_nor_an_address_gets_all_memory_for_answers() {
+        let gateway = gateway();
+        let all = |address: [u8; 4], port: u16| -> Vec<Room> {
+            let room = || gateway.room((address, port).into(), Size::List);
+            iter::from_fn(|| room().now_or_never()).collect()
+        };
+        let greedy = [1, 2, 3, 4, 5].map(|port| all([10, 0, 0, 1], port));
+        assert_eq!(greedy.each_ref().map(Vec::len), [2, 2, 2, 2, 0]);
+        assert_eq!(all([10, 0, 0, 2], 1).len(), 2);
     }
 
     #[tokio::test]

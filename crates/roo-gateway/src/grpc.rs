@@ -190,8 +190,9 @@ impl Service {
         let ask = ask(request.into_inner());
         let _items = self.0.hold_items(&caller, calls::items(&ask))?;
         let client = self.0.client(&caller).await.map_err(Problem::from)?;
-        let room = self.0.room(calls::size(&ask)).await;
+        let mut room = self.0.room(caller.address, calls::size(&ask)).await;
         let reply = calls::perform(&client, ask).await?;
+        room.keep(reply.encoded_len());
         let result = result(reply).ok_or_else(|| Status::internal("another kind of reply"));
         let mut response = Response::new(result?);
         response.extensions_mut().insert(Arc::new(room));

@@ -94,17 +94,17 @@ impl Gateway {
             body,
         };
         let size = match name.as_str() {
-            "nodes" => Size::Node,
+            "nodes" if head.method == Method::GET => Size::Node,
             "children" => Size::List,
             _ => Size::Small,
         };
-        let mut room = self.room(size).await;
+        let mut room = self.room(caller.address, size).await;
         let mut answer = self.perform(caller, &name, head.method, call).await?;
         if let Body::Whole(content) = answer.body() {
             room.keep(content.len());
+            // With HTTP/2, the server keeps extensions until the client has read the answer.
+            answer.extensions_mut().insert(Arc::new(room));
         }
-        // The server has another limit for what it's sending.
-        answer.extensions_mut().insert(Arc::new(room));
         Ok(answer)
     }
 

@@ -5,7 +5,8 @@
 //! has what the API sends and receives, `reading` explains what's wrong with it, and `problem` has the
 //! errors; [`http`] finds the operation for a request, among those in `nodes` and `subtrees`;
 //! `watching` and `session` have the streams, `places` limits their number, and `arriving` what sessions
-//! receive; `patience` is how long clients may take; `openapi` describes everything. [`grpc`] has the same operations as a gRPC service.
+//! receive; `shares` keeps one caller from delaying the others; `patience` is how long clients may take;
+//! `openapi` describes everything. [`grpc`] has the same operations as a gRPC service.
 
 #![forbid(unsafe_code)]
 
@@ -22,6 +23,7 @@ mod places;
 mod problem;
 mod reading;
 mod session;
+mod shares;
 mod subtrees;
 mod watching;
 
@@ -29,6 +31,7 @@ pub use caller::Caller;
 pub use gateway::{Denied, Gateway, Server, finish};
 pub use patience::{Deadline, Patience};
 pub use problem::Problem;
+pub use shares::Shares;
 
 /// The types of the sessions.
 pub use roo_client;

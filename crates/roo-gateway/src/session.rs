@@ -8,6 +8,7 @@
 use std::collections::HashMap;
 use std::collections::hash_map::Entry;
 use std::future::ready;
+use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -527,7 +528,14 @@ impl Session {
             },
             operation => {
                 let (gateway, client) = (Arc::clone(&self.gateway), self.client.clone());
-                let call = answer(gateway, client, id, operation, (held, items));
+                let call = answer(
+                    gateway,
+                    self.caller.address,
+                    client,
+                    id,
+                    operation,
+                    (held, items),
+                );
                 self.calls.push(call.boxed());
             }
         }
@@ -632,17 +640,21 @@ async fn watch(client: Client, id: u64, watched: Watched, place: AbortRegistrati
 /// Answers a request once there is memory for the answer.
 async fn answer(
     gateway: Arc<Gateway>,
+    address: SocketAddr,
     client: Client,
     id: u64,
     operation: Operation,
     _held: (Held, Option<Place>),
 ) -> Done {
     let mut room = gateway
-        .room(match operation {
-            Operation::Get(_) => Size::Node,
-            Operation::Children(_) => Size::List,
-            _ => Size::Small,
-        })
+        .room(
+            address,
+            match operation {
+                Operation::Get(_) => Size::Node,
+                Operation::Children(_) => Size::List,
+                _ => Size::Small,
+            },
+        )
         .await;
     let reply = reply(id, perform(&client, operation).await);
     let text = serde_json::to_string(&reply).unwrap_or_default();

@@ -125,8 +125,8 @@ pub const API_STREAMS: usize = 50_000;
 /// closed.
 pub const API_CONNECTIONS: usize = 10_000;
 
-/// Requests on such connections that wait for their answers. Limit: pieces; further ones wait, and slow
-/// clients are ended.
+/// Requests on such connections that wait for their answers. An address gets at most half of them.
+/// Limit: pieces; further ones wait, and slow clients are ended.
 pub const API_REQUESTS: usize = 10_000;
 
 /// Requests that may be in progress on such a connection. Limit: pieces; clients open another one.

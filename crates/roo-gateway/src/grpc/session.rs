@@ -1,5 +1,6 @@
 //! A session that lives as long as its stream, plus its timeout.
 
+use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -148,7 +149,7 @@ async fn serve(
                         };
                         let (gateway, client) = (Arc::clone(gateway), client.clone());
                         let list = if matches!(ask, Ask::Watch(_)) { &mut watches } else { &mut calls };
-                        let call = answer(gateway, client, id, (ask, held), replies.clone());
+                        let call = answer(gateway, caller.address, client, id, (ask, held), replies.clone());
                         list.push(call.boxed());
                     }
                     None => {
@@ -175,13 +176,14 @@ async fn serve(
 /// Answers a request, and keeps its memory until then.
 async fn answer(
     gateway: Arc<Gateway>,
+    address: SocketAddr,
     client: Client,
     id: u64,
     (ask, held): (Ask, (Held, Option<Place>)),
     replies: Replies,
 ) {
     let Ask::Watch(watch) = ask else {
-        let room = gateway.room(calls::size(&ask)).await;
+        let room = gateway.room(address, calls::size(&ask)).await;
         let reply = calls::perform(&client, ask).await;
         return send_in(room, &replies, id, reply).await;
     };

@@ -9,6 +9,7 @@ use hyper_util::rt::{TokioExecutor, TokioIo};
 use roo_testkit::wait::SHORT_TIMEOUT;
 use roo_testkit::wire::{Client, Hello};
 use tokio::net::TcpStream;
+use tokio::task::JoinSet;
 use tokio::time::timeout;
 
 use crate::client::{DEADLINE, Server, large_data};
@@ -220,4 +221,48 @@ async fn requests_with_impossibly_long_lists_are_not_decoded() {
     let nested = format!("{{\"changes\":[{}{{}}]}}", "{},".repeat(100_000));
     let refused = server.send("POST", "/v1/multi", "", nested.as_bytes());
     assert_eq!(refused.status, 413);
+}
+
+#[tokio::test]
+async fn a_heavy_reader_has_only_a_few_answers_ahead_of_another_caller() {
+    let server = Server::start(|config| config.admin.idle_timeout = DEADLINE * 10);
+    let mut writer = Client::connect(server.clients, &Hello::default()).unwrap();
+    writer.create("/large", &vec![b'a'; 1_000_000]).unwrap();
+    let get = |path: &str| {
+        let request = Request::get(format!("http://localhost{path}"));
+        let request = request.header("accept", "application/octet-stream");
+        request.body(Full::default()).unwrap()
+    };
+    let call = || {
+        let request = Request::post("http://localhost/rookeeper.v1.ZooKeeper/Get");
+        let message = Full::from(&b"\0\0\0\0\x08\x0a\x06/large"[..]);
+        request.body(message).unwrap()
+    };
+    for uses_grpc in [false, true] {
+        let socket = TcpStream::connect(server.address).await.unwrap();
+        let mut builder = Builder::new(TokioExecutor::new());
+        builder.initial_stream_window_size(0);
+        let connected = builder.handshake::<_, Full<Bytes>>(TokioIo::new(socket));
+        let (mut heavy, connection) = connected.await.unwrap();
+        tokio::spawn(connection);
+        let mut answers = JoinSet::new();
+        for _ in 0..90 {
+            let request = if uses_grpc {
+                call()
+            } else {
+                get("/v1/nodes/large")
+            };
+            answers.spawn(heavy.send_request(request));
+        }
+        // The server has all of them when it answers this.
+        let _probe = heavy.send_request(get("/livez")).await.unwrap();
+        let other = connect(&server)
+            .await
+            .send_request(get("/v1/nodes/large"))
+            .await;
+        assert_eq!(other.unwrap().status(), 200);
+        let _probe = heavy.send_request(get("/livez")).await.unwrap();
+        let ahead: Vec<_> = std::iter::from_fn(|| answers.try_join_next()).collect();
+        assert!(ahead.len() <= 8, "{} answers", ahead.len());
+    }
 }

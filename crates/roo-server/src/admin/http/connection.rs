@@ -2,7 +2,7 @@
 
 use std::convert::Infallible;
 use std::io;
-use std::net::SocketAddr;
+use std::net::{IpAddr, SocketAddr};
 use std::os::fd::AsRawFd;
 use std::sync::Arc;
 
@@ -11,7 +11,8 @@ use hyper::server::conn::{http1, http2};
 use hyper::service::service_fn;
 use hyper_util::rt::{TokioExecutor, TokioIo, TokioTimer};
 use parking_lot::Mutex;
-use roo_gateway::Patience;
+use roo_gateway::caller::network;
+use roo_gateway::{Patience, Shares};
 use roo_tls::ServerTls;
 use rustix::process::{Resource, getrlimit};
 use rustls::ServerConfig;
@@ -87,6 +88,8 @@ pub(super) struct Entrance {
     lasting: Arc<Semaphore>,
     /// Requests with HTTP/2 that may wait for their answers.
     requests: Arc<Semaphore>,
+    /// The part of them that one address may have.
+    shares: Shares<IpAddr>,
 }
 
 impl Entrance {
@@ -99,6 +102,7 @@ impl Entrance {
             places: Arc::new(Semaphore::new(limits::ADMIN_CONNECTIONS)),
             lasting: Arc::new(Semaphore::new(limits::API_CONNECTIONS)),
             requests: Arc::new(Semaphore::new(limits::API_REQUESTS)),
+            shares: Shares::new(limits::API_REQUESTS / 2),
         }
     }
 
@@ -196,13 +200,17 @@ impl Entrance {
         let unread = Unread::new(&site.unread, &self.patience);
         let answers = Arc::clone(&unread);
         let requests = Arc::clone(&self.requests);
+        let share = self.shares.of(network(caller.address.ip()));
         let service = service_fn(move |request| {
             let (site, caller) = (Arc::clone(&site), Arc::clone(&caller));
             let (unread, requests) = (Arc::clone(&answers), Arc::clone(&requests));
+            let share = Arc::clone(&share);
             async move {
+                let _share = place(&share, &site.patience).await;
                 let _place = place(&requests, &site.patience).await;
-                let response = site.answer(&caller, request).await;
-                Ok::<_, Infallible>(response.map(|body| Watched::new(body, &unread)))
+                let mut response = site.answer(&caller, request).await;
+                let kept = std::mem::take(response.extensions_mut());
+                Ok::<_, Infallible>(response.map(|body| Watched::new(body, kept, &unread)))
             }
         });
         let stream = TokioIo::new(SlowReader::new(stream, self.patience.clone()));

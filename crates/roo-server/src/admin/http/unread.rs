@@ -10,6 +10,7 @@ use std::time::Instant;
 
 use bytes::Bytes;
 use hyper::body::{Body, Frame, SizeHint};
+use hyper::http::Extensions;
 use parking_lot::Mutex;
 use roo_gateway::Patience;
 use tokio::sync::Semaphore;
@@ -54,10 +55,10 @@ impl Unread {
     }
 
     /// Waits for memory for data, and keeps it until all of the data is read.
-    async fn hold(self: Arc<Self>, data: Bytes) -> Bytes {
+    async fn hold(self: Arc<Self>, data: Bytes, kept: Arc<Extensions>) -> Bytes {
         let size = data.len().min(limits::API_MEMORY_BYTES[0] - 1024) / 1024 + 1;
         let memory = self.patience.wait_for(&self.memory, size).await;
-        keeping(data, memory)
+        keeping(data, (memory, kept))
     }
 
     fn send(self: &Arc<Self>, data: Bytes) -> Bytes {
@@ -89,15 +90,18 @@ pub(super) struct Watched {
     waiting: Option<Pin<Box<dyn Future<Output = Bytes> + Send>>>,
     /// Data of the body that isn't sent yet.
     rest: Bytes,
+    /// What the answer holds until it's read, such as its connection's share of the memory.
+    kept: Arc<Extensions>,
     unread: Arc<Unread>,
 }
 
 impl Watched {
-    pub(super) fn new(body: Content, unread: &Arc<Unread>) -> Self {
+    pub(super) fn new(body: Content, kept: Extensions, unread: &Arc<Unread>) -> Self {
         Self {
             body,
             waiting: None,
             rest: Bytes::new(),
+            kept: Arc::new(kept),
             unread: Arc::clone(unread),
         }
     }
@@ -123,7 +127,8 @@ impl Body for Watched {
             };
             match frame.into_data() {
                 Ok(data) if !data.is_empty() => {
-                    self.waiting = Some(Box::pin(Arc::clone(&self.unread).hold(data)));
+                    let held = Arc::clone(&self.unread).hold(data, Arc::clone(&self.kept));
+                    self.waiting = Some(Box::pin(held));
                 }
                 Ok(empty) => return Poll::Ready(Some(Ok(Frame::data(empty)))),
                 Err(trailers) => return Poll::Ready(Some(Ok(trailers))),
@@ -161,7 +166,7 @@ mod tests {
     async fn unread_answers_take_limited_memory() {
         let patience = Patience::new(Duration::MAX);
         let unread = Unread::new(&Arc::new(Semaphore::new(2)), &patience);
-        let mut bodies = [0; 3].map(|_| Watched::new("answer".into(), &unread));
+        let mut bodies = [0; 3].map(|_| Watched::new("answer".into(), Extensions::new(), &unread));
         let [first, second, third] = bodies.each_mut().map(BodyExt::frame);
         let read = [first.await, second.await];
         let mut third = pin!(third);
