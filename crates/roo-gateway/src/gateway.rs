@@ -101,6 +101,8 @@ pub struct Server {
     pub warn: Warn,
     /// Streams that may be open at the same time: watches and sessions of their own.
     pub streams: usize,
+    /// Watches in one of these sessions.
+    pub session_watches: usize,
     /// How long a client may take for a part of a message.
     pub patience: Duration,
 }
@@ -401,9 +403,23 @@ impl Gateway {
         Ok(read)
     }
 
+    /// Refuses another watch in a session that has too many.
+    pub(crate) fn check_watches(&self, caller: &Caller, watches: usize) -> Result<(), Problem> {
+        let most = self.server.session_watches;
+        if watches >= most {
+            let why = format!(
+                "a session can have {most} watches: use recursive ones, or raise admin.api.maxWatchesPerSession"
+            );
+            (self.server.warn)(caller, &why);
+            return Err(Problem::bad_request(&why));
+        }
+        Ok(())
+    }
+
     /// A place for a stream.
     pub(crate) fn stream(&self, caller: &Caller) -> Result<Place, Problem> {
         self.streams.take(caller.address.ip(), 1).ok_or_else(|| {
+            (self.server.warn)(caller, "its address has its share of admin.api.maxStreams");
             let why = "too many streams are open: use another server, or try again later";
             Problem::new(StatusCode::SERVICE_UNAVAILABLE, "THROTTLED_OP", why)
         })
@@ -501,6 +517,7 @@ pub(crate) mod tests {
             memory_bytes: 64 << 20,
             warn: Box::new(|_, _| {}),
             streams: 1,
+            session_watches: 1,
             patience: Duration::from_secs(60),
         })
     }

@@ -63,9 +63,6 @@ const TIMEOUT_MS: u64 = 30_000;
 /// Requests of a session that are answered at the same time. Limit: pieces; the others wait.
 const CALLS_MAX: usize = 64;
 
-/// Watches of a session.
-const WATCHES_MAX: usize = 1000;
-
 /// Idle sockets keep this much memory for what arrives next. Limit: pieces.
 const READ_BYTES: usize = 1024;
 
@@ -544,16 +541,15 @@ impl Session {
 
     /// Takes a number for a new watch.
     fn register(&mut self, id: u64) -> Result<AbortRegistration, Problem> {
-        let why = if self.watches.len() >= WATCHES_MAX {
-            "a session can have 1000 watches: use recursive ones"
-        } else if let Entry::Vacant(free) = self.watches.entry(id) {
-            let (handle, place) = AbortHandle::new_pair();
-            free.insert(handle);
-            return Ok(place);
-        } else {
-            "id is the number of another watch: use a new one"
+        self.gateway
+            .check_watches(&self.caller, self.watches.len())?;
+        let Entry::Vacant(free) = self.watches.entry(id) else {
+            let why = "id is the number of another watch: use a new one";
+            return Err(Problem::bad_request(why));
         };
-        Err(Problem::bad_request(why))
+        let (handle, place) = AbortHandle::new_pair();
+        free.insert(handle);
+        Ok(place)
     }
 
     async fn finish(&mut self, done: Done) -> Result<(), SocketError> {

@@ -18,6 +18,7 @@ pub mod fair_share;
 pub mod io_handle;
 pub mod io_thread;
 pub mod keeper;
+pub mod limit_warnings;
 pub mod listener;
 pub mod lists;
 pub mod local;

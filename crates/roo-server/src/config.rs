@@ -254,6 +254,17 @@ settings! {
         /// Replies in bytes that a client may leave unread before the server stops reading its
         /// requests.
         "connectionWriteQueueBytes".reloading() => connection_write_queue_bytes: usize = 16777216, limit;
+        /// Replies and watch events in bytes that a client may leave unread before its connection is
+        /// closed. 0 means no limit.
+        "connectionWriteQueueMaxBytes".reloading() => connection_write_queue_max_bytes: usize = 268435456, ceiling;
+        /// Bytes that the watches of one connection may take: 64 each, and the path. Further ones
+        /// fail with THROTTLEDOP. 0 means no limit.
+        "connectionWatchesMaxBytes" => connection_watches_max_bytes: usize = 67108864, ceiling;
+        /// Watch events and replies in bytes that may wait for one of the `ioThreads`. Clients whose
+        /// data doesn't fit are disconnected. 0 means no limit.
+        "ioThreadQueueMaxBytes" => io_thread_queue_max_bytes: usize = 134217728, ceiling;
+        /// Subtrees whose limits for requests and watches are enforced. 0 means no limit.
+        "maxTenantSubtrees" => max_tenant_subtrees: usize = 256, ceiling;
         /// Memory in bytes that the server may use before it refuses creates and larger data. By
         /// default four fifths of the container's or the machine's memory.
         "memoryLimitBytes" => memory_limit_bytes: u64 = 0, within(0..), "0: automatic";

@@ -251,7 +251,7 @@ impl Deliveries for Dispatcher<'_> {
         }
         let mut fired = [0; 4];
         let mut threads = std::mem::take(&mut self.threads);
-        for (_, io, has_output) in &mut threads {
+        for (handle, io, has_output) in &mut threads {
             let IoShared {
                 watches,
                 outbox,
@@ -282,7 +282,7 @@ impl Deliveries for Dispatcher<'_> {
                     }
                     *has_output = true;
                     self.work += turn::work_of(0, self.frame.len(), 0);
-                    if outbox.bytes.len() + self.frame.len() > limits::MAILBOX_BYTES {
+                    if outbox.bytes.len() + self.frame.len() > handle.max_outbox_bytes {
                         // The client will learn of the change when it reconnects and registers its
                         // watches again.
                         Counters::inc(&self.shared.stats.counters.mailbox);
@@ -309,7 +309,7 @@ impl Deliveries for Dispatcher<'_> {
 
     fn read(&mut self, state: &State, ordered: &OrderedRead<'_>) {
         let key = ConnectionKey::of(ordered.conn);
-        let Some((_, io, has_output)) = self.threads.get_mut(key.io) else {
+        let Some((handle, io, has_output)) = self.threads.get_mut(key.io) else {
             return;
         };
         let without_reply = (key.slot, key.generation, OutboxItem::Reply { len: 0 });
@@ -323,7 +323,7 @@ impl Deliveries for Dispatcher<'_> {
             watches, outbox, ..
         } = &mut **io;
         let before = outbox.bytes.len();
-        if before > limits::MAILBOX_BYTES {
+        if before > handle.max_outbox_bytes {
             Counters::inc(&self.shared.stats.counters.mailbox);
             let (why, flush) = (CloseReason::TooMuchToSend, false);
             let close = OutboxItem::Close { why, flush };

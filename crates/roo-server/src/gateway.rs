@@ -9,7 +9,6 @@ use crate::admin::guessing::Attempts;
 use crate::auth;
 use crate::client::local::{LocalStream, Origin};
 use crate::config::ServerConfig;
-use crate::limits;
 use crate::rare_warning::RareWarning;
 use crate::shared::Shared;
 
@@ -44,7 +43,8 @@ pub(crate) fn new(
                 tracing::warn!(client = %caller.address, "refused a client of the API: {why}");
             }
         }),
-        streams: limits::API_STREAMS,
+        streams: config.admin.api_max_streams,
+        session_watches: config.admin.api_max_watches,
         patience: config.admin.idle_timeout,
     })
 }

@@ -1,6 +1,9 @@
 //! The fixed limits that protect the server; those that can be configured are in `config`. A limit
 //! that makes the server refuse something has a counter of the same name in `stats`. A limit that
 //! only splits work into pieces is marked `Limit: pieces`.
+//!
+//! A limit that a legitimate client can reach, and that Apache ZooKeeper doesn't have, doesn't belong
+//! here: it needs a setting, and a line in the log that names the setting.
 
 use std::time::Duration;
 
@@ -13,10 +16,6 @@ pub const READ_INDEX_DELAY: u32 = 8;
 
 /// Bytes read from all connections of a thread before they are served. Limit: pieces.
 pub const READ_ROUND_BYTES: usize = 1024 * 1024;
-
-/// Unsent bytes at which a connection is closed because its client doesn't read: watch events
-/// cannot be held back as replies can.
-pub const CONNECTION_WRITE_QUEUE_MAX_BYTES: usize = 256 * 1024 * 1024;
 
 /// Work that one connection may cause before others get their turn, in units of about 10 ns:
 /// thousands of small reads, or a few large ones. Limit: pieces.
@@ -69,13 +68,6 @@ pub const CERTIFICATE_INTERVAL: Duration = Duration::from_secs(5);
 /// Limit: pieces.
 pub const KEY_TAB_INTERVAL: Duration = Duration::from_millis(250);
 
-/// Bytes that the watches of one connection may take, their paths included.
-pub const WATCHES_BYTES: usize = 64 * 1024 * 1024;
-
-/// Bytes that may wait in the outbox of an I/O thread. Clients whose data doesn't fit are
-/// disconnected.
-pub const MAILBOX_BYTES: usize = 128 * 1024 * 1024;
-
 /// Bytes by which the memory of a thread's connections must change before the thread reports it.
 /// Limit: pieces.
 pub const MEMORY_STEP_BYTES: usize = 64 * 1024;
@@ -83,7 +75,8 @@ pub const MEMORY_STEP_BYTES: usize = 64 * 1024;
 /// Only connections that use more bytes than this are closed when memory is short. Limit: pieces.
 pub const MEMORY_HOG_BYTES: usize = 256 * 1024;
 
-/// Bytes of identities that one connection may have.
+/// Bytes of identities that one connection may have. It's fixed, because all servers must accept them
+/// with a forwarded write.
 pub const IDENTITIES_BYTES: usize = 64 * 1024;
 
 /// Bytes that wait in each direction of a connection inside the process. Limit: pieces.
@@ -117,19 +110,11 @@ pub const ADMIN_PAGE: usize = 1000;
 /// Limit: pieces.
 pub const ADMIN_CONNECTIONS: usize = 128;
 
-/// Watches and sessions over HTTP that may be open at the same time. An address gets at most half of
-/// them. Limit: pieces; the answer to further ones says so.
-pub const API_STREAMS: usize = 50_000;
-
-/// Connections of the admin server with HTTP/2, mostly of gRPC clients. Limit: pieces; further ones are
-/// closed.
-pub const API_CONNECTIONS: usize = 10_000;
-
-/// Requests on such connections that wait for their answers. An address gets at most half of them.
+/// Requests over HTTP/2 that wait for their answers. An address gets at most half of them.
 /// Limit: pieces; further ones wait, and slow clients are ended.
 pub const API_REQUESTS: usize = 10_000;
 
-/// Requests that may be in progress on such a connection. Limit: pieces; clients open another one.
+/// Requests that may be in progress on one of its connections. Limit: pieces; clients open another one.
 pub const API_CALLS: u32 = 1000;
 
 /// Bytes for each thing that clients of the API can make the server keep, such as bodies of requests
@@ -275,10 +260,6 @@ pub const SPARE_BUFFERS: usize = 128;
 
 /// Buffers of more bytes than this are freed when they are empty. Limit: pieces.
 pub const SPARE_BUFFER_BYTES: usize = 256 * 1024;
-
-/// Subtrees for which a server limits the requests or watches of its clients. `mntr` shows how much
-/// each of them uses.
-pub const TENANT_SUBTREES: usize = 256;
 
 /// The longest time that a request waits for its tenant's rate, in ms. A multi can have as many
 /// operations as the rate allows in this time. Limit: pieces; each tenant counts its refusals.

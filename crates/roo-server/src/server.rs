@@ -169,7 +169,7 @@ impl RunningServer {
         } = Found::read(&mut config, &disk, &dir, clock, true)?;
         let (last, fresh) = (store.last(), loaded.opened.snapshot.is_none());
         let snapshot_due = loaded.opened.replayed.records > 0;
-        let (polls, io) = io_parts(config.io_threads)?;
+        let (polls, io) = io_parts(&config)?;
         let purge = Purge::of(&config);
         let has_room = has_room(disk.as_ref(), &dir, purge.as_ref(), &identity, clock)?;
         let stats = ServerStats::default();
@@ -353,8 +353,8 @@ impl RunningServer {
 }
 
 /// Creates an event queue and a shared handle for each I/O thread. 0 means one thread per core.
-fn io_parts(io_threads: usize) -> io::Result<(Vec<Poll>, Vec<Arc<IoHandle>>)> {
-    let io_threads = match io_threads {
+fn io_parts(config: &ServerConfig) -> io::Result<(Vec<Poll>, Vec<Arc<IoHandle>>)> {
+    let io_threads = match config.io_threads {
         0 => thread::available_parallelism().map_or(1, usize::from),
         n => n,
     };
@@ -362,7 +362,8 @@ fn io_parts(io_threads: usize) -> io::Result<(Vec<Poll>, Vec<Arc<IoHandle>>)> {
     let mut io = Vec::new();
     for _ in 0..io_threads {
         let poll = Poll::new()?;
-        io.push(Arc::new(IoHandle::new(Waker::new(poll.registry(), WAKE)?)));
+        let waker = Waker::new(poll.registry(), WAKE)?;
+        io.push(Arc::new(IoHandle::new(waker, config)));
         polls.push(poll);
     }
     Ok((polls, io))

@@ -183,6 +183,8 @@ pub struct WatchTable {
     by_watcher: HashMap<WatcherId, Watched>,
     /// The limit for each watcher's memory in bytes, if any.
     max_bytes: Option<usize>,
+    /// The last watcher that this limit has refused, and how many watches of all watchers.
+    refused: Option<(WatcherId, usize)>,
     /// The approximate memory for all watches in bytes.
     bytes: usize,
     recursive: usize,
@@ -264,6 +266,11 @@ impl WatchTable {
         }
     }
 
+    /// The last watcher whose watch was refused, and how many were refused, since the last call.
+    pub const fn take_refused(&mut self) -> Option<(WatcherId, usize)> {
+        self.refused.take()
+    }
+
     /// Whether another watch on `path` stays within the watcher's limit.
     fn has_room(&self, watcher: WatcherId, path: &str) -> bool {
         self.max_bytes
@@ -290,7 +297,8 @@ impl WatchTable {
     /// watcher has too many watches.
     #[allow(clippy::cast_possible_truncation)] // Slots are bounded by memory long before 2^32.
     pub fn add(&mut self, watcher: WatcherId, path: &str, modes: Modes) -> bool {
-        if !self.has_room(watcher, path) {
+        if !self.has_room(watcher, path) && !self.has_watch(watcher, path) {
+            self.refused = Some((watcher, self.refused.map_or(0, |(_, count)| count) + 1));
             return false;
         }
         let slot = match self.slot_of(path) {

@@ -29,7 +29,7 @@ use crate::watching::begin;
 /// The session's timeout if the client doesn't ask for another one.
 const TIMEOUT_MS: u64 = 30_000;
 
-/// Requests and watches of a session that are in progress. Limit: pieces; the others wait.
+/// Requests of a session that are in progress. Limit: pieces; the others wait.
 const CALLS_MAX: usize = 1000;
 
 /// With this many requests in progress, small ones need memory too. Limit: pieces; with fewer, a
@@ -127,7 +127,7 @@ async fn serve(
     loop {
         arriving.count_small_messages(calls.len() >= FREE_CALLS);
         tokio::select! {
-            request = requests.message(), if calls.len() + watches.len() < CALLS_MAX => {
+            request = requests.message(), if calls.len() < CALLS_MAX => {
                 let SessionRequest { id, request } = match request {
                     Ok(request) => request?,
                     Err(status) => {
@@ -139,7 +139,11 @@ async fn serve(
                 match request {
                     Some(Ask::Close(_)) => return Some(id),
                     Some(ask) => {
-                        let held = match gateway.hold_items(caller, calls::items(&ask)) {
+                        let admitted = match &ask {
+                            Ask::Watch(_) => gateway.check_watches(caller, watches.len()).map(|()| None),
+                            ask => gateway.hold_items(caller, calls::items(ask)),
+                        };
+                        let held = match admitted {
                             Ok(items) => (held, items),
                             Err(problem) => {
                                 drop(ask);

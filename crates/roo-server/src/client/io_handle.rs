@@ -227,6 +227,8 @@ pub struct Arrivals {
 #[derive(Debug)]
 pub struct IoHandle {
     pub shared: Mutex<IoShared>,
+    /// Bytes that may wait in its outbox.
+    pub max_outbox_bytes: usize,
     arrivals: Mutex<Arrivals>,
     /// There are arrivals.
     pub has_arrivals: AtomicBool,
@@ -243,12 +245,13 @@ pub struct IoHandle {
 impl IoHandle {
     /// Creates the handle of the thread that `waker` wakes.
     #[must_use]
-    pub fn new(waker: Waker) -> Self {
+    pub fn new(waker: Waker, config: &ServerConfig) -> Self {
         Self {
             shared: Mutex::new(IoShared {
-                watches: WatchTable::with_limit(limits::WATCHES_BYTES),
+                watches: WatchTable::with_limit(config.connection_watches_max_bytes),
                 ..IoShared::default()
             }),
+            max_outbox_bytes: config.io_thread_queue_max_bytes,
             arrivals: Mutex::default(),
             has_arrivals: AtomicBool::new(false),
             replacements: Mutex::default(),

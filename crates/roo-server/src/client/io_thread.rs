@@ -42,6 +42,7 @@ use crate::client::io_handle::{ConnectionKey, IoHandle, IoShared, OutboxItem};
 use crate::client::io_thread::answers::{Answers, count_sent};
 use crate::client::io_thread::auditing::Auditing;
 use crate::client::io_thread::draining::Drain;
+use crate::client::limit_warnings::report_close;
 use crate::client::listener::Listeners;
 use crate::client::log_budget::LogBudget;
 use crate::client::port::Port;
@@ -554,9 +555,7 @@ impl Sockets {
                 }
                 OutboxItem::Close { why, flush } => {
                     tracing::debug!(peer = %conn.peer, session = %conn.session, ?why, "close");
-                    if why == CloseReason::LeaseLapsed {
-                        report_lapsed_lease(shared, now);
-                    }
+                    report_close(shared, conn, why, now);
                     if matches!(why, CloseReason::NotServing | CloseReason::LeaseLapsed) {
                         // The replica has given up all requests.
                         self.auditing.lose(conn.in_flight.iter_mut());
@@ -596,9 +595,9 @@ impl Sockets {
             let counted = std::mem::replace(&mut conn.turn.counted, memory);
             self.buffer_bytes = self.buffer_bytes - counted + memory;
             let is_open = conn.phase != Phase::Dead;
-            if is_open && conn.unsent() > limits::CONNECTION_WRITE_QUEUE_MAX_BYTES {
+            if is_open && conn.unsent() > self.config.connection_write_queue_max_bytes {
                 Counters::inc(&self.shared.stats.counters.connection_write_queue_max);
-                tracing::warn!(peer = %conn.peer, session = %conn.session, "closed a client that doesn't read its replies");
+                tracing::warn!(peer = %conn.peer, session = %conn.session, "closed a client: its unread replies and events exceed connectionWriteQueueMaxBytes");
                 conn.phase = Phase::Dead;
             }
             let waits_for_reader = conn.unsent() > self.config.connection_write_queue_bytes;

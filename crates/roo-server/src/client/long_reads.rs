@@ -17,7 +17,6 @@ use crate::client::io_handle::IoShared;
 use crate::client::serving::Round;
 use crate::client::turn;
 use crate::limits;
-use crate::metrics::registry::Counters;
 
 impl Round<'_> {
     /// Registers watches after a reconnection, a part of a long list in each turn.
@@ -52,7 +51,6 @@ impl Round<'_> {
         if code == ErrorCode::THROTTLED_OP {
             // The client believes that it has these watches. After it has reconnected, it registers
             // them again.
-            Counters::inc(&self.shared.stats.counters.watches);
             conn.end();
         }
         true
@@ -122,11 +120,8 @@ impl Round<'_> {
         let out = conn.output(self.spare);
         let before = out.len();
         let RequestHeader { xid, op } = header;
-        let code = read::serve_listed(state, watches, reader, xid, request, children, out);
+        read::serve_listed(state, watches, reader, xid, request, children, out);
         let size = out.len() - before - frame::LENGTH_SIZE;
-        if code == ErrorCode::THROTTLED_OP {
-            Counters::inc(&self.shared.stats.counters.watches);
-        }
         self.work += turn::work_of(request.path.len(), size, ids.len());
         self.replied(conn, op, xid, state.last_zxid(), size);
         Some(true)

@@ -13,6 +13,7 @@ use roo_replica::effect::CloseReason;
 use crate::client::acceptor::TlsAcceptor;
 use crate::client::departed::Departed;
 use crate::client::io_handle::{IoHandle, IoShared, OutboxItem};
+use crate::client::limit_warnings::LimitWarnings;
 use crate::client::tenants::TenantRegistry;
 use crate::client::throttle::Throttle;
 use crate::config::ServerConfig;
@@ -29,6 +30,7 @@ pub struct Clients {
     /// The last clients that have disconnected.
     pub departed: Departed,
     pub by_address: Mutex<HashMap<IpAddr, usize>>,
+    pub warnings: LimitWarnings,
     /// Tokens for handshakes.
     pub throttle: Mutex<Throttle>,
     /// Requests that the replica hasn't answered yet.
@@ -60,6 +62,7 @@ impl Clients {
             connections: Mutex::default(),
             departed: Departed::default(),
             by_address: Mutex::default(),
+            warnings: LimitWarnings::default(),
             throttle: Mutex::new(throttle),
             outstanding: AtomicUsize::new(0),
             large_bytes: AtomicUsize::new(0),

@@ -32,6 +32,7 @@ use crate::client::fair_share;
 use crate::client::io_handle::{ConnectionKey, IoShared};
 use crate::client::io_thread::report_lapsed_lease;
 use crate::client::keeper::Translated;
+use crate::client::limit_warnings::{report_read, report_word};
 use crate::client::tenants::Tenants;
 use crate::client::tenants::admission::Delays;
 use crate::client::transport::{self, Transport};
@@ -239,7 +240,7 @@ impl Round<'_> {
         conn.stats.reading.store(false, Ordering::Relaxed);
         // If words arrive faster than they can be answered, close the connection.
         if self.words.try_send(request).is_err() {
-            Counters::inc(&self.shared.stats.counters.four_letter_queue);
+            report_word(self.shared, conn, self.now);
             conn.end();
         }
     }
@@ -569,10 +570,7 @@ impl Round<'_> {
                     (ErrorCode::NO_NODE, Request::GetData { path, .. }) => {
                         self.announce(conn, xid, path, before);
                     }
-                    (ErrorCode::THROTTLED_OP, _) => {
-                        Counters::inc(&self.shared.stats.counters.watches);
-                    }
-                    _ => {}
+                    _ => report_read(self.shared, conn, &request, code, self.now),
                 }
                 let has_results = matches!(op, op_code::MULTI_READ | op_code::KEEPER_MULTI_READ);
                 if code == ErrorCode::NO_AUTH || has_results {

@@ -326,8 +326,9 @@ impl TenantRegistry {
             new.clients.push((client.clone(), new.all.len()));
             new.all.push(tenant(name, Some(client), *limits));
         }
+        let most = shared.config.lock().max_tenant_subtrees;
         let mut limited = state.service_limits();
-        for (path, limits) in limited.by_ref().take(limits::TENANT_SUBTREES) {
+        for (path, limits) in limited.by_ref().take(most) {
             new.subtrees.insert(Arc::clone(path), new.all.len());
             new.all.push(tenant(path, None, limits));
         }
@@ -336,7 +337,7 @@ impl TenantRegistry {
             Counters::add(&shared.stats.counters.tenant_subtrees, omitted);
             tracing::warn!(
                 omitted,
-                "too many subtrees have limits for requests or watches: the last ones have no effect"
+                "more than {most} subtrees have limits for requests or watches, so the last ones have no effect: raise maxTenantSubtrees"
             );
         }
         new

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use roo_tls::ServerTls;
 
-use super::read::{flag, list, millis, one_of, within};
+use super::read::{ceiling, flag, list, millis, one_of, within};
 use super::table::settings;
 
 /// What the web console may do.
@@ -71,6 +71,13 @@ settings! {
         /// Web sites whose pages may use the API, such as `https://app.example.com`, separated by
         /// commas.
         "admin.api.allowedOrigins" => api_origins: Vec<String> = Vec::new(), origins, "none";
+        /// Watches and sessions over HTTP that may be open at the same time. One address gets at most
+        /// half of them.
+        "admin.api.maxStreams" => api_max_streams: usize = 50000, within(2..=100_000_000);
+        /// Watches in one session over WebSocket or gRPC. 0 means no limit.
+        "admin.api.maxWatchesPerSession" => api_max_watches: usize = 1000, ceiling;
+        /// Connections with HTTP/2, which gRPC uses. Further ones are closed.
+        "admin.api.maxHttp2Connections" => api_max_connections: usize = 10000, within(1..=100_000_000);
         /// Allows the command `snapshot`.
         "admin.snapshot.enabled" => snapshot_enabled: bool = true, flag;
         /// Allows the command `restore`.

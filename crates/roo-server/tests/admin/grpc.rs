@@ -13,6 +13,7 @@ use tokio::task::JoinSet;
 use tokio::time::timeout;
 
 use crate::client::{DEADLINE, Server, large_data};
+use crate::config::await_log;
 
 async fn connect(server: &Server) -> SendRequest<Full<Bytes>> {
     let socket = TcpStream::connect(server.address).await.unwrap();
@@ -265,4 +266,29 @@ async fn a_heavy_reader_has_only_a_few_answers_ahead_of_another_caller() {
         let ahead: Vec<_> = std::iter::from_fn(|| answers.try_join_next()).collect();
         assert!(ahead.len() <= 8, "{} answers", ahead.len());
     }
+}
+
+#[tokio::test]
+async fn the_limits_of_the_api_have_settings_that_the_log_names() {
+    let server = Server::start(|config| config.admin.api_max_watches = 1);
+    let watch = b"\x08\x02\x72\x04\x0a\x02/a";
+    let messages = [&b"\x08\x01\x12\x00"[..], watch, watch];
+    let (method, te) = ("rookeeper.v1.ZooKeeper/Session", ("te", "trailers"));
+    let (replies, _) = call_with_all(&mut connect(&server).await, method, &messages, te).await;
+    assert!(String::from_utf8_lossy(&replies).contains("can have 1 watches"));
+    await_log("admin.api.maxWatchesPerSession");
+
+    let server = Server::start(|config| {
+        config.admin.api_max_streams = 2;
+        config.admin.api_max_connections = 1;
+    });
+    let mut sender = connect(&server).await;
+    let watch = || Request::get("http://localhost/v1/watch/a").body(Full::default());
+    let first = sender.send_request(watch().unwrap()).await.unwrap();
+    let second = sender.send_request(watch().unwrap()).await.unwrap();
+    assert_eq!([first.status(), second.status()], [200, 503]);
+    await_log("admin.api.maxStreams");
+    let refused = connect(&server).await.send_request(watch().unwrap()).await;
+    assert!(refused.is_err());
+    await_log("admin.api.maxHttp2Connections");
 }

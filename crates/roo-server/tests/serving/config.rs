@@ -1,10 +1,13 @@
 //! The configuration of servers for tests. Other test programs include this file, too.
 
+use std::io::{self, Write};
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::path::Path;
+use std::sync::Mutex;
 
 use roo_server::config::ServerConfig;
 use roo_server::config::backup::BackupSettings;
+use roo_testkit::wait::await_value;
 use tracing::Level;
 use tracing_subscriber::fmt::TestWriter;
 use tracing_subscriber::fmt::writer::MakeWriterExt;
@@ -30,12 +33,37 @@ pub(crate) fn local(dir: &Path) -> ServerConfig {
     }
 }
 
+/// The warnings of all servers in this process.
+static WARNINGS: Mutex<String> = Mutex::new(String::new());
+
+struct Warnings;
+
+impl Write for Warnings {
+    fn write(&mut self, line: &[u8]) -> io::Result<usize> {
+        let mut all = WARNINGS.lock().unwrap();
+        all.push_str(&String::from_utf8_lossy(line));
+        Ok(line.len())
+    }
+
+    fn flush(&mut self) -> io::Result<()> {
+        Ok(())
+    }
+}
+
+/// Waits until some server in this process has logged a warning with this text.
+#[allow(dead_code)] // Not in every test program.
+pub(crate) fn await_log(text: &str) {
+    let is_logged = || WARNINGS.lock().unwrap().contains(text);
+    await_value(text, is_logged, |is_logged| *is_logged);
+}
+
 /// Adds what servers log to the output of their test, which is shown if it fails.
 pub(crate) fn show_log() {
     // Errors bypass the capture, since a fatal one ends the process with all tests.
-    let writer = std::io::stderr
+    let writer = io::stderr
         .with_max_level(Level::ERROR)
-        .or_else(TestWriter::new);
+        .or_else(TestWriter::new)
+        .and((|| Warnings).with_max_level(Level::WARN));
     // Another test may have done this already.
     let _ = tracing_subscriber::fmt()
         .with_ansi(false)

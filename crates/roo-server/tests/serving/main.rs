@@ -10,6 +10,7 @@ mod config;
 mod few_clients;
 mod gateway;
 mod keeper;
+mod limits;
 mod logins;
 mod metrics;
 mod missing_logs;

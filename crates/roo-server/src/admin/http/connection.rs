@@ -26,8 +26,10 @@ use tokio_rustls::TlsAcceptor;
 use super::site::Site;
 use super::slow_reader::SlowReader;
 use super::unread::{Unread, Watched};
+use crate::clock::Clock;
 use crate::config::admin::AdminConfig;
 use crate::limits;
+use crate::rare_warning::RareWarning;
 
 /// The first byte of a TLS handshake. No HTTP request begins with it.
 const TLS_HANDSHAKE: u8 = 0x16;
@@ -90,6 +92,9 @@ pub(super) struct Entrance {
     requests: Arc<Semaphore>,
     /// The part of them that one address may have.
     shares: Shares<IpAddr>,
+    /// About too many connections.
+    warning: RareWarning,
+    clock: Clock,
 }
 
 impl Entrance {
@@ -100,8 +105,10 @@ impl Entrance {
             tls: config.certificates.clone(),
             accepts_plain: !config.force_https,
             places: Arc::new(Semaphore::new(limits::ADMIN_CONNECTIONS)),
-            lasting: Arc::new(Semaphore::new(limits::API_CONNECTIONS)),
+            lasting: Arc::new(Semaphore::new(config.api_max_connections)),
             requests: Arc::new(Semaphore::new(limits::API_REQUESTS)),
+            warning: RareWarning::default(),
+            clock: Clock::new(),
             shares: Shares::new(limits::API_REQUESTS / 2),
         }
     }
@@ -193,6 +200,9 @@ impl Entrance {
         S: AsyncRead + AsyncWrite + Send + Unpin + 'static,
     {
         let Ok(_lasting) = Arc::clone(&self.lasting).try_acquire_owned() else {
+            if self.warning.is_due(self.clock.now()) {
+                tracing::warn!(client = %caller.address, "closed a connection with HTTP/2: admin.api.maxHttp2Connections is reached");
+            }
             return Err(io::ErrorKind::QuotaExceeded.into());
         };
         caller.give_up_place();

@@ -4,9 +4,12 @@ use std::time::Duration;
 
 use roo_proto::ids::Time;
 use roo_state::state::State;
+use roo_state::watch::WatcherId;
 
 use super::Sockets;
 use crate::client::io_handle::IoShared;
+use crate::client::limit_warnings::report_watch;
+use crate::metrics::registry::Counters;
 
 impl Sockets {
     /// Takes over changed limits.
@@ -23,8 +26,14 @@ impl Sockets {
         }
     }
 
-    /// Notes the number and the size of this thread's watches.
+    /// Notes the number and the size of this thread's watches, and reports refused ones.
     pub(super) fn count_watches(&mut self, own: &mut IoShared) {
+        if let Some((WatcherId(slot), count)) = own.watches.take_refused() {
+            Counters::add(&self.shared.stats.counters.watches, count);
+            if let Some(conn) = self.connections.get(slot as usize) {
+                report_watch(&self.shared, conn, self.shared.clock.now());
+            }
+        }
         self.watch_bytes = own.watches.bytes();
         self.tenants.show_watches(self.index, &mut own.watches);
     }

@@ -169,7 +169,9 @@ counters! {
     limit audit_queue,
     /// Connections closed because their client has too many identities.
     limit identities,
-    /// Watches refused.
+    /// Reads refused because of multiRead.maxOps, multiRead.maxResponseBytes or keeperExtensions.maxExaminedNodes.
+    limit large_reads,
+    /// Watches refused because of connectionWatchesMaxBytes.
     limit watches,
     /// Connections closed because too much data was waiting for their thread.
     limit mailbox,

@@ -1,0 +1,75 @@
+//! Tells operators which setting has refused a client, since the client only sees an error code or a
+//! lost connection. Each kind of warning appears at most once a minute.
+
+use roo_proto::error_code::ErrorCode;
+use roo_proto::ids::Time;
+use roo_proto::request::Request;
+use roo_replica::effect::CloseReason;
+
+use crate::client::connection::Connection;
+use crate::client::io_thread::report_lapsed_lease;
+use crate::metrics::registry::Counters;
+use crate::rare_warning::RareWarning;
+use crate::shared::Shared;
+
+/// When each warning may be logged again.
+#[derive(Debug, Default)]
+pub struct LimitWarnings {
+    reads: RareWarning,
+    watches: RareWarning,
+    outbox: RareWarning,
+    words: RareWarning,
+}
+
+fn warn(warning: &RareWarning, conn: &Connection, now: Time, text: &str) {
+    if warning.is_due(now) {
+        tracing::warn!(peer = %conn.peer, session = %conn.session, "{text}");
+    }
+}
+
+/// Reports a read that has failed, if that was because of its size.
+pub(super) fn report_read(
+    shared: &Shared,
+    conn: &Connection,
+    request: &Request<'_>,
+    code: ErrorCode,
+    now: Time,
+) {
+    let text = match (request, code) {
+        (Request::MultiRead(_), ErrorCode::BAD_ARGUMENTS) => {
+            "refused a multiRead: it exceeds multiRead.maxOps or multiRead.maxResponseBytes"
+        }
+        (
+            Request::KeeperMultiRead(_) | Request::FilteredList(_) | Request::ListRecursive { .. },
+            ErrorCode::MARSHALLING_ERROR,
+        ) => {
+            "refused a read: it exceeds multiRead.maxResponseBytes or keeperExtensions.maxExaminedNodes"
+        }
+        _ => return,
+    };
+    Counters::inc(&shared.stats.counters.large_reads);
+    warn(&shared.clients.warnings.reads, conn, now, text);
+}
+
+/// Reports a connection that has too many watches.
+pub(super) fn report_watch(shared: &Shared, conn: &Connection, now: Time) {
+    let text = "refused a watch: the client's watches exceed connectionWatchesMaxBytes";
+    warn(&shared.clients.warnings.watches, conn, now, text);
+}
+
+/// Reports a four-letter word that isn't answered.
+pub(super) fn report_word(shared: &Shared, conn: &Connection, now: Time) {
+    Counters::inc(&shared.stats.counters.four_letter_queue);
+    let text = "refused a four-letter word: too many wait for their answers; send them less often";
+    warn(&shared.clients.warnings.words, conn, now, text);
+}
+
+/// Reports why the replica thread closes a connection, if the operator should know.
+pub(super) fn report_close(shared: &Shared, conn: &Connection, why: CloseReason, now: Time) {
+    if why == CloseReason::LeaseLapsed {
+        report_lapsed_lease(shared, now);
+    } else if why == CloseReason::TooMuchToSend {
+        let text = "closed a client: the events and replies that wait for its thread exceed ioThreadQueueMaxBytes";
+        warn(&shared.clients.warnings.outbox, conn, now, text);
+    }
+}
