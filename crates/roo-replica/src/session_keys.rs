@@ -1,4 +1,4 @@
-//! Session ids and passwords. Anyone who knows both can take over the session. By default, the
+//! Session ids and passwords. Anyone who knows both can take over the session. Without a secret, the
 //! password is computed from the id, as in Apache ZooKeeper, so the ids are random.
 //!
 //! ```text
@@ -60,6 +60,13 @@ impl SessionKeys {
         self.secrets.push(hash(secret, &[b"roo session passwords"]));
         self.kind = if for_new { SECRET } else { OPEN };
         self
+    }
+
+    /// Lets new sessions use the first secret, if there is one.
+    pub(crate) fn use_secret(&mut self) {
+        if !self.secrets.is_empty() {
+            self.kind = SECRET;
+        }
     }
 
     /// The id of a new session.

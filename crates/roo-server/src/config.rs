@@ -235,12 +235,12 @@ settings! {
         "autopurge.purgeInterval" => purge_interval_ms: u64 = 3600000, hours, "1";
         /// Allows clients to change the ensemble with `reconfig`.
         "reconfigEnabled" => reconfig_enabled: bool = false, flag;
-        /// Makes the passwords of new sessions depend on the secret in `roo.secret` (in dataDir,
-        /// the same on every server). Otherwise a client can take over any session whose id it
-        /// sees, such as the owner of an ephemeral node. Every server needs the file before the
-        /// first one enables this. Don't enable it while the ensemble includes Apache servers or
-        /// may go back to them: they reject such sessions.
-        "secretSessionPasswords".protecting() => secret_session_passwords: bool = false, flag;
+        /// Makes the passwords of new sessions depend on a secret. Otherwise a client can take over
+        /// any session whose id it sees, such as the owner of an ephemeral node. In an ensemble,
+        /// every server needs the same `roo.secret` first. Apache's servers reject such sessions.
+        "secretSessionPasswords".protecting() => secret_session_passwords: Option<bool> = None,
+            |text, _| flag(text, true).map(Some),
+            "true once all servers have proved `roo.secret`, and for a standalone server that has created its data";
         /// Security keys to ignore, separated by commas: the server starts without the protection
         /// that they ask for, and warns at every start.
         "insecure.ignoreSecurityKeys", "none";

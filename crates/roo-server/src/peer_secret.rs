@@ -84,7 +84,7 @@ fn path(data_dir: &Path, member: Option<&EnsembleConfig>) -> PathBuf {
     named.unwrap_or_else(|| data_dir.join(SECRET_FILE))
 }
 
-fn read_from(disk: &dyn Disk, path: &Path) -> Result<Option<Secret>, SecretError> {
+pub(crate) fn read_from(disk: &dyn Disk, path: &Path) -> Result<Option<Secret>, SecretError> {
     let Some(text) = read_file(disk, path)? else {
         return Ok(None);
     };

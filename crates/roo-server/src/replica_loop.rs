@@ -118,6 +118,9 @@ impl ReplicaLoop {
                 left.min(patience)
             });
             shared.inbox.take(wait, &mut batch);
+            if shared.has_secret_passwords.load(Ordering::Relaxed) {
+                self.replica.use_secret_passwords();
+            }
             let (queued, began) = (batch.len(), Instant::now());
             if self.handle(&mut batch, &mut effects) {
                 return;

@@ -5,6 +5,7 @@ mod data;
 mod logins;
 mod new_replica;
 pub mod recover;
+mod session_passwords;
 
 use std::hash::{BuildHasher, RandomState};
 use std::io;
@@ -163,6 +164,7 @@ impl RunningServer {
     ) -> Result<Self, StartError> {
         let Found {
             trust,
+            passwords,
             identity,
             store,
             loaded,
@@ -174,15 +176,8 @@ impl RunningServer {
         let has_room = has_room(disk.as_ref(), &dir, purge.as_ref(), &identity, clock)?;
         let stats = ServerStats::default();
         loaded.account(&stats);
-        let replica = replica(
-            &config,
-            &disk,
-            &dir,
-            &loaded.state,
-            loaded.opened,
-            clock,
-            has_room,
-        )?;
+        let (keys, state, opened) = (passwords.keys, &loaded.state, loaded.opened);
+        let replica = replica(&config, keys, &dir, state, opened, clock, has_room);
         let (nodes, has_state) = (loaded.state.tree.node_count(), store.has_state_file());
         let (sasl, key_tab) = logins(&config)?;
         let backup = BackupState::new(&config, last);
@@ -201,6 +196,7 @@ impl RunningServer {
             disk_facts: DiskFactsCache::default(),
             scrub: ScrubState::default(),
             has_digest_mismatch: false.into(),
+            has_secret_passwords: passwords.are_secret,
             ensemble: EnsembleView {
                 history: HistoryIdentity::new(disk, &config, identity, nodes, has_state)?,
                 is_member: config.ensemble.is_some() && has_room,

@@ -47,6 +47,8 @@ pub struct Shared {
     pub scrub: ScrubState,
     /// See [`roo_replica::Replica::has_digest_mismatch`].
     pub has_digest_mismatch: AtomicBool,
+    /// Whether the passwords of new sessions depend on a secret. It never becomes false again.
+    pub has_secret_passwords: Arc<AtomicBool>,
     pub ensemble: EnsembleView,
     pub clients: Clients,
     /// How clients log in; `None` without SASL.

@@ -128,6 +128,7 @@ pub(super) fn all(servers: &[Examined]) -> Vec<Finding> {
     compare_versions(servers, &mut findings);
     compare_clocks(servers, &mut findings);
     compare_settings(servers, &mut findings);
+    findings.extend(open_session_passwords(servers));
     note_unchecked(servers, &mut findings);
     findings.sort_by_key(|finding| finding.severity);
     findings
@@ -446,6 +447,31 @@ fn unknown_key(name: &str, servers: &[&str]) -> Finding {
 }
 
 /// Says what couldn't be checked, once for each reason.
+/// Suggests secret session passwords. It's only a note, because the way back to Apache ZooKeeper needs
+/// the others.
+fn open_session_passwords(servers: &[Examined]) -> Option<Finding> {
+    let is_open = |details: &Details| details.diagnosis.has_open_session_passwords;
+    let open = servers
+        .iter()
+        .filter(|it| it.details.as_ref().is_ok_and(is_open));
+    let role = open.clone().find_map(|it| it.status.as_ref().ok())?.role;
+    let names: Vec<&str> = open.map(Examined::name).collect();
+    let remedy = if role == Role::Standalone {
+        "set secretSessionPasswords=true and restart the server"
+    } else {
+        "give all servers the same roo.secret (see `roo ensemble secret`), remove \
+         secretSessionPasswords=false if it's set, and restart them one by one"
+    };
+    Some(note(
+        format!(
+            "the passwords of sessions on {} follow from their ids",
+            list(&names)
+        ),
+        "a client that can read an ephemeral node can take over the session of its owner",
+        format!("unless you may go back to Apache ZooKeeper, {remedy}. No session ends"),
+    ))
+}
+
 fn note_unchecked(servers: &[Examined], findings: &mut Vec<Finding>) {
     let mut reasons: BTreeSet<&NoDetails> = BTreeSet::new();
     for server in servers {
@@ -526,6 +552,23 @@ mod tests {
     #[test]
     fn healthy_servers_have_no_findings() {
         assert_eq!(problems(|_, _| {}), "");
+    }
+
+    #[test]
+    fn secret_session_passwords_are_suggested() {
+        for (role, remedy) in [(Role::Standalone, "=true"), (Role::Leader, "roo.secret")] {
+            let mut server = healthy("1");
+            server.status.as_mut().unwrap().role = role;
+            server
+                .details
+                .as_mut()
+                .unwrap()
+                .diagnosis
+                .has_open_session_passwords = true;
+            let findings = all(&[server]);
+            assert_eq!(findings.len(), 1, "{findings:?}");
+            assert!(findings[0].advice.contains(remedy), "{findings:?}");
+        }
     }
 
     #[test]

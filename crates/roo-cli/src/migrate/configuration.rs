@@ -208,7 +208,7 @@ fn obstacles(config: &ServerConfig) -> Vec<Finding> {
             "remove this key until all servers are replaced",
         ));
     }
-    if config.secret_session_passwords {
+    if config.secret_session_passwords == Some(true) {
         findings.push(error(
             "secretSessionPasswords=true",
             "Apache's servers refuse sessions with such passwords",

@@ -2,6 +2,9 @@
 
 use std::process::Command;
 
+use roo_proto::connect::session_password;
+use roo_proto::ids::SessionId;
+use roo_testkit::wire::{Client, Hello};
 use serde_json::Value;
 
 use crate::support::Said;
@@ -25,6 +28,15 @@ fn a_server_that_is_down_is_found_from_another() {
     };
     let healthy = doctor(&["--json"]);
     assert!(others(&healthy).is_empty(), "{healthy:?}");
+    // One of the checks is that sessions have secret passwords, which every server must accept.
+    let own = Client::connect(one.parse().unwrap(), &Hello::default())
+        .unwrap()
+        .resumption();
+    assert_ne!(own.password, session_password(SessionId(own.session)));
+    for host in ensemble.hosts.split(',') {
+        let resumed = Client::connect(host.parse().unwrap(), &own).unwrap();
+        assert_eq!(resumed.resumption().session, own.session);
+    }
     ensemble.roo(&["kill", "3"]);
     let ill = doctor(&["--json"]);
     assert_eq!(ill.code, Some(1), "{ill:?}");

@@ -63,6 +63,11 @@ impl Replica {
         matches!(self.machine, Machine::ReadOnly) && self.server.zab.is_some()
     }
 
+    /// Bases the passwords of new sessions on the ensemble's secret, because all servers have it.
+    pub fn use_secret_passwords(&mut self) {
+        self.server.config.session_keys.use_secret();
+    }
+
     fn create_session(&mut self, mut handshake: Handshake, state: &State) {
         let (server, machine) = (&mut self.server, &mut self.machine);
         handshake.session = server.new_session(state);

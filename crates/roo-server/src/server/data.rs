@@ -16,6 +16,7 @@ use roo_store::recovery::{self, Opened};
 use roo_store::store::Store;
 use roo_store::trial_disk::TrialDisk;
 
+use super::session_passwords::SessionPasswords;
 use super::{StartError, random};
 use crate::admin::java_text::stamp;
 use crate::clock::Clock;
@@ -38,6 +39,7 @@ pub(super) fn open_dir(config: &ServerConfig, disk: &dyn Disk) -> Result<DataDir
 /// What a server finds in its directories.
 pub(super) struct Found {
     pub(super) trust: Option<Trust>,
+    pub(super) passwords: SessionPasswords,
     pub(super) identity: Identity,
     pub(super) store: Store,
     pub(super) loaded: Loaded,
@@ -55,7 +57,7 @@ impl Found {
     ) -> Result<Self, StartError> {
         read_my_id(disk.as_ref(), &config.data_dir)?;
         member::recall(config, disk.as_ref())?;
-        let trust = peer_secret::load(disk, config)?;
+        let mut trust = peer_secret::load(disk, config)?;
         let member = config.ensemble.as_ref().filter(|_| repairs);
         let evidence = identity::evidence(disk.as_ref(), dir, member.is_some())?;
         let had_data = evidence.had_state;
@@ -78,8 +80,11 @@ impl Found {
                 dir.snapshots.display()
             );
         }
+        let is_new = is_fresh(&loaded.opened);
+        let passwords = SessionPasswords::load(config, disk.as_ref(), trust.as_mut(), is_new)?;
         Ok(Self {
             trust,
+            passwords,
             identity,
             store,
             loaded,

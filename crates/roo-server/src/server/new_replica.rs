@@ -1,8 +1,5 @@
 //! Creates the replica of a server from its configuration.
 
-use std::io;
-use std::sync::Arc;
-
 use roo_replica::reaper::ReaperRules;
 use roo_replica::session_keys::SessionKeys;
 use roo_replica::{Config as ReplicaConfig, LocalSessions, ReadMode, Replica};
@@ -10,8 +7,6 @@ use roo_state::access::Providers;
 use roo_state::prepare::PrepareRules;
 use roo_state::state::State;
 use roo_store::data_dir::DataDir;
-use roo_store::disk::Disk;
-use roo_store::error::StoreError;
 use roo_store::recovery::Opened;
 
 use super::random;
@@ -21,35 +16,29 @@ use crate::config::auth::{SASL, X509};
 use crate::limits;
 use crate::member;
 use crate::memory::Memory;
-use crate::peer_secret::{self, SECRET_FILE};
-use crate::start_error::StartError;
-
-/// The server id in the session ids of a standalone server. Java: `SessionTrackerImpl` of
-/// `ZooKeeperServer`.
-const STANDALONE_ID: i64 = 1;
 
 /// Creates the replica. On a full disk, a standalone server serves reads only. A member of an
 /// ensemble stays out of it: it couldn't acknowledge anything, and its clients can use other
 /// servers.
 pub(super) fn replica(
     config: &ServerConfig,
-    disk: &Arc<dyn Disk>,
+    session_keys: SessionKeys,
     dir: &DataDir,
     state: &State,
     opened: Opened,
     clock: Clock,
     has_room: bool,
-) -> Result<Replica, StartError> {
-    let (now, disk) = (clock.now(), disk.as_ref());
-    let for_replica = replica_config(config, session_keys(config, disk)?);
+) -> Replica {
+    let now = clock.now();
+    let for_replica = replica_config(config, session_keys);
     match &config.ensemble {
-        None if has_room => Ok(Replica::standalone(for_replica, state, now)),
+        None if has_room => Replica::standalone(for_replica, state, now),
         None => {
             tracing::warn!(
                 "the disk of {} is full: this server serves reads only, until there is room",
                 dir.logs.display()
             );
-            Ok(Replica::read_only(for_replica, state, now))
+            Replica::read_only(for_replica, state, now)
         }
         Some(_) if !has_room => {
             tracing::warn!(
@@ -58,34 +47,9 @@ pub(super) fn replica(
                 dir.logs.display(),
                 limits::ROOM_TO_GO_ON >> 20
             );
-            Ok(Replica::suspended(for_replica, now))
+            Replica::suspended(for_replica, now)
         }
-        Some(ensemble) => Ok(member::replica(config, ensemble, for_replica, opened, now)),
-    }
-}
-
-/// Creates the generator of session ids and passwords. If the ensemble has a secret, the server
-/// accepts passwords that depend on it, even while `secretSessionPasswords` is off for new
-/// sessions.
-fn session_keys(config: &ServerConfig, disk: &dyn Disk) -> Result<SessionKeys, StartError> {
-    let server_id = config.ensemble.as_ref().map_or(STANDALONE_ID, |e| e.me.0);
-    let mut seed = [0; 32];
-    getrandom::fill(&mut seed).map_err(io::Error::from)?;
-    let keys = SessionKeys::new(server_id, seed);
-    let for_new = config.secret_session_passwords;
-    match peer_secret::read(disk, config)? {
-        Some(secret) => {
-            let with = |keys: SessionKeys, secret| keys.with_secret(secret, for_new);
-            Ok(secret.keys().fold(keys, with))
-        }
-        None if for_new => Err(StartError::Store(StoreError::Layout {
-            path: config.data_dir.join(SECRET_FILE),
-            what: "secretSessionPasswords=true needs this file".into(),
-            advice: "copy it from another server; if none has it, make one with `roo ensemble \
-                     secret`, and copy it to every server"
-                .into(),
-        })),
-        None => Ok(keys),
+        Some(ensemble) => member::replica(config, ensemble, for_replica, opened, now),
     }
 }
 

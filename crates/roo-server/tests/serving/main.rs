@@ -24,12 +24,16 @@ mod traces;
 
 use std::fs;
 use std::net::SocketAddr;
+use std::path::Path;
 use std::time::Duration;
 
 use client::{Client, metric, serve, start, wait_for};
+use roo_proto::connect::session_password;
+use roo_proto::ids::SessionId;
 use roo_server::config::GroupCommit;
 use roo_server::config::throttling::{ConnectionThrottle, RequestThrottle};
 use roo_testkit::servers::ask_word;
+use roo_testkit::wire::Hello;
 
 /// The log is only synced, and writes only answered, once two writes are waiting.
 const PAIRS: GroupCommit = GroupCommit {
@@ -272,7 +276,7 @@ fn percentiles_are_in_order_and_never_above_the_largest() {
 fn start_errors_give_the_reason_and_advice() {
     let dir = tempfile::tempdir().unwrap();
     let path = |name: &str| dir.path().join(name);
-    let refused = |data_dir: &std::path::Path, port: u16| {
+    let refused = |data_dir: &Path, port: u16| {
         let error = start(data_dir, |config| {
             config.client_address.as_mut().unwrap().set_port(port);
         });
@@ -341,33 +345,47 @@ fn clients_are_shown_by_the_addresses_that_apache_shows() {
     }
 }
 
-#[test]
-fn secret_session_passwords_need_a_secret_and_can_be_switched_off_again() {
-    let dir = tempfile::tempdir().unwrap();
-    let secret = |config: &mut roo_server::config::ServerConfig| {
-        config.secret_session_passwords = true;
+/// Starts a standalone server, resumes these sessions there, and adds a new one. Returns whether the
+/// new one's id is enough to take it over.
+fn has_open_passwords(dir: &Path, setting: Option<bool>, sessions: &mut Vec<Hello>) -> bool {
+    let (server, address) = start(dir, |it| it.secret_session_passwords = setting).unwrap();
+    let resumes = |hello: &Hello| {
+        let mut client = Client::connect(address);
+        client.resume(SessionId(hello.session), &hello.password);
+        client.receive().unwrap()[8..16] == hello.session.to_be_bytes()
     };
-    let refused = start(dir.path(), secret).err().unwrap().to_string();
-    assert!(refused.contains("roo.secret"), "{refused}");
-    fs::write(dir.path().join("roo.secret"), "too short\n").unwrap();
-    let refused = start(dir.path(), secret).err().unwrap().to_string();
+    assert!(sessions.iter().all(resumes));
+    let own = client::session(address).resumption();
+    let guessed = Hello {
+        password: session_password(SessionId(own.session)).to_vec(),
+        ..own.clone()
+    };
+    let is_open = resumes(&guessed);
+    sessions.push(own);
+    server.stop();
+    is_open
+}
+
+#[test]
+fn a_new_server_has_secret_session_passwords() {
+    let (dir, mut sessions) = (tempfile::tempdir().unwrap(), Vec::new());
+    let settings = [None, None, Some(false), None];
+    let open = settings.map(|it| has_open_passwords(dir.path(), it, &mut sessions));
+    assert_eq!(open, [false, false, true, false]);
+}
+
+#[test]
+fn a_server_with_older_data_switches_to_secret_passwords_on_request_and_keeps_its_sessions() {
+    let (dir, mut sessions) = (tempfile::tempdir().unwrap(), Vec::new());
+    // The first start leaves no secret, like Apache ZooKeeper and version 0.2.0.
+    let settings = [Some(false), None, Some(true)];
+    let open = settings.map(|it| has_open_passwords(dir.path(), it, &mut sessions));
+    assert_eq!(open, [true, true, false]);
+    // This is how version 0.2.0 gets the secret.
+    let shared = dir.path().join("roo.secret");
+    fs::rename(dir.path().join("roo.session-secret"), &shared).unwrap();
+    assert!(!has_open_passwords(dir.path(), Some(true), &mut sessions));
+    fs::write(shared, "too short\n").unwrap();
+    let refused = start(dir.path(), |_| {}).err().unwrap().to_string();
     assert!(refused.contains("a secret has 9 characters"), "{refused}");
-    fs::write(
-        dir.path().join("roo.secret"),
-        "0123456789abcdef0123456789abcdef\n",
-    )
-    .unwrap();
-    let (server, address) = start(dir.path(), secret).unwrap();
-    let mut client = Client::connect(address);
-    client.ask_for_session();
-    let answer = client.receive().unwrap();
-    let (session, password) = (&answer[8..16], &answer[20..36]);
-    let id = roo_proto::ids::SessionId(i64::from_be_bytes(session.try_into().unwrap()));
-    assert_ne!(password, roo_proto::connect::session_password(id));
-    server.stop();
-    let (server, address) = start(dir.path(), |_| {}).unwrap();
-    let mut again = Client::connect(address);
-    again.resume(id, password);
-    assert_eq!(&again.receive().unwrap()[8..16], session);
-    server.stop();
 }

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 
 use serde::{Deserialize, Serialize};
 
@@ -21,6 +22,9 @@ pub struct Diagnosis {
     /// Why the continuous backup fails.
     #[serde(default)]
     pub backup_failure: Option<String>,
+    /// Whether the password of a new session follows from its id.
+    #[serde(default)]
+    pub has_open_session_passwords: bool,
     pub open_files: u64,
     pub max_open_files: u64,
 }
@@ -40,6 +44,7 @@ pub(super) fn run(admin: &Admin) -> Result<Answer, String> {
         backup_failure: failure.map(|failure| failure.why),
         problems: admin.config.problems.all(),
         settings: settings.collect(),
+        has_open_session_passwords: !admin.shared.has_secret_passwords.load(Ordering::Relaxed),
         open_files: open_files as u64,
         max_open_files: limit.current.unwrap_or(u64::MAX),
         // Last, so that the client can tell how old it is.

@@ -1,0 +1,163 @@
+//! Decides whether the passwords of new sessions depend on a secret. By default they do wherever no
+//! server that may get the session later lacks it. ADR 0037 has the reasons.
+
+use std::io;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+
+use roo_peer::secret::{Proven, Trust};
+use roo_replica::session_keys::SessionKeys;
+use roo_store::disk::Disk;
+use roo_store::error::StoreError;
+use roo_store::small_file;
+
+use crate::config::ServerConfig;
+use crate::peer_secret::{self, SECRET_FILE, Secret};
+use crate::start_error::StartError;
+
+/// The secret of a standalone server, in `dataDir`. If it were in `roo.secret`, servers that once ran
+/// alone would refuse each other in an ensemble.
+const OWN_FILE: &str = "roo.session-secret";
+
+/// The server id in the session ids of a standalone server. Java: `SessionTrackerImpl` of
+/// `ZooKeeperServer`.
+const STANDALONE_ID: i64 = 1;
+
+/// How a server makes the passwords of sessions.
+pub(super) struct SessionPasswords {
+    /// They accept the passwords of all secrets, even while new sessions don't use any.
+    pub(super) keys: SessionKeys,
+    /// Whether new sessions use a secret. This can become true while the server runs.
+    pub(super) are_secret: Arc<AtomicBool>,
+}
+
+impl SessionPasswords {
+    /// Reads the secrets, or creates one for a standalone server. `is_new` tells whether the server
+    /// starts without any data.
+    pub(super) fn load(
+        config: &ServerConfig,
+        disk: &dyn Disk,
+        trust: Option<&mut Trust>,
+        is_new: bool,
+    ) -> Result<Self, StartError> {
+        let (wanted, own_path) = (
+            config.secret_session_passwords,
+            config.data_dir.join(OWN_FILE),
+        );
+        let shared = peer_secret::read(disk, config)?;
+        let mut own = peer_secret::read_from(disk, &own_path)?;
+        let needs_own = wanted.map_or(is_new, |wanted| wanted && shared.is_none());
+        if config.ensemble.is_none() && own.is_none() && needs_own {
+            match small_file::replace(disk, &own_path, Secret::generate()?.as_bytes()) {
+                // The server only serves reads then, and is still new at its next start.
+                Err(error) if error.is_full() && wanted.is_none() => {}
+                written => written?,
+            }
+            own = peer_secret::read_from(disk, &own_path)?;
+        }
+        let are_secret = Arc::new(AtomicBool::new(wanted == Some(true)));
+        match (&config.ensemble, trust, wanted) {
+            (None, _, None) => are_secret.store(own.is_some(), Ordering::Relaxed),
+            (Some(_), None, Some(true)) => return Err(missing_secret(config).into()),
+            (Some(member), Some(trust), None) => {
+                let is_alone = member.ensemble.members.keys().all(|id| *id == member.me);
+                are_secret.store(trust.proven.all || is_alone, Ordering::Relaxed);
+                set_when_all_have_proved(trust, Arc::clone(&are_secret));
+            }
+            _ => {}
+        }
+        let mut seed = [0; 32];
+        getrandom::fill(&mut seed).map_err(io::Error::from)?;
+        let server_id = config.ensemble.as_ref().map_or(STANDALONE_ID, |e| e.me.0);
+        let for_new = are_secret.load(Ordering::Relaxed);
+        let secrets = shared.iter().chain(&own).flat_map(Secret::keys);
+        let keys = secrets.fold(SessionKeys::new(server_id, seed), |keys, secret| {
+            keys.with_secret(secret, for_new)
+        });
+        Ok(Self { keys, are_secret })
+    }
+}
+
+fn set_when_all_have_proved(trust: &mut Trust, flag: Arc<AtomicBool>) {
+    let remember = Arc::clone(&trust.remember);
+    trust.remember = Arc::new(move |proven: &Proven| {
+        flag.fetch_or(proven.all, Ordering::Relaxed);
+        remember(proven);
+    });
+}
+
+fn missing_secret(config: &ServerConfig) -> StoreError {
+    StoreError::Layout {
+        path: config.data_dir.join(SECRET_FILE),
+        what: "secretSessionPasswords=true needs this file".into(),
+        advice:
+            "copy it from another server; if none has it, make one with `roo ensemble secret`, \
+                 and copy it to every server"
+                .into(),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::path::Path;
+
+    use roo_store::sim_disk::SimDisk;
+
+    use super::*;
+    use crate::config::parse::Settings;
+
+    fn member(
+        keys: &[&str],
+        has_secret: bool,
+    ) -> Result<(SessionPasswords, Option<Trust>), StartError> {
+        let mut settings = Settings::default();
+        let peers = [
+            "peers=1=10.0.0.1:2888,2=10.0.0.2:2888",
+            "id=1",
+            "dataDir=/nowhere",
+        ];
+        for key in peers.iter().chain(keys) {
+            settings.argument(&format!("zookeeper.{key}")).unwrap();
+        }
+        let config = settings.config().unwrap();
+        let disk: Arc<dyn Disk> = Arc::new(SimDisk::new());
+        disk.create_dir_all(Path::new("/nowhere")).unwrap();
+        if has_secret {
+            let path = config.data_dir.join(SECRET_FILE);
+            small_file::replace(disk.as_ref(), &path, &[b'a'; 32]).unwrap();
+        }
+        let mut trust = peer_secret::load(&disk, &config).unwrap();
+        let passwords = SessionPasswords::load(&config, disk.as_ref(), trust.as_mut(), true)?;
+        Ok((passwords, trust))
+    }
+
+    #[test]
+    fn a_member_uses_the_secret_only_when_all_servers_have_proved_it() {
+        for (keys, expected) in [
+            (&[][..], [false, true]),
+            (&["secretSessionPasswords=false"], [false, false]),
+            (&["secretSessionPasswords=true"], [true, true]),
+        ] {
+            let (passwords, trust) = member(keys, true).unwrap();
+            let remember = trust.unwrap().remember;
+            let found = [false, true].map(|all| {
+                remember(&Proven {
+                    all,
+                    ..Proven::default()
+                });
+                passwords.are_secret.load(Ordering::Relaxed)
+            });
+            assert_eq!(found, expected, "{keys:?}");
+        }
+    }
+
+    #[test]
+    fn a_member_never_invents_a_secret_that_the_others_lack() {
+        let (passwords, _) = member(&[], false).unwrap();
+        assert!(!passwords.are_secret.load(Ordering::Relaxed));
+        let error = member(&["secretSessionPasswords=true"], false)
+            .err()
+            .unwrap();
+        assert!(error.to_string().contains(SECRET_FILE), "{error}");
+    }
+}
