@@ -91,3 +91,26 @@ fn mistakes_in_limits_are_refused_before_anything_changes() {
     assert_eq!(missing.code, Some(1), "{missing:?}");
     assert_eq!(stage.good(&["quota", "list"]).out.lines().count(), 1);
 }
+
+#[test]
+fn a_quota_is_protected_like_the_others_and_cannot_be_nested() {
+    let stage = Stage::new(LINES);
+    for path in ["/a", "/a/b", "/a/b/c"] {
+        stage.good(&["create", path]);
+    }
+    let acl = "world:anyone:r,ip:127.0.0.0/8:crwda";
+    stage.good(&["setAcl", "-R", "/zookeeper/quota", acl]);
+    stage.good(&["quota", "set", "/a/b", "--nodes", "9"]);
+    let acl_of = |path: &str| stage.good(&["getAcl", path]).out;
+    for below in ["a", "a/b", "a/b/zookeeper_limits", "a/b/zookeeper_stats"] {
+        let path = format!("/zookeeper/quota/{below}");
+        assert_eq!(acl_of(&path), acl_of("/zookeeper/quota"), "{path}");
+    }
+    for path in ["/a", "/a/b/c"] {
+        let nested = stage.roo(&["quota", "set", path, "--nodes", "9"]);
+        assert!(
+            nested.code != Some(0) && nested.err.contains("/a/b"),
+            "{nested:?}"
+        );
+    }
+}

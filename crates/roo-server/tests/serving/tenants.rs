@@ -16,6 +16,7 @@ use roo_testkit::wait::{LONG_TIMEOUT_MS, SHORT_TIMEOUT_MS};
 use roo_testkit::wire::{self, Client, Hello, Out, code, op};
 
 use crate::client::{metric, multi, next, serve, wait_for};
+use crate::config::await_log;
 
 fn enforcing(config: &mut ServerConfig) {
     config.enforce_quota = true;
@@ -360,4 +361,35 @@ fn replies_to_reads_behind_a_write_are_charged() {
     client.send_raw(&[write, read].concat());
     assert_eq!([next(&mut client).xid, next(&mut client).xid], [1, 2]);
     assert!(metric(address, "roo_tenant_bytes_/app") > before + 10_000);
+}
+
+#[test]
+fn a_request_keeps_all_limits_that_apply_unless_it_is_the_superusers() {
+    let super_digest = digest_id("super:test", DigestAlgorithm::Sha1);
+    let (_server, address) = serve(|config| {
+        enforcing(config);
+        config.auth.super_digest = Some(super_digest);
+        config.client_limits = vec![ClientLimit {
+            name: "everybody".into(),
+            client: Id::new("world", "anyone"),
+            limits: ServiceLimits {
+                requests_per_second: Some(100),
+                ..ServiceLimits::default()
+            },
+        }];
+    });
+    limit(address, &["strict", "free"], "requestsPerSecond=10");
+    let writes = |path, count| multi(op::SET_DATA, &wire::set(path, b""), count);
+    let requests = [writes("/strict", 101), writes("/free", 1001)];
+    let mut client = session(address);
+    for request in &requests {
+        assert_eq!(ask(&mut client, op::MULTI, request), code::THROTTLED_OP);
+    }
+    await_log("refused a large request: /strict may have requestsPerSecond=10");
+    await_log("everybody may have requestsPerSecond=100");
+    let proof = Out::default().int(0).text("digest").text("super:test");
+    assert_eq!(client.ask(-4, op::AUTH, &proof.0).unwrap().error, code::OK);
+    for request in &requests {
+        assert_eq!(ask(&mut client, op::MULTI, request), code::OK);
+    }
 }
