@@ -3,7 +3,7 @@
 
 use std::collections::HashMap;
 use std::fmt;
-use std::net::IpAddr;
+use std::net::{IpAddr, SocketAddr};
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock, Weak};
 use std::time::Duration;
@@ -17,12 +17,12 @@ use tokio::sync::{OnceCell, OwnedSemaphorePermit, Semaphore};
 use tokio::task::{JoinError, spawn_blocking};
 use tokio::time::{Instant, sleep};
 
-use crate::arriving::MESSAGES_BYTES;
-use crate::caller::{Caller, Key};
+use crate::caller::{Caller, Key, network};
 use crate::grpc::Reflection;
 use crate::patience::Patience;
 use crate::places::{Place, Places};
 use crate::problem::Problem;
+use crate::shares::Shares;
 
 /// How long a shared session is kept after its last use.
 const IDLE: Duration = Duration::from_secs(10);
@@ -47,8 +47,21 @@ const EVENTS_MAX: usize = 4096;
 /// connection, and a watch ends if its caller needs more than is left for the others.
 const EVENTS_BYTES: usize = 64 * 1024 * 1024;
 
-/// Memory for answers that are on their way. Limit: pieces; further requests wait.
-const ANSWERS_BYTES: usize = 256 * 1024 * 1024;
+/// Bytes that a change or a permission takes at least in a request for the server.
+const ITEM_WIRE_BYTES: usize = 12;
+
+/// Memory that it takes until its request is answered, with its part of the answer.
+const ITEM_BYTES: usize = 512;
+
+/// A request with so few of them takes no memory that matters.
+const FREE_ITEMS: usize = 32;
+
+/// Memory for the answers of one connection, unless nodes can be very large. Limit: pieces; its further
+/// requests wait.
+const CONNECTION_BYTES: usize = 2 * (LIST_BYTES + 1024);
+
+/// An address gets as much as this many connections. Limit: pieces.
+const ADDRESS_CONNECTIONS: usize = 4;
 
 /// Memory that a page of children takes.
 const LIST_BYTES: usize = 4 * 1024 * 1024;
@@ -65,6 +78,9 @@ pub type Connect = Box<dyn Fn(&Caller) -> Box<dyn Duplex> + Send + Sync>;
 /// The identities that `USER:PASSWORD` from this address proves.
 pub type LogIn = Box<dyn Fn(IpAddr, &str) -> Result<Vec<Id>, Denied> + Send + Sync>;
 
+/// Tells the operator that a limit has refused a caller, and which setting changes it.
+pub type Warn = Box<dyn Fn(&Caller, &str) + Send + Sync>;
+
 /// Why a login fails.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Denied {
@@ -79,8 +95,14 @@ pub struct Server {
     pub log_in: LogIn,
     /// The longest request that the server accepts, in bytes.
     pub request_bytes: usize,
+    /// Bytes for each of these: unanswered messages of sessions, decoded lists in requests, and
+    /// answers that are on their way.
+    pub memory_bytes: usize,
+    pub warn: Warn,
     /// Streams that may be open at the same time: watches and sessions of their own.
     pub streams: usize,
+    /// Watches in one of these sessions.
+    pub session_watches: usize,
     /// How long a client may take for a part of a message.
     pub patience: Duration,
 }
@@ -91,8 +113,13 @@ pub struct Gateway {
     streams: Arc<Places>,
     /// In KiB.
     answers: Arc<Semaphore>,
+    /// The parts of it that a connection and an address may wait for or hold.
+    connections: Shares<SocketAddr>,
+    networks: Shares<IpAddr>,
     /// Memory for messages of sessions, in KiB.
     pub(crate) messages: Arc<Semaphore>,
+    /// Bytes for the decoded lists of requests.
+    items: Arc<Places>,
     shared: Mutex<HashMap<Key, Shared>>,
     /// The users of sessions that can be resumed, with their numbers.
     resumable: Mutex<HashMap<SessionId, (u64, Client)>>,
@@ -117,12 +144,12 @@ pub(crate) enum Size {
 
 /// Memory for one answer, until this is dropped.
 #[derive(Debug, Default)]
-pub(crate) struct Room(Option<OwnedSemaphorePermit>);
+pub(crate) struct Room([Option<OwnedSemaphorePermit>; 3]);
 
 impl Room {
     /// Gives back what the answer doesn't need.
     pub(crate) fn keep(&mut self, bytes: usize) {
-        if let Some(permits) = &mut self.0 {
+        for permits in self.0.iter_mut().flatten() {
             let rest = permits.num_permits().saturating_sub(bytes / 1024 + 1);
             drop(permits.split(rest));
         }
@@ -175,10 +202,14 @@ impl Gateway {
     /// A gateway to this server.
     #[must_use]
     pub fn new(server: Server) -> Arc<Self> {
+        let share = (server.request_bytes / 1024 * 4 + 8).max(CONNECTION_BYTES / 1024);
         Arc::new(Self {
+            connections: Shares::new(share),
+            networks: Shares::new(share * ADDRESS_CONNECTIONS),
             streams: Places::new(server.streams),
-            answers: Arc::new(Semaphore::new(ANSWERS_BYTES / 1024)),
-            messages: Arc::new(Semaphore::new(MESSAGES_BYTES / 1024)),
+            answers: Arc::new(Semaphore::new(server.memory_bytes / 1024)),
+            messages: Arc::new(Semaphore::new(server.memory_bytes / 1024)),
+            items: Places::new(server.memory_bytes),
             server: Arc::new(server),
             shared: Mutex::default(),
             resumable: Mutex::default(),
@@ -300,19 +331,57 @@ impl Gateway {
         self.patience.get_or_init(alone)
     }
 
-    /// Waits until there is memory for an answer. Meanwhile, clients that don't read theirs must go.
-    pub(crate) async fn room(&self, size: Size) -> Room {
+    /// Waits until there is memory for an answer: first behind the other requests of the connection at
+    /// `address`, then of its network, then of all. So a caller with many requests has only a few of them
+    /// ahead of others. While several connections compete, clients that don't read their answers must go.
+    pub(crate) async fn room(&self, address: SocketAddr, size: Size) -> Room {
         let bytes = match size {
             // The data itself, and the JSON with it.
-            Size::Node => self.body_bytes().min(ANSWERS_BYTES - 1024),
+            Size::Node => self.body_bytes().min(self.server.memory_bytes - 1024),
             Size::List => LIST_BYTES,
             Size::Small => SMALL_BYTES,
         };
-        Room(
-            self.patience()
-                .wait_for(&self.answers, bytes / 1024 + 1)
-                .await,
-        )
+        let (kib, patience) = (bytes / 1024 + 1, self.patience());
+        let own = self.connections.of(address);
+        let own = own.acquire_many_owned(u32::try_from(kib).unwrap_or(u32::MAX));
+        let own = own.await.ok();
+        let near = self.networks.of(network(address.ip()));
+        let near = patience.wait_for(&near, kib).await;
+        Room([own, near, patience.wait_for(&self.answers, kib).await])
+    }
+
+    /// Refuses more changes, permissions or other items of lists than fit into a request for the server.
+    pub(crate) fn check_items(&self, items: usize) -> Result<(), Problem> {
+        let most = (self.server.request_bytes / ITEM_WIRE_BYTES).max(FREE_ITEMS);
+        if items > most {
+            let why = format!(
+                "the request has {items} items in lists, but at most {most} are possible (see jute.maxbuffer)"
+            );
+            return Err(Problem::too_large(&why));
+        }
+        Ok(())
+    }
+
+    /// Takes memory for the lists of a request. It can't wait for that, because they may be decoded already.
+    pub(crate) fn hold_items(
+        &self,
+        caller: &Caller,
+        items: usize,
+    ) -> Result<Option<Place>, Problem> {
+        self.check_items(items)?;
+        if items <= FREE_ITEMS {
+            return Ok(None);
+        }
+        let bytes = (items * ITEM_BYTES).min(self.server.memory_bytes / 3);
+        let place = self.items.take(caller.address.ip(), bytes).ok_or_else(|| {
+            (self.server.warn)(
+                caller,
+                "its requests with long lists take too much of memoryLimitBytes",
+            );
+            let why = "too many requests with long lists are in progress: try again later";
+            Problem::new(StatusCode::TOO_MANY_REQUESTS, "THROTTLED_OP", why)
+        })?;
+        Ok(Some(place))
     }
 
     /// Reads a text of this length. A long one takes many times longer than other requests, which would have
@@ -334,9 +403,23 @@ impl Gateway {
         Ok(read)
     }
 
+    /// Refuses another watch in a session that has too many.
+    pub(crate) fn check_watches(&self, caller: &Caller, watches: usize) -> Result<(), Problem> {
+        let most = self.server.session_watches;
+        if watches >= most {
+            let why = format!(
+                "a session can have {most} watches: use recursive ones, or raise admin.api.maxWatchesPerSession"
+            );
+            (self.server.warn)(caller, &why);
+            return Err(Problem::bad_request(&why));
+        }
+        Ok(())
+    }
+
     /// A place for a stream.
     pub(crate) fn stream(&self, caller: &Caller) -> Result<Place, Problem> {
         self.streams.take(caller.address.ip(), 1).ok_or_else(|| {
+            (self.server.warn)(caller, "its address has its share of admin.api.maxStreams");
             let why = "too many streams are open: use another server, or try again later";
             Problem::new(StatusCode::SERVICE_UNAVAILABLE, "THROTTLED_OP", why)
         })
@@ -430,10 +513,47 @@ pub(crate) mod tests {
         Gateway::new(Server {
             connect: Box::new(|_| Box::new(duplex(1).0)),
             log_in: Box::new(|_, _| Err(Denied::Wrong)),
-            request_bytes: 1,
+            request_bytes: 1 << 20,
+            memory_bytes: 64 << 20,
+            warn: Box::new(|_, _| {}),
             streams: 1,
+            session_watches: 1,
             patience: Duration::from_secs(60),
         })
+    }
+
+    fn caller(address: &str) -> Caller {
+        Caller {
+            address: address.parse().unwrap(),
+            ids: Arc::from([]),
+            is_secure: false,
+        }
+    }
+
+    #[test]
+    fn long_lists_take_limited_memory_and_leave_some_to_other_callers() {
+        let gateway = gateway();
+        let hold = |address, items| gateway.hold_items(&caller(address), items);
+        let all = |address| iter::from_fn(|| hold(address, 2048).ok()).collect::<Vec<_>>();
+        let held = [all("10.0.0.1:1"), all("10.0.0.1:2"), all("10.0.0.2:1")];
+        assert_eq!(held.each_ref().map(Vec::len), [32, 0, 16]);
+        assert!(hold("10.0.0.1:1", FREE_ITEMS).is_ok());
+        drop(held);
+        let most = (1 << 20) / ITEM_WIRE_BYTES;
+        assert!(hold("10.0.0.1:1", most).is_ok());
+        assert!(hold("10.0.0.1:1", most + 1).is_err());
+    }
+
+    #[tokio::test]
+    async fn neither_a_connection_nor_an_address_gets_all_memory_for_answers() {
+        let gateway = gateway();
+        let all = |address: [u8; 4], port: u16| -> Vec<Room> {
+            let room = || gateway.room((address, port).into(), Size::List);
+            iter::from_fn(|| room().now_or_never()).collect()
+        };
+        let greedy = [1, 2, 3, 4, 5].map(|port| all([10, 0, 0, 1], port));
+        assert_eq!(greedy.each_ref().map(Vec::len), [2, 2, 2, 2, 0]);
+        assert_eq!(all([10, 0, 0, 2], 1).len(), 2);
     }
 
     #[tokio::test]

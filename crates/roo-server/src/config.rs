@@ -49,7 +49,7 @@ use encryption::EncryptionSettings;
 use ensemble::EnsembleConfig;
 use metrics::MetricsSettings;
 use read::{
-    directory, flag, hours, kib, limit, list, millis, one_of, raised_to, within, yes_or_no,
+    ceiling, directory, flag, hours, kib, limit, list, millis, one_of, raised_to, within, yes_or_no,
 };
 use scrub::ScrubSettings;
 use table::settings;
@@ -166,6 +166,11 @@ settings! {
         /// Total size in bytes of the large requests in progress. Connections that exceed it are
         /// closed.
         "largeRequestMaxBytes".reloading() => large_request_max_bytes: usize = 104857600, limit;
+        /// Operations in a multiRead. A request with more fails with BADARGUMENTS. 0 means no limit.
+        "multiRead.maxOps" => multi_read_max_ops: usize = 1000, ceiling;
+        /// Bytes of data and names in the reply to a multiRead, or to one of ClickHouse's reads. A
+        /// request for more fails. 0 means no limit.
+        "multiRead.maxResponseBytes" => multi_read_max_bytes: usize = 67108864, ceiling;
         /// `yes` disables access control: every client may read and change every node.
         "skipACL" => skip_acl: bool = false, yes_or_no, "no";
         /// Allows nodes with a time to live (TTL).
@@ -193,6 +198,8 @@ settings! {
         "adminRequests" => admin_requests: bool = true, flag;
         /// Offers ClickHouse the extensions of ClickHouse Keeper. Other clients see none of them.
         "keeperExtensions".reloading() => keeper_extensions: bool = true, flag;
+        /// Nodes that one of ClickHouse's reads may examine. 0 means no limit.
+        "keeperExtensions.maxExaminedNodes" => keeper_max_examined: usize = 2000000, ceiling;
         /// Transactions between two snapshots. Less than 2 counts as 2.
         "snapCount" => snap_count: u64 = 100000, raised_to(2, within(0..));
         /// Log size in KiB after which a snapshot is taken. 0 or less disables it.
@@ -231,12 +238,12 @@ settings! {
         "autopurge.purgeInterval" => purge_interval_ms: u64 = 3600000, hours, "1";
         /// Allows clients to change the ensemble with `reconfig`.
         "reconfigEnabled" => reconfig_enabled: bool = false, flag;
-        /// Makes the passwords of new sessions depend on the secret in `roo.secret` (in dataDir,
-        /// the same on every server). Otherwise a client can take over any session whose id it
-        /// sees, such as the owner of an ephemeral node. Every server needs the file before the
-        /// first one enables this. Don't enable it while the ensemble includes Apache servers or
-        /// may go back to them: they reject such sessions.
-        "secretSessionPasswords".protecting() => secret_session_passwords: bool = false, flag;
+        /// Makes the passwords of new sessions depend on a secret. Otherwise a client can take over
+        /// any session whose id it sees, such as the owner of an ephemeral node. In an ensemble,
+        /// every server needs the same `roo.secret` first. Apache's servers reject such sessions.
+        "secretSessionPasswords".protecting() => secret_session_passwords: Option<bool> = None,
+            |text, _| flag(text, true).map(Some),
+            "true once all servers have proved `roo.secret`, and for a standalone server that has created its data";
         /// Security keys to ignore, separated by commas: the server starts without the protection
         /// that they ask for, and warns at every start.
         "insecure.ignoreSecurityKeys", "none";
@@ -250,6 +257,17 @@ settings! {
         /// Replies in bytes that a client may leave unread before the server stops reading its
         /// requests.
         "connectionWriteQueueBytes".reloading() => connection_write_queue_bytes: usize = 16777216, limit;
+        /// Replies and watch events in bytes that a client may leave unread before its connection is
+        /// closed. 0 means no limit.
+        "connectionWriteQueueMaxBytes".reloading() => connection_write_queue_max_bytes: usize = 268435456, ceiling;
+        /// Bytes that the watches of one connection may take: 64 each, and the path. Further ones
+        /// fail with THROTTLEDOP. 0 means no limit.
+        "connectionWatchesMaxBytes" => connection_watches_max_bytes: usize = 67108864, ceiling;
+        /// Watch events and replies in bytes that may wait for one of the `ioThreads`. Clients whose
+        /// data doesn't fit are disconnected. 0 means no limit.
+        "ioThreadQueueMaxBytes" => io_thread_queue_max_bytes: usize = 134217728, ceiling;
+        /// Subtrees whose limits for requests and watches are enforced. 0 means no limit.
+        "maxTenantSubtrees" => max_tenant_subtrees: usize = 256, ceiling;
         /// Memory in bytes that the server may use before it refuses creates and larger data. By
         /// default four fifths of the container's or the machine's memory.
         "memoryLimitBytes" => memory_limit_bytes: u64 = 0, within(0..), "0: automatic";

@@ -8,7 +8,7 @@ use crate::access::Principal;
 use crate::access::login::Authenticator;
 use crate::client::local::{LocalStream, Origin};
 use crate::config::ServerConfig;
-use crate::limits;
+use crate::rare_warning::RareWarning;
 use crate::shared::Shared;
 
 impl From<&Principal> for Caller {
@@ -26,6 +26,8 @@ impl From<&Principal> for Caller {
 /// The gateway to this server.
 #[must_use]
 pub(crate) fn new(shared: &Arc<Shared>, config: &Arc<ServerConfig>) -> Arc<Gateway> {
+    let memory_bytes = shared.memory.for_api(config.jute_max_buffer);
+    let (warning, clock) = (RareWarning::default(), shared.clock);
     let (for_logins, settings) = (Arc::clone(shared), Arc::clone(config));
     let shared = Arc::clone(shared);
     Gateway::new(Server {
@@ -47,7 +49,14 @@ pub(crate) fn new(shared: &Arc<Shared>, config: &Arc<ServerConfig>) -> Arc<Gatew
             ids.inspect_err(|denied| authenticator.record_failure(*denied))
         }),
         request_bytes: config.jute_max_buffer,
-        streams: limits::API_STREAMS,
+        memory_bytes,
+        warn: Box::new(move |caller, why| {
+            if warning.is_due(clock.now()) {
+                tracing::warn!(client = %caller.address, "refused a client of the API: {why}");
+            }
+        }),
+        streams: config.admin.api_max_streams,
+        session_watches: config.admin.api_max_watches,
         patience: config.admin.idle_timeout,
     })
 }

@@ -5,6 +5,7 @@ mod data;
 mod logins;
 mod new_replica;
 pub mod recover;
+mod session_passwords;
 
 use std::hash::{BuildHasher, RandomState};
 use std::io;
@@ -163,26 +164,20 @@ impl RunningServer {
     ) -> Result<Self, StartError> {
         let Found {
             trust,
+            passwords,
             identity,
             store,
             loaded,
         } = Found::read(&mut config, &disk, &dir, clock, true)?;
         let (last, fresh) = (store.last(), loaded.opened.snapshot.is_none());
         let snapshot_due = loaded.opened.replayed.records > 0;
-        let (polls, io) = io_parts(config.io_threads)?;
+        let (polls, io) = io_parts(&config)?;
         let purge = Purge::of(&config);
         let has_room = has_room(disk.as_ref(), &dir, purge.as_ref(), &identity, clock)?;
         let stats = ServerStats::default();
         loaded.account(&stats);
-        let replica = replica(
-            &config,
-            &disk,
-            &dir,
-            &loaded.state,
-            loaded.opened,
-            clock,
-            has_room,
-        )?;
+        let (keys, state, opened) = (passwords.keys, &loaded.state, loaded.opened);
+        let replica = replica(&config, keys, &dir, state, opened, clock, has_room);
         let (nodes, has_state) = (loaded.state.tree.node_count(), store.has_state_file());
         let (sasl, key_tab) = logins(&config)?;
         let backup = BackupState::new(&config, last);
@@ -201,6 +196,7 @@ impl RunningServer {
             disk_facts: DiskFactsCache::default(),
             scrub: ScrubState::default(),
             has_digest_mismatch: false.into(),
+            has_secret_passwords: passwords.are_secret,
             ensemble: EnsembleView {
                 history: HistoryIdentity::new(disk, &config, identity, nodes, has_state)?,
                 is_member: config.ensemble.is_some() && has_room,
@@ -353,8 +349,8 @@ impl RunningServer {
 }
 
 /// Creates an event queue and a shared handle for each I/O thread. 0 means one thread per core.
-fn io_parts(io_threads: usize) -> io::Result<(Vec<Poll>, Vec<Arc<IoHandle>>)> {
-    let io_threads = match io_threads {
+fn io_parts(config: &ServerConfig) -> io::Result<(Vec<Poll>, Vec<Arc<IoHandle>>)> {
+    let io_threads = match config.io_threads {
         0 => thread::available_parallelism().map_or(1, usize::from),
         n => n,
     };
@@ -362,7 +358,8 @@ fn io_parts(io_threads: usize) -> io::Result<(Vec<Poll>, Vec<Arc<IoHandle>>)> {
     let mut io = Vec::new();
     for _ in 0..io_threads {
         let poll = Poll::new()?;
-        io.push(Arc::new(IoHandle::new(Waker::new(poll.registry(), WAKE)?)));
+        let waker = Waker::new(poll.registry(), WAKE)?;
+        io.push(Arc::new(IoHandle::new(waker, config)));
         polls.push(poll);
     }
     Ok((polls, io))

@@ -183,6 +183,8 @@ pub struct WatchTable {
     by_watcher: HashMap<WatcherId, Watched>,
     /// The limit for each watcher's memory in bytes, if any.
     max_bytes: Option<usize>,
+    /// The last watcher that this limit has refused, and how many watches of all watchers.
+    refused: Option<(WatcherId, usize)>,
     /// The approximate memory for all watches in bytes.
     bytes: usize,
     recursive: usize,
@@ -230,12 +232,22 @@ impl WatchTable {
     }
 
     /// Counts watches with other meters from now on. Watchers have to be assigned to theirs again.
-    pub fn set_meters(&mut self, mut meters: Option<Meters>) {
+    /// `admits` tells whether the subtree that contains a path admits a watcher.
+    pub fn set_meters(
+        &mut self,
+        mut meters: Option<Meters>,
+        admits: impl Fn(WatcherId, &str) -> bool,
+    ) {
         if let Some(meters) = &mut meters {
             for watched in self.slots.iter().flatten() {
                 let path = &watched.path;
-                let count = |watcher, _| meters.count(watcher, path, 1);
-                watched.watchers.for_each(count);
+                let subtree = meters.of_path(path);
+                watched.watchers.for_each(|watcher, _| {
+                    meters.count(watcher, path, 1);
+                    if let Some(meter) = subtree.filter(|_| admits(watcher, path)) {
+                        meters.admit(watcher, meter);
+                    }
+                });
             }
         }
         self.meters = meters;
@@ -252,6 +264,11 @@ impl WatchTable {
         if let Some(meters) = &mut self.meters {
             meters.assign(watcher, own, watches);
         }
+    }
+
+    /// The last watcher whose watch was refused, and how many were refused, since the last call.
+    pub const fn take_refused(&mut self) -> Option<(WatcherId, usize)> {
+        self.refused.take()
     }
 
     /// Whether another watch on `path` stays within the watcher's limit.
@@ -280,7 +297,8 @@ impl WatchTable {
     /// watcher has too many watches.
     #[allow(clippy::cast_possible_truncation)] // Slots are bounded by memory long before 2^32.
     pub fn add(&mut self, watcher: WatcherId, path: &str, modes: Modes) -> bool {
-        if !self.has_room(watcher, path) {
+        if !self.has_room(watcher, path) && !self.has_watch(watcher, path) {
+            self.refused = Some((watcher, self.refused.map_or(0, |(_, count)| count) + 1));
             return false;
         }
         let slot = match self.slot_of(path) {
@@ -405,7 +423,7 @@ impl WatchTable {
             self.change(slot, watcher, old, Modes::NONE);
         }
         if let Some(meters) = &mut self.meters {
-            meters.forget(watcher, 0);
+            meters.forget(watcher);
         }
     }
 

@@ -1,5 +1,6 @@
 //! A session that lives as long as its stream, plus its timeout.
 
+use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -21,13 +22,14 @@ use super::generated::{
 use crate::arriving::{Arriving, Held};
 use crate::caller::Caller;
 use crate::gateway::{Gateway, Own, Room};
+use crate::places::Place;
 use crate::problem::Problem;
 use crate::watching::begin;
 
 /// The session's timeout if the client doesn't ask for another one.
 const TIMEOUT_MS: u64 = 30_000;
 
-/// Requests and watches of a session that are in progress. Limit: pieces; the others wait.
+/// Requests of a session that are in progress. Limit: pieces; the others wait.
 const CALLS_MAX: usize = 1000;
 
 /// With this many requests in progress, small ones need memory too. Limit: pieces; with fewer, a
@@ -55,7 +57,7 @@ pub(super) async fn run(
         }
     };
     let client = &own.client;
-    match serve(gateway, client, &mut requests, &replies).await {
+    match serve(gateway, caller, client, &mut requests, &replies).await {
         // If the server has no leader, the session ends when it times out.
         Some(id) => {
             let closed = client.close().await;
@@ -114,6 +116,7 @@ async fn open(
 /// resume it.
 async fn serve(
     gateway: &Arc<Gateway>,
+    caller: &Caller,
     client: &Client,
     (requests, arriving): &mut Requests,
     replies: &Replies,
@@ -124,7 +127,7 @@ async fn serve(
     loop {
         arriving.count_small_messages(calls.len() >= FREE_CALLS);
         tokio::select! {
-            request = requests.message(), if calls.len() + watches.len() < CALLS_MAX => {
+            request = requests.message(), if calls.len() < CALLS_MAX => {
                 let SessionRequest { id, request } = match request {
                     Ok(request) => request?,
                     Err(status) => {
@@ -136,9 +139,21 @@ async fn serve(
                 match request {
                     Some(Ask::Close(_)) => return Some(id),
                     Some(ask) => {
+                        let admitted = match &ask {
+                            Ask::Watch(_) => gateway.check_watches(caller, watches.len()).map(|()| None),
+                            ask => gateway.hold_items(caller, calls::items(ask)),
+                        };
+                        let held = match admitted {
+                            Ok(items) => (held, items),
+                            Err(problem) => {
+                                drop(ask);
+                                send(replies, id, Err(problem)).await;
+                                continue;
+                            }
+                        };
                         let (gateway, client) = (Arc::clone(gateway), client.clone());
                         let list = if matches!(ask, Ask::Watch(_)) { &mut watches } else { &mut calls };
-                        let call = answer(gateway, client, id, (ask, held), replies.clone());
+                        let call = answer(gateway, caller.address, client, id, (ask, held), replies.clone());
                         list.push(call.boxed());
                     }
                     None => {
@@ -165,13 +180,14 @@ async fn serve(
 /// Answers a request, and keeps its memory until then.
 async fn answer(
     gateway: Arc<Gateway>,
+    address: SocketAddr,
     client: Client,
     id: u64,
-    (ask, held): (Ask, Held),
+    (ask, held): (Ask, (Held, Option<Place>)),
     replies: Replies,
 ) {
     let Ask::Watch(watch) = ask else {
-        let room = gateway.room(calls::size(&ask)).await;
+        let room = gateway.room(address, calls::size(&ask)).await;
         let reply = calls::perform(&client, ask).await;
         return send_in(room, &replies, id, reply).await;
     };

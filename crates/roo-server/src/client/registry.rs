@@ -14,6 +14,7 @@ use crate::access::login_throttle::LoginThrottle;
 use crate::client::acceptor::TlsAcceptor;
 use crate::client::departed::Departed;
 use crate::client::io_handle::{IoHandle, IoShared, OutboxItem};
+use crate::client::limit_warnings::LimitWarnings;
 use crate::client::tenants::TenantRegistry;
 use crate::client::throttle::Throttle;
 use crate::config::ServerConfig;
@@ -30,6 +31,7 @@ pub struct Clients {
     /// The last clients that have disconnected.
     pub departed: Departed,
     pub by_address: Mutex<HashMap<IpAddr, usize>>,
+    pub warnings: LimitWarnings,
     /// Tokens for handshakes.
     pub throttle: Mutex<Throttle>,
     /// Attempts to log in, on all ports.
@@ -63,6 +65,7 @@ impl Clients {
             connections: Mutex::default(),
             departed: Departed::default(),
             by_address: Mutex::default(),
+            warnings: LimitWarnings::default(),
             throttle: Mutex::new(throttle),
             login_throttle: LoginThrottle::new(config.auth.throttles_logins),
             outstanding: AtomicUsize::new(0),

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use roo_peer::secret::Trust;
 use roo_proto::acl::Id;
 use roo_proto::ids::{WallTime, Zxid};
+use roo_state::read::ReadLimits;
 use roo_state::state::Rules;
 use roo_store::data_dir::{DataDir, read_my_id};
 use roo_store::disk::Disk;
@@ -15,6 +16,7 @@ use roo_store::recovery::{self, Opened};
 use roo_store::store::Store;
 use roo_store::trial_disk::TrialDisk;
 
+use super::session_passwords::SessionPasswords;
 use super::{StartError, random};
 use crate::admin::java_text::stamp;
 use crate::clock::Clock;
@@ -37,6 +39,7 @@ pub(super) fn open_dir(config: &ServerConfig, disk: &dyn Disk) -> Result<DataDir
 /// What a server finds in its directories.
 pub(super) struct Found {
     pub(super) trust: Option<Trust>,
+    pub(super) passwords: SessionPasswords,
     pub(super) identity: Identity,
     pub(super) store: Store,
     pub(super) loaded: Loaded,
@@ -54,7 +57,7 @@ impl Found {
     ) -> Result<Self, StartError> {
         read_my_id(disk.as_ref(), &config.data_dir)?;
         member::recall(config, disk.as_ref())?;
-        let trust = peer_secret::load(disk, config)?;
+        let mut trust = peer_secret::load(disk, config)?;
         let member = config.ensemble.as_ref().filter(|_| repairs);
         let evidence = identity::evidence(disk.as_ref(), dir, member.is_some())?;
         let had_data = evidence.had_state;
@@ -77,8 +80,11 @@ impl Found {
                 dir.snapshots.display()
             );
         }
+        let is_new = is_fresh(&loaded.opened);
+        let passwords = SessionPasswords::load(config, disk.as_ref(), trust.as_mut(), is_new)?;
         Ok(Self {
             trust,
+            passwords,
             identity,
             store,
             loaded,
@@ -175,6 +181,11 @@ pub(crate) fn load_settings(config: &ServerConfig) -> LoadSettings {
                 .any_sasl_user
                 .as_ref()
                 .map(|id| Id::new(SASL, id)),
+            reads: ReadLimits {
+                max_ops: config.multi_read_max_ops,
+                max_response_bytes: config.multi_read_max_bytes,
+                max_examined: config.keeper_max_examined,
+            },
         },
         hash_seed: random(),
         max_record: config.max_record_bytes(),

@@ -9,9 +9,11 @@ use hyper_util::rt::{TokioExecutor, TokioIo};
 use roo_testkit::wait::SHORT_TIMEOUT;
 use roo_testkit::wire::{Client, Hello};
 use tokio::net::TcpStream;
+use tokio::task::JoinSet;
 use tokio::time::timeout;
 
 use crate::client::{DEADLINE, Server, large_data};
+use crate::config::await_log;
 
 async fn connect(server: &Server) -> SendRequest<Full<Bytes>> {
     let socket = TcpStream::connect(server.address).await.unwrap();
@@ -183,4 +185,110 @@ async fn answers_that_are_not_read_do_not_delay_others() {
     }
     assert!(answers.iter().any(Result::is_err));
     assert_eq!(server.get("/commands/monitor").status, 200);
+}
+
+/// A field with a message in it.
+fn field(number: u8, message: &[u8]) -> Vec<u8> {
+    let length = u32::try_from(message.len()).unwrap();
+    // Always in three bytes.
+    let groups = [length | 128, length >> 7 | 128, length >> 14];
+    let length = groups.map(|group| group.to_le_bytes()[0]);
+    [&[number << 3 | 2], &length[..], message].concat()
+}
+
+#[tokio::test]
+async fn requests_with_impossibly_long_lists_are_not_decoded() {
+    let server = Server::start(|_| {});
+    let mut sender = connect(&server).await;
+    let many = |number: u8| [number << 3 | 2, 0].repeat(100_000);
+    let in_change = field(1, &field(1, &many(5)));
+    for (method, message) in [
+        ("Multi", many(1)),
+        ("Multi", in_change.clone()),
+        ("Create", many(5)),
+        ("SetAcl", many(2)),
+        ("Session", field(12, &in_change)),
+    ] {
+        let path = format!("rookeeper.v1.ZooKeeper/{method}");
+        let (_, status) = call(&mut sender, &path, &message).await;
+        let why = status["grpc-message"].to_str().unwrap();
+        assert!(why.contains("lists"), "{method}: {why}");
+        assert_eq!(status["grpc-status"], "8");
+    }
+    // A long multi that the server can take.
+    let checks = field(1, &field(4, b"\x0a\x01/")).repeat(10_000);
+    let (_, status) = call(&mut sender, "rookeeper.v1.ZooKeeper/Multi", &checks).await;
+    assert_eq!(status["grpc-status"], "0");
+    let nested = format!("{{\"changes\":[{}{{}}]}}", "{},".repeat(100_000));
+    let refused = server.send("POST", "/v1/multi", "", nested.as_bytes());
+    assert_eq!(refused.status, 413);
+}
+
+#[tokio::test]
+async fn a_heavy_reader_has_only_a_few_answers_ahead_of_another_caller() {
+    let server = Server::start(|config| config.admin.idle_timeout = DEADLINE * 10);
+    let mut writer = Client::connect(server.clients, &Hello::default()).unwrap();
+    writer.create("/large", &vec![b'a'; 1_000_000]).unwrap();
+    let get = |path: &str| {
+        let request = Request::get(format!("http://localhost{path}"));
+        let request = request.header("accept", "application/octet-stream");
+        request.body(Full::default()).unwrap()
+    };
+    let call = || {
+        let request = Request::post("http://localhost/rookeeper.v1.ZooKeeper/Get");
+        let message = Full::from(&b"\0\0\0\0\x08\x0a\x06/large"[..]);
+        request.body(message).unwrap()
+    };
+    for uses_grpc in [false, true] {
+        let socket = TcpStream::connect(server.address).await.unwrap();
+        let mut builder = Builder::new(TokioExecutor::new());
+        builder.initial_stream_window_size(0);
+        let connected = builder.handshake::<_, Full<Bytes>>(TokioIo::new(socket));
+        let (mut heavy, connection) = connected.await.unwrap();
+        tokio::spawn(connection);
+        let mut answers = JoinSet::new();
+        for _ in 0..90 {
+            let request = if uses_grpc {
+                call()
+            } else {
+                get("/v1/nodes/large")
+            };
+            answers.spawn(heavy.send_request(request));
+        }
+        // The server has all of them when it answers this.
+        let _probe = heavy.send_request(get("/livez")).await.unwrap();
+        let other = connect(&server)
+            .await
+            .send_request(get("/v1/nodes/large"))
+            .await;
+        assert_eq!(other.unwrap().status(), 200);
+        let _probe = heavy.send_request(get("/livez")).await.unwrap();
+        let ahead: Vec<_> = std::iter::from_fn(|| answers.try_join_next()).collect();
+        assert!(ahead.len() <= 8, "{} answers", ahead.len());
+    }
+}
+
+#[tokio::test]
+async fn the_limits_of_the_api_have_settings_that_the_log_names() {
+    let server = Server::start(|config| config.admin.api_max_watches = 1);
+    let watch = b"\x08\x02\x72\x04\x0a\x02/a";
+    let messages = [&b"\x08\x01\x12\x00"[..], watch, watch];
+    let (method, te) = ("rookeeper.v1.ZooKeeper/Session", ("te", "trailers"));
+    let (replies, _) = call_with_all(&mut connect(&server).await, method, &messages, te).await;
+    assert!(String::from_utf8_lossy(&replies).contains("can have 1 watches"));
+    await_log("admin.api.maxWatchesPerSession");
+
+    let server = Server::start(|config| {
+        config.admin.api_max_streams = 2;
+        config.admin.api_max_connections = 1;
+    });
+    let mut sender = connect(&server).await;
+    let watch = || Request::get("http://localhost/v1/watch/a").body(Full::default());
+    let first = sender.send_request(watch().unwrap()).await.unwrap();
+    let second = sender.send_request(watch().unwrap()).await.unwrap();
+    assert_eq!([first.status(), second.status()], [200, 503]);
+    await_log("admin.api.maxStreams");
+    let refused = connect(&server).await.send_request(watch().unwrap()).await;
+    assert!(refused.is_err());
+    await_log("admin.api.maxHttp2Connections");
 }

@@ -1,6 +1,7 @@
 use alloc::string::ToString;
 use alloc::vec::Vec;
 
+use roo_proto::acl::Acl;
 use roo_proto::op_code;
 use roo_proto::reply::WriteResult;
 use roo_proto::txn::{CreateTxn, Txn};
@@ -353,4 +354,85 @@ fn limits_of_servers_are_found_by_path_where_quotas_are_enforced() {
     assert_eq!(found(&scene).len(), 1);
     scene.0.rules.enforce_quota = false;
     assert_eq!(found(&scene), []);
+}
+
+#[test]
+fn creating_a_quota_costs_the_same_however_many_ephemeral_nodes_there_are() {
+    let visits = |ephemerals: i64| {
+        let mut scene = Scene::new();
+        scene.create("/p", "");
+        for number in 0..ephemerals {
+            scene.create_as(&format!("/p/{number}"), "", true);
+        }
+        let before = scene.0.tree.visits.get();
+        scene.limit("ephemerals=5");
+        let visits = scene.0.tree.visits.get() - before;
+        assert_eq!(scene.0.ephemerals_in("/p"), ephemerals);
+        visits
+    };
+    assert_eq!(visits(2000), visits(1));
+}
+
+#[test]
+fn only_new_limits_for_requests_or_watches_concern_the_server() {
+    let mut scene = Scene::new();
+    let (path, start) = ("/zookeeper/quota/p/zookeeper_limits", 0);
+    scene.limit("count=5");
+    scene.delete(path);
+    assert_eq!(scene.0.quotas().changes(), start);
+    scene.create(path, "watches=5");
+    scene.set(path, Some("count=9,watches=5"));
+    assert_eq!(scene.0.quotas().changes(), start + 1);
+    let before = scene.0.tree.visits.get();
+    assert_eq!(scene.0.service_limits().count(), 1);
+    assert_eq!(scene.0.tree.visits.get(), before);
+    scene.0.repair_after_load();
+    assert_eq!(scene.0.service_limits().count(), 1);
+    scene.delete(path);
+    assert_eq!(scene.0.service_limits().count(), 0);
+    // Without enforcement, no client can make the server count its watches again.
+    scene.0.rules.enforce_quota = false;
+    let changes = scene.0.quotas().changes();
+    scene.create(path, "watches=6");
+    assert_eq!(scene.0.quotas().changes(), changes);
+}
+
+#[test]
+fn nodes_outside_a_subtree_cannot_use_up_its_quota() {
+    let mut scene = Scene::new();
+    scene.create("/p", "");
+    scene.limit("countHardLimit=9");
+    assert_eq!(scene.may_create("/p/ /a", 0), Ok(()));
+    let refused = Err(ErrorCode::QUOTA_EXCEEDED);
+    assert_eq!(scene.may_create("/ /p", 0), refused);
+    assert_eq!(scene.may_set("/ /p", 1, 2), refused);
+    assert_eq!(scene.may_set("/ /p", 2, 1), Ok(()));
+}
+
+#[test]
+fn a_subtree_is_only_used_by_clients_with_a_permission_in_it() {
+    let mut state = Scene::new().0;
+    for (path, user) in [("/p", "ann"), ("/p/a", "bob"), ("/p/a/b", "cy")] {
+        let acl = [Acl::new(PERM_ALL, "sasl", user)].into();
+        testing::create(
+            &mut state,
+            CreateTxn {
+                acl,
+                ..testing::node(path)
+            },
+            0,
+        );
+    }
+    let users = |path: &str| -> Vec<&str> {
+        let all = ["ann", "bob", "cy", "eve"].into_iter();
+        all.filter(|user| state.may_use_subtree("/p", path, &[Id::new("sasl", user)]))
+            .collect()
+    };
+    for path in ["/p", "/p/missing/a", "/ /p/a"] {
+        assert_eq!(users(path), ["ann"], "{path}");
+    }
+    assert_eq!(users("/p/a/new"), ["ann", "bob"]);
+    assert_eq!(users("/p/a/b"), ["ann", "bob", "cy"]);
+    let deep = format!("/p/a/b{}", "/x".repeat(10_000));
+    assert_eq!(users(&deep), ["ann", "bob", "cy"]);
 }

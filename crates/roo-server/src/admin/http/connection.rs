@@ -2,7 +2,7 @@
 
 use std::convert::Infallible;
 use std::io;
-use std::net::SocketAddr;
+use std::net::{IpAddr, SocketAddr};
 use std::os::fd::AsRawFd;
 use std::sync::{Arc, OnceLock};
 
@@ -11,8 +11,9 @@ use hyper::server::conn::{http1, http2};
 use hyper::service::service_fn;
 use hyper_util::rt::{TokioExecutor, TokioIo, TokioTimer};
 use parking_lot::Mutex;
-use roo_gateway::Patience;
 use roo_proto::acl::Id;
+use roo_gateway::caller::network;
+use roo_gateway::{Patience, Shares};
 use roo_tls::ServerTls;
 use rustix::process::{Resource, getrlimit};
 use rustls::ServerConfig;
@@ -27,8 +28,10 @@ use super::site::Site;
 use super::slow_reader::SlowReader;
 use super::unread::{Unread, Watched};
 use crate::access::server_user::is_server_user;
+use crate::clock::Clock;
 use crate::config::admin::AdminConfig;
 use crate::limits;
+use crate::rare_warning::RareWarning;
 
 /// The first byte of a TLS handshake. No HTTP request begins with it.
 const TLS_HANDSHAKE: u8 = 0x16;
@@ -93,8 +96,11 @@ pub(super) struct Entrance {
     lasting: Arc<Semaphore>,
     /// Requests with HTTP/2 that may wait for their answers.
     requests: Arc<Semaphore>,
-    /// Memory for answers that clients with HTTP/2 haven't read yet, in KiB.
-    unread: Arc<Semaphore>,
+    /// The part of them that one address may have.
+    shares: Shares<IpAddr>,
+    /// About too many connections.
+    warning: RareWarning,
+    clock: Clock,
 }
 
 impl Entrance {
@@ -105,9 +111,11 @@ impl Entrance {
             tls: config.certificates.clone(),
             accepts_plain: !config.force_https,
             places: Arc::new(Semaphore::new(limits::ADMIN_CONNECTIONS)),
-            lasting: Arc::new(Semaphore::new(limits::API_CONNECTIONS)),
+            lasting: Arc::new(Semaphore::new(config.api_max_connections)),
             requests: Arc::new(Semaphore::new(limits::API_REQUESTS)),
-            unread: Arc::new(Semaphore::new(limits::API_UNREAD_BYTES / 1024)),
+            warning: RareWarning::default(),
+            clock: Clock::new(),
+            shares: Shares::new(limits::API_REQUESTS / 2),
         }
     }
 
@@ -199,20 +207,27 @@ impl Entrance {
         S: AsyncRead + AsyncWrite + Send + Unpin + 'static,
     {
         let Ok(_lasting) = Arc::clone(&self.lasting).try_acquire_owned() else {
+            if self.warning.is_due(self.clock.now()) {
+                tracing::warn!(client = %caller.address, "closed a connection with HTTP/2: admin.api.maxHttp2Connections is reached");
+            }
             return Err(io::ErrorKind::QuotaExceeded.into());
         };
         caller.give_up_place();
         let (site, caller) = (Arc::clone(&self.site), Arc::new(caller));
-        let unread = Unread::new(&self.unread, &self.patience);
+        let unread = Unread::new(&site.unread, &self.patience);
         let answers = Arc::clone(&unread);
         let requests = Arc::clone(&self.requests);
+        let share = self.shares.of(network(caller.address.ip()));
         let service = service_fn(move |request| {
             let (site, caller) = (Arc::clone(&site), Arc::clone(&caller));
             let (unread, requests) = (Arc::clone(&answers), Arc::clone(&requests));
+            let share = Arc::clone(&share);
             async move {
+                let _share = place(&share, &site.patience).await;
                 let _place = place(&requests, &site.patience).await;
-                let response = site.answer(&caller, request).await;
-                Ok::<_, Infallible>(response.map(|body| Watched::new(body, &unread)))
+                let mut response = site.answer(&caller, request).await;
+                let kept = std::mem::take(response.extensions_mut());
+                Ok::<_, Infallible>(response.map(|body| Watched::new(body, kept, &unread)))
             }
         });
         let stream = TokioIo::new(SlowReader::new(stream, self.patience.clone()));
