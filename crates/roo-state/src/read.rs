@@ -400,7 +400,7 @@ pub fn listable(state: &State, ids: &[Id], path: &str) -> Option<NodeId> {
 }
 
 /// Registers a client's watches again after it has reconnected, and appends the events that it has
-/// missed. To split up the work for a long list, only the watches in `part` are processed. Returns
+/// missed on nodes that it may read or that don't exist. To split up the work for a long list, only the watches in `part` are processed. Returns
 /// whether there are more.
 ///
 /// # Errors
@@ -439,7 +439,11 @@ pub fn set_watches(
         let upto = part.end.saturating_sub(before).min(paths.len());
         before += paths.len();
         for path in paths.get(from..upto).unwrap_or_default() {
-            if let Some(event) = missed(tree.find(path)) {
+            let node = tree.find(path);
+            let may_read = |node| state.permits(tree.acl_id(node), PERM_READ, reader.ids);
+            // Compat: C-272 without READ the watch is always set, or checkWatches would show
+            // whether the node has changed.
+            if let Some(event) = missed(node).filter(|_| node.is_none_or(may_read)) {
                 reply::watch_event(out, Zxid(-1), event, path);
             } else if !watches.add(reader.watcher, path, modes) {
                 return Err(ErrorCode::THROTTLED_OP);
@@ -520,6 +524,47 @@ mod tests {
         let failed = set_watches(&state, &mut parts.0, READER, &again, all, &mut events);
         assert_eq!(failed, Err(ErrorCode::MARSHALLING_ERROR));
         assert_eq!(events, whole.1);
+    }
+
+    #[test]
+    fn watches_that_are_set_again_reveal_no_change_of_a_node_without_read_permission() {
+        let mut state = State::new(Rules::default(), 1);
+        let owner = Id::new("digest", "owner:hash");
+        let entry = Acl {
+            perms: PERM_READ,
+            id: owner.clone(),
+        };
+        let secret = CreateTxn {
+            acl: [entry].into(),
+            ..node("/secret")
+        };
+        create(&mut state, secret, 0);
+        // Whether there are events, and which watches are set.
+        let ask = |ids: &[Id], relative_zxid, list: usize| {
+            let mut lists = [Vec::new(), Vec::new(), Vec::new()];
+            lists[list].push("/secret".into());
+            let [data, exist, child] = lists;
+            let again = SetWatches {
+                relative_zxid,
+                data,
+                exist,
+                child,
+                persistent: Vec::new(),
+                persistent_recursive: Vec::new(),
+                has_null: false,
+            };
+            let (mut watches, mut events) = (WatchTable::new(), Vec::new());
+            let reader = Reader { ids, ..READER };
+            set_watches(&state, &mut watches, reader, &again, 0..1, &mut events).unwrap();
+            let modes = [Modes::DATA, Modes::DATA, Modes::CHILD][list];
+            let is_set = watches.contains(reader.watcher, "/secret", modes);
+            (!events.is_empty(), is_set)
+        };
+        for list in 0..3 {
+            assert_eq!(ask(core::slice::from_ref(&owner), 0, list), (true, false));
+            assert_eq!(ask(&[], 0, list), (false, true));
+            assert_eq!(ask(&[], i64::MAX, list), (false, true));
+        }
     }
 
     #[test]

@@ -44,6 +44,11 @@ const EXCLUSIONS: &[Exclusion] = &[
     ("setACL among others", None, |sent| {
         sent.len() > 1 && has(sent, SET_ACL)
     }),
+    // The sides differ until `Pair` has removed the watches on unreadable nodes (C-272).
+    ("requests behind setWatches", None, |sent| {
+        let earlier = sent.split_last().map(|(_, earlier)| earlier);
+        earlier.is_some_and(|it| has(it, SET_WATCHES) || has(it, SET_WATCHES2))
+    }),
     // Its reply may overtake earlier ones.
     ("auth among others", None, |sent| {
         sent.len() > 1 && has(sent, AUTH)

@@ -216,8 +216,33 @@ impl Pair {
             if self.is_ensemble() {
                 self.catch_up(&mut answers, &[])?;
             }
+        } else if let Some((wire::op::SET_WATCHES | wire::op::SET_WATCHES2, body)) = requests.last()
+        {
+            self.remove_unreadable_watches(client, body)?;
         }
         Ok(answers)
+    }
+
+    /// Removes the watches that a setWatches has set on nodes that the client may not read. Apache
+    /// ZooKeeper only sets them if the node hasn't changed (C-272).
+    fn remove_unreadable_watches(&mut self, client: usize, body: &[u8]) -> Result<()> {
+        const REMOVE_WATCHES: i32 = 18;
+        let mut r = In(body.get(8..).unwrap_or_default());
+        // The kinds of watches in the first three lists: data, data and children.
+        for kind in [2, 2, 1] {
+            for _ in 0..r.int().unwrap_or(0) {
+                let Ok(path) = r.text() else {
+                    return Ok(());
+                };
+                for half in &mut self.clients[client] {
+                    let found = half.ask(1, wire::op::EXISTS, &wire::read(&path))?;
+                    if found.error == wire::code::NO_AUTH {
+                        half.ask(1, REMOVE_WATCHES, &Out::default().text(&path).int(kind).0)?;
+                    }
+                }
+            }
+        }
+        Ok(())
     }
 
     fn number(&mut self, requests: &[Sent]) -> Vec<(i32, i32)> {

@@ -5,7 +5,6 @@ use std::sync::Arc;
 
 use roo_proto::error_code::ErrorCode;
 use roo_proto::frame;
-use roo_proto::op_code;
 use roo_proto::reply;
 use roo_proto::request::{RequestHeader, SetWatches};
 use roo_state::listing::{EphemeralSearch, Listing};
@@ -25,20 +24,22 @@ impl Round<'_> {
         &mut self,
         slot: u32,
         conn: &mut Connection,
-        xid: i32,
+        header: RequestHeader,
         again: &SetWatches<'_>,
     ) -> bool {
+        let RequestHeader { xid, op } = header;
+        let ids = Arc::clone(&conn.ids);
         let from = conn.turn.watches_done;
         let part = from..from + limits::SET_WATCHES_STEP;
         let reader = Reader {
             session: conn.session,
-            ids: &[],
+            ids: &ids,
             watcher: WatcherId(slot),
         };
         let out = conn.output(self.spare);
         let watches = &mut self.io.watches;
         let more = read::set_watches(self.state, watches, reader, again, part.clone(), out);
-        self.work += limits::SET_WATCHES_STEP * turn::work_of(0, 0, 0);
+        self.work += limits::SET_WATCHES_STEP * turn::work_of(0, 0, ids.len());
         if more == Ok(true) {
             conn.turn.watches_done = part.end;
             conn.turn.is_over = true;
@@ -48,7 +49,7 @@ impl Round<'_> {
         let zxid = self.state.last_zxid();
         let code = more.err().unwrap_or(ErrorCode::OK);
         reply::header_only(conn.output(self.spare), xid, zxid, code);
-        self.replied(conn, op_code::SET_WATCHES, xid, zxid, reply::HEADER_SIZE);
+        self.replied(conn, op, xid, zxid, reply::HEADER_SIZE);
         if code == ErrorCode::THROTTLED_OP {
             // The client believes that it has these watches. After it has reconnected, it registers
             // them again.

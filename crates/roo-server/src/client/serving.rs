@@ -529,7 +529,7 @@ impl Round<'_> {
         let RequestHeader { xid, op } = header;
         let decoded = request::decode(op, body, self.config.max_record_bytes());
         match &decoded {
-            Ok(Request::SetWatches(again)) => return self.set_watches(slot, conn, xid, again),
+            Ok(Request::SetWatches(again)) => return self.set_watches(slot, conn, header, again),
             Ok(Request::GetChildren {
                 path,
                 watch,

@@ -15,6 +15,7 @@ mod metrics;
 mod missing_logs;
 mod new_servers;
 mod remembered_ensemble;
+mod restored_watches;
 mod stricter_reads;
 mod tenants;
 mod tls;
