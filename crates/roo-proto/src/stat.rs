@@ -4,6 +4,16 @@ use alloc::vec::Vec;
 
 use crate::jute::{self, Reader, Result};
 
+/// The version of a node's data or ACL after a change. It skips -1, which means "any version" in a
+/// request.
+#[must_use]
+pub const fn version_after(version: i32) -> i32 {
+    match version.wrapping_add(1) {
+        -1 => 0,
+        next => next,
+    }
+}
+
 /// A node's metadata, as sent to clients: 68 bytes. Java: `Stat`.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Stat {

@@ -15,7 +15,7 @@ use roo_proto::keeper::Mark;
 use roo_proto::op_code;
 use roo_proto::path;
 use roo_proto::request::{Create, MultiOp, NullableStr, Request, RequestAcl};
-use roo_proto::stat::StatPersisted;
+use roo_proto::stat::{StatPersisted, version_after};
 use roo_proto::txn::{CreateTxn, DIGEST_VERSION, NEXT_CVERSION, Txn, TxnDigest, TxnHeader};
 
 use crate::access::{self, Providers};
@@ -226,7 +226,7 @@ fn next_version(current: i32, expected: i32) -> Checked<i32> {
     if expected != -1 && expected != current {
         return Err(ErrorCode::BAD_VERSION);
     }
-    Ok(current.wrapping_add(1))
+    Ok(version_after(current))
 }
 
 struct Preparer<'a> {

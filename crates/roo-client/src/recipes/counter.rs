@@ -1,5 +1,6 @@
 //! A shared number with exactly-once updates.
 
+use roo_proto::stat::version_after;
 use tokio::sync::Mutex;
 
 use crate::{Client, ErrorKind, Multi, NodeKind, Result, Version, acls};
@@ -247,7 +248,7 @@ impl Counter {
             let note = format!("{value} {next}");
             match writing.receipts.make(&change, &multi, &note).await? {
                 Outcome::Done => {
-                    writing.seen = Some((next, version.wrapping_add(1)));
+                    writing.seen = Some((next, version_after(version)));
                     return Ok((value, next));
                 }
                 Outcome::Noted(note) => return self.read_note(&note),

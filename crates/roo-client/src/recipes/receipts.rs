@@ -6,6 +6,8 @@
 //! arrive. The receipt's data has the name and the result of the last change. If a reply is lost,
 //! the writer finds the result there.
 
+use roo_proto::stat::version_after;
+
 use crate::Acl;
 use crate::{Client, CreateOptions, Error, ErrorKind, Multi, NodeKind, Result};
 
@@ -117,7 +119,7 @@ impl Receipts {
                 .clone()
                 .set(&path, format!("{change} {note}"), version);
             let Err(error) = self.client.multi(attempt).await else {
-                self.node = Some((path, version.wrapping_add(1)));
+                self.node = Some((path, version_after(version)));
                 return Ok(Outcome::Done);
             };
             if is_cut_off(&error) {

@@ -196,6 +196,27 @@ fn sequence_numbers_go_on_after_the_largest_one() {
 }
 
 #[test]
+fn versions_skip_the_number_that_means_any_version() {
+    let mut scene = Scene::new(Rules::default());
+    assert_eq!(scene.ask(&create("/a", 0)), ErrorCode::OK);
+    scene.settle();
+    let node = scene.state.tree.find("/a").unwrap();
+    let tree = &mut scene.state.tree;
+    tree.change_stat(node, |stat| (stat.version, stat.aversion) = (-2, -2));
+    scene.overlay = Overlay::default();
+    let set_acl = Request::SetAcl {
+        path: Some("/a".into()),
+        acl: open_acl(),
+        version: -2,
+    };
+    assert_eq!(scene.ask(&set_data("/a", -2)), ErrorCode::OK);
+    assert_eq!(scene.ask(&set_acl), ErrorCode::OK);
+    scene.settle();
+    let stat = scene.state.tree.stat(node);
+    assert_eq!((stat.version, stat.aversion), (0, 0));
+}
+
+#[test]
 fn requests_see_earlier_changes_in_flight() {
     let mut scene = Scene::new(Rules::default());
     assert_eq!(scene.ask(&create("/a", 0)), ErrorCode::OK);
