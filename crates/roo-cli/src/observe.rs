@@ -238,7 +238,7 @@ fn client_address(text: &str) -> String {
     let Some((address, client)) = member.as_ref().and_then(|member| {
         let address = member.addresses.first()?;
         address.election_port?;
-        Some((address, member.client.as_ref()))
+        Some((address, member.client_addresses().next()))
     }) else {
         return text.to_owned();
     };
@@ -273,7 +273,7 @@ fn complete(ensemble: &mut Ensemble, address: &str) {
             }
         }
         // Without a port in the list, servers usually have the same one. The observer's may differ.
-        if member.client.is_none()
+        if member.client_addresses().next().is_none()
             && let Ok(port) = port.parse()
         {
             let host = "0.0.0.0".to_owned();
@@ -385,6 +385,7 @@ mod tests {
             ("[::1]:2181", "[::1]:2181"),
             ("zk1:2888:3888", "zk1:2181"),
             ("1=zk1:2888:3888:participant;2182", "zk1:2182"),
+            ("1=zk1:2888:3888;;2281", "zk1:2281"),
             ("server.1=[::1]:2888:3888", "[0:0:0:0:0:0:0:1]:2181"),
         ];
         for (given, expected) in cases {

@@ -42,6 +42,7 @@ fn ensemble(ports: &[(i64, u16)]) -> Ensemble {
         }],
         role: MemberRole::Voter,
         client: None,
+        secure_client: None,
     };
     Ensemble {
         members: ports

@@ -72,10 +72,9 @@ fn of_ensemble(ensemble: &Ensemble) -> usize {
         for address in &member.addresses {
             bytes += 32 + address.host.len();
         }
-        bytes += member
-            .client
-            .as_ref()
-            .map_or(0, |client| 24 + client.host.len());
+        for client in member.client_addresses() {
+            bytes += 24 + client.host.len();
+        }
     }
     if let Voting::Hierarchical { groups, weights } = &ensemble.voting {
         bytes += weights.len() * 32;

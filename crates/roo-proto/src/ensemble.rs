@@ -61,6 +61,9 @@ pub struct Member {
     pub role: MemberRole,
     /// The address for clients, if the text contains one.
     pub client: Option<ClientAddress>,
+    /// The address for clients that use TLS, if the text contains one. Version 0.2.0 and Apache
+    /// ZooKeeper before 3.10 can't read such a text.
+    pub secure_client: Option<ClientAddress>,
 }
 
 /// Determines which sets of voters are quorums.
@@ -193,13 +196,18 @@ impl Member {
         self.addresses.iter().any(|at| is_wildcard(&at.host))
     }
 
-    /// Whether Java considers both servers equal: they have the same role, the same client address,
+    /// The addresses for clients, with and without TLS.
+    pub fn client_addresses(&self) -> impl Iterator<Item = &ClientAddress> {
+        self.client.iter().chain(&self.secure_client)
+    }
+
+    /// Whether Java considers both servers equal: they have the same role, the same client addresses,
     /// and the same sets of peer and election addresses. Host names are compared
     /// case-insensitively. Java: `QuorumServer.equals`.
     #[must_use]
     pub fn same_as(&self, other: &Self) -> bool {
         let host = |host: &str| host.to_ascii_lowercase();
-        let client = |m: &Self| m.client.as_ref().map(|c| (host(&c.host), c.port));
+        let client = |c: &Option<ClientAddress>| c.as_ref().map(|c| (host(&c.host), c.port));
         let peer = |m: &Self| -> BTreeSet<(String, u16)> {
             let addresses = m.addresses.iter();
             addresses.map(|a| (host(&a.host), a.peer_port)).collect()
@@ -211,7 +219,8 @@ impl Member {
                 .collect()
         };
         self.role == other.role
-            && client(self) == client(other)
+            && client(&self.client) == client(&other.client)
+            && client(&self.secure_client) == client(&other.secure_client)
             && peer(self) == peer(other)
             && election(self) == election(other)
     }

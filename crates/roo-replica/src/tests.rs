@@ -55,6 +55,7 @@ fn ensemble() -> Arc<Ensemble> {
         }],
         role: MemberRole::Voter,
         client: None,
+        secure_client: None,
     };
     Arc::new(Ensemble {
         version: 0,

@@ -137,6 +137,7 @@ fn take_addresses(ensemble: &mut Ensemble, listed: &Ensemble) {
     for (id, known) in &mut ensemble.members {
         if let Some(listed) = listed.members.get(id) {
             known.client.clone_from(&listed.client);
+            known.secure_client.clone_from(&listed.secure_client);
             if !listed.listens_everywhere() {
                 known.addresses.clone_from(&listed.addresses);
             }
@@ -446,7 +447,7 @@ pub struct DynamicFiles {
     pub configured: EnsembleConfig,
     /// Whether this server writes a log, which a voter needs.
     pub keeps_log: bool,
-    /// The listener for clients, whose address can change with the ensemble.
+    /// The ports for clients, which can change with the ensemble.
     pub listener: ClientListener,
 }
 

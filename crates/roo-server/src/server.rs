@@ -427,7 +427,7 @@ impl Starter {
         snapshot_due: bool,
     ) -> Result<RunningServer, StartError> {
         let (address, secure_address) = (ports.address(Port::Client), ports.address(Port::Secure));
-        let member_files = self.member_files(address);
+        let member_files = self.member_files();
         let storage = Arc::new(Storage::new(Arc::clone(&self.shared), store, member_files));
         let ensemble = self.config.ensemble.as_ref().filter(|_| self.has_room);
         let connect =
@@ -630,8 +630,8 @@ impl Starter {
         }
     }
 
-    /// What the storage thread needs in an ensemble. `address` is the client port's.
-    fn member_files(&self, address: Option<SocketAddr>) -> Option<MemberFiles> {
+    /// What the storage thread needs in an ensemble.
+    fn member_files(&self) -> Option<MemberFiles> {
         let ensemble = self.config.ensemble.as_ref()?;
         let dynamic = DynamicFiles {
             shared: Arc::clone(&self.shared),
@@ -640,8 +640,7 @@ impl Starter {
             keeps_log: member::keeps_log(&self.config),
             listener: ClientListener {
                 io: Arc::clone(&self.shared.clients.io[0]),
-                backlog: self.config.client_port_listen_backlog,
-                at: Mutex::new(address),
+                listed: Mutex::default(),
             },
         };
         // Only the ensemble in force may contain the client address.

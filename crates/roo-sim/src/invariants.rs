@@ -172,6 +172,7 @@ pub(crate) mod tests {
             addresses: Vec::new(),
             role: MemberRole::Voter,
             client: None,
+            secure_client: None,
         };
         let members = voters.iter().map(|id| (ServerId(*id), member.clone()));
         Arc::new(Ensemble {

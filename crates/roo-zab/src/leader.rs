@@ -498,6 +498,15 @@ impl Leader {
         })
     }
 
+    /// Whether the learners could read this ensemble in their logs, as far as a leader can tell.
+    /// Version 0.2.0, which alone knows overflows but not recovery, can't read ports for TLS.
+    // Compat: C-271
+    pub(crate) fn can_be_read(&self, ensemble: &Ensemble) -> bool {
+        let (mut members, mut learners) = (ensemble.members.values(), self.learners.values());
+        members.all(|member| member.secure_client.is_none())
+            || learners.all(|learner| !learner.knows_overflows || learner.history.knows_recovery)
+    }
+
     /// The learner at the other end of a link; `None` until it is synchronised.
     pub(crate) fn learner(&self, link: LinkId) -> Option<ServerId> {
         let learner = self.learners.get(&link)?;

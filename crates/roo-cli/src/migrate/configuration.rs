@@ -155,7 +155,9 @@ impl Configured {
                 None
             }
         };
-        let known = config.as_ref().and_then(|config| config.client_address);
+        let known = config
+            .as_ref()
+            .and_then(|config| config.client_address.or(config.client_tls.secure_address));
         let port = known.map_or(port, |address| address.port());
         Self {
             own: Some(NamedServer::at(format!("localhost:{port}"))),

@@ -443,7 +443,7 @@ pub(super) const SPECS: &[Spec] = &[
                 "add",
                 "LINES",
                 "",
-                "Add or change servers: server.4=HOST:PORT:PORT;PORT,...",
+                "Add or change servers: server.4=HOST:PORT:PORT;PORT[;TLSPORT],...",
             ),
             valued("remove", "remove", "IDS", "", "Remove servers by ID: 3,4"),
         ],

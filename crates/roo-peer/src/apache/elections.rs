@@ -366,6 +366,7 @@ async fn dial_back(
             addresses: members.into_values().flat_map(|it| it.addresses).collect(),
             role: MemberRole::Observer,
             client: None,
+            secure_client: None,
         };
         let encrypted = shared.encrypt(stream, (joiner, &anyone), &whither).await;
         let (mut stream, _) = encrypted?;

@@ -383,16 +383,17 @@ fn member(member: pb::Member) -> Result<Member> {
             election_port: address.election_port.map(port).transpose()?,
         })
     });
-    let client = member.client.map(|client| {
+    let client = |client: pb::ClientAddress| {
         Ok(ClientAddress {
             host: client.host,
             port: port(client.port)?,
         })
-    });
+    };
     Ok(Member {
         addresses: addresses.collect::<Result<_>>()?,
         role,
-        client: client.transpose()?,
+        client: member.client.map(client).transpose()?,
+        secure_client: member.secure_client.map(client).transpose()?,
     })
 }
 

@@ -1,7 +1,7 @@
 //! Encodes messages as protobuf. Payloads are shared, not copied.
 
 use bytes::Bytes;
-use roo_proto::ensemble::{Ensemble, Member, MemberRole, Voting};
+use roo_proto::ensemble::{ClientAddress, Ensemble, Member, MemberRole, Voting};
 use roo_proto::ids::{ServerId, Zxid};
 use roo_proto::recovery::Position;
 use roo_replica::peer_message::{PeerMessage, SnapshotPart, ToLeader, ToLearner, Verdict};
@@ -384,6 +384,10 @@ fn ensemble(ensemble: &Ensemble) -> pb::Ensemble {
 }
 
 fn member(id: i64, member: &Member) -> pb::Member {
+    let client = |client: &ClientAddress| pb::ClientAddress {
+        host: client.host.clone(),
+        port: client.port.into(),
+    };
     pb::Member {
         id,
         observer: member.role == MemberRole::Observer,
@@ -396,9 +400,7 @@ fn member(id: i64, member: &Member) -> pb::Member {
                 election_port: address.election_port.map(u32::from),
             })
             .collect(),
-        client: member.client.as_ref().map(|client| pb::ClientAddress {
-            host: client.host.clone(),
-            port: client.port.into(),
-        }),
+        client: member.client.as_ref().map(client),
+        secure_client: member.secure_client.as_ref().map(client),
     }
 }

@@ -231,6 +231,9 @@ pub struct Member {
     /// Where its clients connect.
     #[prost(message, optional, tag = "4")]
     pub client: ::core::option::Option<ClientAddress>,
+    /// Where its clients connect with TLS.
+    #[prost(message, optional, tag = "5")]
+    pub secure_client: ::core::option::Option<ClientAddress>,
 }
 /// An address of a member's peer ports.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]

@@ -117,6 +117,7 @@ fn member(port: u16) -> Member {
         addresses: vec![address("127.0.0.1", port)],
         role: MemberRole::Voter,
         client: None,
+        secure_client: None,
     }
 }
 
@@ -571,10 +572,10 @@ fn any_ensemble() -> impl Strategy<Value = Ensemble> {
         "[a-z]{1,5}",
         1..u16::MAX,
         any::<bool>(),
-        any::<(bool, bool)>(),
+        any::<(bool, bool, bool)>(),
     )
         .prop_map(
-            |(host, port, has_election_port, (is_voter, has_client))| Member {
+            |(host, port, has_election_port, (is_voter, has_client, has_tls))| Member {
                 addresses: vec![PeerAddress {
                     host: host.clone(),
                     peer_port: port,
@@ -585,6 +586,10 @@ fn any_ensemble() -> impl Strategy<Value = Ensemble> {
                 } else {
                     MemberRole::Observer
                 },
+                secure_client: has_tls.then(|| ClientAddress {
+                    host: host.clone(),
+                    port: port + 1,
+                }),
                 client: has_client.then_some(ClientAddress { host, port }),
             },
         );

@@ -197,6 +197,7 @@ pub(crate) fn ensemble_of(members: &[(ServerId, &PeerAddress)]) -> Ensemble {
             addresses: vec![(*address).clone()],
             role: MemberRole::Voter,
             client: None,
+            secure_client: None,
         };
         (*id, member)
     });

@@ -1,5 +1,5 @@
 //! The string that describes one server:
-//! `host:peerPort[:electionPort][:role][|...][;[clientHost:]clientPort]`. Java:
+//! `host:peerPort[:electionPort][:role][|...][;[[host:]clientPort][;[host:]secureClientPort]]`. Java:
 //! `QuorumServer.initializeWithAddressString` and `toString`.
 
 use alloc::borrow::ToOwned;
@@ -11,7 +11,8 @@ use core::net::Ipv6Addr;
 
 use super::{ClientAddress, EnsembleError, Fault, Member, MemberRole, PeerAddress};
 
-const FORM: &str = "host:peerPort:electionPort[:participant|observer][;[clientHost:]clientPort], \
+const FORM: &str = "host:peerPort:electionPort[:participant|observer]\
+                    [;[[host:]clientPort][;[host:]secureClientPort]], \
                     with | between several addresses and IPv6 addresses in brackets";
 
 /// An error in a part of the string; the caller adds the key and the whole string.
@@ -38,13 +39,13 @@ pub(super) fn parse_keyed(key: &str, text: &str) -> Result<Member, EnsembleError
 fn parse(text: &str) -> Result<Member, Wrong> {
     let mut parts = text.trim_end_matches(';').split(';');
     let servers = parts.next().unwrap_or_default();
-    let client = match parts.next() {
-        None | Some("") => None,
-        Some(client) => Some(client_address(client.trim())?),
+    let mut next_client = || {
+        let part = parts.next().filter(|part| !part.is_empty());
+        part.map(|part| client_address(part.trim())).transpose()
     };
+    let (client, secure_client) = (next_client()?, next_client()?);
     if parts.next().is_some() {
-        let expected = "no secure client port behind a second semicolon: \
-                        set secureClientPort in zoo.cfg instead";
+        let expected = "at most two ports for clients: one without TLS, then one with TLS";
         return Err((Fault::Form, expected.to_owned()));
     }
     let mut role = None;
@@ -68,6 +69,7 @@ fn parse(text: &str) -> Result<Member, Wrong> {
         addresses,
         role: role.unwrap_or(MemberRole::Voter),
         client,
+        secure_client,
     })
 }
 
@@ -215,6 +217,10 @@ impl fmt::Display for Member {
         })?;
         if let Some(client) = &self.client {
             write!(f, ";{}", host_and_port(&client.host, client.port))?;
+        }
+        if let Some(secure) = &self.secure_client {
+            let gap = if self.client.is_none() { ";" } else { "" };
+            write!(f, "{gap};{}", host_and_port(&secure.host, secure.port))?;
         }
         Ok(())
     }

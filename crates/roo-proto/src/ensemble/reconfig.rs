@@ -108,8 +108,10 @@ fn changed(last_seen: &Ensemble, joining: &str, leaving: &str) -> Result<Ensembl
         };
         let id = server_id(key.rsplit('.').next().unwrap_or_default())?;
         let member = parse_keyed(key, text)?;
-        if member.client.is_none() {
-            let why = format!("{entry}: the client port is missing (;PORT at the end)");
+        if member.client_addresses().next().is_none() {
+            let why = format!(
+                "{entry}: the client port is missing (;PORT at the end, or ;;PORT for TLS)"
+            );
             return Err(refusal(ErrorCode::BAD_ARGUMENTS, &why));
         }
         refuse_clashes(id, &member, &members)?;
@@ -163,7 +165,7 @@ fn addresses(member: &Member) -> Vec<(String, u16)> {
             .flatten()
             .map(|port| (address.host.to_ascii_lowercase(), port))
     });
-    let client = member.client.iter();
+    let client = member.client_addresses();
     let client = client.map(|client| (client.host.to_ascii_lowercase(), client.port));
     let all = peers.chain(client);
     all.filter(|(host, _)| !is_everywhere(host)).collect()

@@ -40,6 +40,9 @@ fn short_forms_are_written_in_full() {
         ("a:1:2:Observer", "a:1:2:observer"),
         ("a:1:2;2181", "a:1:2:participant;0.0.0.0:2181"),
         ("a:1:2:participant;b:5;", "a:1:2:participant;b:5"),
+        ("a:1:2;3;4", "a:1:2:participant;0.0.0.0:3;0.0.0.0:4"),
+        ("a:1:2;;b:4", "a:1:2:participant;;b:4"),
+        ("a:1:2;;", "a:1:2:participant"),
         ("a:1", "a:1:participant"),
         ("a:1:0;5", "a:1:participant;0.0.0.0:5"),
         ("a:1:observer;5", "a:1:observer;0.0.0.0:5"),
@@ -72,7 +75,7 @@ fn texts_are_parsed_as_properties() {
 #[test]
 fn errors_name_the_key_and_the_expected_value() {
     let form = "expected host:peerPort:electionPort[:participant|observer]\
-                [;[clientHost:]clientPort], with | between several addresses and IPv6 addresses in brackets";
+                [;[[host:]clientPort][;[host:]secureClientPort]], with | between several addresses and IPv6 addresses in brackets";
     let cases = [
         ("server.1=a", format!("server.1=a: {form}")),
         ("server.1=a:1:2:participant:5", format!("server.1=a:1:2:participant:5: {form}")),
@@ -106,8 +109,8 @@ fn errors_name_the_key_and_the_expected_value() {
             "server.1=a:1:2;x: expected a client port, 0 to 65535, not \"x\"".into(),
         ),
         (
-            "server.1=a:1:2;3;4",
-            "server.1=a:1:2;3;4: expected no secure client port behind a second semicolon: set secureClientPort in zoo.cfg instead".into(),
+            "server.1=a:1:2;3;4;5",
+            "server.1=a:1:2;3;4;5: expected at most two ports for clients: one without TLS, then one with TLS".into(),
         ),
         (
             "server.x=a:1:2",
@@ -220,7 +223,13 @@ fn equality_follows_javas_rules() {
     };
     let one = "server.1=a:1:2;3";
     assert_eq!(versions(one, "server.1=A:1:2;3"), (true, true));
-    for other in ["server.1=a:1:2;4", "server.1=a:1:2", "server.2=a:1:2;3"] {
+    for other in [
+        "server.1=a:1:2;4",
+        "server.1=a:1:2;3;4",
+        "server.1=a:1:2;;3",
+        "server.1=a:1:2",
+        "server.2=a:1:2;3",
+    ] {
         assert_eq!(versions(one, other), (true, false), "{other}");
     }
     // Swapping the ports doesn't change the two sets of addresses.
@@ -333,6 +342,7 @@ fn invalid_strings_are_refused() {
         ("", "1,2", form),
         ("server.4=10.0.0.1:9:3888;5", "", form),
         ("server.4=a:1:2;5,server.5=A:2:6;7", "", form),
+        ("server.4=a:1:2;c:5,server.5=b:1:2;;c:5", "", form),
     ];
     for (joining, leaving, code) in changes {
         let refused = planned(&request(joining, leaving), THREE, 2).unwrap_err();
@@ -350,6 +360,13 @@ fn invalid_strings_are_refused() {
         let refused = planned(&replacing(members), THREE, 2).unwrap_err();
         assert_eq!(refused.code, code, "{members}: {}", refused.why);
     }
+}
+
+#[test]
+fn a_joining_server_may_have_only_a_port_for_tls() {
+    let next = planned(&request("server.4=a:1:2;;2281", ""), THREE, 2).unwrap();
+    let line = "server.4=a:1:2:participant;;0.0.0.0:2281\n";
+    assert!(next.to_text().contains(line), "{}", next.to_text());
 }
 
 #[test]
@@ -474,12 +491,15 @@ fn member() -> impl Strategy<Value = Member> {
     );
     let role = prop_oneof![Just(MemberRole::Voter), Just(MemberRole::Observer)];
     let client =
-        option::of((host(), any::<u16>()).prop_map(|(host, port)| ClientAddress { host, port }));
-    (vec_of(address, 1..3), role, client).prop_map(|(addresses, role, client)| Member {
-        addresses,
-        role,
-        client,
-    })
+        || option::of((host(), any::<u16>()).prop_map(|(host, port)| ClientAddress { host, port }));
+    (vec_of(address, 1..3), role, client(), client()).prop_map(
+        |(addresses, role, client, secure_client)| Member {
+            addresses,
+            role,
+            client,
+            secure_client,
+        },
+    )
 }
 
 proptest! {

@@ -264,7 +264,7 @@ pub(super) fn check_size(members: &BTreeMap<ServerId, Member>) -> Result<(), Ens
             let expected = format!("at most {MAX_ADDRESSES} addresses");
             return Err(error(Fault::Value, &key, None, &expected));
         }
-        let client = member.client.iter().map(|client| &client.host);
+        let client = member.client_addresses().map(|client| &client.host);
         let mut hosts = member.addresses.iter().map(|it| &it.host).chain(client);
         if hosts.any(|host| host.len() > MAX_HOST_BYTES) {
             let expected = format!("names of hosts with at most {MAX_HOST_BYTES} characters");

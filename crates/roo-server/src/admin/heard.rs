@@ -277,8 +277,8 @@ pub fn parse_list(text: &str) -> Option<Ensemble> {
 /// contain a client address only for the server that returns them. The other servers are then
 /// assumed to use the port `usual`, unless they're on the same host.
 ///
-/// Configurations don't contain the ports for TLS. With TLS, the servers are therefore assumed to
-/// use the same port, too, unless the list contains it because it's for both.
+/// With TLS, servers whose line has no port for it are assumed to use the same port, too,
+/// unless the list contains it because it's for both.
 #[must_use]
 pub fn client_addresses(
     ensemble: &Ensemble,
@@ -300,8 +300,11 @@ pub fn client_addresses(
     };
     let address = |member: &ensemble::Member| {
         let peer = host(member);
-        let (host, port) = match &member.client {
-            _ if is_shared(&peer) && (member.client.is_none() || is_other_port) => return None,
+        let secure = member.secure_client.as_ref().filter(|_| is_encrypted);
+        let is_other_port = is_other_port && secure.is_none();
+        let listed = secure.or(member.client.as_ref());
+        let (host, port) = match listed {
+            _ if is_shared(&peer) && (listed.is_none() || is_other_port) => return None,
             None => (peer, usual),
             Some(client) => {
                 let port = if is_other_port { usual } else { client.port };
@@ -378,6 +381,17 @@ mod tests {
         add_mntr(&mut status, text);
         let reads = status.reads.unwrap();
         assert_eq!((reads.p50_ms, reads.p99_ms), (Some(1.0), None));
+    }
+
+    #[test]
+    fn clients_with_tls_use_the_port_for_it_in_a_line() {
+        let ensemble = parse_list("server.1=a:1:2;3;4\nserver.2=a:5:6;7;b:8").unwrap();
+        let found = |is_encrypted| -> Vec<String> {
+            let found = client_addresses(&ensemble, 4, is_encrypted).into_iter();
+            found.filter_map(|(_, address)| address).collect()
+        };
+        assert_eq!(found(true), ["a:4", "b:8"]);
+        assert_eq!(found(false), ["a:3", "a:7"]);
     }
 
     #[test]

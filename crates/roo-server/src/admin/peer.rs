@@ -62,7 +62,7 @@ impl Admin {
             written: self.written(),
             log_disk: facts.log_space.map(disk),
             snapshot_disk: facts.snapshot_space.map(disk),
-            client_port: self.config.client_address.map(|address| address.port()),
+            client_port: self.client_address().map(|address| address.port()),
             awaits_room: self.awaits_room(),
             disk_days: self.recorder.days_until_full(),
             client_certificate_ms: self.client_certificate_left().map(millis),

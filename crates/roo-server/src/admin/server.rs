@@ -1,5 +1,6 @@
 //! Facts about this server alone: its configuration, files and activity.
 
+use std::net::SocketAddr;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
@@ -15,6 +16,11 @@ use super::environment::{VERSION, process};
 use super::{Admin, connections};
 
 impl Admin {
+    /// The address for clients without TLS, which a reconfiguration can change.
+    pub(crate) fn client_address(&self) -> Option<SocketAddr> {
+        self.shared.config.lock().client_address
+    }
+
     pub(super) fn configuration(&self) -> Configuration {
         let config = Arc::clone(&self.shared.config.lock());
         let client_port = config.client_address.map(|address| address.port());

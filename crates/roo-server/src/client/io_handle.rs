@@ -6,7 +6,7 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::mpsc::Sender;
 
 use mio::Waker;
-use mio::net::{TcpListener, TcpStream};
+use mio::net::TcpStream;
 use parking_lot::Mutex;
 use roo_proto::acl::Id;
 use roo_proto::ids::{SessionId, Time};
@@ -14,6 +14,7 @@ use roo_replica::effect::CloseReason;
 use roo_replica::event::ConnId;
 use roo_state::watch::WatchTable;
 
+use crate::client::listener::PortChange;
 use crate::client::lists::RecentLists;
 use crate::client::local::{Origin, ServerEnd};
 use crate::client::port::Port;
@@ -205,8 +206,8 @@ impl IoShared {
 /// What the thread must use from now on.
 #[derive(Debug, Default)]
 pub struct Replacements {
-    /// A new listener for the client port.
-    pub listener: Option<TcpListener>,
+    /// What each reconfiguration does to the ports, oldest first.
+    pub ports: Vec<Vec<(Port, PortChange)>>,
     pub config: Option<Arc<ServerConfig>>,
     /// Tells the thread to close its connections, and to drop this sender when it has finished.
     pub drain: Option<Sender<()>>,
@@ -217,6 +218,8 @@ pub struct Replacements {
 pub struct Arrivals {
     /// Connections that another thread has accepted.
     pub sockets: Vec<(TcpStream, SocketAddr, Port)>,
+    /// Ports that a reconfiguration has closed. Their connections must end.
+    pub closed: Vec<Port>,
     /// Connections from inside the process.
     pub local: Vec<(ServerEnd, Origin)>,
     /// Slots of such connections with new requests, or with room for more replies.

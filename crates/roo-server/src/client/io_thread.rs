@@ -13,6 +13,7 @@ mod auditing;
 mod delays;
 mod draining;
 mod memory_limit;
+mod ports;
 mod read_index;
 mod secured;
 
@@ -158,7 +159,7 @@ impl IoThread {
                 registry.register(listener, token, Interest::READABLE)?;
             }
         }
-        let sockets = Sockets {
+        let mut sockets = Sockets {
             index,
             shared: Arc::clone(&shared),
             config,
@@ -192,6 +193,8 @@ impl IoThread {
             watch_bytes: 0,
             shown_bytes: 0,
         };
+        // The ensemble in force may have ports that the configuration lacks.
+        sockets.take_replacements();
         Ok(Self {
             index,
             shared,

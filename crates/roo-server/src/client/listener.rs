@@ -1,7 +1,7 @@
-//! The ports for clients, which are bound at the start. The one without TLS is bound again when a
-//! reconfiguration gives this server another client address. Java: `ServerCnxnFactory.reconfigure`.
+//! The ports for clients, which are bound at the start. A reconfiguration can open, move and close
+//! those in this server's line. Java: `QuorumPeer.processReconfig`.
 //!
-//! Open connections stay open; only new ones need the new address.
+//! If a port moves, its connections stay open; only new ones need the new address.
 
 use std::io;
 use std::net::{IpAddr, SocketAddr, ToSocketAddrs};
@@ -36,6 +36,20 @@ impl Listeners {
             Port::Client => self.client.as_ref(),
             Port::Secure => self.secure.as_ref(),
         }
+    }
+
+    /// Replaces a listener, which closes the previous one.
+    pub fn set(&mut self, port: Port, listener: Option<TcpListener>) {
+        match port {
+            Port::Client => self.client = listener,
+            Port::Secure => self.secure = listener,
+        }
+    }
+
+    /// Where a port listens.
+    #[must_use]
+    pub fn address(&self, port: Port) -> Option<SocketAddr> {
+        self.get(port)?.local_addr().ok()
     }
 }
 
@@ -111,11 +125,12 @@ impl ClientPorts {
     pub fn take(config: &ServerConfig) -> Result<Self, ListenError> {
         let take = |port, address: Option<_>| {
             let bound = address.map(|address| BoundPort::take(port, address));
-            bound.transpose()
+            bound
+                .transpose()
+                .map_err(|error| advise_member(error, port, config))
         };
         Ok(Self {
-            client: take(Port::Client, config.client_address)
-                .map_err(|error| advise_member(error, config))?,
+            client: take(Port::Client, config.client_address)?,
             secure: take(Port::Secure, config.client_tls.secure_address)?,
         })
     }
@@ -145,10 +160,10 @@ impl ClientPorts {
 
 /// The port of a member is usually in its own line. On a machine with several members, it's taken
 /// if `myid` was copied from another one.
-fn advise_member(mut error: ListenError, config: &ServerConfig) -> ListenError {
+fn advise_member(mut error: ListenError, port: Port, config: &ServerConfig) -> ListenError {
     let member = config.ensemble.as_ref();
     let line = member.and_then(EnsembleConfig::my_member);
-    let has_port = line.is_some_and(|line| line.client.is_some());
+    let has_port = line.is_some_and(|line| port.in_line(line).is_some());
     if let Some(member) = member
         && has_port
         && error.source.kind() == io::ErrorKind::AddrInUse
@@ -182,55 +197,62 @@ fn cannot_listen(port: Port, address: SocketAddr, source: io::Error) -> ListenEr
     }
 }
 
-/// The client port of an ensemble member. Only zoo.cfg sets `secureClientPort`.
+/// What a reconfiguration does to a port.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum PortChange {
+    /// Opens the port, or moves it.
+    Listen(SocketAddr),
+    /// Closes the port and its connections.
+    Close,
+}
+
+/// Makes the ports of an ensemble member follow its line.
 pub struct ClientListener {
     /// The thread that accepts connections.
     pub io: Arc<IoHandle>,
-    /// `clientPortListenBacklog`.
-    pub backlog: i32,
-    /// The current address for clients.
-    pub at: Mutex<Option<SocketAddr>>,
+    /// The ports that this server's line had last. Other open ports come from keys in zoo.cfg.
+    pub listed: Mutex<Vec<Port>>,
 }
 
 impl ClientListener {
-    /// Listens on the client address in this server's line. Nothing changes if the line has no
-    /// client address, or only another host for the port that is already open: the port cannot be
-    /// bound twice.
+    /// Listens on the client addresses in this server's line, and closes a port that the line no
+    /// longer has.
     pub fn follow(&self, ensemble: &Ensemble, me: ServerId) {
-        let member = ensemble.members.get(&me);
-        let Some(wanted) = member.and_then(|member| member.client.as_ref()) else {
+        // Compat: C-270 a line without any port for clients changes nothing.
+        let line = ensemble.members.get(&me);
+        let Some(line) = line.filter(|line| line.client_addresses().next().is_some()) else {
             return;
         };
-        let mut at = self.at.lock();
-        if at.is_some_and(|at| at.port() == wanted.port) {
-            return;
-        }
-        let open = |address| {
-            let port = BoundPort::take(Port::Client, address)?;
-            let address = port.address;
-            Ok((port.listen(self.backlog)?, address))
-        };
-        let opened = resolve(wanted)
-            .and_then(|address| open(address).map_err(|error: ListenError| error.to_string()));
-        match opened {
-            Ok((listener, address)) => {
-                tracing::info!(%address, "listening for clients");
-                *at = Some(address);
-                self.io.replacements.lock().listener = Some(listener);
-                self.io.notify();
+        let mut listed = self.listed.lock();
+        let mut changes = Vec::new();
+        for port in Port::ALL {
+            match port.in_line(line).map(resolve) {
+                Some(Ok(address)) => changes.push((port, PortChange::Listen(address))),
+                Some(Err(error)) => report_unusable(port, &error),
+                None if listed.contains(&port) => changes.push((port, PortChange::Close)),
+                None => {}
             }
-            Err(error) => tracing::error!(
-                "cannot listen on the client address in this server's line: {error}; change the \
-                 line with reconfig"
-            ),
         }
+        *listed = Port::listed_in(line);
+        self.io.replacements.lock().ports.push(changes);
+        self.io.notify();
     }
+}
+
+/// Logs that a port in this server's line stays as it was.
+pub(super) fn report_unusable(port: Port, error: &str) {
+    tracing::error!(
+        "cannot use the {} in this server's line: {error}",
+        port.key()
+    );
 }
 
 fn resolve(wanted: &ClientAddress) -> Result<SocketAddr, String> {
     let ClientAddress { host, port } = wanted;
     let found = (host.as_str(), *port).to_socket_addrs();
-    let mut found = found.map_err(|error| format!("cannot resolve {host}: {error}"))?;
+    let mut found = found.map_err(|error| {
+        format!("cannot resolve {host}: {error}; change the line with reconfig")
+    })?;
     let first = found
         .next()
         .ok_or_else(|| format!("{host} has no address"))?;

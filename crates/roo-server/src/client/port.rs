@@ -1,5 +1,7 @@
 //! The ports on which clients connect.
 
+use roo_proto::ensemble::{ClientAddress, Member};
+
 /// A port for clients.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Port {
@@ -10,12 +12,40 @@ pub enum Port {
 }
 
 impl Port {
+    /// Both ports.
+    pub const ALL: [Self; 2] = [Self::Client, Self::Secure];
+
     /// The key that sets it.
     #[must_use]
     pub const fn key(self) -> &'static str {
         match self {
             Self::Client => "clientPort",
             Self::Secure => "secureClientPort",
+        }
+    }
+
+    /// The key that sets its address.
+    #[must_use]
+    pub const fn address_key(self) -> &'static str {
+        match self {
+            Self::Client => "clientPortAddress",
+            Self::Secure => "secureClientPortAddress",
+        }
+    }
+
+    /// The ports that a server's line has.
+    #[must_use]
+    pub fn listed_in(line: &Member) -> Vec<Self> {
+        let all = Self::ALL.into_iter();
+        all.filter(|port| port.in_line(line).is_some()).collect()
+    }
+
+    /// Its address in a server's line.
+    #[must_use]
+    pub const fn in_line(self, line: &Member) -> Option<&ClientAddress> {
+        match self {
+            Self::Client => line.client.as_ref(),
+            Self::Secure => line.secure_client.as_ref(),
         }
     }
 }

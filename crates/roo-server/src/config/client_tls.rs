@@ -15,11 +15,12 @@ settings! {
     pub struct ClientTlsConfig {
         /// The address for clients that use TLS.
         secure_address: Option<SocketAddr> = None,
-        /// What the settings and their files amount to; `None` if no port for clients uses TLS.
+        /// What the settings and their files amount to; `None` if no port for clients can use TLS.
         certificates: Option<Arc<ServerTls>> = None,
     }
     keys {
-        /// TCP port for clients that use TLS. Needs `ssl.keyStore.location`.
+        /// TCP port for clients that use TLS. Needs `ssl.keyStore.location`. It can also be in
+        /// the `server.N` line.
         "secureClientPort".protecting(), "none";
         /// Address on which to listen for clients that use TLS. Needs `secureClientPort`.
         "secureClientPortAddress", "all addresses";

@@ -22,6 +22,7 @@ use roo_store::small_file;
 use thiserror::Error;
 
 use super::properties;
+use crate::client::port::Port;
 
 /// The files that belong to one `zoo.cfg`.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -154,11 +155,8 @@ impl ConfigFiles {
         let old = fs::read(path).map_err(failed(path, "read"))?;
         let canonical = fs::canonicalize(&dynamic).map_err(failed(&dynamic, "resolve"))?;
         let mine = ensemble.members.get(&me);
-        let client = match mine.and_then(|member| member.client.as_ref()) {
-            Some(_) => ClientPort::InServerLine,
-            None => ClientPort::InStaticFile,
-        };
-        let new = rewritten(&old, &canonical, client, self.listen);
+        let ports = mine.map(Port::listed_in).unwrap_or_default();
+        let new = rewritten(&old, &canonical, &ports, self.listen);
         if new != old {
             if !names(&old, "dynamicConfigFile") {
                 let backup = self.backup();
@@ -246,26 +244,17 @@ fn sync_dir_of(path: &Path) -> io::Result<()> {
     File::open(dir.unwrap_or(Path::new(".")))?.sync_all()
 }
 
-/// Where the client port is set once the ensemble has its own file.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum ClientPort {
-    /// Only in `zoo.cfg`.
-    InStaticFile,
-    /// In this server's line, so that `zoo.cfg` must not contradict it.
-    InServerLine,
-}
-
 /// The content of `zoo.cfg` without the lines that describe the ensemble, and with a line at the
-/// end that names the dynamic file.
+/// end that names the dynamic file. `ports` are in this server's line, so their keys must go, too.
 // Compat: C-44 - the other lines stay as they are, comments included.
 #[must_use]
-pub fn rewritten(content: &[u8], dynamic: &Path, client: ClientPort, listen: Listen) -> Vec<u8> {
+pub fn rewritten(content: &[u8], dynamic: &Path, ports: &[Port], listen: Listen) -> Vec<u8> {
     let mut kept = Vec::new();
     // The appended line must have the same encoding.
     let wide = properties::from_utf16(content);
     let content = wide.as_deref().map_or(content, str::as_bytes);
     for (key, lines) in entries(content) {
-        if key.is_some_and(|key| is_of_the_ensemble(&key, client, listen)) {
+        if key.is_some_and(|key| is_of_the_ensemble(&key, ports, listen)) {
             continue;
         }
         kept.extend_from_slice(&lines);
@@ -279,19 +268,23 @@ pub fn rewritten(content: &[u8], dynamic: &Path, client: ClientPort, listen: Lis
     kept
 }
 
-fn is_of_the_ensemble(key: &str, client: ClientPort, listen: Listen) -> bool {
+fn is_of_the_ensemble(key: &str, ports: &[Port], listen: Listen) -> bool {
     let key = key.strip_prefix("zookeeper.").unwrap_or(key);
     match key {
-        "clientPort" | "clientPortAddress" => client == ClientPort::InServerLine,
         "quorumListenOnAllIPs" => listen == Listen::AllInterfaces,
         "dynamicConfigFile" | "peerType" => true,
-        _ => is_member_key(key),
+        _ => {
+            is_member_key(key)
+                || ports
+                    .iter()
+                    .any(|it| [it.key(), it.address_key()].contains(&key))
+        }
     }
 }
 
 /// Whether the server may remove a key from `zoo.cfg` when it writes a dynamic file.
 pub(super) fn may_move(key: &str) -> bool {
-    is_of_the_ensemble(key, ClientPort::InServerLine, Listen::AllInterfaces)
+    is_of_the_ensemble(key, &Port::ALL, Listen::AllInterfaces)
 }
 
 /// Whether a key describes the members of the ensemble.

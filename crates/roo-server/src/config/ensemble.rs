@@ -52,7 +52,7 @@ settings! {
     }
     keys {
         /// Address of server N:
-        /// `host:peerPort[:electionPort][:participant\|observer][;[clientHost:]clientPort]`.
+        /// `host:peerPort[:electionPort][:participant\|observer][;[[host:]clientPort][;[host:]secureClientPort]]`.
         /// Separate several addresses by `\|`; write IPv6 addresses in brackets. The election port
         /// is for members that run Apache ZooKeeper.
         "server.N", "none";

@@ -6,7 +6,7 @@ use std::io::{self, Read};
 use std::net::{IpAddr, SocketAddr, ToSocketAddrs};
 use std::path::{Path, PathBuf};
 
-use roo_proto::ensemble::{ClientAddress, decimal_host};
+use roo_proto::ensemble::{ClientAddress, Member, decimal_host};
 use roo_proto::feature::MissingFeature;
 use roo_store::data_dir::read_my_id;
 use roo_store::disk::OsDisk;
@@ -29,6 +29,7 @@ use super::{
     ConfigError, DEFAULT_PORT, GroupCommit, LOG_FORMATS, LogFormat, ServerConfig, keys, properties,
 };
 use crate::admin::four_letter_word::FourLetterWord;
+use crate::client::port::Port;
 
 /// All values that were set, and warnings about them.
 #[derive(Debug, Default)]
@@ -321,10 +322,10 @@ impl Settings {
         config.properties = self.values.set.iter().map(published).collect();
         let purge_keys = ["autopurge.snapRetainCount", "autopurge.purgeInterval"];
         config.is_purge_configured = purge_keys.iter().any(|key| self.text(key).is_some());
-        let client = self.ensemble(&mut config)?;
+        let line = self.ensemble(&mut config)?;
         self.peer_security(&mut config)?;
-        self.addresses(&mut config, client.as_ref())?;
-        self.client_tls(&mut config)?;
+        self.addresses(&mut config, line.as_ref())?;
+        self.client_tls(&mut config, line.as_ref())?;
         // Scripts use srvr to check whether the server is alive, and clients use isro to check
         // whether it's read-only.
         let answers_isro = self.values.get("readonlymode.enabled", false, flag)?;
@@ -398,40 +399,59 @@ impl Settings {
     }
 
     /// Sets the client address from `clientPort` and `clientPortAddress` or from this server's
-    /// line. They must not contradict each other.
-    fn addresses(&self, config: &mut ServerConfig, line: Option<&ClientAddress>) -> Parsed<()> {
-        let port = line.map(|line| line.port);
-        let port = self.values.get("clientPort", port, |text, _| {
+    /// line.
+    fn addresses(&self, config: &mut ServerConfig, line: Option<&Member>) -> Parsed<()> {
+        let number = self.values.get("clientPort", None, |text, _| {
             within(0..=u16::MAX)(text, 0).map(Some)
         })?;
-        let Some(port) = port else {
-            if self.text("clientPortAddress").is_some() {
-                return Err(self.refusal("clientPortAddress", "set clientPort as well"));
-            }
-            if self.from_file {
-                config.client_address = None;
-            } else if config.ensemble.is_some() {
-                let everywhere = IpAddr::from([0_u16; 8]);
-                config.client_address = Some(SocketAddr::new(everywhere, DEFAULT_PORT));
-            }
-            return Ok(());
+        let listed = line.and_then(|line| line.client.as_ref());
+        let address = self.address(Port::Client, number, listed)?;
+        let has_tls = line.is_some_and(|line| line.secure_client.is_some());
+        if address.is_some() || self.from_file || has_tls {
+            config.client_address = address;
+        } else if config.ensemble.is_some() {
+            let everywhere = IpAddr::from([0_u16; 8]);
+            config.client_address = Some(SocketAddr::new(everywhere, DEFAULT_PORT));
+        }
+        Ok(())
+    }
+
+    /// The address of a port for clients. Its keys, one of which has `number`, and this server's
+    /// line must not contradict each other.
+    fn address(
+        &self,
+        port: Port,
+        number: Option<u16>,
+        line: Option<&ClientAddress>,
+    ) -> Parsed<Option<SocketAddr>> {
+        let (key, address_key) = (port.key(), port.address_key());
+        let Some(number) = number.or(line.map(|line| line.port)) else {
+            return match self.text(address_key) {
+                None => Ok(None),
+                Some(_) => Err(self.refusal(address_key, format!("set {key} as well"))),
+            };
+        };
+        let kind = match port {
+            Port::Client => "client",
+            Port::Secure => "secure client",
         };
         if let Some(line) = line
-            && line.port != port
+            && line.port != number
         {
             let problem = format!(
-                "this server's server.N line has client port {}: use the same, or remove this key",
+                "this server's server.N line has {kind} port {}: use the same, or remove this key",
                 line.port
             );
-            return Err(self.refusal("clientPort", problem));
+            return Err(self.refusal(key, problem));
         }
-        let own = match self.text("clientPortAddress") {
+        let own = match self.text(address_key) {
             None => IpAddr::from([0_u16; 8]),
-            Some(host) => self.resolve("clientPortAddress", host)?,
+            Some(host) => self.resolve(address_key, host)?,
         };
+        let name = format!("this server's {kind} address");
         let address = match line {
             None => own,
-            Some(line) => match self.resolve("this server's client address", &line.host)? {
+            Some(line) => match self.resolve(&name, &line.host)? {
                 // 0.0.0.0 would exclude IPv6 clients. Java's wildcard address includes them.
                 wildcard if wildcard.is_unspecified() => IpAddr::from([0_u16; 8]),
                 address => address,
@@ -439,13 +459,12 @@ impl Settings {
         };
         if !own.is_unspecified() && own != address {
             let problem = format!(
-                "this server's server.N line has client address {address}: use the same, or \
+                "this server's server.N line has {kind} address {address}: use the same, or \
                  remove this key"
             );
-            return Err(self.refusal("clientPortAddress", problem));
+            return Err(self.refusal(address_key, problem));
         }
-        config.client_address = Some(SocketAddr::new(address, port));
-        Ok(())
+        Ok(Some(SocketAddr::new(address, number)))
     }
 
     fn resolve(&self, name: &str, host: &str) -> Parsed<IpAddr> {

@@ -66,6 +66,7 @@ fn ensemble(count: usize) -> Ensemble {
                 election_port: None,
             }],
             client: None,
+            secure_client: None,
         };
         (ServerId(i64::try_from(id).unwrap()), member)
     };

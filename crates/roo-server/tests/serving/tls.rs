@@ -4,4 +4,5 @@
 mod certificates;
 mod client;
 mod ports;
+mod reconfig;
 mod streams;

@@ -85,6 +85,7 @@ fn member(id: ServerId, role: MemberRole) -> Member {
         addresses: vec![address],
         role,
         client: Some(client),
+        secure_client: None,
     }
 }
 

@@ -17,6 +17,7 @@ fn ensemble(voters: &[i64], observers: &[i64], voting: Voting) -> Ensemble {
             addresses: Vec::new(),
             role,
             client: None,
+            secure_client: None,
         };
         (ServerId(*id), member)
     };

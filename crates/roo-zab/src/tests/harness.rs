@@ -220,6 +220,8 @@ pub(super) struct World {
     pub(super) chunk: usize,
     /// Whether learners that connect are Apache's, or of an older version.
     pub(super) are_learners_old: bool,
+    /// Whether they have version 0.2.0.
+    pub(super) are_learners_0_2: bool,
 }
 
 /// Something that can happen next.
@@ -266,6 +268,7 @@ pub(super) fn ensemble(version: i64, voters: &[i64], observers: &[i64]) -> Arc<E
             }],
             role,
             client: None,
+            secure_client: None,
         };
         (ServerId(*id), member)
     };
@@ -374,6 +377,7 @@ impl World {
             log: Vec::new(),
             chunk: 2,
             are_learners_old: false,
+            are_learners_0_2: false,
         }
     }
 
@@ -721,7 +725,8 @@ impl World {
                 } = &mut message
                 {
                     *knows_overflows &= !self.are_learners_old;
-                    *knows_recovery &= !self.are_learners_old;
+                    *knows_overflows |= self.are_learners_0_2;
+                    *knows_recovery &= !self.are_learners_old && !self.are_learners_0_2;
                 }
                 self.log.push(message_text(from, to, &message));
                 self.handle(to, Event::Received { link, message });

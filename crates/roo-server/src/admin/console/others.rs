@@ -62,7 +62,7 @@ impl Admin {
     /// Where clients reach the other members, as far as that's known.
     pub(super) fn client_addresses(&self) -> Vec<(ServerId, Option<String>)> {
         let ensemble = self.shared.ensemble.current.lock().clone();
-        let own = self.config.client_address;
+        let own = self.client_address();
         let port = own.map_or(DEFAULT_PORT, |address| address.port());
         crate::admin::heard::client_addresses(&ensemble, port, false)
     }

@@ -68,7 +68,7 @@ impl Site {
     /// Whether everybody who reaches the admin server could also be a client without TLS. Otherwise, it
     /// would let in clients whom the operator keeps out.
     pub(super) fn adds_nobody(&self, admin: &Admin) -> bool {
-        self.is_local && admin.config.client_address.is_some()
+        self.is_local && admin.client_address().is_some()
     }
 
     /// Why nobody can use the API; `None` if it's on.

@@ -8,13 +8,12 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use mio::Interest;
 use mio::net::TcpStream;
 use roo_proto::acl::Id;
 use roo_proto::ids::Time;
 use rustix::process::{Resource, getrlimit};
 
-use super::{ACCEPT_AGAIN, CLIENT_PORT, Sockets, secured, slot_of};
+use super::{ACCEPT_AGAIN, Sockets, secured, slot_of};
 use crate::auth;
 use crate::client::connection::{Connection, NO_SESSION, Phase};
 use crate::client::io_handle::{ClientInfo, ConnectionKey, Replacements};
@@ -121,11 +120,11 @@ impl Sockets {
         }
     }
 
-    /// Switches to the new listener if a reconfiguration has changed the client address, and to new
+    /// Changes the ports if a reconfiguration has changed this server's line, and switches to new
     /// settings if the configuration was reloaded. Closes the listeners if the server is stopping.
     pub(super) fn take_replacements(&mut self) {
         let Replacements {
-            listener,
+            ports,
             config,
             drain,
         } = std::mem::take(&mut *self.own().replacements.lock());
@@ -135,17 +134,9 @@ impl Sockets {
         if let Some(config) = config {
             self.config = config;
         }
-        let Some(mut listener) = listener.filter(|_| self.drain.is_none()) else {
-            return;
-        };
-        match self
-            .registry
-            .register(&mut listener, CLIENT_PORT, Interest::READABLE)
-        {
-            Ok(()) => self.listeners.client = Some(listener),
-            Err(error) => {
-                tracing::error!("cannot open the new client port: {error}; trying again");
-                self.own().replacements.lock().listener = Some(listener);
+        if self.drain.is_none() {
+            for changes in ports {
+                self.change_ports(&changes);
             }
         }
     }
@@ -161,6 +152,10 @@ impl Sockets {
         }
         for (stream, peer, port) in arrivals.sockets {
             self.add(stream, peer, port, now);
+        }
+        // Safety of order: the sockets may have been accepted before their port was closed.
+        for port in arrivals.closed {
+            self.end_connections(port);
         }
         for (end, origin) in arrivals.local {
             match self.admit(origin.address.ip()) {
@@ -183,7 +178,7 @@ impl Sockets {
     /// What a new connection speaks; `None` if it must be refused.
     fn transport(&self, port: Port, peer: SocketAddr) -> Option<Transport> {
         let Some(acceptor) = &self.shared.clients.tls else {
-            return Some(Transport::Plain);
+            return (port == Port::Client).then_some(Transport::Plain);
         };
         let counters = &self.shared.stats.counters;
         if port == Port::Client {

@@ -10,7 +10,7 @@ const STATIC: &str = "# where the data is\ndataDir=/data\r\ninitLimit = 5\nserve
                       weight.1=2\npeerType=participant\nclientPort=2181\n\
                       clientPortAddress=10.0.0.1\nclientPortListenBacklog=5\npath=C\\:\\\\x\\";
 
-fn text(content: &str, client: ClientPort) -> String {
+fn text(content: &str, client: &[Port]) -> String {
     let dynamic = Path::new("/etc/zoo.cfg.dynamic.1f");
     String::from_utf8(rewritten(
         content.as_bytes(),
@@ -36,17 +36,29 @@ fn the_rewritten_file_keeps_all_other_lines() {
     let expected = "# where the data is\ndataDir=/data\ninitLimit = 5\n\n! who\n\
                     clientPortListenBacklog=5\npath=C\\:\\\\x\n\
                     dynamicConfigFile=/etc/zoo.cfg.dynamic.1f\n";
-    assert_eq!(text(STATIC, ClientPort::InServerLine), expected);
-    let with_port = text(STATIC, ClientPort::InStaticFile);
+    assert_eq!(text(STATIC, &[Port::Client]), expected);
+    let with_port = text(STATIC, &[]);
     assert!(with_port.contains("\nclientPort=2181\nclientPortAddress=10.0.0.1\n"));
     // Rewriting the result changes nothing.
-    assert_eq!(text(expected, ClientPort::InServerLine), expected);
+    assert_eq!(text(expected, &[Port::Client]), expected);
+}
+
+#[test]
+fn only_the_keys_of_ports_in_the_line_are_removed() {
+    let (plain, secure) = (
+        "clientPort=1\n",
+        "secureClientPort=2\nsecureClientPortAddress=a\n",
+    );
+    let end = "dynamicConfigFile=/etc/zoo.cfg.dynamic.1f\n";
+    let both = format!("{plain}{secure}");
+    assert_eq!(text(&both, &[Port::Secure]), format!("{plain}{end}"));
+    assert_eq!(text(&both, &[Port::Client]), format!("{secure}{end}"));
 }
 
 #[test]
 fn a_server_that_listed_itself_as_0_0_0_0_still_listens_there() {
     let content = b"quorumListenOnAllIPs=false\nserver.1=0.0.0.0:1:2\nserver.2=b:1:2\n";
-    let (client, listen) = (ClientPort::InStaticFile, Listen::AllInterfaces);
+    let (client, listen) = (&[], Listen::AllInterfaces);
     let new = rewritten(content, Path::new("/d"), client, listen);
     let expected = "quorumListenOnAllIPs=true\ndynamicConfigFile=/d\n";
     assert_eq!(String::from_utf8(new).unwrap(), expected);
@@ -59,16 +71,16 @@ proptest! {
     ) {
         let content = lines.concat();
         let Some(mut expected) = pairs(&content) else { return Ok(()) };
-        let (client, listen) = (ClientPort::InServerLine, Listen::OwnAddresses);
+        let (client, listen) = (&[Port::Client], Listen::OwnAddresses);
         expected.retain(|(key, _)| !is_of_the_ensemble(key, client, listen));
         expected.push(("dynamicConfigFile".into(), "/etc/zoo.cfg.dynamic.1f".into()));
-        let found = pairs(&text(&content, ClientPort::InServerLine));
+        let found = pairs(&text(&content, &[Port::Client]));
         prop_assert_eq!(found, Some(expected), "{}", content);
     }
 
     #[test]
     fn rewriting_never_panics(content: Vec<u8>) {
-        let (client, listen) = (ClientPort::InServerLine, Listen::OwnAddresses);
+        let (client, listen) = (&[Port::Client], Listen::OwnAddresses);
         let _ = rewritten(&content, Path::new("/d"), client, listen);
     }
 }

@@ -7,13 +7,14 @@ use std::path::Path;
 
 use roo_peer::Listen;
 use roo_proto::ensemble::{
-    ClientAddress, Ensemble, EnsembleError, Member, MemberRole, parse_member, parse_text_version,
+    Ensemble, EnsembleError, Member, MemberRole, parse_member, parse_text_version,
 };
 use roo_proto::ids::ServerId;
 use roo_store::ensemble_file;
 use roo_store::error::StoreError;
 
 use super::{Parsed, Settings};
+use crate::client::port::Port;
 use crate::config::dynamic::{ConfigFiles, is_member_key};
 use crate::config::ensemble::EnsembleConfig;
 use crate::config::read::{flag, within};
@@ -55,9 +56,8 @@ impl Entries {
 }
 
 impl Settings {
-    /// Sets `config.ensemble`, except for a standalone server, and returns the client address in
-    /// this server's line.
-    pub(super) fn ensemble(&mut self, config: &mut ServerConfig) -> Parsed<Option<ClientAddress>> {
+    /// Sets `config.ensemble`, except for a standalone server, and returns this server's line.
+    pub(super) fn ensemble(&mut self, config: &mut ServerConfig) -> Parsed<Option<Member>> {
         let mut options = self.options()?;
         options.files = self.file.as_ref().map(|file| ConfigFiles {
             static_file: file.clone(),
@@ -87,7 +87,7 @@ impl Settings {
         if voters == 1 && options.standalone_enabled {
             let members: Vec<_> = ensemble.members.into_values().collect();
             return match members.as_slice() {
-                [alone] => Ok(self.client_address(alone, is_kept)),
+                [alone] => Ok(Some(self.own_line(alone, is_kept))),
                 _ => Err(ConfigError::at(
                     entries.place,
                     "observers need an ensemble to follow: list a second participant, or set \
@@ -105,10 +105,10 @@ impl Settings {
         self.listen_everywhere(&mut options);
         self.warn_of_peer_type(&options);
         let mine = options.my_member();
-        let client = mine.and_then(|mine| self.client_address(mine, is_kept));
+        let line = mine.map(|mine| self.own_line(mine, is_kept));
         self.heartbeats(config.tick_time_ms, &mut options)?;
         config.ensemble = Some(options);
-        Ok(client)
+        Ok(line)
     }
 
     /// Containers may list themselves as 0.0.0.0. The ensemble in force has the address that other
@@ -262,15 +262,16 @@ impl Settings {
         entries_of(path, &bytes)
     }
 
-    /// The client address in this server's line. If the line comes from the data directory, it
-    /// overrides `clientPort` and `clientPortAddress`, which the server couldn't remove from
-    /// `zoo.cfg`.
-    fn client_address(&mut self, mine: &Member, is_kept: bool) -> Option<ClientAddress> {
-        if is_kept && mine.client.is_some() {
-            self.values.set.remove("clientPort");
-            self.values.set.remove("clientPortAddress");
+    /// This server's line. If it comes from the data directory, its ports for clients override the
+    /// keys that the server couldn't remove from `zoo.cfg`.
+    fn own_line(&mut self, mine: &Member, is_kept: bool) -> Member {
+        if is_kept {
+            for port in Port::listed_in(mine) {
+                self.values.set.remove(port.key());
+                self.values.set.remove(port.address_key());
+            }
         }
-        mine.client.clone()
+        mine.clone()
     }
 
     /// The listed ensemble or the one recorded in the data directory, whichever is newer. The

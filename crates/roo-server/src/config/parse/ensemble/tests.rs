@@ -201,7 +201,7 @@ fn errors_in_members_name_the_place_key_and_expected_value() {
         ),
         (
             named("server.4=d"),
-            "zoo.cfg:7: server.4=d: expected host:peerPort:electionPort[:participant|observer][;[clientHost:]clientPort], with | between several addresses and IPv6 addresses in brackets",
+            "zoo.cfg:7: server.4=d: expected host:peerPort:electionPort[:participant|observer][;[[host:]clientPort][;[host:]secureClientPort]], with | between several addresses and IPv6 addresses in brackets",
         ),
         (
             named("group.1=1:2"),
@@ -469,7 +469,7 @@ fn contradictory_arguments_are_refused() {
         ),
         (
             ["id=1", "peers=1=a:2888,2=b"],
-            "-Dpeers: server.2=b: expected host:peerPort:electionPort[:participant|observer][;[clientHost:]clientPort], with | between several addresses and IPv6 addresses in brackets",
+            "-Dpeers: server.2=b: expected host:peerPort:electionPort[:participant|observer][;[[host:]clientPort][;[host:]secureClientPort]], with | between several addresses and IPv6 addresses in brackets",
         ),
         (
             ["reconfigEnabled=true", peers],
@@ -479,4 +479,36 @@ fn contradictory_arguments_are_refused() {
     for (arguments, expected) in cases {
         assert_eq!(error(&[arguments[0], arguments[1], nowhere]), expected);
     }
+}
+
+#[test]
+fn the_port_for_tls_in_the_line_needs_a_key_store_and_must_agree_with_the_keys() {
+    let dir = TestDir::new();
+    let error = |ports: &str, keys: &str| {
+        let lines = named(keys).replace(";2182", ports);
+        dir.error(&lines).0
+    };
+    for (ports, keys, expected) in [
+        (";;2281", "", "ssl.keyStore.location"),
+        (
+            ";;2281",
+            "secureClientPort=2282",
+            "has secure client port 2281",
+        ),
+        (
+            ";;127.0.0.1:2281",
+            "secureClientPortAddress=127.0.0.2",
+            "has secure client address 127.0.0.1",
+        ),
+        (";2281;2281", "", "clientPort is the same"),
+    ] {
+        let error = error(ports, keys);
+        assert!(error.contains(expected), "{error}");
+    }
+}
+
+#[test]
+fn containers_that_never_had_a_child_are_deleted_after_five_minutes() {
+    let config = TestDir::new().parsed("").0.unwrap();
+    assert_eq!(config.container_max_never_used_interval_ms, 5 * 60 * 1000);
 }
