@@ -33,6 +33,9 @@ const ABSENT_METRICS: &[&str] = &[
     "_zookeeper_write_per_namespace",
 ];
 
+/// Prefixes of metrics that the recorded answers lack: our own, and those of release 3.10.0.
+const ADDED_METRICS: &[&str] = &["roo_", "op_count_", "ttl_node_"];
+
 /// Prefixes of metrics that summarise several measurements; C-21 describes the differences.
 const SUMMARIES: &[&str] = &[
     "avg_", "min_", "max_", "cnt_", "sum_", "p50_", "p95_", "p99_", "p999_",
@@ -196,7 +199,7 @@ fn is_meant(file: &str, line: &str, block: &[&str]) -> bool {
     let is_shown = found.any(|text| metric(file, text) == Some(name));
     (is_shown && (is_summary || OTHER_METRICS.contains(&name)))
         || (sign == "-" && ABSENT_METRICS.iter().any(|set| name.contains(set)))
-        || (sign == "+" && name.starts_with("roo_"))
+        || (sign == "+" && ADDED_METRICS.iter().any(|set| name.starts_with(set)))
 }
 
 /// The same for differences that only the admin server has.

@@ -33,6 +33,18 @@ pub struct TxnHeader {
     pub time: i64,
 }
 
+impl TxnHeader {
+    /// Decodes the header with which the payload of a log record begins.
+    pub fn decode(r: &mut Reader<'_>) -> Result<Self> {
+        Ok(Self {
+            client_id: r.i64()?,
+            cxid: r.i32()?,
+            zxid: Zxid(r.i64()?),
+            time: r.i64()?,
+        })
+    }
+}
+
 /// The digest of the tree after a transaction. Java: `TxnDigest`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct TxnDigest {
@@ -394,12 +406,7 @@ pub fn encode_record(out: &mut Vec<u8>, header: &TxnHeader, txn: &Txn, digest: O
 /// Decodes the payload of a log record.
 pub fn decode_record(bytes: &[u8]) -> Result<(TxnHeader, Txn, Option<TxnDigest>)> {
     let mut r = Reader::new(bytes);
-    let header = TxnHeader {
-        client_id: r.i64()?,
-        cxid: r.i32()?,
-        zxid: Zxid(r.i64()?),
-        time: r.i64()?,
-    };
+    let header = TxnHeader::decode(&mut r)?;
     let op = r.i32()?;
     let txn = Txn::decode(op, &mut r)?;
     let digest = if r.remaining().len() >= DIGEST_SIZE {

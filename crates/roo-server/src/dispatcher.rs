@@ -24,7 +24,7 @@ use crate::client::io_handle::{ConnectionKey, IoHandle, IoShared, OutboxItem};
 use crate::client::turn;
 use crate::fatal::fatal;
 use crate::limits;
-use crate::metrics::registry::Counters;
+use crate::metrics::registry::{Counters, ServerStats};
 use crate::shared::Shared;
 use crate::stats::Tally;
 use crate::stats::histogram::Runs;
@@ -46,6 +46,8 @@ pub struct Dispatcher<'a> {
     /// Transactions applied.
     applied: u64,
     propagation: Runs<'a>,
+    /// The same times again, under the name that Apache's server has for them in this role.
+    commits: Option<Runs<'a>>,
     /// The namespace of the last write, and the sizes of the writes to it.
     namespace: String,
     written: Tally,
@@ -65,15 +67,17 @@ impl<'a> Dispatcher<'a> {
             .iter()
             .map(|io| (io, io.shared.lock(), false))
             .collect();
+        let role = shared.ensemble.role.lock().0;
         Self {
             shared,
             threads,
             frame: Vec::new(),
             framed: None,
             wall: shared.clock.wall(),
-            role: shared.ensemble.role.lock().0,
+            role,
             applied: 0,
             propagation: Runs::of(&shared.stats.propagation_latency),
+            commits: commit_times(&shared.stats, role),
             namespace: String::new(),
             written: Tally::default(),
             deleted: shared.audit().map(|_| Vec::new()),
@@ -179,6 +183,19 @@ impl<'a> Dispatcher<'a> {
         }
     }
 
+    fn count_ttl(&self, change: &Change) {
+        let counters = &self.shared.stats.counters;
+        match change {
+            Change::Created { has_ttl: true, .. } => {
+                Counters::inc(&counters.ttl_node_created_count)
+            }
+            Change::Deleted { has_ttl: true, .. } => {
+                Counters::inc(&counters.ttl_node_deleted_count)
+            }
+            _ => {}
+        }
+    }
+
     fn warn_of_memory(&self) {
         let shared = self.shared;
         Counters::inc(&shared.stats.counters.memory_writes_refused);
@@ -246,6 +263,7 @@ impl Deliveries for Dispatcher<'_> {
     fn changed(&mut self, state: &State, zxid: Zxid, change: &Change) {
         self.framed = None;
         self.count_bytes(change);
+        self.count_ttl(change);
         if let (Some(deleted), Change::Deleted { path, .. }) = (&mut self.deleted, change) {
             deleted.push(path.clone());
         }
@@ -392,6 +410,9 @@ impl Deliveries for Dispatcher<'_> {
         // The clock of another server may be ahead.
         if let Ok(took) = u64::try_from(self.wall.0.saturating_sub(header.time)) {
             self.propagation.add(took);
+            if let Some(commits) = &mut self.commits {
+                commits.add(took);
+            }
             if took >= limits::SLOW_COMMIT_MS
                 && let Some(conn) = conn
             {
@@ -424,6 +445,7 @@ impl Deliveries for Dispatcher<'_> {
         shared.stats.reset_proposal_sizes();
         log_role(role);
         self.role = role;
+        self.commits = commit_times(&shared.stats, role);
     }
 
     fn close_all(&mut self) {
@@ -444,6 +466,14 @@ impl Deliveries for Dispatcher<'_> {
         Counters::inc(&self.shared.stats.counters.digest_mismatches_count);
         // This repeats with every record. The replica's loop logs a warning.
         tracing::debug!(%zxid, expected, actual, "the digest of the tree differs from the one in the transaction");
+    }
+}
+
+fn commit_times(stats: &ServerStats, role: Role) -> Option<Runs<'_>> {
+    match role {
+        Role::Leading { .. } => Some(Runs::of(&stats.quorum_ack_latency)),
+        Role::Learning { .. } => Some(Runs::of(&stats.commit_propagation_latency)),
+        Role::Standalone | Role::Looking | Role::ReadOnly => None,
     }
 }
 

@@ -12,7 +12,9 @@ use parking_lot::Mutex;
 use roo_peer::Permit;
 use roo_proto::error_code::ErrorCode;
 use roo_proto::ids::Time;
+use roo_proto::jute::Reader;
 use roo_proto::op_code;
+use roo_proto::txn::TxnHeader;
 use roo_replica::backlog::{Backlog, StorageQueue, brings_record};
 use roo_replica::effect::{ClientEffect, Deliveries, Effect};
 use roo_replica::event::Event;
@@ -389,7 +391,7 @@ impl ReplicaLoop {
         }
         self.send(&mut handover.messages);
         self.tell_clients(&mut handover.client_effects);
-        self.count_proposals(&proposals);
+        self.count_proposals(&proposals, &handover.records);
         if !self.writes_now(&handover.records) {
             self.storage.write_soon(&mut handover.records);
             self.group_commit.synced(0, Duration::ZERO);
@@ -454,7 +456,7 @@ impl ReplicaLoop {
     }
 
     /// Counts records that are about to be written to the log.
-    fn count_proposals(&self, sizes: &Tally) {
+    fn count_proposals(&self, sizes: &Tally, records: &[StorageInput]) {
         if sizes.count == 0 {
             return;
         }
@@ -480,8 +482,25 @@ impl ReplicaLoop {
                 observer: false, ..
             } => {
                 add(&stats.counters.learner_proposal_received_count);
+                self.measure_proposals(records, sizes.count);
             }
             Role::Standalone | Role::Looking | Role::ReadOnly | Role::Learning { .. } => {}
+        }
+    }
+
+    /// Measures how long the last `count` records took to get here from the leader.
+    fn measure_proposals(&self, records: &[StorageInput], count: u64) {
+        let now = self.shared.clock.wall().0;
+        let mut times = Runs::of(&self.shared.stats.proposal_latency);
+        let headers = records.iter().rev().filter_map(|input| match input {
+            StorageInput::Append { record, .. } => TxnHeader::decode(&mut Reader::new(record)).ok(),
+            _ => None,
+        });
+        for (header, _) in headers.zip(0..count) {
+            // The leader's clock may be ahead.
+            if let Ok(took) = u64::try_from(now.saturating_sub(header.time)) {
+                times.add(took);
+            }
         }
     }
 

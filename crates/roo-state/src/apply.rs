@@ -19,7 +19,7 @@ use roo_proto::txn::{CreateTxn, NEXT_CVERSION, Txn, TxnHeader};
 
 use crate::quota::QuotaOp;
 use crate::state::{Applied, Change, Outcome, State};
-use crate::tree::{MAX_NAME, NewNode, NodeId, NodeKind, ROOT};
+use crate::tree::{MAX_NAME, NewNode, NodeId, NodeKind, ROOT, kind_of};
 
 type Changed = Result<WriteResult, ErrorCode>;
 
@@ -202,6 +202,7 @@ impl State {
             bytes,
             acl,
             parent_acl,
+            has_ttl: self.has_ttl(owner),
         });
         Ok(result)
     }
@@ -247,9 +248,10 @@ impl State {
         changes: &mut Vec<Change>,
     ) {
         let acl = self.tree.acl_id(node);
+        let owner = self.tree.owner(node);
         let created = QuotaOp::Create {
             bytes: self.tree.data(node).map_or(0, <[u8]>::len),
-            ephemeral: self.is_ephemeral(self.tree.owner(node)),
+            ephemeral: self.is_ephemeral(owner),
         };
         self.tree.remove(node);
         self.on_deleted_for_quota(&path);
@@ -258,7 +260,12 @@ impl State {
             path,
             acl,
             parent_acl: self.tree.acl_id(parent),
+            has_ttl: self.has_ttl(owner),
         });
+    }
+
+    fn has_ttl(&self, owner: i64) -> bool {
+        matches!(kind_of(owner, &self.rules), NodeKind::Ttl(_))
     }
 
     fn set_data(

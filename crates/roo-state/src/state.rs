@@ -56,11 +56,13 @@ pub enum Change {
         bytes: usize,
         acl: AclId,
         parent_acl: AclId,
+        has_ttl: bool,
     },
     Deleted {
         path: String,
         acl: AclId,
         parent_acl: AclId,
+        has_ttl: bool,
     },
     DataChanged {
         path: String,

@@ -441,6 +441,7 @@ impl WatchTable {
                 path,
                 acl,
                 parent_acl,
+                ..
             } => {
                 let tables = Modes::NODE_TABLE.or(Modes::CHILD_TABLE);
                 self.trigger(path, tables, EventType::NodeDeleted, *acl, deliver);

@@ -4,6 +4,7 @@
 //! Metrics have the names, types and labels of Apache's server, or begin with `roo_`.
 
 mod measured;
+mod operations;
 mod process;
 mod unused;
 
@@ -56,6 +57,8 @@ pub(super) enum Source {
     Summary(fn(&ServerStats) -> &Percentiles),
     Namespaces,
     RequestDurations,
+    /// How many requests the histogram with this index has.
+    Operation(usize),
     /// `None` if the server has no such value at the moment.
     Computed(fn(&Facts<'_>) -> Option<Value>),
     /// A value for each value of the label.
@@ -121,6 +124,12 @@ impl Metric {
                     f(operation, Reading::Histogram(&durations));
                 }
             }
+            Source::Operation(index) => {
+                f(
+                    "",
+                    Reading::Value(stats.request_durations.count(index).into()),
+                );
+            }
             Source::Computed(value) => {
                 if let Some(value) = value(facts) {
                     f("", Reading::Value(value));
@@ -146,6 +155,7 @@ pub fn all() -> impl Iterator<Item = &'static Metric> {
     let tables = [
         COMPUTED,
         measured::COUNTERS,
+        operations::OPERATIONS,
         measured::SUMMARIES,
         unused::UNUSED,
     ];

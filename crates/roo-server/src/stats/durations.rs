@@ -6,7 +6,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use roo_proto::op_code;
 
 /// The operations with a histogram of their own.
-pub const OPERATIONS: [&str; 15] = [
+pub const OPERATIONS: [&str; 24] = [
     "create",
     "delete",
     "exists",
@@ -21,8 +21,20 @@ pub const OPERATIONS: [&str; 15] = [
     "createSession",
     "closeSession",
     "ping",
+    "getAllChildrenNumber",
+    "getEphemerals",
+    "check",
+    "reconfig",
+    "setWatches",
+    "addWatch",
+    "checkWatches",
+    "removeWatches",
+    "whoAmI",
     "other",
 ];
+
+/// The index of all operations without a name of their own.
+const OTHER: usize = OPERATIONS.len() - 1;
 
 /// Bounds of the buckets in microseconds.
 pub const BOUNDS_US: [u64; 16] = [
@@ -51,7 +63,16 @@ pub const fn index_of(op: i32) -> usize {
         op_code::CREATE_SESSION => 11,
         op_code::CLOSE_SESSION => 12,
         op_code::PING => 13,
-        _ => 14,
+        op_code::GET_ALL_CHILDREN_NUMBER => 14,
+        op_code::GET_EPHEMERALS => 15,
+        op_code::CHECK => 16,
+        op_code::RECONFIG => 17,
+        op_code::SET_WATCHES | op_code::SET_WATCHES2 => 18,
+        op_code::ADD_WATCH => 19,
+        op_code::CHECK_WATCHES => 20,
+        op_code::REMOVE_WATCHES => 21,
+        op_code::WHO_AM_I => 22,
+        _ => OTHER,
     }
 }
 
@@ -65,7 +86,7 @@ const fn index_of_extension(op: i32) -> usize {
         | op_code::CHILDREN_PAGE => 7,
         op_code::KEEPER_MULTI => 9,
         op_code::KEEPER_MULTI_READ => 10,
-        _ => 14,
+        _ => OTHER,
     }
 }
 
@@ -101,6 +122,19 @@ impl RequestDurations {
             requests.fetch_add(count, Ordering::Relaxed);
             histogram.total_us.fetch_add(total_us, Ordering::Relaxed);
         }
+    }
+
+    /// How many requests of the operation with this index have been answered.
+    #[must_use]
+    pub fn count(&self, operation: usize) -> u64 {
+        let buckets = self.0.get(operation).into_iter().flat_map(|it| &it.buckets);
+        buckets.map(|count| count.load(Ordering::Relaxed)).sum()
+    }
+
+    /// The same for all operations with a name.
+    #[must_use]
+    pub fn total(&self) -> u64 {
+        (0..OTHER).map(|operation| self.count(operation)).sum()
     }
 
     /// The histogram of each operation.

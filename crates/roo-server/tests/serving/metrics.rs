@@ -7,10 +7,13 @@ use roo_server::config::metrics::MetricsProvider;
 use roo_server::inbox::Input;
 use roo_server::metrics::prometheus::render;
 use roo_server::server::RunningServer;
-use roo_testkit::servers::ask_word;
+use roo_testkit::servers::{ask_word, free_ports};
+use roo_testkit::session::Session;
 use roo_testkit::wait::await_value;
+use roo_testkit::wire::{self, Out};
 
-use crate::client::{Client, serve};
+use crate::client::{Client, metric, serve, session, wait_for};
+use crate::remembered_ensemble::{configured, place};
 
 fn lines(server: &RunningServer, only: &[&str]) -> Vec<String> {
     let only: Vec<String> = only.iter().map(|name| (*name).to_owned()).collect();
@@ -88,6 +91,68 @@ fn each_operation_has_a_histogram() {
     };
     let counts = ["createSession", "create", "exists", "getData"].map(count);
     assert_eq!(counts, ["1", "1", "2", "0"]);
+}
+
+#[test]
+fn operations_and_nodes_with_a_ttl_are_counted() {
+    let (_server, address) = serve(|config| config.extended_types_enabled = true);
+    let mut client = session(address);
+    let with_ttl = Out(wire::create("/ttl", b"", 5)).long(3_600_000).0;
+    for (op, body) in [
+        (op_code::CREATE_TTL, with_ttl),
+        (op_code::CREATE, wire::create("/plain", b"", 0)),
+        (op_code::DELETE, wire::delete("/ttl")),
+        (op_code::DELETE, wire::delete("/plain")),
+        (op_code::GET_DATA, wire::read("/")),
+        (op_code::WHO_AM_I, Vec::new()),
+    ] {
+        assert_eq!(client.ask(1, op, &body).unwrap().error, 0, "{op}");
+    }
+    wait_for(address, "op_count_total", |total| total == 7);
+    for (name, count) in [
+        ("op_count_create_session", 1),
+        ("op_count_create", 2),
+        ("op_count_delete", 2),
+        ("op_count_get_data", 1),
+        ("op_count_who_am_i", 1),
+        ("op_count_set_data", 0),
+        ("ttl_node_created_count", 1),
+        ("ttl_node_deleted_count", 1),
+    ] {
+        assert_eq!(metric(address, name), count, "{name}");
+    }
+}
+
+#[test]
+fn leaders_and_followers_measure_how_long_proposals_and_commits_take() {
+    let ports = free_ports(4).unwrap();
+    let line = |id: usize| {
+        let (peer, client) = (ports[id - 1], ports[id + 1]);
+        format!("server.{id}=127.0.0.1:{peer};127.0.0.1:{client}\n")
+    };
+    let lines = format!("{}{}4lw.commands.whitelist=*", line(1), line(2));
+    let dirs = [1, 2].map(place);
+    let start = |dir: &tempfile::TempDir| RunningServer::start(configured(dir.path(), &lines));
+    let servers = dirs.each_ref().map(|dir| start(dir).unwrap());
+    let mut addresses = servers.each_ref().map(|server| server.address().unwrap());
+    let _sessions = addresses.map(|address| Session::open_soon(address).unwrap());
+    addresses.sort_by_cached_key(|it| ask_word(*it, "srvr").unwrap().contains("Mode: leader"));
+    let [follower, leader] = addresses;
+    wait_for(leader, "cnt_quorum_ack_latency", |count| count > 0);
+    wait_for(follower, "cnt_proposal_latency", |count| count > 0);
+    wait_for(follower, "cnt_commit_propagation_latency", |count| {
+        count > 0
+    });
+    for server in servers {
+        server.stop();
+    }
+}
+
+#[test]
+fn envi_has_the_names_of_apache_3_10_for_memory() {
+    let (_server, address) = serve(|_| {});
+    let answer = ask_word(address, "envi").unwrap();
+    assert!(answer.contains("\njvm.memory.max="), "{answer}");
 }
 
 #[test]

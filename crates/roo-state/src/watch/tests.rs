@@ -10,6 +10,7 @@ fn created(path: &str) -> Change {
         bytes: 0,
         acl: AclId::OPEN,
         parent_acl: AclId::OPEN,
+        has_ttl: false,
     }
 }
 
@@ -18,6 +19,7 @@ fn deleted(path: &str) -> Change {
         path: path.to_string(),
         acl: AclId::OPEN,
         parent_acl: AclId::OPEN,
+        has_ttl: false,
     }
 }
 

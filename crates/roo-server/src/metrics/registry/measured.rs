@@ -91,6 +91,10 @@ counters! {
     counter stale_requests,
     /// Requests that became stale and closed their connection.
     counter stale_requests_dropped,
+    /// Nodes with a time to live that were created.
+    counter ttl_node_created_count,
+    /// Nodes with a time to live that have expired or were deleted.
+    counter ttl_node_deleted_count,
     /// Snapshots that failed.
     counter snapshot_error_count,
     /// Uses of the admin command snapshot that came too soon after the last one.
@@ -291,6 +295,12 @@ measured! {
     Summary fsync_time = "fsynctime",
     /// Time in ms from proposing a transaction until this server applied it.
     Percentiles propagation_latency = "propagation_latency",
+    /// Follower: time in ms from proposing a transaction until this server received it.
+    Percentiles proposal_latency = "proposal_latency",
+    /// Leader: time in ms from proposing a transaction until a quorum had it and it was applied.
+    Percentiles quorum_ack_latency = "quorum_ack_latency",
+    /// Learner: time in ms from proposing a transaction until this server applied its commit.
+    Percentiles commit_propagation_latency = "commit_propagation_latency",
     // Replies and watch events.
     /// Time in ms from decoding a read to its reply.
     Percentiles read_latency = "readlatency",

@@ -6,7 +6,7 @@ use super::*;
 use crate::metrics::registry::measured::ServerStats;
 use crate::stats::Tally;
 
-/// What Apache ZooKeeper 3.9.5 exports: name, type, labels, ...
+/// What Apache ZooKeeper 3.9.5 exports, and the counters that 3.10.0 adds: name, type, labels, ...
 const APACHE: &str = include_str!("apache.tsv");
 
 /// Apache's metrics about the Java virtual machine that don't exist here.

@@ -30,7 +30,6 @@ pub(super) const UNUSED: &[Metric] = &[
     nothing(Kind::Counter, "cnxn_closed_without_zk_server_running"),
     nothing(Kind::Summary, "commit_commit_proc_req_queued"),
     nothing(Kind::Summary, "commit_process_time"),
-    nothing(Kind::Percentiles, "commit_propagation_latency"),
     nothing(
         Kind::Summary,
         "concurrent_request_processing_in_commit_processor",
@@ -48,9 +47,7 @@ pub(super) const UNUSED: &[Metric] = &[
     nothing(Kind::Percentiles, "om_proposal_process_time_ms"),
     nothing(Kind::Summary, "pending_session_queue_size"),
     nothing(Kind::Percentiles, "proposal_ack_creation_latency"),
-    nothing(Kind::Percentiles, "proposal_latency"),
     nothing(Kind::Counter, "quit_leading_due_to_disloyal_voter"),
-    nothing(Kind::Percentiles, "quorum_ack_latency"),
     nothing(Kind::Summary, "read_commit_proc_issued"),
     nothing(Kind::Summary, "read_commit_proc_req_queued"),
     nothing(Kind::Percentiles, "read_commitproc_time_ms"),
