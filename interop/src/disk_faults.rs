@@ -17,7 +17,6 @@ use std::time::Instant;
 
 use anyhow::{Result, ensure};
 use clap::Args;
-use roo_testkit::apache;
 use roo_testkit::disk::failing_library;
 use roo_testkit::servers::{Kind, empty_dir, root};
 use roo_testkit::wait::concurrently;
@@ -50,11 +49,7 @@ pub(crate) struct DiskFaultsArgs {
 
 impl DiskFaultsArgs {
     const fn kind(&self) -> Kind {
-        if self.apache {
-            Kind::Older(apache::NEXT)
-        } else {
-            Kind::Roo
-        }
+        if self.apache { Kind::Apache } else { Kind::Roo }
     }
 
     fn cells(&self) -> Vec<Cell> {

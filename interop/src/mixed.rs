@@ -15,6 +15,7 @@ pub(crate) mod logs;
 mod masters;
 mod observer;
 mod operations;
+mod ports;
 mod quotas;
 mod reconfigurations;
 mod replacement;
@@ -111,6 +112,14 @@ const SCENARIOS: &[Scenario] = &[
             reconfigurations::play,
         );
         Stage::run_with(reconfigurations::LINES, &servers, dir, Faults::Yes, play)
+    }),
+    ("ports", |setting, dir| {
+        // Earlier releases can't read a line with a port for TLS.
+        if setting.java != Kind::Apache {
+            println!("skipped: this needs release {}", NEWEST.version);
+            return Ok(());
+        }
+        ports::run(&setting.servers(), dir)
     }),
     ("groups", |setting, dir| {
         let servers = setting.arguments.kinds.five_voters(setting.java);

@@ -60,14 +60,12 @@ enum Servers {
     Both,
 }
 
-const APACHE: Kind = Kind::Older(apache::NEXT);
-
 impl OutagesArgs {
     fn trials(&self) -> Vec<(Event, Kind)> {
         let kinds: &[Kind] = match self.server {
             Servers::Roo => &[Kind::Roo],
-            Servers::Apache => &[APACHE],
-            Servers::Both => &[Kind::Roo, APACHE],
+            Servers::Apache => &[Kind::Apache],
+            Servers::Both => &[Kind::Roo, Kind::Apache],
         };
         let events = Event::value_variants().iter().copied();
         events
@@ -82,7 +80,7 @@ impl OutagesArgs {
 pub(crate) fn run(args: &OutagesArgs) -> Result<()> {
     if args.steady.is_none() && args.server != Servers::Roo {
         // Nothing can be downloaded in the namespace.
-        apache::class_path_of(apache::NEXT)?;
+        apache::class_path_of(apache::NEWEST)?;
     }
     network::isolate_process()?;
     let dir = root().join(format!("target/interop/outages-{}", std::process::id()));

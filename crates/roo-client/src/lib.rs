@@ -42,8 +42,8 @@
 //!
 //! # Servers
 //!
-//! Everything works with RooKeeper and with Apache ZooKeeper 3.5 to 3.9. Operations that need a
-//! later ZooKeeper than 3.5 say so. Tests run every call against Apache ZooKeeper 3.9.5, a single
+//! Everything works with RooKeeper and with Apache ZooKeeper 3.5 to 3.10. Operations that need a
+//! later ZooKeeper than 3.5 say so. Tests run every call against Apache ZooKeeper 3.10.0, a single
 //! RooKeeper server and an ensemble of three.
 //!
 //! # Security

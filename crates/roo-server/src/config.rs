@@ -177,9 +177,9 @@ settings! {
         /// Containers and TTL nodes deleted per minute at most.
         "znode.container.maxPerMinute" => container_max_per_minute: u32 = 10000,
             within(1..=u32::MAX);
-        /// Time in ms after which a container that never had a child is deleted.
-        "znode.container.maxNeverUsedIntervalMs" => container_max_never_used_interval_ms: i64 = 0,
-            within(0..), "0: never";
+        /// Time in ms after which a container that never had a child is deleted; 0: never.
+        "znode.container.maxNeverUsedIntervalMs" => container_max_never_used_interval_ms: i64 = 300000,
+            within(0..);
         /// Four-letter words that the server answers besides `srvr`, separated by commas. `*`
         /// allows all.
         "4lw.commands.whitelist".reloading() => four_letter_words: Vec<String> =

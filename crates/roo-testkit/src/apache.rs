@@ -23,20 +23,20 @@ pub struct Release {
 
 /// The release that RooKeeper is compared with.
 pub const NEWEST: Release = Release {
-    version: "3.9.5",
-    logback: "1.3.15",
-    lacks: &[],
-};
-
-/// The first release of the next minor version, whose changes RooKeeper doesn't have yet.
-pub const NEXT: Release = Release {
     version: "3.10.0",
     logback: "1.3.15",
     lacks: &[],
 };
 
+/// The release before it, whose client most systems contain.
+pub const PREVIOUS: Release = Release {
+    version: "3.9.5",
+    logback: "1.3.15",
+    lacks: &[],
+};
+
 /// Older releases that our client must also work with, oldest first.
-pub const OLDER: [Release; 4] = [
+pub const OLDER: [Release; 5] = [
     Release {
         version: "3.5.10",
         logback: "1.2.13",
@@ -64,6 +64,7 @@ pub const OLDER: [Release; 4] = [
         logback: "1.3.15",
         lacks: &["watch_modes", "event_zxid"],
     },
+    PREVIOUS,
 ];
 
 /// Finds an older release by its version number.
@@ -131,24 +132,29 @@ pub fn java() -> Command {
     java
 }
 
-/// The class path of the newest release and its shell.
+/// The class path of the Java client, the shell and the tools that tests use.
 pub fn class_path() -> Result<OsString> {
-    class_path_of(NEWEST)
+    class_path_of(PREVIOUS)
 }
 
 /// The class path of a release.
 pub fn class_path_of(release: Release) -> Result<OsString> {
     let home = home(release);
     // The server, and the libraries that its own POM marks as provided.
-    let pom = pom(&[
+    let mut wanted = vec![
         ("org.apache.zookeeper", "zookeeper", release.version),
         ("io.dropwizard.metrics", "metrics-core", "4.1.12.1"),
         ("org.xerial.snappy", "snappy-java", "1.1.10.5"),
         ("commons-cli", "commons-cli", "1.5.0"),
         ("org.jline", "jline", "3.25.1"),
         ("ch.qos.logback", "logback-classic", release.logback),
-    ]);
-    let lib = libraries(&home, &pom)?;
+    ];
+    if release == NEWEST {
+        // TLS needs Netty, which earlier releases bring with them.
+        let netty = ["netty-handler", "netty-transport-classes-epoll"];
+        wanted.extend(netty.map(|artifact| ("io.netty", artifact, "4.1.130.Final")));
+    }
+    let lib = libraries(&home, &pom(&wanted))?;
     let conf = home.join("conf");
     prepare_once(&conf.join("complete"), LOGBACK, || {
         Ok(fs::write(conf.join("logback.xml"), LOGBACK)?)

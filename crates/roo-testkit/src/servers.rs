@@ -265,6 +265,10 @@ impl Server {
                 // Releases before 3.8 look for the MBeans of a log library that isn't installed.
                 java.arg("-Dzookeeper.jmx.log4j.disable=true");
                 let text = fs::read_to_string(&base)?;
+                // In FIPS mode, the default, servers since 3.9.6 refuse DIGEST-MD5.
+                if text.contains("java.security.auth.login.config") {
+                    java.arg("-Dzookeeper.fips-mode=false");
+                }
                 for line in text.lines() {
                     if ["znode.", "java."].iter().any(|p| line.starts_with(p)) {
                         java.arg(format!("-D{line}"));

@@ -164,7 +164,7 @@ fn lead_in_turn(stage: &mut Stage, load: &Load) -> Result<()> {
 }
 
 /// Makes a certificate for all servers, and writes it and its authority in every format.
-fn make_stores(dir: &Path) -> Result<()> {
+pub(super) fn make_stores(dir: &Path) -> Result<()> {
     let authority = authority("CN=Interop")?;
     let server = authority.server(&["127.0.0.1"], always())?;
     fs::write(dir.join("server.pem"), server.key_store())?;

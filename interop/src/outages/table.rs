@@ -96,14 +96,13 @@ mod tests {
     use clap::ValueEnum;
 
     use super::*;
-    use crate::outages::APACHE;
 
     #[test]
     fn the_book_has_a_row_for_every_event_and_server() {
         let page = fs::read_to_string(root().join(PAGE)).unwrap();
         assert!(page.contains(HEAD));
         for event in Event::value_variants() {
-            for kind in [Kind::Roo, APACHE] {
+            for kind in [Kind::Roo, Kind::Apache] {
                 assert_eq!(page.matches(&key(*event, kind)).count(), 1, "{event}");
             }
         }

@@ -353,7 +353,9 @@ impl Drop for Member {
 /// machine.
 fn apache_arguments(java: &mut Command, config: &Path) -> Result<()> {
     java.args(["-XX:+UseG1GC", "-cp"])
-        .arg(roo_testkit::apache::class_path()?)
+        .arg(roo_testkit::apache::class_path_of(
+            roo_testkit::apache::NEWEST,
+        )?)
         .arg("org.apache.zookeeper.server.quorum.QuorumPeerMain")
         .arg(config);
     Ok(())

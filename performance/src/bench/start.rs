@@ -43,7 +43,7 @@ fn stripped_bytes(program: &Path, out: &Path) -> Result<f64> {
 
 /// The total size of Apache ZooKeeper's jar files, without the JVM.
 fn jars_bytes() -> Result<f64> {
-    let path = roo_testkit::apache::class_path()?;
+    let path = roo_testkit::apache::class_path_of(roo_testkit::apache::NEWEST)?;
     let path = path.to_string_lossy();
     let jars = path.split("/*").next().unwrap_or_default();
     let mut bytes = 0;

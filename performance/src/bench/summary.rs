@@ -18,7 +18,6 @@ use super::table::number;
 const RECORD: &str = "performance/results.json";
 const PAGE: &str = "docs/book/src/performance.md";
 const CHART: &str = "docs/book/src/performance/comparison.svg";
-const APACHE: &str = "Apache ZooKeeper 3.9.5";
 
 /// A line of the table.
 struct Line {
@@ -86,6 +85,8 @@ impl Line {
 struct Record {
     /// RooKeeper's version.
     version: String,
+    /// The release of Apache ZooKeeper in the same run.
+    apache: String,
     /// The number of cores and the amount of memory.
     machine: String,
     /// The date, the command and the state of the machine, one sentence each.
@@ -124,6 +125,7 @@ pub(super) fn write(figures: &Figures, version: String, circumstances: Vec<Strin
     };
     let record = Record {
         version,
+        apache: roo_testkit::apache::NEWEST.version.to_owned(),
         machine: super::machine::size()?,
         circumstances,
         medians,
@@ -159,8 +161,8 @@ impl Record {
 
     fn table(&self) -> Result<String> {
         let mut text = format!(
-            "| figure | setup | RooKeeper {} | {APACHE} | better is |\n|---|---|--:|--:|---|\n",
-            self.version
+            "| figure | setup | RooKeeper {} | Apache ZooKeeper {} | better is |\n|---|---|--:|--:|---|\n",
+            self.version, self.apache
         );
         for line in LINES {
             let [roo, apache] = self.values(line)?.map(|value| line.text(value));
@@ -179,7 +181,10 @@ impl Record {
             })
         });
         let comparison = Comparison {
-            names: [format!("RooKeeper {}", self.version), APACHE.to_owned()],
+            names: [
+                format!("RooKeeper {}", self.version),
+                format!("Apache ZooKeeper {}", self.apache),
+            ],
             panels: panels.collect::<Result<_>>()?,
             note: format!(
                 "Servers and load generator share {}. Values of 1 KB; writes are synced to disk.",

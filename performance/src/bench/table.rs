@@ -8,7 +8,7 @@ use super::servers::Kind;
 const HEAD: [&str; 7] = [
     "work",
     "figure",
-    "Apache 3.9.5",
+    "Apache 3.10.0",
     "RooKeeper",
     "ratio (min - median - max)",
     "goal",

@@ -247,6 +247,19 @@ fn specification() -> Result<()> {
 /// servers by ours and back while clients write.
 fn mixed(_: Size) -> Result<()> {
     interop("mixed", &["--kinds", "jjrrojo", "--only", "syncs"])?;
+    interop("mixed", &["--kinds", "jrr", "--only", "tls"])?;
+    interop("mixed", &["--kinds", "jrr", "--only", "ports"])?;
+    interop(
+        "mixed",
+        &[
+            "--kinds",
+            "jrr",
+            "--only",
+            "operations",
+            "--release",
+            "3.9.5",
+        ],
+    )?;
     interop("mixed", &["--kinds", "rrr", "--only", "replacement"])
 }
 

@@ -6,7 +6,7 @@ use super::answer::Pairs;
 /// Apache release whose protocol this is.
 // Compat: C-01 the revision names RooKeeper.
 pub const VERSION: &str = concat!(
-    "3.9.5-rookeeper-",
+    "3.10.0-rookeeper-",
     env!("CARGO_PKG_VERSION"),
     ", built on 2026-11-24 00:00 UTC"
 );
@@ -22,9 +22,9 @@ pub(super) fn environment() -> Pairs<String, String> {
     ];
     all.extend(process());
     for (key, name) in [
-        ("os.memory.free", "MemFree:"),
-        ("os.memory.max", "MemTotal:"),
-        ("os.memory.total", "MemTotal:"),
+        ("jvm.memory.free", "MemFree:"),
+        ("jvm.memory.max", "MemTotal:"),
+        ("jvm.memory.total", "MemTotal:"),
     ] {
         all.push((key.to_owned(), memory(name)));
     }

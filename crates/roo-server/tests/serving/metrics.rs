@@ -190,7 +190,7 @@ fn mntr_has_prometheus_names_and_values_with_its_provider() {
     });
     let answer = ask_word(address, "mntr").unwrap();
     let lines: Vec<&str> = answer.lines().collect();
-    assert!(lines[0].starts_with("zk_version\t3.9.5"));
+    assert!(lines[0].starts_with("zk_version\t3.10.0"));
     assert_eq!(lines[1], "zk_server_state\tstandalone");
     for line in [
         "zk_znode_count\t5.0",

@@ -35,7 +35,7 @@ fn a_server_without_a_leader_answers_words_that_need_none() {
     );
     assert!(rest("conf").contains("\nserverId=1\n"));
     assert!(rest("dirs").starts_with("datadir_size: "));
-    assert!(rest("srvr").starts_with("Server version: 3.9.5-rookeeper-"));
+    assert!(rest("srvr").starts_with("Server version: 3.10.0-rookeeper-"));
     // Scripts check this word to see whether a server serves.
     assert_eq!(ask("stat"), not_serving);
 }
