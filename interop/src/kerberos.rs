@@ -1,5 +1,7 @@
 //! Logins with Kerberos, with a real KDC: clients in Java and Python at our server, our client at
-//! both servers, and logins that must fail.
+//! both servers, and logins that must fail. `ensembles` has the logins between servers.
+
+mod ensembles;
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -30,7 +32,7 @@ const SECRET: &[u8] = b"only for the owner";
 const BOB: &str = "bob/host1.example.com@EXAMPLE.COM";
 
 /// A login module with a keytab, as Java's clients and servers need it.
-fn section(name: &str, principal: &str, key_tab: &Path) -> String {
+pub(crate) fn section(name: &str, principal: &str, key_tab: &Path) -> String {
     format!(
         "{name} {{ com.sun.security.auth.module.Krb5LoginModule required useKeyTab=true \
          storeKey=true keyTab=\"{}\" principal=\"{principal}\"; }};\n",
@@ -60,6 +62,7 @@ pub(crate) fn run() -> Result<()> {
         kdc,
         directory,
     };
+    ensembles::run(&scene.directory.join("ensembles"))?;
     scene.missing_keys()?;
     for kind in [Kind::Apache, Kind::Roo] {
         let server = scene.server(kind, &[])?;

@@ -102,6 +102,9 @@ const SCENARIOS: &[Scenario] = &[
     ("sasl", |setting, dir| {
         Stage::run(&setting.servers(), dir, Faults::Yes, security::sasl)
     }),
+    ("kerberos", |setting, dir| {
+        Stage::run(&setting.servers(), dir, Faults::Yes, security::kerberos)
+    }),
     ("addresses", |setting, dir| {
         Stage::run(&setting.servers(), dir, Faults::Yes, security::addresses)
     }),

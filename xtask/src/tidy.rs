@@ -29,6 +29,7 @@ const ARROWS: &[(&str, &[&str])] = &[
         "roo-peer",
         &[
             "roo-apache",
+            "roo-kerberos",
             "roo-proto",
             "roo-zab",
             "roo-replica",

@@ -35,7 +35,7 @@ pub(crate) const GSS_MUTUAL: u32 = 2;
 pub struct Acceptor {
     keys: RwLock<Arc<KeyTab>>,
     max_skew: Duration,
-    replays: Mutex<ReplayCache>,
+    replays: Arc<Mutex<ReplayCache>>,
 }
 
 /// A successful login.
@@ -119,8 +119,14 @@ impl Acceptor {
         Self {
             keys: RwLock::new(Arc::new(keys)),
             max_skew,
-            replays: Mutex::default(),
+            replays: Arc::default(),
         }
+    }
+
+    /// Also refuses the logins that `other` has accepted, and the reverse. Two ports that may have
+    /// the same keys need this.
+    pub fn share_replay_cache(&mut self, other: &Self) {
+        self.replays = Arc::clone(&other.replays);
     }
 
     /// Replaces the keys, without forgetting earlier logins.

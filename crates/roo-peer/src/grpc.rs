@@ -70,7 +70,7 @@ use questions::Questions;
 const MAX_WORKERS: usize = 2;
 /// Maximum size of an HTTP/2 frame; large ones make bulk transfers cheaper.
 const HTTP_FRAME_BYTES: u32 = 256 << 10;
-/// Number of threads for name resolution.
+/// Number of threads for name resolution and for requests to KDCs.
 const BLOCKING: usize = 32;
 
 /// The links to the other servers. Only [`PeerLinks::send_bulk`], [`PeerLinks::wait_for_space`] and
@@ -432,6 +432,9 @@ impl PeerLinks {
         self.shared.registry.close_all("the server shuts down");
         self.shared.stop.cancel();
         self.shared.tasks.close();
+        if let Some(logins) = &self.shared.parameters.logins {
+            logins.log_out();
+        }
         if Handle::try_current().is_ok() {
             // A runtime thread drops this, and it can't wait for itself.
             runtime.shutdown_background();

@@ -1,88 +1,222 @@
-//! Logins between servers with names and passwords (Java: `quorum.auth.*`).
+//! Logins between servers, with passwords or with Kerberos (Java: `quorum.auth.*`).
 //!
-//! The tokens of SASL travel within the handshake. Between RooKeeper servers, they are those of
-//! SCRAM-SHA-256; Apache ZooKeeper servers only know DIGEST-MD5 (see `apache::login`). With both, the
-//! acceptor proves that it knows the password, too.
+//! The tokens of SASL travel within the handshake. For passwords, RooKeeper servers use SCRAM-SHA-256
+//! among themselves; Apache ZooKeeper servers only know DIGEST-MD5 (see `apache::login`). For
+//! Kerberos, both use GSSAPI, with the help of [`tickets`]. With all three, the acceptor proves who it
+//! is, too.
 
+pub mod tickets;
+
+use std::io;
 use std::sync::Arc;
 
 use bytes::Bytes;
+use roo_kerberos::principal::Principal;
+use roo_proto::ensemble::{Ensemble, Member};
 use roo_proto::ids::ServerId;
 use roo_sasl::{
-    ClientExchange, Credentials, Random, SaslError, SaslServer, ServerExchange, Service, Step,
-    Users,
+    ClientExchange, Credentials, SaslError, SaslServer, ServerExchange, Service, Step, Users,
 };
 
 use crate::events::RefusalReason;
+use crate::grpc::Shared;
 use crate::handshake::Refused;
+use crate::refusal_log::RefusedPeer;
 use crate::secret::{self, Nonce};
+use tickets::{CachedTicket, Tickets, now};
 
 /// How servers log in to each other.
 #[derive(Clone, Debug)]
 pub struct Logins {
-    /// The users as whom others may log in to this server.
-    users: Arc<SaslServer>,
+    /// Checks the passwords or tickets of others.
+    server: Arc<SaslServer>,
+    /// With Kerberos, the principals of this server. Those of others may only differ in their host.
+    principals: Option<Vec<Principal>>,
     /// Whether others must log in. Key `quorum.auth.serverRequireSasl`.
     pub(crate) are_required: bool,
-    /// As whom this server logs in to others, which then must know its password; `None` if it
-    /// doesn't log in. Key `quorum.auth.learnerRequireSasl`.
-    own: Option<Credentials>,
+    /// `None` if this server doesn't log in to others. Key `quorum.auth.learnerRequireSasl`.
+    own: Option<OwnCredentials>,
+}
+
+/// What this server logs in with.
+#[derive(Clone, Debug)]
+pub enum OwnCredentials {
+    /// A name and a password, which the other server must know, too.
+    Password(Credentials),
+    /// A Kerberos ticket for the other server.
+    Kerberos(Arc<Tickets>),
+}
+
+/// What the dialled server speaks.
+#[derive(Clone, Copy, Debug)]
+pub(crate) enum Protocol {
+    Grpc,
+    Apache,
 }
 
 impl Logins {
+    /// Others log in as one of these users.
+    ///
     /// # Errors
     ///
     /// If the system can't provide random numbers.
-    pub fn new(
+    pub fn with_passwords(
         users: Users,
         are_required: bool,
-        own: Option<Credentials>,
-    ) -> std::io::Result<Self> {
+        own: Option<OwnCredentials>,
+    ) -> io::Result<Self> {
         Ok(Self {
-            users: Arc::new(SaslServer::new(Service::SERVERS, users, secret::nonce()?)),
+            server: Arc::new(SaslServer::new(Service::SERVERS, users, secret::nonce()?)),
+            principals: None,
             are_required,
             own,
         })
     }
 
-    /// Begins to log in to a server that is about to be dialled.
-    pub(crate) fn begin(&self) -> std::io::Result<Option<OwnLogin>> {
-        self.begin_with(ClientExchange::scram_sha_256)
+    /// Others log in with tickets that `server` accepts. It must not shorten their principals, which
+    /// need the host of a member, and the service and realm of one of `principals`.
+    #[must_use]
+    pub const fn with_kerberos(
+        server: Arc<SaslServer>,
+        principals: Vec<Principal>,
+        are_required: bool,
+        own: Option<OwnCredentials>,
+    ) -> Self {
+        Self {
+            server,
+            principals: Some(principals),
+            are_required,
+            own,
+        }
     }
 
-    /// The same with the mechanism that Apache ZooKeeper servers know. The first token is empty.
-    pub(crate) fn begin_with_digest(&self) -> std::io::Result<Option<OwnLogin>> {
-        self.begin_with(|credentials, random| {
-            ClientExchange::digest_md5(Service::SERVERS, credentials, random)
-        })
+    /// Prepares for the login of a server that has connected. `caller` names it in messages.
+    pub(crate) fn expect<'l>(&'l self, caller: &'l str, random: Nonce) -> CallerLogin<'l> {
+        CallerLogin {
+            exchange: ServerExchange::new(Arc::clone(&self.server), random).at(now()),
+            principals: self.principals.as_deref(),
+            caller,
+        }
     }
 
-    fn begin_with(
-        &self,
-        exchange: impl FnOnce(Credentials, Random) -> ClientExchange,
-    ) -> std::io::Result<Option<OwnLogin>> {
-        let Some(credentials) = self.own.clone() else {
-            return Ok(None);
-        };
-        let mut exchange = exchange(credentials, secret::nonce()?);
-        let first = match exchange.step(&[]).map_err(std::io::Error::other)? {
-            Step::Continue(token)
-            | Step::Done {
-                token: Some(token), ..
-            } => token.into(),
-            Step::Done { token: None, .. } => Bytes::new(),
-        };
-        Ok(Some(OwnLogin {
-            exchange,
-            first,
-            is_done: false,
-        }))
+    /// Records that this server won't log in any more.
+    pub(crate) fn log_out(&self) {
+        if let Some(OwnCredentials::Kerberos(tickets)) = &self.own {
+            tickets.log_out();
+        }
     }
+}
 
-    /// Prepares for the login of a server that has connected.
-    pub(crate) fn expect(&self, random: Nonce) -> ServerExchange {
-        ServerExchange::new(Arc::clone(&self.users), random)
+/// The host in a member's principal. Of several addresses, Apache's servers use the last one.
+pub(crate) fn host_of(member: &Member) -> &str {
+    member.addresses.last().map_or("", |address| &address.host)
+}
+
+fn is_member_host(ensemble: &Ensemble, host: &str) -> bool {
+    let mut addresses = ensemble.members.values().flat_map(|it| &it.addresses);
+    addresses.any(|address| address.host.eq_ignore_ascii_case(host))
+}
+
+/// Begins to log in to a server on `host`, if this one logs in. This may wait for a KDC, so call it
+/// before connecting.
+///
+/// # Errors
+///
+/// With a short reason. A missing ticket has been reported.
+pub(crate) async fn begin(
+    shared: &Arc<Shared>,
+    (to, host): (ServerId, &str),
+    protocol: Protocol,
+) -> Result<Option<OwnLogin>, String> {
+    let logins = shared.parameters.logins.as_ref();
+    let Some(own) = logins.and_then(|logins| logins.own.as_ref()) else {
+        return Ok(None);
+    };
+    let random = secret::nonce().map_err(|error| error.to_string())?;
+    let (mut exchange, ticket) = match (own, protocol) {
+        (OwnCredentials::Password(own), Protocol::Grpc) => {
+            (ClientExchange::scram_sha_256(own.clone(), random), None)
+        }
+        (OwnCredentials::Password(own), Protocol::Apache) => {
+            let exchange = ClientExchange::digest_md5(Service::SERVERS, own.clone(), random);
+            (exchange, None)
+        }
+        (OwnCredentials::Kerberos(tickets), _) => match tickets.get(shared, host).await {
+            Ok((credential, ticket)) => {
+                let exchange = ClientExchange::gssapi(credential, now(), random);
+                (exchange, Some(ticket))
+            }
+            Err(why) => {
+                let whom = RefusedPeer::Server(to);
+                shared.refusal_log.say(&whom, no_ticket(to, &why));
+                return Err("there is no Kerberos ticket for it".into());
+            }
+        },
+    };
+    let first = match exchange.step(&[]).map_err(|error| error.to_string())? {
+        Step::Continue(token)
+        | Step::Done {
+            token: Some(token), ..
+        } => token.into(),
+        Step::Done { token: None, .. } => Bytes::new(),
+    };
+    Ok(Some(OwnLogin {
+        exchange,
+        first,
+        is_done: false,
+        ticket,
+    }))
+}
+
+/// The login of a server that has connected.
+pub(crate) struct CallerLogin<'l> {
+    exchange: ServerExchange,
+    principals: Option<&'l [Principal]>,
+    caller: &'l str,
+}
+
+impl CallerLogin<'_> {
+    /// Answers a token. The last step also checks that the caller may be a server.
+    pub(crate) fn step(&mut self, shared: &Shared, token: &[u8]) -> Result<Step, Refused> {
+        let step = self.exchange.step(token);
+        let step = step.map_err(|error| failed_caller(self.caller, &error))?;
+        if let (Step::Done { identity, .. }, Some(own)) = (&step, self.principals) {
+            authorize(identity, own, &shared.local.lock().ensemble).map_err(|why| Refused {
+                reason: RefusalReason::WrongLogin,
+                text: format!(
+                    "{} is refused: it has logged in as {identity}, but {why}",
+                    self.caller
+                ),
+            })?;
+        }
+        Ok(step)
     }
+}
+
+/// Checks that a principal belongs to a server: every user of the realm can get a ticket.
+/// Java: `SaslQuorumServerCallbackHandler`.
+fn authorize(name: &str, own: &[Principal], ensemble: &Ensemble) -> Result<(), String> {
+    let principal = Principal::parse(name).map_err(|error| format!("that is {error}"))?;
+    let [service, host] = principal.components() else {
+        return Err("a server needs a principal of the form SERVICE/HOST".into());
+    };
+    // Compat: C-301
+    if !is_member_host(ensemble, host) {
+        return Err(format!("no server.N line here names the host {host}"));
+    }
+    // Compat: C-300
+    let is_alike = |own: &Principal| {
+        own.components().first() == Some(service) && own.realm() == principal.realm()
+    };
+    if own.iter().any(is_alike) {
+        return Ok(());
+    }
+    let mut own: Vec<String> = own.iter().map(Principal::to_string).collect();
+    own.dedup();
+    Err(format!(
+        "a server needs the same service and realm as {}",
+        own.join(" or ")
+    ))
 }
 
 /// The login of this server at another one.
@@ -90,9 +224,19 @@ pub(crate) struct OwnLogin {
     exchange: ClientExchange,
     pub(crate) first: Bytes,
     is_done: bool,
+    /// The ticket that it uses, with Kerberos.
+    ticket: Option<Arc<CachedTicket>>,
 }
 
 impl OwnLogin {
+    /// Records that the other server has refused this login. It may have a new key, so the ticket
+    /// is replaced.
+    pub(crate) fn was_rejected(&self) {
+        if let Some(ticket) = &self.ticket {
+            ticket.renew();
+        }
+    }
+
     /// Answers a token, unless it was the last.
     pub(crate) fn answer(&mut self, token: &[u8]) -> Result<Option<Bytes>, SaslError> {
         match self.exchange.step(token)? {
@@ -134,7 +278,8 @@ pub(crate) fn rejected(to: ServerId, whither: &str) -> Refused {
         reason: RefusalReason::WrongLogin,
         text: format!(
             "server {} at {whither} refuses the login of this server: compare the section \
-             QuorumLearner of this server's JAAS file with the section QuorumServer of its file",
+             QuorumLearner of this server's JAAS file with the section QuorumServer of its file; its \
+             log has the reason",
             to.0
         ),
     }
@@ -162,5 +307,41 @@ pub(crate) fn unanswered(to: ServerId, whither: &str) -> Refused {
              quorum.auth.learnerRequireSasl=true on this one",
             to.0
         ),
+    }
+}
+
+/// Explains why this server can't begin a login with Kerberos.
+fn no_ticket(to: ServerId, why: &str) -> Refused {
+    Refused {
+        reason: RefusalReason::NoLogin,
+        text: format!(
+            "cannot log in to server {} without a Kerberos ticket: {why}",
+            to.0
+        ),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_the_service_on_the_host_of_a_member_is_a_server() {
+        let ensemble = Ensemble::parse("server.1=zk1:1:2\nserver.2=ZK2:1:2").unwrap();
+        let own = ["zkquorum/zk1@X", "learner/zk1@X"].map(|name| Principal::parse(name).unwrap());
+        for server in ["learner/zk2@X", "zkquorum/zk2@X", "learner/zk1@X"] {
+            assert_eq!(authorize(server, &own, &ensemble), Ok(()));
+        }
+        for (stranger, reason) in [
+            ("learner@X", "SERVICE/HOST"),
+            ("learner/zk2/more@X", "SERVICE/HOST"),
+            ("learner/zk3@X", "names the host zk3"),
+            ("learner/zk2.evil@X", "names the host zk2.evil"),
+            ("HTTP/zk2@X", "as zkquorum/zk1@X or learner/zk1@X"),
+            ("learner/zk2@Y", "the same service and realm"),
+        ] {
+            let why = authorize(stranger, &own, &ensemble).unwrap_err();
+            assert!(why.contains(reason), "{stranger}: {why}");
+        }
     }
 }

@@ -172,5 +172,10 @@ pub(crate) const ANSWER_BYTES: usize = 1 << 20;
 pub(crate) const ANSWER_WAIT: Duration = Duration::from_secs(3);
 /// How long a connection for questions stays open without any.
 pub(crate) const QUESTIONS_IDLE: Duration = Duration::from_secs(10);
+/// The shortest pause between two requests for the same Kerberos ticket. It doubles while they fail,
+/// or while the member refuses the tickets.
+pub(crate) const KDC_PAUSE_MIN: Duration = Duration::from_millis(500);
+/// The longest such pause.
+pub(crate) const KDC_PAUSE_MAX: Duration = Duration::from_secs(10);
 /// How many refusals to remember, to avoid logging them repeatedly.
 pub(crate) const MAX_LOGGED_REFUSALS: usize = 256;

@@ -101,6 +101,12 @@ impl AuditLog {
         self.add(true, |add| add(&record));
     }
 
+    /// Adds a line about the server's own login as a Kerberos principal.
+    pub fn own_login(&self, principal: &str, operation: &str, result: Outcome) {
+        let record = Record::new(principal, operation, result);
+        self.add(true, |add| add(&record));
+    }
+
     /// Takes all lines for the writer. Waits for them for up to `patience`, and a moment longer for
     /// others that can be written together with them. Returns whether the server stops.
     fn take(&self, patience: Duration, lines: &mut Vec<u8>) -> bool {

@@ -1,6 +1,6 @@
-//! Clients that log in with Kerberos. The keytab is read again when it changes, so that operators
-//! can replace the server's keys without a restart. A thread of its own does that, because a slow
-//! disk must not stall clients.
+//! Clients and servers that log in with Kerberos. The keytab is read again when it changes, so that
+//! operators can replace the server's keys without a restart. A thread of its own does that,
+//! because a slow disk must not stall clients.
 
 use std::fs;
 use std::io;

@@ -47,6 +47,7 @@ pub mod memory;
 pub mod metrics;
 mod ownership;
 pub mod peer_inbox;
+mod peer_logins;
 pub mod peer_secret;
 pub mod peer_table;
 pub mod peer_tls;

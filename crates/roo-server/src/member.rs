@@ -5,10 +5,9 @@ use std::collections::BTreeSet;
 use std::fmt::Display;
 use std::path::Path;
 use std::sync::Arc;
+use std::sync::mpsc::Sender;
 use std::time::Duration;
 
-use roo_peer::grpc::StartError;
-use roo_peer::login::Logins;
 use roo_peer::secret::Trust;
 use roo_peer::{Joiners, Listen, Parameters, PeerEvents, PeerLinks};
 use roo_proto::ensemble::{Ensemble, Member, MemberRole, text_version};
@@ -28,11 +27,12 @@ use crate::client::listener::ClientListener;
 use crate::config::ServerConfig;
 use crate::config::dynamic::{ConfigFiles, WriteError};
 use crate::config::ensemble::EnsembleConfig;
-use crate::config::peer_login::PeerLoginConfig;
 use crate::fatal::fatal;
 use crate::limits;
 use crate::peer_inbox::PeerInbox;
+use crate::peer_logins;
 use crate::shared::Shared;
+use crate::start_error::StartError;
 
 /// Loads the ensemble in which this server last served. The servers listed in its configuration
 /// don't replace it directly: the ensemble changes by `reconfig` requests, or when enough servers
@@ -340,6 +340,8 @@ pub struct Peers {
     pub inbox: Arc<PeerInbox>,
     /// The servers listed in the configuration; `None` with `reconfigEnabled`.
     pub listed: Option<Ensemble>,
+    /// Dropping this stops the thread that reloads the keytab for other servers.
+    _key_tab: Option<Sender<()>>,
 }
 
 impl Peers {
@@ -367,7 +369,7 @@ impl Peers {
 /// Listens for other servers and starts connecting to them.
 ///
 /// # Errors
-/// When the peer port is unavailable and retrying wouldn't help.
+/// When the peer port is unavailable and retrying wouldn't help, or the keytab is unusable.
 pub fn connect(
     config: &ServerConfig,
     member: &EnsembleConfig,
@@ -377,7 +379,8 @@ pub fn connect(
     let inbox = Arc::new(PeerInbox::new(Arc::clone(shared)));
     let mut parameters = parameters(config, member);
     parameters.trust = trust;
-    parameters.logins = logins(&member.login)?;
+    let (logins, key_tab) = peer_logins::start(&member.login, &config.auth, shared)?;
+    parameters.logins = logins;
     let events: Arc<dyn PeerEvents> = Arc::<PeerInbox>::clone(&inbox);
     let listed = member.listed.clone();
     let known = reachable(listed.as_ref(), &member.ensemble);
@@ -393,16 +396,8 @@ pub fn connect(
         links,
         inbox,
         listed,
+        _key_tab: key_tab,
     })
-}
-
-fn logins(config: &PeerLoginConfig) -> Result<Option<Logins>, StartError> {
-    if !config.is_enabled {
-        return Ok(None);
-    }
-    let (users, own) = (config.users.clone(), config.own.clone());
-    let logins = Logins::new(users, config.is_required, own);
-    logins.map(Some).map_err(StartError::Random)
 }
 
 fn parameters(config: &ServerConfig, member: &EnsembleConfig) -> Parameters {

@@ -18,6 +18,7 @@ pub const REALM: &str = "EXAMPLE.COM";
 #[derive(Debug)]
 pub struct Kdc {
     directory: PathBuf,
+    port: u16,
     child: Child,
 }
 
@@ -44,24 +45,31 @@ impl Kdc {
         fs::write(directory.join("kdc.conf"), server)?;
         let mut create = command(directory, "/usr/sbin/kdb5_util");
         output_of(create.args(["create", "-s", "-r", REALM, "-P", "master"]))?;
-        let child = command(directory, "/usr/sbin/krb5kdc")
-            .arg("-n")
-            .stdin(Stdio::null())
-            .stdout(Stdio::null())
-            .stderr(Stdio::null())
-            .spawn()
-            .context("start krb5kdc")?;
         let mut kdc = Self {
             directory: directory.to_owned(),
-            child,
+            port,
+            child: launch(directory)?,
         };
-        kdc.await_port(port)?;
+        kdc.await_port()?;
         Ok(kdc)
     }
 
-    fn await_port(&mut self, port: u16) -> Result<()> {
+    /// Kills the KDC.
+    pub fn kill(&mut self) -> Result<()> {
+        self.child.kill()?;
+        self.child.wait()?;
+        Ok(())
+    }
+
+    /// Starts it again after [`Kdc::kill`].
+    pub fn come_back(&mut self) -> Result<()> {
+        self.child = launch(&self.directory)?;
+        self.await_port()
+    }
+
+    fn await_port(&mut self) -> Result<()> {
         let began = Instant::now();
-        while TcpStream::connect(("127.0.0.1", port)).is_err() {
+        while TcpStream::connect(("127.0.0.1", self.port)).is_err() {
             let log = || fs::read_to_string(self.directory.join("kdc.log")).unwrap_or_default();
             let is_running = self.child.try_wait()?.is_none() && began.elapsed() < PATIENCE;
             ensure!(is_running, "the KDC doesn't start:\n{}", log());
@@ -113,9 +121,18 @@ impl Kdc {
 impl Drop for Kdc {
     fn drop(&mut self) {
         // The process may have ended already.
-        let _ = self.child.kill();
-        let _ = self.child.wait();
+        let _ = self.kill();
     }
+}
+
+fn launch(directory: &Path) -> Result<Child> {
+    command(directory, "/usr/sbin/krb5kdc")
+        .arg("-n")
+        .stdin(Stdio::null())
+        .stdout(Stdio::null())
+        .stderr(Stdio::null())
+        .spawn()
+        .context("start krb5kdc")
 }
 
 fn command(directory: &Path, program: &str) -> Command {

@@ -5,9 +5,11 @@ use std::fs;
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context, Result};
+use roo_testkit::kdc::Kdc;
 
 use super::load::{Load, under_load};
 use super::stage::Stage;
+use crate::kerberos::section;
 use crate::peer_tls::{STEPS, always, authority};
 use crate::stores::{PASSWORD, keytool, program};
 
@@ -71,6 +73,24 @@ pub(super) fn sasl(stage: &mut Stage) -> Result<()> {
             format!("java.security.auth.login.config={}", jaas.display()),
             // Apache's servers don't use MD5 in this mode.
             "fips-mode=false".to_owned(),
+        ]
+    })
+}
+
+pub(super) fn kerberos(stage: &mut Stage) -> Result<()> {
+    let dir = directory(stage)?;
+    let kdc = Kdc::start(&dir.join("kdc"))?;
+    let (service, learner) = ("zkquorum/127.0.0.1", "learner/127.0.0.1");
+    let key_tab = kdc.key_tab("servers.keytab", &[service, learner])?;
+    let sections = [("QuorumServer", service), ("QuorumLearner", learner)];
+    let sections = sections.map(|(name, principal)| section(name, principal, &key_tab));
+    let jaas = dir.join("jaas.conf");
+    fs::write(&jaas, sections.concat())?;
+    change(stage, LOGINS, |_, _| {
+        vec![
+            format!("java.security.auth.login.config={}", jaas.display()),
+            format!("java.security.krb5.conf={}", kdc.krb5_conf().display()),
+            "quorum.auth.kerberos.servicePrincipal=zkquorum/_HOST".to_owned(),
         ]
     })
 }

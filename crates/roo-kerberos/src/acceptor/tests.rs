@@ -99,6 +99,17 @@ fn a_login_cannot_be_repeated() {
 }
 
 #[test]
+fn a_login_cannot_be_repeated_at_another_port() {
+    let [mut one, mut other] = [EncryptionType::Aes256Sha1; 2].map(Service::new);
+    other.acceptor.share_replay_cache(&one.acceptor);
+    let ticket = one.ticket(NOW, NOW + HOUR);
+    let (_, token) = Initiator::start(&ticket, NOW, &mut one.random).unwrap();
+    assert!(one.accept(&token).is_ok());
+    let error = other.accept(&token).unwrap_err();
+    assert_eq!(error, AcceptError::Replay(name("alice@X")));
+}
+
+#[test]
 fn tickets_and_clocks_must_fit_the_time() {
     let mut service = Service::new(EncryptionType::Aes256Sha2);
     let alice = name("alice@X");

@@ -41,7 +41,7 @@ use super::peers::{Caller, PeerKind, election_port, may_be_apache, may_speak_apa
 use crate::grpc::Shared;
 use crate::grpc::accept::{host, secure};
 use crate::handshake::{Local, Refused};
-use crate::login::OwnLogin;
+use crate::login::{OwnLogin, Protocol, begin, host_of};
 use crate::parameters::{
     BACK_OFF_MAX, BACK_OFF_MIN, ELECTION_CONNECT, ELECTION_DIAL_BACK, UNIDENTIFIED_BYTES,
     UNKNOWN_KIND,
@@ -120,6 +120,7 @@ async fn introduce(shared: &Arc<Shared>, id: ServerId) -> Result<PeerKind, Strin
         shared.kinds.learn(id, PeerKind::RooKeeper);
         Ok(PeerKind::RooKeeper)
     };
+    let login = begin(shared, (id, host_of(&member)), Protocol::Apache).await?;
     let Some((mut stream, whither)) = connect(shared, id, &member).await else {
         if shared.kinds.was_apache(id) {
             return Err("nothing listens on its election port".into());
@@ -127,7 +128,6 @@ async fn introduce(shared: &Arc<Shared>, id: ServerId) -> Result<PeerKind, Strin
         return rookeeper();
     };
     let is_kept = shared.parameters.id > id;
-    let login = login::begin(shared).map_err(|error| error.to_string())?;
     let said = say_who(shared, &mut stream, login.as_ref());
     let answer = match timeout(ELECTION_CONNECT, said).await {
         Ok(Ok(())) => match login {
@@ -334,10 +334,10 @@ pub(crate) async fn serve(
         // The other side has lost its end of a connection that may still seem to be open here.
         shared.kinds.disconnect(peer);
         shared.elections.hurry(peer);
-    } else if let Some((_, port)) = initial.usable_addresses().next() {
+    } else if let Some((host, port)) = initial.usable_addresses().next() {
         // Only the host that has connected: a stranger could name any other one.
         let address = SocketAddr::new(from.ip(), *port);
-        if let Err(error) = dial_back(&shared, peer, address, place).await {
+        if let Err(error) = dial_back(&shared, (peer, host), address, place).await {
             match error.downcast_ref::<Refused>() {
                 Some(refused) => {
                     let whom = RefusedPeer::Server(peer);
@@ -349,14 +349,16 @@ pub(crate) async fn serve(
     }
 }
 
-/// Connects to a server that isn't a member yet, so that it can find out who leads.
+/// Connects to a server that isn't a member yet, so that it can find out who leads. `host` is
+/// the one that it claims to have.
 async fn dial_back(
     shared: &Arc<Shared>,
-    joiner: ServerId,
+    (joiner, host): (ServerId, &str),
     address: SocketAddr,
     place: IdentifiedConnection,
 ) -> Result<(), BoxError> {
     let whither = address.to_string();
+    let login = begin(shared, (joiner, host), Protocol::Apache).await?;
     let connected = async {
         let stream = TcpStream::connect(address).await?;
         connection::prepare(&stream, &shared.parameters)?;
@@ -370,7 +372,6 @@ async fn dial_back(
         let encrypted = shared.encrypt(stream, (joiner, &anyone), &whither).await;
         let (mut stream, _) = encrypted?;
         let mut received = BytesMut::new();
-        let login = login::begin(shared)?;
         say_who(shared, &mut stream, login.as_ref()).await?;
         if let Some(login) = login {
             let whom = (joiner, whither.as_str());

@@ -19,6 +19,7 @@ use super::peers::{Caller, may_speak_apache};
 use crate::grpc::accept::host;
 use crate::grpc::dial::connect;
 use crate::grpc::{Shared, link};
+use crate::login::{Protocol, begin, host_of};
 use crate::parameters::FLUSH;
 use crate::queue::Batch;
 use crate::refusal_log::RefusedPeer;
@@ -78,13 +79,14 @@ pub(super) async fn open_to(
     to: ServerId,
     member: &Member,
 ) -> Result<(PeerStream, BytesMut), String> {
+    let login = begin(shared, (to, host_of(member)), Protocol::Apache).await?;
     let (stream, whither) = connect(shared, to, &member.addresses).await?;
     let encrypted = shared.encrypt(stream, (to, member), &whither);
     let encrypted = timeout(shared.parameters.handshake_timeout, encrypted).await;
     let encrypted = encrypted.map_err(|_| format!("{whither} did not answer"))?;
     let (mut stream, _) = encrypted.map_err(|error| error.to_string())?;
     let mut received = BytesMut::new();
-    if let Some(login) = login::begin(shared).map_err(|error| error.to_string())? {
+    if let Some(login) = login {
         let sent = stream.write_all(&login::first(&login)).await;
         sent.map_err(|error| format!("{whither}: {error}"))?;
         let finished = login::finish(shared, (to, &whither), login, &mut stream, &mut received);

@@ -1,9 +1,9 @@
-//! Logins of Apache ZooKeeper servers, and at them, with DIGEST-MD5. Java: `SaslQuorumAuthServer`,
-//! `SaslQuorumAuthLearner`.
+//! Logins of Apache ZooKeeper servers, and at them, with DIGEST-MD5 or GSSAPI. Java:
+//! `SaslQuorumAuthServer`, `SaslQuorumAuthLearner`.
 //!
 //! The server that has opened a connection logs in: on the peer port with its first bytes, and on the
 //! election port right after its `Initial`. The last token from the other side proves that it knows
-//! the password, too.
+//! the password or has the key, too.
 
 use std::io;
 
@@ -21,16 +21,6 @@ use crate::login::{self, Logins, OwnLogin};
 use crate::parameters::ELECTION_ANSWER;
 use crate::refusal_log::RefusedPeer;
 use crate::secret;
-
-/// Begins to log in to a server, if this one does.
-///
-/// # Errors
-///
-/// If the system can't provide random numbers.
-pub(super) fn begin(shared: &Shared) -> io::Result<Option<OwnLogin>> {
-    let logins = shared.parameters.logins.as_ref();
-    logins.map_or(Ok(None), Logins::begin_with_digest)
-}
 
 /// The first packet of a server that logs in.
 pub(super) fn first(login: &OwnLogin) -> Vec<u8> {
@@ -53,6 +43,8 @@ enum Failed {
     /// The other side has sent something that isn't part of a login.
     Foreign,
     Wrong(SaslError),
+    /// This server doesn't accept the other side's login.
+    Refused(Refused),
 }
 
 impl From<io::Error> for Failed {
@@ -75,12 +67,12 @@ impl From<SaslError> for Failed {
 pub(super) async fn finish<S: AsyncRead + AsyncWrite + Unpin>(
     shared: &Shared,
     (to, whither): (ServerId, &str),
-    login: OwnLogin,
+    mut login: OwnLogin,
     stream: &mut S,
     received: &mut BytesMut,
 ) -> Result<(), String> {
     let limit = shared.parameters.handshake_timeout;
-    let refused = match timeout(limit, log_in(login, stream, received)).await {
+    let refused = match timeout(limit, log_in(&mut login, stream, received)).await {
         Ok(Ok(())) => return Ok(()),
         Ok(Err(Failed::Broken(error))) => {
             return Err(format!(
@@ -89,7 +81,11 @@ pub(super) async fn finish<S: AsyncRead + AsyncWrite + Unpin>(
                 to.0
             ));
         }
-        Ok(Err(Failed::Rejected)) => login::rejected(to, whither),
+        Ok(Err(Failed::Rejected)) => {
+            login.was_rejected();
+            login::rejected(to, whither)
+        }
+        Ok(Err(Failed::Refused(refused))) => refused,
         Ok(Err(Failed::Wrong(error))) => login::failed_callee(to, whither, &error),
         Ok(Err(Failed::Foreign)) | Err(_) => login::unanswered(to, whither),
     };
@@ -98,7 +94,7 @@ pub(super) async fn finish<S: AsyncRead + AsyncWrite + Unpin>(
 }
 
 async fn log_in(
-    mut login: OwnLogin,
+    login: &mut OwnLogin,
     stream: &mut (impl AsyncRead + AsyncWrite + Unpin),
     received: &mut BytesMut,
 ) -> Result<(), Failed> {
@@ -140,16 +136,18 @@ pub(super) async fn accept<S: AsyncRead + AsyncWrite + Unpin>(
     if !matches!(timeout(limit, begins(stream, received)).await, Ok(Ok(true))) {
         return Some(false);
     }
-    let error = match serve(logins, stream, received).await {
+    let refused = match serve(shared, (logins, caller), stream, received).await {
         Ok(()) => return Some(true),
         Err(Failed::Broken(_) | Failed::Rejected) => {
             tracing::debug!("{caller} did not finish its login");
             return None;
         }
-        Err(Failed::Foreign) => SaslError::Malformed("it isn't part of a login"),
-        Err(Failed::Wrong(error)) => error,
+        Err(Failed::Foreign) => {
+            login::failed_caller(caller, &SaslError::Malformed("it isn't part of a login"))
+        }
+        Err(Failed::Wrong(error)) => login::failed_caller(caller, &error),
+        Err(Failed::Refused(refused)) => refused,
     };
-    let refused = login::failed_caller(caller, &error);
     shared.refusal_log.say(whom, refused);
     // The connection is closed in any case.
     let _ = send(stream, AuthStatus::Error, &[]).await;
@@ -183,17 +181,18 @@ async fn begins(
 }
 
 async fn serve(
-    logins: &Logins,
+    shared: &Shared,
+    (logins, caller): (&Logins, &str),
     stream: &mut (impl AsyncRead + AsyncWrite + Unpin),
     received: &mut BytesMut,
 ) -> Result<(), Failed> {
-    let mut exchange = logins.expect(secret::nonce()?);
+    let mut login = logins.expect(caller, secret::nonce()?);
     loop {
         let AuthPacket { status, token } = next(stream, received).await?;
         if status == AuthStatus::Error {
             return Err(Failed::Rejected);
         }
-        match exchange.step(&token)? {
+        match login.step(shared, &token).map_err(Failed::Refused)? {
             Step::Continue(token) => send(stream, AuthStatus::InProgress, &token).await?,
             Step::Done { token, .. } => {
                 send(stream, AuthStatus::Success, &token.unwrap_or_default()).await?;

@@ -182,7 +182,7 @@ pub(crate) struct Caller {
     pub(crate) from: SocketAddr,
     /// What TLS knows about the other side; `None` without TLS.
     pub(crate) tls: Option<TlsPeer>,
-    /// Whether it has logged in with a name and a password.
+    /// Whether it has logged in, with a password or with Kerberos.
     pub(super) is_logged_in: bool,
 }
 

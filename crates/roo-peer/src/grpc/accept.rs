@@ -31,7 +31,6 @@ use crate::apache;
 use crate::apache::peers::{Caller, PeerKind};
 use crate::events::RefusalReason;
 use crate::handshake::{self, Local, Purpose, Refused};
-use crate::login;
 use crate::parameters::{FLUSH, HEADER_BYTES, MAX_RESETS, UNIDENTIFIED_BYTES, WINDOW_BYTES};
 use crate::refusal_log::RefusedPeer;
 use crate::secret::{self, Exchange, Nonce, Side};
@@ -426,18 +425,16 @@ impl Acceptor {
         let (Some(logins), Some(first)) = (&self.shared.parameters.logins, &theirs.login) else {
             return Some(Ok(None));
         };
-        let mut exchange = logins.expect(self.random()?);
+        let caller = format!("server {} at {}", theirs.from.0, self.from);
+        let mut login = logins.expect(&caller, self.random()?);
         let mut token = first.clone();
         loop {
-            let answer = match exchange.step(&token) {
+            let answer = match login.step(&self.shared, &token) {
                 Ok(Step::Continue(answer)) => answer,
                 Ok(Step::Done { token, .. }) => {
                     return Some(Ok(Some(token.unwrap_or_default().into())));
                 }
-                Err(error) => {
-                    let caller = format!("server {} at {}", theirs.from.0, self.from);
-                    return Some(Err(login::failed_caller(&caller, &error)));
-                }
+                Err(refused) => return Some(Err(refused)),
             };
             let answer = encode::login(answer.into());
             steps.send(AnswerStep::Say(answer)).await.ok()?;

@@ -35,7 +35,7 @@ use super::preface::{PrefaceCheck, Surprise, Surprises};
 use super::{HTTP_FRAME_BYTES, Shared, decode, encode};
 use crate::events::RefusalReason;
 use crate::handshake::{self, Hello, MAJOR, Purpose, Refused};
-use crate::login::{self, Logins, OwnLogin};
+use crate::login::{self, OwnLogin, Protocol};
 use crate::parameters::{FLUSH, WINDOW_BYTES};
 use crate::refusal_log::RefusedPeer;
 use crate::secret::{self, Exchange, Nonce, Ratchet, Side};
@@ -69,13 +69,13 @@ pub(super) async fn dial(
     if shared.ratchet.is_some() {
         hello.nonce = Some(secret::nonce().map_err(no_random)?);
     }
-    let login = shared.parameters.logins.as_ref().map(Logins::begin);
-    let login = login.transpose().map_err(no_random)?.flatten();
-    hello.login = login.as_ref().map(|login| login.first.clone());
     let Some(member) = member else {
         let why = format!("server {} is not in the ensemble", to.0);
         return Err(Failed::Unreachable(why));
     };
+    let login = login::begin(shared, (to, login::host_of(&member)), Protocol::Grpc).await;
+    let login = login.map_err(Failed::Unreachable)?;
+    hello.login = login.as_ref().map(|login| login.first.clone());
     let (stream, whither) = connect(shared, to, &member.addresses)
         .await
         .map_err(Failed::Unreachable)?;
@@ -345,6 +345,9 @@ fn examine(
         shared.refusal_log.say(&whom, Refused::not_a_peer(text));
         return Err(Failed::Refused);
     };
+    if let (Some(RefusalReason::WrongLogin), Some(login)) = (refusal, &login) {
+        login.was_rejected();
+    }
     let trust = trusted(shared, to, whither, &answer, exchange.as_ref(), login);
     // Only a trusted peer may report its history, because a mismatch can stop this server.
     if trust.is_ok() && answer.from == to && answer.major == MAJOR {
@@ -372,7 +375,7 @@ fn examine(
     Ok(incoming)
 }
 
-/// Whether the peer has proved the secret, and knows this server's password, where it must.
+/// Whether the peer has proved the secret, and completed the login, where it must.
 fn trusted(
     shared: &Shared,
     to: ServerId,

@@ -65,7 +65,7 @@ const ENSEMBLE: &str = "an ensemble";
 const NO_CACHE: &str = "RooKeeper doesn't need a cache for replies";
 const NO_CLEANER: &str = "watches are removed together with their connection";
 const OWN_LOG: &str = "log lines go to standard error; see logLevel and logFormat";
-const NO_TICKETS: &str = "the server needs no ticket of its own";
+const OWN_TICKETS: &str = "a server gets and renews its tickets by itself, with its keytab";
 const ONE_LOOP: &str = "RooKeeper has its own threads for clients; see ioThreads";
 
 /// Prefixes of keys such as `server.1`, each with its status and what the keys are for, or why they
@@ -85,7 +85,7 @@ pub const PREFIXES: &[(&str, Status, &str)] = &[
     (
         "quorum.auth.",
         Status::Unsupported,
-        "Kerberos between servers",
+        "this detail of logins between servers",
     ),
     (
         "metricsProvider.ssl.",
@@ -99,7 +99,7 @@ pub const PREFIXES: &[(&str, Status, &str)] = &[
     ),
     ("superUser.", Status::Effective, ""),
     (client_limits::PREFIX, Status::Effective, ""),
-    ("kerberos.", Status::Inert, NO_TICKETS),
+    ("kerberos.", Status::Inert, OWN_TICKETS),
     ("netty.", Status::Inert, ONE_LOOP),
     ("nio.", Status::Inert, ONE_LOOP),
     ("log.", Status::Inert, OWN_LOG),
@@ -179,8 +179,12 @@ const WITHOUT_EFFECT: &[Key] = &[
     inert("bitHashCacheSize", NO_CLEANER),
     ok("enableEagerACLCheck", ENSEMBLE),
     ok("jaasLoginRenew", "logins don't expire"),
-    ok("kinit", NO_TICKETS),
-    ok("requireKerberosConfig", NO_TICKETS),
+    ok(
+        "kerberos.shutdownTimeoutMs",
+        "a server that stops never waits for a KDC",
+    ),
+    ok("kinit", OWN_TICKETS),
+    ok("requireKerberosConfig", OWN_TICKETS),
     no("oraclePath", "two servers with an oracle"),
 ];
 

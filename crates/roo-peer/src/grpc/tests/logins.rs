@@ -4,7 +4,7 @@ use roo_sasl::{Credentials, Users};
 
 use super::outsiders::{SECRET, pair, reachable, refusals, with_secret};
 use super::*;
-use crate::login::Logins;
+use crate::login::{Logins, OwnCredentials};
 
 /// The login of a server, which accepts the user `zk` with the password `pw`.
 fn login(own: Option<&str>, are_required: bool) -> Logins {
@@ -14,7 +14,7 @@ fn login(own: Option<&str>, are_required: bool) -> Logins {
         user: "zk".into(),
         password: password.into(),
     });
-    Logins::new(users, are_required, own).unwrap()
+    Logins::with_passwords(users, are_required, own.map(OwnCredentials::Password)).unwrap()
 }
 
 pub(super) fn with_login(

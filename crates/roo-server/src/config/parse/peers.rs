@@ -1,5 +1,6 @@
 //! How the servers of an ensemble prove to each other who they are.
 
+use roo_kerberos::system::krb5_conf;
 use roo_sasl::jaas::Login;
 use roo_tls::TlsError;
 
@@ -15,7 +16,7 @@ const LEARNER: &str = "quorum.auth.learnerRequireSasl";
 const SERVER: &str = "quorum.auth.serverRequireSasl";
 
 impl Settings {
-    /// Reads the certificates and passwords for other servers.
+    /// Reads the certificates, passwords and keytabs for other servers.
     pub(super) fn peer_security(&mut self, config: &mut ServerConfig) -> Parsed<()> {
         let mut tls = PeerTlsConfig::read(&self.values)?;
         let login = self.peer_login(config)?;
@@ -54,20 +55,54 @@ impl Settings {
             return Ok(login);
         }
         let section = &login.users_section;
-        login.users = self.peer_section(config, section)?.users;
-        if login.users.is_empty() {
+        let others = self.peer_section(config, section)?;
+        if let Some(options) = &others.kerberos {
+            login.kerberos = Some(self.kerberos(section, options)?);
+        } else if others.users.is_empty() {
             let problem = format!("the section {section} has no user: add an option user_NAME");
             return Err(self.unusable(JAAS_FILE, problem));
+        } else {
+            login.users = others.users;
         }
-        if login.logs_in {
+        if login.logs_in || login.kerberos.is_some() {
             let section = &login.own_section;
-            login.own = self.peer_section(config, section)?.credentials;
-            if login.own.is_none() {
+            let own = self.peer_section(config, section)?;
+            if let Some(options) = &own.kerberos {
+                login.own_kerberos = Some(self.kerberos(section, options)?);
+            } else if own.credentials.is_none() {
                 let problem = format!("the section {section} has no username and password");
                 return Err(self.unusable(JAAS_FILE, problem));
+            } else if login.logs_in {
+                login.own = own.credentials;
             }
         }
+        self.check_peer_kerberos(config, &login)?;
         Ok(login)
+    }
+
+    /// Refuses settings that need DNS to find a principal or a KDC. With them, the server would
+    /// start, but never join its ensemble.
+    // Compat: C-304
+    fn check_peer_kerberos(&self, config: &ServerConfig, login: &PeerLoginConfig) -> Parsed<()> {
+        if login.canonicalizes_hosts && login.kerberos.is_some() {
+            let problem = "RooKeeper doesn't look up canonical names: write the hosts of the \
+                           principals in the server.N lines, and remove this key";
+            return Err(self.refusal("kerberos.canonicalizeHostNames", problem));
+        }
+        let Some(own) = login.own_kerberos.as_ref().filter(|_| login.logs_in) else {
+            return Ok(());
+        };
+        let realm = own.principal.realm();
+        let conf = krb5_conf(config.auth.krb5_conf.as_deref());
+        if conf.kdcs(realm).is_empty() {
+            let problem = format!(
+                "krb5.conf names no KDC for the realm {realm}, and RooKeeper doesn't look for KDCs \
+                 in DNS: add a line kdc = HOST for it below [realms], or set \
+                 java.security.krb5.conf to a file that has one"
+            );
+            return Err(self.unusable(LEARNER, problem));
+        }
+        Ok(())
     }
 
     fn peer_section(&self, config: &ServerConfig, section: &str) -> Parsed<Login> {
@@ -77,14 +112,8 @@ impl Settings {
         };
         let login = self.jaas_file(path)?.login(section);
         let login = login.map_err(|error| self.unusable(JAAS_FILE, error.to_string()))?;
-        let problem = match login {
-            Some(login) if login.kerberos.is_none() => return Ok(login),
-            Some(_) => {
-                format!("the section {section} uses Kerberos, which RooKeeper doesn't support yet")
-            }
-            None => format!("the file has no section {section}"),
-        };
-        Err(self.unusable(JAAS_FILE, problem))
+        let missing = || self.unusable(JAAS_FILE, format!("the file has no section {section}"));
+        login.ok_or_else(missing)
     }
 }
 

@@ -145,7 +145,7 @@ fn typos_get_a_suggestion() {
         "zoo.cfg:4: oraclePath has no effect: RooKeeper doesn't support two servers with an oracle yet",
         "zoo.cfg:5: unknown key foo.bar",
         "zoo.cfg:6: nio.numWorkerThreads has no effect: RooKeeper has its own threads for clients; see ioThreads",
-        "zoo.cfg:7: quorum.auth.kerberos.x has no effect: RooKeeper doesn't support Kerberos between servers yet",
+        "zoo.cfg:7: quorum.auth.kerberos.x has no effect: RooKeeper doesn't support this detail of logins between servers yet",
     ];
     assert_eq!(warnings, expected);
 }

@@ -3,16 +3,26 @@ use std::io;
 use std::path::Path;
 use std::time::{Duration, UNIX_EPOCH};
 
+use roo_kerberos::issuer::Issuer;
+use roo_kerberos::key::EncryptionType;
+use roo_kerberos::principal::Principal;
+use roo_kerberos::random::Random;
 use roo_tls::pki::{Authority, Validity};
 
 use super::*;
 use crate::config::parse::Outside;
+use crate::config::peer_login::service_on;
 
 const ENSEMBLE: &str = "dataDir=/nowhere\ninitLimit=10\nsyncLimit=5\n\
                         server.1=zk-1:2888\nserver.2=zk-2:2888\nserver.3=zk-3:2888\n";
 const JAAS: &str = "java.security.auth.login.config=/jaas.conf\n";
 
 fn read(path: &Path) -> io::Result<Vec<u8>> {
+    if path == Path::new("/zk.keytab") {
+        let name = Principal::parse("zk/zk-1@X").unwrap();
+        let mut random = Random::new([1; 32]);
+        return Ok(Issuer::new(name, EncryptionType::Aes256Sha1, &mut random).key_tab());
+    }
     if path != Path::new("/jaas.conf") {
         return Err(io::ErrorKind::NotFound.into());
     }
@@ -21,6 +31,8 @@ fn read(path: &Path) -> io::Result<Vec<u8>> {
         "Server {{ {module} user_bob=\"x\"; }};\n\
          QuorumServer {{ {module} user_zk=\"secret\"; }};\n\
          QuorumLearner {{ {module} username=\"zk\" password=\"secret\"; }};\n\
+         Tickets {{ com.sun.security.auth.module.Krb5LoginModule required useKeyTab=true \
+         keyTab=\"/zk.keytab\" principal=\"zk/_HOST\"; {module} user_zk=\"secret\"; }};\n\
          Empty {{ }};"
     );
     Ok(text.into())
@@ -111,6 +123,50 @@ fn servers_log_in_with_the_jaas_file() {
     let login = parsed(&both).unwrap().ensemble.unwrap().login;
     assert_eq!(login.own.unwrap().user, "zk");
     assert!(parsed(&format!("{both}quorum.auth.serverRequireSasl=true\n")).is_ok());
+}
+
+/// The lines of a server that logs in with Kerberos, and has this `krb5.conf`.
+fn with_kerberos(directory: &Path, krb5_conf: &str) -> String {
+    let path = directory.join("krb5.conf");
+    fs::write(&path, krb5_conf).unwrap();
+    format!(
+        "{JAAS}{ENABLE}=true\n{LEARNER}=true\nquorum.auth.server.saslLoginContext=Tickets\n\
+         quorum.auth.learner.saslLoginContext=Tickets\njava.security.krb5.conf={}\n",
+        path.display()
+    )
+}
+
+const KRB5_CONF: &str = "[realms]\nX = {\nkdc = localhost\n}\n";
+
+#[test]
+fn with_kerberos_no_password_is_accepted() {
+    let directory = tempfile::tempdir().unwrap();
+    let lines = with_kerberos(directory.path(), KRB5_CONF);
+    let login = parsed(&lines).unwrap().ensemble.unwrap().login;
+    assert_eq!(login.kerberos.unwrap().principal.to_string(), "zk/zk-1@X");
+    assert!(login.own_kerberos.is_some());
+    assert!(login.users.is_empty());
+}
+
+#[test]
+fn kerberos_that_needs_dns_stops_the_start() {
+    let directory = tempfile::tempdir().unwrap();
+    let lines = with_kerberos(directory.path(), "[libdefaults]\ndns_lookup_kdc = true\n");
+    let error = parsed(&lines).unwrap_err();
+    assert!(error.problem.contains("no KDC for the realm X"), "{error}");
+    let lines = with_kerberos(directory.path(), KRB5_CONF);
+    let error = parsed(&format!("{lines}kerberos.canonicalizeHostNames=true")).unwrap_err();
+    assert_eq!(error.key, "kerberos.canonicalizeHostNames", "{error}");
+}
+
+#[test]
+fn the_service_principal_names_a_host() {
+    let on_zk2 = |pattern| service_on(pattern, "zk-2").map(|name| name.to_string());
+    assert_eq!(on_zk2("zk/_HOST").unwrap(), "zk/zk-2");
+    assert_eq!(on_zk2("zk/_HOST@X").unwrap(), "zk/zk-2@X");
+    assert_eq!(on_zk2("zk/all").unwrap(), "zk/all");
+    let error = parsed("quorum.auth.kerberos.servicePrincipal=zk").unwrap_err();
+    assert!(error.to_string().contains("zookeeper/_HOST"), "{error}");
 }
 
 #[test]

@@ -43,11 +43,10 @@ fn values_that_demand_no_protection_are_accepted() {
 
 #[test]
 fn keys_that_only_tune_a_missing_protection_cause_a_warning() {
-    let lines = "ssl.allowReverseDnsLookup=true\nfips-mode=false\n\
-                 quorum.auth.kerberos.servicePrincipal=zk/_HOST\n";
+    let lines = "ssl.allowReverseDnsLookup=true\nfips-mode=false\n";
     let (config, warnings) = parsed(lines);
     assert!(config.is_ok(), "{config:?}");
-    assert_eq!(warnings.len(), 3, "{warnings:?}");
+    assert_eq!(warnings.len(), 2, "{warnings:?}");
 }
 
 #[test]

@@ -1,0 +1,241 @@
+//! Servers that log in to each other with Kerberos. Each has its own host, `127.0.0.ID`, and so its own
+//! principal.
+
+use std::fs;
+use std::path::{Path, PathBuf};
+
+use anyhow::{Result, ensure};
+use roo_testkit::ensemble::{Ensemble, LIMITS, Part};
+use roo_testkit::kdc::{Kdc, REALM};
+use roo_testkit::servers::Kind;
+use roo_testkit::session::Session;
+use roo_testkit::wait::await_true;
+
+use super::section;
+use crate::mixed::logs::{self, Faults};
+
+const LINES: &[&str] = &[
+    "quorum.auth.enableSasl=true",
+    "quorum.auth.learnerRequireSasl=true",
+    "quorum.auth.serverRequireSasl=true",
+    "quorum.auth.kerberos.servicePrincipal=zookeeper/_HOST",
+    "audit.enable=true",
+    // Such rules are only for clients. This one would turn a stranger into a server.
+    "security.auth_to_local=RULE:[2:$1](hdfs)s/.*/zookeeper/ DEFAULT",
+];
+
+/// Principals with valid tickets, and why they aren't servers.
+const STRANGERS: [(&str, &str); 3] = [
+    ("mallory", "a principal of the form SERVICE/HOST"),
+    ("zookeeper/elsewhere", "names the host elsewhere"),
+    ("hdfs/127.0.0.3", "the same service and realm"),
+];
+
+pub(super) fn run(directory: &Path) -> Result<()> {
+    let mut ours = Scene::new(&directory.join("ours"), [Kind::Roo; 3])?;
+    ours.strangers_are_refused()?;
+    ours.elections_need_no_kdc()?;
+    ours.a_server_gets_a_new_key()?;
+    ours.tickets_are_renewed()?;
+    drop(ours);
+    let kinds = [Kind::Roo, Kind::Apache, Kind::Roo];
+    let mut mixed = Scene::new(&directory.join("mixed"), kinds)?;
+    mixed.either_kind_leads()?;
+    mixed.a_stranger_with_apaches_server_is_refused()
+}
+
+/// A KDC and three servers, which are identified by their index.
+struct Scene {
+    ensemble: Ensemble,
+    kdc: Kdc,
+    directory: PathBuf,
+    key_tabs: Vec<PathBuf>,
+    writes: usize,
+}
+
+fn principal(server: usize) -> String {
+    format!("zookeeper/127.0.0.{}@{REALM}", server + 1)
+}
+
+impl Scene {
+    fn new(directory: &Path, kinds: [Kind; 3]) -> Result<Self> {
+        let ensemble = Ensemble::prepare_each(&kinds, directory)?;
+        let kdc = Kdc::start(&directory.join("kdc"))?;
+        let key_tab = |server| kdc.key_tab(&format!("{server}.keytab"), &[&principal(server)]);
+        Ok(Self {
+            key_tabs: (0..kinds.len()).map(key_tab).collect::<Result<_>>()?,
+            ensemble,
+            kdc,
+            directory: directory.to_owned(),
+            writes: 0,
+        })
+    }
+
+    fn launch(&mut self, server: usize) -> Result<()> {
+        let key_tab = self.key_tabs[server].clone();
+        self.launch_as(server, &principal(server), &key_tab)
+    }
+
+    /// Starts a server at a member's address, but with the keys of another principal.
+    fn launch_stranger(&mut self, server: usize, name: &str) -> Result<()> {
+        let file = format!("{}.keytab", name.replace('/', "-"));
+        let key_tab = self.kdc.key_tab(&file, &[name])?;
+        self.launch_as(server, name, &key_tab)
+    }
+
+    fn launch_as(&mut self, server: usize, name: &str, key_tab: &Path) -> Result<()> {
+        let jaas = self.directory.join(format!("{server}.jaas"));
+        let sections = ["QuorumServer", "QuorumLearner"].map(|it| section(it, name, key_tab));
+        fs::write(&jaas, sections.concat())?;
+        let list = self.ensemble.members.iter().map(|member| {
+            let host = format!("127.0.0.{}", member.id);
+            member.line(Part::Participant).replace("127.0.0.1", &host)
+        });
+        let files = [
+            format!("java.security.auth.login.config={}", jaas.display()),
+            format!("java.security.krb5.conf={}", self.kdc.krb5_conf().display()),
+        ];
+        let own: Vec<String> = list.chain(files).collect();
+        let own: Vec<&str> = own.iter().map(String::as_str).collect();
+        self.ensemble.members[server].launch(&[&own[..], LINES, &LIMITS].concat())
+    }
+
+    /// Waits until all running servers serve, and writes through each of them.
+    fn write(&mut self) -> Result<()> {
+        self.ensemble.await_whole()?;
+        for member in self.ensemble.members.iter().filter(|member| member.runs()) {
+            self.writes += 1;
+            let mut session = Session::open_soon(member.address())?;
+            session.create(&format!("/{}", self.writes), b"")?;
+            // One of them is /zookeeper.
+            let found = session.children("/")?.len() - 1;
+            ensure!(found == self.writes, "{found} of {} nodes", self.writes);
+            session.close()?;
+        }
+        Ok(())
+    }
+
+    fn await_line(&mut self, server: usize, texts: &[&str]) -> Result<()> {
+        let server = self.ensemble.members[server].server()?;
+        server.await_line(texts).map(drop)
+    }
+
+    /// Waits until a server's audit log has this many lines about its own login.
+    fn await_audit(&self, server: usize, operation: &str, result: &str, count: usize) {
+        let file = self.ensemble.members[server].data_dir().join("audit.log");
+        let user = principal(server);
+        let line = format!("user={user}\toperation={operation}\tresult={result}");
+        let found = || fs::read_to_string(&file).unwrap_or_default();
+        await_true(&line, || found().matches(&line).count() >= count);
+    }
+
+    fn strangers_are_refused(&mut self) -> Result<()> {
+        for (name, reason) in STRANGERS {
+            // A server logs the refusal of a caller only once a minute, unless it restarts.
+            self.launch(0)?;
+            self.launch(1)?;
+            self.launch_stranger(2, name)?;
+            for server in [0, 1] {
+                self.await_line(server, &["is refused: it has logged in as", name, reason])?;
+            }
+            self.await_line(2, &["refuses the login of this server"])?;
+            self.ensemble.await_leader()?;
+            let mode = self.ensemble.members[2].mode();
+            ensure!(mode.is_none(), "{name} serves as {mode:?}");
+            for member in &mut self.ensemble.members {
+                member.kill()?;
+            }
+        }
+        println!("strangers with valid tickets are refused");
+        Ok(())
+    }
+
+    fn elections_need_no_kdc(&mut self) -> Result<()> {
+        for server in 0..3 {
+            let data = self.ensemble.members[server].data_dir();
+            fs::remove_dir_all(data)?;
+            self.launch(server)?;
+        }
+        self.write()?;
+        for server in 0..3 {
+            self.await_audit(server, "login", "success", 2);
+        }
+        self.kdc.kill()?;
+        let leader = self.ensemble.await_leader()?;
+        self.ensemble.members[leader].stop()?;
+        self.await_audit(leader, "logout", "success", 1);
+        self.ensemble.await_leader()?;
+        self.write()?;
+        self.launch(leader)?;
+        let texts = ["without a Kerberos ticket", "no KDC of the realm"];
+        self.await_line(leader, &texts)?;
+        self.await_audit(leader, "login", "failure", 1);
+        self.kdc.come_back()?;
+        self.write()?;
+        println!(
+            "a leader is elected while the KDC is down, and a server that starts waits for it"
+        );
+        Ok(())
+    }
+
+    /// The leader's tickets for the server are worthless afterwards, because the old key is gone.
+    fn a_server_gets_a_new_key(&mut self) -> Result<()> {
+        let leader = self.ensemble.await_leader()?;
+        let server = (leader + 1) % 3;
+        self.ensemble.members[server].kill()?;
+        let (key_tab, name) = (&self.key_tabs[server], principal(server));
+        fs::remove_file(key_tab)?;
+        let command = format!("ktadd -k {} {name}\n", key_tab.display());
+        self.kdc.admin(&command)?;
+        self.launch(server)?;
+        self.await_audit(leader, "ticketRenewal", "success", 1);
+        self.write()?;
+        println!("tickets for an old key are replaced");
+        Ok(())
+    }
+
+    fn tickets_are_renewed(&mut self) -> Result<()> {
+        let server = (self.ensemble.await_leader()? + 1) % 3;
+        self.ensemble.members[server].kill()?;
+        fs::remove_file(self.ensemble.members[server].data_dir().join("audit.log"))?;
+        let command = format!("modprinc -maxlife \"3 seconds\" {}\n", principal(server));
+        self.kdc.admin(&command)?;
+        self.launch(server)?;
+        self.write()?;
+        self.await_audit(server, "ticketRenewal", "success", 4);
+        self.kdc.kill()?;
+        self.await_audit(server, "ticketRenewal", "failure", 1);
+        self.await_line(server, &["cannot renew the Kerberos ticket"])?;
+        println!("tickets are renewed");
+        self.ensemble.examine()
+    }
+
+    fn either_kind_leads(&mut self) -> Result<()> {
+        // Of two servers with the same data, the one with the larger id wins.
+        self.launch(0)?;
+        self.launch(1)?;
+        self.ensemble.members[1].await_mode("leader")?;
+        self.launch(2)?;
+        self.write()?;
+        self.ensemble.members[1].kill()?;
+        self.ensemble.await_leader()?;
+        self.ensemble.members[1].come_back()?;
+        self.ensemble.members[1].await_mode("follower")?;
+        self.write()?;
+        println!("Apache's server and ours log in to each other, with either one as the leader");
+        logs::examine(&self.ensemble, Faults::Yes).map(drop)
+    }
+
+    fn a_stranger_with_apaches_server_is_refused(&mut self) -> Result<()> {
+        let [_, (name, reason), _] = STRANGERS;
+        self.ensemble.members[1].kill()?;
+        self.launch_stranger(1, name)?;
+        for server in [0, 2] {
+            self.await_line(server, &["is refused: it has logged in as", name, reason])?;
+        }
+        let mode = self.ensemble.members[1].mode();
+        ensure!(mode.is_none(), "{name} serves as {mode:?}");
+        println!("a stranger that runs Apache's server is refused");
+        Ok(())
+    }
+}
