@@ -3,13 +3,15 @@
 //! replaced by one without data. Afterwards, the system must still have all data that it acknowledged.
 //! Flink's job must also keep running, without a restart, while the leader is transferred.
 
+use std::env;
 use std::fs::{self, File};
 use std::io::{BufRead, BufReader, Write};
 use std::path::Path;
-use std::process::{Child, ChildStdout, Stdio};
+use std::process::{Child, ChildStdout, Command, Stdio};
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, ensure};
+use roo_testkit::apache;
 use roo_testkit::ensemble::Ensemble;
 use roo_testkit::servers::{Kind, await_child, empty_dir, hosts, output_of, root};
 
@@ -31,7 +33,7 @@ struct System {
     libraries: &'static [(&'static str, &'static str, &'static str)],
 }
 
-const SYSTEMS: [System; 7] = [
+const SYSTEMS: [System; 10] = [
     System {
         class: "Kafka",
         libraries: &[
@@ -70,12 +72,39 @@ const SYSTEMS: [System; 7] = [
             ("org.slf4j", "slf4j-reload4j", "1.7.36"),
         ],
     },
+    System {
+        class: "Dubbo",
+        libraries: &[
+            ("org.apache.dubbo", "dubbo", "3.3.7"),
+            ("org.apache.curator", "curator-x-discovery", "5.9.0"),
+            ("org.slf4j", "slf4j-reload4j", "1.7.36"),
+        ],
+    },
+    System {
+        class: "Pulsar",
+        libraries: &[("org.apache.pulsar", "pulsar-broker", "4.2.4")],
+    },
+    // It comes from PyPI, and PostgreSQL from Debian.
+    System {
+        class: "Patroni",
+        libraries: &[],
+    },
     // It has its own client, and comes from Debian.
     System {
         class: "ClickHouse",
         libraries: &[],
     },
 ];
+
+/// These run in a network namespace that only has a loopback interface. Settings aren't enough: Dubbo,
+/// for example, listens on all addresses if it's told to use a loopback address.
+const ISOLATED: [&str; 3] = ["Dubbo", "Pulsar", "Patroni"];
+
+/// The environment variable that marks a process in such a namespace.
+const IS_ISOLATED: &str = "INTEROP_HAS_ONLY_LOOPBACK";
+
+/// Patroni's packages in PyPI.
+const PATRONI: [&str; 2] = ["patroni[zookeeper]==4.1.5", "psycopg2-binary==2.9.13"];
 
 /// Options for all processes in Java.
 const OPTIONS: &str = "-Xmx256m -XX:+UseSerialGC -XX:TieredStopAtLevel=1 \
@@ -116,10 +145,58 @@ pub(crate) fn run(arguments: &SystemsArgs) -> Result<()> {
     };
     for system in SYSTEMS.iter().filter(is_chosen) {
         let dir = root().join("target/interop/systems").join(system.class);
-        let outcome = check(system, &dir);
+        let outcome = if ISOLATED.contains(&system.class) && env::var_os(IS_ISOLATED).is_none() {
+            check_isolated(system)
+        } else {
+            check(system, &dir)
+        };
         outcome.with_context(|| format!("{}: logs are in {}", system.class, dir.display()))?;
     }
     Ok(())
+}
+
+/// Runs this program for one system in a network namespace.
+fn check_isolated(system: &System) -> Result<()> {
+    // Nothing can be downloaded in the namespace.
+    program(system)?;
+    let status = Command::new("unshare")
+        .args(["--map-root-user", "--net", "sh", "-c"])
+        .arg("ip link set lo up && exec \"$0\" systems \"$1\"")
+        .arg(env::current_exe()?)
+        .arg(system.class)
+        .env(IS_ISOLATED, "1")
+        .status()
+        .context("cannot start unshare: install util-linux")?;
+    ensure!(
+        status.success(),
+        "the run in the namespace ended with {status}"
+    );
+    Ok(())
+}
+
+fn pom(system: &System) -> String {
+    let pom = apache::pom(system.libraries);
+    let ("Pulsar", [(group, _, version)]) = (system.class, system.libraries) else {
+        return pom;
+    };
+    // Its libraries only fit together in the versions that its parent project chooses.
+    let versions = format!(
+        "<dependencyManagement><dependencies><dependency><groupId>{group}</groupId>\
+         <artifactId>pulsar</artifactId><version>{version}</version><type>pom</type>\
+         <scope>import</scope></dependency></dependencies></dependencyManagement></project>"
+    );
+    pom.replace("</project>", &versions)
+}
+
+/// Downloads a system, and returns the command for its class.
+fn program(system: &System) -> Result<Command> {
+    let mut command = programs::system(system.class, &pom(system))?;
+    if system.class == "Patroni" {
+        let venv = root().join("target/interop/clients/systems/Patroni/venv");
+        let python = programs::environment(&["python3", "-m", "venv"], &venv, &PATRONI)?;
+        command.env("TRIAL_PYTHON", python);
+    }
+    Ok(command)
 }
 
 fn check(system: &System, dir: &Path) -> Result<()> {
@@ -184,7 +261,7 @@ struct Trial {
 
 impl Trial {
     fn start(system: &System, dir: &Path, jaas: &Path, ensemble: &Ensemble) -> Result<Self> {
-        let mut process = programs::system(system.class, system.libraries)?
+        let mut process = program(system)?
             .arg(dir)
             .arg(hosts(&ensemble.addresses()))
             // The system's own processes inherit them.

@@ -82,12 +82,12 @@ pub(crate) fn increments(client: &str) -> Result<Command> {
     }
 }
 
-/// A class in `interop/systems` with libraries from Maven Central.
-pub(crate) fn system(class: &str, libraries: &[(&str, &str, &str)]) -> Result<Command> {
+/// A class in `interop/systems` with the libraries of a Maven project.
+pub(crate) fn system(class: &str, pom: &str) -> Result<Command> {
     let source = root().join("interop/systems");
     let work = root().join("target/interop/clients/systems").join(class);
     fs::create_dir_all(&work)?;
-    java_with(&apache::pom(libraries), &source, &work, class)
+    java_with(pom, &source, &work, class)
 }
 
 /// The Java program in `interop/clients/NAME` for `interop kafka` or `interop libraries`.
