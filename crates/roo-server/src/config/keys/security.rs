@@ -103,10 +103,4 @@ pub const KEYS: &[Key] = &[
         "kerberos.minReLoginTimeMs",
         "it tunes the login thread of Java",
     ),
-    inert("kerberos.canonicalizeHostNames", super::NO_TICKETS),
-    inert("kerberos.shutdownTimeoutMs", super::NO_TICKETS),
-    super::no(
-        "quorum.auth.kerberos.servicePrincipal",
-        "Kerberos between servers",
-    ),
 ];
