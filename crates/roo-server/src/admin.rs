@@ -149,7 +149,8 @@ impl Admin {
 
     /// Checks that a caller may use a command, according to the current ACLs.
     fn check_command(&self, principal: &Principal, right: Right) -> Result<(), Refusal> {
-        access::check_command(&self.config, &self.shared.state.read(), principal, right)
+        let config = self.current_config();
+        access::check_command(&config, &self.shared.state.read(), principal, right)
     }
 
     fn authenticator(&self, address: IpAddr) -> Authenticator<'_> {

@@ -14,15 +14,21 @@ use super::connections::traffic;
 use super::ensemble::{LOOKING, Mode};
 use super::environment::{VERSION, process};
 use super::{Admin, connections};
+use crate::config::ServerConfig;
 
 impl Admin {
+    /// The configuration in force. A reconfiguration can close the client ports that `config` names.
+    pub(crate) fn current_config(&self) -> Arc<ServerConfig> {
+        Arc::clone(&self.shared.config.lock())
+    }
+
     /// The address for clients without TLS, which a reconfiguration can change.
     pub(crate) fn client_address(&self) -> Option<SocketAddr> {
         self.shared.config.lock().client_address
     }
 
     pub(super) fn configuration(&self) -> Configuration {
-        let config = Arc::clone(&self.shared.config.lock());
+        let config = self.current_config();
         let client_port = config.client_address.map(|address| address.port());
         let secure_port = config.client_tls.secure_address;
         let secure_port = secure_port.map(|address| address.port());

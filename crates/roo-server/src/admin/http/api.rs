@@ -117,7 +117,7 @@ impl Site {
             ));
         };
         let admin = &running.admin;
-        access::check_api(&admin.config)
+        access::check_api(&admin.current_config())
             .map_err(|why| refused(StatusCode::NOT_FOUND, "UNIMPLEMENTED", &why.to_string()))?;
         Ok((admin, identify(admin, caller, headers)?))
     }

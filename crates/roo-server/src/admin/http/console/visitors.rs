@@ -128,8 +128,8 @@ impl Visitors {
         let cookie = sent.or_else(random).unwrap_or_default();
         Visit {
             user: user(&who.ids),
-            refusal: access::check_nodes(&admin.config, &who).err(),
-            knows_digest: access::admits_anonymous(&admin.config)
+            refusal: access::check_nodes(&admin.current_config(), &who).err(),
+            knows_digest: access::admits_anonymous(&admin.current_config())
                 && access::check_address(&who).is_ok(),
             writing_ms: writing.and_then(|left| i64::try_from(left.as_millis()).ok()),
             new_cookie: sent.is_none().then(|| self.set_cookie(caller, &cookie)),
