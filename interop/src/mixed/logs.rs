@@ -87,7 +87,13 @@ pub(crate) fn after_faults(log: &str) -> (usize, Vec<String>) {
 fn errors(log: &str) -> [Vec<String>; 2] {
     let lines: Vec<&str> = log.lines().collect();
     let is_error = |line: &str| line.contains("ERROR") || line.contains("panicked");
-    let found = (0..lines.len()).filter(|at| is_error(lines[*at]));
+    // Apache's servers report a failed login twice, and only the first line has the cause.
+    let is_repetition = |at: usize| {
+        let is_failed_login = |line: &&str| line.contains("Failed to authenticate using SASL");
+        lines[at].contains("Exception handling connection")
+            && lines[..at].iter().any(is_failed_login)
+    };
+    let found = (0..lines.len()).filter(|at| is_error(lines[*at]) && !is_repetition(*at));
     let (losses, others): (Vec<&[&str]>, Vec<&[&str]>) = found
         .map(|at| &lines[at..lines.len().min(at + SHOWN)])
         .partition(|text| {
