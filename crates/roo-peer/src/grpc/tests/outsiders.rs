@@ -52,13 +52,16 @@ pub(super) fn refusals(one: Parameters, two: Parameters) -> [(RefusalReason, Str
         links.notify(ServerId(1), question());
         links.notify(ServerId(2), question());
     }
-    servers.map(|(links, events)| {
+    // Both must run until each has reported the refusal.
+    let reported = servers.each_ref().map(|(_, events)| {
         // Server 1 may be dialled before it knows server 2, so ignore that refusal.
-        let (reason, text) = next!(
-            &events,
+        next!(
+            events,
             PeerEvent::Refused { reason, text, .. } if reason != RefusalReason::NotAMember
                 => (reason, text)
-        );
+        )
+    });
+    for (links, events) in servers {
         links.shutdown();
         let got_in = |event: &PeerEvent| {
             matches!(
@@ -67,8 +70,8 @@ pub(super) fn refusals(one: Parameters, two: Parameters) -> [(RefusalReason, Str
             )
         };
         assert!(!events.try_iter().any(|event| got_in(&event)));
-        (reason, text)
-    })
+    }
+    reported
 }
 
 #[test]
