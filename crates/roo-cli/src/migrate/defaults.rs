@@ -147,22 +147,16 @@ impl OldServer<'_> {
     fn tls_findings(&self) -> Vec<Finding> {
         let name = &self.name;
         // Since 3.9.6, only `ssl.enabledProtocols` restricts the versions on the port for clients.
-        let accepts_both = self.release >= (3, 9, 6);
-        let accepts_old = !self.is_set("ssl.enabledProtocols")
-            && (accepts_both || (self.release < (3, 9, 2) && !self.is_set("ssl.protocol")));
+        let accepts_old = self.release >= (3, 9, 6) && !self.is_set("ssl.enabledProtocols");
         let protocol = self.config.and_then(|it| it.client_tls.protocol.as_deref());
-        let is_refused = protocol.or((self.our_default)("ssl.protocol")) == Some("TLSv1.3");
         let mut findings = Vec::new();
-        if accepts_old && is_refused {
-            let problem = format!("{name} accepts TLS 1.2 by default, but RooKeeper doesn't");
+        if accepts_old && protocol == Some("TLSv1.3") {
+            let problem =
+                format!("{name} accepts TLS 1.2 despite ssl.protocol, but RooKeeper doesn't");
             let why = "clients that only offer TLS 1.2 will be locked out, such as Java clients \
                        before 3.9.2 with their defaults";
             let advice = "set ssl.enabledProtocols=TLSv1.2,TLSv1.3 on every server";
-            findings.push(match self.config {
-                Some(_) => error(problem, why, advice),
-                // The file may have that key already.
-                None => warning(problem, why, advice),
-            });
+            findings.push(error(problem, why, advice));
         }
         if !self.is_set("ssl.ciphersuites") {
             findings.push(note(
@@ -196,7 +190,6 @@ mod tests {
             name: version.into(),
             config: Some(config),
             our_default: |key| match key {
-                "ssl.protocol" => Some("TLSv1.3"),
                 NEVER_USED => Some("300000: five minutes"),
                 _ => None,
             },
@@ -206,12 +199,10 @@ mod tests {
     #[test]
     fn clients_that_would_lose_tls_1_2_are_an_error() {
         for (version, lines, is_error) in [
-            ("3.5.10", "", true),
-            ("3.8.6", "", true),
-            ("3.9.1", "", true),
-            ("3.9.2", "", false),
-            ("3.9.5", "", false),
-            ("3.9.6", "", true),
+            ("3.8.6", "", false),
+            ("3.9.5", "ssl.protocol=TLSv1.3", false),
+            ("3.9.6", "", false),
+            ("3.9.6", "ssl.protocol=TLSv1.3", true),
             ("3.10.0", "ssl.protocol=TLSv1.3", true),
             ("3.10.0", "ssl.protocol=TLSv1.2", false),
             ("3.8.6", "ssl.protocol=TLSv1.3", false),
@@ -251,9 +242,10 @@ mod tests {
             ("secureClientPort=-1", false),
         ] {
             let found = findings(&status, &[Facts::of("1", "", conf, "")], None);
+            let has_note = found.iter().any(|it| it.problem.contains("CBC"));
+            assert_eq!(has_note, uses_tls);
             let found = problems(&found).join("\n");
             assert!(found.contains("3.8.3 doesn't check ACLs"), "{found}");
-            assert_eq!(found.contains("TLS 1.2"), uses_tls, "{found}");
         }
     }
 }

@@ -73,7 +73,7 @@ settings! {
         "ssl.client.keyStore.type" => client_key_store_kind: Option<StoreKind> = None,
             kind, "by the content";
         /// The version of TLS that clients must use: `TLSv1.3` or `TLSv1.2`.
-        "ssl.protocol" => protocol: Option<String> = None, text_or_none, "TLSv1.3";
+        "ssl.protocol" => protocol: Option<String> = None, text_or_none, "both";
         /// All versions that clients may use, separated by commas.
         "ssl.enabledProtocols" => enabled_protocols: Vec<String> = Vec::new(), list, "ssl.protocol";
         /// Cipher suites by their Java names, separated by commas.
@@ -177,7 +177,12 @@ macro_rules! tls_settings {
                 &config.server_trust_store_password_file,
             ),
             protocol: config.protocol.clone(),
-            enabled_protocols: config.enabled_protocols.clone(),
+            // As in Apache 3.10. Kafka and Java clients of most releases offer only TLS 1.2.
+            enabled_protocols: if config.protocol.is_none() && config.enabled_protocols.is_empty() {
+                ["TLSv1.3", "TLSv1.2"].map(str::to_owned).into()
+            } else {
+                config.enabled_protocols.clone()
+            },
             cipher_suites: config.cipher_suites.clone(),
             client_auth: config.client_auth,
             crl: config.crl,

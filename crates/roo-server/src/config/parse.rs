@@ -49,8 +49,8 @@ pub struct Settings {
 mod admin;
 mod client_tls;
 mod ensemble;
-mod java_tls;
 mod java_flags;
+mod java_tls;
 mod kerberos;
 mod login;
 mod metrics;

@@ -313,7 +313,8 @@ fn setting_of(word: &str) -> Option<&str> {
             Some((Status::Inert | Status::Accepted, _))
         )
     };
-    let matters = java_tls::PROPERTIES.contains(&name) || key_of_flag(name).is_some_and(|key| !is_idle(key));
+    let matters =
+        java_tls::PROPERTIES.contains(&name) || key_of_flag(name).is_some_and(|key| !is_idle(key));
     (matters && !name.contains(UNKNOWN)).then_some(name)
 }
 

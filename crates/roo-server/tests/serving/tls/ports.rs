@@ -33,6 +33,16 @@ fn each_port_refuses_clients_of_the_other() {
 }
 
 #[test]
+fn clients_that_only_offer_tls_1_2_are_served() {
+    let pki = Pki::new();
+    let server = pki.serve(|_| {});
+    let mut settings = pki.client(Some("alice"));
+    settings.protocol = Some("TLSv1.2".into());
+    let mut alice = Client::connect(server.secure, settings);
+    assert_eq!(alice.who_am_i(), ["ip:127.0.0.1", "x509:CN=alice"]);
+}
+
+#[test]
 fn a_unified_port_accepts_clients_with_and_without_tls() {
     let pki = Pki::new();
     let server = pki.serve(|config| config.client_tls.port_unification = true);
