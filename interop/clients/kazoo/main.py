@@ -289,7 +289,7 @@ def words_and_version(zk, at):
     if TLS:
         return
     assert zk.command(b"ruok") == "imok"
-    assert zk.server_version()[:3] == (3, 9, 5), zk.server_version()
+    assert zk.server_version()[:3] == (3, 10, 0), zk.server_version()
 
 
 @case
