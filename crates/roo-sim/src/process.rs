@@ -142,6 +142,9 @@ pub struct Process {
     pub log: Vec<Entry>,
     /// The log before a truncation or an installation that is under way.
     pub old_log: Option<Vec<Entry>>,
+    /// The same after it's done, until a record or the current epoch is durable. Until then, the
+    /// server has acknowledged nothing that relies on the change.
+    pub superseded_log: Option<Vec<Entry>>,
     /// The transactions that are certainly on disk.
     pub durable: Vec<Entry>,
     /// When the scheduled deadline is due.
@@ -188,6 +191,7 @@ impl Process {
             state_zxid: Zxid::ZERO,
             log: Vec::new(),
             old_log: None,
+            superseded_log: None,
             durable: Vec::new(),
             deadline: None,
             fuzzy: None,

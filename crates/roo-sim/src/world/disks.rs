@@ -99,6 +99,16 @@ impl World {
     }
 
     fn note_disk(&mut self, server: usize, event: &Event) {
+        if matches!(
+            event,
+            Event::LogDurable { .. }
+                | Event::EpochDurable {
+                    which: EpochKind::Current,
+                    ..
+                }
+        ) {
+            self.servers[server].superseded_log = None;
+        }
         match *event {
             Event::LogDurable { upto } => self.log_is_durable(server, upto),
             Event::EpochDurable {
@@ -149,7 +159,7 @@ impl World {
     /// A truncation or an installation is durable.
     fn replaced_log(&mut self, server: usize) {
         let process = &mut self.servers[server];
-        process.old_log = None;
+        process.superseded_log = process.old_log.take();
         process.durable.clone_from(&process.log);
         let fact = Fact::DurableIs {
             server: process.id,

@@ -129,9 +129,11 @@ impl World {
             found.opened.epochs.accepted,
             process.ensemble_in(found).version,
         );
-        if is_whole && epoch >= process.promised && version >= process.safe_version {
+        let has_promises = epoch >= process.promised && version >= process.safe_version;
+        if is_whole && has_promises {
             return;
         }
+        let is_superseded = process.superseded_log.as_deref() == Some(history);
         let health = &process.health;
         let is_excused = if health.is_damaged {
             found.opened.recovering.is_some() || health.is_rolled_back
@@ -144,6 +146,8 @@ impl World {
         } else if !is_whole && health.may_look_torn() {
             self.counts.reach("undetectable damage");
             self.is_beyond_model = true;
+        } else if has_promises && health.is_damaged && is_superseded {
+            self.counts.reach("truncation undone");
         } else {
             let what = format!(
                 "server {} trusts {} entries up to {:?}, epoch {epoch} and ensemble {version:x}, \
