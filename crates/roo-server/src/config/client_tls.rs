@@ -177,12 +177,7 @@ macro_rules! tls_settings {
                 &config.server_trust_store_password_file,
             ),
             protocol: config.protocol.clone(),
-            // As in Apache 3.10. Kafka and Java clients of most releases offer only TLS 1.2.
-            enabled_protocols: if config.protocol.is_none() && config.enabled_protocols.is_empty() {
-                ["TLSv1.3", "TLSv1.2"].map(str::to_owned).into()
-            } else {
-                config.enabled_protocols.clone()
-            },
+            enabled_protocols: config.enabled_protocols.clone(),
             cipher_suites: config.cipher_suites.clone(),
             client_auth: config.client_auth,
             crl: config.crl,
@@ -204,9 +199,14 @@ impl ClientTlsConfig {
     /// The settings that don't depend on ports.
     #[must_use]
     pub fn tls_settings(&self) -> TlsSettings {
-        TlsSettings {
+        let mut settings = TlsSettings {
             checks_client_names: self.checks_client_names && self.checks_names,
             ..tls_settings!(self)
+        };
+        // As in Apache 3.10. Kafka and Java clients of most releases offer only TLS 1.2.
+        if self.protocol.is_none() && self.enabled_protocols.is_empty() {
+            settings.enabled_protocols = ["TLSv1.3", "TLSv1.2"].map(str::to_owned).into();
         }
+        settings
     }
 }
