@@ -4,10 +4,11 @@
 use std::fs;
 use std::io::{self, Read};
 use std::net::{IpAddr, SocketAddr};
+use std::os::fd::AsFd;
 
 use roo_proto::acl::Id;
 use rustix::process::geteuid;
-use socket2::{Domain, Protocol, Socket, Type};
+use socket2::{Domain, Protocol, SockRef, Socket, Type};
 
 use crate::config::admin::AdminConfig;
 
@@ -31,13 +32,13 @@ const INODE_AT: usize = 84;
 /// What a user namespace calls all users that it doesn't map.
 const OVERFLOW_UID: u32 = 65534;
 
-/// Whether a connection from `peer` to `local` comes from the server's own user, and the operator
-/// trusts that user.
+/// Whether a connection that was accepted from `peer` belongs to the server's own user, and the
+/// operator trusts that user.
 #[must_use]
-pub fn is_server_user(config: &AdminConfig, peer: SocketAddr, local: SocketAddr) -> bool {
+pub fn is_server_user(config: &AdminConfig, accepted: &impl AsFd, peer: SocketAddr) -> bool {
     let own = geteuid().as_raw();
     config.trusts_server_user
-        && owner(peer, local).is_ok_and(|uid| uid == Some(own))
+        && peer_owner(accepted, peer).is_ok_and(|uid| uid == Some(own))
         && (own != OVERFLOW_UID || maps_all_users())
 }
 
@@ -50,6 +51,19 @@ pub fn id() -> Id {
 fn maps_all_users() -> bool {
     let map = fs::read_to_string("/proc/self/uid_map").unwrap_or_default();
     map.split_whitespace().eq(["0", "0", "4294967295"])
+}
+
+/// The user who owns the other end of a connection.
+fn peer_owner(accepted: &impl AsFd, peer: SocketAddr) -> io::Result<Option<u32>> {
+    let accepted = SockRef::from(accepted);
+    let Some(local) = accepted.local_addr()?.as_socket() else {
+        return Ok(None);
+    };
+    let uid = owner(peer, local)?;
+    // After a reset, or once both sides have closed, requests can still be read, but another user's
+    // connection may have the same addresses and ports. That's impossible as long as this socket has
+    // a peer, so this check must follow the lookup.
+    Ok(uid.filter(|_| accepted.peer_addr().is_ok()))
 }
 
 /// The user who owns the socket at `peer`; `None` if it's on another machine, or closed.
@@ -102,9 +116,52 @@ fn uid_in(response: &[u8]) -> Option<u32> {
 
 #[cfg(test)]
 mod tests {
-    use std::net::{TcpListener, TcpStream};
+    use std::net::{Shutdown, TcpListener, TcpStream};
+    use std::time::Duration;
+
+    use roo_testkit::wait::await_true;
 
     use super::*;
+
+    fn connect(from: SocketAddr, to: SocketAddr) -> io::Result<Socket> {
+        let socket = Socket::new(Domain::IPV4, Type::STREAM, None)?;
+        socket.set_reuse_address(true)?;
+        // Closing it then resets the connection.
+        socket.set_linger(Some(Duration::ZERO))?;
+        socket.bind(&from.into())?;
+        socket.connect(&to.into())?;
+        Ok(socket)
+    }
+
+    #[test]
+    fn a_connection_does_not_get_the_owner_of_a_later_one_from_the_same_port() {
+        let own = Some(geteuid().as_raw());
+        for (server_closes, client_closes) in [(false, false), (false, true), (true, true)] {
+            let listener = TcpListener::bind("127.0.0.1:0").unwrap();
+            let local = listener.local_addr().unwrap();
+            // Other tests don't take ports of this address.
+            let client = connect(([127, 0, 0, 77], 0).into(), local).unwrap();
+            let (earlier, peer) = listener.accept().unwrap();
+            assert_eq!(peer_owner(&earlier, peer).unwrap(), own);
+            if server_closes {
+                earlier.shutdown(Shutdown::Write).unwrap();
+                assert_eq!((&client).read(&mut [0]).unwrap(), 0);
+            }
+            if client_closes {
+                client.shutdown(Shutdown::Write).unwrap();
+                assert_eq!(peer_owner(&earlier, peer).unwrap(), None);
+            }
+            drop(client);
+            let mut successor = None;
+            await_true("the port is free again", || {
+                successor = connect(peer, local).ok();
+                successor.is_some()
+            });
+            let (later, _) = listener.accept().unwrap();
+            assert_eq!(peer_owner(&later, peer).unwrap(), own);
+            assert_eq!(peer_owner(&earlier, peer).unwrap(), None);
+        }
+    }
 
     #[test]
     fn only_an_open_connection_within_this_machine_has_an_owner() {
@@ -118,7 +175,7 @@ mod tests {
         // A caller can choose the port of one of the user's listeners as its own.
         assert_eq!(owner(local, remote).unwrap(), None);
         // A child process of another test may still have a copy of the descriptor.
-        client.shutdown(std::net::Shutdown::Both).unwrap();
+        client.shutdown(Shutdown::Both).unwrap();
         drop(client);
         assert_eq!(owner(peer, local).unwrap(), None);
     }

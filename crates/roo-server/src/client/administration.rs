@@ -28,8 +28,8 @@ impl Connection {
 
     /// Whether the client is a program of the user who runs the server.
     pub(super) fn is_server_user(&self, config: &ServerConfig) -> bool {
-        let local = self.stream.local_address();
-        local.is_some_and(|local| server_user::is_server_user(&config.admin, self.peer, local))
+        let socket = self.stream.socket();
+        socket.is_some_and(|socket| server_user::is_server_user(&config.admin, socket, self.peer))
     }
 
     fn principal(&self, config: &ServerConfig) -> Principal {

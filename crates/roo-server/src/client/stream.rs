@@ -1,7 +1,7 @@
 //! What a connection is made of: a socket, or a pair of buffers inside the process.
 
 use std::io::{self, IoSlice, Read, Write};
-use std::net::{Shutdown, SocketAddr};
+use std::net::Shutdown;
 
 use mio::net::TcpStream;
 use mio::{Interest, Registry, Token};
@@ -20,11 +20,11 @@ impl Stream {
         matches!(self, Self::Local(_))
     }
 
-    /// The server's end of the socket, if there is one.
+    /// The socket, if there is one.
     #[must_use]
-    pub fn local_address(&self) -> Option<SocketAddr> {
+    pub const fn socket(&self) -> Option<&TcpStream> {
         match self {
-            Self::Socket(socket) => socket.local_addr().ok(),
+            Self::Socket(socket) => Some(socket),
             Self::Local(_) => None,
         }
     }

@@ -159,7 +159,7 @@ impl Entrance {
         let caller = Caller {
             address,
             uses_tls: false,
-            is_server_user: is_server_user(&self.site.config, address, stream.local_addr()?),
+            is_server_user: is_server_user(&self.site.config, &stream, address),
             chain: Vec::new(),
             certified: OnceLock::new(),
             place: Arc::new(Mutex::new(place)),
