@@ -174,7 +174,7 @@ pub const CONSOLE_STREAMS: usize = 32;
 /// Visitors of the console that the server remembers. Limit: pieces.
 pub const CONSOLE_VISITORS: usize = 1_000;
 
-/// Addresses whose attempts to log in are counted separately. Limit: pieces.
+/// Addresses whose attempts to log in the server remembers. Limit: pieces.
 pub const LOGIN_ADDRESSES: usize = 1_000;
 
 /// Pairs of an address and a `digest` user whose first password the server remembers, as a hash.

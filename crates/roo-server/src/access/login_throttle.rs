@@ -5,7 +5,7 @@
 
 use std::collections::{HashMap, VecDeque};
 use std::hash::{BuildHasher, RandomState};
-use std::net::{IpAddr, Ipv6Addr};
+use std::net::{IpAddr, Ipv4Addr};
 use std::time::{Duration, Instant};
 
 use parking_lot::Mutex;
@@ -50,6 +50,15 @@ struct Recent {
 
 fn group(user: &str) -> u32 {
     crc32fast::hash(user.as_bytes()) % GROUPS
+}
+
+/// The addresses that count as one. Every user of this machine can choose any loopback address.
+fn source(address: IpAddr) -> IpAddr {
+    if address.to_canonical().is_loopback() {
+        Ipv4Addr::LOCALHOST.into()
+    } else {
+        network(address)
+    }
 }
 
 impl LoginThrottle {
@@ -114,7 +123,7 @@ impl LoginThrottle {
             return Ok(());
         }
         let user = login.split(':').next().unwrap_or_default();
-        let key = self.hasher.hash_one((network(address), user));
+        let key = self.hasher.hash_one((source(address), user));
         let hash = self.hasher.hash_one(login);
         let mut attempts = self.attempts.lock();
         if attempts.first_digests.len() >= limits::LOGIN_NAMES {
@@ -131,13 +140,19 @@ impl LoginThrottle {
 }
 
 impl Attempts {
-    /// The attempts of an address. If too many addresses try at once, the new ones count as one.
+    /// The attempts of an address. If too many addresses try at once, a new one evicts the one whose
+    /// attempts expire first. A bucket for all new ones would let an attacker lock them out.
     fn recent(&mut self, address: IpAddr, now: Instant) -> &mut Recent {
-        let (addresses, mut whom) = (&mut self.addresses, network(address));
+        let (addresses, whom) = (&mut self.addresses, source(address));
         if addresses.len() >= limits::LOGIN_ADDRESSES && !addresses.contains_key(&whom) {
             addresses.retain(|_, recent| recent.free_at.values().any(|at| *at > now));
             if addresses.len() >= limits::LOGIN_ADDRESSES {
-                whom = IpAddr::V6(Ipv6Addr::UNSPECIFIED);
+                let first = addresses
+                    .iter()
+                    .min_by_key(|(_, recent)| recent.free_at.values().max());
+                if let Some((&evicted, _)) = first {
+                    addresses.remove(&evicted);
+                }
             }
         }
         addresses.entry(whom).or_default()
@@ -246,14 +261,31 @@ mod tests {
     }
 
     #[test]
-    fn crowds_of_addresses_take_limited_memory() {
-        let (attempts, now) = (LoginThrottle::new(true), Instant::now());
-        let many = u32::try_from(limits::LOGIN_ADDRESSES).unwrap() + 100;
-        let allowed = (0..many).filter(|number| {
-            let address = std::net::Ipv4Addr::from(*number);
-            attempts.count_console(address.into(), now).is_ok()
-        });
-        let allowed = allowed.count();
-        assert_eq!(allowed, limits::LOGIN_ADDRESSES + BURST as usize);
+    fn all_loopback_addresses_count_as_one() {
+        let (throttle, now) = (LoginThrottle::new(true), Instant::now());
+        let guess = |from, n: u8| throttle.check_digest(from, &format!("super:{n}"), now);
+        let allowed = (1..100).filter(|n| guess([127, 1, 0, *n].into(), *n).is_ok());
+        assert_eq!(allowed.count(), 11);
+        for from in ["::1", "::ffff:127.2.0.1"] {
+            assert_eq!(guess(address(from), 100), Err(Denied::TooMany(PAUSE)));
+        }
+    }
+
+    #[test]
+    fn crowds_of_addresses_take_limited_memory_and_lock_out_nobody_else() {
+        let (throttle, now) = (LoginThrottle::new(true), Instant::now());
+        let check = |from, is_right| throttle.check(from, "ann", None, is_right, now);
+        let guesser = address("10.0.0.1");
+        for _ in 0..BURST {
+            assert_eq!(check(guesser, false), Err(Denied::Wrong));
+        }
+        for number in 0..u32::try_from(limits::LOGIN_ADDRESSES).unwrap() + 100 {
+            let from = Ipv4Addr::from(number).into();
+            assert_eq!(check(from, false), Err(Denied::Wrong));
+        }
+        assert_eq!(check(address("10.0.0.2"), true), Ok(()));
+        assert_eq!(check(guesser, true), Err(Denied::TooMany(PAUSE)));
+        let remembered = throttle.attempts.lock().addresses.len();
+        assert_eq!(remembered, limits::LOGIN_ADDRESSES);
     }
 }
