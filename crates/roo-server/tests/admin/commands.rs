@@ -120,6 +120,35 @@ fn only_a_port_that_the_operator_has_chosen_must_be_free() {
 }
 
 #[test]
+fn a_browser_does_not_have_the_rights_of_the_user_who_runs_the_server() {
+    let server = Server::start(|config| {
+        config.admin.address = Some(([0, 0, 0, 0], 0).into());
+        config.admin.trusts_server_user = true;
+        config.admin.rate_limit = std::time::Duration::ZERO;
+    });
+    for (headers, status) in [
+        ("Host: localhost", "200"),
+        ("Host: localhost\r\nOrigin: http://localhost", "401"),
+        ("Host: localhost\r\nSec-Fetch-Site: same-origin", "401"),
+        ("Host: evil.local\r\nOrigin: http://evil.local", "401"),
+        ("Host: evil.local", "401"),
+    ] {
+        for login in ["server-user", "ip"] {
+            let mut stream = connect(([127, 0, 0, 1], server.address.port()).into());
+            let request = format!(
+                "GET /commands/snapshot HTTP/1.1\r\n{headers}\r\nAuthorization: {login}\r\n\
+                 Connection: close\r\n\r\n"
+            );
+            stream.write_all(request.as_bytes()).unwrap();
+            let mut response = Vec::new();
+            stream.read_to_end(&mut response).unwrap();
+            let response = String::from_utf8_lossy(&response);
+            assert_eq!(response.split(' ').nth(1), Some(status), "{request}");
+        }
+    }
+}
+
+#[test]
 fn a_port_for_other_machines_only_answers_to_its_own_names() {
     let server = Server::start(|config| {
         config.admin.address = Some(([0, 0, 0, 0], 0).into());

@@ -9,6 +9,7 @@ use hyper::header::{AUTHORIZATION, HeaderMap};
 use roo_gateway::Denied;
 use roo_proto::acl::Id;
 
+use super::browser::may_be_from_browser;
 use super::connection::Caller;
 use crate::access::login::Authenticator;
 use crate::access::{Location, Port, Principal, SUPER, server_user};
@@ -54,7 +55,7 @@ pub(super) fn add_ids(principal: &mut Principal, more: impl IntoIterator<Item = 
 /// it is: browsers send requests for the console and the API on behalf of others.
 pub(super) fn operator(admin: &Admin, caller: &Caller, headers: &HeaderMap) -> Principal {
     let mut principal = connected(admin, caller, headers);
-    if caller.is_server_user && !is_forwarded(headers) {
+    if caller.is_server_user && !is_forwarded(headers) && !may_be_from_browser(headers) {
         principal.is_server_user = true;
         add_ids(&mut principal, [server_user::id()]);
     }

@@ -29,6 +29,14 @@ pub(super) fn has_foreign_host(headers: &HeaderMap, is_allowed: impl Fn(&str) ->
     headers.contains_key(HOST) && !host(headers).map(without_port).is_some_and(is_known)
 }
 
+/// Whether a browser may have sent a request. Without HTTPS, a page's `GET` for its own site has
+/// neither of the two headers, so only the name shows that a site has made it lead to this server.
+pub(super) fn may_be_from_browser(headers: &HeaderMap) -> bool {
+    headers.contains_key(ORIGIN)
+        || headers.contains_key("sec-fetch-site")
+        || has_foreign_host(headers, |_| false)
+}
+
 /// Whether no web site can have this name, such as that of a container or a Kubernetes service.
 pub(super) fn is_private_name(name: &str) -> bool {
     let name = name.to_ascii_lowercase();

@@ -78,7 +78,8 @@ const NOT_AUTHENTICATED: &str = "Not authenticated";
 const LOGINS: &str = "the header Authorization must have one of these: `digest USER:PASSWORD`; \
     `Basic` with the right password of a user in the JAAS file; `x509`, with a certificate that the \
     client port accepts; `ip`, without an untrusted proxy in between; `server-user`, from a program \
-    of the user who runs the server, on its machine (see admin.trustServerUser)";
+    of the user who runs the server, on its machine, to localhost or an IP address, and not \
+    from a browser (see admin.trustServerUser)";
 
 /// What such a command answers, unless it sends a file.
 pub(super) struct Report {
