@@ -107,7 +107,7 @@ pub enum Refusal {
     RootProtected,
     #[error(
         "an ACL protects at least one node from you, and this command would bypass it: log in as a \
-         superuser (see superDigest)"
+         superuser (see DigestAuthenticationProvider.superDigest)"
     )]
     NodesProtected,
     #[error("the API is off (admin.api.enabled=false)")]

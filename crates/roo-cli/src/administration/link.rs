@@ -65,8 +65,9 @@ impl ServerLink {
             ErrorKind::NoAuth => {
                 // Older servers don't say why.
                 let why = self.why_refused(command).await.unwrap_or_else(|| {
-                    "log in as a superuser (see superDigest); if no ACL protects any node, you can \
-                     also run this on the server's machine with -s localhost"
+                    "log in as a superuser (see DigestAuthenticationProvider.superDigest); if no \
+                     ACL protects any node, you can also run this on the server's machine with \
+                     -s localhost"
                         .to_owned()
                 });
                 Failure::failed(format!(

@@ -94,7 +94,8 @@ fn the_acls_of_other_nodes_count_as_well() {
         assert_eq!(ask("ann:secret"), 403, "{command}");
         assert_ne!(ask("root:x"), 403, "{command}");
     }
-    let refused = refusal(&server.ask("GET", SNAPSHOT, LOGIN), "superDigest");
+    let key = "DigestAuthenticationProvider.superDigest";
+    let refused = refusal(&server.ask("GET", SNAPSHOT, LOGIN), key);
     assert_eq!(refused, (403, "Not authorized".into()));
 }
 
