@@ -65,6 +65,8 @@ impl Settings {
             listen: Listen::OwnAddresses,
         });
         let listed = self.entries(config.reconfig_enabled)?;
+        let configured = listed.as_ref().and_then(|(it, _)| it.ensemble().ok());
+        let configured = configured.map(|it| it.members).unwrap_or_default();
         // Without reconfigEnabled, the configured list is the ensemble that the operator wants, not
         // the one in force.
         let newest = if config.reconfig_enabled || self.remembered(config).is_none() {
@@ -85,9 +87,9 @@ impl Settings {
         let is_kept = kept.is_some_and(|kept| kept.display().to_string() == entries.place);
         let voters = ensemble.voters().count();
         if voters == 1 && options.standalone_enabled {
-            let members: Vec<_> = ensemble.members.into_values().collect();
+            let members: Vec<_> = ensemble.members.into_iter().collect();
             return match members.as_slice() {
-                [alone] => Ok(Some(self.own_line(alone, is_kept))),
+                [(id, alone)] => Ok(Some(self.own_line(alone, configured.get(id), is_kept))),
                 _ => Err(ConfigError::at(
                     entries.place,
                     "observers need an ensemble to follow: list a second participant, or set \
@@ -105,7 +107,7 @@ impl Settings {
         self.listen_everywhere(&mut options);
         self.warn_of_peer_type(&options);
         let mine = options.my_member();
-        let line = mine.map(|mine| self.own_line(mine, is_kept));
+        let line = mine.map(|mine| self.own_line(mine, configured.get(&options.me), is_kept));
         self.heartbeats(config.tick_time_ms, &mut options)?;
         config.ensemble = Some(options);
         Ok(line)
@@ -263,13 +265,26 @@ impl Settings {
     }
 
     /// This server's line. If it comes from the data directory, its ports for clients override the
-    /// keys that the server couldn't remove from `zoo.cfg`.
-    fn own_line(&mut self, mine: &Member, is_kept: bool) -> Member {
-        if is_kept {
-            for port in Port::listed_in(mine) {
+    /// keys that the server couldn't remove from `zoo.cfg`. That includes a port that only the
+    /// `configured` line has, because a reconfiguration has closed it.
+    fn own_line(&mut self, mine: &Member, configured: Option<&Member>, is_kept: bool) -> Member {
+        let ports = Port::listed_in(mine);
+        // Compat: C-270 - a line without any port for clients closes none.
+        if is_kept && !ports.is_empty() {
+            let earlier = configured.map(Port::listed_in).unwrap_or_default();
+            for port in ports.iter().chain(&earlier) {
                 self.values.set.remove(port.key());
                 self.values.set.remove(port.address_key());
             }
+        }
+        // Nothing records whether any other earlier line had this port.
+        let key = Port::Client.key();
+        if ports == [Port::Secure] && self.text(key).is_some() {
+            let place = self.error(key, "").place;
+            self.warnings.push(format!(
+                "{place}: {key} opens a port without TLS, although this server's server.N line \
+                 only has one with TLS: remove {key}, or add its port to the line"
+            ));
         }
         mine.clone()
     }

@@ -392,6 +392,28 @@ fn the_data_directory_may_have_a_newer_ensemble() {
 }
 
 #[test]
+fn a_key_does_not_silently_open_a_port_that_a_reconfiguration_closed() {
+    let dir = TestDir::new();
+    let opens_and_warns = |configured: &str, kept: &str| {
+        let kept = format!("server.1=a:1:2{kept}\nserver.2=b:1:2\nversion=100000002");
+        dir.write("roo.dynamic", &kept);
+        let mut settings = Settings::default();
+        let lines = named("clientPort=2182\n").replace(";2182", configured);
+        dir.write("zoo.cfg", &lines);
+        settings.read_file(Path::new(&dir.path("zoo.cfg"))).unwrap();
+        let mut config = ServerConfig::read(&settings.values).unwrap();
+        config.data_dir = dir.dir.path().into();
+        settings.ensemble(&mut config).unwrap();
+        let mut warnings = settings.warnings.iter();
+        let warns = warnings.any(|it| it.contains("clientPort opens a port without TLS"));
+        (settings.text("clientPort").is_some(), warns)
+    };
+    assert_eq!(opens_and_warns(";2182;2281", ";;2281"), (false, false));
+    assert_eq!(opens_and_warns("", ";;2281"), (true, true));
+    assert_eq!(opens_and_warns(";2182", ""), (true, false));
+}
+
+#[test]
 fn the_version_follows_the_last_dot() {
     let cases = [
         ("zoo.cfg.dynamic.1f", 0x1f),
