@@ -6,7 +6,7 @@
 
 mod syntax;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fs::File;
 use std::io::{self, Read};
 use std::path::Path;
@@ -41,8 +41,25 @@ const PRESET: [&str; 12] = [
     "ZOOBIN",
     "ZOOKEEPER_PREFIX",
 ];
+/// More such variables, whose names are too common as prefixes.
+const PRESET_NAMES: [&str; 14] = [
+    "_",
+    "EPOCHREALTIME",
+    "EPOCHSECONDS",
+    "GROUPS",
+    "IFS",
+    "LINENO",
+    "OPTIND",
+    "PATH",
+    "SECONDS",
+    "SHELL",
+    "SHELLOPTS",
+    "SHLVL",
+    "SRANDOM",
+    "TERM",
+];
 /// Built-in commands that can change variables, or the meaning of other commands or of paths.
-const UNSUPPORTED: [&str; 16] = [
+const UNSUPPORTED: [&str; 18] = [
     "alias",
     "builtin",
     "cd",
@@ -58,6 +75,8 @@ const UNSUPPORTED: [&str; 16] = [
     "read",
     "readarray",
     "readonly",
+    "time",
+    "trap",
     "typeset",
 ];
 
@@ -78,6 +97,8 @@ pub(super) struct Shell {
     pub(super) is_start_script: bool,
     /// Whether these words only matter to a Java virtual machine.
     are_jvm_options: fn(&[&str]) -> bool,
+    /// Names that were exported before they had a value.
+    exported: BTreeSet<String>,
     exports_all: bool,
     certainty: Certainty,
     has_returned: bool,
@@ -114,6 +135,7 @@ impl Shell {
             arguments: Vec::new(),
             is_start_script: false,
             are_jvm_options,
+            exported: BTreeSet::new(),
             exports_all: false,
             certainty: Certainty::Once,
             has_returned: false,
@@ -193,6 +215,10 @@ impl Shell {
                 self.line = *line;
                 self.simple(words)
             }
+            Command::Redirected(inner) if self.is_start_script => self.run(inner).map(|_| None),
+            Command::Redirected(inner) => self.with_certainty(Certainty::AtMostOnce, |shell| {
+                shell.run(inner).map(|_| None)
+            }),
             Command::List(commands) => {
                 let mut commands = commands.iter();
                 commands.try_fold(Some(true), |_, command| self.run(command))
@@ -274,6 +300,9 @@ impl Shell {
                 self.source(Path::new(path))?;
                 return Ok(None);
             }
+            ("export", [option, ..]) if option.starts_with('-') => {
+                return self.fail("this use of `export`");
+            }
             ("export", _) => arguments.iter().try_for_each(|it| self.export(it))?,
             ("unset", _) => arguments.iter().try_for_each(|it| self.unset(it))?,
             ("set", ["-a"] | ["-o", "allexport"]) if is_certain => self.exports_all = true,
@@ -289,6 +318,10 @@ impl Shell {
             }
             _ if UNSUPPORTED.contains(&name) && !self.is_start_script => {
                 return self.fail(&format!("`{name}`"));
+            }
+            // Only a name with a slash can't be that of a built-in command.
+            _ if name.contains(UNKNOWN) && !name.contains('/') && !self.is_start_script => {
+                return self.fail("a command whose name is unknown");
             }
             _ => {
                 for word in [name].iter().chain(arguments) {
@@ -322,7 +355,7 @@ impl Shell {
 
     fn export(&mut self, text: &str) -> Evaluated<()> {
         let name = text.split('=').next().unwrap_or_default();
-        if name.contains(UNKNOWN) || name == "-n" {
+        if name.contains(UNKNOWN) {
             return self.fail("this use of `export`");
         }
         if !is_name(name.trim_end_matches('+')) {
@@ -332,7 +365,10 @@ impl Shell {
         let name = self.declare(text)?;
         let is_certain = self.certainty == Certainty::Once;
         let are_jvm_options = self.are_jvm_options;
-        let variable = self.variables.entry(name.to_owned()).or_default();
+        let Some(variable) = self.variables.get_mut(name) else {
+            self.exported.insert(name.to_owned());
+            return Ok(());
+        };
         if !is_certain && !variable.is_exported && name.contains("JAVA_") {
             // Java only sees its own variables if they are exported.
             variable.value = merge("", &variable.value, are_jvm_options);
@@ -342,13 +378,14 @@ impl Shell {
     }
 
     fn unset(&mut self, name: &str) -> Evaluated<()> {
-        if name.contains(UNKNOWN) || name == "-f" {
+        if name.contains(UNKNOWN) || (name.starts_with('-') && name != "-v") {
             return self.fail("this use of `unset`");
         }
         if self.certainty != Certainty::Once {
             return self.assign(name, String::new());
         }
         self.variables.remove(name);
+        self.exported.remove(name);
         Ok(())
     }
 
@@ -372,19 +409,18 @@ impl Shell {
             }
         }
         variable.value = value;
-        variable.is_exported |= self.exports_all;
+        variable.is_exported |= self.exports_all || self.exported.contains(name);
         self.variables.insert(name.to_owned(), variable);
         Ok(())
     }
 
     fn value(&self, name: &str) -> Option<String> {
-        match self.variables.get(name) {
-            Some(variable) => Some(variable.value.clone()),
-            None => PRESET
-                .iter()
-                .any(|it| name.starts_with(it))
-                .then(|| UNKNOWN.into()),
+        if let Some(variable) = self.variables.get(name) {
+            return Some(variable.value.clone());
         }
+        let is_preset =
+            PRESET_NAMES.contains(&name) || PRESET.iter().any(|it| name.starts_with(it));
+        is_preset.then(|| UNKNOWN.into())
     }
 
     /// Expands a word without splitting it.
@@ -410,7 +446,9 @@ impl Shell {
                     continue;
                 }
                 let field = field.get_or_insert_default();
-                let is_pattern = "*?[{".contains(c) && !field.starts_with("-D");
+                // No file is named like a flag, but `[[` matches patterns against text.
+                let is_flag = splits && field.starts_with("-D");
+                let is_pattern = "*?[{".contains(c) && !is_flag;
                 field.push(if is_pattern { UNKNOWN } else { c });
             }
         }

@@ -34,8 +34,23 @@ const FILES: [&str; 2] = ["zookeeper-env.sh", "java.env"];
 /// Our `zkEnv.sh` sets this variable to the directory whose [`FILES`] bash has already run.
 pub(super) const SOURCED: &str = "ROO_SOURCED_DIR";
 
-/// Options whose value is the next word, besides those that begin with `--`.
-const WITH_VALUE: [&str; 4] = ["-cp", "-classpath", "-p", "-name"];
+/// Options whose value is the next word.
+const WITH_VALUE: [&str; 14] = [
+    "-cp",
+    "-classpath",
+    "-p",
+    "-name",
+    "--add-exports",
+    "--add-modules",
+    "--add-opens",
+    "--add-reads",
+    "--class-path",
+    "--enable-native-access",
+    "--limit-modules",
+    "--module-path",
+    "--patch-module",
+    "--upgrade-module-path",
+];
 
 /// The variables and scripts that Java flags come from.
 #[derive(Debug)]
@@ -81,6 +96,8 @@ impl JavaEnvironment {
             if path.is_file() && !is_sourced {
                 self.shell.source(&path)?;
             }
+            // `zkEnv.sh` sets it between the two files, and not always to the file in use.
+            self.shell.inherit("ZOOCFG", UNKNOWN.into());
         }
         // Such a flag was meant for the server, but a quote or a blank is wrong.
         for (word, place) in &self.shell.arguments {
@@ -335,7 +352,7 @@ fn effective_key(name: &str) -> Option<&str> {
 }
 
 fn takes_value(word: &str) -> bool {
-    WITH_VALUE.contains(&word) || (word.starts_with("--") && !word.contains('='))
+    WITH_VALUE.contains(&word)
 }
 
 /// The file from which an option makes Java read more options.

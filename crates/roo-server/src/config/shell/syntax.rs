@@ -44,6 +44,8 @@ pub(super) enum Command {
         line: usize,
         words: Vec<Word>,
     },
+    /// A command that only runs if a file can be opened.
+    Redirected(Box<Self>),
     List(Vec<Self>),
     /// The condition, and the commands for success and failure. Also stands for `&&`, `||` and `!`.
     If(Box<[Self; 3]>),
@@ -282,6 +284,7 @@ impl Parser<'_> {
 
     fn simple(&mut self) -> Result<Command, Unsupported> {
         let (line, mut words) = (self.token_line, Vec::new());
+        let mut may_fail = false;
         loop {
             match self.token {
                 Token::Word(_) => {
@@ -293,11 +296,21 @@ impl Parser<'_> {
                 Token::Operator("(" | ")") => return self.fail("a function, array or subshell"),
                 Token::Operator(operator) if operator.contains(['<', '>']) => {
                     self.advance()?;
+                    may_fail |= !matches!(
+                        (operator, self.current()),
+                        (_, "/dev/null") | (">&", "1" | "2")
+                    );
                     if !matches!(self.advance()?, Token::Word(_)) {
                         return self.fail("this redirection");
                     }
                 }
                 _ if words.is_empty() => return self.fail("this syntax"),
+                _ if may_fail => {
+                    return Ok(Command::Redirected(Box::new(Command::Simple {
+                        line,
+                        words,
+                    })));
+                }
                 _ => return Ok(Command::Simple { line, words }),
             }
         }

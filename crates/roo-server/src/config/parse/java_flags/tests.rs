@@ -110,6 +110,12 @@ fn a_java_flag_needs_no_quotes() {
 }
 
 #[test]
+fn a_variable_can_be_exported_before_it_is_set() {
+    let flags = "export JAVA_TOOL_OPTIONS\nJAVA_TOOL_OPTIONS=-Dzookeeper.snapCount=9\n";
+    assert_eq!(beside("java.env", flags).config().unwrap().snap_count, 9);
+}
+
+#[test]
 fn a_java_flag_can_demand_protection() {
     let script = "export SERVER_JVMFLAGS=\"$SERVER_JVMFLAGS \n\
                   -Djava.security.auth.login.config=$CONF/jaas.conf\"\n";
@@ -230,6 +236,14 @@ fn unknown_flags_stop_the_start() {
         (
             "JVMFLAGS = '-Xmx1g -Dzookeeper.skipACL=yes'",
             "-Dzookeeper.skipACL isn't part of a variable's value",
+        ),
+        (
+            "JVMFLAGS=\"--enable-preview $(cat flags)\"",
+            "JVMFLAGS depends on a command",
+        ),
+        (
+            "[ -f \"$ZOOCFG\" ] && JVMFLAGS=-Dzookeeper.skipACL=yes",
+            "JVMFLAGS depends on a command",
         ),
         ("JVMFLAGS=@jvm.options", "jvm.options may contain"),
         ("eval JVMFLAGS=-Xmx1g", "cannot evaluate `eval`"),
