@@ -1,5 +1,6 @@
 //! Reads the directory's files, and replaces them one by one and atomically.
 
+use std::collections::BTreeMap;
 use std::fs::{self, File};
 use std::io::{self, Write};
 use std::os::unix::fs::{MetadataExt, OpenOptionsExt, PermissionsExt};
@@ -12,6 +13,9 @@ use crate::connect::Failure;
 
 /// Maximum depth of directories, because symbolic links may form a cycle.
 const DEPTH_MAX: usize = 64;
+
+/// Maximum number of paths to one directory, because each level of links can double it.
+const PATHS_MAX: usize = 64;
 
 /// Maximum size of a node's data: a reply with it must fit into a packet of 1 MiB.
 pub(super) const NODE_BYTES_MAX: u64 = 0xF_FFFF - 2048;
@@ -41,6 +45,7 @@ impl Scan<'_> {
     pub(super) fn read(&self) -> Result<Found, Failure> {
         let mut found = Found::default();
         let mut pending = vec![String::new()];
+        let mut visits = BTreeMap::<PathBuf, usize>::new();
         while let Some(dir) = pending.pop() {
             if parents(&dir).count() >= DEPTH_MAX {
                 return Err(Failure::failed(format!(
@@ -50,6 +55,14 @@ impl Scan<'_> {
             let at = self.root.path().join(&dir);
             let unread = |error| failed("cannot read", &at, &error);
             let opened = self.root.descend(&dir).map_err(unread)?;
+            let count = visits.entry(opened.path().to_owned()).or_default();
+            *count += 1;
+            if *count > PATHS_MAX {
+                return Err(Failure::failed(format!(
+                    "{dir} is one of more than {PATHS_MAX} paths to the same directory; remove some \
+                     links, or skip them with --ignore"
+                )));
+            }
             for entry in fs::read_dir(opened.entry(".")).map_err(unread)? {
                 let entry = entry.map_err(unread)?;
                 let path = at.join(entry.file_name());
@@ -302,6 +315,25 @@ pub(super) mod tests {
         assert_eq!(found.left_out.len(), 1, "{:?}", found.left_out);
         symlink(".", root.join("circle")).unwrap();
         assert!(scan(&root).unwrap_err().text.contains("circle"));
+    }
+
+    #[test]
+    fn links_cannot_multiply_a_directory_without_limit() {
+        let dir = tempfile::tempdir().unwrap();
+        let level = |n: usize| dir.path().join(format!(".{n}"));
+        fs::create_dir(level(0)).unwrap();
+        fs::write(level(0).join("file"), "1").unwrap();
+        for n in 1..=7 {
+            fs::create_dir(level(n)).unwrap();
+            for name in ["a", "b"] {
+                symlink(level(n - 1), level(n).join(name)).unwrap();
+            }
+        }
+        symlink(level(6), dir.path().join("top")).unwrap();
+        assert_eq!(scan(dir.path()).unwrap().files.len(), PATHS_MAX);
+        symlink(level(7), dir.path().join("more")).unwrap();
+        let said = scan(dir.path()).unwrap_err().text;
+        assert!(said.contains("paths to the same directory"), "{said}");
     }
 
     #[test]
