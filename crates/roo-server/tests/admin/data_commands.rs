@@ -319,8 +319,8 @@ fn digest_passwords_cannot_be_guessed_on_any_port() {
         client.send(-4, op_code::AUTH, &body.0).unwrap();
         client.receive().unwrap().is_some()
     };
-    let ways: [&dyn Fn(&Server, &str) -> bool; 3] = [
-        &over_http("/commands/restore"),
+    let ways = [
+        &over_http("/commands/restore") as &dyn Fn(&Server, &str) -> bool,
         &over_http("/v1/whoami"),
         &with_addauth,
     ];
