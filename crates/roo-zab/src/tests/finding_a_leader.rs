@@ -128,9 +128,11 @@ fn sent_in_a_long_election(zab: &mut Zab) -> Vec<(ServerId, Notification)> {
     while let Some(now) = zab.next_deadline().filter(|at| *at <= Time(2_000)) {
         zab.handle(now, Event::DeadlineReached, &mut effects);
     }
-    let sent = effects.into_iter().filter_map(|effect| match effect {
-        Effect::Link(LinkEffect::Notify { to, notification }) => Some((to, notification)),
-        _ => None,
+    let sent = effects.into_iter().filter_map(|effect| {
+        let Effect::Link(LinkEffect::Notify { to, notification }) = effect else {
+            return None;
+        };
+        Some((to, notification))
     });
     sent.collect()
 }
