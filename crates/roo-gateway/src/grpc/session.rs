@@ -121,8 +121,7 @@ async fn serve(
     (requests, arriving): &mut Requests,
     replies: &Replies,
 ) -> Option<u64> {
-    let mut calls: FuturesUnordered<BoxFuture<'static, ()>> = FuturesUnordered::new();
-    let mut watches = FuturesUnordered::new();
+    let (mut calls, mut watches) = (Calls::new(), Calls::new());
     let mut states = client.session_events();
     loop {
         arriving.count_small_messages(calls.len() >= FREE_CALLS);
@@ -131,7 +130,7 @@ async fn serve(
                 let SessionRequest { id, request } = match request {
                     Ok(request) => request?,
                     Err(status) => {
-                        let _ = replies.send(Err(status)).await;
+                        let _ = alongside(replies.send(Err(status)), &mut calls, &mut watches).await;
                         return None;
                     }
                 };
@@ -147,7 +146,8 @@ async fn serve(
                             Ok(items) => (held, items),
                             Err(problem) => {
                                 drop(ask);
-                                send(replies, id, Err(problem)).await;
+                                let refusal = send(replies, id, Err(problem));
+                                alongside(refusal, &mut calls, &mut watches).await;
                                 continue;
                             }
                         };
@@ -158,7 +158,8 @@ async fn serve(
                     }
                     None => {
                         let why = "the request is empty, or unknown here";
-                        send(replies, id, Err(Problem::bad_request(why))).await;
+                        let refusal = send(replies, id, Err(Problem::bad_request(why)));
+                        alongside(refusal, &mut calls, &mut watches).await;
                     }
                 }
             }
@@ -170,9 +171,24 @@ async fn serve(
                     SessionState::Connecting | SessionState::Disconnected => State::Disconnected,
                     SessionState::AuthFailed | SessionState::Expired | SessionState::Closed => State::Expired,
                 };
-                send(replies, 0, Ok(Reply::State(state.into()))).await;
+                let report = send(replies, 0, Ok(Reply::State(state.into())));
+                alongside(report, &mut calls, &mut watches).await;
             }
             () = replies.closed() => return None,
+        }
+    }
+}
+
+type Calls = FuturesUnordered<BoxFuture<'static, ()>>;
+
+/// Sends a reply while the other calls go on. They may be ahead of it in the queue of the channel.
+async fn alongside<F: Future>(sending: F, calls: &mut Calls, watches: &mut Calls) -> F::Output {
+    let mut sending = std::pin::pin!(sending);
+    loop {
+        tokio::select! {
+            output = &mut sending => return output,
+            Some(()) = calls.next() => {}
+            Some(()) = watches.next() => {}
         }
     }
 }
@@ -229,4 +245,23 @@ async fn send_in(mut room: Room, replies: &Replies, id: u64, reply: Result<Reply
     room.keep(reply.encoded_len());
     // If the client has left, the end of its stream follows.
     let _ = replies.send(Ok((reply, room))).await;
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_reply_gets_through_behind_a_call_that_waits_for_the_channel() {
+        let (sender, mut receiver) = mpsc::channel(1);
+        sender.try_send("first").unwrap();
+        let (mut calls, mut watches, other) = (Calls::new(), Calls::new(), sender.clone());
+        calls.push(async move { other.send("call").await.unwrap() }.boxed());
+        assert_eq!(calls.next().now_or_never(), None);
+        let mut sending = alongside(sender.send("reply"), &mut calls, &mut watches).boxed();
+        for expected in ["first", "call", "reply"] {
+            let _ = sending.as_mut().now_or_never();
+            assert_eq!(receiver.try_recv(), Ok(expected));
+        }
+    }
 }
