@@ -29,7 +29,8 @@ pub(super) fn is_shown(dir: &Path) -> bool {
 /// The directory with the current files: the set, or `dir` itself.
 ///
 /// # Errors
-/// If `..data` leads anywhere else. Whoever can write to `dir` could otherwise publish any directory.
+/// If `..data` leads anywhere else. Otherwise, anyone who can write to `dir` could publish any
+/// directory.
 pub(super) fn shown(dir: &Path) -> Result<Dir, Failure> {
     let top = local::open(dir)?;
     let Ok(link) = fs::read_link(dir.join(DATA)) else {
