@@ -95,6 +95,9 @@ impl Conn {
     }
 }
 
+/// Far fewer than in the real server, so that commits often pause.
+const APPLIED_BETWEEN_PAUSES: usize = 3;
+
 #[derive(Debug)]
 pub struct FullServer {
     pub replica: Replica,
@@ -111,6 +114,8 @@ pub struct FullServer {
     checks_digests: bool,
     /// Whether it has sent a learner a tree that clients had changed.
     pub has_sent_snapshot: bool,
+    /// When to go on after a commit has paused.
+    resume_at: Option<Time>,
     effects: Vec<Effect>,
 }
 
@@ -225,6 +230,7 @@ impl FullServer {
             bug: options.bug,
             checks_digests: options.wrong_trees == 0,
             has_sent_snapshot: false,
+            resume_at: None,
             effects: Vec::new(),
         }
     }
@@ -235,6 +241,12 @@ impl FullServer {
         self.replica.start(now, &mut effects);
         self.effects = effects;
         self.settle(now, acts);
+    }
+
+    /// When the server needs [`Event::DeadlineReached`].
+    pub fn next_deadline(&self) -> Option<Time> {
+        let of_replica = self.replica.next_deadline();
+        of_replica.into_iter().chain(self.resume_at).min()
     }
 
     /// Passes an event to the replica.
@@ -265,14 +277,16 @@ impl FullServer {
         self.settle(now, acts);
     }
 
-    /// Executes the replica's effects and applies committed transactions until nothing is left.
+    /// Executes the replica's effects and applies committed transactions until nothing is left, or
+    /// the commit pauses.
     fn settle(&mut self, now: Time, acts: &mut Vec<Action>) {
+        self.resume_at = None;
         loop {
             let effects = std::mem::take(&mut self.effects);
             for effect in effects {
                 self.execute(effect, acts);
             }
-            if !self.replica.can_commit() {
+            if !self.replica.can_commit() || self.resume_at.is_some() {
                 return;
             }
             let begin = acts.len();
@@ -286,9 +300,14 @@ impl FullServer {
                 digest: None,
                 checks_digests: self.checks_digests,
                 begin,
+                applied: 0,
             };
             self.replica
                 .commit(now, &mut self.state, &mut sink, &mut self.effects);
+            if sink.must_rest() && self.replica.can_commit() {
+                acts.push(Action::Reached("paused commit"));
+                self.resume_at = Some(Time(now.0 + 1));
+            }
             // A read may stay at the front until the state includes what it must see.
             if self.effects.is_empty() {
                 return;
@@ -490,9 +509,14 @@ struct Sink<'a> {
     checks_digests: bool,
     /// Where in `acts` the actions of the current transaction begin.
     begin: usize,
+    applied: usize,
 }
 
 impl Deliveries for Sink<'_> {
+    fn must_rest(&self) -> bool {
+        self.applied >= APPLIED_BETWEEN_PAUSES
+    }
+
     fn changed(&mut self, state: &State, zxid: Zxid, change: &Change) {
         if is_of_clients(change) {
             self.changes.push(changed(state, change));
@@ -574,6 +598,7 @@ impl Deliveries for Sink<'_> {
         let applied = Action::Applied(header.zxid, effect);
         self.acts.insert(self.begin, applied);
         self.begin = self.acts.len();
+        self.applied += 1;
     }
 
     fn close_all(&mut self) {

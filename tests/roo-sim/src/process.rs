@@ -236,7 +236,7 @@ impl Process {
     pub fn next_deadline(&self) -> Option<Time> {
         match self.subject.as_ref()? {
             Subject::Zab(zab) => zab.next_deadline(),
-            Subject::FullServer(full_server) => full_server.replica.next_deadline(),
+            Subject::FullServer(full_server) => full_server.next_deadline(),
         }
     }
 

@@ -34,6 +34,8 @@ pub struct Replica {
     pub(crate) machine: Machine,
     /// Work for [`Replica::commit`], in Zab's order.
     pub(crate) ready: VecDeque<Ready>,
+    /// The length of `ready` when the last [`Replica::commit`] paused; `None` if it finished.
+    left_at_pause: Option<usize>,
     /// Learners that need a snapshot, and the zxid that it must include.
     pub(crate) snapshots: VecDeque<(LinkId, Zxid)>,
     pub(crate) changes: Vec<Change>,
@@ -83,6 +85,7 @@ impl Replica {
             server: Server::new(config, zab, now),
             machine,
             ready: VecDeque::new(),
+            left_at_pause: None,
             snapshots: VecDeque::new(),
             changes: Vec::new(),
             epoch: 0,

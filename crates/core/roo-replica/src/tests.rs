@@ -1,5 +1,6 @@
 //! Tests of a single server of an ensemble. The test plays the other servers.
 
+mod catching_up;
 mod digests;
 mod elections;
 mod ending;
@@ -151,6 +152,9 @@ struct Clients {
     seen: Vec<Zxid>,
     /// The zxids of transactions with another digest than this server's.
     mismatches: Vec<Zxid>,
+    /// After how many transactions a commit should pause, and how many the current one has applied.
+    pause_after: Option<usize>,
+    applied: usize,
 }
 
 impl Deliveries for Clients {
@@ -177,7 +181,13 @@ impl Deliveries for Clients {
         self.closed.push((conn, why));
     }
 
-    fn applied(&mut self, _: Option<ConnId>, _: i32, _: &TxnHeader, _: ErrorCode, _: &[Change]) {}
+    fn applied(&mut self, _: Option<ConnId>, _: i32, _: &TxnHeader, _: ErrorCode, _: &[Change]) {
+        self.applied += 1;
+    }
+
+    fn must_rest(&self) -> bool {
+        self.pause_after.is_some_and(|count| self.applied >= count)
+    }
 
     fn role_changed(&mut self, role: Role, _: bool) {
         self.roles.push(role);
@@ -389,6 +399,7 @@ impl Server {
         self.carry_out(effects, &mut snapshots);
         let mut effects = Vec::new();
         if self.replica.can_commit() {
+            self.clients.applied = 0;
             self.replica
                 .commit(self.now, &mut self.state, &mut self.clients, &mut effects);
         }
@@ -451,21 +462,8 @@ impl Server {
         txn: &Txn,
         digest: Option<TxnDigest>,
     ) -> Zxid {
-        let zxid = Zxid::new(1, counter);
-        let header = TxnHeader {
-            client_id: SESSION.0,
-            cxid,
-            zxid,
-            time: 1_000,
-        };
-        let mut record = Vec::new();
-        txn::encode_record(&mut record, &header, txn, digest);
-        self.receive(Message::Proposal(Proposal {
-            zxid,
-            txn: Bytes::from(record),
-            ensemble: None,
-        }));
-        zxid
+        self.receive(Message::Proposal(proposal(counter, cxid, txn, digest)));
+        Zxid::new(1, counter)
     }
 
     /// Resumes the session on this server. The leader confirms that it's alive.
@@ -503,6 +501,24 @@ impl Server {
 
     fn request_delete(&mut self, xid: i32) {
         self.request(xid, op_code::DELETE, delete());
+    }
+}
+
+/// A transaction of the session in epoch 1.
+fn proposal(counter: u32, cxid: i32, txn: &Txn, digest: Option<TxnDigest>) -> Proposal {
+    let zxid = Zxid::new(1, counter);
+    let header = TxnHeader {
+        client_id: SESSION.0,
+        cxid,
+        zxid,
+        time: 1_000,
+    };
+    let mut record = Vec::new();
+    txn::encode_record(&mut record, &header, txn, digest);
+    Proposal {
+        zxid,
+        txn: Bytes::from(record),
+        ensemble: None,
     }
 }
 

@@ -12,7 +12,7 @@ use roo_proto::op_code;
 use roo_proto::reply::{self, WriteResult};
 use roo_proto::txn::{self, Txn, TxnDigest, TxnHeader};
 use roo_state::state::{AppliedTxn, Outcome, State};
-use roo_zab::Proposal;
+use roo_zab::{Proposal, Zab};
 
 use super::Replica;
 use super::read_path::read_in_turn;
@@ -56,9 +56,14 @@ impl Replica {
         effects: &mut Vec<Effect>,
     ) {
         core::mem::swap(&mut self.server.effects, effects);
+        let left_before = self.left_at_pause.take();
         loop {
             self.commit_in_flight(state, deliveries);
             self.compare_digests(state);
+            if deliveries.must_rest() && self.may_pause(left_before) {
+                self.left_at_pause = Some(self.ready.len());
+                break;
+            }
             let Some(ready) = self.ready.pop_front() else {
                 break;
             };
@@ -95,6 +100,18 @@ impl Replica {
         self.send_snapshots(state);
         self.server.rounds.show(state, &mut self.server.effects);
         core::mem::swap(&mut self.server.effects, effects);
+    }
+
+    /// Whether the rest of `ready` can wait. A learner that is behind only serves older data, or takes
+    /// its role later. In any other role, Zab's next steps rely on the state being complete.
+    ///
+    /// Nothing slows down the leader for transactions that wait here, so each pause must leave fewer
+    /// than the one before.
+    fn may_pause(&self, left_before: Option<usize>) -> bool {
+        let role = self.zab().map(Zab::role);
+        matches!(role, Some(roo_zab::effect::Role::Learning { .. }))
+            && !self.ready.is_empty()
+            && left_before.is_none_or(|before| self.ready.len() < before)
     }
 
     fn commit_in_flight(&mut self, state: &mut State, deliveries: &mut dyn Deliveries) {
