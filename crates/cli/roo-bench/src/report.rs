@@ -41,6 +41,9 @@ pub(super) struct Report {
     pub(super) server: Option<Server>,
     /// Results that only some workloads have.
     pub(super) extra: BTreeMap<&'static str, f64>,
+    /// When something happened, in seconds of the machine's monotonic clock. Only useful for comparing
+    /// the reports of several generators.
+    pub(super) instants: BTreeMap<&'static str, f64>,
     /// Latency over the time of the run, if requested.
     pub(super) timeline: Option<Vec<Slice>>,
     pub(super) null: Option<NullComparison>,
@@ -125,6 +128,7 @@ impl Report {
             generator_cpu_seconds: seconds(usage.generator_cpu_ns),
             server,
             extra: BTreeMap::new(),
+            instants: BTreeMap::new(),
             timeline: tally.timeline.as_ref().map(Timeline::slices),
             null: None,
         }
@@ -210,7 +214,8 @@ impl Report {
             )?;
         }
         for (name, value) in &self.extra {
-            writeln!(out, "    {name}: {value:.1}")?;
+            let decimals = usize::from(value.fract() != 0.0);
+            writeln!(out, "    {name}: {value:.decimals$}")?;
         }
         if let Some(null) = self.null {
             writeln!(

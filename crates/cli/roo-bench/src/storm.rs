@@ -282,8 +282,9 @@ impl Bench {
                 "not_up_to_date",
                 watchers.count(|it| !states[it].is_up_to_date),
             ),
-            ("up_to_date_at_s", clock::seconds(up_to_date_ns)),
         ]);
+        let up_to_date = clock::seconds(up_to_date_ns);
+        report.instants.insert("up_to_date", up_to_date);
         watchers.pool.close();
         Ok(report)
     }
@@ -321,12 +322,13 @@ impl Bench {
                 "changes_due",
                 f64::from(u32::try_from(due).unwrap_or(u32::MAX)),
             ),
-            ("last_change_at_s", clock::seconds(last_ns)),
             (
                 "up_to_date_after_ms",
                 1e3 * clock::seconds(up_to_date_ns.saturating_sub(last_ns)),
             ),
         ]);
+        let last_change = clock::seconds(last_ns);
+        report.instants.insert("last_change", last_change);
         let latencies = [
             ("read_p99_us", report.reads),
             ("write_p99_us", report.writes),

@@ -111,11 +111,11 @@ fn record(all: &[Outcome], row: &'static str, kind: Kind, figures: &mut Figures)
             "{stale} watchers never saw the last change"
         );
         lost += expired;
-        up_to_date = up_to_date.max(outcome.field("/extra/up_to_date_at_s")?);
+        up_to_date = up_to_date.max(outcome.field("/instants/up_to_date")?);
     }
     let field = |pointer| all[0].field(pointer);
     let changes = 100.0 * field("/extra/changes")? / field("/extra/changes_due")?;
-    let up_to_date = up_to_date - field("/extra/last_change_at_s")?;
+    let up_to_date = up_to_date - field("/instants/last_change")?;
     figures.add(row, kind, WRITE_P99, field("/writes/p99_us")? / 1e3);
     figures.add(row, kind, READ_P99, field("/reads/p99_us")? / 1e3);
     figures.add(row, kind, CHANGES, changes);

@@ -42,6 +42,6 @@ fn create_delete_keeps_only_its_last_node() {
 fn ycsb_d_inserts_keys_and_reads_only_existing_ones() {
     let fixture = Fixture::new("");
     let output = fixture.ok(&args("bench ycsb-d -c 4 -d 4 -n 500 --keys 2 --root /app"));
-    assert!(output.out.contains("stale_reads: 0.0"), "{}", output.out);
+    assert!(output.out.contains("stale_reads: 0\n"), "{}", output.out);
     fixture.ok(&["stat", "/app/k/00000002"]);
 }
