@@ -40,6 +40,8 @@ const DISK_BYTES: u64 = 240;
 const RESERVED_BYTES: u64 = 4 << 30;
 /// The default would keep two fifths of the memory from znodes.
 const NO_MEMORY_LIMIT: &str = "memoryLimitBytes=1000000000000";
+/// The scrubber would keep the old snapshot open, so that removing it would free no space.
+const NO_SCRUBBER: &str = "scrub.intervalMs=0";
 const LONG: Wait = Wait::at_most(Duration::from_secs(1800)).every_ms(200);
 
 /// What a start from a snapshot takes for each znode.
@@ -111,7 +113,7 @@ fn starts(
     for _ in 0..count {
         server.cluster.kill_all()?;
         roo_os::disk::drop_cache(&fs::File::open(server.files_dir().join(tree::FILE))?);
-        let took = server.restart_all(&[NO_MEMORY_LIMIT, snapshot::SNAP_COUNT])?;
+        let took = server.restart_all(&[NO_MEMORY_LIMIT, NO_SCRUBBER, snapshot::SNAP_COUNT])?;
         let status = status_of(server.cluster[0].running()?.pid())?;
         results[0].push(took.as_secs_f64());
         results[1].push(status.cpu_time.as_secs_f64());

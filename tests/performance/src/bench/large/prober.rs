@@ -12,6 +12,8 @@ use anyhow::{Result, anyhow};
 use roo_testkit::servers::pause;
 use roo_testkit::session::Session;
 
+/// Pauses up to this long are measured; a longer one fails the row.
+const LONGEST_PAUSE: Duration = Duration::from_secs(60);
 const NODE: &str = "/prober";
 const INTERVAL: Duration = Duration::from_millis(2);
 /// Shorter waits aren't kept.
@@ -65,8 +67,10 @@ impl Prober {
         let (mut reads, mut writes) = (Vec::new(), Vec::new());
         for server in servers {
             let mut writer = Session::open(*server)?;
+            writer.silence_timeout = LONGEST_PAUSE;
             writer.ensure_node(NODE)?;
             let mut reader = Session::open(*server)?;
+            reader.silence_timeout = LONGEST_PAUSE;
             reads.push(probe(&stops, move || reader.get(NODE).map(drop)));
             writes.push(probe(&stops, move || writer.set(NODE, b"").map(drop)));
         }
