@@ -1,6 +1,5 @@
 //! Interned ACLs, because most nodes share a few of them. Java: `ReferenceCountedACLCache`.
 
-use alloc::boxed::Box;
 use alloc::sync::Arc;
 use alloc::vec;
 use alloc::vec::Vec;
@@ -24,7 +23,7 @@ impl AclId {
 /// The key of [`AclId::OPEN`] in files.
 pub(crate) const OPEN_KEY: i64 = -1;
 
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 struct Entry {
     list: Arc<[Acl]>,
     /// The key in snapshots.
@@ -33,7 +32,9 @@ struct Entry {
     /// The permissions of `world:anyone`.
     world_perms: i32,
     /// Only present if the list is long.
-    index: Option<Box<AclIndex>>,
+    index: Option<Arc<AclIndex>>,
+    /// The approximate memory for the list in bytes.
+    bytes: u64,
 }
 
 #[derive(Debug)]
@@ -41,6 +42,8 @@ pub struct AclTable {
     entries: Vec<Option<Entry>>,
     free: Vec<u32>,
     by_list: HashMap<Arc<[Acl]>, AclId>,
+    /// The copies of other tables' ACLs, which aren't in `by_list`.
+    by_address: HashMap<usize, AclId>,
     open: Arc<[Acl]>,
     /// ACLs without references. They can still be looked up until [`AclTable::sweep`].
     dead: Vec<AclId>,
@@ -65,6 +68,7 @@ impl Default for AclTable {
             open,
             free: Vec::new(),
             by_list: HashMap::new(),
+            by_address: HashMap::new(),
             dead: Vec::new(),
             next_key: 1,
             bytes: 0,
@@ -83,14 +87,20 @@ impl Entry {
                 .filter(anyone)
                 .fold(0, |perms, acl| perms | acl.perms)
         };
-        let index = AclIndex::of(&list).map(Box::new);
+        let index = AclIndex::of(&list).map(Arc::new);
         Self {
+            bytes: bytes_of(&list),
             list,
             key,
             references: 0,
             world_perms,
             index,
         }
+    }
+
+    /// Identifies the list for as long as this entry keeps it alive.
+    fn address(&self) -> usize {
+        Arc::as_ptr(&self.list).addr()
     }
 }
 
@@ -177,29 +187,23 @@ impl AclTable {
         id
     }
 
-    /// Like [`AclTable::acquire`], for an ACL of another table. `copies` remembers the results, because
-    /// hashing a list takes long.
-    pub(crate) fn acquire_copy(
-        &mut self,
-        from: &Self,
-        id: AclId,
-        copies: &mut Vec<AclId>,
-    ) -> AclId {
+    /// Like [`AclTable::acquire`], for an ACL of another table. It shares that table's list and index,
+    /// so it takes no longer for a long list.
+    pub(crate) fn acquire_copy(&mut self, from: &Self, id: AclId) -> AclId {
         let Some(original) = from.entry(id).filter(|_| id != AclId::OPEN) else {
             return AclId::OPEN;
         };
-        // The hints share places, so that their number doesn't grow with the other table.
-        copies.resize(256, AclId::OPEN);
-        let Some(copy) = copies.get_mut(id.0 as usize % 256) else {
-            return self.acquire(&original.list);
-        };
-        let known = self.entry(*copy);
-        if known.is_some_and(|known| Arc::ptr_eq(&known.list, &original.list)) {
-            self.retain(*copy);
-        } else {
-            *copy = self.acquire(&original.list);
-        }
-        *copy
+        let known = self.by_address.get(&original.address()).copied();
+        let copy = known.unwrap_or_else(|| {
+            let copy = self.place(Entry {
+                references: 0,
+                ..original.clone()
+            });
+            self.by_address.insert(original.address(), copy);
+            copy
+        });
+        self.retain(copy);
+        copy
     }
 
     /// Adds a reference.
@@ -212,8 +216,14 @@ impl AclTable {
     /// Inserts a list from a file with its key, but without a reference.
     pub(crate) fn insert(&mut self, list: Arc<[Acl]>, key: i64) -> AclId {
         self.next_key = self.next_key.max(key.saturating_add(1));
-        self.bytes += bytes_of(&list);
-        let entry = Entry::new(Arc::clone(&list), key);
+        let id = self.place(Entry::new(Arc::clone(&list), key));
+        self.by_list.insert(list, id);
+        id
+    }
+
+    /// Puts an entry into a free slot.
+    fn place(&mut self, entry: Entry) -> AclId {
+        self.bytes += entry.bytes;
         let id = match self.free.pop() {
             Some(slot) => AclId(slot),
             None => {
@@ -224,7 +234,6 @@ impl AclTable {
         if let Some(slot) = self.entries.get_mut(id.0 as usize) {
             *slot = Some(entry);
         }
-        self.by_list.insert(list, id);
         id
     }
 
@@ -261,8 +270,9 @@ impl AclTable {
         };
         if slot.as_ref().is_some_and(|entry| entry.references == 0) {
             if let Some(entry) = slot.take() {
-                self.bytes -= bytes_of(&entry.list);
-                if self.by_list.get(&entry.list) == Some(&id) {
+                self.bytes -= entry.bytes;
+                let is_copy = self.by_address.remove(&entry.address()).is_some();
+                if !is_copy && self.by_list.get(&entry.list) == Some(&id) {
                     self.by_list.remove(&entry.list);
                 }
             }
@@ -292,6 +302,29 @@ mod tests {
         let again = table.acquire(&[Acl::open()].into());
         assert_ne!(again, AclId::OPEN);
         assert_eq!((table.key(again), table.world_perms(again)), (2, 31));
+    }
+
+    #[test]
+    fn a_copy_shares_the_list_and_its_index_even_if_an_equal_list_was_copied_before() {
+        let (mut tree, mut history) = (AclTable::default(), AclTable::default());
+        let entry = |n| Acl::new(1, "ip", &alloc::format!("10.0.0.{n}"));
+        let mut copies = Vec::new();
+        for _ in 0..2 {
+            let id = tree.acquire(&(0..200).map(entry).collect());
+            let copy = history.acquire_copy(&tree, id);
+            assert_eq!(history.acquire_copy(&tree, id), copy);
+            let [original, copied] = [tree.entry(id), history.entry(copy)].map(Option::unwrap);
+            assert!(Arc::ptr_eq(&original.list, &copied.list));
+            let [index, copied_index] = [original, copied].map(|it| it.index.as_ref().unwrap());
+            assert!(Arc::ptr_eq(index, copied_index));
+            tree.release(id);
+            tree.sweep();
+            copies.extend([copy, copy]);
+        }
+        copies.into_iter().for_each(|copy| history.release(copy));
+        history.sweep();
+        assert_eq!((history.len(), history.memory()), (0, 0));
+        assert!(history.by_address.is_empty());
     }
 
     #[test]

@@ -96,8 +96,6 @@ pub struct History {
     paths: Ring,
     contents: Ring,
     pub(crate) acls: AclTable,
-    /// For each ACL of the tree, where `acls` has probably a copy.
-    copies: Vec<AclId>,
     /// The nodes whose ACL was set, by czxid and a hash of the path, with the entry that did so last.
     new_acls: BTreeMap<(i64, u32), u64>,
     /// The keys of `new_acls`, in the order of their entries.
@@ -226,7 +224,7 @@ impl History {
         let other_acl = change.parent.map(|parent| tree.acl_id(parent));
         let mut copy = |acl: Option<AclId>| {
             let acl = acl.unwrap_or(AclId::OPEN);
-            self.acls.acquire_copy(&tree.acls, acl, &mut self.copies)
+            self.acls.acquire_copy(&tree.acls, acl)
         };
         let entry = Entry {
             zxid: change.zxid,
