@@ -138,12 +138,18 @@ impl Feed {
         }
     }
 
-    /// Returns the next transactions, if any, without waiting for new ones.
+    /// Returns the next transactions, if any, without waiting for new ones. Afterwards, the feed holds
+    /// no changes, not even a part of a large transaction.
     ///
     /// # Errors
     /// Like [`Feed::refresh`].
     pub async fn read(&mut self) -> Result<Vec<Transaction>> {
+        let before = self.received;
         self.refresh().await?;
+        while self.unread.is_empty() && self.received == before && !self.resume.is_empty() {
+            self.refresh().await?;
+        }
+        (self.held, self.resume) = (Vec::new(), Bytes::new());
         Ok(self.unread.drain(..).map(|(_, it)| it).collect())
     }
 

@@ -102,6 +102,8 @@ async fn a_position_outlives_its_session_and_large_transactions_stay_whole() {
     let created = soon(feed.next()).await.unwrap();
     let paths: Vec<_> = created.changes.iter().map(|it| it.path.as_str()).collect();
     assert_eq!(paths, ["/a", "/b", "/c"]);
+    let at_once = Feed::since(&second, "/", position).read().await.unwrap();
+    assert_eq!(at_once.first(), Some(&created));
     let mut feed = Feed::since(&second, "/", feed.position());
     let closed = soon(feed.next()).await.unwrap().changes;
     assert_eq!(
