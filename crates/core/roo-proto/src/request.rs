@@ -132,6 +132,30 @@ pub struct SetWatches<'a> {
     pub has_null: bool,
 }
 
+impl SetWatches<'_> {
+    /// The paths of all lists.
+    pub fn paths(&self) -> impl Iterator<Item = &str> {
+        let one_shot = self.data.iter().chain(&self.exist).chain(&self.child);
+        let persistent = self.persistent.iter().chain(&self.persistent_recursive);
+        one_shot.chain(persistent).map(|path| &**path)
+    }
+
+    /// A copy that doesn't borrow from the packet.
+    #[must_use]
+    pub fn to_static(&self) -> SetWatches<'static> {
+        let own = |path: &Cow<'_, str>| Cow::Owned((**path).into());
+        SetWatches {
+            relative_zxid: self.relative_zxid,
+            data: self.data.iter().map(own).collect(),
+            exist: self.exist.iter().map(own).collect(),
+            child: self.child.iter().map(own).collect(),
+            persistent: self.persistent.iter().map(own).collect(),
+            persistent_recursive: self.persistent_recursive.iter().map(own).collect(),
+            has_null: self.has_null,
+        }
+    }
+}
+
 /// A decoded request.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[allow(missing_docs)]

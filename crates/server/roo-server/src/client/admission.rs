@@ -107,11 +107,7 @@ pub(super) fn each_path(op: i32, body: &[u8], max_length: usize, f: &mut dyn FnM
         Some(Request::KeeperMultiRead(reads)) if !reads.is_empty() => {
             reads.iter().for_each(|read| f(path_of(read)));
         }
-        Some(Request::SetWatches(again)) => {
-            let one_shot = again.data.iter().chain(&again.exist).chain(&again.child);
-            let persistent = again.persistent.iter().chain(&again.persistent_recursive);
-            one_shot.chain(persistent).for_each(|path| f(path));
-        }
+        Some(Request::SetWatches(again)) => again.paths().for_each(f),
         Some(_) => f(""),
         // Others begin with the path, or with something that can't be one.
         None => f(&Reader::new(body)
@@ -182,7 +178,7 @@ fn longest_wait_ms(conn: &Connection) -> u64 {
     (u64::try_from(timeout_ms).unwrap_or(0) / 3).min(limits::RATE_DEBT_MS)
 }
 
-const fn is_set_watches(op: i32) -> bool {
+pub(super) const fn is_set_watches(op: i32) -> bool {
     matches!(op, op_code::SET_WATCHES | op_code::SET_WATCHES2)
 }
 

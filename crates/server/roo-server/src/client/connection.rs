@@ -172,7 +172,7 @@ impl Connection {
             .budget
             .registration
             .as_ref()
-            .map_or(0, |it| it.memory());
+            .map_or(0, |it| it.progress.memory() + it.bytes);
         buffers + layers + self.budget.bytes_in_flight + listed + registered
     }
 

@@ -16,11 +16,12 @@ use roo_state::tree::NodeId;
 use roo_state::watch::{Modes, WatcherId};
 use roo_telemetry::counters::Counters;
 
+use crate::client::admission::is_set_watches;
 use crate::client::connection::Connection;
 use crate::client::reply_cache::{Content, Lookup};
 use crate::client::serving::Round;
 use crate::client::shared_output::SharedBody;
-use crate::client::work_budget;
+use crate::client::work_budget::{self, PendingWatches};
 
 impl Round<'_> {
     /// Serves a read of these kinds, and returns whether it's done; `None` for other reads.
@@ -61,17 +62,49 @@ impl Round<'_> {
     }
 
     /// Registers watches after a reconnection, a part of a long list in each turn.
-    pub(super) fn set_watches(
+    fn set_watches(
         &mut self,
         slot: u32,
         conn: &mut Connection,
         header: RequestHeader,
         again: &SetWatches<'_>,
     ) -> bool {
+        let mut progress = Registration::new(limits::SET_WATCHES_STEP);
+        let is_done = self.register(slot, conn, header, again, &mut progress);
+        if !is_done {
+            let pending = PendingWatches::new(progress, again);
+            self.work += work_budget::work_of(pending.bytes, 0, 0);
+            conn.budget.registration = Some(Box::new(pending));
+        }
+        is_done
+    }
+
+    /// Continues a setWatches, and returns whether it's done; `None` if none has begun.
+    #[inline]
+    pub(super) fn continue_set_watches(
+        &mut self,
+        slot: u32,
+        conn: &mut Connection,
+        header: RequestHeader,
+    ) -> Option<bool> {
+        let pending = conn.budget.registration.take();
+        let mut pending = pending.filter(|_| is_set_watches(header.op))?;
+        let is_done = self.register(slot, conn, header, &pending.request, &mut pending.progress);
+        conn.budget.registration = (!is_done).then_some(pending);
+        Some(is_done)
+    }
+
+    /// Does one step of a setWatches, and replies after the last one.
+    fn register(
+        &mut self,
+        slot: u32,
+        conn: &mut Connection,
+        header: RequestHeader,
+        again: &SetWatches<'_>,
+        registration: &mut Registration,
+    ) -> bool {
         let RequestHeader { xid, op } = header;
         let ids = Arc::clone(&conn.ids);
-        let begin = || Box::new(Registration::new(limits::SET_WATCHES_STEP));
-        let mut registration = conn.budget.registration.take().unwrap_or_else(begin);
         let reader = Reader {
             session: conn.session,
             ids: &ids,
@@ -81,18 +114,9 @@ impl Round<'_> {
         let watches = &mut self.io.watches;
         let more = registration.advance(self.state, watches, reader, again, out);
         self.work += registration.work;
-        let lists = [
-            &again.data,
-            &again.exist,
-            &again.child,
-            &again.persistent,
-            &again.persistent_recursive,
-        ];
-        let paths: usize = lists.iter().map(|paths| paths.len()).sum();
-        self.work +=
-            paths.clamp(1, limits::SET_WATCHES_STEP) * work_budget::work_of(0, 0, ids.len());
+        let paths = again.paths().take(limits::SET_WATCHES_STEP).count();
+        self.work += paths.max(1) * work_budget::work_of(0, 0, ids.len());
         if more == Ok(true) {
-            conn.budget.registration = Some(registration);
             conn.budget.is_over = true;
             return false;
         }

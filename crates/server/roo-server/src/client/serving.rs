@@ -547,6 +547,9 @@ impl Round<'_> {
             self.feed(conn, header, body);
             return true;
         }
+        if let Some(is_done) = self.continue_set_watches(slot, conn, header) {
+            return is_done;
+        }
         let decoded = request::decode(op, body, self.config.max_record_bytes());
         if let Ok(request) = &decoded
             && let Some(is_done) = self.long_read(slot, conn, header, request)

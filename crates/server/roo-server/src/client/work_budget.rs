@@ -7,6 +7,7 @@ use roo_base::limits;
 use roo_proto::ids::Time;
 use roo_proto::jute::Reader;
 use roo_proto::op_code;
+use roo_proto::request::SetWatches;
 use roo_state::listing::{EphemeralSearch, Listing};
 use roo_state::read::Registration;
 use roo_state::state::State;
@@ -25,6 +26,30 @@ const WRITE: usize = 600;
 /// Bytes sent per unit of work.
 pub const SENT: usize = 32;
 
+/// Memory of a decoded path besides its text, in bytes.
+const PATH_BYTES: usize = 56;
+
+/// A setWatches that takes several turns.
+#[derive(Debug)]
+pub struct PendingWatches {
+    pub progress: Registration,
+    /// Decoding it again in each turn would take quadratic time.
+    pub request: SetWatches<'static>,
+    /// The memory of `request` in bytes.
+    pub bytes: usize,
+}
+
+impl PendingWatches {
+    #[must_use]
+    pub fn new(progress: Registration, request: &SetWatches<'_>) -> Self {
+        Self {
+            progress,
+            request: request.to_static(),
+            bytes: request.paths().map(|path| PATH_BYTES + path.len()).sum(),
+        }
+    }
+}
+
 /// State that a connection keeps from turn to turn.
 #[derive(Debug, Default)]
 pub struct WorkBudget {
@@ -37,7 +62,7 @@ pub struct WorkBudget {
     /// It may send a large output at the end of this round.
     pub had_full_turn: bool,
     /// The progress of the setWatches at the front of its input.
-    pub registration: Option<Box<Registration>>,
+    pub registration: Option<Box<PendingWatches>>,
     /// The partial result of the getChildren at the front of its input.
     pub listing: Option<Box<Listing>>,
     /// The same for a getEphemerals.
@@ -67,7 +92,7 @@ impl WorkBudget {
     /// after the other: each needs memory until it's complete, and the next client may want the same one.
     #[must_use]
     pub fn keeps_place(&self) -> bool {
-        let replay = self.registration.as_deref();
+        let replay = self.registration.as_ref().map(|it| &it.progress);
         self.is_over && (self.listing.is_some() || replay.is_some_and(Registration::is_catching_up))
     }
 }

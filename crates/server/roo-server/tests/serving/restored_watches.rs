@@ -40,3 +40,15 @@ fn cons_tells_the_two_operations_apart() {
     let connections = four_letter_word(address, "cons").unwrap();
     assert_contains(&connections, "lop=STW2");
 }
+
+#[test]
+fn a_long_list_takes_several_turns_and_doesnt_affect_the_next_one() {
+    let (_server, address) = serve(|_| {});
+    let mut client = session(address);
+    let body = Encoder::new().long(0).int(10_000);
+    let body = (0..10_000).fold(body, |body, n| body.text(&format!("/{n}")));
+    let body = body.int(0).int(0).int(0).int(0);
+    client.send(1, op::SET_WATCHES2, &body.0).unwrap();
+    assert_eq!(client.receive_until(1).unwrap().len(), 10_001);
+    assert_eq!(missed_events(&mut client, "/missing"), 2);
+}
