@@ -433,3 +433,19 @@ tests:
             exp_annotations:
               summary: Clients keep creating ephemeral nodes or watches.
               runbook: operations/alerts.html#rookeeperclientleaks
+
+  # The history of changes is too short on zk1. On zk2, clients only reconnected after a restart.
+  - interval: 1m
+    input_series:
+      - series: 'roo_limit_reached{instance="zk1", limit="change_history"}'
+        values: '0+1x40'
+      - series: 'roo_limit_reached{instance="zk2", limit="change_history"}'
+        values: '0x28 50x11'
+    alert_rule_test:
+      - alertname: RooKeeperChangesMissed
+        eval_time: 35m
+        exp_alerts:
+          - exp_labels: {severity: warning, instance: zk1, limit: change_history}
+            exp_annotations:
+              summary: Clients of zk1 keep needing changes that it no longer has.
+              runbook: operations/alerts.html#rookeeperchangesmissed

@@ -191,6 +191,15 @@ groups:
           summary: The server {{ $labels.instance }} refuses connections, because of a limit.
           runbook: operations/alerts.html#rookeeperclientsrefused
 
+      - alert: RooKeeperChangesMissed
+        expr: increase(roo_limit_reached{limit="change_history"}[10m]) > 0
+        for: 30m
+        labels:
+          severity: warning
+        annotations:
+          summary: Clients of {{ $labels.instance }} keep needing changes that it no longer has.
+          runbook: operations/alerts.html#rookeeperchangesmissed
+
       - alert: RooKeeperFewFileDescriptors
         expr: open_file_descriptor_count / max_file_descriptor_count > 0.8
         for: 5m

@@ -48,6 +48,14 @@ pub(super) fn report_watch(shared: &Shared, conn: &Connection, now: Time) {
     warn(&shared.clients.warnings.watches, conn, now, text);
 }
 
+/// Reports a client that needs changes which the server no longer has.
+pub(super) fn report_gap(shared: &Shared, conn: &Connection, now: Time) {
+    Counters::inc(&shared.stats.counters.change_history);
+    let text = "a client may have missed changes: its position is older than the history; unless \
+                this server has just started or caught up, raise changeHistoryBytes";
+    warn(&shared.clients.warnings.history, conn, now, text);
+}
+
 /// Reports a four-letter word that isn't answered.
 pub(super) fn report_word(shared: &Shared, conn: &Connection, now: Time) {
     Counters::inc(&shared.stats.counters.four_letter_queue);

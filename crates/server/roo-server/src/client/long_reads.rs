@@ -14,10 +14,10 @@ use roo_state::listing::{EphemeralSearch, Listing};
 use roo_state::read::{self, Children, ListRequest, Reader, Registration};
 use roo_state::tree::NodeId;
 use roo_state::watch::{Modes, WatcherId};
-use roo_telemetry::counters::Counters;
 
 use crate::client::admission::is_set_watches;
 use crate::client::connection::Connection;
+use crate::client::limit_warnings::report_gap;
 use crate::client::reply_cache::{Content, Lookup};
 use crate::client::serving::Round;
 use crate::client::shared_output::SharedBody;
@@ -121,7 +121,7 @@ impl Round<'_> {
             return false;
         }
         if registration.has_gap {
-            Counters::inc(&self.shared.stats.counters.change_history);
+            report_gap(self.shared, conn, self.now);
         }
         let zxid = Registration::reply_zxid(self.state, again);
         let code = more.err().unwrap_or(ErrorCode::OK);
@@ -143,7 +143,7 @@ impl Round<'_> {
         let served = read::serve_feed(self.state, &ids, header.xid, body, out);
         let size = out.len() - before - frame::LENGTH_SIZE;
         if served.status == Some(Status::Gone) {
-            Counters::inc(&self.shared.stats.counters.change_history);
+            report_gap(self.shared, conn, self.now);
         }
         self.work += served.work + work_budget::work_of(body.len(), size, ids.len());
         self.replied(conn, header.op, header.xid, self.state.last_zxid(), size);

@@ -160,4 +160,5 @@ pub struct LimitWarnings {
     pub(crate) watches: RareWarning,
     pub(crate) outbox: RareWarning,
     pub(crate) words: RareWarning,
+    pub(crate) history: RareWarning,
 }

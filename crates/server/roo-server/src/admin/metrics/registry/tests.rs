@@ -69,12 +69,13 @@ fn no_metric_is_declared_twice() {
 }
 
 /// Words with an underscore that aren't metrics.
-const OTHER_WORDS: [&str; 5] = [
+const OTHER_WORDS: [&str; 6] = [
     "histogram_quantile",
     "label_values",
     "__all",
     "__rate_interval",
     "audit_queue",
+    "change_history",
 ];
 
 #[test]
