@@ -13,7 +13,7 @@ use std::task::{Context, Poll, Waker};
 use foldhash::fast::FixedState;
 use futures_util::stream::{FuturesUnordered, StreamExt as _};
 use roo_proto::connect::PASSWORD_SIZE;
-use roo_proto::ids::SessionId;
+use roo_proto::ids::{SessionId, Zxid};
 use tokio::sync::{mpsc, oneshot, watch};
 
 use crate::event::{EventMemory, WatchEnd, WatchEvent, Watcher};
@@ -224,8 +224,9 @@ impl Hub {
             Notice::Completed {
                 call,
                 result,
+                zxid,
                 is_watching,
-            } => self.on_completed(call, result, is_watching),
+            } => self.on_completed(call, result, zxid, is_watching),
             Notice::Fired {
                 watcher,
                 kind,
@@ -253,16 +254,12 @@ impl Hub {
         }
     }
 
-    fn on_completed(&mut self, call: CallId, result: Outcome, is_watching: bool) {
-        if let Ok(reply) = &result {
-            let zxid = reply.zxid.0;
-            self.state.last_zxid.fetch_max(zxid, Ordering::Relaxed);
-            // `Release`, so that a client that reads this zxid also finds the events in their
-            // channels.
-            self.state
-                .last_reply_zxid
-                .fetch_max(zxid, Ordering::Release);
-        }
+    fn on_completed(&mut self, call: CallId, result: Outcome, zxid: Zxid, is_watching: bool) {
+        // An error such as `NoNode` shows the state at its zxid, too.
+        let state = &self.state;
+        state.last_zxid.fetch_max(zxid.0, Ordering::Relaxed);
+        // `Release`, so that a client that reads this zxid also finds the events in their channels.
+        state.last_reply_zxid.fetch_max(zxid.0, Ordering::Release);
         let Some(waiting) = self.waiting.remove(&call) else {
             return;
         };

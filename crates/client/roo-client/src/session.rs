@@ -285,6 +285,8 @@ pub enum Notice {
         call: CallId,
         /// The reply, or why the call failed.
         result: Result<Reply, Failure>,
+        /// The zxid in the server's reply, even if that is an error; zero if there was none.
+        zxid: Zxid,
         /// Whether the watch that the call requested has been set.
         is_watching: bool,
     },

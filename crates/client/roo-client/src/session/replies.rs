@@ -200,6 +200,7 @@ impl Session {
                 effects.push(Effect::Tell(Notice::Completed {
                     call: id,
                     result,
+                    zxid: header.zxid,
                     is_watching: is_watching && is_wanted,
                 }));
                 self.forget_deadlines();

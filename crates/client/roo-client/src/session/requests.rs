@@ -2,7 +2,7 @@
 //! reconnect.
 
 use bytes::Bytes;
-use roo_proto::ids::{SessionId, Time};
+use roo_proto::ids::{SessionId, Time, Zxid};
 use roo_proto::reply::{XID_AUTH, XID_PING, XID_SET_WATCHES};
 use roo_proto::request::Request;
 
@@ -275,6 +275,7 @@ pub(super) fn complete(
 ) {
     effects.push(Effect::Tell(Notice::Completed {
         call,
+        zxid: result.as_ref().map_or(Zxid::ZERO, |reply| reply.zxid),
         result,
         is_watching: false,
     }));

@@ -274,6 +274,7 @@ fn notified(notice: Notice) -> String {
             call,
             result,
             is_watching,
+            ..
         } => {
             let watching = if is_watching { ", watching" } else { "" };
             match result {

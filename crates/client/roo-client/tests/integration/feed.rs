@@ -206,3 +206,15 @@ async fn a_waiting_feed_keeps_up_and_finds_changes_that_trigger_no_watch() {
     assert_eq!(next.unwrap().changes[0].path, "/a/secret");
     assert_eq!(*changed.unwrap_err().kind(), ErrorKind::NoAuth);
 }
+
+/// Otherwise a listing whose last reads find nothing could claim a zxid before their deletion.
+#[tokio::test]
+async fn a_missing_node_counts_as_having_seen_its_deletion() {
+    let (server, writer) = setup().await;
+    let reader = server.client().await;
+    put(&writer, "/a", "").await;
+    writer.delete("/a", Version::Any).await.unwrap();
+    let error = reader.get("/a").await.unwrap_err();
+    assert_eq!(*error.kind(), ErrorKind::NoNode);
+    assert_eq!(reader.last_zxid(), writer.last_zxid());
+}
