@@ -7,6 +7,7 @@
 
 use std::collections::BTreeSet;
 
+use roo_proto::error_code::ErrorCode;
 use roo_proto::ids::Zxid;
 use roo_proto::path;
 
@@ -136,7 +137,14 @@ impl Follower {
                 None => {
                     self.stale.append(&mut self.later);
                     together = next_request(&self.stale, &together, &self.image.nodes);
-                    read_at = self.read_again(&together).await?;
+                    match self.read_again(&together).await {
+                        // The size of new nodes is unknown, so the reply may exceed a limit of the
+                        // server or the client. A listing reads one node at a time.
+                        Err(error) if error.kind().code() == ErrorCode::BAD_ARGUMENTS => {
+                            self.is_listed = false;
+                        }
+                        read => read_at = read?,
+                    }
                     rounds += 1;
                 }
             }

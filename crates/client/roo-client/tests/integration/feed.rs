@@ -218,3 +218,23 @@ async fn a_missing_node_counts_as_having_seen_its_deletion() {
     assert_eq!(*error.kind(), ErrorKind::NoNode);
     assert_eq!(reader.last_zxid(), writer.last_zxid());
 }
+
+#[tokio::test]
+async fn without_a_feed_a_follower_copes_with_more_new_data_than_fits_into_a_reply() {
+    let server = with_history(0);
+    let writer = server.client().await;
+    let options = Options {
+        max_reply_bytes: 10_000,
+        ..Options::default()
+    };
+    let reader = connect(&server.address.to_string(), options).await;
+    put(&writer, "/s", "").await;
+    let mut follower = Follower::start(&reader, "/s", |_, _| false).await.unwrap();
+    follower.update(|_| Ok(())).await.unwrap();
+    for path in ["/s/a", "/s/b", "/s/c"] {
+        put(&writer, path, &"x".repeat(5000)).await;
+    }
+    reader.sync("/s").await.unwrap();
+    soon(follower.update(|_| Ok(()))).await.unwrap();
+    assert_eq!(follower.nodes().len(), 4);
+}
