@@ -1,4 +1,4 @@
-# `docker build --tag rookeeper:0.2.0 .` compiles the program and makes an image that contains little
+# `docker build --tag rookeeper:0.3.0 .` compiles the program and makes an image that contains little
 # else. `cargo xtask release` has the program already, and replaces the stage `files` by a directory.
 
 FROM docker.io/library/rust:1.95-bookworm AS build
@@ -12,7 +12,7 @@ COPY --from=build /src/target/release-files.work/image/ /
 FROM scratch
 LABEL org.opencontainers.image.title="RooKeeper" \
       org.opencontainers.image.description="A coordination service compatible with Apache ZooKeeper" \
-      org.opencontainers.image.version="0.2.0" \
+      org.opencontainers.image.version="0.3.0" \
       org.opencontainers.image.source="https://rookeeper.invalid/repository" \
       org.opencontainers.image.licenses="Apache-2.0"
 COPY --from=files /root/ /
