@@ -1,4 +1,4 @@
-//! The results that users see first: two tables in the book, and the chart that the README shows, too.
+//! The results that users see first: three tables in the book, and the chart that the README shows, too.
 
 use std::fs;
 
@@ -6,7 +6,10 @@ use anyhow::{Context as _, Result};
 use roo_bench::chart::bars::{Comparison, Panel};
 use roo_testkit::servers::root;
 
-use super::goals::{BINARY, FIRST_RESPONSE, P50, P99, PER_CPU, RATE, RSS_EMPTY};
+use super::goals::{
+    BINARY, CHANGES, FIRST_RESPONSE, P50, P99, PER_CPU, RATE, READ_P99, RSS_EMPTY, SESSIONS_LOST,
+    UP_TO_DATE, WRITE_P99,
+};
 use super::page;
 use super::record::{Record, Sources};
 use super::table::number;
@@ -65,6 +68,23 @@ const LOCAL: &[Line] = &[
     line(("start", BINARY), "Size of the program", "Apache's without the JVM"),
 ];
 
+const ONE_STORM: &str = "one server, 5,000 watchers";
+const LARGE_STORM: &str = "three servers, 39,000 watchers";
+
+/// The third table: what a watch storm does to other clients.
+#[rustfmt::skip]
+const STORM: &[Line] = &[
+    line(("storm", WRITE_P99), "Another client's writes, p99", ONE_STORM),
+    line(("storm", READ_P99), "Another client's reads, p99", ONE_STORM),
+    line(("storm", CHANGES), "Changes that get through", ONE_STORM),
+    line(("storm", UP_TO_DATE), "Time until all watchers are up to date", ONE_STORM),
+    line(("ensemble-storm", WRITE_P99), "Another client's writes, p99", LARGE_STORM),
+    line(("ensemble-storm", READ_P99), "Another client's reads, p99", LARGE_STORM),
+    line(("ensemble-storm", CHANGES), "Changes that get through", LARGE_STORM),
+    line(("ensemble-storm", UP_TO_DATE), "Time until all watchers are up to date", LARGE_STORM),
+    line(("ensemble-storm", SESSIONS_LOST), "Sessions lost", LARGE_STORM),
+];
+
 impl Line {
     const fn in_chart(mut self) -> Self {
         self.is_in_chart = true;
@@ -75,7 +95,10 @@ impl Line {
     fn text(&self, value: f64) -> String {
         match self.key.1 {
             P50 | P99 => format!("{} ms", number(value / 1e3)),
-            FIRST_RESPONSE => format!("{} ms", number(value)),
+            FIRST_RESPONSE | READ_P99 | WRITE_P99 => format!("{} ms", number(value)),
+            UP_TO_DATE => format!("{} s", number(value)),
+            CHANGES => format!("{value:.0} %"),
+            SESSIONS_LOST => format!("{value:.0}"),
             RSS_EMPTY | BINARY => format!("{} MB", number(value)),
             _ => number(value),
         }
@@ -83,7 +106,7 @@ impl Line {
 
     fn better(&self) -> &'static str {
         match self.key.1 {
-            PER_CPU | RATE => "higher",
+            PER_CPU | RATE | CHANGES => "higher",
             _ => "lower",
         }
     }
@@ -115,6 +138,7 @@ fn tables(record: &Record) -> String {
     for (heading, lines) in [
         ("Three servers with 2 ms per sync", CLOUD),
         ("With a fast local disk", LOCAL),
+        ("In a watch storm", STORM),
     ] {
         let lines = measured(record, lines);
         if !lines.is_empty() {
@@ -174,7 +198,7 @@ mod tests {
 
     #[test]
     fn every_line_is_measured() {
-        for line in CLOUD.iter().chain(LOCAL) {
+        for line in CLOUD.iter().chain(LOCAL).chain(STORM) {
             let is_goal = GOALS.iter().any(|goal| (goal.row, goal.figure) == line.key);
             assert!(is_goal, "{:?}", line.key);
         }
