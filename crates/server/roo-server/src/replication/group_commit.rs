@@ -20,6 +20,10 @@ const MAX_CREDIT: u32 = 8;
 const FIRST_PAUSE: u32 = 8;
 const MAX_PAUSE: u32 = 512;
 
+/// This many proposals never wait. Answering so many clients takes as long as a slow sync, so the disk
+/// and the processor should work at the same time instead of in turn.
+const FULL_GROUP: i64 = 100;
+
 /// Decides how long proposals wait. Consecutive zxids serve to count them.
 #[derive(Debug, Default)]
 pub struct AdaptiveGroupCommit {
@@ -61,7 +65,8 @@ impl AdaptiveGroupCommit {
     /// How much longer the proposals up to `held` should wait. The total is at most three times
     /// `max_delay`, even if nothing is committed.
     pub fn delay(&mut self, held: Zxid, max_delay: Duration, now: Instant) -> Option<Duration> {
-        if self.pause_left > 0 || max_delay.is_zero() {
+        let is_full = held.0.saturating_sub(self.released.0) >= FULL_GROUP;
+        if self.pause_left > 0 || max_delay.is_zero() || is_full {
             return None;
         }
         let mut until = self.held_since.unwrap_or(now) + 3 * max_delay;
@@ -223,6 +228,16 @@ mod tests {
         group_commit.on_release(Zxid(1));
         assert_eq!(group_commit.delay(Zxid(2), SYNC, now), Some(3 * SYNC));
         assert_eq!(group_commit.delay(Zxid(3), SYNC, now + 3 * SYNC), None);
+    }
+
+    #[test]
+    fn deep_pipelines_keep_the_disk_busy() {
+        let (mut group_commit, now) = (AdaptiveGroupCommit::default(), Instant::now());
+        group_commit.on_release(Zxid(500));
+        assert_eq!(group_commit.delay(Zxid(1000), SYNC, now), None);
+        group_commit.on_release(Zxid(1000));
+        group_commit.on_commit(Zxid(1000), None, SYNC, now);
+        assert_eq!(group_commit.delay(Zxid(1500), SYNC, now), None);
     }
 
     #[test]
