@@ -26,7 +26,7 @@ mod pages;
 mod registration;
 pub use feed::{Served, serve_feed};
 pub(crate) use keeper::is_expected;
-pub use registration::Registration;
+pub use registration::{PendingWatches, Registration};
 
 /// The connection that a read comes from.
 #[derive(Clone, Copy, Debug)]

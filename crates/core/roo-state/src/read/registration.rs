@@ -296,3 +296,29 @@ impl<'a> Watched<'a> {
         ]
     }
 }
+
+/// Memory of a decoded path besides its text, in bytes.
+const PATH_BYTES: usize = 56;
+
+/// A setWatches that takes several turns.
+#[derive(Debug)]
+pub struct PendingWatches {
+    /// How far it has come.
+    pub progress: Registration,
+    /// Decoding it again in each turn would take quadratic time.
+    pub request: SetWatches<'static>,
+    /// The memory of `request` in bytes.
+    pub bytes: usize,
+}
+
+impl PendingWatches {
+    /// Copies the request, so that it outlives its packet.
+    #[must_use]
+    pub fn new(progress: Registration, request: &SetWatches<'_>) -> Self {
+        Self {
+            progress,
+            request: request.to_static(),
+            bytes: request.paths().map(|path| PATH_BYTES + path.len()).sum(),
+        }
+    }
+}

@@ -11,7 +11,7 @@ use roo_proto::jute;
 use roo_proto::reply;
 use roo_proto::request::{Request, RequestHeader, SetWatches};
 use roo_state::listing::{EphemeralSearch, Listing};
-use roo_state::read::{self, Children, ListRequest, Reader, Registration};
+use roo_state::read::{self, Children, ListRequest, PendingWatches, Reader, Registration};
 use roo_state::tree::NodeId;
 use roo_state::watch::{Modes, WatcherId};
 
@@ -21,7 +21,7 @@ use crate::client::limit_warnings::report_gap;
 use crate::client::reply_cache::{Content, Lookup};
 use crate::client::serving::Round;
 use crate::client::shared_output::SharedBody;
-use crate::client::work_budget::{self, PendingWatches};
+use crate::client::work_budget;
 
 impl Round<'_> {
     /// Serves a read of these kinds, and returns whether it's done; `None` for other reads.

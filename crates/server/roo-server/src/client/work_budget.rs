@@ -7,9 +7,8 @@ use roo_base::limits;
 use roo_proto::ids::Time;
 use roo_proto::jute::Reader;
 use roo_proto::op_code;
-use roo_proto::request::SetWatches;
 use roo_state::listing::{EphemeralSearch, Listing};
-use roo_state::read::Registration;
+use roo_state::read::{PendingWatches, Registration};
 use roo_state::state::State;
 
 use crate::client::keeper;
@@ -25,30 +24,6 @@ const WRITE: usize = 600;
 
 /// Bytes sent per unit of work.
 pub const SENT: usize = 32;
-
-/// Memory of a decoded path besides its text, in bytes.
-const PATH_BYTES: usize = 56;
-
-/// A setWatches that takes several turns.
-#[derive(Debug)]
-pub struct PendingWatches {
-    pub progress: Registration,
-    /// Decoding it again in each turn would take quadratic time.
-    pub request: SetWatches<'static>,
-    /// The memory of `request` in bytes.
-    pub bytes: usize,
-}
-
-impl PendingWatches {
-    #[must_use]
-    pub fn new(progress: Registration, request: &SetWatches<'_>) -> Self {
-        Self {
-            progress,
-            request: request.to_static(),
-            bytes: request.paths().map(|path| PATH_BYTES + path.len()).sum(),
-        }
-    }
-}
 
 /// State that a connection keeps from turn to turn.
 #[derive(Debug, Default)]
