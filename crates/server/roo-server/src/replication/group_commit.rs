@@ -20,8 +20,8 @@ const MAX_CREDIT: u32 = 8;
 const FIRST_PAUSE: u32 = 8;
 const MAX_PAUSE: u32 = 512;
 
-/// This many proposals never wait. Answering so many clients takes as long as a slow sync, so the disk
-/// and the processor should work at the same time instead of in turn.
+/// A group of at least this size is passed on at once. Holding it back would leave the disk idle while
+/// the processor works.
 const FULL_GROUP: i64 = 100;
 
 /// Decides how long proposals wait. Consecutive zxids serve to count them.
