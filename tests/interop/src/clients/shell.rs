@@ -175,13 +175,22 @@ fn is_logged(line: &str) -> bool {
     matches!(line.split(' ').nth(1), Some("WARN" | "ERROR"))
 }
 
+/// Removes the two messages of each event, with the line breaks around them. zkCli prints them from
+/// another thread, so they can appear in the middle of a line, and other output between them.
+fn without_events(part: &str) -> String {
+    let text = part.replace("\nWATCHER::\n", "");
+    let mut pieces = text.split("\nWatchedEvent ");
+    let mut rest = pieces.next().unwrap_or_default().to_owned();
+    rest.extend(pieces.filter_map(|piece| Some(piece.split_once('\n')?.1)));
+    rest
+}
+
 /// Removes everything that varies between runs: times, session ids, epochs, the order of children,
 /// and events.
 pub(super) fn normalise(part: &str) -> String {
-    let mut lines: Vec<String> = part
+    let mut lines: Vec<String> = without_events(part)
         .lines()
-        .filter(|line| !line.trim().is_empty() && !line.contains("WatchedEvent"))
-        .filter(|line| !line.contains("WATCHER::") && !line.contains("reconfig enabled"))
+        .filter(|line| !line.trim().is_empty() && !line.contains("reconfig enabled"))
         .filter(|line| !line.starts_with("Connecting to ") && !is_logged(line))
         // Our shell also prints the number of nodes.
         .map(|line| match line.split_once("in the subtree! ") {
@@ -215,4 +224,27 @@ pub(super) fn normalise(part: &str) -> String {
         lines.sort();
     }
     lines.join("\n")
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_event_anywhere_in_the_output_makes_no_difference() {
+        let output = "[zookeeper, locked]\nNode does not exist: /a\n";
+        let event = "\nWatchedEvent state:SyncConnected type:None path:null zxid: -1\n";
+        for first in 0..=output.len() {
+            for second in first..=output.len() {
+                let mut text = output.to_owned();
+                text.insert_str(second, event);
+                text.insert_str(first, "\nWATCHER::\n");
+                assert_eq!(
+                    normalise(&text),
+                    "[\"locked\", \"zookeeper\"]\nNode does not exist: /a",
+                    "{text:?}"
+                );
+            }
+        }
+    }
 }
