@@ -131,6 +131,8 @@ pub(crate) struct LearnerHistory {
     pub(crate) last: Zxid,
     /// See [`crate::Message::FollowerInfo`].
     pub(crate) knows_recovery: bool,
+    /// Whether the learner had already accepted the leader's epoch, on an earlier link.
+    pub(crate) has_reconnected: bool,
 }
 
 /// Decides how to bring a learner up to date. `end` is the last committed zxid (or the end of the
@@ -148,7 +150,10 @@ pub(crate) fn plan(
     if force_snapshot && delivered >= last {
         return Plan::Snapshot;
     }
-    if last == end {
+    // A learner asks for a snapshot by reconnecting with an empty history. It accepts nothing else,
+    // even if the leader's history is empty too.
+    let wants_snapshot = learner.has_reconnected && last == Zxid::ZERO;
+    if last == end && !wants_snapshot {
         return Plan::Diff { after: last };
     }
     if last == Zxid::ZERO || (end == Zxid::ZERO && !learner.knows_recovery) {

@@ -155,6 +155,7 @@ impl LearnerLink {
             history: LearnerHistory {
                 last: Zxid::ZERO,
                 knows_recovery: false,
+                has_reconnected: false,
             },
             pin: None,
             synced_to: Zxid::ZERO,

@@ -29,6 +29,7 @@ fn older(last: &str) -> LearnerHistory {
     LearnerHistory {
         last: zxid(last),
         knows_recovery: false,
+        has_reconnected: false,
     }
 }
 
@@ -94,6 +95,16 @@ fn an_empty_leader_sends_an_empty_history() {
     // The leader of epoch 1 has no records, but its state is at the start of that epoch.
     check(&window, "1.0", "0.0", Plan::Snapshot);
     check(&window, "1.0", "1.0", diff("1.0"));
+}
+
+#[test]
+fn an_empty_leader_sends_a_snapshot_to_a_learner_that_asks_for_one() {
+    let (window, end) = (window("0.0", ""), Zxid::ZERO);
+    let learner = LearnerHistory {
+        has_reconnected: true,
+        ..older("0.0")
+    };
+    assert_eq!(plan(&window, end, end, learner, false), Plan::Snapshot);
 }
 
 #[test]

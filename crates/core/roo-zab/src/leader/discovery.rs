@@ -164,6 +164,7 @@ impl Leader {
             return NextRole::Stay;
         };
         (learner.current_epoch, learner.history.last) = (current_epoch.unwrap_or(0), last);
+        learner.history.has_reconnected = current_epoch.is_none();
         let is_collecting = self.stage == LeaderStage::AwaitAckEpochQuorum;
         if is_collecting && current_epoch.is_some() && learner.is_ahead(self.history_epoch, server)
         {
