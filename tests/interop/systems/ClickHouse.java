@@ -12,6 +12,8 @@ public class ClickHouse extends Trial {
     final int[] ports = new int[2];
     final Process[] nodes = new Process[2];
     final HttpClient client = HttpClient.newHttpClient();
+    /** The first table that both have. The rounds before it may have come before they listened. */
+    volatile String firstTable;
 
     void startNode(int id) throws Exception {
         nodes[id] = process("node" + id, List.of("clickhouse-server",
@@ -59,6 +61,7 @@ public class ClickHouse extends Trial {
         }
         // It's acknowledged when both have it.
         query(0, "INSERT INTO " + name + " VALUES ('" + String.join("'), ('", entries) + "')");
+        if (firstTable == null) firstTable = name;
     }
 
     /** Only what both have counts. */
@@ -72,7 +75,7 @@ public class ClickHouse extends Trial {
     int leader() throws Exception {
         for (int id = 0; id < ports.length; id++) {
             if (!nodes[id].isAlive()) continue;
-            String text = "SELECT is_leader FROM system.replicas WHERE table = 'round0'";
+            String text = "SELECT is_leader FROM system.replicas WHERE table = '" + firstTable + "'";
             if (query(id, text).equals("1\n")) return id;
         }
         return -1;
