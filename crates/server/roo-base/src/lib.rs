@@ -2,6 +2,7 @@
 //!
 //! - [`limits`][]: the fixed limits that protect the server
 //! - [`memory`][]: the memory budget of the process
+//! - [`buffer_pool`][]: empty buffers for reuse
 //! - [`clock`], [`random`], [`thread`] and [`queue`]: time, chance and threads
 //! - [`fatal`][]: ends the process
 //! - [`rare_warning`][]: warnings that appear at most once a minute
@@ -9,6 +10,7 @@
 //! - [`ownership`][]: advice about the permissions of files
 //! - [`java_text`][]: Java's notation for numbers, dates and addresses
 
+pub mod buffer_pool;
 pub mod caller;
 pub mod clock;
 pub mod fatal;

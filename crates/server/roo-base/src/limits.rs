@@ -335,6 +335,9 @@ pub const SPARE_BUFFERS: usize = 128;
 /// Buffers of more bytes than this are freed when they are empty. Limit: pieces.
 pub const SPARE_BUFFER_BYTES: usize = 256 * 1024;
 
+/// How long a thread reuses its output buffers before it frees them, in ms. Limit: pieces.
+pub const SPARE_BUFFER_LIFETIME_MS: u64 = 1000;
+
 /// The longest time that a request waits for its tenant's rate, in ms. A multi can have as many
 /// operations as the rate allows in this time. Limit: pieces; each tenant counts its refusals.
 pub const RATE_DEBT_MS: u64 = 10_000;

@@ -10,6 +10,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use bytes::Bytes;
+use roo_base::buffer_pool::BufferPool;
 use roo_base::limits;
 use roo_proto::acl::Id;
 use roo_proto::ids::{SessionId, Time};
@@ -292,7 +293,7 @@ impl Connection {
 
     /// Sends pending output, up to one step. Returns whether the socket may take more of it. An
     /// emptied buffer goes to `spare`.
-    pub fn flush(&mut self, spare: &mut Vec<Vec<u8>>) -> bool {
+    pub fn flush(&mut self, spare: &mut BufferPool) -> bool {
         if let Some(dialect) = &mut self.dialect {
             dialect.send(&mut self.output);
         }
@@ -316,14 +317,7 @@ impl Connection {
         if let Some(dialect) = &mut self.dialect {
             dialect.sent();
         }
-        let mut empty = std::mem::take(&mut self.output);
-        if empty.capacity() > 0
-            && empty.capacity() <= limits::SPARE_BUFFER_BYTES
-            && spare.len() < limits::SPARE_BUFFERS
-        {
-            empty.clear();
-            spare.push(empty);
-        }
+        spare.put(std::mem::take(&mut self.output));
         if self.phase == Phase::Flushing {
             self.phase = Phase::Dead;
         }
@@ -331,11 +325,9 @@ impl Connection {
     }
 
     /// The output buffer. If it has no memory, takes a buffer from `spare`.
-    pub fn output(&mut self, spare: &mut Vec<Vec<u8>>) -> &mut Vec<u8> {
-        if self.output.capacity() == 0
-            && let Some(buffer) = spare.pop()
-        {
-            self.output = buffer;
+    pub fn output(&mut self, spare: &mut BufferPool) -> &mut Vec<u8> {
+        if self.output.capacity() == 0 {
+            self.output = spare.take();
         }
         &mut self.output
     }

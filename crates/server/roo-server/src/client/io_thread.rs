@@ -24,6 +24,7 @@ use std::sync::mpsc::SyncSender;
 use std::time::Duration;
 
 use mio::{Events, Interest, Poll, Registry, Token};
+use roo_base::buffer_pool::BufferPool;
 use roo_base::limits;
 use roo_config::ServerConfig;
 use roo_config::port::Port;
@@ -102,7 +103,7 @@ struct Sockets {
     arena: Box<[u8]>,
     chunks: Vec<(usize, usize, usize)>,
     events: Vec<Input>,
-    spare: Vec<Vec<u8>>,
+    spare: BufferPool,
     cache: ReplyCache,
     chunk_pool: ChunkPool,
     words: SyncSender<WordRequest>,
@@ -176,7 +177,7 @@ impl IoThread {
             arena: vec![0; limits::READ_ROUND_BYTES].into_boxed_slice(),
             chunks: Vec::new(),
             events: Vec::new(),
-            spare: Vec::new(),
+            spare: BufferPool::default(),
             cache: ReplyCache::default(),
             chunk_pool: ChunkPool::new(),
             words,
@@ -261,6 +262,7 @@ impl Sockets {
         self.expire_sessionless();
         self.advance_drain(now);
         self.finish();
+        self.spare.expire(now);
     }
 
     fn poll_plan(&self, io: &IoHandle) -> PollPlan {

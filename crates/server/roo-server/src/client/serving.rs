@@ -8,6 +8,7 @@ use std::sync::atomic::Ordering;
 use std::sync::mpsc::SyncSender;
 
 use bytes::Bytes;
+use roo_base::buffer_pool::BufferPool;
 use roo_base::limits;
 use roo_config::ServerConfig;
 use roo_proto::chunk_pool::ChunkPool;
@@ -63,7 +64,7 @@ pub struct Round<'a> {
     /// Events to pass to the replica at the end of the round.
     pub events: &'a mut Vec<Input>,
     /// Free output buffers.
-    pub spare: &'a mut Vec<Vec<u8>>,
+    pub spare: &'a mut BufferPool,
     pub cache: &'a mut ReplyCache,
     /// Memory for requests to the replica.
     pub chunk_pool: &'a mut ChunkPool,
