@@ -36,8 +36,9 @@ use crate::encryption::{self, Content, FileCipher};
 use crate::error::{IoContext, REPAIR, StoreError};
 use crate::file_name::{LogFile, list_logs};
 
-/// Bytes read from the disk at a time.
-const CHUNK: usize = 1 << 20;
+/// Bytes read from the disk at a time. Many threads read logs, and glibc keeps freed memory in the
+/// arena of each, so this size counts many times towards a server's memory.
+const CHUNK: usize = 64 << 10;
 
 /// How often a file may be read again because a server writes to it.
 const MAX_CHANGES: u32 = 1_000;

@@ -3,6 +3,7 @@
 use std::fs;
 use std::net::SocketAddr;
 use std::path::Path;
+use std::time::Instant;
 
 use roo_testkit::disk::{Damage, files_by_zxid};
 use roo_testkit::servers::{Server, metric_of};
@@ -179,13 +180,15 @@ fn a_slow_pass_neither_delays_a_stop_nor_takes_it_for_damage() {
     let server = Server::start(kind(), &data, &[]).unwrap();
     write(server.address, "a", 1);
     server.stop().unwrap();
-    // Reading the log's megabyte takes a quarter of an hour.
+    // The pause after the log's first chunk of 64 KiB takes 64 s.
     let server = Server::start(kind(), &data, &[OFTEN, "scrub.bytesPerSecond=1024"]).unwrap();
     await_true("it reads the log", || {
-        metric(&server, "roo_scrubbed_bytes") > Some(500_000)
+        metric(&server, "roo_scrubbed_bytes") > Some(50_000)
     });
     assert_eq!(metric(&server, "roo_last_scrub_seconds"), None);
+    let began = Instant::now();
     server.stop().unwrap();
+    assert!(began.elapsed().as_secs() < 55, "it waited for the pause");
     let server = Server::start(kind(), &data, &[]).unwrap();
     assert_eq!(metric(&server, "roo_damage_findings"), Some(0));
 }
