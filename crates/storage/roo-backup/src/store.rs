@@ -381,7 +381,9 @@ impl SourceFile {
     }
 
     fn read(&self, offset: u64, limit: usize) -> Result<Vec<u8>, BackupError> {
-        let mut content = vec![0; limit];
+        let len = self.file.size().at("read the size of", &self.path)?;
+        let left = usize::try_from(len.saturating_sub(offset)).unwrap_or(limit);
+        let mut content = vec![0; limit.min(left)];
         let filled = read_full_at(self.file.as_ref(), offset, &mut content);
         let filled = filled.at("read", &self.path)?;
         content.truncate(filled);
@@ -417,5 +419,22 @@ impl SourceFile {
             digest: hasher.finish(),
             len,
         })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_part_takes_no_more_memory_than_the_rest_of_its_file() {
+        let dir = tempfile::tempdir().unwrap();
+        let path = dir.path().join("snapshot");
+        std::fs::write(&path, b"one two").unwrap();
+        let file = SourceFile::open(&OsDisk, &path).unwrap();
+        assert_eq!(file.read(0, 3).unwrap(), b"one");
+        let rest = file.read(4, PART).unwrap();
+        assert_eq!((&rest[..], rest.capacity()), (&b"two"[..], 3));
+        file.read(7, PART).unwrap_err();
     }
 }
