@@ -169,7 +169,10 @@ fn condense(samples: impl Iterator<Item = (Key, Load)>, seed: u64) -> Vec<(Key, 
     for (key, load) in sums {
         sampler.offer(load, |_| key);
     }
-    sampler.finish().collect()
+    let mut samples: Vec<_> = sampler.finish().collect();
+    // `collect` reuses the sampler's memory, which may be much larger, and samples stay for an hour.
+    samples.shrink_to_fit();
+    samples
 }
 
 #[derive(Debug, Default)]
@@ -400,6 +403,14 @@ mod tests {
             sampled_ms: to - from,
             samples: condense(samples, to),
         });
+    }
+
+    #[test]
+    fn an_interval_has_no_room_for_more_samples_than_its_limit() {
+        let mut history = History::default();
+        add(&mut history, 0, 500, (0..5_000).map(|n| format!("/{n}")));
+        let capacity = history.0[0].samples.capacity();
+        assert!(capacity <= limits::CONSOLE_LOAD_SAMPLES, "{capacity}");
     }
 
     #[test]
