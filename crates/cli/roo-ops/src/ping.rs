@@ -41,7 +41,7 @@ pub fn run(arguments: PingArguments, before: &ConnectArguments, json: bool) -> R
     let (is_ready, timeout) = (arguments.ready, arguments.timeout);
     let connect = arguments.connect.or(before);
     connect::block_on(async move {
-        let words = FourLetterClient::within(&connect, timeout)?;
+        let words = FourLetterClient::new(&connect)?.with_timeout(timeout);
         for address in connect.addresses()? {
             ping(&address, &words, is_ready, json).await?;
         }

@@ -128,7 +128,7 @@ impl Api {
             },
             namespace: read("namespace")?,
             token: read("token")?,
-            client: FourLetterClient::within(&connect, API_TIMEOUT)?,
+            client: FourLetterClient::new(&connect)?.with_timeout(API_TIMEOUT),
         })
     }
 

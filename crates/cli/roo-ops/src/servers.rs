@@ -70,23 +70,12 @@ impl FourLetterClient {
     /// # Errors
     /// If an option is unusable.
     pub(crate) fn new(connect: &ConnectArguments) -> Result<Self, Failure> {
-        Self::within(connect, REPLY_TIMEOUT)
-    }
-
-    /// Like [`new`](Self::new), but with another timeout.
-    pub(crate) fn within(connect: &ConnectArguments, limit: Duration) -> Result<Self, Failure> {
-        Ok(Self(Options {
-            connect_timeout: limit,
-            ..connect.options()?
-        }))
+        Ok(Self(connect.options()?).with_timeout(REPLY_TIMEOUT))
     }
 
     /// Sends words in plain text.
     pub fn plain() -> Self {
-        Self(Options {
-            connect_timeout: REPLY_TIMEOUT,
-            ..Options::default()
-        })
+        Self(Options::default()).with_timeout(REPLY_TIMEOUT)
     }
 
     /// Sends words with TLS.
@@ -95,6 +84,13 @@ impl FourLetterClient {
             tls: Some(Arc::new(tls)),
             ..Self::plain().0
         })
+    }
+
+    /// Sets the time for connecting, sending a word and receiving its answer.
+    #[must_use]
+    pub const fn with_timeout(mut self, timeout: Duration) -> Self {
+        self.0.connect_timeout = timeout;
+        self
     }
 
     const fn is_encrypted(&self) -> bool {

@@ -2,6 +2,7 @@
 //! in the words of `zkServer.sh status`.
 
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
+use std::time::Duration;
 
 use roo_config::ServerConfig;
 use roo_ops::servers::FourLetterClient;
@@ -11,6 +12,10 @@ use roo_shell::output::Output;
 use roo_shell::terminal;
 use roo_status::probe::parse_srvr;
 use serde_json::json;
+
+/// As in Apache's `FourLetterWordMain`. Health checks restart a server that doesn't answer in time,
+/// so this is longer than the timeout of interactive commands.
+const TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Prints the mode of the server; fails if it doesn't answer, or if it must serve and doesn't.
 pub(super) fn run(config: &ServerConfig, must_serve: bool, json: bool) -> Result<(), Failure> {
@@ -31,6 +36,7 @@ pub(super) fn run(config: &ServerConfig, must_serve: bool, json: bool) -> Result
             }
             _ => FourLetterClient::plain(),
         };
+        let words = words.with_timeout(TIMEOUT);
         if !json {
             terminal::print(format_args!(
                 "Client port found: {}. Client address: {}. Client SSL: {is_secure}.",

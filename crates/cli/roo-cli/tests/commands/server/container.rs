@@ -1,5 +1,6 @@
 //! The server in a container, under systemd, and as `zkServer.sh`.
 
+use std::net::TcpListener;
 use std::os::unix::net::UnixDatagram;
 use std::os::unix::process::CommandExt;
 use std::path::Path;
@@ -81,6 +82,17 @@ fn the_health_check_needs_no_leader_and_no_port_without_tls() {
     drop(server);
     let output = Output::of(&mut command(&["--alive"]));
     output.assert_code(1).assert_err("not reachable");
+}
+
+#[test]
+fn the_health_check_waits_as_long_as_apaches_script() {
+    let dir = tempfile::tempdir().unwrap();
+    let silent = TcpListener::bind("127.0.0.1:0").unwrap();
+    let port = silent.local_addr().unwrap().port();
+    let mut command = container(dir.path(), port);
+    command.env("ROO_CLIENT_PORT", port.to_string());
+    let output = Output::of(command.args(["server", "--container", "--alive"]));
+    output.assert_code(1).assert_err("no answer within 5s");
 }
 
 #[test]
