@@ -234,7 +234,7 @@ impl Campaign {
     fn inject_faults(&mut self, args: &ChaosArgs) -> Result<Vec<Duration>> {
         let mut outages = Vec::new();
         let length = Duration::from_secs_f64(args.minutes * 60.0);
-        let (end, last_restart) = (Instant::now() + length, Instant::now() + length / 3);
+        let (end, last_restart) = (Instant::now() + length, Instant::now() + length / 4);
         let only = args.only.as_deref().unwrap_or_default();
         let faults = FAULTS.iter().chain(args.soak.then_some(&STALL_DISK));
         let mut faults: Vec<_> = faults.filter(|it| it.0.contains(only)).collect();

@@ -51,9 +51,6 @@ authProvider.1=org.apache.zookeeper.server.auth.SASLAuthenticationProvider
 metricsProvider.className=org.apache.zookeeper.metrics.prometheus.PrometheusMetricsProvider
 metricsProvider.httpHost=127.0.0.1
 ";
-/// Makes glibc return free memory. Otherwise each of its arenas keeps some megabytes, which would hide
-/// a leak. The first server runs without it, as it does for users.
-const TRIM: (&str, &str) = ("MALLOC_TRIM_THRESHOLD_", "131072");
 /// The file with the key for encryption at rest.
 const KEYS: &str = "keys";
 const QUOTA: &str =
@@ -121,9 +118,6 @@ impl Soak {
                 lines += &format!("traces.endpoint=http://{}\n", collector.address);
             }
             lines += &(certificates.lines("ssl") + &certificates.lines("ssl.quorum"));
-            if index > 0 {
-                cluster[index].environment.push((TRIM.0, TRIM.1.into()));
-            }
             cluster[index]
                 .settings
                 .extend(lines.lines().map(str::to_owned));

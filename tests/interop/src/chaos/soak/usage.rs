@@ -7,8 +7,6 @@ use anyhow::{Result, ensure};
 use roo_testkit::cluster::Member;
 use roo_testkit::servers::{status_of, value_of};
 
-use super::TRIM;
-
 /// A server keeps at most this many directories of replaced, cut and damaged files.
 const MAX_OLD_DIRS: u64 = 3 + 8 + 3;
 
@@ -17,8 +15,6 @@ const MAX_OLD_DIRS: u64 = 3 + 8 + 3;
 pub(super) struct Usage {
     /// Heaps and stacks.
     anonymous_kb: u64,
-    /// Whether the server runs with [`TRIM`].
-    is_trimmed: bool,
     /// Pages of the program and its libraries, which the system loads and evicts as it likes.
     mapped_kb: u64,
     threads: u64,
@@ -35,30 +31,19 @@ pub(super) struct Usage {
 
 /// A figure's name, its value, and by how much it may grow per server, if it's judged.
 type Figure = (&'static str, Value, Option<u64>);
-/// Returns `None` for a server that a figure doesn't apply to.
-type Value = fn(&Usage) -> Option<u64>;
+type Value = fn(&Usage) -> u64;
 
-const FIGURES: [Figure; 11] = [
-    (
-        "trimmed anonymous kB",
-        |it| it.is_trimmed.then_some(it.anonymous_kb),
-        Some(3_000),
-    ),
-    // The free memory in glibc's arenas has made servers of the same age differ by 9 MB.
-    (
-        "untrimmed anonymous kB",
-        |it| (!it.is_trimmed).then_some(it.anonymous_kb),
-        Some(3_000 + 9_000),
-    ),
-    ("mapped kB", |it| Some(it.mapped_kb), None),
-    ("threads", |it| Some(it.threads), Some(4)),
-    ("open files", |it| Some(it.files), Some(5)),
-    ("disk kB", |it| Some(it.disk_kb), Some(4_000)),
-    ("old directories", |it| Some(it.old_dirs), None),
-    ("old files kB", |it| Some(it.old_kb), None),
-    ("znodes", |it| Some(it.nodes), Some(150)),
-    ("sessions", |it| Some(it.sessions), Some(10)),
-    ("watches", |it| Some(it.watches), Some(10)),
+const FIGURES: [Figure; 10] = [
+    ("anonymous kB", |it| it.anonymous_kb, Some(1_000)),
+    ("mapped kB", |it| it.mapped_kb, None),
+    ("threads", |it| it.threads, Some(4)),
+    ("open files", |it| it.files, Some(5)),
+    ("disk kB", |it| it.disk_kb, Some(4_000)),
+    ("old directories", |it| it.old_dirs, None),
+    ("old files kB", |it| it.old_kb, None),
+    ("znodes", |it| it.nodes, Some(150)),
+    ("sessions", |it| it.sessions, Some(10)),
+    ("watches", |it| it.watches, Some(10)),
 ];
 
 impl Usage {
@@ -72,7 +57,6 @@ impl Usage {
         let metric = |key| value_of(&metrics, key).map_or(Ok(0), whole_number);
         let mut usage = Self {
             anonymous_kb: kb("RssAnon:")?,
-            is_trimmed: member.environment.iter().any(|it| it.0 == TRIM.0),
             mapped_kb: kb("RssFile:")?,
             threads: status_of(pid)?.threads,
             files: fs::read_dir(format!("/proc/{pid}/fd"))?.count() as u64,
@@ -124,7 +108,7 @@ impl Sample {
     /// Each figure of each server, in one line.
     pub(super) fn line(&self) -> String {
         let figures = FIGURES.map(|(name, figure, _)| {
-            let values: Vec<u64> = self.servers.iter().filter_map(figure).collect();
+            let values: Vec<u64> = self.servers.iter().map(figure).collect();
             format!("{name} {values:?}")
         });
         format!("{}, set {} us", figures.join(", "), self.set_us)
@@ -133,7 +117,7 @@ impl Sample {
 
 /// The median of a figure's sum over all servers.
 fn median(samples: &[Sample], figure: Value) -> u64 {
-    let sum = |sample: &Sample| sample.servers.iter().filter_map(figure).sum();
+    let sum = |sample: &Sample| sample.servers.iter().map(figure).sum();
     let mut sums: Vec<u64> = samples.iter().map(sum).collect();
     sums.sort_unstable();
     sums[sums.len() / 2]
@@ -144,10 +128,10 @@ pub(super) fn verify(samples: &[Sample]) -> Result<()> {
     let quarter = samples.len() / 4;
     ensure!(quarter > 0, "the run was too short to compare its parts");
     let (before, last) = samples[2 * quarter..].split_at(quarter);
+    let servers = samples[0].servers.len() as u64;
     let mut problems = Vec::new();
     println!("medians of all servers together: in each eighth; in the last two quarters");
     for (name, figure, growth) in FIGURES {
-        let servers = samples[0].servers.iter().filter_map(figure).count() as u64;
         let eighths = samples.chunks(samples.len().div_ceil(8));
         let course: Vec<u64> = eighths.map(|part| median(part, figure)).collect();
         let (before, after) = (median(before, figure), median(last, figure));
@@ -179,18 +163,14 @@ mod tests {
     /// The verdict on three servers that change like this in the last quarter.
     fn verdict(change: fn(&mut Usage)) -> Result<()> {
         let sample = |at| {
-            let server = |is_trimmed| {
-                let mut usage = Usage {
-                    anonymous_kb: 27_000,
-                    is_trimmed,
-                    ..Usage::default()
-                };
-                if at >= 6 {
-                    change(&mut usage);
-                }
-                usage
+            let mut usage = Usage {
+                anonymous_kb: 27_000,
+                ..Usage::default()
             };
-            let (servers, set_us) = ([false, true, true].map(server).into(), 1_000);
+            if at >= 6 {
+                change(&mut usage);
+            }
+            let (servers, set_us) = (vec![usage; 3], 1_000);
             Sample { servers, set_us }
         };
         verify(&Vec::from_iter((0..8).map(sample)))
@@ -199,9 +179,8 @@ mod tests {
     #[test]
     fn only_growth_without_a_limit_fails() {
         verdict(|it| (it.mapped_kb, it.old_dirs, it.old_kb) = (9_000, 6, 30_000)).unwrap();
-        verdict(|it| it.anonymous_kb += 4_000).unwrap_err();
-        verdict(|it| it.anonymous_kb += u64::from(!it.is_trimmed) * 11_000).unwrap();
-        verdict(|it| it.anonymous_kb += u64::from(!it.is_trimmed) * 13_000).unwrap_err();
+        verdict(|it| it.anonymous_kb += 900).unwrap();
+        verdict(|it| it.anonymous_kb += 1_100).unwrap_err();
         verdict(|it| it.disk_kb += 5_000).unwrap_err();
         verdict(|it| it.files += 6).unwrap_err();
         verdict(|it| it.old_dirs = 15).unwrap_err();
