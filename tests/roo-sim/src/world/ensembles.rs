@@ -230,7 +230,7 @@ impl World {
             _ => first(&self.options),
         };
         let is_allowed = if self.invariants.configuration.has_begun() {
-            self.names_a_history(&list)
+            self.requires_a_history(&list)
         } else {
             self.may_begin_with(&list)
         };
@@ -239,11 +239,19 @@ impl World {
         }
     }
 
-    /// Whether a voter in this list has a history. Empty servers that list only each other don't
-    /// know that there is an ensemble already, and start another one.
-    fn names_a_history(&self, list: &Ensemble) -> bool {
-        let mut voters = self.servers.iter().filter(|it| list.is_voter(it.id));
-        voters.any(|voter| !voter.durable.is_empty())
+    /// Whether every election with this list needs a voter that has a history. Otherwise, empty
+    /// servers can't know that there is an ensemble already, and start another one. They wait for
+    /// all voters, or only for a quorum if they are marked as new.
+    fn requires_a_history(&self, list: &Ensemble) -> bool {
+        let is_empty = |id| {
+            let at = self.position(id);
+            at.is_none_or(|at| self.servers[at].durable.is_empty())
+        };
+        if self.options.are_marked_new {
+            !is_quorum(list, is_empty)
+        } else {
+            !list.voters().all(is_empty)
+        }
     }
 
     /// Whether the first leader may still be elected with this list in use. Servers whose first
@@ -273,7 +281,7 @@ impl World {
             && self
                 .plan
                 .as_ref()
-                .is_some_and(|plan| !self.names_a_history(plan))
+                .is_some_and(|plan| !self.requires_a_history(plan))
         {
             self.plan = Some(Ensemble {
                 version: 0,
