@@ -169,8 +169,9 @@ pub const METRICS_REQUESTS: usize = 2;
 /// Limit: pieces.
 pub const ADMIN_THREADS: usize = ADMIN_COMMANDS + 1 + 3;
 
-/// How long the thread of an admin command waits for the next one. Limit: pieces.
-pub const ADMIN_THREAD_KEEP_ALIVE: Duration = Duration::from_secs(2);
+/// How long a thread for blocking work waits for the next job. Periodic jobs must find their threads
+/// again: each new thread gets another arena of glibc, and leaves free memory in it. Limit: pieces.
+pub const THREAD_KEEP_ALIVE: Duration = Duration::from_mins(10);
 
 /// Bytes of a request to the admin server up to its body. Limit: pieces.
 pub const ADMIN_HEADER_BYTES: usize = 32 * 1024;

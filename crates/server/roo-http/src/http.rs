@@ -166,7 +166,7 @@ fn serve(
         .enable_time()
         .max_blocking_threads(limits::ADMIN_THREADS)
         .thread_name("roo-http-work")
-        .thread_keep_alive(limits::ADMIN_THREAD_KEEP_ALIVE)
+        .thread_keep_alive(limits::THREAD_KEEP_ALIVE)
         .build()?;
     let done = runtime.block_on(async {
         let listener = TcpListener::from_std(listener)?;

@@ -12,6 +12,7 @@ use std::num::NonZero;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::thread;
+use std::time::Duration;
 
 use bytes::Bytes;
 use parking_lot::Mutex;
@@ -39,6 +40,10 @@ use crate::transport::{Shared, elections};
 const MAX_WORKERS: usize = 2;
 /// Number of threads for name resolution and for requests to KDCs.
 const MAX_BLOCKING_THREADS: usize = 32;
+
+/// How long such a thread waits for the next job. Each new one would get another arena of glibc, and
+/// leave free memory in it.
+const THREAD_KEEP_ALIVE: Duration = Duration::from_mins(10);
 
 /// The links to the other servers. Only [`PeerLinks::send_bulk`] and
 /// [`PeerLinks::shutdown`] block. Java: `QuorumCnxManager` and the sockets of `Learner`,
@@ -69,6 +74,7 @@ impl PeerLinks {
         let runtime = Builder::new_multi_thread()
             .worker_threads((cores / 2).clamp(1, MAX_WORKERS))
             .max_blocking_threads(MAX_BLOCKING_THREADS)
+            .thread_keep_alive(THREAD_KEEP_ALIVE)
             .thread_name_fn(move || format!("roo-peer-{}", number.fetch_add(1, Ordering::Relaxed)))
             .enable_io()
             .enable_time()

@@ -94,7 +94,9 @@ impl BackupThread {
         {
             tracing::debug!(%error, "the backup has the same priority as clients");
         }
-        let runtime = match Builder::new_current_thread().enable_all().build() {
+        let mut builder = Builder::new_current_thread();
+        builder.thread_keep_alive(limits::THREAD_KEEP_ALIVE);
+        let runtime = match builder.enable_all().build() {
             Ok(runtime) => runtime,
             Err(error) => {
                 tracing::error!(%error, "cannot save changes in {location}");
