@@ -12,7 +12,7 @@ mod log;
 use std::path::PathBuf;
 use std::sync::Arc;
 
-use roo_proto::ids::{Time, WallTime, Zxid};
+use roo_proto::ids::{ServerId, Time, WallTime, Zxid};
 use roo_store::data_dir::DataDir;
 use roo_store::disk::Disk;
 use roo_store::error::StoreError;
@@ -59,6 +59,17 @@ impl RoundContext {
     const fn gap_ms(&self) -> u64 {
         self.members.saturating_add(2).saturating_mul(TAKEOVER_MS)
     }
+}
+
+/// The number of turns before that of the server `me`, which follows `leader` or leads itself.
+/// Learners take turns in the order of their ids. The leader is last, because it has the most to do.
+pub fn rank(
+    members: impl Iterator<Item = ServerId>,
+    me: ServerId,
+    leader: Option<ServerId>,
+) -> u64 {
+    let is_earlier = |id: &ServerId| leader.is_none_or(|leader| *id < me && *id != leader);
+    members.filter(is_earlier).count() as u64
 }
 
 /// The result of a round.

@@ -16,11 +16,11 @@ use std::time::Duration;
 use roo_backup::error::BackupError;
 use roo_backup::location::Location;
 use roo_backup::store::Store;
-use roo_backup::upload::{Progress, RoundContext, UploadError, Uploader};
+use roo_backup::upload::{self, Progress, RoundContext, UploadError, Uploader};
 use roo_base::limits;
 use roo_base::thread::spawn;
 use roo_config::ServerConfig;
-use roo_proto::ids::{Time, Zxid};
+use roo_proto::ids::{ServerId, Time, Zxid};
 use roo_replica::Role;
 use roo_store::error::StoreError;
 use roo_store::small_file;
@@ -224,9 +224,9 @@ impl BackupThread {
         let shared = &self.shared;
         let (now, wall) = (shared.clock.now(), shared.clock.wall());
         let before = *shared.ensemble.role.lock();
-        let decides = match before.0 {
-            Role::Standalone | Role::Leading { .. } => true,
-            Role::Learning { .. } => false,
+        let leader = match before.0 {
+            Role::Standalone | Role::Leading { .. } => None,
+            Role::Learning { leader, .. } => Some(leader),
             Role::Looking | Role::ReadOnly => return None,
         };
         let state = shared.backup.as_ref()?;
@@ -239,22 +239,19 @@ impl BackupThread {
             wall,
             history,
             committed: applied.min(durable),
-            decides,
-            rank: self.rank(decides),
+            decides: leader.is_none(),
+            rank: self.rank(leader),
             members: shared.ensemble.current.lock().members.len() as u64,
         })
     }
 
-    /// The number of servers whose turn comes first. A leader is the last one, because it has the
-    /// most to do. A guest is the first one: the members may be Apache's servers, which save nothing.
-    fn rank(&self, leads: bool) -> u64 {
+    /// A guest's turn comes first: the members may be Apache's servers, which save nothing.
+    fn rank(&self, leader: Option<ServerId>) -> u64 {
         let Some(member) = self.config.ensemble.as_ref().filter(|it| !it.is_guest) else {
             return 0;
         };
         let ensemble = self.shared.ensemble.current.lock();
-        let ids = ensemble.members.keys();
-        let before = ids.filter(|id| leads || **id < member.me).count();
-        before as u64
+        upload::rank(ensemble.members.keys().copied(), member.me, leader)
     }
 
     fn account(&self, at: &RoundContext, progress: &Progress, course: &mut UploadState) {

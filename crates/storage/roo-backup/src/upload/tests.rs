@@ -668,3 +668,10 @@ async fn large_objects_are_downloaded_in_parts() {
     got.await.unwrap();
     assert_eq!(describe(to).0, snapshot);
 }
+
+#[test]
+fn one_follower_has_the_first_turn_whoever_leads() {
+    let ids = [1, 2, 3].map(ServerId);
+    let ranks = |leader| ids.map(|me| rank(ids.into_iter(), me, (me != leader).then_some(leader)));
+    assert_eq!(ids.map(ranks), [[3, 0, 1], [0, 3, 1], [0, 1, 3]]);
+}
