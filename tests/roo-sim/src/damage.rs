@@ -12,6 +12,7 @@ use roo_store::disk::SECTOR;
 use roo_store::sim_disk::SimDisk;
 use roo_store::state_file::{self, StoredState};
 use roo_store::{ensemble_file, file_name};
+use roo_zab::weight;
 
 use crate::faults::Fault;
 use crate::invariants::is_quorum;
@@ -54,6 +55,8 @@ struct OldDisk {
     disk: SimDisk,
     /// The server's position was at most this.
     position: Position,
+    /// The ensemble in force according to these files.
+    ensemble: Ensemble,
 }
 
 /// What the simulator knows about a server's files.
@@ -80,6 +83,8 @@ pub struct DiskHealth {
     has_changed_log: bool,
     has_old_marks: bool,
     old: Option<OldDisk>,
+    /// Whether the directory was replaced with `old`, and the server hasn't served since.
+    is_restored: bool,
 }
 
 impl DiskHealth {
@@ -114,7 +119,7 @@ impl DiskHealth {
         if self.is_unseen {
             return false;
         }
-        (self.is_rolled_back, self.needs_list) = (false, false);
+        (self.is_rolled_back, self.is_restored, self.needs_list) = (false, false, false);
         std::mem::replace(&mut self.is_damaged, false)
     }
 }
@@ -148,7 +153,11 @@ impl World {
     fn tolerates_damage(&self, server: usize) -> bool {
         let victim = self.servers[server].id;
         // Damage could make a witness forget.
-        let needs_witness = |it: &Process| it.health.is_rolled_back && it.id != victim;
+        let needs_witness = |it: &Process| {
+            let copy = it.health.old.as_ref().filter(|_| it.health.is_restored);
+            (it.health.is_rolled_back && it.id != victim)
+                || copy.is_some_and(|copy| self.could_revive(&copy.ensemble, server))
+        };
         let remains = |id| id != victim && self.position(id).is_some_and(|at| self.is_intact(at));
         let in_force: &Ensemble = self.invariants.durability.in_force();
         if self.servers.iter().any(needs_witness) || !is_quorum(in_force, remains) {
@@ -166,6 +175,19 @@ impl World {
             known.is_some_and(|zab| zab.recorded_ensemble().voters().eq([victim]))
         };
         is_quorum(leader.last_seen_ensemble(), remains) && !self.servers.iter().any(needs_it)
+    }
+
+    /// Whether an ensemble has been replaced, but none of its voters would know that after damage to
+    /// this server. Old copies then look like those of an ensemble that has moved to new disks.
+    fn could_revive(&self, old: &Ensemble, victim: usize) -> bool {
+        let knows_better = |at: usize| {
+            let voter = &self.servers[at];
+            let version = voter.zab().map(|zab| zab.recorded_ensemble().version);
+            self.is_intact(at) && weight(old, voter.id) > 0 && version > Some(old.version)
+        };
+        let voters = old.voters().filter_map(|id| self.position(id));
+        !old.counts_like(self.invariants.durability.in_force())
+            && !voters.filter(|at| *at != victim).any(knows_better)
     }
 
     /// Lets a server lose its disk.
@@ -202,8 +224,11 @@ impl World {
             epoch: epochs.current,
             zxid: zab.status().last_proposed.max(process.state_zxid),
         };
-        let disk = process.storage.disk.after_kill();
-        self.servers[server].health.old = Some(OldDisk { disk, position });
+        self.servers[server].health.old = Some(OldDisk {
+            disk: process.storage.disk.after_kill(),
+            position,
+            ensemble: zab.recorded_ensemble().clone(),
+        });
     }
 
     /// Damages one or several files of a server, whether it runs or not.
@@ -315,13 +340,18 @@ impl World {
     }
 
     fn restore_directory(&mut self, server: usize) -> Option<()> {
-        let copy = self.servers[server].health.old.as_ref()?.disk.after_kill();
+        let old = self.servers[server].health.old.as_ref()?;
+        if self.could_revive(&old.ensemble, server) {
+            return None;
+        }
+        let copy = old.disk.after_kill();
         copy.move_to(&format!("copy{}", self.now));
         self.say(|_| format!("server {} gets an old copy", server + 1));
         self.crash(server);
         self.servers[server].storage.replace_disk(copy);
         self.servers[server].storage.evidence().is_copy = true;
-        self.servers[server].health.needs_list = true;
+        let health = &mut self.servers[server].health;
+        (health.needs_list, health.is_restored) = (true, true);
         Some(())
     }
 
