@@ -4,12 +4,11 @@ Arguments: the servers, then a user, a password and a path for each visit.
 """
 
 import logging
+import queue
 import sys
 
 from kazoo.client import KazooClient
 from kazoo.exceptions import AuthFailedError, NoAuthError, NodeExistsError
-from kazoo.handlers.threading import KazooTimeoutError
-from kazoo.protocol.states import KeeperState
 from kazoo.security import make_acl
 
 SERVERS, *VISITS = sys.argv[1:]
@@ -19,21 +18,25 @@ logging.basicConfig(level=logging.CRITICAL)
 def visit(user, password, path):
     login = {"mechanism": "DIGEST-MD5", "username": user, "password": password}
     client = KazooClient(hosts=SERVERS, sasl_options=login)
+    requests = queue.Queue()
+
+    # kazoo reports the connection before it logs in, and only reports a refused login to the
+    # requests that are waiting by then. A listener runs between the two, on kazoo's own thread.
+    def connected(_state):
+        client.remove_listener(connected)
+        requests.put(client.create_async(path, b"", acl=[make_acl("sasl", user, all=True)]))
+
+    client.add_listener(connected)
     try:
-        client.start(timeout=60)
+        client.start_async()
         try:
-            client.create(path, b"", acl=[make_acl("sasl", user, all=True)])
+            requests.get(timeout=60).get(timeout=60)
         except NodeExistsError:
             pass
         client.get(path)
         return "reads"
     except AuthFailedError:
         return "cannot log in"
-    except KazooTimeoutError:
-        # On a busy machine, kazoo may miss the refusal while it starts.
-        if client.client_state == KeeperState.AUTH_FAILED:
-            return "cannot log in"
-        raise
     except NoAuthError:
         return "may not read"
     finally:
