@@ -132,7 +132,9 @@ fn describe(loss: &DataLoss) -> String {
     };
     let risk = if loss.is_member {
         "acknowledged writes that no running server has are lost for good. Only continue if `roo \
-         status` names this server for `roo recover`"
+         status` names this server for `roo recover`. If the voters have changed since this data \
+         was written and the current ones still exist, don't continue: the former voters could \
+         elect a second leader"
     } else {
         "the missing changes are lost for good, although they were acknowledged. If you \
          have a newer backup, restore it instead"

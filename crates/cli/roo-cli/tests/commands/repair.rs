@@ -296,6 +296,7 @@ fn a_running_server_goes_on_without_the_missing_one_which_later_reports_the_loss
         "Left:    no data",
         &missing,
         "Risk:",
+        "could elect a second leader",
         "Nothing was changed",
     ];
     recover(&home, &[]).assert_all(6, &texts);
