@@ -156,6 +156,7 @@ fn survive_file_size_limit() {
 }
 
 fn main() -> ExitCode {
+    roo_os::process::restore_name();
     survive_file_size_limit();
     let mut line = std::env::args_os();
     let called = line.next();

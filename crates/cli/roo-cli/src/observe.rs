@@ -80,6 +80,7 @@ pub(crate) fn run(
     before: &ConnectArguments,
     json: bool,
 ) -> Result<(), Failure> {
+    server::configure_allocator();
     let connect = std::mem::take(&mut arguments.connect).or(before);
     let file = prepare(&arguments, connect, json)?;
     let port = arguments

@@ -24,6 +24,7 @@ use roo_shell::terminal;
 use roo_telemetry::recent_problems::RecentProblems;
 use sd_notify::NotifyState;
 use serde_json::json;
+use signal_hook::consts::SIGPIPE;
 
 use container::Container;
 use signals::ConfigSource;
@@ -173,10 +174,22 @@ pub(crate) fn run(arguments: &ServerArguments) -> Result<(), Failure> {
     }
     if arguments.supervised {
         temporary::exit_with_supervisor()?;
+    } else if !arguments.check && !arguments.is_probe() {
+        configure_allocator();
     }
     let result = configure_and_run(arguments);
     logging::flush();
     result
+}
+
+/// Restarts the program with a server's allocator settings if necessary, so whatever the program has
+/// done before happens twice.
+pub(crate) fn configure_allocator() {
+    if let Some(variable) = roo_os::allocator::variable() {
+        // If this fails, the server only needs more memory. A closed pipe must still not kill it.
+        let _ = roo_os::process::restart(&[variable]);
+        let _ = signal_hook::flag::register(SIGPIPE, Arc::default());
+    }
 }
 
 fn configure_and_run(arguments: &ServerArguments) -> Result<(), Failure> {

@@ -5,6 +5,7 @@
 //! |---|---|
 //! | [`process`] | what the system knows about processes; this one's limits, signals and priority |
 //! | [`memory`] | how much memory the machine and the container have |
+//! | [`allocator`] | a server's settings for glibc's allocator |
 //! | [`disk`] | direct I/O, holes, the page cache, and the identity of file systems |
 //! | [`socket`] | the user at the other end of a connection |
 //! | [`timer`] | the monotonic clock, and precise timeouts |
@@ -16,12 +17,18 @@
 #[cfg(not(any(target_os = "linux", target_os = "macos")))]
 compile_error!("the server runs on Linux and macOS; on Windows, use WSL");
 
+pub mod allocator;
 pub mod disk;
 pub mod memory;
 pub mod process;
 pub mod socket;
 pub mod timer;
 pub mod user;
+
+/// The fields of a `stat` file in /proc after the program's name, which may contain anything.
+fn stat_fields(stat: &str) -> Option<Vec<&str>> {
+    Some(stat.rsplit_once(')')?.1.split_whitespace().collect())
+}
 
 /// A size in bytes from a file in /proc that has lines such as `MemTotal:  16 kB`.
 #[cfg(target_os = "linux")]

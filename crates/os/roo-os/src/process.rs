@@ -5,8 +5,10 @@ mod linux;
 #[cfg(target_os = "macos")]
 mod macos;
 
-use std::ffi::OsString;
+use std::ffi::{OsStr, OsString};
 use std::io;
+use std::os::unix::ffi::OsStrExt as _;
+use std::os::unix::process::CommandExt as _;
 use std::path::PathBuf;
 use std::time::Duration;
 
@@ -85,6 +87,36 @@ pub fn working_directory(pid: u32) -> Option<PathBuf> {
 /// If the system doesn't know it.
 pub fn own_program() -> io::Result<PathBuf> {
     system::own_program()
+}
+
+/// The variable in which [`restart`] passes on the process's name.
+pub(crate) const RESTARTED_AS: &str = "ROOKEEPER_RESTARTED_AS";
+
+/// Starts [this program](own_program) again in this process, with the same arguments and with
+/// additional environment variables. Only returns if that fails; SIGPIPE may then have its default
+/// action.
+#[must_use]
+pub fn restart(variables: &[(&str, String)]) -> io::Error {
+    let mut arguments = std::env::args_os();
+    let name = std::fs::read("/proc/self/comm").unwrap_or_default();
+    match own_program() {
+        Ok(program) => std::process::Command::new(program)
+            .arg0(arguments.next().unwrap_or_default())
+            .args(arguments)
+            .env(RESTARTED_AS, OsStr::from_bytes(name.trim_ascii_end()))
+            .envs(variables.iter().cloned())
+            .exec(),
+        Err(error) => error,
+    }
+}
+
+/// Gives the process back the name that it had before a [`restart`]: Linux calls it "exe", and init
+/// scripts wouldn't find it. Call this on the main thread.
+pub fn restore_name() {
+    if let Some(name) = std::env::var_os(RESTARTED_AS) {
+        // Without /proc, the process is named after its file anyway.
+        let _ = std::fs::write("/proc/thread-self/comm", name.as_bytes());
+    }
 }
 
 /// The number of this process's file descriptors; 0 if it's unknown.

@@ -42,19 +42,9 @@ pub fn fatal_with(code: i32, what: &str) -> ! {
 
 /// Restarts the program in the same process, so that a supervisor doesn't notice.
 pub fn restart_process(why: &str) -> ! {
-    use std::os::unix::process::CommandExt;
-
     tracing::info!("{why}: the server starts again");
     flush_log();
-    let mut arguments = std::env::args_os();
-    let name = arguments.next().unwrap_or_default();
-    let error = match std::env::current_exe() {
-        Ok(program) => std::process::Command::new(program)
-            .arg0(name)
-            .args(arguments)
-            .exec(),
-        Err(error) => error,
-    };
+    let error = roo_os::process::restart(&[]);
     fatal(&format!("cannot start again: {error}; start the server"))
 }
 

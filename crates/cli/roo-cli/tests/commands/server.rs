@@ -1,6 +1,7 @@
 //! The server process: how it starts, and how it handles a failing or slow disk.
 
 mod admin;
+mod allocator;
 mod container;
 mod data_directory;
 mod digests;

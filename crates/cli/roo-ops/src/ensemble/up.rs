@@ -326,6 +326,8 @@ impl Runner<'_> {
             .args(self.options.arguments())
             .arg("--data-dir")
             .arg(self.folder.data_dir(id))
+            // While a server restarts to set this, `Folder::is_running` can't see its arguments.
+            .envs(roo_os::allocator::variable())
             .stdin(Stdio::null())
             .stdout(Stdio::piped())
             .stderr(Stdio::piped())

@@ -9,7 +9,7 @@ use std::{fs, io};
 use rustix::process::{Resource, Signal, getrlimit, setpriority_process, setrlimit};
 
 use super::{State, Status};
-use crate::size_in;
+use crate::{size_in, stat_fields};
 
 pub(super) const DESCRIPTORS: &str = "/proc/self/fd";
 
@@ -34,8 +34,7 @@ fn status_in(dir: &str) -> Option<Status> {
 }
 
 fn parse(stat: &str, status: &str) -> Option<Status> {
-    // The name of the program, in parentheses, may contain anything.
-    let fields: Vec<&str> = stat.rsplit_once(')')?.1.split_whitespace().collect();
+    let fields = stat_fields(stat)?;
     let number = |at: usize| fields.get(at)?.parse::<u64>().ok();
     let ticks = number(11)? + number(12)?;
     Some(Status {
