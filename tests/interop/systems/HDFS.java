@@ -1,5 +1,6 @@
 import java.io.BufferedReader;
 import java.io.InputStreamReader;
+import java.net.Socket;
 import java.nio.file.Files;
 import java.util.List;
 import org.apache.hadoop.conf.Configuration;
@@ -14,6 +15,7 @@ public class HDFS extends Trial {
     static final String CONTROLLER = "org.apache.hadoop.hdfs.tools.DFSZKFailoverController";
 
     final int[] ports = {freePort(), freePort()};
+    final int[] controllerPorts = {freePort(), freePort()};
     final Process[] nameNodes = new Process[2];
     final Process[] controllers = new Process[2];
     FileSystem files;
@@ -24,6 +26,11 @@ public class HDFS extends Trial {
         String option = "-Ddfs.ha.namenode.id=" + id;
         nameNodes[id] = java("name-node" + id, NAME_NODE, option);
         controllers[id] = java("controller" + id, CONTROLLER, option);
+        // A controller exits if it loses its connection to ZooKeeper before it listens.
+        await("the controller", () -> {
+            new Socket("127.0.0.1", controllerPorts[id]).close();
+            return true;
+        });
     }
 
     @Override void start() throws Exception {
@@ -34,8 +41,8 @@ public class HDFS extends Trial {
             "dfs.namenode.rpc-address.trial.1", "127.0.0.1:" + ports[1],
             "dfs.namenode.http-address.trial.0", "127.0.0.1:" + freePort(),
             "dfs.namenode.http-address.trial.1", "127.0.0.1:" + freePort(),
-            "dfs.ha.zkfc.port.trial.0", "" + freePort(),
-            "dfs.ha.zkfc.port.trial.1", "" + freePort(),
+            "dfs.ha.zkfc.port.trial.0", "" + controllerPorts[0],
+            "dfs.ha.zkfc.port.trial.1", "" + controllerPorts[1],
             "dfs.namenode.name.dir.trial.0", "file://" + dir.resolve("names0"),
             "dfs.namenode.name.dir.trial.1", "file://" + dir.resolve("names1"),
             "dfs.namenode.shared.edits.dir", "file://" + dir.resolve("edits"),
