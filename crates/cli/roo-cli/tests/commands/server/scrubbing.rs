@@ -51,7 +51,10 @@ fn await_repairs(server: &Server, count: usize) {
     await_true("the server has repaired its files", || {
         server.output().matches(REPAIRED).count() == count
     });
-    assert_eq!(metric(server, "roo_damage_findings"), Some(count as u64));
+    // The server may log a repair before it updates the metric.
+    await_true("the metric has counted each finding once", || {
+        metric(server, "roo_damage_findings") == Some(count as u64)
+    });
 }
 
 /// The names of the files that have been moved aside.
