@@ -80,7 +80,8 @@ pub(crate) fn run(
     before: &ConnectArguments,
     json: bool,
 ) -> Result<(), Failure> {
-    server::configure_allocator();
+    // If this fails, the server tries again and logs the warning.
+    let _ = server::configure_allocator();
     let connect = std::mem::take(&mut arguments.connect).or(before);
     let file = prepare(&arguments, connect, json)?;
     let port = arguments

@@ -172,28 +172,31 @@ pub(crate) fn run(arguments: &ServerArguments) -> Result<(), Failure> {
     if arguments.temporary {
         return temporary::run(arguments);
     }
+    let mut settings = Settings::default();
     if arguments.supervised {
         temporary::exit_with_supervisor()?;
     } else if !arguments.check && !arguments.is_probe() {
-        configure_allocator();
+        settings.warnings.extend(configure_allocator());
     }
-    let result = configure_and_run(arguments);
+    let result = configure_and_run(settings, arguments);
     logging::flush();
     result
 }
 
 /// Restarts the program with a server's allocator settings if necessary, so whatever the program has
-/// done before happens twice.
-pub(crate) fn configure_allocator() {
-    if let Some(variable) = roo_os::allocator::variable() {
-        // If this fails, the server only needs more memory. A closed pipe must still not kill it.
-        let _ = roo_os::process::restart(&[variable]);
-        let _ = signal_hook::flag::register(SIGPIPE, Arc::default());
-    }
+/// done before happens twice. Returns a warning if that fails.
+pub(crate) fn configure_allocator() -> Option<String> {
+    let (name, value) = roo_os::allocator::variable()?;
+    let error = roo_os::process::restart(&[(name, value.clone())]);
+    // The attempt has reset SIGPIPE, but a closed pipe must not kill the server.
+    let _ = signal_hook::flag::register(SIGPIPE, Arc::default());
+    Some(format!(
+        "cannot restart with the allocator's settings: {error}. The server will use more memory \
+         unless you start it with {name}={value}"
+    ))
 }
 
-fn configure_and_run(arguments: &ServerArguments) -> Result<(), Failure> {
-    let mut settings = Settings::default();
+fn configure_and_run(mut settings: Settings, arguments: &ServerArguments) -> Result<(), Failure> {
     report_panics();
     let config = match configure(&mut settings, arguments) {
         Ok(config) => config,
