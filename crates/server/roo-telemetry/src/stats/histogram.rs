@@ -54,10 +54,8 @@ impl Histogram {
     /// How many values are in each bucket. Empty buckets at the end are left out.
     fn counts(&self) -> Vec<u64> {
         let counts = self.0.iter().map(|count| count.load(Ordering::Relaxed));
-        let mut counts: Vec<u64> = counts.collect();
-        let used = counts.iter().rposition(|count| *count > 0);
-        counts.truncate(used.map_or(0, |last| last + 1));
-        counts
+        let last = counts.clone().rposition(|count| count > 0);
+        counts.take(last.map_or(0, |last| last + 1)).collect()
     }
 }
 
@@ -157,6 +155,14 @@ impl Drop for Runs<'_> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn counts_take_no_memory_for_empty_buckets_at_the_end() {
+        let values = Percentiles::default();
+        values.add(3);
+        let counts = values.counts();
+        assert_eq!((&counts[..], counts.capacity()), (&[0, 0, 0, 1][..], 4));
+    }
 
     #[test]
     fn adding_a_run_equals_adding_its_values() {
