@@ -191,8 +191,8 @@ pub fn read_small(disk: &dyn Disk, path: &Path, limit: usize) -> io::Result<Opti
     // Most files are far below their limit. The size that a file reports may be wrong.
     let mut content = vec![0; limit.min(4096)];
     let mut count = read_full_at(file.as_ref(), 0, &mut content)?;
-    if count == content.len() && count < limit {
-        content.resize(limit, 0);
+    while count == content.len() && count < limit {
+        content.resize(limit.min(2 * count), 0);
         count = read_full_at(file.as_ref(), 0, &mut content)?;
     }
     content.truncate(count);
@@ -374,6 +374,18 @@ mod tests {
 
     fn mode(path: &Path) -> u32 {
         fs::metadata(path).unwrap().mode() & 0o7777
+    }
+
+    #[test]
+    fn reading_a_file_takes_memory_for_its_size_and_not_for_its_limit() {
+        let dir = tempfile::tempdir().unwrap();
+        let path = dir.path().join("file");
+        fs::write(&path, vec![7; 20_000]).unwrap();
+        let read = |limit| read_small(&OsDisk, &path, limit).unwrap().unwrap();
+        assert_eq!(read(10_000), vec![7; 10_000]);
+        let content = read(4 << 20);
+        assert_eq!(content, vec![7; 20_000]);
+        assert!(content.capacity() <= 40_000, "{}", content.capacity());
     }
 
     #[test]
