@@ -1,25 +1,19 @@
-//! Servers inside the process of a test, also for other crates: their configuration, certificates
-//! and log.
+//! Servers inside the process of a test, also for other crates: their configuration and certificates.
 #![allow(clippy::unwrap_used)]
 
-use std::io::{self, Write};
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::ops::Deref;
 use std::path::{Path, PathBuf};
-use std::sync::Mutex;
 use std::time::SystemTime;
 use std::{fs, thread};
 
 use roo_config::ServerConfig;
 use roo_config::admin::AdminConfig;
 use roo_config::backup::BackupSettings;
-use roo_testkit::wait::await_value;
+use roo_testkit::log::show_log;
 use roo_tls::pki::{Authority, IssuedCertificate, Validity};
 use roo_tls::{StoreSettings, TlsSettings};
 use tempfile::TempDir;
-use tracing::Level;
-use tracing_subscriber::fmt::TestWriter;
-use tracing_subscriber::fmt::writer::MakeWriterExt;
 
 use crate::server::RunningServer;
 
@@ -153,41 +147,4 @@ impl Pki {
 #[allow(clippy::disallowed_methods)] // Certificates need the time.
 pub fn days(days: u32) -> Validity {
     Validity::days(SystemTime::now(), days)
-}
-
-/// The warnings of all servers in this process.
-static WARNINGS: Mutex<String> = Mutex::new(String::new());
-
-struct Warnings;
-
-impl Write for Warnings {
-    fn write(&mut self, line: &[u8]) -> io::Result<usize> {
-        let mut all = WARNINGS.lock().unwrap();
-        all.push_str(&String::from_utf8_lossy(line));
-        Ok(line.len())
-    }
-
-    fn flush(&mut self) -> io::Result<()> {
-        Ok(())
-    }
-}
-
-/// Waits until some server in this process has logged a warning with this text.
-pub fn await_log(text: &str) {
-    let is_logged = || WARNINGS.lock().unwrap().contains(text);
-    await_value(text, is_logged, |is_logged| *is_logged);
-}
-
-/// Adds what servers log to the output of their test, which is shown if it fails.
-pub fn show_log() {
-    // Errors bypass the capture, since a fatal one ends the process with all tests.
-    let writer = io::stderr
-        .with_max_level(Level::ERROR)
-        .or_else(TestWriter::new)
-        .and((|| Warnings).with_max_level(Level::WARN));
-    // Another test may have done this already.
-    let _ = tracing_subscriber::fmt()
-        .with_ansi(false)
-        .with_writer(writer)
-        .try_init();
 }

@@ -12,7 +12,7 @@ use hyper::client::conn::http2::{Builder, SendRequest, handshake};
 use hyper::header::HeaderMap;
 use hyper_util::rt::{TokioExecutor, TokioIo};
 use roo_base::limits;
-use roo_server::testing::await_log;
+use roo_testkit::log::await_log;
 use roo_testkit::wait::{SHORT_TIMEOUT, WAIT_TIMEOUT};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::TcpStream;

@@ -1,7 +1,7 @@
 //! Limits that legitimate clients can reach: each has a setting, which its line in the log names.
 
 use roo_proto::op_code;
-use roo_server::testing::await_log;
+use roo_testkit::log::await_log;
 use roo_testkit::wire::{self, code, op};
 
 use crate::client::{multi, serve, session, wait_for, watch};

@@ -12,7 +12,7 @@ use roo_proto::pages::PageRequest;
 use roo_proto::quota::ServiceLimits;
 use roo_proto::request::Request;
 use roo_server::security::auth::digest_id;
-use roo_server::testing::await_log;
+use roo_testkit::log::await_log;
 use roo_testkit::wait::{LONG_TIMEOUT_MS, SHORT_TIMEOUT_MS};
 use roo_testkit::wire::{self, Client, ConnectRequest, Encoder, code, op};
 
