@@ -127,6 +127,19 @@ impl Replica {
         }
     }
 
+    /// Frees the memory that large batches have left in the queues. Nothing else changes.
+    pub fn shrink_buffers(&mut self) {
+        let server = &mut self.server;
+        // A long queue that is left without room would be copied again for its next item.
+        self.ready.shrink_to(2 * self.ready.len());
+        server.in_flight.shrink_to(2 * server.in_flight.len());
+        self.changes.shrink_to_fit();
+        server.zab_effects.shrink_to_fit();
+        if let Some(zab) = &mut server.zab {
+            zab.shrink_buffers();
+        }
+    }
+
     /// See [`Zab::take_steps`].
     pub fn take_steps(&mut self) -> Vec<roo_zab::trace::Step> {
         let zab = self.server.zab.as_deref_mut();

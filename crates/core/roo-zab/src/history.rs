@@ -82,6 +82,11 @@ impl Window {
         self.records.push_back(record);
     }
 
+    /// Frees the capacity beyond twice the number of records.
+    pub(crate) fn shrink(&mut self) {
+        self.records.shrink_to(2 * self.records.len());
+    }
+
     /// Drops all records after `last`, the new end of the log.
     pub(crate) fn truncate(&mut self, last: Zxid) {
         self.first = self.first.filter(|first| *first <= last);

@@ -157,6 +157,11 @@ impl Zab {
         self.trace = trace;
     }
 
+    /// Frees the memory that a large batch of records has left. Nothing else changes.
+    pub fn shrink_buffers(&mut self) {
+        self.server.log.window.shrink();
+    }
+
     /// When the caller must send [`Event::DeadlineReached`], if at all.
     #[must_use]
     pub fn next_deadline(&self) -> Option<Time> {

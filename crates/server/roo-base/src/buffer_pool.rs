@@ -1,17 +1,35 @@
-//! Empty buffers that one thread keeps for reuse.
+//! Empty buffers that one thread keeps for reuse, and when to free them.
 
 use roo_proto::ids::Time;
 
 use crate::limits;
 
-/// Saves a busy thread an allocation for each reply.
+/// Tells a thread when to free the unused capacity of the buffers that it reuses.
 ///
-/// A reused buffer never shrinks, so occasional large replies, such as those to `mntr`, would
-/// enlarge one buffer after the other for hours. The pool is therefore emptied at regular intervals.
+/// Otherwise each buffer would keep the size of its largest batch, and rare events, such as a
+/// follower that catches up, would enlarge one buffer after the other for hours.
+#[derive(Debug, Default)]
+pub struct ShrinkTimer {
+    next: Time,
+}
+
+impl ShrinkTimer {
+    /// Returns true at most once per [`limits::SPARE_BUFFER_LIFETIME`].
+    #[inline]
+    pub fn is_due(&mut self, now: Time) -> bool {
+        let is_due = now >= self.next;
+        if is_due {
+            self.next = now.after(limits::SPARE_BUFFER_LIFETIME);
+        }
+        is_due
+    }
+}
+
+/// Saves a busy thread an allocation for each reply.
 #[derive(Debug, Default)]
 pub struct BufferPool {
     buffers: Vec<Vec<u8>>,
-    emptied_at: Time,
+    timer: ShrinkTimer,
 }
 
 impl BufferPool {
@@ -32,12 +50,11 @@ impl BufferPool {
         }
     }
 
-    /// Frees all buffers if [`limits::SPARE_BUFFER_LIFETIME_MS`] has passed since it last did.
+    /// Frees all buffers if [`limits::SPARE_BUFFER_LIFETIME`] has passed since it last did.
     #[inline]
     pub fn expire(&mut self, now: Time) {
-        if now.millis_since(self.emptied_at) >= limits::SPARE_BUFFER_LIFETIME_MS {
+        if self.timer.is_due(now) {
             self.buffers.clear();
-            self.emptied_at = now;
         }
     }
 }

@@ -336,8 +336,8 @@ pub const SPARE_BUFFERS: usize = 128;
 /// Buffers of more bytes than this are freed when they are empty. Limit: pieces.
 pub const SPARE_BUFFER_BYTES: usize = 256 * 1024;
 
-/// How long a thread reuses its output buffers before it frees them, in ms. Limit: pieces.
-pub const SPARE_BUFFER_LIFETIME_MS: u64 = 1000;
+/// How long a thread reuses its buffers before it frees their unused capacity. Limit: pieces.
+pub const SPARE_BUFFER_LIFETIME: Duration = Duration::from_secs(1);
 
 /// The longest time that a request waits for its tenant's rate, in ms. A multi can have as many
 /// operations as the rate allows in this time. Limit: pieces; each tenant counts its refusals.

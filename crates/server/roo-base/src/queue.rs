@@ -44,4 +44,9 @@ impl<T> BatchQueue<T> {
         }
         std::mem::swap(&mut *items, batch);
     }
+
+    /// Frees the unused capacity.
+    pub fn shrink_to_fit(&self) {
+        self.items.lock().shrink_to_fit();
+    }
 }

@@ -43,6 +43,15 @@ pub fn local(dir: &Path) -> ServerConfig {
     }
 }
 
+/// Makes a server a member of an ensemble. `peers` are the addresses of servers 1, 2 and so on.
+pub fn join(config: &mut ServerConfig, id: usize, peers: &[SocketAddr]) {
+    let mut settings = roo_config::parse::Settings::default();
+    let peers = (1..).zip(peers).map(|(id, peer)| format!("{id}={peer}"));
+    settings.option("--peers", "peers", &peers.collect::<Vec<_>>().join(","));
+    settings.option("--id", "id", &id.to_string());
+    config.ensemble = settings.config().unwrap().ensemble;
+}
+
 /// A standalone server with a directory of its own. Dropping it stops the server.
 pub struct TestServer {
     /// The address for clients.

@@ -28,9 +28,6 @@ use crate::log::writer::{LogOptions, LogWriter};
 use crate::replaced_files::ReplacedFiles;
 use crate::state_file::{StateFile, StoredState};
 
-/// The memory that is kept for the records of a batch, in bytes.
-const KEPT_BYTES: usize = 16 << 20;
-
 /// See the module's documentation.
 pub struct Store {
     disk: Arc<dyn Disk>,
@@ -138,9 +135,18 @@ impl Store {
         if let Some(first) = first.take() {
             self.log.append(first, bytes)?;
             bytes.clear();
-            bytes.shrink_to(KEPT_BYTES);
         }
         Ok(())
+    }
+
+    /// Frees the memory that a large batch of records has left.
+    pub fn shrink_buffers(&mut self) {
+        for buffer in [&mut self.unwritten.1, self.log.encryption_buffer()] {
+            // Once glibc has freed a block of many megabytes, it keeps twice as much free memory in
+            // every arena. Shrinking the block first avoids that (ADR 0050).
+            buffer.shrink_to(1);
+            std::hint::black_box(buffer).shrink_to_fit();
+        }
     }
 
     /// See [`LogWriter::syncs_zeros`].

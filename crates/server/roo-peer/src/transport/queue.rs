@@ -11,6 +11,9 @@ use roo_replica::peer_message::PeerMessage;
 use super::message_size;
 use crate::limits::BATCH_BYTES;
 
+/// How many messages an empty queue keeps room for. A learner that catches up needs many more.
+const IDLE_CAPACITY: usize = 512;
+
 pub(crate) struct SendQueue {
     limit: usize,
     bulk_limit: usize,
@@ -162,6 +165,7 @@ impl SendQueue {
     pub(crate) fn poll_batch(&self, context: &mut Context<'_>) -> Poll<Batch> {
         let mut state = self.state.lock();
         if state.messages.is_empty() {
+            state.messages.shrink_to(IDLE_CAPACITY);
             return match std::mem::replace(&mut state.end, QueueState::Gone) {
                 QueueState::Open => {
                     state.end = QueueState::Open;

@@ -24,7 +24,7 @@ use std::sync::mpsc::SyncSender;
 use std::time::Duration;
 
 use mio::{Events, Interest, Poll, Registry, Token};
-use roo_base::buffer_pool::BufferPool;
+use roo_base::buffer_pool::{BufferPool, ShrinkTimer};
 use roo_base::limits;
 use roo_config::ServerConfig;
 use roo_config::port::Port;
@@ -104,6 +104,7 @@ struct Sockets {
     chunks: Vec<(usize, usize, usize)>,
     events: Vec<Input>,
     spare: BufferPool,
+    outbox_timer: ShrinkTimer,
     cache: ReplyCache,
     chunk_pool: ChunkPool,
     words: SyncSender<WordRequest>,
@@ -178,6 +179,7 @@ impl IoThread {
             chunks: Vec::new(),
             events: Vec::new(),
             spare: BufferPool::default(),
+            outbox_timer: ShrinkTimer::default(),
             cache: ReplyCache::default(),
             chunk_pool: ChunkPool::new(),
             words,
@@ -405,7 +407,7 @@ impl Sockets {
             count_sent(&shared.stats, event_sizes.count, &event_sizes, bytes);
         }
         outbox.bytes.clear();
-        if outbox.bytes.capacity() <= limits::READ_ROUND_BYTES {
+        if outbox.bytes.capacity() <= limits::READ_ROUND_BYTES && !self.outbox_timer.is_due(now) {
             own.outbox = outbox;
         }
     }

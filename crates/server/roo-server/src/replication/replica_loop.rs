@@ -8,6 +8,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::mpsc::{Sender, SyncSender, TrySendError};
 use std::time::{Duration, Instant};
 
+use roo_base::buffer_pool::ShrinkTimer;
 use roo_base::limits;
 use roo_peer::Permit;
 use roo_proto::error_code::ErrorCode;
@@ -88,6 +89,11 @@ struct Handover {
 }
 
 impl Handover {
+    fn shrink_buffers(&mut self) {
+        self.records.shrink_to_fit();
+        self.client_effects.shrink_to_fit();
+    }
+
     /// The zxid of the last record.
     fn last_zxid(&self) -> Option<Zxid> {
         self.records.iter().rev().find_map(|input| match input {
@@ -104,6 +110,7 @@ impl ReplicaLoop {
         let mut batch = Vec::new();
         let mut effects = Vec::new();
         let mut handover = Handover::default();
+        let mut shrink_timer = ShrinkTimer::default();
         self.timers.leaderless = Some(shared.clock.now());
         self.replica.start(shared.clock.now(), &mut effects);
         loop {
@@ -121,9 +128,16 @@ impl ReplicaLoop {
             if rests {
                 timeout = Duration::ZERO;
             }
+            let now = shared.clock.now();
+            if shrink_timer.is_due(now) {
+                shared.inbox.shrink_to_fit();
+                batch.shrink_to_fit();
+                effects.shrink_to_fit();
+                handover.shrink_buffers();
+                self.replica.shrink_buffers();
+            }
             let wait = self.replica.next_deadline().map_or(timeout, |at| {
-                let left = Duration::from_millis(at.millis_since(shared.clock.now()));
-                left.min(timeout)
+                Duration::from_millis(at.millis_since(now)).min(timeout)
             });
             shared.inbox.take(wait, &mut batch);
             if shared.has_secret_passwords.load(Ordering::Relaxed) {
@@ -189,7 +203,7 @@ impl ReplicaLoop {
         if let Some(last) = last {
             self.group_commit.on_release(last);
         }
-        limits::LONG_WAIT
+        limits::SPARE_BUFFER_LIFETIME
     }
 
     /// Java: `ServerMetrics.LOOKING_COUNT` and `ELECTION_TIME`.

@@ -13,6 +13,7 @@ use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use parking_lot::{Condvar, Mutex, MutexGuard};
+use roo_base::buffer_pool::ShrinkTimer;
 use roo_base::fatal::{fatal, wrong_data};
 use roo_base::limits;
 use roo_base::queue::BatchQueue;
@@ -178,10 +179,20 @@ impl Storage {
         let mut batch = Vec::new();
         let mut more = Vec::new();
         let mut synced = Instant::now();
+        let mut shrink_timer = ShrinkTimer::default();
         loop {
-            self.queue.take(limits::LONG_WAIT, &mut batch);
+            self.queue.take(limits::SPARE_BUFFER_LIFETIME, &mut batch);
             let turn = self.turn.lock();
             let mut syncer = self.syncer.lock();
+            if shrink_timer.is_due(syncer.shared.clock.now()) {
+                self.queue.shrink_to_fit();
+                batch.shrink_to_fit();
+                more.shrink_to_fit();
+                syncer.store.shrink_buffers();
+            }
+            if batch.is_empty() {
+                continue;
+            }
             if self.await_overlap(&mut syncer) {
                 self.queue.take(Duration::ZERO, &mut more);
                 batch.append(&mut more);

@@ -104,18 +104,12 @@ pub(crate) fn start_member(
     peers: &[SocketAddr],
     change: impl FnOnce(&mut ServerConfig),
 ) -> (RunningServer, SocketAddr) {
-    let mut settings = Settings::default();
-    let peers = (1..).zip(peers).map(|(id, peer)| format!("{id}={peer}"));
-    let peers = peers.collect::<Vec<_>>().join(",");
-    settings.option("--peers", "peers", &peers);
-    settings.option("--id", "id", &id.to_string());
-    let ensemble = settings.config().unwrap().ensemble;
     let dir = dir.join(id.to_string());
     fs::create_dir_all(&dir).unwrap();
     // The ensemble is new, so two of the three servers may start it.
     fs::write(dir.join("initialize"), "").unwrap();
     let configure = |config: &mut ServerConfig| {
-        config.ensemble = ensemble;
+        roo_server::testing::join(config, id, peers);
         config.audit.is_enabled = true;
         change(config);
     };

@@ -10,9 +10,6 @@ use crate::disk::Disk;
 use crate::encryption::{Content, FileCipher, Nonces};
 use crate::keys::Keys;
 
-/// Encrypted records of more bytes than this don't stay in memory.
-const MAX_BUFFER: usize = 16 << 20;
-
 /// The header of a new log, and the cipher for its records if new files are encrypted.
 pub(crate) fn begin_log(disk: &dyn Disk, first: Zxid) -> io::Result<(Vec<u8>, Option<FileCipher>)> {
     let Some(key) = disk.keys().and_then(Keys::for_new_files) else {
@@ -37,7 +34,6 @@ pub(crate) fn sealed<'r>(
         return Ok(records);
     };
     buffer.clear();
-    buffer.shrink_to(MAX_BUFFER);
     let mut nonces = Nonces::draw()?;
     while !records.is_empty() {
         let (payload, rest) = split_record(records).expect("the log is given whole records");

@@ -160,6 +160,12 @@ impl LogWriter {
         self.guarded(|this| this.write(first, records))
     }
 
+    /// Empties and returns the buffer that is reused for encrypted records.
+    pub(crate) fn encryption_buffer(&mut self) -> &mut Vec<u8> {
+        self.encrypted.clear();
+        &mut self.encrypted
+    }
+
     fn write(&mut self, first: Zxid, records: &[u8]) -> Result<(), StoreError> {
         let mut log = match self.open.take() {
             Some(log) => log,
