@@ -1,7 +1,7 @@
 //! The harness of the tests that run real servers. In reading order:
 //!
 //! - [`wait`] polls until a condition holds, and [`text`] checks output.
-//! - [`process`] runs child processes, and [`log`] captures what servers inside the test log.
+//! - [`process`] runs child processes, and [`log`] captures the log of in-process servers.
 //! - [`servers`] starts one server, and [`cluster`] several.
 //! - [`wire`] is a client down to the bytes, and [`session`] a synchronous one on top of it.
 //! - [`http`] sends raw HTTP requests.

@@ -143,7 +143,8 @@ impl Store {
     pub fn shrink_buffers(&mut self) {
         for buffer in [&mut self.unwritten.1, self.log.encryption_buffer()] {
             // Once glibc has freed a block of many megabytes, it keeps twice as much free memory in
-            // every arena. Shrinking the block first avoids that (ADR 0050).
+            // every arena. Shrinking the block first avoids that (ADR 0050), so the compiler
+            // must not merge the two steps.
             buffer.shrink_to(1);
             std::hint::black_box(buffer).shrink_to_fit();
         }

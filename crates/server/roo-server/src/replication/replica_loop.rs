@@ -203,6 +203,7 @@ impl ReplicaLoop {
         if let Some(last) = last {
             self.group_commit.on_release(last);
         }
+        // Even an idle thread must wake up to shrink its buffers.
         limits::SPARE_BUFFER_LIFETIME
     }
 
