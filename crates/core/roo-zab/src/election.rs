@@ -4,6 +4,8 @@
 //! whose history is behind a learner's. So if this module acts early on a hint, the worst result is
 //! a delay. Java: `FastLeaderElection`.
 
+mod recovery;
+
 use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::sync::Arc;
 use alloc::vec::Vec;
@@ -14,7 +16,7 @@ use roo_proto::recovery::Position;
 
 use crate::effect::{Effect, LinkEffect};
 use crate::message::{NO_VOTE, Notification, PeerState, Vote};
-use crate::quorum::{is_quorum, weight};
+use crate::quorum::is_quorum;
 use crate::rebreak::Bug;
 use crate::server::{MAX_ROUND, Server};
 
@@ -462,65 +464,6 @@ impl Election {
         self.interval_ms = server.config.min_notification_ms;
         let soon = server.in_ms(self.interval_ms);
         self.resend_at = self.resend_at.map(|at| at.min(soon));
-    }
-
-    /// The voters from which this server has no notification in this election. Those in its own files
-    /// always count: if it has lost the version of its ensemble, one from a vote may be older.
-    pub(crate) fn missing_voters(&self, server: &Server) -> impl Iterator<Item = ServerId> {
-        let written = server.membership.written();
-        let decides = |id: &ServerId| *id != server.me() && weight(written, *id) > 0;
-        let mut others: BTreeSet<ServerId> = written.voters().filter(decides).collect();
-        others.extend(server.membership.deciding_others());
-        others.into_iter().filter(|id| !self.heard.contains_key(id))
-    }
-
-    /// The voters that are recovering, and how far they had come.
-    pub(crate) fn recovering_voters(&self) -> impl Iterator<Item = (ServerId, Position)> {
-        let heard = self.heard.iter();
-        heard.filter_map(|(id, (_, had))| Some((*id, (*had)?)))
-    }
-
-    /// Whether this server may cast a vote. One that is recovering waits for all other voters,
-    /// because any of them may have what it has lost, and only supports a history that lacks nothing
-    /// that a voter has or had. If a quorum elects a leader in the meantime, it follows that leader.
-    ///
-    /// Our leaders don't count on such a server, but Apache's do, so its vote must be right.
-    fn may_cast(&self, vote: Vote, server: &Server) -> bool {
-        let Some(recovering) = server.recovering() else {
-            return true;
-        };
-        let votes = self
-            .heard
-            .values()
-            .map(|(vote, _)| (vote.leader, vote.position()));
-        let mut known = votes
-            .chain(self.recovering_voters())
-            .chain(server.connectivity.positions())
-            .chain([(server.me(), recovering.had)]);
-        let is_later =
-            |(id, position)| server.membership.may_lead(id) && position > vote.position();
-        self.missing_voters(server).next().is_none()
-            && (!known.any(is_later) || server.rebreak.has(Bug::HastyBlank))
-            && (vote.leader != server.me()
-                || (vote == own_vote(server) && self.is_last_resort(server)))
-    }
-
-    /// Whether this recovering server may lead: its history needn't be replaced, and the intact
-    /// voters aren't a quorum. Apache's servers and version 0.2.0 don't say if they are empty.
-    fn is_last_resort(&self, server: &Server) -> bool {
-        let is_intact = |id| {
-            let heard = self.heard.get(&id);
-            heard.is_some_and(|(vote, had)| had.is_none() && vote.peer_epoch > 0)
-        };
-        !server.log.needs_snapshot() && !server.membership.has_quorum(is_intact)
-    }
-
-    /// Whether others have elected this server, although it's recovering and hasn't voted for itself.
-    fn is_unwanted(&self, ballot: Ballot, server: &Server) -> bool {
-        ballot.vote.leader == server.me()
-            && ballot.round >= self.round
-            && server.recovering().is_some()
-            && self.proposal.leader != server.me()
     }
 
     /// The first vote of a round: for this server itself, or for nobody if it can't lead or can't
