@@ -54,18 +54,21 @@ impl ServerWithHttp {
         let bound = BoundServer::new(config)?;
         let http = HttpServer::start(bound.config())?;
         let metrics = HttpServer::start_metrics(bound.config())?;
-        let server = bound.start(problems)?;
-        let admin = server.admin();
-        let gateway = gateway::new(&admin.shared, &admin.config);
-        let backend = Backend {
-            admin: Arc::clone(admin),
-            console: Console::attach(admin, Arc::clone(&gateway)),
-            gateway,
-            snapshots: server.snapshots().clone(),
-        };
-        for port in http.iter().chain(&metrics) {
-            port.open(backend.clone());
-        }
+        // Whoever gets an answer on the client port may go on to use the other ports.
+        let (server, backend) = bound.start(problems, |server| {
+            let admin = server.admin();
+            let gateway = gateway::new(&admin.shared, &admin.config);
+            let backend = Backend {
+                admin: Arc::clone(admin),
+                console: Console::attach(admin, Arc::clone(&gateway)),
+                gateway,
+                snapshots: server.snapshots().clone(),
+            };
+            for port in http.iter().chain(&metrics) {
+                port.open(backend.clone());
+            }
+            backend
+        })?;
         Ok(Self {
             server,
             backend,

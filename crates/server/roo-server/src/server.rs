@@ -129,47 +129,53 @@ impl BoundServer {
     /// Starts the server. When this returns, it accepts clients. `problems` is where the program
     /// that writes the log puts warnings and errors for operators.
     ///
+    /// Calls `before_clients` when everything else is running, and returns its result. The client
+    /// ports answer nobody until then, so it must not wait for a client's request.
+    ///
     /// # Errors
     /// When a file or port is unavailable, or the data is damaged.
-    pub fn start(self, problems: Arc<RecentProblems>) -> Result<RunningServer, StartError> {
+    pub fn start<T>(
+        self,
+        problems: Arc<RecentProblems>,
+        before_clients: impl FnOnce(&RunningServer) -> T,
+    ) -> Result<(RunningServer, T), StartError> {
         let mut dir = open_dir(&self.config, self.disk.as_ref())?;
         let locks = std::mem::take(&mut dir.locks);
         let clock = Clock::new();
         let audit = AuditThread::start(&self.config, clock)?;
         let log = audit.as_ref().map(|audit| Arc::clone(&audit.log));
-        let started = self.serve(dir, clock, log, problems);
-        let started = started.map(|server| RunningServer {
-            _locks: locks,
-            ..server
-        });
-        let Some(audit) = audit else {
-            return started;
-        };
-        let result = match &started {
-            Ok(_) => Outcome::Success,
-            Err(_) => Outcome::Failure,
-        };
-        audit.log.server("serverStart", result);
-        match started {
-            Ok(server) => Ok(RunningServer {
-                audit: Some(audit),
+        let started = self.load(dir, clock, log, problems);
+        let mut started = started.and_then(|(server, io_threads)| {
+            let mut server = RunningServer {
+                _locks: locks,
                 ..server
-            }),
-            Err(error) => {
-                audit.stop();
-                Err(error)
+            };
+            let result = before_clients(&server);
+            server.spawn_io(io_threads)?;
+            Ok((server, result))
+        });
+        match (&mut started, audit) {
+            (Ok((server, _)), Some(audit)) => {
+                audit.log.server("serverStart", Outcome::Success);
+                server.audit = Some(audit);
             }
+            (Err(_), Some(audit)) => {
+                audit.log.server("serverStart", Outcome::Failure);
+                audit.stop();
+            }
+            (_, None) => {}
         }
+        started
     }
 
-    /// Loads the data and starts the threads.
-    fn serve(
+    /// Loads the data and starts the threads, except for the I/O threads, which it returns.
+    fn load(
         self,
         dir: DataDir,
         clock: Clock,
         audit_log: Option<Arc<AuditLog>>,
         problems: Arc<RecentProblems>,
-    ) -> Result<RunningServer, StartError> {
+    ) -> Result<(RunningServer, Vec<IoThread>), StartError> {
         let (mut config, disk) = (self.config, self.disk);
         let StoredData {
             trust,
@@ -245,7 +251,18 @@ impl RunningServer {
     /// # Errors
     /// When a file or port is unavailable, or the data is damaged.
     pub fn start(config: ServerConfig) -> Result<Self, StartError> {
-        BoundServer::new(config)?.start(Arc::default())
+        let (server, ()) = BoundServer::new(config)?.start(Arc::default(), |_| {})?;
+        Ok(server)
+    }
+
+    fn spawn_io(&mut self, io_threads: Vec<IoThread>) -> io::Result<()> {
+        for (index, io_thread) in io_threads.into_iter().enumerate() {
+            self.threads.push(spawn(&format!("io-{index}"), move || {
+                let _guard = PoisonGuard("I/O");
+                io_thread.run();
+            })?);
+        }
+        Ok(())
     }
 
     /// The address for clients.
@@ -426,7 +443,7 @@ impl Starter {
         store: Store,
         fresh: bool,
         snapshot_due: bool,
-    ) -> Result<RunningServer, StartError> {
+    ) -> Result<(RunningServer, Vec<IoThread>), StartError> {
         let (address, secure_address) = (ports.address(Port::Client), ports.address(Port::Secure));
         let member_files = self.member_files();
         let storage = Arc::new(Storage::new(Arc::clone(&self.shared), store, member_files));
@@ -469,17 +486,11 @@ impl Starter {
             let _ = snapshots.try_send(SnapshotInput::Take);
         }
         Self::spawn_admin(&admin, &snapshots, (word_inbox, call_inbox), &mut threads)?;
-        for (index, io_thread) in io_threads.into_iter().enumerate() {
-            threads.push(spawn(&format!("io-{index}"), move || {
-                let _guard = PoisonGuard("I/O");
-                io_thread.run();
-            })?);
-        }
         let certificates = certificate_watch::start(&self.shared, &self.config, &mut threads)?;
         self.spawn_scrub(&storage, &snapshots, &mut threads)?;
         let backup = self.backup_thread(&snapshots);
         let backup = backup.start(self.has_disk_space, &mut threads)?;
-        Ok(RunningServer {
+        let server = RunningServer {
             shared: self.shared,
             admin,
             address,
@@ -495,7 +506,8 @@ impl Starter {
             audit: None,
             backup,
             _locks: Vec::new(),
-        })
+        };
+        Ok((server, io_threads))
     }
 
     fn warn_of_settings(&self) {

@@ -1,9 +1,12 @@
 //! What supervisors learn.
 
+use std::thread;
+
 use roo_config::parse::Settings;
 use roo_server::testing::FREE;
-use roo_testkit::servers::free_ports;
+use roo_testkit::servers::{fetch, four_letter_word, free_address, free_ports};
 use roo_testkit::text::assert_contains;
+use roo_testkit::wait::Wait;
 
 use crate::client::Server;
 
@@ -47,4 +50,22 @@ fn a_standalone_server_is_ready() {
     let ready = (200, "ready: this server is standalone\n");
     assert_eq!(server.get("/readyz").parts(), ready);
     assert_eq!(server.request("POST", "/readyz", "").status, 405);
+}
+
+#[test]
+fn the_admin_port_is_ready_as_soon_as_the_client_port_answers() {
+    let (clients, admin) = (free_address().unwrap(), free_address().unwrap());
+    let probe = thread::spawn(move || {
+        let attempt = || Ok(four_letter_word(clients, "srvr"));
+        let answer = Wait::DEFAULT.every_ms(0).poll("the client port", attempt);
+        assert_contains(answer.unwrap(), "Mode: standalone");
+        fetch(admin, "/readyz")
+    });
+    let _server = Server::start(|config| {
+        config.client_address = Some(clients);
+        config.admin.address = Some(admin);
+        // The first thread could answer while the others are being started.
+        config.io_threads = 64;
+    });
+    probe.join().unwrap().unwrap();
 }
