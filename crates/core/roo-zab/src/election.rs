@@ -74,6 +74,9 @@ pub(crate) struct Election {
     /// The last vote of each voter that is looking for a leader, in any round of this election,
     /// and its [`Notification::had`].
     heard: BTreeMap<ServerId, (Vote, Option<Position>)>,
+    /// The latest position of each former voter that is looking for a leader. These servers vote in
+    /// the ensemble in this server's files, but not in the one that it has adopted from a vote.
+    former_voters: BTreeMap<ServerId, Position>,
     /// Non-voters that were answered since the last broadcast of votes.
     answered: BTreeSet<ServerId>,
     /// Whether the last broadcast of votes said that this server is cut off.
@@ -100,6 +103,7 @@ impl Election {
             announced: BTreeMap::new(),
             asked: BTreeMap::new(),
             heard: BTreeMap::new(),
+            former_voters: BTreeMap::new(),
             answered: BTreeSet::new(),
             was_cut_off: false,
             interval_ms: 0,
@@ -128,6 +132,7 @@ impl Election {
         server.membership.doubt(server.now, effects);
         self.round = self.round.saturating_add(1).min(MAX_ROUND);
         self.heard.clear();
+        self.former_voters.clear();
         self.proposal = self.initial_vote(server);
         self.received.clear();
         self.outside.clear();
@@ -169,14 +174,8 @@ impl Election {
                 .connectivity
                 .on_report(from, notification.report, server.now);
         }
-        let is_looking = notification.state == PeerState::Looking;
-        if server.membership.is_voter(from) && (is_looking || server.rebreak.has(Bug::HastyBlank)) {
-            let said = (notification.vote, notification.had);
-            if self.heard.insert(from, said) != Some(said) && server.recovering().is_some() {
-                self.resend_soon(server);
-            }
-        } else {
-            self.heard.remove(&from);
+        if self.note_history(from, &notification, server) && server.recovering().is_some() {
+            self.resend_soon(server);
         }
         let has_other_voters = self.adopt_ensemble(from, &notification, server, effects);
         if (has_other_voters || self.must_withdraw(server))

@@ -10,4 +10,5 @@ mod hostile;
 mod leading;
 mod random;
 mod recovery;
+mod reports;
 mod transcripts;

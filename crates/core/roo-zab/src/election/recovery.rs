@@ -7,12 +7,41 @@ use roo_proto::ids::ServerId;
 use roo_proto::recovery::Position;
 
 use super::{Ballot, Election, own_vote};
-use crate::message::Vote;
+use crate::message::{Notification, PeerState, Vote};
 use crate::quorum::weight;
 use crate::rebreak::Bug;
 use crate::server::Server;
 
 impl Election {
+    /// Notes how far the sender of a notification has come. Returns whether that is news.
+    pub(super) fn note_history(
+        &mut self,
+        from: ServerId,
+        notification: &Notification,
+        server: &Server,
+    ) -> bool {
+        let membership = &server.membership;
+        let before = (self.heard.remove(&from), self.former_voters.remove(&from));
+        if notification.state != PeerState::Looking && !server.rebreak.has(Bug::HastyBlank) {
+            return false;
+        }
+        if membership.is_voter(from) {
+            let said = (notification.vote, notification.had);
+            self.heard.insert(from, said);
+            return before.0 != Some(said);
+        }
+        // A server that knows a later ensemble may have its vote back.
+        let is_former = weight(membership.written(), from) > 0
+            && notification.ensemble.version <= membership.current.version;
+        // It doesn't vote for itself, so only its report shows its position.
+        let Some(report) = notification.report.filter(|_| is_former) else {
+            return false;
+        };
+        let position = report.position.max(notification.had.unwrap_or_default());
+        self.former_voters.insert(from, position);
+        before.1 != Some(position)
+    }
+
     /// The voters from which this server has no notification in this election. Those in its own files
     /// always count: if it has lost the version of its ensemble, one from a vote may be older.
     pub(crate) fn missing_voters(&self, server: &Server) -> impl Iterator<Item = ServerId> {
@@ -20,7 +49,8 @@ impl Election {
         let decides = |id: &ServerId| *id != server.me() && weight(written, *id) > 0;
         let mut others: BTreeSet<ServerId> = written.voters().filter(decides).collect();
         others.extend(server.membership.deciding_others());
-        others.into_iter().filter(|id| !self.heard.contains_key(id))
+        others.retain(|id| !self.heard.contains_key(id) && !self.former_voters.contains_key(id));
+        others.into_iter()
     }
 
     /// The voters that are recovering, and how far they had come.
@@ -49,6 +79,7 @@ impl Election {
         let is_later =
             |(id, position)| server.membership.may_lead(id) && position > vote.position();
         self.missing_voters(server).next().is_none()
+            && self.former_voters.values().all(|at| *at <= vote.position())
             && (!known.any(is_later) || server.rebreak.has(Bug::HastyBlank))
             && (vote.leader != server.me()
                 || (vote == own_vote(server) && self.is_last_resort(server)))
