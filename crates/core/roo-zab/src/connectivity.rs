@@ -21,8 +21,8 @@ pub(crate) struct Connectivity {
     connect_ms: BTreeMap<ServerId, [u64; 2]>,
     /// The voters whose notifications have reports.
     reporting: BTreeSet<ServerId>,
-    /// The voters that have sent a notification in this election, with their last reports and when
-    /// those arrived.
+    /// The voters that have sent a notification since this server last served, with their last
+    /// reports and when those arrived.
     reports: BTreeMap<ServerId, (Option<Report>, Time)>,
     /// When this election began.
     began: Option<Time>,
@@ -46,9 +46,10 @@ impl Connectivity {
         }
     }
 
-    /// Takes a peer for unreachable until a new connection to it succeeds.
+    /// Takes a peer for unreachable until a new connection to it succeeds. Its report stays, so
+    /// that the next one doesn't pass for that of a server that has just appeared.
     pub(crate) fn suspect(&mut self, peer: ServerId, effects: &mut Vec<Effect>) {
-        self.on_unreachable(peer);
+        self.unreachable.insert(peer);
         effects.push(Effect::Link(LinkEffect::Redial { peer }));
     }
 
@@ -64,12 +65,17 @@ impl Connectivity {
         }
     }
 
-    /// Forgets the reports, because the election has ended.
+    /// Stops the timers, because the election has ended. Its findings stay: if the winner fails, the
+    /// next election would otherwise take the same course.
+    pub(crate) fn on_elected(&mut self) {
+        self.silent.clear();
+        (self.began, self.cut_off_at) = (None, None);
+    }
+
+    /// Forgets the findings of earlier elections, because this server has a working leader.
     pub(crate) fn reset(&mut self) {
         self.reports.clear();
-        self.silent.clear();
-        self.began = None;
-        (self.cut_off_at, self.is_cut_off) = (None, false);
+        self.is_cut_off = false;
     }
 
     /// Notes that this server steps down because it has been without a quorum for a timeout.
@@ -91,7 +97,7 @@ impl Connectivity {
     pub(crate) fn update(&mut self, now: Time, membership: &Membership, config: &Config) {
         let began = *self.began.get_or_insert(now);
         let is_silent = |id: &ServerId| {
-            let last = self.reports.get(id).map_or(began, |(_, at)| *at);
+            let last = self.reports.get(id).map_or(began, |(_, at)| began.max(*at));
             membership.is_voter(*id) && now.millis_since(last) >= self.timeout_ms(*id, config)
         };
         self.silent = self.reporting.iter().copied().filter(is_silent).collect();
@@ -163,7 +169,7 @@ impl Connectivity {
             && report.is_none_or(|it| !it.is_cut_off)
     }
 
-    /// The positions that voters have reported in this election.
+    /// The positions that voters have reported since this server last served.
     pub(crate) fn positions(&self) -> impl Iterator<Item = (ServerId, Position)> {
         let reports = self.reports.iter();
         reports.filter_map(|(id, (report, _))| Some((*id, report.as_ref()?.position)))

@@ -312,14 +312,16 @@ impl Election {
     }
 
     /// Whether to follow a leader without knowing that a quorum does. A server that is cut off can't
-    /// know that, and one that has voted for it needn't.
+    /// know that, so it follows any leader that it can reach. One that has voted for it needn't know.
     fn trusts(&self, from: ServerId, notification: &Notification, server: &Server) -> bool {
         let (theirs, ours) = (&notification.ensemble, &server.membership.current);
         let is_awaited = (notification.vote, notification.round) == (self.proposal, self.round);
         let is_peer = notification.report.is_some()
             && theirs.version == ours.version
             && theirs.counts_like(ours);
-        let is_needed = is_awaited || server.connectivity.is_cut_off();
+        let connectivity = &server.connectivity;
+        let is_needed =
+            is_awaited || (connectivity.is_cut_off() && !connectivity.is_unreachable(from));
         notification.vote.leader == from
             && ((is_awaited && self.finish_at.is_some()) || (is_peer && is_needed))
     }

@@ -68,7 +68,7 @@ pub(crate) struct Learner {
     retry_at: Option<Time>,
     /// When to stop trying to reach the leader.
     deadline: Time,
-    /// When to suspect the leader, unless a link opens before.
+    /// When to give the leader up, unless a link opens before.
     connect_by: Option<Time>,
     heard: Time,
     /// When this server's next heartbeat is due, and how many have passed since the leader's last
@@ -146,9 +146,7 @@ impl Learner {
     fn stage_deadline(&self, server: &Server) -> Option<Time> {
         match self.step {
             LearnerStage::Dialling => {
-                let gives_up_at = self
-                    .connect_by
-                    .map_or(self.deadline, |at| at.min(self.deadline));
+                let gives_up_at = self.gives_up_at();
                 Some(self.retry_at.map_or(gives_up_at, |at| at.min(gives_up_at)))
             }
             // Local disk work: it ends without the leader.
@@ -162,6 +160,12 @@ impl Learner {
             | LearnerStage::AwaitUpToDate
             | LearnerStage::Following => Some(self.silent_at(server)),
         }
+    }
+
+    /// When to stop dialling.
+    fn gives_up_at(&self) -> Time {
+        self.connect_by
+            .map_or(self.deadline, |at| at.min(self.deadline))
     }
 
     /// When the leader counts as silent for too long.
@@ -195,11 +199,7 @@ impl Learner {
         if self.stage_deadline(server).is_none_or(|at| at > server.now) {
             return self.on_heartbeat(server, effects);
         }
-        let is_overdue = |at: Time| at.min(self.deadline) <= server.now;
-        if self.step == LearnerStage::Dialling && self.connect_by.is_some_and(is_overdue) {
-            return self.suspect_leader(server, effects);
-        }
-        if self.step == LearnerStage::Dialling && self.deadline > server.now {
+        if self.step == LearnerStage::Dialling && self.gives_up_at() > server.now {
             self.dial(server, effects);
             return NextRole::Stay;
         }
@@ -218,18 +218,14 @@ impl Learner {
         self.missed += u64::from(is_reading);
         let silent_ms = server.config.heartbeats_ms(self.missed);
         if is_silent && self.timeout_ms.is_some_and(|ms| silent_ms >= ms) {
-            return self.suspect_leader(server, effects);
+            server.connectivity.suspect(self.leader, effects);
+            return self.leave(CloseReason::Silent, effects);
         }
         if is_silent || self.step == LearnerStage::AwaitSnapshot {
             let (link, message) = (self.link, Message::Pong { round: 0 });
             effects.push(Effect::Send { link, message });
         }
         NextRole::Stay
-    }
-
-    fn suspect_leader(&mut self, server: &mut Server, effects: &mut Vec<Effect>) -> NextRole {
-        server.connectivity.suspect(self.leader, effects);
-        self.leave(CloseReason::Silent, effects)
     }
 
     pub(crate) fn on_received(
@@ -341,8 +337,18 @@ impl Learner {
         self.retry_at.is_none()
     }
 
+    /// Ends this role. Whatever the reason, a leader that this server was still dialling must prove
+    /// that it can be reached before it gets this server's vote again.
+    pub(crate) fn end(&mut self, server: &mut Server, effects: &mut Vec<Effect>) {
+        let is_unproven = self.step == LearnerStage::Dialling && self.connect_by.is_some();
+        if is_unproven && !server.connectivity.is_unreachable(self.leader) {
+            server.connectivity.suspect(self.leader, effects);
+        }
+        self.close(CloseReason::RoleChanged, effects);
+    }
+
     /// Closes the link because this server stops following.
-    pub(crate) fn close(&mut self, why: CloseReason, effects: &mut Vec<Effect>) {
+    fn close(&mut self, why: CloseReason, effects: &mut Vec<Effect>) {
         if self.has_link() {
             self.retry_at = Some(Time(u64::MAX));
             effects.push(Effect::Link(LinkEffect::Close {

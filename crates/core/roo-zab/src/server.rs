@@ -184,6 +184,9 @@ impl Server {
     pub(crate) fn announce(&mut self, role: Role, effects: &mut Vec<Effect>) {
         if self.role != role {
             self.role = role;
+            if role != Role::Looking {
+                self.connectivity.reset();
+            }
             effects.push(Effect::RoleChanged { role });
         }
     }

@@ -693,7 +693,7 @@ impl Zab {
                     self.election.send_all(&self.server, effects);
                 }
             }
-            Machine::Learning(learner) => learner.close(CloseReason::RoleChanged, effects),
+            Machine::Learning(learner) => learner.end(&mut self.server, effects),
             Machine::Draining { .. } | Machine::Looking => {}
         }
         self.server.announce(Role::Looking, effects);
@@ -732,7 +732,7 @@ impl Zab {
             return;
         };
         self.election.stop();
-        self.server.connectivity.reset();
+        self.server.connectivity.on_elected();
         if self.server.log.is_forced && elected.vote == self.election.proposal {
             self.server.skip_epochs_after(elected.vote.peer_epoch);
         }

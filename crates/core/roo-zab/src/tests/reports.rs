@@ -47,6 +47,71 @@ fn receive(zab: &mut Zab, now: u64, from: i64, notification: Notification) -> Ve
 }
 
 #[test]
+fn a_server_stays_cut_off_if_the_winner_of_the_election_does_not_lead() {
+    let voters = ensemble(0, &[1, 2, 3, 4, 5], &[]);
+    let (mut zab, _) = started(config(ServerId(4)), recovered(voters));
+    // Only server 3 can connect to this one.
+    let vote_for_3 =
+        |zab: &mut Zab, now, from, round| receive(zab, now, from, vote(round, 3, 3, from == 3));
+    for now in [0, 400, 800] {
+        for from in [1, 2, 3] {
+            vote_for_3(&mut zab, now, from, 1);
+        }
+    }
+    handle(&mut zab, 1_000, Event::DeadlineReached);
+    assert_eq!(zab.status().leader, Some(ServerId(3)));
+
+    let sent = [3, 1, 2].map(|from| vote_for_3(&mut zab, 1_001, from, 2));
+    let reports = sent.iter().flatten().filter_map(|sent| sent.report);
+    let are_cut_off: Vec<bool> = reports.map(|report| report.is_cut_off).collect();
+    assert_eq!(zab.state(), PeerState::Looking);
+    assert!(are_cut_off.contains(&true) && !are_cut_off.contains(&false));
+}
+
+#[test]
+fn a_server_that_is_cut_off_only_follows_a_leader_that_it_can_reach() {
+    let voters = ensemble(0, &[1, 2, 3, 4, 5], &[]);
+    let (mut zab, _) = started(config(ServerId(1)), recovered(voters.clone()));
+    let leading = Notification {
+        state: PeerState::Leading,
+        ensemble: voters,
+        ..vote(1, 5, 3, true)
+    };
+    let (peer, connect_ms) = (ServerId(5), 1);
+    handle(&mut zab, 0, Event::Unreachable { peer });
+    for now in [0, 400, 800] {
+        receive(&mut zab, now, 5, leading.clone());
+    }
+    assert_eq!(zab.status().leader, None);
+    handle(&mut zab, 801, Event::Reachable { peer, connect_ms });
+    receive(&mut zab, 802, 5, leading);
+    assert_eq!(zab.status().leader, Some(peer));
+}
+
+#[test]
+fn a_candidate_that_gave_up_while_it_was_dialled_gets_no_vote_until_it_is_reached() {
+    let voters = ensemble(0, &[1, 2, 3], &[]);
+    let (mut zab, mut effects) = started(config(ServerId(1)), recovered(voters));
+    for from in [2, 3] {
+        receive(&mut zab, 0, from, vote(1, 3, 3, true));
+    }
+    assert_eq!(zab.status().leader, Some(ServerId(3)));
+
+    let (peer, notification) = (ServerId(3), vote(2, 3, 3, true));
+    let gives_up = Event::Notified {
+        from: peer,
+        notification,
+    };
+    zab.handle(Time(499), gives_up, &mut effects);
+    let is_redial = |effect: &Effect| matches!(effect, Effect::Link(LinkEffect::Redial { peer: to }) if *to == peer);
+    assert!(effects.iter().any(is_redial), "{effects:?}");
+    assert_eq!(zab.status().vote.leader, ServerId(1));
+    let connect_ms = 1;
+    handle(&mut zab, 500, Event::Reachable { peer, connect_ms });
+    assert_eq!(zab.status().vote.leader, peer);
+}
+
+#[test]
 fn a_recovering_server_votes_once_a_former_voter_has_shown_that_it_is_not_ahead() {
     for (former_counter, votes) in [(5, true), (6, false)] {
         let (cause, had) = (Cause::OldSnapshot, Position::of(Zxid::new(1, 3)));
