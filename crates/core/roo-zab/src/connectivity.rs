@@ -46,8 +46,8 @@ impl Connectivity {
         }
     }
 
-    /// Takes a peer for unreachable until a new connection to it succeeds. Its report stays, so
-    /// that the next one doesn't pass for that of a server that has just appeared.
+    /// Treats a peer as unreachable until a new connection to it succeeds. Keeps its report, or
+    /// [`Self::on_report`] would treat the peer as new and clear `is_cut_off`.
     pub(crate) fn suspect(&mut self, peer: ServerId, effects: &mut Vec<Effect>) {
         self.unreachable.insert(peer);
         effects.push(Effect::Link(LinkEffect::Redial { peer }));
@@ -66,7 +66,7 @@ impl Connectivity {
     }
 
     /// Stops the timers, because the election has ended. Its findings stay: if the winner fails, the
-    /// next election would otherwise take the same course.
+    /// next election must not repeat the same mistake.
     pub(crate) fn on_elected(&mut self) {
         self.silent.clear();
         (self.began, self.cut_off_at) = (None, None);

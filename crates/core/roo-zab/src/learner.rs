@@ -68,7 +68,7 @@ pub(crate) struct Learner {
     retry_at: Option<Time>,
     /// When to stop trying to reach the leader.
     deadline: Time,
-    /// When to give the leader up, unless a link opens before.
+    /// When to give up on the leader, unless a link opens before.
     connect_by: Option<Time>,
     heard: Time,
     /// When this server's next heartbeat is due, and how many have passed since the leader's last

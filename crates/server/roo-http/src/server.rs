@@ -54,7 +54,7 @@ impl ServerWithHttp {
         let bound = BoundServer::new(config)?;
         let http = HttpServer::start(bound.config())?;
         let metrics = HttpServer::start_metrics(bound.config())?;
-        // Whoever gets an answer on the client port may go on to use the other ports.
+        // Callers treat a response on the client port as a sign that the HTTP ports are ready.
         let (server, backend) = bound.start(problems, |server| {
             let admin = server.admin();
             let gateway = gateway::new(&admin.shared, &admin.config);

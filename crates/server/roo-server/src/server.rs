@@ -130,7 +130,7 @@ impl BoundServer {
     /// that writes the log puts warnings and errors for operators.
     ///
     /// Calls `before_clients` when everything else is running, and returns its result. The client
-    /// ports answer nobody until then, so it must not wait for a client's request.
+    /// ports don't respond until it returns, so it must not wait for a client's request.
     ///
     /// # Errors
     /// When a file or port is unavailable, or the data is damaged.

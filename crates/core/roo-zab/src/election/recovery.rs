@@ -13,7 +13,7 @@ use crate::rebreak::Bug;
 use crate::server::Server;
 
 impl Election {
-    /// Notes how far the sender of a notification has come. Returns whether that is news.
+    /// Records how far the sender's history goes. Returns whether that has changed.
     pub(super) fn note_history(
         &mut self,
         from: ServerId,
@@ -30,7 +30,7 @@ impl Election {
             self.heard.insert(from, said);
             return before.0 != Some(said);
         }
-        // A server that knows a later ensemble may have its vote back.
+        // A server that knows a later ensemble may be a voter again.
         let is_former = weight(membership.written(), from) > 0
             && notification.ensemble.version <= membership.current.version;
         // It doesn't vote for itself, so only its report shows its position.
