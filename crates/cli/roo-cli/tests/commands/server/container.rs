@@ -73,6 +73,8 @@ fn the_health_check_needs_no_leader_and_no_port_without_tls() {
         command
     };
     let server = Background::start(command(&[]));
+    // Without this file, the check asks port 2181, where another test's server may answer.
+    await_true("zoo.cfg exists", || dir.path().join("zoo.cfg").exists());
     await_true("the server is alive", || {
         Output::of(&mut command(&["--alive"])).code == Some(0)
     });
