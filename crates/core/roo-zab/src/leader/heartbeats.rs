@@ -65,7 +65,10 @@ impl Leader {
             learner.detector.probe.get_or_insert(probe);
         }
         let is_established = self.stage == LeaderStage::Broadcasting;
-        if is_established && !self.has_quorum(server, |it| it.is_responsive(server)) {
+        // A proposed voter that still observes answers pings, but can't help to commit anything.
+        // Only the next epoch can complete a change that depends on it.
+        let can_commit = |it: &LearnerLink| it.follows() && it.is_responsive(server);
+        if is_established && !self.has_quorum(server, can_commit) {
             server.connectivity.on_lost_quorum();
             return NextRole::Look;
         }

@@ -5,7 +5,7 @@ use std::vec::Vec;
 use roo_proto::ensemble::{ClientAddress, Ensemble};
 use roo_proto::ids::{ServerId, Time, Zxid};
 
-use super::harness::{World, config, ensemble, notified, recovered, started};
+use super::harness::{World, config, ensemble, notified, recovered, started, zxids};
 use crate::effect::LinkEffect;
 use crate::message::{LinkId, NO_VOTE, PeerState};
 use crate::{Effect, Event, Role};
@@ -213,6 +213,34 @@ fn a_server_that_promised_a_later_epoch_observes_until_it_gets_a_vote() {
                 ..
             }
     ));
+}
+
+#[test]
+fn a_change_that_needs_a_server_that_only_observes_is_committed_in_the_next_epoch() {
+    // Server 4 is an observer, or it's no member and has promised a later epoch.
+    for (observers, epochs_ahead) in [(&[4][..], 0), (&[], 2)] {
+        let mut config = config(NO_VOTE);
+        config.reconfig_enabled = true;
+        let mut world = World::started(config, &[1, 2, 3], observers);
+        let (leader, newcomer) = (world.leader().unwrap(), ServerId(4));
+        if observers.is_empty() {
+            let promised = world.epoch() + epochs_ahead;
+            world.add(newcomer, &ensemble(0, &[1, 2, 3], &[]));
+            world.nodes.get_mut(&newcomer).unwrap().disk.accepted = promised;
+            world.start(newcomer);
+        }
+        world.advance(2_000);
+        let lost = ServerId(leader.0 % 3 + 1);
+        world.held_disks.insert(lost);
+        let zxid = world.zab(leader).next_zxid().unwrap();
+        let next = ensemble(zxid.0, &[1, 2, 3, 4], &[]);
+        world.propose_at(leader, zxid, "reconfig", Some(next));
+        world.crash(lost, 0);
+        world.advance(5_000);
+        let written = world.propose(world.leader().unwrap(), "a").unwrap();
+        world.settle();
+        assert_eq!(zxids(&world.node(newcomer).state), [zxid, written]);
+    }
 }
 
 /// Three voters, and server 4, which follows their leader without a vote. Returns the leader, too.
