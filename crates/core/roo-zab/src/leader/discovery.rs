@@ -37,15 +37,20 @@ impl Leader {
         }
         // Compat: C-61 a voter that has accepted a later epoch must refuse this one. It can only
         // join after another election, which takes its accepted epoch into account. The same
-        // goes for a server that is listed to become a voter.
+        // goes for a server that is listed to become a voter, and for any recovering member: if
+        // damage has raised its current epoch, too, it can't even observe this one.
         let is_late = !matches!(
             self.stage,
             LeaderStage::AwaitEpochQuorum | LeaderStage::Retiring { .. }
         );
-        let (listed, peer) = (server.membership.listed.as_ref(), learner.peer);
-        let needs_vote =
-            server.membership.current.is_voter(peer) || listed.is_some_and(|it| it.is_voter(peer));
-        if is_late && learner.accepted_epoch > self.epoch && needs_vote {
+        let (membership, peer) = (&server.membership, learner.peer);
+        let is_listed = membership
+            .listed
+            .as_ref()
+            .is_some_and(|it| it.is_voter(peer));
+        let is_recovering = learner.standing != Standing::Intact && membership.knows(peer);
+        let needs_epoch = membership.current.is_voter(peer) || is_listed || is_recovering;
+        if is_late && learner.accepted_epoch > self.epoch && needs_epoch {
             return self.on_later_promise(link, server, effects);
         }
         learner.step = LearnerStep::AwaitEpoch;
@@ -61,8 +66,8 @@ impl Leader {
         NextRole::Stay
     }
 
-    /// Handles a voter's claim that it has accepted a later epoch than this leader's. A single
-    /// packet isn't enough to make the leader step down: the voter must repeat its claim for
+    /// Handles a learner's claim that it has accepted a later epoch than this leader's. A single
+    /// packet isn't enough to make the leader step down: the learner must repeat its claim for
     /// `syncLimit`. The next epoch will then be higher than the claimed one.
     fn on_later_promise(
         &mut self,
@@ -75,7 +80,7 @@ impl Leader {
         };
         let (peer, epoch) = (learner.peer, learner.accepted_epoch);
         let timeout_ms = server.config.sync_timeout_ms();
-        // With short ticks, the voter's attempts can be further apart than that.
+        // With short ticks, the learner's attempts can be further apart than that.
         let silence_ms = timeout_ms.max(server.ticks_ms(server.config.init_limit));
         let silence_ms = silence_ms.saturating_add(server.config.connect_retry_ms);
         let fresh = (server.now, server.now);

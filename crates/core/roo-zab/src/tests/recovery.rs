@@ -268,3 +268,22 @@ fn an_old_ensemble_in_a_vote_doesnt_replace_the_voters_that_a_damaged_server_wai
     zab.handle(Time(0), vote, &mut effects);
     assert_eq!(zab.state(), PeerState::Looking);
 }
+
+#[test]
+fn an_observer_with_damaged_epochs_recovers_in_a_later_epoch() {
+    let mut world = World::started(config(ServerId(0)), &[1, 2, 3], &[4]);
+    let written = world.propose(world.leader().unwrap(), "a").unwrap();
+    world.settle();
+    let (observer, epoch) = (ServerId(4), world.epoch() + 4);
+    world.crash(observer, 0);
+    let disk = &mut world.nodes.get_mut(&observer).unwrap().disk;
+    (disk.accepted, disk.current) = (epoch, epoch);
+    let (cause, zxid) = (Cause::Damage, written);
+    let had = Position { epoch, zxid };
+    disk.recovering = Some(Recovering { cause, had });
+    world.start(observer);
+    world.advance(5_000);
+    assert_eq!(world.zab(observer).recovering(), None);
+    assert_eq!(world.epoch(), epoch + 1);
+    assert!(has(&world, observer, written));
+}
