@@ -452,8 +452,8 @@ impl Leader {
     }
 
     /// While a new leader waits for its first quorum, it watches the votes of the others. If too
-    /// many vote for another server, it starts a new election instead of waiting for the timeout.
-    /// Java: `leader.maxTimeToWaitForEpoch`.
+    /// many vote for another server or are down, it starts a new election instead of waiting for the
+    /// timeout. Java: `leader.maxTimeToWaitForEpoch`.
     pub(crate) fn on_notification(
         &mut self,
         from: ServerId,
@@ -471,8 +471,8 @@ impl Leader {
         } else if server.membership.is_voter(from) {
             self.deserters.insert(from);
         }
-        let may_come =
-            |id: ServerId| !self.deserters.contains(&id) || self.has_learner(id, |_| true);
+        let is_gone = |id| self.deserters.contains(&id) || server.connectivity.is_absent(id);
+        let may_come = |id| !is_gone(id) || self.has_learner(id, |_| true);
         if !server.membership.has_quorum(may_come) {
             // A server with another list can win every round, with the first vote of a server that
             // can't lead. Each new round restarts the others' election, so they need time to finish.

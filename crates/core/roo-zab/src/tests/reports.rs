@@ -136,3 +136,21 @@ fn a_recovering_server_votes_once_a_former_voter_has_shown_that_it_is_not_ahead(
         assert_eq!(zab.status().leader, votes.then_some(ServerId(2)));
     }
 }
+
+#[test]
+fn a_deserted_candidate_does_not_wait_for_a_server_that_is_down() {
+    let voters = ensemble(0, &[1, 2, 3], &[]);
+    let (mut zab, _) = started(config(ServerId(3)), recovered(voters));
+    handle(&mut zab, 0, Event::Unreachable { peer: ServerId(1) });
+    let own = Notification {
+        vote: zab.status().vote,
+        ..vote(1, 3, 0, true)
+    };
+    receive(&mut zab, 0, 2, own);
+    assert_eq!(zab.state(), PeerState::Leading);
+
+    // Server 2 couldn't connect. The candidate's initLimit ends at 1,000 ms.
+    receive(&mut zab, 100, 2, vote(2, 2, 0, false));
+    handle(&mut zab, 900, Event::DeadlineReached);
+    assert_eq!(zab.state(), PeerState::Looking);
+}
