@@ -68,8 +68,8 @@ pub(crate) struct Learner {
     retry_at: Option<Time>,
     /// When to stop trying to reach the leader.
     deadline: Time,
-    /// When to give up on the leader, unless a link opens before.
-    connect_by: Option<Time>,
+    /// Since when this server has been trying to open a link, or will be after a pause.
+    dialling_since: Time,
     heard: Time,
     /// When this server's next heartbeat is due, and how many have passed since the leader's last
     /// packet.
@@ -107,7 +107,7 @@ impl Learner {
             grants_leases: false,
             retry_at: None,
             deadline: server.in_ticks(server.config.init_limit),
-            connect_by: connect_by(leader, server),
+            dialling_since: server.now,
             heard: server.now,
             heartbeat_at: server.now,
             missed: 0,
@@ -146,7 +146,7 @@ impl Learner {
     fn stage_deadline(&self, server: &Server) -> Option<Time> {
         match self.step {
             LearnerStage::Dialling => {
-                let gives_up_at = self.gives_up_at();
+                let gives_up_at = self.gives_up_at(server);
                 Some(self.retry_at.map_or(gives_up_at, |at| at.min(gives_up_at)))
             }
             // Local disk work: it ends without the leader.
@@ -162,10 +162,15 @@ impl Learner {
         }
     }
 
-    /// When to stop dialling.
-    fn gives_up_at(&self) -> Time {
-        self.connect_by
-            .map_or(self.deadline, |at| at.min(self.deadline))
+    /// When to stop dialling. Apache's servers only listen while they lead, so a leader that has
+    /// sent no report gets all of `initLimit`.
+    fn gives_up_at(&self, server: &Server) -> Time {
+        let connectivity = &server.connectivity;
+        if !connectivity.sends_reports(self.leader) {
+            return self.deadline;
+        }
+        let timeout_ms = connectivity.timeout_ms(self.leader, &server.config);
+        Time(self.dialling_since.0.saturating_add(timeout_ms)).min(self.deadline)
     }
 
     /// When the leader counts as silent for too long.
@@ -199,7 +204,7 @@ impl Learner {
         if self.stage_deadline(server).is_none_or(|at| at > server.now) {
             return self.on_heartbeat(server, effects);
         }
-        if self.step == LearnerStage::Dialling && self.gives_up_at() > server.now {
+        if self.step == LearnerStage::Dialling && self.gives_up_at(server) > server.now {
             self.dial(server, effects);
             return NextRole::Stay;
         }
@@ -275,9 +280,7 @@ impl Learner {
         let is_dead = server.connectivity.is_unreachable(self.leader);
         if may_retry && !is_dead && self.deadline > server.now {
             if self.step == LearnerStage::AwaitLeaderInfo {
-                let retry_ms = server.config.connect_retry_ms;
-                self.connect_by =
-                    connect_by(self.leader, server).map(|at| Time(at.0.saturating_add(retry_ms)));
+                self.dialling_since = server.in_ms(server.config.connect_retry_ms);
             }
             // The leader may not have finished its own election yet.
             self.step = LearnerStage::Dialling;
@@ -340,7 +343,8 @@ impl Learner {
     /// Ends this role. Whatever the reason, a leader that this server was still dialling must prove
     /// that it can be reached before it gets this server's vote again.
     pub(crate) fn end(&mut self, server: &mut Server, effects: &mut Vec<Effect>) {
-        let is_unproven = self.step == LearnerStage::Dialling && self.connect_by.is_some();
+        let is_unproven =
+            self.step == LearnerStage::Dialling && server.connectivity.sends_reports(self.leader);
         if is_unproven && !server.connectivity.is_unreachable(self.leader) {
             server.connectivity.suspect(self.leader, effects);
         }
@@ -363,14 +367,4 @@ impl Learner {
         self.close(why, effects);
         NextRole::Look
     }
-}
-
-/// When a link to a leader that is dialled now must be open. Apache's servers only listen while they
-/// lead, so they get all of `initLimit`.
-fn connect_by(leader: ServerId, server: &Server) -> Option<Time> {
-    let connectivity = &server.connectivity;
-    let timeout_ms = connectivity.timeout_ms(leader, &server.config);
-    connectivity
-        .sends_reports(leader)
-        .then(|| server.in_ms(timeout_ms))
 }

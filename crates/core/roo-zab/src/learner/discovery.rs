@@ -6,7 +6,7 @@ use alloc::vec::Vec;
 use roo_proto::ensemble::Ensemble;
 use roo_proto::ids::Zxid;
 
-use super::{Learner, LearnerStage, connect_by};
+use super::{Learner, LearnerStage};
 use crate::effect::{CloseReason, Effect, LinkEffect};
 use crate::event::EpochKind;
 use crate::message::{LinkId, Message, Notification, PeerState, Report};
@@ -32,7 +32,7 @@ impl Learner {
     ) {
         self.close(why, effects);
         self.step = LearnerStage::Dialling;
-        self.connect_by = connect_by(self.leader, server);
+        self.dialling_since = server.now;
         self.dial(server, effects);
     }
 

@@ -154,3 +154,17 @@ fn a_deserted_candidate_does_not_wait_for_a_server_that_is_down() {
     handle(&mut zab, 900, Event::DeadlineReached);
     assert_eq!(zab.state(), PeerState::Looking);
 }
+
+#[test]
+fn a_report_limits_the_time_to_connect_even_if_it_arrives_after_the_election() {
+    let voters = ensemble(0, &[1, 2, 3], &[]);
+    let (mut zab, _) = started(config(ServerId(1)), recovered(voters));
+    receive(&mut zab, 0, 2, vote(1, 3, 3, true));
+    handle(&mut zab, 200, Event::DeadlineReached);
+    assert_eq!(zab.status().leader, Some(ServerId(3)));
+
+    // This server's initLimit ends at 1,200 ms.
+    receive(&mut zab, 201, 3, vote(1, 3, 3, true));
+    handle(&mut zab, 1_100, Event::DeadlineReached);
+    assert_eq!(zab.state(), PeerState::Looking);
+}
