@@ -37,8 +37,8 @@ impl Leader {
         }
         // Compat: C-61 a voter that has accepted a later epoch must refuse this one. It can only
         // join after another election, which takes its accepted epoch into account. The same
-        // goes for a server that is listed to become a voter, and for any recovering member: if
-        // damage has raised its current epoch, too, it can't even observe this one.
+        // goes for a server that is listed to become a voter, and for any recovering member:
+        // damage may have raised its current epoch, too, and then it can't even observe this one.
         let is_late = !matches!(
             self.stage,
             LeaderStage::AwaitEpochQuorum | LeaderStage::Retiring { .. }
