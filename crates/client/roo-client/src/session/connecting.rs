@@ -9,7 +9,7 @@ use bytes::Bytes;
 use roo_proto::connect::{ConnectRequest, ConnectResponse};
 use roo_proto::ids::{SessionId, Time};
 
-use super::{Effect, Endpoint, LinkId, Phase, Session};
+use super::{Effect, Endpoint, Failure, LinkId, Phase, Session};
 use crate::error::ErrorKind;
 use crate::state::SessionState;
 
@@ -379,7 +379,8 @@ impl Session {
             until: now.after(pause),
         };
         self.change_state(SessionState::Disconnected, effects);
-        self.lose_sent(effects);
+        let why = ErrorKind::ConnectionLoss;
+        self.lose_sent(&Failure { why, sent: true }, effects);
     }
 
     /// When a disconnected session counts as expired. The servers may keep it a little longer.

@@ -12,8 +12,8 @@ use crate::state::SessionState;
 
 impl Session {
     /// Handles the calls in flight when the connection is lost. Repeatable ones go back to the
-    /// front of the queue, in the same order; the others fail.
-    pub(super) fn lose_sent(&mut self, effects: &mut Vec<Effect>) {
+    /// front of the queue, in the same order; the others fail with `failure`.
+    pub(super) fn lose_sent(&mut self, failure: &Failure, effects: &mut Vec<Effect>) {
         self.auths_sent.clear();
         let mut again = Vec::new();
         for Sent { what, .. } in std::mem::take(&mut self.sent) {
@@ -35,10 +35,7 @@ impl Session {
                         unwatch,
                         has_no_timeout,
                     }),
-                    _ => {
-                        let why = ErrorKind::ConnectionLoss;
-                        complete(id, Err(Failure { why, sent: true }), effects);
-                    }
+                    _ => complete(id, Err(failure.clone()), effects),
                 },
                 RequestKind::Close => {
                     // Some servers close the connection before they reply. Ask the next server to

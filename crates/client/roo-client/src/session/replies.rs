@@ -197,19 +197,25 @@ impl Session {
                         sent: code != ErrorCode::SESSION_CLOSED_REQUIRE_SASL_AUTH,
                     }),
                 };
+                let ignored = result.as_ref().err().filter(|it| !it.sent).cloned();
                 effects.push(Effect::Tell(Notice::Completed {
                     call: id,
                     result,
                     zxid: header.zxid,
                     is_watching: is_watching && is_wanted,
                 }));
+                if let Some(failure) = &ignored {
+                    self.lose_sent(failure, effects);
+                }
                 self.forget_deadlines();
                 match self.link() {
-                    // A server that doesn't know an operation closes the connection after this
-                    // reply. Reconnect now, before more requests are sent and lost. (Servers know
-                    // all writes; for a write, the error means that the operation is disabled, and
-                    // the connection stays open.)
-                    Some(link) if is_unknown => self.drop_connection(now, link, effects),
+                    // A server that doesn't know an operation, or demands a login, closes the
+                    // connection after this reply. Reconnect now, before more requests are sent and
+                    // lost. (Servers know all writes; for a write, UNIMPLEMENTED means that the
+                    // operation is disabled, and the connection stays open.)
+                    Some(link) if is_unknown || ignored.is_some() => {
+                        self.drop_connection(now, link, effects);
+                    }
                     _ => self.send_queued(now, effects),
                 }
             }

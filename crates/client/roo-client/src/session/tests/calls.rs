@@ -92,6 +92,26 @@ fn the_refusal_of_an_unknown_operation_may_overtake() {
 }
 
 #[test]
+fn after_a_demand_to_log_in_no_write_has_an_unknown_outcome() {
+    let mut script = Script::connected(options());
+    script.write(1).write(2).said();
+    script.reply_with(1, 0, ErrorCode::SESSION_CLOSED_REQUIRE_SASL_AUTH);
+    // The server closes the connection, so this call waits for the next one.
+    script.write(3);
+    assert_eq!(
+        script.said(),
+        [
+            "failed 1 AuthFailed, not sent",
+            "failed 2 AuthFailed, not sent",
+            "close",
+            "Disconnected 0x51"
+        ]
+    );
+    script.reopened().accept(0x51, 30_000);
+    assert_eq!(script.said().last().unwrap(), "send 3: write");
+}
+
+#[test]
 fn disabled_operations_do_not_close_the_connection() {
     let mut script = Script::connected(options());
     script.write(1).reply_with(1, 5, ErrorCode::UNIMPLEMENTED);
