@@ -44,6 +44,8 @@ pub enum CloseReason {
     LearnerAhead,
     /// The leader's epoch is older than one that was already accepted.
     StaleEpoch,
+    /// The learner has accepted a later epoch than the leader's.
+    EpochAhead,
     /// The learner has a newer ensemble in force than the leader.
     ConfigAhead,
     /// At least one proposal is missing.
@@ -71,7 +73,8 @@ impl fmt::Display for CloseReason {
             Self::SlowAck => "it didn't acknowledge a write in time",
             Self::UnexpectedPacket => "it sent an unexpected message",
             Self::LearnerAhead => "it has newer data than this leader",
-            Self::StaleEpoch => "its epoch is too old",
+            Self::StaleEpoch => "its epoch is older than this server's acceptedEpoch",
+            Self::EpochAhead => "it has accepted a later epoch than this leader's",
             Self::ConfigAhead => "it has a newer list of servers",
             Self::Gap => "a write is missing",
             Self::NeedsSnapshot => "this server needs a snapshot",

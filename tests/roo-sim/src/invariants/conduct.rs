@@ -22,6 +22,7 @@ pub fn check(why: CloseReason) -> Result<(), String> {
         | CloseReason::LearnerAhead
         | CloseReason::ConfigAhead
         | CloseReason::StaleEpoch
+        | CloseReason::EpochAhead
         | CloseReason::Replaced
         | CloseReason::StillConnected
         | CloseReason::NeedsSnapshot

@@ -28,7 +28,7 @@ impl Leader {
         let refused = if config_version > server.membership.current.version {
             Some(CloseReason::ConfigAhead)
         } else if learner.accepted_epoch > highest_claim(server) {
-            Some(CloseReason::UnexpectedPacket)
+            Some(CloseReason::EpochAhead)
         } else {
             None
         };
@@ -90,7 +90,7 @@ impl Leader {
         }
         *heard = server.now;
         if server.now.millis_since(*since) < timeout_ms {
-            return self.drop_learner(link, CloseReason::StaleEpoch, server, effects);
+            return self.drop_learner(link, CloseReason::EpochAhead, server, effects);
         }
         server.claimed_epoch = server.claimed_epoch.max(epoch);
         NextRole::Look

@@ -66,8 +66,8 @@ pub struct RoleTimers {
     doing: Option<(PeerState, Time)>,
     /// Since when there has been no leader.
     leaderless: Option<Time>,
-    /// When the server last logged that the leader's epoch is older than its accepted epoch.
-    stale: Option<Time>,
+    /// When the server last logged that a learner's accepted epoch is later than its leader's.
+    epoch_conflict: Option<Time>,
     /// When the server last logged that a client has seen newer data than this server has.
     lost_data: Option<Time>,
     /// When the server last logged that digests differ.
@@ -473,16 +473,21 @@ impl ReplicaLoop {
             return;
         }
         let lately = |said: Time| now.millis_since(said) < limits::WARN_INTERVAL_MS;
-        if why != CloseReason::StaleEpoch {
-            tracing::info!("closed the link to {}: {why}", self.end_of(link));
-        } else if !self.timers.stale.is_some_and(lately) {
-            self.timers.stale = Some(now);
-            tracing::warn!(
-                "cannot join the leader: its epoch is older than this server's acceptedEpoch; this \
-                 server joins when a new leader is elected; if acceptedEpoch was edited or the \
-                 data directory was restored from a backup, move the directory away, and the \
-                 server copies everything from the leader"
-            );
+        let advice = match why {
+            CloseReason::StaleEpoch => {
+                "this server joins when a new leader is elected; if its acceptedEpoch was edited or \
+                 its data directory was restored from a backup, move the directory away, and it \
+                 copies everything from the leader"
+            }
+            CloseReason::EpochAhead => {
+                "if it keeps trying, an election begins a later epoch; if it still can't join after \
+                 that, stop that server and move its version-2 away, so that it copies the leader's data"
+            }
+            _ => return tracing::info!("closed the link to {}: {why}", self.end_of(link)),
+        };
+        if !self.timers.epoch_conflict.is_some_and(lately) {
+            self.timers.epoch_conflict = Some(now);
+            tracing::warn!("closed the link to {}: {why}; {advice}", self.end_of(link));
         }
     }
 

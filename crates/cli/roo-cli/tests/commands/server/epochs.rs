@@ -1,8 +1,10 @@
-//! An epoch has 2^32 zxids. When they run out, the next epoch begins, and clients don't notice.
+//! An epoch has 2^32 zxids. When they run out, the next epoch begins, and clients don't notice. A
+//! new epoch also lets a server join whose epoch files are damaged.
 
 use std::fs;
 use std::path::Path;
 
+use roo_testkit::cluster::{Cluster, Role};
 use roo_testkit::servers::{four_letter_word, value_of};
 use roo_testkit::wait::await_true;
 use roo_testkit::wire::{op, set};
@@ -10,7 +12,7 @@ use roo_testkit::wire::{op, set};
 use super::data_directory::create;
 use super::origins::list;
 use super::slow_disk::{prepare, reports};
-use crate::support::process::{Server, configured};
+use crate::support::process::{Server, configured, kind};
 
 /// The epoch of a server's last zxid.
 fn epoch(server: &Server) -> u32 {
@@ -115,4 +117,27 @@ fn a_standalone_server_goes_on_after_the_last_zxid_of_an_epoch() {
     let mut client = server.session();
     assert_eq!(client.get("/c3").unwrap(), b"data");
     assert_eq!(epoch(&server), 5);
+}
+
+#[test]
+fn the_leader_names_an_observer_whose_epochs_are_too_high_and_lets_it_recover() {
+    let dir = tempfile::tempdir().unwrap();
+    let members = [Role::Participant, Role::Participant, Role::Observer].map(|it| (kind(), it));
+    let builder = Cluster::builder(dir.path()).members(&members);
+    let mut ensemble = builder.start().unwrap();
+    ensemble[2].stop().unwrap();
+    for name in ["acceptedEpoch", "currentEpoch"] {
+        fs::write(ensemble[2].data_dir().join("version-2").join(name), "900").unwrap();
+    }
+    ensemble[2].restart().unwrap();
+    ensemble[2].await_mode("observer").unwrap();
+
+    let warning = "closed the link to server 3: it has accepted a later epoch than this leader's";
+    let logs = || ensemble[0].output() + &ensemble[1].output();
+    await_true(warning, || logs().contains(warning));
+    assert!(
+        !logs().contains("this server's acceptedEpoch"),
+        "{}",
+        logs()
+    );
 }
