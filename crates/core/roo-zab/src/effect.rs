@@ -64,6 +64,29 @@ pub enum CloseReason {
     Reconfigured,
 }
 
+impl CloseReason {
+    /// What the operator should know if the link was closed over a conflict of epochs. The text
+    /// follows the reason in a log line.
+    #[must_use]
+    pub const fn epoch_advice(self) -> Option<&'static str> {
+        if matches!(self, Self::StaleEpoch) {
+            Some(
+                "this server joins when a new leader is elected; if its acceptedEpoch was edited or \
+                 its data directory was restored from a backup, move the directory away, and it \
+                 copies everything from the leader",
+            )
+        } else if matches!(self, Self::EpochAhead) {
+            Some(
+                "if it keeps trying, an election begins a later epoch; if it still can't join after \
+                 that, stop that server and move its version-2 away, so that it copies the leader's \
+                 data",
+            )
+        } else {
+            None
+        }
+    }
+}
+
 impl fmt::Display for CloseReason {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(match self {

@@ -473,17 +473,8 @@ impl ReplicaLoop {
             return;
         }
         let lately = |said: Time| now.millis_since(said) < limits::WARN_INTERVAL_MS;
-        let advice = match why {
-            CloseReason::StaleEpoch => {
-                "this server joins when a new leader is elected; if its acceptedEpoch was edited or \
-                 its data directory was restored from a backup, move the directory away, and it \
-                 copies everything from the leader"
-            }
-            CloseReason::EpochAhead => {
-                "if it keeps trying, an election begins a later epoch; if it still can't join after \
-                 that, stop that server and move its version-2 away, so that it copies the leader's data"
-            }
-            _ => return tracing::info!("closed the link to {}: {why}", self.end_of(link)),
+        let Some(advice) = why.epoch_advice() else {
+            return tracing::info!("closed the link to {}: {why}", self.end_of(link));
         };
         if !self.timers.epoch_conflict.is_some_and(lately) {
             self.timers.epoch_conflict = Some(now);
