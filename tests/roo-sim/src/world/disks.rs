@@ -1,6 +1,7 @@
 //! The disks of a world, and the snapshots that are read from and written to them.
 
 use roo_proto::ids::Zxid;
+use roo_proto::recovery::Cause;
 use roo_replica::peer_message::{PeerMessage, SnapshotPart};
 use roo_store::error::StoreError;
 use roo_zab::event::EpochKind;
@@ -215,10 +216,12 @@ impl World {
         self.next_slice(server, link);
     }
 
-    /// A server writes a snapshot of what it has applied, unless its history is being replaced.
+    /// A server writes a snapshot of what it has applied, unless its history is being replaced or
+    /// needs to be.
     pub fn snapshot(&mut self, server: usize) {
         let process = &mut self.servers[server];
-        if process.is_up() && process.old_log.is_none() {
+        let is_doubtful = process.health.recovering.is_some_and(Cause::needs_snapshot);
+        if process.is_up() && process.old_log.is_none() && !is_doubtful {
             let state = process
                 .full_server()
                 .map(FullServer::snapshot)

@@ -218,7 +218,7 @@ impl SnapshotThread {
                 self.shared.inbox.push(Input::Event(event));
             }
         };
-        if !self.makes_space() {
+        if !self.is_verified() || !self.makes_space() {
             Counters::inc(&self.shared.stats.counters.snapshot_error_count);
             report(false);
             return None;
@@ -295,6 +295,20 @@ impl SnapshotThread {
         let logs = list_logs(shared.disk.as_ref(), &shared.dir.logs).unwrap_or_default();
         let later = logs.iter().filter(|log| log.zxid > zxid);
         later.map(|log| log.len).sum()
+    }
+
+    /// Whether the state may be written. A snapshot would hide a gap in the history: if `roo.state`
+    /// were lost afterwards, nothing would show that the data must be replaced.
+    fn is_verified(&self) -> bool {
+        let recovering = self.shared.health.lock().recovering;
+        let is_doubtful = recovering.is_some_and(|it| it.cause.needs_snapshot());
+        if is_doubtful {
+            tracing::warn!(
+                "no snapshot was written: this server's data may be wrong until it has recovered. \
+                 Use another server"
+            );
+        }
+        !is_doubtful
     }
 
     /// Whether the next snapshot fits on the disk, if need be after old files are removed. A
@@ -596,6 +610,7 @@ mod tests {
     use roo_peer::{Joiners, Parameters};
     use roo_proto::ensemble::Ensemble;
     use roo_proto::ids::ServerId;
+    use roo_proto::recovery::{Cause, Position, Recovering};
     use roo_store::file_name::list_snapshots;
     use tokio::sync::oneshot::error::TryRecvError;
 
@@ -724,6 +739,21 @@ mod tests {
         let (order, mut file) = oneshot::channel();
         thread(server.admin(), inbox, None).take_snapshot(Some(order));
         assert_eq!(file.try_recv().err(), Some(TryRecvError::Closed));
+        server.stop();
+    }
+
+    #[test]
+    fn a_history_that_may_have_a_gap_gets_no_snapshot() {
+        let dir = tempfile::tempdir().unwrap();
+        let server = RunningServer::for_test(dir.path());
+        for (cause, is_written) in [(Cause::Unverified, false), (Cause::Copy, true)] {
+            let had = Position::default();
+            server.admin().shared.health.lock().recovering = Some(Recovering { cause, had });
+            let (_inputs, inbox) = mpsc::sync_channel(1);
+            let (order, mut file) = oneshot::channel();
+            thread(server.admin(), inbox, None).take_snapshot(Some(order));
+            assert_eq!(file.try_recv().is_ok(), is_written, "{cause:?}");
+        }
         server.stop();
     }
 
