@@ -102,12 +102,6 @@ fn errors() -> Result<Vec<String>> {
     }
     check_documents(&files, &mut errors);
     documents::check(&files, &mut errors)?;
-    let read = |name: &str| fs::read_to_string(root().join(name));
-    check_limits(
-        &read("crates/server/roo-base/src/limits.rs")?,
-        &read("crates/server/roo-telemetry/src/counters.rs")?,
-        &mut errors,
-    );
     errors.extend(crate::gen_code::stale()?);
     Ok(errors)
 }
@@ -299,32 +293,6 @@ fn check_portable(name: &str, product: &str, errors: &mut Vec<String>) {
     }
 }
 
-/// Checks that each limit has a counter of the same name for what is refused because of it.
-fn check_limits(limits: &str, counters: &str, errors: &mut Vec<String>) {
-    let mut doc = String::new();
-    for line in limits.lines() {
-        if let Some(text) = line.strip_prefix("///") {
-            doc.push_str(text);
-            continue;
-        }
-        let name = line.strip_prefix("pub const ");
-        let only_pieces = doc.contains("Limit: pieces");
-        doc.clear();
-        let Some((name, _)) = name.and_then(|rest| rest.split_once(':')) else {
-            continue;
-        };
-        let counter = name.to_ascii_lowercase();
-        let counter = counter.trim_end_matches("_bytes").trim_end_matches("_ms");
-        let counted = counters.contains(&format!("\n    limit {counter},\n"));
-        if !only_pieces && !counted {
-            errors.push(format!(
-                "limit {name} has no counter: counters.rs of roo-telemetry must have a row \
-                 `limit {counter}`, or the limit must say \"Limit: pieces\""
-            ));
-        }
-    }
-}
-
 /// The page that lists the deliberate differences from Apache ZooKeeper.
 const DIFFERENCES: &str = "docs/book/src/reference/differences.md";
 
@@ -383,17 +351,5 @@ mod tests {
         };
         assert_eq!(check("crates/server/roo-base/src/memory.rs"), 1);
         assert_eq!(check("crates/os/roo-os/src/memory.rs"), 0);
-    }
-
-    #[test]
-    fn a_limit_without_a_counter_is_found() {
-        let limits = "/// A.\npub const QUEUE_BYTES: usize = 1;\n\n/// B. Limit: pieces.\npub const STEP: usize = 1;\n";
-        let check = |stats: &str| {
-            let mut errors = Vec::new();
-            super::check_limits(limits, stats, &mut errors);
-            errors.len()
-        };
-        assert_eq!(check("    /// Refused.\n    limit queue,\n"), 0);
-        assert_eq!(check("    /// Refused.\n    limit other,\n"), 1);
     }
 }

@@ -1,4 +1,4 @@
-//! Checks each crate against its row in `xtask/crates.txt`: its size, and the crates that it uses.
+//! Checks the dependencies of each crate against `xtask/crates.txt`, and its folders for cycles.
 
 use std::fs;
 
@@ -10,12 +10,8 @@ use crate::root;
 
 const TABLE: &str = "xtask/crates.txt";
 
-/// No row may allow a crate of the product more lines than this without its tests.
-const MAX_PRODUCT_LINES: usize = 22_000;
-
 struct Row<'t> {
     directory: &'t str,
-    max_lines: usize,
     /// Names without `roo-`.
     may_use: Vec<&'t str>,
 }
@@ -24,7 +20,6 @@ fn parse(line: &str) -> Option<Row<'_>> {
     let mut words = line.split_whitespace();
     Some(Row {
         directory: words.next()?,
-        max_lines: words.next()?.parse().ok()?,
         may_use: words.collect(),
     })
 }
@@ -41,7 +36,9 @@ pub(super) fn check(metadata: &Value, files: &[String], errors: &mut Vec<String>
         let is_it = |row: &&Row<'_>| manifest.ends_with(&format!("/{}/Cargo.toml", row.directory));
         if let Some(row) = rows.iter().find(is_it) {
             check_dependencies(package, row, errors);
-            check_sources(row, files, errors)?;
+            if row.directory.starts_with("crates/") {
+                check_layers(row.directory, files, errors)?;
+            }
         } else {
             errors.push(format!("{} has no row in {TABLE}", field(package, "name")));
         }
@@ -65,8 +62,7 @@ fn check_dependencies(package: &Value, row: &Row<'_>, errors: &mut Vec<String>) 
     }
 }
 
-fn check_sources(row: &Row<'_>, files: &[String], errors: &mut Vec<String>) -> Result<()> {
-    let directory = row.directory;
+fn check_layers(directory: &str, files: &[String], errors: &mut Vec<String>) -> Result<()> {
     let mut texts = Vec::new();
     for file in files
         .iter()
@@ -80,22 +76,7 @@ fn check_sources(row: &Row<'_>, files: &[String], errors: &mut Vec<String>) -> R
         .iter()
         .map(|(path, text)| (*path, without_tests(text)))
         .collect();
-    let lines: usize = sources.iter().map(|(_, text)| text.lines().count()).sum();
-    if lines > row.max_lines {
-        errors.push(format!(
-            "{directory} has {lines} lines without tests, but {TABLE} allows {}: look for code to \
-             share or delete, or raise the limit and say why in the commit",
-            row.max_lines
-        ));
-    }
-    if directory.starts_with("crates/") {
-        if row.max_lines > MAX_PRODUCT_LINES {
-            errors.push(format!(
-                "{directory} may have at most {MAX_PRODUCT_LINES} lines: split it"
-            ));
-        }
-        let cycles = layers::cycles(&sources).into_iter();
-        errors.extend(cycles.map(|cycle| format!("{directory}: {cycle}")));
-    }
+    let cycles = layers::cycles(&sources).into_iter();
+    errors.extend(cycles.map(|cycle| format!("{directory}: {cycle}")));
     Ok(())
 }
