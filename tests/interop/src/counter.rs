@@ -10,6 +10,8 @@ pub(crate) struct Counter {
     unknown: i32,
     /// The number of acknowledged writes.
     pub(crate) acknowledged: u64,
+    /// The number of writes that were lost or repeated, at least.
+    pub(crate) wrong: u32,
     /// The first reply that showed a lost or repeated write.
     pub(crate) mismatch: Option<String>,
 }
@@ -23,7 +25,9 @@ impl Counter {
     /// Records the version in the reply to a write.
     pub(crate) fn record_reply(&mut self, version: i32) {
         let (last, unknown) = (self.version, self.unknown);
-        if !(last + 1..=last + 1 + unknown).contains(&version) {
+        let wrong = version.abs_diff(version.clamp(last + 1, last + 1 + unknown));
+        if wrong > 0 {
+            self.wrong += wrong;
             self.mismatch.get_or_insert_with(|| {
                 format!("went from {last} to {version}, with {unknown} unknown outcomes in between")
             });

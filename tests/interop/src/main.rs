@@ -94,7 +94,7 @@ enum Command {
     Monitoring,
     /// Compare the four-letter words of an ensemble with those of Apache ZooKeeper.
     Ops,
-    /// Measure what clients notice when a server, a link or a disk fails.
+    /// Check that clients fare no worse than with Apache ZooKeeper when things fail or are slow.
     Outages(outages::OutagesArgs),
     /// Change a running ensemble to TLS between its servers, and to new certificates.
     PeerTls,

@@ -1,47 +1,61 @@
-//! `interop outages`: measures what clients notice when a server, a link or a disk fails.
+//! `interop outages`, the parity suite: runs each scenario with RooKeeper and with Apache ZooKeeper,
+//! and fails if clients fare worse with RooKeeper.
 //!
-//! `event` lists the failures and their goals, `trial` causes one, `cluster` runs the servers in the
-//! namespaces of `network`, `load` has the clients, and `table` keeps the results in the book.
-//! `steady` counts elections while nothing fails, and `delay` slows its packets down.
+//! `scenarios` lists what happens, `trial` runs a scenario with one kind of server, `verdict` compares
+//! the outcomes, and `table` keeps them in the book. `cluster` runs the servers in the namespaces of
+//! `network`, `load` has the clients, and `slowdown` and `delay` make things slow.
+//! `steady` counts elections while nothing fails.
 
 mod cluster;
 mod delay;
-mod event;
 mod load;
 mod network;
+mod scenarios;
+mod slowdown;
 mod steady;
 mod table;
 mod trial;
+mod verdict;
 
+use std::fs;
 use std::path::Path;
 use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
-use clap::{Args, ValueEnum};
+use clap::Args;
+use clap::builder::{PossibleValue, PossibleValuesParser};
 use roo_testkit::apache;
 use roo_testkit::servers::Kind;
 
-use crate::scenario::Servers;
-use crate::scenario::{in_work_dir_or_keep, run_jobs};
-use event::Event;
+use crate::scenario::{Servers, in_work_dir_or_keep, run_jobs};
+use scenarios::Scenario;
+use table::{Record, Results};
+use trial::Trial;
+use verdict::Verdict;
 
 /// Arguments of `interop outages`.
 #[derive(Args, Debug)]
 pub(crate) struct OutagesArgs {
-    /// The events to measure; by default all of them
-    #[arg(value_enum, value_name = "EVENT")]
-    events: Vec<Event>,
-    /// Servers to measure; only RooKeeper must reach the goals
+    /// The scenarios to run; by default all of them
+    #[arg(value_name = "SCENARIO", value_parser = scenario_names())]
+    scenarios: Vec<String>,
+    /// Servers to measure; RooKeeper alone is compared with Apache ZooKeeper's results in the book
     #[arg(long, value_enum, default_value_t = Servers::Both)]
     server: Servers,
     /// Number of ensembles to run at the same time
     #[arg(long, default_value_t = 1)]
     jobs: usize,
-    /// Write the results to the table in the book
+    /// Write the results to the book
     #[arg(long)]
     update: bool,
+    /// Run this many random schedules of slow disks, slow links, pauses and CPU quotas
+    #[arg(long, value_name = "COUNT", conflicts_with_all = ["scenarios", "update"])]
+    random: Option<u64>,
+    /// The seed of the first random schedule; by default a new one
+    #[arg(long, requires = "random")]
+    seed: Option<u64>,
     /// Cause no failure, and check that RooKeeper holds no election for this long
-    #[arg(long, value_name = "SECONDS", conflicts_with_all = ["events", "server", "jobs", "update"])]
+    #[arg(long, value_name = "SECONDS", conflicts_with_all = ["scenarios", "server", "jobs", "update", "random"])]
     steady: Option<u64>,
     /// Delay the packets between servers by this much, in each direction
     #[arg(long, value_name = "MS", requires = "steady")]
@@ -51,19 +65,24 @@ pub(crate) struct OutagesArgs {
     keep: bool,
 }
 
+fn scenario_names() -> PossibleValuesParser {
+    let value = |it: &Scenario| PossibleValue::new(it.name).help(it.description);
+    PossibleValuesParser::new(scenarios::all().map(value))
+}
+
 impl OutagesArgs {
-    fn trials(&self) -> Vec<(Event, Kind)> {
-        let kinds = self.server.kinds();
-        let events = Event::value_variants().iter().copied();
-        events
-            .filter(|event| self.events.is_empty() || self.events.contains(event))
-            .flat_map(|event| kinds.iter().map(move |kind| (event, *kind)))
-            .filter(|(event, kind)| *kind == Kind::Roo || event.is_in_apache())
-            .collect()
+    fn chosen(&self) -> Vec<Scenario> {
+        if let Some(count) = self.random {
+            let first = self.seed.unwrap_or_else(roo_testkit::random::fresh_seed);
+            return (first..first + count).map(scenarios::random).collect();
+        }
+        let names = &self.scenarios;
+        let is_chosen = |it: &Scenario| names.is_empty() || names.contains(&it.name.to_owned());
+        scenarios::all().copied().filter(is_chosen).collect()
     }
 }
 
-/// Runs the measurement.
+/// Runs the suite.
 pub(crate) fn run(args: &OutagesArgs) -> Result<()> {
     if args.steady.is_none() && args.server != Servers::Roo {
         // Nothing can be downloaded in the namespace.
@@ -71,35 +90,53 @@ pub(crate) fn run(args: &OutagesArgs) -> Result<()> {
     }
     network::isolate_process()?;
     in_work_dir_or_keep("outages", args.keep, |dir| match args.steady {
-        Some(seconds) => {
-            let delay = args.delay_ms.map(Duration::from_millis);
-            steady::run(dir, Duration::from_secs(seconds), delay)
-        }
-        None => run_trials(args, dir),
+        Some(seconds) => steady::run(dir, Duration::from_secs(seconds), args.delay_ms),
+        None => run_scenarios(args, dir),
     })
 }
 
-fn run_trials(args: &OutagesArgs, dir: &Path) -> Result<()> {
-    let trials = args.trials();
-    ensure!(!trials.is_empty(), "Apache ZooKeeper has no such event");
+fn run_scenarios(args: &OutagesArgs, dir: &Path) -> Result<()> {
+    let preload = slowdown::compile_disk_libraries(dir)?;
+    let run = |it: &Scenario| run_scenario(args, it, &dir.join(it.id()), &preload).context(it.id());
+    let (precise, others): (Vec<_>, _) = args.chosen().into_iter().partition(|it| it.is_precise);
     println!("{}", table::HEAD);
-    run_jobs(&trials, args.jobs, |&(event, kind)| {
-        let name = format!("{event}-{}", table::server_name(kind).to_lowercase());
-        run_trial(args, event, kind, &dir.join(&name)).context(name)
-    })
+    let results = [
+        run_jobs(&precise, 1, run),
+        run_jobs(&others, args.jobs, run),
+    ];
+    let errors = results.into_iter().filter_map(Result::err);
+    let errors: Vec<String> = errors.map(|error| error.to_string()).collect();
+    ensure!(errors.is_empty(), "{}", errors.join("; "));
+    Ok(())
 }
 
-fn run_trial(args: &OutagesArgs, event: Event, kind: Kind, dir: &Path) -> Result<()> {
-    let outcome = trial::run(event, kind, dir)?;
-    println!("{}", table::row(event, kind, &outcome));
-    if args.update {
-        table::update(event, kind, &outcome)?;
+fn run_scenario(args: &OutagesArgs, scenario: &Scenario, dir: &Path, preload: &str) -> Result<()> {
+    let mut results = Results::load()?;
+    let mut completion = Ok(());
+    for &kind in args.server.kinds() {
+        if kind != Kind::Roo && !scenario.is_in_apache {
+            continue;
+        }
+        let (server, build) = (table::server_name(kind), table::build(kind)?);
+        let record = match Trial::run(scenario, kind, &dir.join(server), preload) {
+            Ok(outcome) => Some(Record { build, outcome }),
+            Err(error) => {
+                completion = Err(error.context(server));
+                None
+            }
+        };
+        if args.update {
+            table::update(scenario, kind, record.clone())?;
+        }
+        results.replace(scenario, kind, record);
     }
-    let missed = event.missed_goals(&outcome);
-    ensure!(
-        kind != Kind::Roo || missed.is_empty(),
-        "{}",
-        missed.join("; ")
-    );
+    print!("{}", results.rows(scenario));
+    completion?;
+    let verdict = results.verdict(scenario);
+    let has_failed = args.server != Servers::Apache && matches!(verdict, Verdict::Failed(_));
+    ensure!(!has_failed, "{verdict}");
+    if !args.keep && dir.exists() {
+        fs::remove_dir_all(dir)?;
+    }
     Ok(())
 }

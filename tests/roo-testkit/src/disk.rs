@@ -33,6 +33,11 @@ pub fn failing_library(dir: &Path) -> Result<PathBuf> {
     preload_library(dir, &root().join("tests/roo-testkit/src/disk/failing.c"))
 }
 
+/// Compiles the library that slows syncs down. Its source lists the environment variables.
+pub fn slow_library(dir: &Path) -> Result<PathBuf> {
+    preload_library(dir, &root().join("tests/roo-testkit/src/disk/slow.c"))
+}
+
 /// Compiles the library that lets each sync take at least `sync_time`, and returns the environment
 /// variables with which a server uses it. Syncs of a file wait for each other unless they `overlap`.
 pub fn slow_disk(
@@ -40,7 +45,7 @@ pub fn slow_disk(
     sync_time: Duration,
     overlap: bool,
 ) -> Result<Vec<(&'static str, OsString)>> {
-    let library = preload_library(dir, &root().join("tests/roo-testkit/src/disk/slow.c"))?;
+    let library = slow_library(dir)?;
     let mut environment = vec![
         ("LD_PRELOAD", library.into()),
         ("SYNC_US", sync_time.as_micros().to_string().into()),

@@ -7,6 +7,7 @@ use std::process::Command;
 use std::time::Duration;
 
 use anyhow::Result;
+use roo_testkit::apache::JVM_OPTIONS;
 use roo_testkit::cluster::{Cluster, Member, Profile};
 use roo_testkit::servers::{Kind, Server, empty_dir, four_letter_word_within};
 use roo_testkit::wait::Wait;
@@ -21,19 +22,32 @@ pub(super) struct IsolatedCluster {
     /// Environment variables for the servers.
     pub(super) environment: BTreeMap<u8, Vec<(&'static str, OsString)>>,
     pub(super) network: Network,
+    /// Whether JVMs use their default compilers and collector, which take more CPU time at first.
+    pub(super) has_default_jvm: bool,
+    /// The number of servers in the ensemble. The spare ones follow them.
+    size: u8,
 }
 
 impl IsolatedCluster {
     /// Creates the hosts and the configurations, with additional `lines`, and starts no server.
-    pub(super) fn prepare(kind: Kind, size: u8, dir: &Path, lines: &[&str]) -> Result<Self> {
+    /// The `spares` are further servers that aren't in the ensemble's list.
+    pub(super) fn prepare(
+        kind: Kind,
+        size: u8,
+        spares: u8,
+        dir: &Path,
+        lines: &[&str],
+    ) -> Result<Self> {
         empty_dir(dir)?;
-        let network = Network::create(size, dir)?;
-        let servers = Cluster::builder(&dir.join("servers"))
-            .servers(kind, size.into())
-            .hosts((1..=size).map(|id| network.address(id)).collect())
+        let hosts = size + spares;
+        let network = Network::create(hosts, dir)?;
+        let mut servers = Cluster::builder(&dir.join("servers"))
+            .servers(kind, hosts.into())
+            .hosts((1..=hosts).map(|id| network.address(id)).collect())
             .profile(Profile::Production)
             .prepare()?;
-        for member in &servers.members {
+        for member in &mut servers.members {
+            member.list.truncate(size.into());
             member.create_data_dir()?;
             member.configure(lines)?;
         }
@@ -41,12 +55,14 @@ impl IsolatedCluster {
             servers,
             environment: BTreeMap::new(),
             network,
+            has_default_jvm: false,
+            size,
         })
     }
 
-    /// The ids of all servers, running or not.
+    /// The ids of the ensemble's servers, running or not.
     pub(super) fn ids(&self) -> Vec<u8> {
-        (1..=u8::MAX).take(self.servers.size()).collect()
+        (1..=self.size).collect()
     }
 
     /// The ids of all servers but one.
@@ -66,9 +82,13 @@ impl IsolatedCluster {
     pub(super) fn start(&mut self, id: u8) -> Result<()> {
         let usual = Server::command(self.member(id).kind(), self.member(id).data_dir())?;
         // Other tests spare Apache's servers their syncs.
+        let mut omitted = vec!["-Dzookeeper.forceSync=no"];
+        if self.has_default_jvm {
+            omitted.extend(JVM_OPTIONS);
+        }
         let arguments = usual.get_args();
         let mut program = Command::new(usual.get_program());
-        program.args(arguments.filter(|argument| *argument != "-Dzookeeper.forceSync=no"));
+        program.args(arguments.filter(|argument| omitted.iter().all(|it| argument != it)));
         let mut command = self.network.command_on(id, &program);
         command.envs(self.environment.get(&id).cloned().unwrap_or_default());
         self.member_mut(id).spawn(command)
@@ -84,6 +104,15 @@ impl IsolatedCluster {
     pub(super) fn leads(&self, id: u8) -> bool {
         let response = four_letter_word_within(self.member(id).address(), "srvr", WORD_TIMEOUT);
         response.is_ok_and(|response| response.contains("Mode: leader"))
+    }
+
+    /// Waits until one of these servers leads, but no longer than `limit`.
+    pub(super) fn leader_within(&self, ids: &[u8], limit: Duration) -> Option<u8> {
+        let find = || Ok(ids.iter().copied().find(|id| self.leads(*id)));
+        Wait::at_most(limit)
+            .every_ms(50)
+            .until_some("a server leads", find)
+            .ok()
     }
 
     /// Waits until all running servers serve, and returns the leader.

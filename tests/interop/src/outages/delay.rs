@@ -2,6 +2,8 @@
 
 use std::io::Read;
 use std::net::{Ipv4Addr, SocketAddr};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::mpsc::sync_channel;
 use std::thread;
 use std::time::{Duration, Instant};
@@ -25,20 +27,40 @@ const CHECKSUM: usize = IP_HEADER + 16;
 /// The most packets that are delayed at a time.
 const QUEUE_LIMIT: usize = 10_000;
 
-/// Delays all packets between the servers of this network until the process ends.
-pub(super) fn start(network: &Network, delay: Duration) -> Result<()> {
+/// How soon the threads end when they're no longer needed.
+const READ_TIMEOUT: Duration = Duration::from_secs(1);
+
+/// Passes the packets between servers on, until it's dropped.
+pub(super) struct Delay(Arc<AtomicU64>);
+
+impl Delay {
+    /// Changes the delay in each direction.
+    pub(super) fn change(&self, ms: u64) {
+        self.0.store(ms, Ordering::Relaxed);
+    }
+}
+
+/// Delays all packets between the servers of this network.
+pub(super) fn start(network: &Network, ms: u64) -> Result<Delay> {
     let ip = Protocol::from(i32::from(ETH_P_IP.to_be()));
     let input = Socket::new(Domain::from(AF_PACKET), Type::DGRAM, Some(ip));
     let mut input = input.context("cannot open a packet socket")?;
     let output = Socket::new(Domain::IPV4, Type::RAW, Some(IPPROTO_RAW.into()));
     let output = output.context("cannot open a raw socket")?;
     let own = network.address(CLIENTS);
+    // The socket also gets the packets of other networks.
+    let is_server = move |to: &Ipv4Addr| *to != own && to.octets()[..2] == own.octets()[..2];
+    input.set_read_timeout(Some(READ_TIMEOUT))?;
+    let handle = Delay(Arc::new(AtomicU64::new(ms)));
+    let current = Arc::downgrade(&handle.0);
     let (sender, receiver) = sync_channel(QUEUE_LIMIT);
     thread::spawn(move || {
         let mut buffer = [0; 2048];
-        while let Ok(length) = input.read(&mut buffer) {
+        while let Some(ms) = current.upgrade() {
+            let length = input.read(&mut buffer).unwrap_or(0);
+            let delay = Duration::from_millis(ms.load(Ordering::Relaxed));
             let packet = &buffer[..length];
-            if let Some(to) = tcp_destination(packet).filter(|to| *to != own) {
+            if let Some(to) = tcp_destination(packet).filter(is_server) {
                 // Like a router, it drops what it has no room for.
                 let _ = sender.try_send((Instant::now() + delay, to, packet.to_vec()));
             }
@@ -52,7 +74,8 @@ pub(super) fn start(network: &Network, delay: Duration) -> Result<()> {
             let _ = output.send_to(&packet, &SocketAddr::from((to, 0)).into());
         }
     });
-    network.divert()
+    network.divert()?;
+    Ok(handle)
 }
 
 fn tcp_destination(packet: &[u8]) -> Option<Ipv4Addr> {

@@ -9,19 +9,26 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::thread::{self, JoinHandle};
 use std::time::{Duration, Instant};
 
-use anyhow::{Result, anyhow, ensure};
-use roo_testkit::random::{Random, fresh_seed};
+use anyhow::{Result, anyhow};
+use roo_testkit::random::Random;
 use roo_testkit::servers::pause;
 use roo_testkit::session::{Session, SessionExpired};
-use roo_testkit::wait::WAIT_TIMEOUT;
 use roo_testkit::wire::{self, Decoder, Reply, Stat, op};
 
 use super::cluster::IsolatedCluster;
 use crate::counter::Counter;
 
 /// The shortest session timeout that servers grant with `tickTime=2000`.
-const TIMEOUT_MS: u16 = 4_000;
-const TIMEOUT: Duration = Duration::from_millis(TIMEOUT_MS as u64);
+pub(super) const SHORTEST_TIMEOUT_MS: u16 = 4_000;
+
+/// How long an application tries to make its last write.
+const LAST_WRITE_TIMEOUT: Duration = Duration::from_secs(25);
+
+/// How often an idle client checks whether the measurement is over.
+const IDLE_STEP: Duration = Duration::from_millis(500);
+
+/// The bytes that [`Role::LargeWriter`] writes each second.
+const LARGE_VALUE: usize = 200_000;
 
 /// Java's client sleeps for a random part of this before it reconnects, and for all of it when it
 /// has tried every server.
@@ -38,6 +45,8 @@ const SETTLING_TIME: Duration = Duration::from_millis(300);
 pub(super) enum Role {
     /// An application that writes at this interval.
     Writer(Duration),
+    /// An application that writes enough to notice a slow link.
+    LargeWriter,
     /// An application that only pings.
     Idle,
     Probe,
@@ -60,8 +69,12 @@ pub(super) struct Observations {
     pub(super) failures: Vec<(u8, Failure)>,
     /// The number of applications whose session has expired.
     pub(super) expired: usize,
-    /// The counters that aren't exact.
-    pub(super) mismatches: Vec<String>,
+    /// The acknowledged writes that were lost, and the writes that took effect twice.
+    pub(super) lost_writes: usize,
+    /// The latest epoch in which a write was acknowledged.
+    pub(super) epoch: i64,
+    /// Whether an application couldn't make its last write.
+    pub(super) is_unavailable: bool,
 }
 
 impl Observations {
@@ -98,19 +111,29 @@ impl Shared {
 }
 
 /// The running clients.
-#[derive(Default)]
 pub(super) struct Load {
+    timeout_ms: u16,
     shared: Arc<Shared>,
     threads: Vec<JoinHandle<Result<()>>>,
 }
 
 impl Load {
+    /// Prepares for clients with this session timeout.
+    pub(super) fn new(timeout_ms: u16) -> Self {
+        Self {
+            timeout_ms,
+            shared: Arc::default(),
+            threads: Vec::new(),
+        }
+    }
+
     /// Connects a client to a server, and starts it.
     pub(super) fn add(&mut self, cluster: &IsolatedCluster, server: u8, role: Role) -> Result<()> {
-        let mut random = Random::new(fresh_seed());
+        // The clients make the same choices with both kinds of server.
+        let mut random = Random::new(self.threads.len() as u64 + 1);
         let mut ids = match role {
             Role::Probe => Vec::new(),
-            Role::Writer(_) | Role::Idle => cluster.others(server),
+            Role::Writer(_) | Role::LargeWriter | Role::Idle => cluster.others(server),
         };
         random.shuffle(&mut ids);
         ids.insert(0, server);
@@ -122,7 +145,12 @@ impl Load {
                 .map(|id| (*id, cluster.member(*id).address()))
                 .collect(),
             current: 0,
-            session: new_session(cluster.member(server).address(), random.branch()),
+            timeout_ms: self.timeout_ms,
+            session: new_session(
+                cluster.member(server).address(),
+                self.timeout_ms,
+                random.branch(),
+            ),
             has_expired: false,
             counter: Counter::default(),
             random,
@@ -147,7 +175,7 @@ impl Load {
     }
 
     /// Stops the clients. Each application writes once more, which checks its session and its
-    /// counter, so the servers must be able to serve.
+    /// counter.
     pub(super) fn finish(mut self) -> Result<Observations> {
         self.shared.is_over.store(true, Ordering::SeqCst);
         for thread in self.threads.drain(..) {
@@ -164,9 +192,9 @@ impl Drop for Load {
     }
 }
 
-fn new_session(server: SocketAddr, random: Random) -> Session {
-    let mut session = Session::reconnecting(vec![server], TIMEOUT_MS.into(), random);
-    session.silence_timeout = TIMEOUT * 2 / 3;
+fn new_session(server: SocketAddr, timeout_ms: u16, random: Random) -> Session {
+    let mut session = Session::reconnecting(vec![server], timeout_ms.into(), random);
+    session.silence_timeout = Duration::from_millis(timeout_ms.into()) * 2 / 3;
     session
 }
 
@@ -177,6 +205,7 @@ struct Client {
     servers: Vec<(u8, SocketAddr)>,
     /// The index of the server that it was last connected to.
     current: usize,
+    timeout_ms: u16,
     session: Session,
     has_expired: bool,
     counter: Counter,
@@ -188,11 +217,13 @@ impl Client {
     fn run(mut self) -> Result<()> {
         let interval = match self.role {
             Role::Writer(interval) => interval,
-            Role::Idle => TIMEOUT / 3,
+            Role::Idle => self.timeout() / 3,
+            Role::LargeWriter => Duration::from_secs(1),
             Role::Probe => PROBE_INTERVAL,
         };
         // Clients don't act in step.
-        pause(interval * u32::try_from(self.random.below(100))? / 100);
+        let offset = interval * u32::try_from(self.random.below(100))? / 100;
+        self.idle(offset);
         while !self.is_over() {
             if !self.session.is_connected() {
                 self.reconnect()?;
@@ -203,18 +234,26 @@ impl Client {
             } else {
                 self.write()?;
             }
-            if self.session.is_connected() {
-                self.session.idle(interval);
-                self.record_if_disconnected();
-            }
+            self.idle(interval);
         }
         if self.role != Role::Probe {
             self.write_last()?;
         }
-        let mismatch = self.counter.mismatch.take();
-        let mismatch = mismatch.map(|text| format!("{} {text}", self.node));
-        self.shared.observations().mismatches.extend(mismatch);
+        self.shared.observations().lost_writes += usize::try_from(self.counter.wrong)?;
         Ok(())
+    }
+
+    fn timeout(&self) -> Duration {
+        Duration::from_millis(self.timeout_ms.into())
+    }
+
+    /// Waits for this time, or until the connection or the measurement ends.
+    fn idle(&mut self, mut time: Duration) {
+        while self.session.is_connected() && !time.is_zero() && !self.is_over() {
+            self.session.idle(time.min(IDLE_STEP));
+            self.record_if_disconnected();
+            time = time.saturating_sub(IDLE_STEP);
+        }
     }
 
     fn is_over(&self) -> bool {
@@ -224,10 +263,10 @@ impl Client {
     fn write_last(&mut self) -> Result<()> {
         let began = Instant::now();
         while !(self.session.is_connected() && self.write()?) {
-            ensure!(
-                began.elapsed() < WAIT_TIMEOUT,
-                "no server accepts writes {WAIT_TIMEOUT:?} after the end of the failure"
-            );
+            if began.elapsed() > LAST_WRITE_TIMEOUT {
+                self.shared.observations().is_unavailable = true;
+                break;
+            }
             self.reconnect()?;
         }
         Ok(())
@@ -238,11 +277,11 @@ impl Client {
         let count = self.servers.len();
         for step in 1..=count {
             let (delay, limit) = if self.role == Role::Probe {
-                (PROBE_INTERVAL, TIMEOUT / 3)
+                (PROBE_INTERVAL, self.timeout() / 3)
             } else {
                 let after_all = if step == count { RECONNECT_DELAY_MS } else { 0 };
                 let delay = after_all + self.random.between(0, RECONNECT_DELAY_MS);
-                let limit = TIMEOUT / u32::try_from(count)?;
+                let limit = self.timeout() / u32::try_from(count)?;
                 (Duration::from_millis(delay), limit)
             };
             pause(delay);
@@ -265,7 +304,11 @@ impl Client {
             self.shared.observations().expired += 1;
         }
         self.has_expired = true;
-        self.session = new_session(self.servers[self.current].1, self.random.branch());
+        self.session = new_session(
+            self.servers[self.current].1,
+            self.timeout_ms,
+            self.random.branch(),
+        );
     }
 
     fn ping(&mut self) -> Result<()> {
@@ -277,15 +320,21 @@ impl Client {
 
     /// Increments the counter, and returns whether that was acknowledged.
     fn write(&mut self) -> Result<bool> {
+        let size = if self.role == Role::LargeWriter {
+            LARGE_VALUE
+        } else {
+            0
+        };
         let response = self
             .session
-            .try_call(op::SET_DATA, &wire::set(&self.node, b""));
+            .try_call(op::SET_DATA, &wire::set(&self.node, &vec![1; size]));
         match self.check_expiry(response)? {
             Some(reply) if reply.error == 0 => {
                 let stat = Stat::read(&mut Decoder(&reply.body))?;
                 self.counter.record_reply(stat.version);
                 let mut observations = self.shared.observations();
                 observations.acknowledgements.push(Instant::now());
+                observations.epoch = observations.epoch.max(reply.zxid >> 32);
                 Ok(true)
             }
             _ => {

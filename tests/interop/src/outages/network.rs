@@ -127,9 +127,22 @@ impl Network {
         self.apply(&self.filters(from, &[to], "match u8 0x02 0x12 at 33", DROPPED))
     }
 
-    /// Limits one direction to 1 MB/s.
-    pub(super) fn throttle(&self, from: u8, to: u8) -> Result<()> {
-        self.apply(&self.filters(&[from], &[to], "", THROTTLED))
+    /// Limits the packets from some hosts to 1 MB/s for each receiver.
+    pub(super) fn throttle(&self, from: &[u8], to: &[u8]) -> Result<()> {
+        self.apply(&self.filters(from, to, "", THROTTLED))
+    }
+
+    /// The number of throttled packets that a host has received.
+    pub(super) fn throttled_packets(&self, host: u8) -> Result<u64> {
+        let script = format!("tc -s class show dev to{host} classid {THROTTLED}");
+        let text = output_of(enter(&self.router()).args(["sh", "-ec", &script]))?;
+        // "Sent 0 bytes 0 pkt"
+        let count = text
+            .split_whitespace()
+            .skip_while(|it| *it != "Sent")
+            .nth(3);
+        let count = count.and_then(|count| count.parse().ok());
+        count.with_context(|| format!("cannot parse the output of tc: {text}"))
     }
 
     /// The commands for `tc` that put packets into a class.

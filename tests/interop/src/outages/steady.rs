@@ -8,20 +8,20 @@ use roo_testkit::servers::{Kind, four_letter_word, pause, value_of};
 
 use super::cluster::IsolatedCluster;
 use super::delay;
-use super::load::{Failure, Load, Role};
+use super::load::{Failure, Load, Role, SHORTEST_TIMEOUT_MS};
 
 /// The time between two writes at each server.
 const WRITE_INTERVAL: Duration = Duration::from_millis(500);
 
 /// Runs three servers with a light load, and prints how many elections they hold.
-pub(super) fn run(dir: &Path, length: Duration, delay: Option<Duration>) -> Result<()> {
-    let mut cluster = IsolatedCluster::prepare(Kind::Roo, 3, dir, &["4lw.commands.whitelist=*"])?;
-    if let Some(delay) = delay {
-        delay::start(&cluster.network, delay)?;
-    }
+pub(super) fn run(dir: &Path, length: Duration, delay_ms: Option<u64>) -> Result<()> {
+    let mut cluster =
+        IsolatedCluster::prepare(Kind::Roo, 3, 0, dir, &["4lw.commands.whitelist=*"])?;
+    let delay = delay_ms.map(|ms| delay::start(&cluster.network, ms));
+    let _delay = delay.transpose()?;
     cluster.start_all()?;
     let before = Counts::read(&mut cluster)?;
-    let mut load = Load::default();
+    let mut load = Load::new(SHORTEST_TIMEOUT_MS);
     for server in cluster.ids() {
         load.add(&cluster, server, Role::Writer(WRITE_INTERVAL))?;
     }
@@ -33,14 +33,14 @@ pub(super) fn run(dir: &Path, length: Duration, delay: Option<Duration>) -> Resu
     let (elections, searches) = (after.epoch - before.epoch, after.searches - before.searches);
     let disconnections = seen.count(Failure::Disconnection, &cluster.ids());
     println!(
-        "{length:?} with a delay of {:?}: {elections} elections, {searches} times a server looked \
+        "{length:?} with a delay of {} ms: {elections} elections, {searches} times a server looked \
         for a leader, {} writes, at most {longest:.0?} between two, {disconnections} \
         disconnections, {} expired sessions",
-        delay.unwrap_or_default(),
+        delay_ms.unwrap_or_default(),
         seen.acknowledgements.len(),
         seen.expired
     );
-    ensure!(seen.mismatches.is_empty(), "{}", seen.mismatches.join("; "));
+    ensure!(seen.lost_writes == 0, "writes were lost or repeated");
     ensure!(
         elections == 0 && searches == 0 && seen.failures.is_empty(),
         "the ensemble was disturbed although nothing failed"

@@ -1,353 +1,245 @@
-//! One measurement: starts an ensemble and its clients, causes an event, watches, and repairs.
+//! One scenario with one kind of server: starts an ensemble, runs the script, watches, and repairs.
 
-use std::fs;
-use std::net::{Ipv4Addr, SocketAddr};
-use std::path::{Path, PathBuf};
+use std::net::SocketAddr;
+use std::path::Path;
 use std::process::Command;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result};
-use roo_testkit::disk::failing_library;
-use roo_testkit::process::run_logged;
-use roo_testkit::random::Random;
-use roo_testkit::servers::{Kind, output_of, pause, roo_binary, status_of};
+use roo_testkit::servers::{Kind, pause, roo_binary, status_of};
 use roo_testkit::session::Session;
+use roo_testkit::wait::wait_until;
 use roo_testkit::wire::{self, op};
 
 use super::cluster::IsolatedCluster;
-use super::event::Event;
+use super::delay::{self, Delay};
 use super::load::{Failure, Load, Role};
-use super::network::CLIENTS;
-use crate::leader_changes::transfer_command;
+use super::scenarios::Scenario;
+use super::slowdown::disk_environment;
+use super::verdict::{Impact, Outcome};
 
 /// The number of sessions that must stay alive.
-pub(super) const APPLICATIONS: usize = 12;
+const APPLICATIONS: usize = 12;
 
 /// The time between two writes of an application.
 const WRITE_INTERVAL: Duration = Duration::from_millis(50);
 
-/// How long the clients run before the event.
-const WARM_UP: Duration = Duration::from_secs(3);
+/// The writes at each server that let a JVM compile its code: usually, and for a precise scenario.
+const WARM_UP_WRITES: usize = 300;
+const PRECISE_WARM_UP_WRITES: usize = 10_000;
 
-/// How long a failure lasts at least: `syncLimit`, an election and a session timeout fit into it.
-const MIN_WATCH: Duration = Duration::from_secs(20);
-/// The same for an event that leaves nothing to time out.
-const SHORT_WATCH: Duration = Duration::from_secs(7);
-/// How long it goes on after the longest pause, so that sessions have time to expire.
-const AFTER_PAUSE: Duration = Duration::from_secs(6);
-/// How long it lasts if writes don't resume.
-const MAX_WATCH: Duration = Duration::from_secs(90);
+/// How long the clients run before the measurement.
+const LEAD_TIME: Duration = Duration::from_secs(2);
 
-/// The data of the slow snapshot: 26 MB, in more writes than a leader keeps in memory.
-const SNAPSHOT_NODES: usize = 650;
-const SNAPSHOT_NODE_SIZE: usize = 40_000;
+/// How long the measurement goes on after the script and after a long pause, so that clients have
+/// time to reconnect, and servers to overreact.
+const AFTERMATH: Duration = Duration::from_secs(4);
+const LONG_PAUSE: Duration = Duration::from_secs(1);
 
-/// The data that is written while the leader's disk hangs: 400 MB.
-const LARGE_WRITES: usize = 400;
-const LARGE_WRITE_SIZE: usize = 1_000_000;
+/// A pause of this length counts as endless. It's twice `initLimit`.
+pub(super) const MAX_PAUSE: Duration = Duration::from_secs(40);
 
-/// How long `roo status` is asked whether it has noticed the disk.
-const REPORT_TIMEOUT: Duration = Duration::from_secs(10);
+/// The requests that [`pipeline`] has in progress.
+const WINDOW: usize = 100;
 
-/// How long a transfer to a frozen server may wait for its result.
-const TRANSFER_TIMEOUT: Duration = Duration::from_secs(10);
-
-/// The results of a measurement.
-#[derive(Debug, Default)]
-pub(super) struct Outcome {
-    /// The longest time in which no server acknowledged a write.
-    pub(super) pause: Duration,
-    /// Whether the pause ended while the failure lasted.
-    pub(super) has_resumed: bool,
-    /// The connections that applications lost at surviving servers.
-    pub(super) disconnections: usize,
-    /// The writes that failed at surviving servers.
-    pub(super) errors: usize,
-    /// The writes that failed at the other servers.
-    pub(super) other_errors: usize,
-    pub(super) expired: usize,
-    /// The counters that aren't exact.
-    pub(super) mismatches: Vec<String>,
-    /// Whether the first leader led at the end of the failure.
-    pub(super) leader_has_stayed: bool,
-    pub(super) disk: Option<DiskOutcome>,
-}
-
-/// What happened while the leader's disk hung.
-#[derive(Debug)]
-pub(super) struct DiskOutcome {
-    /// When `roo status` first said that the ensemble can't tolerate another failure. Apache's servers aren't asked.
-    pub(super) reported: Option<Duration>,
-    /// The bytes in acknowledged large writes.
-    pub(super) written: u64,
-    /// By how many bytes the peak of the leader's resident memory grew.
-    pub(super) growth: u64,
-}
-
-/// Measures one event with one kind of server.
-pub(super) fn run(event: Event, kind: Kind, dir: &Path) -> Result<Outcome> {
-    let mut trial = Trial::prepare(event, kind, dir)?;
-    let load = trial.start_clients()?;
-    pause(WARM_UP);
-    trial.leader = trial.cluster.await_leader()?;
-    load.observations().failures.clear();
-    // Only if all servers have the same history does the one behind the firewall get the votes.
-    let suspension = (event == Event::Firewall).then(|| load.suspend());
-    let began = Instant::now();
-    let affected = trial.cause()?;
-    drop(suspension);
-    let disk = (event == Event::DiskHangs).then(|| trial.observe_disk(began));
-    let disk = disk.transpose()?;
-    let (pause, has_resumed) = trial.watch(&load, began);
-    let during = load.observations().clone();
-    let leader_has_stayed = trial.cluster.leads(trial.leader);
-    trial.cluster.servers.check()?;
-    trial.repair(&affected)?;
-    let after = load.finish()?;
-    let mut survivors = trial.cluster.ids();
-    survivors.retain(|id| !affected.contains(id));
-    Ok(Outcome {
-        pause,
-        has_resumed,
-        disconnections: during.count(Failure::Disconnection, &survivors),
-        errors: during.count(Failure::Error, &survivors),
-        other_errors: during.count(Failure::Error, &affected),
-        expired: after.expired,
-        mismatches: after.mismatches,
-        leader_has_stayed,
-        disk,
-    })
-}
-
-struct Trial {
-    event: Event,
-    cluster: IsolatedCluster,
-    dir: PathBuf,
-    /// The leader before the event.
-    leader: u8,
+/// What a scenario's script works with.
+pub(super) struct Trial {
+    pub(super) scenario: Scenario,
+    pub(super) cluster: IsolatedCluster,
+    /// The servers that fail or are cut off. The others are the survivors.
+    pub(super) victims: Vec<u8>,
+    pub(super) outcome: Outcome,
+    /// The connections that the script's own clients have lost.
+    pub(super) dropped: usize,
+    pub(super) load: Load,
+    /// The time and the epoch at which the measurement began.
+    start: Option<(Instant, i64)>,
+    delay: Option<Delay>,
 }
 
 impl Trial {
-    /// The server that is behind a firewall or needs a snapshot. With the highest id, it wins
-    /// elections among equals.
-    const LAST: u8 = 3;
-
-    fn prepare(event: Event, kind: Kind, dir: &Path) -> Result<Self> {
-        let size = if event == Event::Star { 5 } else { 3 };
+    /// Runs a scenario. `preload` has the libraries that control the disks.
+    pub(super) fn run(
+        scenario: &Scenario,
+        kind: Kind,
+        dir: &Path,
+        preload: &str,
+    ) -> Result<Outcome> {
+        let (size, spares) = (scenario.servers, scenario.spares);
+        let mut cluster = IsolatedCluster::prepare(kind, size, spares, dir, scenario.settings)?;
+        cluster.has_default_jvm = scenario.is_precise;
+        for id in cluster.ids() {
+            let variables = disk_environment(cluster.member(id), preload);
+            cluster.environment.insert(id, variables);
+        }
+        cluster.start_all()?;
         let mut trial = Self {
-            event,
-            cluster: IsolatedCluster::prepare(kind, size, dir, &[])?,
-            dir: dir.to_owned(),
-            leader: 0,
+            scenario: *scenario,
+            cluster,
+            victims: Vec::new(),
+            outcome: Outcome::default(),
+            dropped: 0,
+            load: Load::new(scenario.session_ms),
+            start: None,
+            delay: None,
         };
-        if event == Event::DiskHangs {
-            trial.preload_failing_disks()?;
+        (scenario.script)(&mut trial)?;
+        match trial.start {
+            Some((began, epoch)) => trial.finish(began, epoch),
+            None => Ok(trial.outcome),
         }
-        trial.cluster.start_all()?;
-        match event {
-            Event::Firewall => trial.restart_behind_firewall()?,
-            Event::SlowSnapshot => trial.leave_one_server_behind()?,
-            _ => {}
-        }
-        Ok(trial)
     }
 
-    fn preload_failing_disks(&mut self) -> Result<()> {
-        let library = failing_library(&self.dir)?;
-        for id in self.cluster.ids() {
-            let variables = vec![
-                ("LD_PRELOAD", library.clone().into()),
-                ("FAULT", "stall".into()),
-                ("FAULT_FROM", self.stall_file(id).into()),
-            ];
-            self.cluster.environment.insert(id, variables);
-        }
-        Ok(())
-    }
-
-    /// A server's syncs hang while this file exists.
-    fn stall_file(&self, id: u8) -> PathBuf {
-        self.dir.join(format!("{id}.stall"))
-    }
-
-    /// The restart ends the connections that the other servers have already opened.
-    fn restart_behind_firewall(&mut self) -> Result<()> {
-        let cluster = &mut self.cluster;
-        cluster.member_mut(Self::LAST).kill()?;
-        cluster.await_leader()?;
-        let others = cluster.others(Self::LAST);
-        cluster.network.drop_new_connections(&others, Self::LAST)?;
-        cluster.start(Self::LAST)?;
-        cluster.await_leader().map(drop)
-    }
-
-    fn leave_one_server_behind(&mut self) -> Result<()> {
-        let cluster = &mut self.cluster;
-        Session::open_soon(cluster.member(Self::LAST).address())?.close()?;
-        cluster.member_mut(Self::LAST).kill()?;
-        let leader = cluster.await_leader()?;
-        let mut session = Session::open_soon(cluster.member(leader).address())?;
-        // Random data can't be compressed.
-        let mut random = Random::new(1);
-        for node in 0..SNAPSHOT_NODES {
-            let data = (0..SNAPSHOT_NODE_SIZE).map(|_| random.below(256).to_le_bytes()[0]);
-            session.create(&format!("/data-{node}"), &data.collect::<Vec<u8>>())?;
-        }
-        session.close()
-    }
-
-    /// Starts a probe for each server, and spreads the applications evenly. Half of them write.
-    fn start_clients(&self) -> Result<Load> {
-        let mut load = Load::default();
+    /// Warms the servers up, starts the clients, and begins to measure. Returns the leader.
+    pub(super) fn begin(&mut self) -> Result<u8> {
         let mut running = self.cluster.ids();
         running.retain(|id| self.cluster.member(*id).is_running());
+        running.iter().try_for_each(|id| self.warm_up(*id))?;
         for (number, server) in running.iter().cycle().take(APPLICATIONS).enumerate() {
             let role = if number < APPLICATIONS / 2 {
                 Role::Writer(WRITE_INTERVAL)
             } else {
                 Role::Idle
             };
-            load.add(&self.cluster, *server, role)?;
+            self.load.add(&self.cluster, *server, role)?;
         }
         for server in running {
-            load.add(&self.cluster, server, Role::Probe)?;
+            self.load.add(&self.cluster, server, Role::Probe)?;
         }
-        Ok(load)
+        pause(LEAD_TIME);
+        wait_until("clients write", || Ok(self.load.observations().epoch > 0))?;
+        let leader = self.cluster.await_leader()?;
+        let mut seen = self.load.observations();
+        seen.failures.clear();
+        self.start = Some((Instant::now(), seen.epoch));
+        Ok(leader)
     }
 
-    /// Causes the event, and returns the servers that fail or are cut off.
-    fn cause(&mut self) -> Result<Vec<u8>> {
-        let leader = self.leader;
-        let followers = self.cluster.others(leader);
-        let follower = *followers.first().context("no follower")?;
-        let network = &self.cluster.network;
-        match self.event {
-            Event::Transfer => {
-                output_of(&mut self.transfer(follower))?;
-                return Ok(Vec::new());
-            }
-            Event::Sigterm => self.cluster.member_mut(leader).stop()?,
-            Event::Kill | Event::Firewall => self.cluster.member_mut(leader).kill()?,
-            Event::Dropped => {
-                network.drop_between(&[leader], &[&followers[..], &[CLIENTS]].concat())?
-            }
-            Event::Sigstop => self.cluster.member(leader).freeze()?,
-            Event::CutOff => network.drop_between(&[leader], &followers)?,
-            Event::CannotSend => network.drop_packets(&[leader], &followers)?,
-            Event::CannotReceive => network.drop_packets(&followers, &[leader])?,
-            Event::DiskHangs => fs::write(self.stall_file(leader), "")?,
-            Event::FollowerCutOff => {
-                network.drop_between(&[leader], &[follower])?;
-                return Ok(vec![follower]);
-            }
-            Event::Star => {
-                let others = self.cluster.others(follower);
-                network.drop_packets(&others, &others)?;
-                return Ok(Vec::new());
-            }
-            Event::FrozenTarget => {
-                self.cluster.member(follower).freeze()?;
-                let log = self.dir.join("transfer.log");
-                run_logged(&mut self.transfer(follower), &log, TRANSFER_TIMEOUT)?;
-                return Ok(vec![follower]);
-            }
-            Event::SlowSnapshot => {
-                network.throttle(leader, Self::LAST)?;
-                self.cluster.member_mut(follower).kill()?;
-                self.cluster.start(Self::LAST)?;
-                return Ok(followers);
-            }
+    /// Like [`Trial::begin`], for a scenario in which the leader fails. Also returns the followers.
+    pub(super) fn begin_leader_failure(&mut self) -> Result<(u8, Vec<u8>)> {
+        let leader = self.begin()?;
+        self.victims = vec![leader];
+        Ok((leader, self.cluster.others(leader)))
+    }
+
+    fn warm_up(&self, id: u8) -> Result<()> {
+        let count = if self.scenario.is_precise {
+            PRECISE_WARM_UP_WRITES
+        } else {
+            WARM_UP_WRITES
+        };
+        let mut session = self.session(id)?;
+        session.ensure_node("/warm-up")?;
+        pipeline(
+            &mut session,
+            op::SET_DATA,
+            &vec![wire::set("/warm-up", b""); count],
+        )?;
+        session.close()
+    }
+
+    pub(super) fn is_ours(&self) -> bool {
+        self.cluster.member(1).is_ours()
+    }
+
+    pub(super) fn address(&self, id: u8) -> SocketAddr {
+        self.cluster.member(id).address()
+    }
+
+    /// Opens a session for the script itself.
+    pub(super) fn session(&self, id: u8) -> Result<Session> {
+        Session::open_soon(self.address(id))
+    }
+
+    /// Delays the packets between the servers, in each direction.
+    pub(super) fn delay_packets(&mut self, ms: u64) -> Result<()> {
+        match &self.delay {
+            Some(delay) => delay.change(ms),
+            None => self.delay = Some(delay::start(&self.cluster.network, ms)?),
         }
-        Ok(vec![leader])
+        Ok(())
     }
 
-    /// On the leader's host, the command needs no login.
-    fn transfer(&self, to: u8) -> Command {
-        let port = self.cluster.member(self.leader).address().port();
-        let command = transfer_command(&[(Ipv4Addr::LOCALHOST, port).into()], to.into());
-        self.cluster.network.command_on(self.leader, &command)
+    /// The most memory that a server has used, in MB.
+    pub(super) fn peak_memory(&self, id: u8) -> Result<u64> {
+        let status = status_of(self.cluster.member(id).running()?.pid())?;
+        Ok(status.peak_resident_bytes / 1_000_000)
     }
 
-    /// Waits for the report of the leader's disk, and then writes much data at a follower.
-    fn observe_disk(&self, began: Instant) -> Result<DiskOutcome> {
-        let follower = self
-            .cluster
-            .member(self.cluster.others(self.leader)[0])
-            .address();
-        let leader = self.cluster.member(self.leader).running()?;
-        let pid = leader.pid();
-        let before = status_of(pid)?.peak_resident_bytes;
-        let reported = match leader.kind {
-            Kind::Roo => await_report(follower, began)?,
-            _ => None,
-        };
-        let written = write_much(follower, began + MAX_WATCH)?;
-        Ok(DiskOutcome {
-            reported,
-            written,
-            growth: status_of(pid)?.peak_resident_bytes.saturating_sub(before),
-        })
+    /// Runs `roo status` for these servers. Returns whether it has succeeded, and its output.
+    pub(super) fn status(&self, ids: &[u8], options: &[&str]) -> Result<(bool, String)> {
+        let addresses: Vec<_> = ids.iter().map(|id| self.address(*id)).collect();
+        let mut status = Command::new(roo_binary());
+        status.args([
+            "status",
+            "--server",
+            &roo_testkit::servers::hosts(&addresses),
+        ]);
+        let output = status.args(options).output().context("cannot start roo")?;
+        Ok((output.status.success(), String::from_utf8(output.stdout)?))
     }
 
-    /// Lets the failure last. Returns the longest pause, and whether it has ended.
-    fn watch(&self, load: &Load, began: Instant) -> (Duration, bool) {
-        let shortest = match self.event {
-            Event::Transfer | Event::Sigterm | Event::Kill => SHORT_WATCH,
-            _ => MIN_WATCH,
-        };
-        pause(shortest.saturating_sub(began.elapsed()));
+    /// Adds a remark to the row.
+    pub(super) fn note(&mut self, text: impl Into<String>) {
+        self.outcome.notes.push(text.into());
+    }
+
+    /// Records a problem unless the condition holds. Only RooKeeper's problems fail the scenario.
+    pub(super) fn require(&mut self, holds: bool, problem: impl Into<String>) {
+        self.outcome
+            .problems
+            .extend((!holds).then(|| problem.into()));
+    }
+
+    /// Lets the faults last. Returns the longest pause, and whether it has ended.
+    fn watch(&self, began: Instant) -> (Duration, bool) {
+        pause(AFTERMATH.max(self.scenario.length.saturating_sub(began.elapsed())));
         loop {
             let now = Instant::now();
-            let (longest, end) = load.observations().longest_pause(began, now);
-            if now - end >= AFTER_PAUSE || now - began >= MAX_WATCH {
+            let (longest, end) = self.load.observations().longest_pause(began, now);
+            let is_over = now - end >= AFTERMATH || (end < now && longest < LONG_PAUSE);
+            if is_over || longest >= MAX_PAUSE {
                 return (longest, end < now);
             }
-            pause(Duration::from_millis(500));
+            pause(Duration::from_millis(200));
         }
     }
 
-    /// Ends the failure, except that stopped servers stay away.
-    fn repair(&self, affected: &[u8]) -> Result<()> {
-        match self.event {
-            Event::Sigstop | Event::FrozenTarget => {
-                let thaw = |id: &u8| self.cluster.member(*id).thaw();
-                affected.iter().try_for_each(thaw)
-            }
-            Event::DiskHangs => Ok(fs::remove_file(self.stall_file(self.leader))?),
-            _ => self.cluster.network.heal(),
-        }
+    fn finish(mut self, began: Instant, epoch: i64) -> Result<Outcome> {
+        let (longest, has_resumed) = self.watch(began);
+        let all_run = self.cluster.servers.check().is_ok();
+        self.require(all_run, "a server exits");
+        self.cluster.heal()?;
+        let seen = self.load.finish()?;
+        let all = self.cluster.ids();
+        let at_survivors = seen
+            .failures
+            .iter()
+            .filter(|(id, _)| !self.victims.contains(id));
+        self.outcome.clients = Some(Impact {
+            pause_ms: longest.as_millis().try_into()?,
+            dropped: self.dropped + seen.count(Failure::Disconnection, &all),
+            expired: seen.expired,
+            elections: seen.epoch - epoch,
+            errors: seen.count(Failure::Error, &all),
+            at_survivors: self.dropped + at_survivors.count(),
+        });
+        self.outcome.lost_writes += seen.lost_writes;
+        self.outcome.is_unavailable |= !has_resumed || seen.is_unavailable;
+        Ok(self.outcome)
     }
 }
 
-/// When `roo status` first says that the ensemble can't tolerate another failure.
-fn await_report(server: SocketAddr, began: Instant) -> Result<Option<Duration>> {
-    while began.elapsed() < REPORT_TIMEOUT {
-        let mut status = Command::new(roo_binary());
-        status.args(["status", "--json", "--server", &server.to_string()]);
-        // The exit code depends on the state of the ensemble.
-        let status: serde_json::Value = serde_json::from_slice(&status.output()?.stdout)
-            .context("cannot parse the output of `roo status --json`")?;
-        if status["may_fail"] == 0 {
-            return Ok(Some(began.elapsed()));
+/// Sends requests without waiting for each reply, and returns their error codes.
+pub(super) fn pipeline(session: &mut Session, op: i32, bodies: &[Vec<u8>]) -> Result<Vec<i32>> {
+    let mut codes = Vec::new();
+    for window in bodies.chunks(WINDOW) {
+        for (xid, body) in (1..).zip(window) {
+            session.send(xid, op, body)?;
         }
-        pause(Duration::from_millis(100));
-    }
-    Ok(None)
-}
-
-/// Sends large writes, and returns how many bytes were acknowledged before the deadline.
-fn write_much(server: SocketAddr, deadline: Instant) -> Result<u64> {
-    const NODE: &str = "/large";
-    let mut session = Session::reconnecting(vec![server], 40_000, Random::new(1));
-    session.ensure_node(NODE)?;
-    let request = wire::set(NODE, &vec![1; LARGE_WRITE_SIZE]);
-    let mut written = 0;
-    for _ in (0..LARGE_WRITES).take_while(|_| Instant::now() < deadline) {
-        if matches!(session.try_call(op::SET_DATA, &request)?, Some(reply) if reply.error == 0) {
-            written += LARGE_WRITE_SIZE as u64;
+        for xid in (1..).take(window.len()) {
+            codes.push(session.receive(xid)?.error);
         }
-        // The other clients must get their turn.
-        pause(WRITE_INTERVAL);
     }
-    Ok(written)
+    Ok(codes)
 }

@@ -4,12 +4,16 @@
  *
  * - By default, a sync waits for the one in progress, and all that have waited share the next one.
  *   That's how Linux flushes a disk's cache, and what a log gets from a cloud volume.
- * - With $SYNCS_OVERLAP, they don't wait for each other. */
+ * - With $SYNCS_OVERLAP, they don't wait for each other.
+ *
+ * While the file $SYNC_RANGE_FILE has two numbers, each sync takes a random time between that many
+ * microseconds instead, and waits for no other. */
 #define _GNU_SOURCE
 #include <dlfcn.h>
 #include <errno.h>
 #include <pthread.h>
 #include <stdint.h>
+#include <stdio.h>
 #include <stdlib.h>
 #include <sys/stat.h>
 #include <time.h>
@@ -50,12 +54,29 @@ static struct file *entry_of(const struct stat *status) {
     return oldest;
 }
 
+/* A random time in the range of $SYNC_RANGE_FILE, or -1 if there is none. */
+static int64_t random_sync_ns(void) {
+    const char *path = getenv("SYNC_RANGE_FILE");
+    FILE *file = path ? fopen(path, "re") : NULL;
+    if (!file)
+        return -1;
+    unsigned least, most, chance;
+    int found = fscanf(file, "%u %u", &least, &most);
+    fclose(file);
+    if (found != 2 || getentropy(&chance, sizeof chance) != 0)
+        return -1;
+    return (int64_t)(least + chance % (most - least + 1)) * 1000;
+}
+
 /* When a sync that begins now ends. */
 static int64_t end_of_sync(int fd) {
     struct timespec time;
     struct stat status;
     clock_gettime(CLOCK_MONOTONIC, &time);
     int64_t now = (int64_t)time.tv_sec * NS_PER_S + time.tv_nsec;
+    int64_t random_ns = random_sync_ns();
+    if (random_ns >= 0)
+        return now + random_ns;
     if (syncs_overlap || fstat(fd, &status) != 0)
         return now + sync_ns;
     pthread_mutex_lock(&lock);

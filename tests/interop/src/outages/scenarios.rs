@@ -1,0 +1,110 @@
+//! The scenarios. To add one, put it into the list of its module, and run it with `--update`.
+//!
+//! Every automatic reaction that Apache ZooKeeper lacks needs a scenario with the harmless situation
+//! that looks like its trigger.
+
+mod clients;
+mod directories;
+mod failures;
+mod slowness;
+
+use std::time::Duration;
+
+use anyhow::Result;
+
+use super::trial::Trial;
+pub(super) use slowness::random;
+
+/// The tables in the book. The scenarios that need much CPU time come last, so that they don't
+/// disturb the others.
+pub(super) const GROUPS: [(&str, &[Scenario]); 4] = [
+    ("Something fails", failures::SCENARIOS),
+    ("Something is slow", slowness::SCENARIOS),
+    ("Data directories", directories::SCENARIOS),
+    ("Demanding clients", clients::SCENARIOS),
+];
+
+/// Something that happens to an ensemble, in the same way with both kinds of server.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Scenario {
+    /// The name on the command line.
+    pub(super) name: &'static str,
+    pub(super) description: &'static str,
+    /// Gets an ensemble that serves. It prepares what it needs, calls [`Trial::begin`] if clients are
+    /// to run, and causes its faults. The trial repairs them after it has watched the clients.
+    pub(super) script: fn(&mut Trial) -> Result<()>,
+    /// What RooKeeper must reach even if Apache ZooKeeper doesn't.
+    pub(super) goals: &'static [Goal],
+    pub(super) servers: u8,
+    /// Further servers, outside of the ensemble, that the script can start.
+    pub(super) spares: u8,
+    /// Additional lines of zoo.cfg.
+    pub(super) settings: &'static [&'static str],
+    /// The session timeout of the clients.
+    pub(super) session_ms: u16,
+    /// How long the measurement lasts at least.
+    pub(super) length: Duration,
+    /// The fixed part of the noise in the longest pause.
+    pub(super) noise_ms: u64,
+    /// The seed of a random schedule.
+    pub(super) seed: Option<u64>,
+    /// Whether milliseconds matter. It then runs alone, and JVMs are warmed up thoroughly.
+    pub(super) is_precise: bool,
+    pub(super) is_in_apache: bool,
+    /// Whether RooKeeper is known to fall short. The book says so, and the run doesn't fail.
+    pub(super) is_open: bool,
+}
+
+impl Scenario {
+    pub(super) const DEFAULT: Self = Self {
+        name: "",
+        description: "",
+        script: |_| Ok(()),
+        goals: &[],
+        servers: 3,
+        spares: 0,
+        settings: &[],
+        session_ms: 10_000,
+        length: Duration::ZERO,
+        noise_ms: 250,
+        seed: None,
+        is_precise: false,
+        is_in_apache: true,
+        is_open: false,
+    };
+
+    /// The defaults if nothing is broken, so that clients must notice nothing but a delay.
+    const HARMLESS: Self = Self {
+        goals: &[
+            Goal::Elections(0),
+            Goal::SurvivorsUnaffected,
+            Goal::NoExpiry,
+        ],
+        ..Self::DEFAULT
+    };
+
+    /// The name, with the seed if there is one.
+    pub(super) fn id(&self) -> String {
+        let name = self.name;
+        self.seed
+            .map_or_else(|| name.into(), |seed| format!("{name}-{seed}"))
+    }
+}
+
+/// A requirement for what clients notice.
+#[derive(Clone, Copy, Debug)]
+pub(super) enum Goal {
+    /// No pause is longer than this.
+    PauseMs(u64),
+    /// There are exactly this many elections.
+    Elections(i64),
+    NoExpiry,
+    /// No write fails, even at a server that stops.
+    NoErrors,
+    /// Only clients of [`Trial::victims`] lose a connection or get an error.
+    SurvivorsUnaffected,
+}
+
+pub(super) fn all() -> impl Iterator<Item = &'static Scenario> {
+    GROUPS.into_iter().flat_map(|(_, scenarios)| scenarios)
+}

@@ -1,0 +1,242 @@
+//! Clients that come close to a limit or a throttle, or cause much work.
+
+use std::thread;
+use std::time::{Duration, Instant};
+
+use anyhow::{Result, ensure};
+use roo_testkit::random::Random;
+use roo_testkit::servers::pause;
+use roo_testkit::session::Session;
+use roo_testkit::wire::{self, Encoder, code, op};
+
+use super::Scenario;
+use crate::outages::trial::{MAX_PAUSE, Trial, pipeline};
+
+/// The memory of a small container, and the limit that RooKeeper derives from it. Apache ZooKeeper
+/// ignores the setting.
+const CONTAINER_MB: u64 = 256;
+const SMALL_MEMORY: &[&str] = &["memoryLimitBytes=204800000"];
+
+const MANY_CONNECTIONS: &[&str] = &["maxClientCnxns=0"];
+
+/// These scenarios compete for the machine's CPUs and disk, so their pauses vary more.
+const BUSY: Scenario = Scenario {
+    noise_ms: 1000,
+    ..Scenario::HARMLESS
+};
+
+pub(super) const SCENARIOS: &[Scenario] = &[
+    Scenario {
+        name: "logins",
+        description: "200 clients at one address log in, with a user's old and new password",
+        script: logins,
+        settings: MANY_CONNECTIONS,
+        ..BUSY
+    },
+    Scenario {
+        name: "slow-reader",
+        description: "with little memory, a client asks for 100 MB and reads them 3 s later",
+        script: slow_reader,
+        settings: SMALL_MEMORY,
+        ..BUSY
+    },
+    Scenario {
+        name: "follower-backlog",
+        description: "100 MB are written while a follower's syncs take 4 s",
+        script: |trial| {
+            let leader = trial.begin()?;
+            trial
+                .cluster
+                .slow_syncs(&trial.cluster.others(leader)[..1], 4000..=4000)?;
+            write_megabytes(trial, leader, 100, Duration::ZERO)
+        },
+        session_ms: 18_000,
+        ..BUSY
+    },
+    Scenario {
+        name: "overwrites",
+        description: "with little memory, a node of 1 MB is written 250 times",
+        script: |trial| {
+            let leader = trial.begin()?;
+            write_megabytes(trial, leader, 250, Duration::ZERO)
+        },
+        settings: SMALL_MEMORY,
+        ..BUSY
+    },
+    Scenario {
+        name: "long-ephemerals",
+        description: "with little memory, a session ends with 990 ephemerals below a 300 KB name",
+        script: long_ephemerals,
+        settings: SMALL_MEMORY,
+        goals: &[],
+        ..BUSY
+    },
+    Scenario {
+        name: "many-watches",
+        description: "a client watches 85,000 paths of 800 bytes",
+        script: many_watches,
+        is_open: true,
+        ..BUSY
+    },
+    Scenario {
+        name: "watched-session",
+        description: "a session ends with 20,000 ephemerals that 300 clients watch",
+        script: watched_session,
+        settings: MANY_CONNECTIONS,
+        is_open: true,
+        ..BUSY
+    },
+];
+
+/// Writes a value of 1 MB again and again, and requires that each write succeeds.
+pub(super) fn write_megabytes(
+    trial: &mut Trial,
+    server: u8,
+    count: usize,
+    interval: Duration,
+) -> Result<()> {
+    let mut random = Random::new(1);
+    let value = Vec::from_iter((0..1_000_000).map(|_| random.below(256).to_le_bytes()[0]));
+    let request = wire::set("/large", &value);
+    let mut session = Session::reconnecting(vec![trial.address(server)], 40_000, random);
+    session.silence_timeout = Duration::from_secs(20);
+    session.ensure_node("/large")?;
+    let (mut failed, mut last_success) = (count, Instant::now());
+    for _ in 0..count {
+        match session.try_call(op::SET_DATA, &request)? {
+            Some(reply) if reply.error == 0 => {
+                (failed, last_success) = (failed - 1, Instant::now())
+            }
+            Some(_) => {}
+            None => trial.dropped += 1,
+        }
+        if last_success.elapsed() > MAX_PAUSE {
+            break;
+        }
+        pause(interval);
+    }
+    trial.require(
+        failed == 0,
+        format!("{failed} of {count} large writes fail"),
+    );
+    Ok(())
+}
+
+fn logins(trial: &mut Trial) -> Result<()> {
+    let leader = trial.begin()?;
+    let mut sessions = Vec::new();
+    for login in ["app:old", "app:new"].repeat(100) {
+        let mut session = trial.session(leader)?;
+        trial.dropped += usize::from(session.auth("digest", login).is_err());
+        sessions.push(session);
+    }
+    Ok(())
+}
+
+fn slow_reader(trial: &mut Trial) -> Result<()> {
+    let leader = trial.begin()?;
+    let mut session = trial.session(leader)?;
+    session.create("/large", &vec![1; 1_000_000])?;
+    for xid in 1..=100 {
+        session.send(xid, op::GET_DATA, &wire::read("/large"))?;
+    }
+    pause(Duration::from_secs(3));
+    let has_all = (1..=100).all(|xid| session.receive(xid).is_ok_and(|reply| reply.error == 0));
+    trial.require(has_all, "the reader doesn't get its data");
+    Ok(())
+}
+
+fn long_ephemerals(trial: &mut Trial) -> Result<()> {
+    let leader = trial.cluster.await_leader()?;
+    let mut owner = trial.session(leader)?;
+    let parent = format!("/{}", "p".repeat(300_000));
+    owner.call_ok(
+        "create the parent",
+        op::CREATE,
+        &wire::create(&parent, b"", 0),
+    )?;
+    for number in 0..990 {
+        let request = wire::create(&format!("{parent}/{number}"), b"", wire::EPHEMERAL);
+        owner.call_ok("create an ephemeral node", op::CREATE, &request)?;
+    }
+    let leader = trial.begin()?;
+    owner.send(1, op::CLOSE_SESSION, &[])?;
+    pause(Duration::from_secs(5));
+    let mut peak = 0;
+    for id in trial.cluster.ids() {
+        peak = peak.max(trial.peak_memory(id)?);
+    }
+    // Apache's servers can't read a transaction of this size, so there is nothing to wait for.
+    if trial.is_ours() {
+        let follower = trial.cluster.others(leader)[0];
+        trial.cluster.member_mut(follower).kill()?;
+        trial.cluster.start(follower)?;
+        let stat = trial.session(follower)?.synced(|it| it.stat(&parent))?;
+        trial.require(stat.is_some_and(|it| it.children == 0), "the nodes stay");
+        trial.note("a follower is restarted afterwards");
+        for id in trial.cluster.ids() {
+            peak = peak.max(trial.peak_memory(id)?);
+        }
+    }
+    trial.require(peak <= CONTAINER_MB, "too much memory");
+    trial.note(format!("a peak of {peak} MB"));
+    Ok(())
+}
+
+fn many_watches(trial: &mut Trial) -> Result<()> {
+    let name = "w".repeat(794);
+    let watch = |number| wire::read_and_watch(&format!("/{number:05}{name}"));
+    let requests = Vec::from_iter((0..85_000).map(watch));
+    let leader = trial.begin()?;
+    let codes = pipeline(&mut trial.session(leader)?, op::EXISTS, &requests)?;
+    let refused = codes.iter().filter(|it| **it != code::NO_NODE).count();
+    trial.require(refused == 0, format!("{refused} watches are refused"));
+    Ok(())
+}
+
+fn watched_session(trial: &mut Trial) -> Result<()> {
+    const RECURSIVE: i32 = 1;
+    let leader = trial.cluster.await_leader()?;
+    let mut owner = trial.session(leader)?;
+    owner.create("/e", b"")?;
+    // With longer names, Apache's servers couldn't read the transaction that ends the session.
+    let create = |number| wire::create(&format!("/e/{number:040}"), b"", wire::EPHEMERAL);
+    let codes = pipeline(
+        &mut owner,
+        op::CREATE,
+        &Vec::from_iter((0..20_000).map(create)),
+    )?;
+    ensure!(codes.iter().all(|it| *it == 0), "a create has failed");
+    let leader = trial.begin()?;
+    let mut watchers = Vec::new();
+    for _ in 0..300 {
+        let mut watcher =
+            wire::Client::connect(trial.address(leader), &wire::ConnectRequest::default())?;
+        let reply = watcher.call(
+            1,
+            op::ADD_WATCH,
+            &Encoder::new().text("/e").int(RECURSIVE).0,
+        )?;
+        ensure!(reply.error == 0, "addWatch: {}", reply.error);
+        watcher
+            .stream
+            .set_read_timeout(Some(Duration::from_secs(8)))?;
+        watchers.push(watcher.stream);
+    }
+    owner.send(1, op::CLOSE_SESSION, &[])?;
+    let read = |mut stream| {
+        let end = std::io::copy(&mut stream, &mut std::io::sink());
+        // A connection that stays open runs into the timeout.
+        end.is_err_and(|error| error.kind() == std::io::ErrorKind::WouldBlock)
+    };
+    let threads = Vec::from_iter(
+        watchers
+            .into_iter()
+            .map(|it| thread::spawn(move || read(it))),
+    );
+    for thread in threads {
+        trial.dropped += usize::from(!thread.join().unwrap_or(false));
+    }
+    trial.note(format!("a peak of {} MB", trial.peak_memory(leader)?));
+    Ok(())
+}

@@ -1,0 +1,331 @@
+//! A server, a link or a disk really fails.
+
+use std::net::Ipv4Addr;
+use std::process::Command;
+use std::time::{Duration, Instant};
+
+use anyhow::{Context, Result};
+use roo_testkit::process::run_logged;
+use roo_testkit::random::Random;
+use roo_testkit::servers::{output_of, pause};
+
+use super::Goal::{Elections, NoErrors, NoExpiry, PauseMs, SurvivorsUnaffected};
+use super::Scenario;
+use super::clients::write_megabytes;
+use crate::leader_changes::transfer_command;
+use crate::outages::load::SHORTEST_TIMEOUT_MS;
+use crate::outages::network::CLIENTS;
+use crate::outages::trial::{MAX_PAUSE, Trial};
+
+/// A failure that must be over within a second. It lasts for longer than `syncLimit`.
+const FAILOVER: Scenario = Scenario {
+    goals: &[PauseMs(1000), SurvivorsUnaffected, NoExpiry],
+    session_ms: SHORTEST_TIMEOUT_MS,
+    length: Duration::from_secs(13),
+    ..Scenario::DEFAULT
+};
+
+/// A change of leader that leaves nothing to time out but sessions.
+const IMMEDIATE: Scenario = Scenario {
+    length: Duration::from_secs(6),
+    is_precise: true,
+    ..FAILOVER
+};
+
+const SLOW_FAILOVER: Scenario = Scenario {
+    goals: &[Elections(1), NoExpiry],
+    session_ms: 18_000,
+    ..Scenario::DEFAULT
+};
+
+const CLEAN_STOPS: i64 = 15;
+
+/// The server that is behind a firewall or needs a snapshot. With the highest id, it wins elections
+/// among equals.
+const LAST: u8 = 3;
+
+pub(super) const SCENARIOS: &[Scenario] = &[
+    Scenario {
+        name: "transfer",
+        description: "`roo leader transfer`",
+        script: |trial| {
+            let leader = trial.begin()?;
+            output_of(&mut transfer(
+                trial,
+                leader,
+                trial.cluster.others(leader)[0],
+            ))
+            .map(drop)
+        },
+        goals: &[PauseMs(50), Elections(1), SurvivorsUnaffected, NoExpiry],
+        is_in_apache: false,
+        ..IMMEDIATE
+    },
+    Scenario {
+        name: "sigterm",
+        description: "the leader stops cleanly",
+        script: |trial| {
+            let (leader, _) = trial.begin_leader_failure()?;
+            trial.cluster.member_mut(leader).stop()
+        },
+        goals: &[
+            PauseMs(1000),
+            Elections(1),
+            SurvivorsUnaffected,
+            NoErrors,
+            NoExpiry,
+        ],
+        ..IMMEDIATE
+    },
+    Scenario {
+        name: "kill",
+        description: "the leader is killed",
+        script: |trial| {
+            let (leader, _) = trial.begin_leader_failure()?;
+            trial.cluster.member_mut(leader).kill()
+        },
+        ..IMMEDIATE
+    },
+    Scenario {
+        name: "kill-sync-300ms",
+        description: "the leader is killed, and syncs take 0.3 s",
+        script: |trial| kill_with_slow_syncs(trial, 300),
+        ..SLOW_FAILOVER
+    },
+    Scenario {
+        name: "kill-sync-1s",
+        description: "the same with 1 s",
+        script: |trial| kill_with_slow_syncs(trial, 1000),
+        ..SLOW_FAILOVER
+    },
+    Scenario {
+        name: "kill-sync-2s",
+        description: "the same with 2 s",
+        script: |trial| kill_with_slow_syncs(trial, 2000),
+        ..SLOW_FAILOVER
+    },
+    Scenario {
+        name: "dropped",
+        description: "all of the leader's packets are dropped",
+        script: |trial| {
+            let (leader, mut others) = trial.begin_leader_failure()?;
+            others.push(CLIENTS);
+            trial.cluster.network.drop_between(&[leader], &others)
+        },
+        ..FAILOVER
+    },
+    Scenario {
+        name: "sigstop",
+        description: "the leader freezes",
+        script: |trial| {
+            let (leader, _) = trial.begin_leader_failure()?;
+            trial.cluster.member(leader).freeze()
+        },
+        ..FAILOVER
+    },
+    Scenario {
+        name: "cut-off",
+        description: "the leader is cut off from the other servers",
+        script: |trial| {
+            let (leader, followers) = trial.begin_leader_failure()?;
+            trial.cluster.network.drop_between(&[leader], &followers)
+        },
+        ..FAILOVER
+    },
+    Scenario {
+        name: "cannot-send",
+        description: "the leader can't send to the other servers",
+        script: |trial| {
+            let (leader, followers) = trial.begin_leader_failure()?;
+            trial.cluster.network.drop_packets(&[leader], &followers)
+        },
+        ..FAILOVER
+    },
+    Scenario {
+        name: "cannot-receive",
+        description: "the leader can't receive from the other servers",
+        script: |trial| {
+            let (leader, followers) = trial.begin_leader_failure()?;
+            trial.cluster.network.drop_packets(&followers, &[leader])
+        },
+        ..FAILOVER
+    },
+    Scenario {
+        name: "follower-cut-off",
+        description: "a follower is cut off from the leader",
+        script: |trial| {
+            let leader = trial.begin()?;
+            trial.victims = vec![trial.cluster.others(leader)[0]];
+            trial
+                .cluster
+                .network
+                .drop_between(&[leader], &trial.victims)
+        },
+        goals: &[PauseMs(1000), Elections(0), SurvivorsUnaffected, NoExpiry],
+        ..FAILOVER
+    },
+    Scenario {
+        name: "firewall",
+        description: "the leader is killed while a follower accepts no connections from servers",
+        script: firewall,
+        goals: &[PauseMs(3000), NoExpiry],
+        ..FAILOVER
+    },
+    Scenario {
+        name: "star",
+        description: "five servers only meet at one follower",
+        script: |trial| {
+            let leader = trial.begin()?;
+            let others = trial.cluster.others(trial.cluster.others(leader)[0]);
+            trial.cluster.network.drop_packets(&others, &others)
+        },
+        goals: &[PauseMs(3000), NoExpiry],
+        servers: 5,
+        ..FAILOVER
+    },
+    Scenario {
+        name: "frozen-target",
+        description: "a transfer to a server that has just frozen",
+        script: frozen_target,
+        // Sessions may expire: a frozen follower may have answered a ping that it never reports.
+        goals: &[PauseMs(1000), Elections(0), SurvivorsUnaffected],
+        is_in_apache: false,
+        ..FAILOVER
+    },
+    Scenario {
+        name: "slow-snapshot",
+        description: "the quorum needs a snapshot that takes longer than `initLimit`",
+        script: slow_snapshot,
+        goals: &[NoExpiry],
+        ..FAILOVER
+    },
+    Scenario {
+        name: "clean-stops",
+        description: "15 times, the leader stops cleanly and starts again",
+        script: clean_stops,
+        goals: &[PauseMs(1000), Elections(CLEAN_STOPS), NoExpiry],
+        ..Scenario::DEFAULT
+    },
+    Scenario {
+        name: "disk-hangs",
+        description: "the leader's disk hangs while 400 MB are written",
+        script: disk_hangs,
+        goals: &[Elections(1), SurvivorsUnaffected, NoExpiry],
+        ..FAILOVER
+    },
+];
+
+/// On the leader's host, the command needs no login.
+fn transfer(trial: &Trial, leader: u8, to: u8) -> Command {
+    let port = trial.address(leader).port();
+    let command = transfer_command(&[(Ipv4Addr::LOCALHOST, port).into()], to.into());
+    trial.cluster.network.command_on(leader, &command)
+}
+
+fn kill_with_slow_syncs(trial: &mut Trial, ms: u64) -> Result<()> {
+    let (leader, followers) = trial.begin_leader_failure()?;
+    // Otherwise, it would be a matter of chance whether the election waits for a sync of the log.
+    let suspension = trial.load.suspend();
+    trial.cluster.slow_syncs(&followers, ms..=ms)?;
+    trial.cluster.member_mut(leader).kill()?;
+    drop(suspension);
+    let killed = Instant::now();
+    if trial.cluster.leader_within(&followers, MAX_PAUSE).is_some() {
+        trial.note(format!(
+            "a leader after {:.1} s",
+            killed.elapsed().as_secs_f64()
+        ));
+    }
+    Ok(())
+}
+
+fn clean_stops(trial: &mut Trial) -> Result<()> {
+    let mut leader = trial.begin()?;
+    for _ in 0..CLEAN_STOPS {
+        trial.cluster.member_mut(leader).stop()?;
+        trial.cluster.await_leader()?;
+        trial.cluster.start(leader)?;
+        pause(Duration::from_secs(1));
+        leader = trial.cluster.await_leader()?;
+    }
+    Ok(())
+}
+
+fn firewall(trial: &mut Trial) -> Result<()> {
+    // The restart ends the connections that the other servers have already opened.
+    let cluster = &mut trial.cluster;
+    cluster.member_mut(LAST).kill()?;
+    cluster.await_leader()?;
+    cluster
+        .network
+        .drop_new_connections(&cluster.others(LAST), LAST)?;
+    cluster.start(LAST)?;
+    let (leader, _) = trial.begin_leader_failure()?;
+    // Only if all servers have the same history does the one behind the firewall get the votes.
+    let _suspension = trial.load.suspend();
+    trial.cluster.member_mut(leader).kill()
+}
+
+fn frozen_target(trial: &mut Trial) -> Result<()> {
+    let leader = trial.begin()?;
+    let follower = trial.cluster.others(leader)[0];
+    trial.victims = vec![follower];
+    let target = trial.cluster.member(follower);
+    target.freeze()?;
+    let log = target.data_dir().with_extension("transfer");
+    run_logged(
+        &mut transfer(trial, leader, follower),
+        &log,
+        Duration::from_secs(10),
+    )
+    .map(drop)
+}
+
+fn slow_snapshot(trial: &mut Trial) -> Result<()> {
+    trial.session(LAST)?.close()?;
+    trial.cluster.member_mut(LAST).kill()?;
+    let leader = trial.cluster.await_leader()?;
+    let mut session = trial.session(leader)?;
+    // 26 MB that can't be compressed, in more writes than a leader keeps in memory.
+    let mut random = Random::new(1);
+    for node in 0..650 {
+        let data = (0..40_000).map(|_| random.below(256).to_le_bytes()[0]);
+        session.create(&format!("/data-{node}"), &data.collect::<Vec<u8>>())?;
+    }
+    session.close()?;
+    let leader = trial.begin()?;
+    trial.victims = trial.cluster.others(leader);
+    trial.cluster.network.throttle(&[leader], &[LAST])?;
+    trial.cluster.member_mut(trial.victims[0]).kill()?;
+    trial.cluster.start(LAST)
+}
+
+fn disk_hangs(trial: &mut Trial) -> Result<()> {
+    let (leader, followers) = trial.begin_leader_failure()?;
+    let before = trial.peak_memory(leader)?;
+    trial.cluster.stall_syncs(&[leader])?;
+    if trial.is_ours() {
+        let is_reported = is_reported_within(trial, followers[0], Duration::from_secs(2))?;
+        trial.require(is_reported, "`roo status` doesn't report it within 2 s");
+    }
+    write_megabytes(trial, followers[0], 400, Duration::from_millis(30))?;
+    let growth = trial.peak_memory(leader)?.saturating_sub(before);
+    trial.require(growth <= 200, "the writes pile up");
+    trial.note(format!("the leader grows by {growth} MB"));
+    Ok(())
+}
+
+/// Whether `roo status` soon says that the ensemble can't tolerate another failure.
+fn is_reported_within(trial: &Trial, server: u8, limit: Duration) -> Result<bool> {
+    let began = Instant::now();
+    while began.elapsed() < limit {
+        let (_, output) = trial.status(&[server], &["--json"])?;
+        let status: serde_json::Value = serde_json::from_str(&output)
+            .context("cannot parse the output of `roo status --json`")?;
+        if status["may_fail"] == 0 {
+            return Ok(began.elapsed() <= limit);
+        }
+        pause(Duration::from_millis(100));
+    }
+    Ok(false)
+}

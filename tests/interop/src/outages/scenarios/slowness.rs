@@ -1,0 +1,252 @@
+//! Nothing is broken, but it looks so to heartbeats, leases or the watch on the leader's disk.
+
+use std::time::Duration;
+
+use anyhow::{Context, Result};
+use roo_testkit::random::Random;
+use roo_testkit::servers::pause;
+
+use super::Goal::{NoExpiry, SurvivorsUnaffected};
+use super::Scenario;
+use super::clients::write_megabytes;
+use crate::outages::load::Role;
+use crate::outages::trial::Trial;
+
+const ALL: &[u8] = &[1, 2, 3];
+
+/// Nobody can tell this from a leader that has failed, so there may be an election.
+const SILENT_LEADER: Scenario = Scenario {
+    goals: &[SurvivorsUnaffected, NoExpiry],
+    ..Scenario::DEFAULT
+};
+
+/// The number of phases in a random schedule.
+const PHASES: usize = 10;
+
+pub(super) const SCENARIOS: &[Scenario] = &[
+    Scenario {
+        name: "slow-syncs",
+        description: "for a minute, every sync on every server takes 0 to 2 s",
+        script: |trial| {
+            trial.begin()?;
+            trial.cluster.slow_syncs(ALL, 0..=2000)
+        },
+        session_ms: 18_000,
+        length: Duration::from_secs(60),
+        ..Scenario::HARMLESS
+    },
+    Scenario {
+        name: "slow-leader-disk",
+        description: "only the leader's syncs take 1.5 s",
+        script: |trial| {
+            let leader = trial.begin()?;
+            trial.cluster.slow_syncs(&[leader], 1500..=1500)
+        },
+        length: Duration::from_secs(10),
+        ..Scenario::HARMLESS
+    },
+    Scenario {
+        name: "disks-stall",
+        description: "all disks hang for 4 s",
+        script: |trial| {
+            trial.begin()?;
+            trial.cluster.stall_syncs(ALL)?;
+            pause(Duration::from_secs(4));
+            trial.cluster.heal()
+        },
+        ..Scenario::HARMLESS
+    },
+    Scenario {
+        name: "all-pause",
+        description: "all servers pause for 4 s",
+        script: |trial| {
+            trial.begin()?;
+            trial.cluster.pause(ALL, Duration::from_secs(4))
+        },
+        ..Scenario::HARMLESS
+    },
+    Scenario {
+        name: "follower-pauses",
+        description: "a follower pauses for 4 s",
+        script: |trial| {
+            let leader = trial.begin()?;
+            trial
+                .cluster
+                .pause(&trial.cluster.others(leader)[..1], Duration::from_secs(4))
+        },
+        ..Scenario::HARMLESS
+    },
+    Scenario {
+        name: "followers-pause",
+        description: "both followers pause for 4 s",
+        script: |trial| {
+            let leader = trial.begin()?;
+            trial
+                .cluster
+                .pause(&trial.cluster.others(leader), Duration::from_secs(4))
+        },
+        ..SILENT_LEADER
+    },
+    Scenario {
+        name: "leader-pauses",
+        description: "the leader pauses for 4 s",
+        script: |trial| {
+            let leader = trial.begin()?;
+            trial.cluster.pause(&[leader], Duration::from_secs(4))
+        },
+        ..SILENT_LEADER
+    },
+    Scenario {
+        name: "costly-election",
+        description: "the leader pauses for 1 s, and syncs take 0.5 s",
+        script: |trial| {
+            let leader = trial.begin()?;
+            trial.cluster.slow_syncs(ALL, 500..=500)?;
+            pause(Duration::from_secs(4));
+            trial.cluster.pause(&[leader], Duration::from_secs(1))
+        },
+        // The pause may begin at any point of a sync.
+        noise_ms: 500,
+        ..SILENT_LEADER
+    },
+    Scenario {
+        name: "cpu-quota",
+        description: "each server runs for only 20 ms in every 100 ms",
+        script: |trial| {
+            trial.begin()?;
+            trial
+                .cluster
+                .limit_cpu(&[(1, 20), (2, 20), (3, 20)], Duration::from_secs(8))
+        },
+        ..Scenario::HARMLESS
+    },
+    Scenario {
+        name: "slow-links",
+        description: "five writes of 1 MB over links of 8 Mbit/s",
+        script: |trial| {
+            let leader = trial.begin()?;
+            trial.cluster.network.throttle(ALL, ALL)?;
+            write_megabytes(trial, leader, 5, Duration::from_secs(1))
+        },
+        ..Scenario::HARMLESS
+    },
+    Scenario {
+        name: "latency-jumps",
+        description: "the round trip between servers suddenly takes 600 ms",
+        script: |trial| {
+            trial.delay_packets(0)?;
+            trial.begin()?;
+            trial.delay_packets(300)
+        },
+        length: Duration::from_secs(8),
+        ..Scenario::HARMLESS
+    },
+    Scenario {
+        name: "links-flap",
+        description: "all links between servers are down for 2 s",
+        script: |trial| {
+            trial.begin()?;
+            trial.cluster.network.drop_packets(ALL, ALL)?;
+            pause(Duration::from_secs(2));
+            trial.cluster.heal()
+        },
+        ..SILENT_LEADER
+    },
+    random(1),
+];
+
+/// The scenario with the random schedule of this seed.
+pub(in crate::outages) const fn random(seed: u64) -> Scenario {
+    Scenario {
+        name: "random",
+        description: "a random schedule of slow disks, slow links, pauses and CPU quotas",
+        script: run_schedule,
+        goals: &[NoExpiry],
+        session_ms: 18_000,
+        // The schedule fixes the range of each sync, but not its length.
+        noise_ms: 1000,
+        seed: Some(seed),
+        ..Scenario::DEFAULT
+    }
+}
+
+/// A part of a random schedule. The arrays begin with the first leader, whose id varies.
+#[derive(Debug, PartialEq, Eq)]
+struct Phase {
+    length: Duration,
+    longest_sync_ms: [u64; 3],
+    /// 0 is a pause.
+    cpu_percent: [u8; 3],
+    delay_ms: u64,
+    is_throttled: bool,
+}
+
+fn schedule(seed: u64) -> Vec<Phase> {
+    /// Servers often share the cause, such as a host or a storage system.
+    fn for_each_server<T: Copy>(random: &mut Random, values: &[T]) -> [T; 3] {
+        let each = [(); 3].map(|()| random.pick(values));
+        if random.one_in(3) { [each[0]; 3] } else { each }
+    }
+    let mut random = Random::new(seed);
+    let phase = |number: usize| {
+        // Pauses in a row would add up to a real failure.
+        let least = if number.is_multiple_of(2) { 100 } else { 0 };
+        Phase {
+            length: Duration::from_millis(random.between(500, 4000)),
+            longest_sync_ms: for_each_server(&mut random, &[0, 0, 50, 300, 1500]),
+            cpu_percent: for_each_server(&mut random, &[least, 20, 50, 100]),
+            delay_ms: random.pick(&[0, 0, 20, 150]),
+            is_throttled: random.one_in(3),
+        }
+    };
+    (0..PHASES).map(phase).collect()
+}
+
+fn run_schedule(trial: &mut Trial) -> Result<()> {
+    let phases = schedule(trial.scenario.seed.context("the scenario has no seed")?);
+    trial.delay_packets(0)?;
+    let leader = trial.begin()?;
+    trial.load.add(&trial.cluster, leader, Role::LargeWriter)?;
+    let ids = [vec![leader], trial.cluster.others(leader)].concat();
+    let file = trial
+        .cluster
+        .member(leader)
+        .data_dir()
+        .with_file_name("schedule.txt");
+    let lines: Vec<String> = phases.iter().map(|phase| format!("{phase:?}")).collect();
+    std::fs::write(file, format!("servers {ids:?}\n{}\n", lines.join("\n")))?;
+    for phase in phases {
+        trial.delay_packets(phase.delay_ms)?;
+        let cluster = &trial.cluster;
+        if phase.is_throttled {
+            cluster.network.throttle(ALL, ALL)?;
+        }
+        for (id, longest) in ids.iter().zip(phase.longest_sync_ms) {
+            cluster.slow_syncs(&[*id], 0..=longest)?;
+        }
+        let percentages = Vec::from_iter(ids.iter().copied().zip(phase.cpu_percent));
+        cluster.limit_cpu(&percentages, phase.length)?;
+        cluster.network.heal()?;
+    }
+    trial.delay_packets(0)?;
+    trial.cluster.heal()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_schedule_depends_only_on_its_seed() {
+        assert_eq!(schedule(7), schedule(7));
+        assert_ne!(schedule(7), schedule(8));
+    }
+
+    #[test]
+    fn the_schedule_in_the_book_has_every_kind_of_slowness() {
+        let has = |test: fn(&Phase) -> bool| schedule(1).iter().any(test);
+        assert!(has(|it| it.cpu_percent.contains(&0)) && has(|it| it.cpu_percent.contains(&20)));
+        assert!(has(|it| it.is_throttled) && has(|it| it.delay_ms > 0));
+        assert!(has(|it| it.longest_sync_ms.contains(&1500)));
+    }
+}
