@@ -259,7 +259,9 @@ impl World {
 
     fn write_back(&self, server: usize) {
         let path = version_dir().join(state_file::NAME);
-        self.servers[server].storage.disk.rewrite(&path, |_| {});
+        let disk = &self.servers[server].storage.disk;
+        disk.rewrite(&path, |_| {});
+        disk.write_back_names(&version_dir());
     }
 
     fn after_damage(&mut self, server: usize) {

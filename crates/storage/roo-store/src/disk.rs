@@ -14,6 +14,7 @@ use std::time::UNIX_EPOCH;
 
 use roo_proto::ids::WallTime;
 
+use crate::error::StoreError;
 use crate::keys::Keys;
 
 /// The unit that a disk writes atomically, in bytes.
@@ -63,6 +64,9 @@ impl Space {
     }
 }
 
+/// Disk operations that can run on another thread; see [`Disk::join`].
+pub type DiskTask<'a> = &'a mut (dyn FnMut() -> Result<(), StoreError> + Send);
+
 /// An exclusive lock, released when dropped.
 pub type DiskLock = Box<dyn Any + Send + Sync>;
 
@@ -83,6 +87,11 @@ pub trait Disk: Send + Sync {
     fn remove(&self, path: &Path) -> io::Result<()>;
     /// Makes creations, renames and removals in `dir` durable.
     fn sync_dir(&self, dir: &Path) -> io::Result<()>;
+    /// Runs two independent tasks, at the same time if possible, so that one's syncs don't wait for
+    /// the other's. If one fails, the other may or may not have run.
+    fn join(&self, first: DiskTask<'_>, second: DiskTask<'_>) -> Result<(), StoreError> {
+        first().and_then(|()| second())
+    }
     /// Creates a directory and its parents, accessible only to their owner.
     fn create_dir_all(&self, dir: &Path) -> io::Result<()>;
     /// Removes an empty directory.
@@ -211,6 +220,17 @@ const DIR_MODE: u32 = 0o700;
 pub struct OsDisk;
 
 impl Disk for OsDisk {
+    fn join(&self, first: DiskTask<'_>, second: DiskTask<'_>) -> Result<(), StoreError> {
+        let mut second_result = None;
+        std::thread::scope(|scope| {
+            let thread = std::thread::Builder::new().name("sync".into());
+            // If no thread can be started, this one runs the task afterwards.
+            let _ = thread.spawn_scoped(scope, || second_result = Some(second()));
+            first()
+        })?;
+        second_result.unwrap_or_else(second)
+    }
+
     fn list(&self, dir: &Path) -> io::Result<Vec<DirEntry>> {
         let mut entries = Vec::new();
         for entry in fs::read_dir(dir)? {

@@ -2,14 +2,13 @@
 //! `currentEpoch` (the server has adopted its leader's history). Decimal text, as Apache writes it.
 //! Java: `QuorumPeer.loadDataBase`, `AtomicFileOutputStream`.
 //!
-//! This module only guarantees that a write is atomic and durable; its callers decide when to
-//! write.
+//! This module only guarantees that a write is atomic; its callers decide when to write.
 
 use std::path::Path;
 
 use roo_proto::ids::Zxid;
 
-use crate::disk::Disk;
+use crate::disk::{Disk, DiskTask};
 use crate::error::StoreError;
 use crate::small_file;
 
@@ -140,6 +139,22 @@ pub fn read(disk: &dyn Disk, dir: &Path, file: EpochFile) -> Result<Option<u32>,
 /// If a disk operation fails; the file then has the old or the new value.
 pub fn store(disk: &dyn Disk, dir: &Path, file: EpochFile, epoch: u32) -> Result<(), StoreError> {
     small_file::replace(disk, &dir.join(file.name()), epoch.to_string().as_bytes())
+}
+
+/// Replaces the epoch in a file once `first` has succeeded, without waiting for a sync of its own.
+/// Like Apache's server, this doesn't sync the directory, so a power failure can undo it.
+pub(crate) fn store_after(
+    disk: &dyn Disk,
+    dir: &Path,
+    file: EpochFile,
+    epoch: u32,
+    first: DiskTask<'_>,
+) -> Result<(), StoreError> {
+    let (path, text) = (dir.join(file.name()), epoch.to_string());
+    disk.join(first, &mut || {
+        small_file::stage(disk, &path, text.as_bytes())
+    })?;
+    small_file::publish(disk, &path)
 }
 
 #[cfg(test)]

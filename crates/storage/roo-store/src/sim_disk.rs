@@ -8,7 +8,8 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use rustix::io::Errno;
 
-use crate::disk::{DirEntry, Disk, DiskFile, DiskLock, OpenMode, SECTOR, Space};
+use crate::disk::{DirEntry, Disk, DiskFile, DiskLock, DiskTask, OpenMode, SECTOR, Space};
+use crate::error::StoreError;
 use crate::keys::Keys;
 
 /// What a crash does to unsynced writes.
@@ -164,6 +165,8 @@ struct DiskState {
     name_changes: Vec<NameChange>,
     dirs: Vec<PathBuf>,
     steps: u64,
+    /// See [`SimDisk::sequential_syncs`].
+    sequential_syncs: u64,
     fail_at: Option<(u64, io::ErrorKind)>,
     /// Direct I/O fails, because the device's blocks are larger than ours.
     has_large_blocks: bool,
@@ -243,6 +246,12 @@ impl SimDisk {
         self.state().steps
     }
 
+    /// The number of syncs so far, where those that run at the same time count as one.
+    #[must_use]
+    pub fn sequential_syncs(&self) -> u64 {
+        self.state().sequential_syncs
+    }
+
     /// Makes all steps from this one on fail.
     pub fn fail_from(&self, step: u64, kind: io::ErrorKind) {
         self.state().fail_at = Some((step, kind));
@@ -320,6 +329,11 @@ impl SimDisk {
         }
     }
 
+    /// Makes the names in a directory durable, as the operating system does after a while.
+    pub fn write_back_names(&self, dir: &Path) {
+        self.state().sync_names(dir);
+    }
+
     /// Durably removes a file, or puts another one in its place. A process that has the old one open
     /// doesn't notice.
     pub fn replace(&self, path: &Path, content: Option<&[u8]>) {
@@ -381,6 +395,12 @@ impl DiskState {
 
     fn inode(&mut self, path: &Path) -> Option<&mut Inode> {
         self.inodes.get_mut(*self.names.get(path)?)
+    }
+
+    fn sync_names(&mut self, dir: &Path) {
+        for change in self.name_changes.extract_if(.., |change| change.is_in(dir)) {
+            change.apply(&mut self.durable_names);
+        }
     }
 
     fn keep_names(&mut self, count: usize) {
@@ -475,14 +495,25 @@ impl Disk for SimDisk {
     fn sync_dir(&self, dir: &Path) -> io::Result<()> {
         let mut state = self.state();
         state.step()?;
-        let (here, elsewhere) = std::mem::take(&mut state.name_changes)
-            .into_iter()
-            .partition(|change: &NameChange| change.is_in(dir));
-        state.name_changes = elsewhere;
-        let here: Vec<NameChange> = here;
-        for change in &here {
-            change.apply(&mut state.durable_names);
+        state.sequential_syncs += 1;
+        state.sync_names(dir);
+        Ok(())
+    }
+
+    fn join(&self, first: DiskTask<'_>, second: DiskTask<'_>) -> Result<(), StoreError> {
+        // Either task can finish first on a real disk.
+        let mut tasks: [DiskTask<'_>; 2] = [first, second];
+        tasks.rotate_left(usize::from(self.steps().is_multiple_of(2)));
+        let before = self.sequential_syncs();
+        let mut longest = before;
+        for task in tasks {
+            task()?;
+            longest = longest.max(std::mem::replace(
+                &mut self.state().sequential_syncs,
+                before,
+            ));
         }
+        self.state().sequential_syncs = longest;
         Ok(())
     }
 
@@ -610,6 +641,7 @@ impl DiskFile for SimFile {
     fn sync_data(&mut self) -> io::Result<()> {
         let mut state = self.disk.state();
         state.step()?;
+        state.sequential_syncs += 1;
         let began = state.sync_began.as_ref();
         let covered = began.map(|began| began.0.get(self.inode).copied().unwrap_or(0));
         if let Some(inode) = state.inodes.get_mut(self.inode) {

@@ -84,21 +84,36 @@ pub(crate) fn needs_repair(
 /// # Errors
 /// If a disk operation fails; the file then has its old or its new content.
 pub fn replace(disk: &dyn Disk, path: &Path, content: &[u8]) -> Result<(), StoreError> {
-    let temporary = PathBuf::from(format!("{}{TEMPORARY}", path.display()));
+    stage(disk, path, content)?;
+    publish(disk, path)?;
+    let dir = path.parent().unwrap_or(path);
+    disk.sync_dir(dir).at("sync", dir)
+}
+
+/// Writes and syncs a file's next content under a temporary name.
+pub(crate) fn stage(disk: &dyn Disk, path: &Path, content: &[u8]) -> Result<(), StoreError> {
+    let temporary = temporary_path(path);
     let written = disk
         .open(&temporary, OpenMode::Create)
         .and_then(|mut file| {
             file.write_at(0, content)?;
             file.sync_data()
         });
-    if let Err(error) = written {
+    if written.is_err() {
         // If this fails, the leftover file only takes space.
         let _ = disk.remove(&temporary);
-        return Err(error).at("write", &temporary);
     }
-    disk.rename(&temporary, path).at("rename", &temporary)?;
-    let dir = path.parent().unwrap_or(path);
-    disk.sync_dir(dir).at("sync", dir)
+    written.at("write", &temporary)
+}
+
+/// Replaces a file with the content from [`stage`]. That is durable once the directory is synced.
+pub(crate) fn publish(disk: &dyn Disk, path: &Path) -> Result<(), StoreError> {
+    let temporary = temporary_path(path);
+    disk.rename(&temporary, path).at("rename", &temporary)
+}
+
+fn temporary_path(path: &Path) -> PathBuf {
+    PathBuf::from(format!("{}{TEMPORARY}", path.display()))
 }
 
 /// Durably removes a file, if it exists.

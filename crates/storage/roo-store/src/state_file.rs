@@ -6,11 +6,11 @@
 //! | offset | content | written |
 //! |---|---|---|
 //! | 0 | the durable mark | in place, after each sync of the log |
-//! | 512 | the commit mark, and what was witnessed of other voters | in place, with each ping |
+//! | 512 | the commit mark, what was witnessed of other voters, and a new epoch | in place, with each ping |
 //! | 1024 | everything else | by replacing the file |
 //!
 //! The first two parts are one sector each and aren't synced. A power failure leaves an older
-//! version of them, which is still true.
+//! version of them, which is still true. Only a new epoch is synced there (ADR 0051).
 
 use std::fmt::Write as _;
 use std::path::{Path, PathBuf};
@@ -53,6 +53,16 @@ pub struct StoredState {
     pub is_forced: bool,
     /// Digests up to here may be wrong: another program wrote them, or an operator accepted them.
     pub inherited: Zxid,
+    /// A change that this state includes, but the file's last part doesn't.
+    amendment: Option<EpochChange>,
+}
+
+/// A new epoch of a member.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum EpochChange {
+    Accepted(u32),
+    /// The current epoch, and the last zxid of the history.
+    Adopted(u32, Zxid),
 }
 
 impl StoredState {
@@ -61,7 +71,7 @@ impl StoredState {
     /// # Errors
     /// If it's damaged or can't be read. While a server writes marks, they can seem damaged.
     pub fn read(disk: &dyn Disk, dir: &Path) -> Result<Option<Self>, StoreError> {
-        Self::read_parts(disk, dir, 0)
+        Self::read_parts(disk, dir, 3)
     }
 
     /// Reads only the predecessors, which is also reliable while a server runs.
@@ -69,18 +79,42 @@ impl StoredState {
     /// # Errors
     /// If the file is damaged or can't be read.
     pub fn read_predecessors(disk: &dyn Disk, dir: &Path) -> Result<Predecessors, StoreError> {
-        let state = Self::read_parts(disk, dir, 2)?;
+        let state = Self::read_parts(disk, dir, 1)?;
         Ok(state.unwrap_or_default().predecessors)
     }
 
-    fn read_parts(disk: &dyn Disk, dir: &Path, first: usize) -> Result<Option<Self>, StoreError> {
-        let path = dir.join(NAME);
-        let Some(bytes) = small_file::read(disk, &path, MAX_CONTENT)? else {
-            return Ok(None);
+    /// Changes an epoch in memory.
+    pub(crate) fn amend(&mut self, change: EpochChange) {
+        let Some((_, epochs)) = &mut self.member else {
+            return;
         };
+        match change {
+            EpochChange::Accepted(epoch) => epochs.accepted = epoch,
+            EpochChange::Adopted(epoch, last) => {
+                epochs.current = epoch;
+                // Noting the predecessor now saves the epoch's first write from replacing the file.
+                if last.epoch() < epoch {
+                    self.predecessors.forget_after(last);
+                    self.predecessors.insert(epoch, last);
+                }
+            }
+        }
+        self.amendment = Some(change);
+    }
+
+    fn read_parts(disk: &dyn Disk, dir: &Path, count: usize) -> Result<Option<Self>, StoreError> {
+        let path = dir.join(NAME);
+        let bytes = small_file::read(disk, &path, MAX_CONTENT)?;
+        bytes
+            .map(|bytes| Self::decode(&bytes, &path, count))
+            .transpose()
+    }
+
+    /// Decodes the last `count` parts, from the end, because the second part amends the third.
+    fn decode(bytes: &[u8], path: &Path, count: usize) -> Result<Self, StoreError> {
         let mut state = Self::default();
-        let parts = [0..SECTOR, SECTOR..2 * SECTOR, 2 * SECTOR..bytes.len()];
-        for part in parts.into_iter().skip(first) {
+        let parts = [2 * SECTOR..bytes.len(), SECTOR..2 * SECTOR, 0..SECTOR];
+        for part in parts.into_iter().take(count) {
             let (offset, is_sector) = (part.start as u64, part.start < 2 * SECTOR);
             let text = bytes.get(part).and_then(|part| {
                 // Sectors are padded with spaces, and end with a line break.
@@ -91,10 +125,10 @@ impl StoredState {
             });
             if text.is_none_or(|text| text.lines().any(|line| state.parse(line).is_none())) {
                 let what = "the checksum doesn't match the content";
-                return Err(StoreError::corrupt(&path, offset, what, REPAIR));
+                return Err(StoreError::corrupt(path, offset, what, REPAIR));
             }
         }
-        Ok(Some(state))
+        Ok(state)
     }
 
     /// Takes over one line. Unknown keys are from a later version.
@@ -110,6 +144,11 @@ impl StoredState {
                 let voter = ServerId(field()?.parse().ok()?);
                 self.witnessed.insert(voter, zxid(field()?)?);
             }
+            "accepted" => self.amend(EpochChange::Accepted(value.parse().ok()?)),
+            "adopted" => self.amend(EpochChange::Adopted(
+                field()?.parse().ok()?,
+                zxid(field()?)?,
+            )),
             "place" => value.clone_into(&mut self.file_id),
             "member" => {
                 let id = ServerId(field()?.parse().ok()?);
@@ -141,12 +180,12 @@ impl StoredState {
     }
 
     fn content(&self) -> Vec<u8> {
-        let parts = [
-            sector(&self.durable_part()),
-            self.progress_part(),
-            self.last_part(),
-        ];
-        parts.concat()
+        [self.sectors(), self.last_part()].concat()
+    }
+
+    /// The first two parts.
+    fn sectors(&self) -> Vec<u8> {
+        [sector(&self.durable_part()), self.progress_part()].concat()
     }
 
     /// The beginning of the first part. This is on the path of every write.
@@ -163,6 +202,10 @@ impl StoredState {
     /// The second part, with as many voters as fit.
     fn progress_part(&self) -> Vec<u8> {
         let mut text = format!("committed={:x}\n", self.commit_mark.0);
+        text.extend(self.amendment.map(|change| match change {
+            EpochChange::Accepted(epoch) => format!("accepted={epoch}\n"),
+            EpochChange::Adopted(epoch, last) => format!("adopted={epoch} {:x}\n", last.0),
+        }));
         for (voter, zxid) in &self.witnessed {
             let line = format!("witnessed={} {:x}\n", voter.0, zxid.0);
             if CHECKSUM_LEN + text.len() + line.len() + 2 <= SECTOR {
@@ -219,6 +262,8 @@ pub(crate) struct StateFile {
     file: Option<Box<dyn DiskFile>>,
     /// Whether the last attempt to replace the file has succeeded.
     is_saved: bool,
+    /// Whether a power failure could bring back the previous file.
+    has_unsynced_name: bool,
 }
 
 impl StateFile {
@@ -228,6 +273,7 @@ impl StateFile {
             path,
             file: None,
             is_saved: false,
+            has_unsynced_name: false,
         }
     }
 
@@ -262,20 +308,52 @@ impl StateFile {
         state: &mut StoredState,
     ) -> Result<(), StoreError> {
         self.is_saved = false;
-        let temporary = self.path.with_file_name(format!("{TEMPORARY_PREFIX}state"));
-        let mut file = disk
-            .open(&temporary, OpenMode::Create)
-            .at("write", &temporary)?;
-        state.file_id = disk.file_id(&temporary).at("examine", &temporary)?;
-        file.write_at(0, &state.content()).at("write", &temporary)?;
-        file.sync_data().at("sync", &temporary)?;
-        disk.rename(&temporary, &self.path)
-            .at("rename", &temporary)?;
-        self.file = Some(file);
-        let dir = self.path.parent().unwrap_or(&self.path);
-        disk.sync_dir(dir).at("sync", dir)?;
-        self.is_saved = true;
+        let staged = StagedFile::write(disk, &self.path, state)?;
+        *state = self.publish(disk, staged)?;
+        sync_name(disk, &self.path)?;
+        (self.is_saved, self.has_unsynced_name) = (true, false);
         Ok(())
+    }
+
+    /// Like [`Self::save`], but in the time of one sync if only the first two parts have changed. The
+    /// old file gets the change in place, so it doesn't matter when the new one's name is durable.
+    /// The file is replaced all the same: its new id gives away an older copy that is written over it.
+    pub(crate) fn update(
+        &mut self,
+        disk: &dyn Disk,
+        state: &mut StoredState,
+    ) -> Result<(), StoreError> {
+        if !self.can_amend(disk, state) {
+            return self.save(disk, state);
+        }
+        self.write(0, &state.sectors())?;
+        let (path, mut staged) = (self.path.clone(), None);
+        let mut stage = || StagedFile::write(disk, &path, state).map(|file| staged = Some(file));
+        disk.join(&mut || self.sync(disk), &mut stage)?;
+        *state = self.publish(disk, staged.expect("both tasks have succeeded"))?;
+        Ok(())
+    }
+
+    /// Whether the open file is still in its place, and overwriting its first two parts would make it
+    /// contain `state`.
+    fn can_amend(&self, disk: &dyn Disk, state: &StoredState) -> bool {
+        let Ok(Some(found)) = small_file::read(disk, &self.path, MAX_CONTENT) else {
+            return false;
+        };
+        let mut amended = state.sectors();
+        amended.extend(found.iter().skip(2 * SECTOR));
+        let amended = StoredState::decode(&amended, &self.path, 3);
+        self.is_saved
+            && amended.is_ok_and(|it| it.content() == state.content())
+            && disk.file_id(&self.path).is_ok_and(|id| id == state.file_id)
+    }
+
+    /// Continues with a new file, and returns its content.
+    fn publish(&mut self, disk: &dyn Disk, staged: StagedFile) -> Result<StoredState, StoreError> {
+        disk.rename(&staged.path, &self.path)
+            .at("rename", &staged.path)?;
+        (self.file, self.has_unsynced_name) = (Some(staged.file), true);
+        Ok(staged.state)
     }
 
     pub(crate) fn write_durable_mark(&mut self, state: &StoredState) -> Result<(), StoreError> {
@@ -287,9 +365,16 @@ impl StateFile {
     }
 
     /// Makes the marks durable.
-    pub(crate) fn sync(&mut self) -> Result<(), StoreError> {
-        let synced = self.file.as_mut().map_or(Ok(()), |file| file.sync_data());
-        synced.at("sync", &self.path)
+    pub(crate) fn sync(&mut self, disk: &dyn Disk) -> Result<(), StoreError> {
+        let Some(file) = &mut self.file else {
+            return Ok(());
+        };
+        let mut sync_marks = || file.sync_data().at("sync", &self.path);
+        if std::mem::take(&mut self.has_unsynced_name) {
+            disk.join(&mut sync_marks, &mut || sync_name(disk, &self.path))
+        } else {
+            sync_marks()
+        }
     }
 
     fn write(&mut self, offset: usize, bytes: &[u8]) -> Result<(), StoreError> {
@@ -297,5 +382,32 @@ impl StateFile {
             Some(file) => file.write_at(offset as u64, bytes).at("write", &self.path),
             None => Ok(()),
         }
+    }
+}
+
+fn sync_name(disk: &dyn Disk, path: &Path) -> Result<(), StoreError> {
+    let dir = path.parent().unwrap_or(path);
+    disk.sync_dir(dir).at("sync", dir)
+}
+
+/// The next `roo.state`, synced under a temporary name.
+struct StagedFile {
+    path: PathBuf,
+    file: Box<dyn DiskFile>,
+    state: StoredState,
+}
+
+impl StagedFile {
+    fn write(disk: &dyn Disk, target: &Path, state: &StoredState) -> Result<Self, StoreError> {
+        let path = target.with_file_name(format!("{TEMPORARY_PREFIX}state"));
+        let mut file = disk.open(&path, OpenMode::Create).at("write", &path)?;
+        let state = StoredState {
+            file_id: disk.file_id(&path).at("examine", &path)?,
+            amendment: None,
+            ..state.clone()
+        };
+        file.write_at(0, &state.content()).at("write", &path)?;
+        file.sync_data().at("sync", &path)?;
+        Ok(Self { path, file, state })
     }
 }

@@ -26,7 +26,7 @@ use crate::log::pending_sync::{FinishedSync, PendingSync};
 use crate::log::record::encode_record;
 use crate::log::writer::{LogOptions, LogWriter};
 use crate::replaced_files::ReplacedFiles;
-use crate::state_file::{StateFile, StoredState};
+use crate::state_file::{EpochChange, StateFile, StoredState};
 
 /// See the module's documentation.
 pub struct Store {
@@ -169,7 +169,11 @@ impl Store {
 
         self.write_marks()?;
         // Otherwise a power failure could hide the loss of a whole file.
-        if is_new_log { self.file.sync() } else { Ok(()) }
+        if is_new_log {
+            self.file.sync(self.disk.as_ref())
+        } else {
+            Ok(())
+        }
     }
 
     /// Writes the appended records, and returns a sync for them that another thread can run. Until all
@@ -234,7 +238,7 @@ impl Store {
     /// # Errors
     /// If the disk fails.
     pub fn close(&mut self) -> Result<(), StoreError> {
-        self.file.sync()
+        self.file.sync(self.disk.as_ref())
     }
 
     /// Writes down how far the ensemble has come, without a sync. The appended records must be
@@ -265,30 +269,24 @@ impl Store {
     /// # Errors
     /// If the disk fails.
     pub fn persist_epoch(&mut self, which: EpochFile, epoch: u32) -> Result<(), StoreError> {
-        let Some((_, epochs)) = &mut self.state.member else {
-            let (disk, dir) = (self.disk.as_ref(), &self.dir.snapshots);
+        let (disk, dir) = (self.disk.as_ref(), &self.dir.snapshots);
+        if self.state.member.is_none() {
             if epoch_file::read(disk, dir, which)?.is_some_and(|older| older < epoch) {
                 epoch_file::store(disk, dir, which, epoch)?;
             }
             return Ok(());
-        };
+        }
         match which {
-            EpochFile::Accepted => epochs.accepted = epoch,
+            EpochFile::Accepted => self.state.amend(EpochChange::Accepted(epoch)),
             EpochFile::Current => {
-                epochs.current = epoch;
+                self.state.amend(EpochChange::Adopted(epoch, self.last));
                 self.state.health.recovering = None;
                 self.state.is_forced = false;
-                // Noting this now saves the first write of the epoch a sync.
-                if self.last.epoch() < epoch {
-                    self.state.predecessors.forget_after(self.last);
-                    self.state.predecessors.insert(epoch, self.last);
-                }
             }
         }
         // Apache's file comes second: a start takes it for another program's work if it's ahead.
-        self.save()?;
-        let disk = self.disk.as_ref();
-        epoch_file::store(disk, &self.dir.snapshots, which, epoch)
+        let mut update = || self.file.update(disk, &mut self.state);
+        epoch_file::store_after(disk, dir, which, epoch, &mut update)
     }
 
     /// Durably changes `roo.ensemble`.
@@ -356,7 +354,7 @@ impl Store {
         self.last = self.last.min(after);
         self.state.durable_mark = self.state.durable_mark.min(after);
         // The predecessors stay true, and the records need them until they are gone.
-        self.save()?;
+        self.file.update(self.disk.as_ref(), &mut self.state)?;
         self.log
             .truncate(after, self.max_payload, &mut replaced.logs)?;
         // These are unfinished. The first zxid of an epoch stands for the history before it.

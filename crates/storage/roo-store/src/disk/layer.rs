@@ -5,7 +5,8 @@ use std::path::{Path, PathBuf};
 
 use roo_proto::ids::WallTime;
 
-use super::{DirEntry, Disk, DiskFile, DiskLock, OpenMode, Space};
+use super::{DirEntry, Disk, DiskFile, DiskLock, DiskTask, OpenMode, Space};
+use crate::error::StoreError;
 use crate::keys::Keys;
 
 /// An operation that is about to happen.
@@ -71,6 +72,10 @@ impl<L: DiskLayer> Disk for L {
     fn sync_dir(&self, dir: &Path) -> io::Result<()> {
         self.before(Operation::Sync(dir))?;
         self.sync_directory(dir)
+    }
+
+    fn join(&self, first: DiskTask<'_>, second: DiskTask<'_>) -> Result<(), StoreError> {
+        self.inner().join(first, second)
     }
 
     fn create_dir_all(&self, dir: &Path) -> io::Result<()> {

@@ -204,13 +204,16 @@ impl LogWriter {
             return Err(io::Error::other("an earlier sync hasn't ended")).at("sync", &log.path);
         }
         log.has_new_zeros = false;
-        if self.options.force_sync {
-            log.file.sync_data().at("sync", &log.path)?;
-            if let Some(first) = log.new.take() {
-                self.disk.sync_dir(&self.dir).at("sync", &self.dir)?;
-                self.new_log = Some(first);
-            }
+        if !self.options.force_sync {
+            return Ok(());
         }
+        let mut sync_records = || log.file.sync_data().at("sync", &log.path);
+        let Some(first) = log.new.take() else {
+            return sync_records();
+        };
+        let mut sync_name = || self.disk.sync_dir(&self.dir).at("sync", &self.dir);
+        self.disk.join(&mut sync_records, &mut sync_name)?;
+        self.new_log = Some(first);
         Ok(())
     }
 

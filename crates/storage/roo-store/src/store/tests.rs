@@ -449,3 +449,88 @@ fn no_directory_is_created_if_nothing_is_replaced() {
     intact(&disk).truncate(Zxid::new(2, 10)).unwrap();
     assert_eq!(dirs_in(&disk, Path::new(ROOT)), ["version-2"]);
 }
+
+#[test]
+fn an_epoch_takes_one_sync_to_accept_and_one_to_adopt() {
+    let disk = member_disk();
+    let mut server = intact(&disk);
+    server.write(&zxids(2, 11..=11)).unwrap();
+    let mut syncs = |work: &dyn Fn(&mut Server) -> Result<(), StoreError>| {
+        let before = disk.sequential_syncs();
+        work(&mut server).unwrap();
+        disk.sequential_syncs() - before
+    };
+    let mut adoptions = Vec::new();
+    for epoch in 3..=5 {
+        assert_eq!(
+            syncs(&|it| it.store.persist_epoch(EpochFile::Accepted, epoch)),
+            1
+        );
+        adoptions.push(syncs(&|it| {
+            it.store.persist_epoch(EpochFile::Current, epoch)
+        }));
+        assert_eq!(syncs(&|it| it.write(&zxids(epoch, 1..=1))), 1);
+        for file in [EpochFile::Accepted, EpochFile::Current] {
+            assert_eq!(
+                epoch_file::read(&disk, &path(""), file).unwrap(),
+                Some(epoch)
+            );
+        }
+    }
+    assert_eq!(adoptions, [1, 1, 1]);
+}
+
+#[test]
+fn a_crash_at_any_step_of_many_elections_loses_no_epoch_and_no_predecessor() {
+    let work = |disk: &Arc<dyn Disk>, promised: &mut (u32, u32)| {
+        let mut server = Server::start(disk, MEMBER)?;
+        for epoch in 3..=5 {
+            server.store.persist_epoch(EpochFile::Accepted, epoch)?;
+            promised.0 = epoch;
+            server.store.persist_epoch(EpochFile::Current, epoch)?;
+            promised.1 = epoch;
+            if epoch % 3 != 0 {
+                server.write(&zxids(epoch, 1..=1))?;
+            }
+            let last = server.store.last();
+            server.store.record_progress(last, WitnessedZxids::new())?;
+        }
+        Ok(())
+    };
+    crash_at_every_step(&member_disk(), work, |disk, promised, _| {
+        let epochs = intact(disk).opened.epochs;
+        assert!(epochs.accepted >= promised.0 && epochs.current >= promised.1);
+    });
+}
+
+#[test]
+fn an_epoch_is_not_written_into_a_state_file_that_is_gone_or_damaged() {
+    let state = path(crate::state_file::NAME);
+    for is_gone in [true, false] {
+        let disk = member_disk();
+        let mut server = intact(&disk);
+        if is_gone {
+            disk.replace(&state, None);
+        } else {
+            disk.flip(&state, 1050, 1);
+        }
+        server.adopt(3).unwrap();
+        let restarted = intact(&disk.after_crash(Crash::Lost));
+        assert_eq!(restarted.opened.epochs.current, 3);
+    }
+}
+
+#[test]
+fn files_from_before_an_election_are_noticed_when_they_are_copied_over_the_new_ones() {
+    let disk = member_disk();
+    let mut server = intact(&disk);
+    let backup = disk.files();
+    server.adopt(3).unwrap();
+    for (path, old) in backup {
+        disk.rewrite(&path, |bytes| *bytes = old);
+    }
+    assert_eq!(
+        Server::on(&disk.after_kill(), MEMBER).cause(),
+        Some(Cause::Copy)
+    );
+}
