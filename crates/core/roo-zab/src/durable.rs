@@ -145,6 +145,12 @@ impl Log {
         self.marks.len() >= MAX_UNSYNCED_MARKS
     }
 
+    /// The zxid at which the records that wait for the disk reach half of the limit of
+    /// [`Self::is_backlogged`]; `None` if there are fewer.
+    pub(crate) fn half_backlog(&self) -> Option<Zxid> {
+        self.marks.get(MAX_UNSYNCED_MARKS / 2 - 1).copied()
+    }
+
     /// The ensemble in a record, if that record is in memory.
     pub(crate) fn ensemble_at(&self, zxid: Zxid) -> Option<Arc<Ensemble>> {
         let before = Zxid(zxid.0.saturating_sub(1));

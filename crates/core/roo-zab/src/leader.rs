@@ -2,7 +2,7 @@
 //! and then broadcasts transactions.
 //!
 //! ```text
-//! AwaitEpochQuorum -> AwaitAcceptedEpoch -> AwaitAckEpochQuorum -> AwaitCurrentEpoch
+//! AwaitEpochQuorum -> AwaitAcceptedEpoch -> AwaitAckEpochQuorum [-> AwaitCurrentEpoch]
 //!                  -> AwaitSyncQuorum -> Broadcasting [-> Retiring]
 //! ```
 //!
@@ -32,7 +32,7 @@ use crate::quorum::is_quorum;
 use crate::server::{NextRole, Server};
 use crate::status::LinkStatus;
 use heartbeats::Detector;
-use transfer::Transfer;
+use transfer::{DiskLag, Transfer};
 
 /// The shortest time for which a candidate waits after its voters have left it.
 const MIN_DESERTED_MS: u64 = 100;
@@ -46,9 +46,10 @@ pub(crate) enum LeaderStage {
     AwaitAcceptedEpoch,
     /// A quorum to accept the new epoch (ACKEPOCH).
     AwaitAckEpochQuorum,
-    /// Its own current epoch to be durable.
+    /// Its own current epoch to be durable, if no learner may adopt the epoch before that.
     AwaitCurrentEpoch,
-    /// A quorum to adopt its history and epoch (the ACK of NEWLEADER).
+    /// A quorum to adopt its history and epoch (the ACK of NEWLEADER), and its own current epoch to
+    /// be durable.
     AwaitSyncQuorum,
     /// Nothing: the leader is established.
     Broadcasting,
@@ -131,6 +132,8 @@ struct LearnerLink {
     acked: Zxid,
     /// The oldest proposal that the learner hasn't acknowledged, and when the wait for it began.
     owed: Option<(Zxid, Time)>,
+    /// The longest recent time from a proposal to its acknowledgement, in ms.
+    ack_latency_ms: u64,
     /// The last ping round that the learner answered.
     pong: u64,
     heard: Time,
@@ -161,6 +164,7 @@ impl LearnerLink {
             synced_to: Zxid::ZERO,
             acked: Zxid::ZERO,
             owed: None,
+            ack_latency_ms: 0,
             pong: 0,
             heard: now,
         }
@@ -219,8 +223,7 @@ pub(crate) struct Leader {
     /// records it has fetched.
     history_epoch: u32,
     transfer: Option<Transfer>,
-    /// The durable zxid at the last heartbeat, and for how many heartbeats the disk has been stuck.
-    stall: (Zxid, u64),
+    disk_lag: DiskLag,
 }
 
 impl Leader {
@@ -241,7 +244,7 @@ impl Leader {
             outgoing: None,
             history_epoch: server.log.current_epoch,
             transfer: None,
-            stall: (Zxid::ZERO, 0),
+            disk_lag: DiskLag::default(),
         };
         leader.settle_epoch(server, effects);
         leader
@@ -390,10 +393,10 @@ impl Leader {
                 self.on_promise_durable(server, effects)
             }
             (EpochKind::Current, LeaderStage::AwaitCurrentEpoch) => {
-                server.has_withdrawn &= self.disk_hangs(&server.config);
-                self.stall.1 = 0;
-                self.on_epoch_adopted(server, effects)
+                self.begin_sync_stage(server, effects);
+                self.settle_sync(server, effects)
             }
+            (EpochKind::Current, LeaderStage::AwaitSyncQuorum) => self.settle_sync(server, effects),
             _ => NextRole::Stay,
         }
     }

@@ -75,6 +75,8 @@ pub(crate) struct Learner {
     /// packet.
     heartbeat_at: Time,
     missed: u64,
+    /// The earliest time for the next report of a synchronisation's progress.
+    report_progress_at: Time,
     /// The timeout in the leader's last ping.
     timeout_ms: Option<u64>,
     /// Packets that arrived while the log was being truncated or the snapshot installed.
@@ -111,6 +113,7 @@ impl Learner {
             heard: server.now,
             heartbeat_at: server.now,
             missed: 0,
+            report_progress_at: server.in_ticks(1),
             timeout_ms: None,
             held: VecDeque::new(),
             unlogged: Vec::new(),
@@ -150,13 +153,14 @@ impl Learner {
                 Some(self.retry_at.map_or(gives_up_at, |at| at.min(gives_up_at)))
             }
             // Local disk work: it ends without the leader.
-            LearnerStage::AwaitTruncated | LearnerStage::AwaitSnapshot => None,
+            LearnerStage::AwaitAcceptedEpoch
+            | LearnerStage::AwaitTruncated
+            | LearnerStage::AwaitSnapshot
+            | LearnerStage::AwaitHistory { .. }
+            | LearnerStage::AwaitCurrentEpoch => None,
             LearnerStage::AwaitLeaderInfo
-            | LearnerStage::AwaitAcceptedEpoch
             | LearnerStage::AwaitSync
             | LearnerStage::Syncing
-            | LearnerStage::AwaitHistory { .. }
-            | LearnerStage::AwaitCurrentEpoch
             | LearnerStage::AwaitUpToDate
             | LearnerStage::Following => Some(self.silent_at(server)),
         }
@@ -301,6 +305,7 @@ impl Learner {
         match (which, self.step) {
             _ if epoch != self.epoch => {}
             (EpochKind::Accepted, LearnerStage::AwaitAcceptedEpoch) => {
+                self.heard = server.now;
                 self.promise(Some(server.log.current_epoch), server, effects);
             }
             (EpochKind::Current, LearnerStage::AwaitCurrentEpoch) => {
@@ -312,6 +317,7 @@ impl Learner {
     }
 
     pub(crate) fn on_log_durable(&mut self, server: &mut Server, effects: &mut Vec<Effect>) {
+        self.report_sync_progress(server, effects);
         match self.step {
             LearnerStage::AwaitHistory { end } if server.log.durable >= end => {
                 self.adopt_epoch(server, effects);
@@ -327,6 +333,24 @@ impl Learner {
             | LearnerStage::AwaitHistory { .. }
             | LearnerStage::AwaitCurrentEpoch
             | LearnerStage::AwaitUpToDate => self.acknowledge_too_early(server, effects),
+        }
+    }
+
+    /// Tells the leader, at most once per tick, that a synchronisation has advanced on disk. Both
+    /// then wait for another `initLimit`.
+    fn report_sync_progress(&mut self, server: &Server, effects: &mut Vec<Effect>) {
+        if !matches!(
+            self.step,
+            LearnerStage::Syncing | LearnerStage::AwaitHistory { .. }
+        ) {
+            return;
+        }
+        // A server whose disk is behind stops reading from its link.
+        self.heard = server.now;
+        if self.grants_leases && self.report_progress_at <= server.now {
+            self.report_progress_at = server.in_ticks(1);
+            let (link, message) = (self.link, Message::Pong { round: 0 });
+            effects.push(Effect::Send { link, message });
         }
     }
 

@@ -53,9 +53,8 @@ pub(crate) struct Server {
     pub(crate) recovered_epoch: u32,
     /// The highest accepted epoch that a voter claimed while this server led an older epoch.
     pub(crate) claimed_epoch: u32,
-    /// Whether it has given up an election for its slow disk, and hasn't written an epoch in time
-    /// since. It doesn't do that twice in a row, because the others' disks may be no faster.
-    pub(crate) has_withdrawn: bool,
+    /// Whether a candidate has withdrawn, as one with a slow disk does, since this server last served.
+    pub(crate) has_seen_withdrawal: bool,
     pub(crate) connectivity: Connectivity,
 }
 
@@ -186,6 +185,7 @@ impl Server {
             self.role = role;
             if role != Role::Looking {
                 self.connectivity.reset();
+                self.has_seen_withdrawal = false;
             }
             effects.push(Effect::RoleChanged { role });
         }

@@ -11,4 +11,5 @@ mod leading;
 mod random;
 mod recovery;
 mod reports;
+mod slow_disks;
 mod transcripts;

@@ -87,7 +87,7 @@ impl Zab {
                 rebreak: Rebreak::default(),
                 recovered_epoch,
                 claimed_epoch: 0,
-                has_withdrawn: false,
+                has_seen_withdrawal: false,
                 connectivity: Connectivity::default(),
                 last_link: 0,
             },
@@ -541,6 +541,7 @@ impl Zab {
             }
             Machine::Learning(learner) => {
                 if from == learner.leader && learner.is_deserted(&notification, &self.server) {
+                    self.server.has_seen_withdrawal |= learner.is_withdrawal(&notification);
                     self.election.defer(from, notification, &self.server);
                     return NextRole::Look;
                 }
@@ -685,10 +686,11 @@ impl Zab {
         };
         match &mut self.machine {
             Machine::Leading(leader) => {
+                let is_stuck = leader.is_stuck_candidate(&self.server);
                 leader.close_all(effects);
                 // Its learners would otherwise wait for it for as long as its disk hangs.
-                if leader.is_stuck_candidate(&self.server) {
-                    self.server.has_withdrawn = true;
+                if is_stuck {
+                    self.server.has_seen_withdrawal = true;
                     self.server.connectivity.on_lost_quorum();
                     self.election.send_all(&self.server, effects);
                 }

@@ -98,7 +98,8 @@ impl Leader {
             return NextRole::Stay;
         }
         learner.acked = zxid;
-        if learner.owed.is_some_and(|(oldest, _)| oldest <= zxid) {
+        if let Some((_, since)) = learner.owed.filter(|(oldest, _)| *oldest <= zxid) {
+            learner.ack_latency_ms = learner.ack_latency_ms.max(server.now.millis_since(since));
             learner.owed = (last > zxid).then_some((last, server.now));
         }
         self.advance(server, effects)

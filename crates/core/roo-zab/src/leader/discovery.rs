@@ -132,6 +132,8 @@ impl Leader {
         effects: &mut Vec<Effect>,
     ) -> NextRole {
         self.stage = LeaderStage::AwaitAckEpochQuorum;
+        // No promise can be older than LEADERINFO, so the time for which promises count starts here.
+        self.deadline = server.in_ticks(server.config.init_limit);
         for link in self.links_at(|step| matches!(step, LearnerStep::AwaitEpoch)) {
             self.send_epoch(link, server, effects);
         }
@@ -217,7 +219,7 @@ impl Leader {
         if self.has_all_voters(server, counts) {
             // A rival would have accepted its own epoch first. So there is none that could count a
             // promise from before the voters answered: before all had connected, or so long ago that
-            // this server wasn't elected yet.
+            // this server hadn't sent its epoch yet.
             let are_early = self.has_all_voters(server, |learner| learner.is_early);
             for learner in self.learners.values_mut() {
                 let has_expired = learner.standing == Standing::Recovering && counts(learner);
@@ -227,9 +229,18 @@ impl Leader {
             }
         }
         self.stage = LeaderStage::AwaitCurrentEpoch;
+        self.deadline = server.in_ticks(server.config.init_limit);
+        let had_proposed_ensemble = server.membership.written_next().is_some();
         server.membership.forget_beyond(server.log.last(), effects);
         server.membership.confirm(effects);
         server.log.persist(EpochKind::Current, self.epoch, effects);
+        // Learners write the epoch at the same time, which saves the election a sync. But if this
+        // server's writes also end a recovery or change its ensembles, a crash could leave it unable
+        // to lead, and behind a learner that can't be elected either.
+        let changes_ensembles = had_proposed_ensemble || server.membership.next.is_some();
+        if server.log.recovering.is_none() && !changes_ensembles {
+            self.begin_sync_stage(server, effects);
+        }
     }
 }
 

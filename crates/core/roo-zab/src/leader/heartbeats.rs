@@ -76,6 +76,7 @@ impl Leader {
             let witnessed = self.witnessed(server);
             server.record_progress(&witnessed, effects);
             self.ping(&witnessed, server, effects);
+            self.measure_disks(server);
             self.consider_transfer(server, effects);
             if self.is_stuck_candidate(server) {
                 NextRole::Look

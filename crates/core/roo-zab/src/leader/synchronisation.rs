@@ -18,13 +18,9 @@ use crate::server::{NextRole, Server};
 const MESSAGE_BYTES: usize = 128;
 
 impl Leader {
-    /// Starts synchronisation: this server's history and current epoch are durable, so it's the
-    /// first to adopt the epoch.
-    pub(super) fn on_epoch_adopted(
-        &mut self,
-        server: &mut Server,
-        effects: &mut Vec<Effect>,
-    ) -> NextRole {
+    /// Starts to synchronise the learners. This server's history is durable, and is the epoch's initial
+    /// history.
+    pub(super) fn begin_sync_stage(&mut self, server: &mut Server, effects: &mut Vec<Effect>) {
         self.stage = LeaderStage::AwaitSyncQuorum;
         self.deadline = server.in_ticks(server.config.init_limit);
         if server.config.reconfig_enabled && server.membership.latest().version == 0 {
@@ -34,7 +30,6 @@ impl Leader {
         for link in self.links_at(|step| matches!(step, LearnerStep::Promised { .. })) {
             self.admit(link, server, effects);
         }
-        self.settle_sync(server, effects)
     }
 
     /// The end of the history that learners receive as committed. Until the epoch is established,
@@ -385,9 +380,13 @@ impl Leader {
         }
     }
 
-    /// Establishes the epoch if a quorum has adopted the history, which is then committed.
-    fn settle_sync(&mut self, server: &mut Server, effects: &mut Vec<Effect>) -> NextRole {
-        if !self.has_synced_quorum(server) {
+    /// Establishes the epoch if this server and a quorum have adopted it. Its history is then committed.
+    pub(super) fn settle_sync(
+        &mut self,
+        server: &mut Server,
+        effects: &mut Vec<Effect>,
+    ) -> NextRole {
+        if server.log.current_epoch < self.epoch || !self.has_synced_quorum(server) {
             return NextRole::Stay;
         }
         self.stage = LeaderStage::Broadcasting;

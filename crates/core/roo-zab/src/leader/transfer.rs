@@ -1,20 +1,52 @@
-//! Transfers of the leadership: because an operator asks for one, because this server's disk hangs,
-//! or because a follower has a higher priority.
+//! Transfers of the leadership: because an operator asks for one, because this server's disk can't
+//! keep up, or because a follower has a higher priority.
+//!
+//! An election stops all writes for a few syncs, so a leader only causes one that costs less than
+//! what it cures (ADR 0051).
 
 use alloc::vec::Vec;
 
 use roo_proto::ids::{ServerId, Time, Zxid};
 
 use super::{Leader, LeaderStage, LearnerLink, LearnerStep};
-use crate::config::Config;
 use crate::effect::{Effect, Role};
-use crate::message::Message;
+use crate::message::{Message, Standing};
 use crate::server::Server;
 
 /// How long the learners have to leave a leader that transfers its leadership.
 const RETIRE_MS: u64 = 100;
-/// A disk hangs if it makes no progress for this many heartbeat timeouts.
+/// The first candidate may take this many heartbeat timeouts to accept its own epoch.
 const STALL_TIMEOUTS: u64 = 2;
+/// The most syncs that an ordinary election waits for, one after the other.
+const ELECTION_SYNCS: u64 = 4;
+/// At each heartbeat, the estimate of a learner's latency falls by one part in this many.
+const LATENCY_DECAY: u64 = 32;
+
+/// How the leader's disk compares with its followers'. Times are in heartbeats.
+#[derive(Clone, Copy, Debug, Default)]
+pub(super) struct DiskLag {
+    /// The durable zxid at the last heartbeat.
+    durable: Zxid,
+    /// For how long a quorum of followers has been ahead of the disk, without a break.
+    behind: u64,
+    /// For how much of that time the disk has finished nothing.
+    stalled: u64,
+    /// For how long the disk has been writing this server's accepted epoch.
+    accepting: u64,
+}
+
+impl LearnerLink {
+    /// Whether the learner waits for records from the leader's disk. Under another leader, it could
+    /// complete a quorum.
+    const fn awaits_log(&self) -> bool {
+        matches!(self.step, LearnerStep::ReadingLog(_))
+    }
+
+    /// How long an election would take if all disks were like this learner's, in ms.
+    const fn election_ms(&self) -> u64 {
+        self.ack_latency_ms.saturating_mul(ELECTION_SYNCS)
+    }
+}
 
 /// A transfer that waits until its target has shown that its process and its disk work.
 #[derive(Clone, Copy, Debug)]
@@ -40,6 +72,8 @@ impl Leader {
         };
         let timeout_ms = target.timeout_ms(server);
         let timeout_ms = timeout_ms.unwrap_or(server.config.heartbeat_timeout_ms);
+        // The last proposal may wait for the sync in progress, and then for its own.
+        let timeout_ms = timeout_ms.saturating_add(target.ack_latency_ms.saturating_mul(2));
         self.ping_now(server, effects);
         self.transfer = Some(Transfer {
             to,
@@ -86,48 +120,91 @@ impl Leader {
         server.announce(Role::Looking, effects);
     }
 
-    pub(super) const fn disk_hangs(&self, config: &Config) -> bool {
-        config.heartbeats_ms(self.stall.1) / STALL_TIMEOUTS >= config.heartbeat_timeout_ms
+    /// Whether the learners that fulfil a condition are a quorum without this server.
+    fn has_quorum_of_others(
+        &self,
+        server: &Server,
+        fulfils: impl Fn(&LearnerLink) -> bool,
+    ) -> bool {
+        server
+            .membership
+            .has_quorum(|id| self.has_learner(id, &fulfils))
     }
 
-    const fn is_writing_epoch(&self) -> bool {
-        matches!(
-            self.stage,
-            LeaderStage::AwaitAcceptedEpoch | LeaderStage::AwaitCurrentEpoch
-        )
+    /// Whether this server has been elected, but should let another one try because its disk may hang.
+    ///
+    /// Nothing shows yet whether the other disks are faster. So only the first candidate gives way, and
+    /// only if the others can do without it. That wastes less than one of its syncs.
+    pub(crate) fn is_stuck_candidate(&self, server: &Server) -> bool {
+        let waited_ms = server.config.heartbeats_ms(self.disk_lag.accepting);
+        self.stage == LeaderStage::AwaitAcceptedEpoch
+            && waited_ms / STALL_TIMEOUTS >= server.config.heartbeat_timeout_ms
+            && !server.has_seen_withdrawal
+            && self.has_quorum_of_others(server, |it| it.standing == Standing::Intact)
     }
 
-    /// Whether this server has been elected, but should let another one try because its disk hangs.
-    pub(crate) const fn is_stuck_candidate(&self, server: &Server) -> bool {
-        self.is_writing_epoch() && self.disk_hangs(&server.config) && !server.has_withdrawn
+    /// At each heartbeat: updates what is known about this server's disk and the learners'.
+    pub(super) fn measure_disks(&mut self, server: &Server) {
+        for learner in self.learners.values_mut() {
+            learner.ack_latency_ms -= learner.ack_latency_ms.div_ceil(LATENCY_DECAY);
+        }
+        let durable = server.log.durable.max(Zxid::new(self.epoch, 0));
+        let is_behind =
+            self.has_quorum_of_others(server, |it| it.acked > durable || it.awaits_log());
+        let before = self.disk_lag;
+        let count = |goes_on: bool, count: u64| if goes_on { count + 1 } else { 0 };
+        self.disk_lag = DiskLag {
+            durable,
+            behind: count(is_behind, before.behind),
+            stalled: count(is_behind && durable == before.durable, before.stalled),
+            accepting: count(
+                self.stage == LeaderStage::AwaitAcceptedEpoch,
+                before.accepting,
+            ),
+        };
+    }
+
+    /// Whether a follower is so far ahead of this server's disk that it should lead instead: by half
+    /// of the backlog at which commits stop, or by `syncLimit`, for which a follower would be dropped.
+    /// And it must have been ahead for longer than an election would take.
+    fn outpaces_disk(&self, learner: &LearnerLink, server: &Server) -> bool {
+        let (lag, config) = (self.disk_lag, &server.config);
+        let hangs = config.heartbeats_ms(lag.stalled) >= config.sync_timeout_ms();
+        let is_far_ahead = server
+            .log
+            .half_backlog()
+            .is_some_and(|at| learner.acked >= at);
+        let min_ms = learner.election_ms().max(config.heartbeat_timeout_ms);
+        learner.is_responsive(server)
+            && (is_far_ahead || (hangs && learner.acked > lag.durable))
+            && config.heartbeats_ms(lag.behind) >= min_ms
     }
 
     /// At each heartbeat: begins a transfer if another server would be a better leader.
     pub(super) fn consider_transfer(&mut self, server: &mut Server, effects: &mut Vec<Effect>) {
-        let (log, config) = (&server.log, &server.config);
-        // If the followers' disks are just as slow, nothing is gained.
-        let durable = log.durable.max(Zxid::new(self.epoch, 0));
-        let is_ahead = |it: &LearnerLink| it.acked > durable && it.acked >= log.committed;
-        let is_stuck = self.is_writing_epoch()
-            || (log.durable == self.stall.0 && self.successors(server).any(is_ahead));
-        self.stall = (log.durable, if is_stuck { self.stall.1 + 1 } else { 0 });
         if self.transfer.is_some_and(|it| it.deadline >= server.now) {
             return;
         }
-        let hangs = self.disk_hangs(config);
+        let config = &server.config;
+        // If a quorum needs this disk, it would need it under another leader, too.
+        let is_faster = |it: &LearnerLink| self.outpaces_disk(it, server);
+        let is_too_slow = self.has_quorum_of_others(server, |it| is_faster(it) || it.awaits_log());
         // A server that has just handed over may be about to stop.
         let steady_ms = match config.priority {
             0 => config.heartbeat_timeout_ms,
             _ => server.ticks_ms(config.sync_limit),
         };
+        // A preference can wait until the disks are fast again.
         let is_preferred = |it: &LearnerLink| {
-            it.priority > config.priority && server.now.millis_since(it.steady_since) >= steady_ms
+            it.priority > config.priority
+                && it.election_ms() <= config.tick_ms.max(config.heartbeat_timeout_ms)
+                && server.now.millis_since(it.steady_since) >= steady_ms
         };
         let is_able = |it: &&LearnerLink| {
             it.history.knows_recovery
                 && it.is_responsive(server)
                 && !server.connectivity.is_unreachable(it.peer)
-                && (is_preferred(it) || (hangs && is_ahead(it)))
+                && (is_preferred(it) || (is_too_slow && is_faster(it)))
         };
         let able = self.successors(server).filter(is_able);
         let best = able.max_by_key(|it| (it.priority, it.acked));

@@ -162,6 +162,11 @@ impl Learner {
         NextRole::Stay
     }
 
+    /// Whether the elected server asks for another candidate before it has sent its epoch.
+    pub(crate) fn is_withdrawal(&self, notification: &Notification) -> bool {
+        self.epoch == 0 && notification.report.is_some_and(|it| it.is_cut_off)
+    }
+
     /// Whether a notification shows that the elected server won't lead, because it is looking for a
     /// leader in a later round, is cut off, or follows another server. Or that it has stepped down,
     /// which its link may not show for a while.

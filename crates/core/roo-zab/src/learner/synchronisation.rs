@@ -145,7 +145,7 @@ impl Learner {
     /// Processes the packets that arrived in the meantime.
     fn resume(&mut self, server: &mut Server, effects: &mut Vec<Effect>) -> NextRole {
         self.step = LearnerStage::Syncing;
-        self.heard = server.now;
+        self.report_sync_progress(server, effects);
         for message in core::mem::take(&mut self.held) {
             let next = self.on_sync_packet(message, server, effects);
             if next != NextRole::Stay {

@@ -10,7 +10,7 @@ use crate::{Event, Role};
 const TIMEOUT_MS: u64 = 500;
 
 /// Servers with the default timing that have committed a write, and the leader followed by the others.
-fn ensemble_of<const N: usize>() -> (World, [ServerId; N]) {
+pub(super) fn ensemble_of<const N: usize>() -> (World, [ServerId; N]) {
     let mut config = config(NO_VOTE);
     (config.tick_ms, config.finalize_wait_ms) = (2_000, 50);
     (config.heartbeat_ms, config.heartbeat_timeout_ms) = (100, TIMEOUT_MS);
@@ -101,19 +101,6 @@ fn a_transfer_waits_for_its_target_and_is_dropped_if_that_hangs() {
         // An epoch without records is no sign of a hanging disk.
         world.advance(20 * TIMEOUT_MS);
         assert_eq!(world.epoch(), before + 1);
-    }
-}
-
-#[test]
-fn a_leader_hands_over_if_only_its_own_disk_hangs() {
-    for is_alone in [true, false] {
-        let (mut world, ids @ [leader, ..]) = ensemble_of::<3>();
-        world
-            .held_disks
-            .extend(&ids[..if is_alone { 1 } else { 3 }]);
-        world.propose(leader, "second");
-        world.advance(3 * TIMEOUT_MS);
-        assert_eq!(world.leader().unwrap() != leader, is_alone);
     }
 }
 

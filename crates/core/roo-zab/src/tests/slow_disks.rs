@@ -1,0 +1,125 @@
+//! Slow disks: what an election costs, and when a leader may cause one.
+
+use super::failures::ensemble_of;
+use super::harness::{Choice, World};
+use crate::Event;
+
+/// Lets `ms` pass, after which every disk finishes the write that it was working on.
+fn one_slow_write(world: &mut World, ms: u64) {
+    world.held_disks.extend(world.running());
+    world.advance(ms);
+    let held = core::mem::take(&mut world.held_disks);
+    let choices = world.choices();
+    world.held_disks = held;
+    for choice in choices {
+        if matches!(choice, Choice::Storage(_)) {
+            world.choose(choice);
+        }
+    }
+    world.settle();
+}
+
+#[test]
+fn an_election_waits_for_three_writes_however_slow_they_are() {
+    for ms in [300, 2_000, 15_000] {
+        let (mut world, [leader, ..]) = ensemble_of::<3>();
+        let before = world.epoch();
+        world.crash(leader, 0);
+        for _ in 0..3 {
+            assert_eq!(world.leader(), None);
+            one_slow_write(&mut world, ms);
+        }
+        assert_eq!(world.epoch(), before + 1, "{ms}");
+    }
+}
+
+#[test]
+fn only_the_first_candidate_gives_way_if_all_disks_are_slow() {
+    let (mut world, [leader, ..]) = ensemble_of::<7>();
+    world.crash(leader, 0);
+    one_slow_write(&mut world, 5_000);
+    let candidates = world.nodes.values().filter(|it| it.disk.accepted > 1);
+    assert_eq!(candidates.count(), 2);
+    for _ in 0..2 {
+        one_slow_write(&mut world, 5_000);
+    }
+    assert!(world.leader().is_some());
+}
+
+#[test]
+fn a_leader_does_not_serve_before_it_has_adopted_its_own_epoch() {
+    let (mut world, [leader, follower, _]) = ensemble_of();
+    world.crash(leader, 0);
+    for _ in 0..2 {
+        one_slow_write(&mut world, 300);
+    }
+    world.held_disks.remove(&follower);
+    world.advance(300);
+    assert_eq!(
+        (world.node(follower).disk.current, world.leader()),
+        (2, None)
+    );
+}
+
+#[test]
+fn a_synchronisation_may_take_longer_than_init_limit_while_the_disk_makes_progress() {
+    let (mut world, [leader, behind, _]) = ensemble_of();
+    let before = world.epoch();
+    world.crash(behind, 0);
+    for _ in 0..20 {
+        world.propose(leader, "missed");
+    }
+    world.advance(1_000);
+    world.crash(leader, 0);
+    world.start(behind);
+    for _ in 0..23 {
+        one_slow_write(&mut world, 3_000);
+    }
+    assert_eq!(world.epoch(), before + 1);
+}
+
+#[test]
+fn a_leader_whose_disk_delays_no_commit_stays_for_sync_limit() {
+    let (mut world, [leader, ..]) = ensemble_of::<3>();
+    world.held_disks.insert(leader);
+    let zxid = world.propose(leader, "second").unwrap();
+    world.advance(world.config.sync_timeout_ms() - 500);
+    assert_eq!(world.leader(), Some(leader));
+    assert_eq!(world.zab(leader).status().committed, zxid);
+    world.advance(1_000);
+    assert!(world.leader().is_some_and(|id| id != leader));
+}
+
+#[test]
+fn a_growing_backlog_causes_a_transfer_only_if_a_quorum_is_much_faster() {
+    let record = "x".repeat(8 << 20);
+    for (fast_followers, their_ms, hands_over) in [(2, 0, true), (1, 0, false), (2, 1_500, false)] {
+        let (mut world, ids @ [leader, ..]) = ensemble_of::<3>();
+        world.held_disks.extend(ids);
+        for _ in 0..4 {
+            world.propose(leader, &record);
+        }
+        world.advance(their_ms);
+        world
+            .held_disks
+            .retain(|id| !ids[1..=fast_followers].contains(id));
+        world.advance(900);
+        assert_eq!(world.leader().unwrap() != leader, hands_over);
+    }
+}
+
+#[test]
+fn a_transfer_gives_a_slow_target_as_long_as_it_usually_takes() {
+    let (mut world, [leader, target, _]) = ensemble_of();
+    for transfers in [false, true] {
+        world.held_disks.insert(target);
+        world.propose(leader, "more");
+        if transfers {
+            world.handle(leader, Event::TransferLeadership { to: target });
+        }
+        world.advance(2_000);
+        world.held_disks.clear();
+        world.settle();
+    }
+    assert_eq!(world.leader(), Some(target));
+}
