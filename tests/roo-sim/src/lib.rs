@@ -8,7 +8,7 @@
 //! [`storage`], a server's disk and its storage thread; [`process`], one server; [`faults`], what
 //! goes wrong; [`damage`], disks that lie;
 //! [`fact`], what the checkers see; [`invariants`], the checkers; [`run`], a seed from
-//! its options to its verdict;
+//! its options to its verdict; [`slow`], runs in which everything is slow and nothing is broken;
 //! [`users`], processes that run the real client; [`recipes`], what they do with it, and its
 //! checkers; [`rebreak`], known bugs that must be found; [`traces`], runs for the specification.
 
@@ -28,6 +28,7 @@ pub mod recipes;
 pub mod rng;
 pub mod run;
 pub mod sessions;
+pub mod slow;
 pub mod storage;
 pub mod traces;
 pub mod users;

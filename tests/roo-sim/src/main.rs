@@ -51,6 +51,9 @@ struct Arguments {
     /// Run users with the real client and its recipes on whole ensembles
     #[arg(long)]
     recipes: bool,
+    /// Make every disk and link slow, break nothing, and check that nobody notices more than that
+    #[arg(long)]
+    slow: bool,
     /// Make each known mistake of users in turn, and report the first seed that reveals it
     #[arg(long)]
     naive: bool,
@@ -80,6 +83,15 @@ impl Arguments {
             || (self.firewalls && options.firewalls == 0)
             || (self.damage && options.rot + options.wipes == 0)
             || (self.changes && !options.is_changing())
+    }
+
+    /// The option that selects this kind of run.
+    const fn mode(&self) -> &'static str {
+        match (self.recipes, self.slow) {
+            (true, _) => " --recipes",
+            (false, true) => " --slow",
+            (false, false) => "",
+        }
     }
 
     fn jobs(&self) -> usize {
@@ -120,7 +132,7 @@ fn main() -> ExitCode {
         if !arguments.leaves_out(&Options::draw(seed)) {
             seeds.fetch_add(1, Ordering::Relaxed);
             let verdict = run_seed(&arguments, seed, &done);
-            report(&verdict, &failed, arguments.recipes);
+            report(&verdict, &failed, arguments.mode());
             let mut total = total.lock().unwrap_or_else(PoisonError::into_inner);
             total.add(&verdict.counts);
         }
@@ -198,6 +210,9 @@ fn run_seed(
         }
         return outcome.verdict;
     }
+    if arguments.slow {
+        return roo_sim::slow::run(seed, arguments.verbose);
+    }
     let options = Options::draw(seed);
     if arguments.verbose {
         println!("{options:#?}");
@@ -251,10 +266,9 @@ fn rebreak(arguments: &Arguments) -> ExitCode {
     ExitCode::from(u8::from(found.iter().any(Option::is_none)))
 }
 
-fn report(verdict: &Verdict, failed: &AtomicBool, is_recipes: bool) {
+fn report(verdict: &Verdict, failed: &AtomicBool, mode: &str) {
     if let Some(violation) = &verdict.violation {
         failed.store(true, Ordering::Relaxed);
-        let mode = if is_recipes { " --recipes" } else { "" };
         println!(
             "seed {}: {}: {}\n  again: cargo xtask sim{mode} --seed {}\n  {:?}",
             verdict.seed,

@@ -61,6 +61,9 @@ pub struct Options {
     pub wrong_trees: u64,
     /// The only kind of silent damage; never drawn.
     pub only_damage: Option<Damage>,
+    /// Whether heartbeats have the server's default timing, and a job takes as many syncs as it makes
+    /// instead of one; see [`crate::slow`]. Never drawn.
+    pub has_real_timing: bool,
     /// Whether the servers record their steps; see [`crate::traces`]. Never drawn.
     pub is_traced: bool,
     /// Whether a minority stays broken for a while after the storm.
@@ -249,7 +252,18 @@ impl Options {
         server < self.voters && server + self.firewalls >= self.voters
     }
 
+    pub const fn heartbeat_ms(&self) -> u64 {
+        if self.has_real_timing {
+            100
+        } else {
+            self.tick_ms / 2
+        }
+    }
+
     pub fn heartbeat_timeout_ms(&self) -> u64 {
+        if self.has_real_timing {
+            return 500;
+        }
         self.tick_ms * self.heartbeat_limit.min(self.sync_limit)
     }
 
@@ -362,6 +376,7 @@ impl Options {
             rot: rate(rng, &[300, 1_000, 3_000]),
             wrong_trees: 0,
             only_damage: None,
+            has_real_timing: false,
             is_traced: false,
             has_lasting_faults: false,
             wipes: 0,

@@ -364,7 +364,7 @@ pub fn config(me: ServerId, options: &Options) -> Config {
         tick_ms: options.tick_ms,
         init_limit: options.init_limit,
         sync_limit: options.sync_limit,
-        heartbeat_ms: options.tick_ms / 2,
+        heartbeat_ms: options.heartbeat_ms(),
         heartbeat_timeout_ms: options.heartbeat_timeout_ms(),
         priority: options.priority(me),
         finalize_wait_ms: options.finalize_wait_ms,

@@ -245,7 +245,7 @@ fn members(world: &World) -> Vec<&Process> {
 }
 
 /// Whether every member of the ensemble in force serves in the leader's epoch.
-fn serves(world: &World) -> bool {
+pub(crate) fn serves(world: &World) -> bool {
     let Some(leader) = world.leader() else {
         return false;
     };
@@ -254,7 +254,7 @@ fn serves(world: &World) -> bool {
 }
 
 /// Whether every client has had another write answered since then.
-fn answers(world: &World, before: &[u64]) -> bool {
+pub(crate) fn answers(world: &World, before: &[u64]) -> bool {
     let pairs = world.clients.iter().zip(before);
     pairs
         .into_iter()

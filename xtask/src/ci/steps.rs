@@ -257,6 +257,7 @@ fn simulation(size: Size) -> Result<()> {
     let seeds = if size == Size::Short { "300" } else { "1500" };
     crate::sim(&["--seed", "1", "--seeds", seeds])?;
     crate::sim(&["--recipes", "--seed", "1", "--seeds", "60"])?;
+    crate::sim(&["--slow", "--seed", "1", "--seeds", "100"])?;
     crate::sim(&["--rebreak", "--check"])
 }
 

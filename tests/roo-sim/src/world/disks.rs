@@ -63,16 +63,35 @@ impl World {
         if let [Job::File(_) | Job::Install(..)] = process.storage.busy[lane][..] {
             self.may_interrupt(server);
         }
+        let syncs_before = self.servers[server].storage.disk.sequential_syncs();
         // The disk finishes even if the process is paused; the process learns of it later.
         let done = match self.servers[server].storage.finish(lane) {
             Ok(done) => done,
             Err(error) => return self.exit(server, &error),
         };
+        let syncs = self.servers[server].storage.disk.sequential_syncs() - syncs_before;
+        let mut extra_us = 0;
+        if self.options.has_real_timing && lane != SNAPSHOT_LANE {
+            extra_us = (1..syncs).map(|_| self.sync_time()).sum();
+            self.servers[server].stalled_until = self.now + extra_us;
+        }
         for done in done {
             match done {
                 JobResult::Event(event) => {
                     self.note_disk(server, &event);
-                    self.give(server, event);
+                    if extra_us == 0 {
+                        self.give(server, event);
+                    } else {
+                        let life = self.servers[server].life;
+                        self.after(
+                            extra_us,
+                            SimEvent::Loopback {
+                                server,
+                                life,
+                                event,
+                            },
+                        );
+                    }
                 }
                 JobResult::Activated(version) => self.servers[server].safe_version = version,
                 JobResult::Published(entries) => self.check_published(server, &entries),
