@@ -55,6 +55,8 @@ pub(crate) struct Server {
     pub(crate) claimed_epoch: u32,
     /// Whether a candidate has withdrawn, as one with a slow disk does, since this server last served.
     pub(crate) has_seen_withdrawal: bool,
+    /// The epoch in which this process last served as a learner.
+    pub(crate) followed_epoch: Option<u32>,
     pub(crate) connectivity: Connectivity,
 }
 

@@ -88,6 +88,7 @@ impl Zab {
                 recovered_epoch,
                 claimed_epoch: 0,
                 has_seen_withdrawal: false,
+                followed_epoch: None,
                 connectivity: Connectivity::default(),
                 last_link: 0,
             },

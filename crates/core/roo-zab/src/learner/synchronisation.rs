@@ -85,8 +85,14 @@ impl Learner {
     fn truncate(&mut self, to: Zxid, server: &mut Server, effects: &mut Vec<Effect>) {
         let point = server.log.truncation_point(to);
         self.sync_point = point.unwrap_or(to);
+        // A learner that returns to its leader has only that leader's proposals, and is about to get
+        // them again. Truncating them would take several syncs, for nothing.
+        let has_returned =
+            server.followed_epoch == Some(self.epoch) && server.log.recovering.is_none();
         match point {
-            Some(point) if point == server.log.last() => self.step = LearnerStage::Syncing,
+            Some(point) if point == server.log.last() || has_returned => {
+                self.step = LearnerStage::Syncing
+            }
             Some(point) => {
                 self.step = LearnerStage::AwaitTruncated;
                 server.log.truncate(point, effects);
@@ -358,6 +364,7 @@ impl Learner {
     fn on_up_to_date(&mut self, server: &mut Server, effects: &mut Vec<Effect>) -> NextRole {
         self.step = LearnerStage::Following;
         server.vote.peer_epoch = self.epoch;
+        server.followed_epoch = Some(self.epoch);
         for proposal in core::mem::take(&mut self.unlogged) {
             server.append(proposal, effects);
         }

@@ -123,3 +123,20 @@ fn a_transfer_gives_a_slow_target_as_long_as_it_usually_takes() {
     }
     assert_eq!(world.leader(), Some(target));
 }
+
+#[test]
+fn a_follower_that_returns_to_its_leader_does_not_wait_for_its_disk() {
+    let (mut world, [leader, follower, other]) = ensemble_of();
+    world.held_disks.extend([leader, other]);
+    let zxid = world.propose(leader, "outstanding").unwrap();
+    world.advance(1_000);
+    world.held_disks.insert(follower);
+    world.cut.extend([(leader, follower), (follower, leader)]);
+    world.advance(1_000);
+    assert_eq!(world.zab(follower).leader_link(), None);
+    world.cut.clear();
+    world.advance(1_000);
+    world.held_disks.remove(&leader);
+    world.settle();
+    assert_eq!(world.zab(follower).status().delivered, zxid);
+}
