@@ -267,9 +267,9 @@ mod tests {
     #[test]
     fn our_packages_are_installed_with_a_path() {
         for (command, is_by_name) in [
-            ("pip install --quiet 'rookeeper==0.2.0'", true),
+            ("pip install --quiet 'rookeeper==1.2.3'", true),
             ("cargo add --dev roo-client", true),
-            ("docker pull rookeeper:0.2.0", true),
+            ("docker pull rookeeper:1.2.3", true),
             ("cargo add roo-client --path rookeeper/crates", false),
             ("pip install rookeeper/packaging/python kazoo", false),
             ("install -d -o rookeeper /var/lib/rookeeper", false),

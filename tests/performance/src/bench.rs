@@ -94,7 +94,7 @@ pub(crate) struct BenchArgs {
     /// The `roo` program to measure, which also generates the load
     #[arg(long, default_value_os_t = default_program())]
     roo: PathBuf,
-    /// An older `roo` program, such as version 0.2.0, for the rows that are compared with one
+    /// An older `roo` program, for the rows that are compared with one
     #[arg(long, value_name = "ROO")]
     baseline: Option<PathBuf>,
     /// Another `roo` program to generate the load

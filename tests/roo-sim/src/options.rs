@@ -79,8 +79,8 @@ pub struct Options {
     pub max_unapplied_bytes: usize,
     /// How many bytes of records may wait for a learner's disk before the leader has to wait.
     pub backlog_bytes: usize,
-    /// Whether snapshots are published without waiting for the log, as by version 0.2.0 and by
-    /// Apache's server. The logs then get the gaps that their directories may have.
+    /// Whether snapshots are published without waiting for the log, as by Apache's server.
+    /// The logs then get the gaps that its directories may have.
     pub early_snapshots: bool,
     pub segment_bytes: u64,
     /// Whether logs and snapshots are encrypted; never drawn.

@@ -128,7 +128,7 @@ pub fn is_first_start<'s>(statuses: impl IntoIterator<Item = &'s ServerStatus>) 
     statuses.peek().is_some() && statuses.all(is_blank)
 }
 
-/// Whether a server is recovering because it has no data. Apache's servers and version 0.2.0 don't
+/// Whether a server is recovering because it has no data. Apache's servers don't
 /// report that, so their zxid and epoch must tell.
 #[must_use]
 pub fn is_blank(status: &ServerStatus) -> bool {
@@ -234,7 +234,7 @@ pub fn parse_srvr(reply: &str) -> Result<ServerStatus, ProbeError> {
     Err(ProbeErrorKind::Rejected.error(why))
 }
 
-/// `3.9.5-rookeeper-0.1.0, built on ...` or `3.9.5-REVISION, built on ...`.
+/// `3.9.5-rookeeper-1.2.3, built on ...` or `3.9.5-REVISION, built on ...`.
 fn version(text: &str) -> (Product, String) {
     let (product, text) = match text.split_once("-rookeeper-") {
         Some((_, own)) => (Product::RooKeeper, own),
@@ -506,7 +506,7 @@ mod tests {
                 .message
                 .contains("not a ZooKeeper server")
         );
-        let own = version("3.9.5-rookeeper-0.1.0, built on 2026-11-24 00:00 UTC");
-        assert_eq!(own, (Product::RooKeeper, "0.1.0".to_owned()));
+        let own = version("3.9.5-rookeeper-1.2.3, built on 2026-11-24 00:00 UTC");
+        assert_eq!(own, (Product::RooKeeper, "1.2.3".to_owned()));
     }
 }

@@ -64,7 +64,7 @@ pub struct ServerStatus {
     pub peer_certificate_ms: Option<u64>,
     /// `None` for a server that saves nothing.
     pub backup: Option<BackupStatus>,
-    /// `None` for Apache's servers and version 0.2.0.
+    /// `None` for Apache's servers.
     pub health: Option<HealthStatus>,
     /// `None` for a standalone server.
     pub ensemble: Option<EnsembleStatus>,

@@ -17,7 +17,7 @@ use roo_proto::txn;
 use roo_replica::peer_message::{
     ForwardedRequest, PeerMessage, SnapshotPart, ToLeader, ToLearner, proposal_of,
 };
-use roo_zab::{Message, Proposal};
+use roo_zab::{Message, PeerKind, Proposal};
 
 use crate::{TranslationError, Translator, own, put};
 
@@ -103,7 +103,7 @@ impl LearnerTranslator {
         let data = packet.data.as_ref();
         let message = match packet.kind {
             PacketKind::LeaderInfo => Message::LeaderInfo {
-                grants_leases: false,
+                kind: PeerKind::Apache,
                 epoch: zxid.epoch(),
                 in_force: None,
             },

@@ -10,8 +10,8 @@ use roo_proto::quorum::content::{self, LearnerInfo, LearnerRequest, Revalidate, 
 use roo_proto::quorum::packet::{Packet, PacketDecoder, PacketKind};
 use roo_proto::quorum::snapshot_stream::SIGNATURE;
 use roo_replica::peer_message::{ForwardedRequest, PeerMessage, SnapshotPart, ToLeader, ToLearner};
-use roo_zab::Message;
 use roo_zab::Standing;
+use roo_zab::{Message, PeerKind};
 
 use crate::order::ReplyOrder;
 use crate::{TranslationError, Translator, own, put};
@@ -273,9 +273,8 @@ fn follower_info(packet: &Packet, info: Option<LearnerInfo>) -> Message {
         } else {
             Standing::Intact
         },
-        knows_recovery: false,
+        kind: PeerKind::Apache,
         priority: roo_zab::config::DEFAULT_PRIORITY,
         listed: None,
-        knows_overflows: false,
     }
 }

@@ -12,8 +12,8 @@ use roo_proto::recovery::WitnessedZxids;
 use roo_replica::peer_message::{
     ForwardedRequest, PeerMessage, SnapshotPart, ToLeader, ToLearner, proposal_of,
 };
-use roo_zab::Message;
 use roo_zab::Standing;
+use roo_zab::{Message, PeerKind};
 
 use crate::{LeaderTranslator, LearnerTranslator, TranslationError, Translator, put};
 
@@ -102,20 +102,18 @@ fn a_learner_synchronises() {
         config_version: -1,
         observer: false,
         standing: Standing::MayHavePromised,
-        knows_recovery: false,
+        kind: PeerKind::Apache,
         priority: 1,
         listed: Some(ensemble()),
-        knows_overflows: false,
     };
     let heard = Message::FollowerInfo {
         accepted_epoch: 1,
         config_version: 0,
         observer: false,
         standing: Standing::Intact,
-        knows_recovery: false,
+        kind: PeerKind::Apache,
         priority: 1,
         listed: None,
-        knows_overflows: false,
     };
     assert_eq!(
         pair.tell_leader(PeerMessage::Zab(info)),
@@ -132,7 +130,7 @@ fn a_learner_synchronises() {
         Message::LeaderInfo {
             epoch: 2,
             in_force: None,
-            grants_leases: false,
+            kind: PeerKind::Apache,
         },
         Message::Diff { upto: next },
         propose(next),

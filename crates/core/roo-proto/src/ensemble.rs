@@ -61,8 +61,8 @@ pub struct Member {
     pub role: MemberRole,
     /// The address for clients, if the text contains one.
     pub client: Option<ClientAddress>,
-    /// The address for clients that use TLS, if the text contains one. Version 0.2.0 and Apache
-    /// ZooKeeper before 3.10 can't read such a text.
+    /// The address for clients that use TLS, if the text contains one. Apache ZooKeeper before
+    /// 3.10 can't read such a text.
     pub secure_client: Option<ClientAddress>,
 }
 

@@ -173,7 +173,7 @@ impl Decider {
             };
         }
         let zab = server.zab.as_deref();
-        self.overlay.may_overflow = zab.is_none_or(Zab::know_overflows);
+        self.overlay.may_overflow = zab.is_none_or(Zab::has_only_rookeeper_learners);
         prepare::prepare(state, &mut self.overlay, rules, header, ids, body, request)
     }
 

@@ -8,10 +8,10 @@ use alloc::vec::Vec;
 
 use roo_proto::ids::{ServerId, Time, Zxid};
 use roo_state::state::State;
-use roo_zab::Zab;
 use roo_zab::effect::Role;
 use roo_zab::message::LinkId;
 use roo_zab::status::LinkStatus;
+use roo_zab::{PeerKind, Zab};
 
 use crate::peer_message::{PeerMessage, ToLeader, ToLearner, Verdict};
 use crate::server::Server;
@@ -188,7 +188,7 @@ impl Server {
         tally.open(zxid);
         self.digests.request(None, zxid);
         for learner in status.links {
-            if learner.synced && learner.knows_recovery {
+            if learner.synced && learner.kind == PeerKind::RooKeeper {
                 let request = ToLearner::DigestRequest { zxid };
                 self.send(learner.link, PeerMessage::ToLearner(request));
             }
@@ -363,7 +363,10 @@ impl Tally {
         let Some(me) = status.leader else {
             return verdicts;
         };
-        let may_repair = status.links.iter().all(|link| link.knows_recovery);
+        let may_repair = status
+            .links
+            .iter()
+            .all(|link| link.kind == PeerKind::RooKeeper);
         let mut differs = BTreeMap::new();
         for check in &mut self.checks {
             let Some(own) = check.own else {
@@ -425,7 +428,8 @@ impl Check {
     fn is_uncontested(&self, me: ServerId, links: &[LinkStatus], zab: &Zab) -> bool {
         let agrees = |answer: &LearnerDigest| answer.digest.is_none() || answer.digest == self.own;
         zab.is_quorum(|id| {
-            let abstains = |it: &LinkStatus| it.peer == id && it.synced && !it.knows_recovery;
+            let abstains =
+                |it: &LinkStatus| it.peer == id && it.synced && it.kind == PeerKind::Apache;
             id == me || self.answers.get(&id).is_some_and(agrees) || links.iter().any(abstains)
         })
     }

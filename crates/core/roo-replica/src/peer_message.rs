@@ -113,7 +113,7 @@ pub enum ToLearner {
         id: u64,
         zxid: Zxid,
     },
-    /// A request for the digest at this zxid. Only for a learner with `knows_recovery`, which gets
+    /// A request for the digest at this zxid. Only for a learner that runs RooKeeper, which gets
     /// the first one before UPTODATE.
     DigestRequest { zxid: Zxid },
     /// The result for the learner's digest at this zxid. Another one follows if later answers change

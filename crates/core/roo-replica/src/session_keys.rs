@@ -11,7 +11,7 @@
 //! |---|---|
 //! | 01 | like Apache ZooKeeper |
 //! | 11 | based on the ensemble's secret |
-//! | 00, 10 | like Apache ZooKeeper; it and older versions of RooKeeper count these ids up |
+//! | 00, 10 | like Apache ZooKeeper, which counts these ids up |
 
 use alloc::vec::Vec;
 use core::fmt;

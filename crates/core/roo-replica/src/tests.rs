@@ -32,7 +32,7 @@ use roo_state::state::{Change, State};
 use roo_zab::Standing;
 use roo_zab::config::{Config as ZabConfig, ListedEnsemble, RecoveredState};
 use roo_zab::effect::{FileEffect, LinkEffect};
-use roo_zab::message::{LinkId, PeerState, Vote};
+use roo_zab::message::{LinkId, PeerKind, PeerState, Vote};
 use roo_zab::{Message, Notification, Proposal, Zab};
 
 use crate::config::ReadMode;
@@ -239,10 +239,10 @@ impl Server {
 
     /// Elects server 3, which leads epoch 1 and grants no leases.
     fn finds_its_leader(&mut self) {
-        self.finds_leader_of(1, false);
+        self.finds_leader_of(1, PeerKind::Apache);
     }
 
-    fn finds_leader_of(&mut self, epoch: u32, grants_leases: bool) {
+    fn finds_leader_of(&mut self, epoch: u32, kind: PeerKind) {
         for (from, state) in [
             (LEADER, PeerState::Leading),
             (ServerId(2), PeerState::Following),
@@ -266,7 +266,7 @@ impl Server {
         self.receive(Message::LeaderInfo {
             epoch,
             in_force: None,
-            grants_leases,
+            kind,
         });
     }
 
@@ -324,10 +324,9 @@ impl Server {
             config_version: 0,
             observer: false,
             standing: Standing::Intact,
-            knows_recovery: true,
+            kind: PeerKind::RooKeeper,
             priority: 1,
             listed,
-            knows_overflows: false,
         });
         this.receive(Message::AckEpoch {
             current_epoch: Some(0),
@@ -649,7 +648,7 @@ fn a_quorum_read_waits_for_the_read_index_and_for_the_state() {
 }
 
 #[test]
-fn a_learner_that_loses_an_older_leader_closes_all_connections_and_drops_their_requests() {
+fn a_learner_that_loses_an_apache_leader_closes_all_connections_and_drops_their_requests() {
     let mut learner = Server::following(config());
     learner.resume(Zxid::ZERO);
     learner.request_delete(1);

@@ -369,8 +369,8 @@ impl State {
     }
 }
 
-/// The text of an ensemble in a transaction, as clients see it. Apache's servers and older versions
-/// read the transaction, so it can't have the ports that only clients need.
+/// The text of an ensemble in a transaction, as clients see it. Apache's servers read the
+/// transaction, so it can't have the ports that only clients need.
 fn for_clients(text: Bytes) -> Bytes {
     let read = str::from_utf8(&text).ok();
     match read.and_then(|text| Ensemble::parse(text).ok()) {

@@ -23,7 +23,7 @@ pub struct Config {
     /// Time between the leader's pings (`peer.heartbeatIntervalMs`); at least 1.
     pub heartbeat_ms: u64,
     /// Silence after which a server counts as failed, without what is added for the round-trip time
-    /// (`peer.heartbeatTimeoutMs`). It doesn't apply to Apache's servers and version 0.2.0.
+    /// (`peer.heartbeatTimeoutMs`). It doesn't apply to Apache's servers.
     pub heartbeat_timeout_ms: u64,
     /// A leader hands over to a follower with a higher number (`leaderPriority`).
     pub priority: u32,

@@ -143,7 +143,7 @@ impl Connectivity {
         }
     }
 
-    /// Whether a peer is neither Apache's nor of version 0.2.0.
+    /// Whether a peer sends reports with its votes. Apache's servers don't.
     pub(crate) fn sends_reports(&self, peer: ServerId) -> bool {
         self.reporting.contains(&peer)
     }

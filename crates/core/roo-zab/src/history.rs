@@ -4,7 +4,7 @@ use alloc::collections::VecDeque;
 
 use roo_proto::ids::Zxid;
 
-use crate::message::Proposal;
+use crate::message::{PeerKind, Proposal};
 
 /// Whether `next` can directly follow `last` in a history: it's the next zxid of the same epoch, or
 /// the first of a later one. Otherwise, a proposal is missing (ZOOKEEPER-4925).
@@ -134,8 +134,7 @@ pub(crate) enum Plan {
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct LearnerHistory {
     pub(crate) last: Zxid,
-    /// See [`crate::Message::FollowerInfo`].
-    pub(crate) knows_recovery: bool,
+    pub(crate) kind: PeerKind,
     /// Whether the learner had already accepted the leader's epoch, on an earlier link.
     pub(crate) has_reconnected: bool,
 }
@@ -161,7 +160,7 @@ pub(crate) fn plan(
     if last == end && !wants_snapshot {
         return Plan::Diff { after: last };
     }
-    if last == Zxid::ZERO || (end == Zxid::ZERO && !learner.knows_recovery) {
+    if last == Zxid::ZERO || (end == Zxid::ZERO && learner.kind == PeerKind::Apache) {
         return Plan::Snapshot;
     }
     match window.at_or_before(last) {
@@ -178,7 +177,7 @@ pub(crate) fn from_common_point(learner: LearnerHistory, common: Zxid, end: Zxid
         Plan::Diff {
             after: learner.last,
         }
-    } else if learner.knows_recovery || common == end {
+    } else if learner.kind == PeerKind::RooKeeper || common == end {
         Plan::Trunc { to: common }
     } else {
         // Apache's leaders don't truncate across epochs either: the learner's snapshots may contain

@@ -27,7 +27,7 @@ use roo_proto::ids::{ServerId, Time, Zxid};
 use crate::effect::{CloseReason, Effect, LinkEffect, Role};
 use crate::event::EpochKind;
 use crate::history::LearnerHistory;
-use crate::message::{LinkId, Message, Notification, PeerState, Standing};
+use crate::message::{LinkId, Message, Notification, PeerKind, PeerState, Standing};
 use crate::quorum::is_quorum;
 use crate::server::{NextRole, Server};
 use crate::status::LinkStatus;
@@ -113,8 +113,6 @@ struct LearnerLink {
     /// The version of the ensemble that was in force when it was sent LEADERINFO.
     told_version: Option<i64>,
     step: LearnerStep,
-    /// See [`Message::FollowerInfo`].
-    knows_overflows: bool,
     /// See [`crate::Config::priority`].
     priority: u32,
     /// Since when it has followed without a failed transfer.
@@ -149,7 +147,6 @@ impl LearnerLink {
             listed: None,
             told_version: None,
             step: LearnerStep::AwaitInfo,
-            knows_overflows: false,
             priority: 0,
             steady_since: now,
             detector: Detector::default(),
@@ -157,7 +154,7 @@ impl LearnerLink {
             accepted_epoch: 0,
             history: LearnerHistory {
                 last: Zxid::ZERO,
-                knows_recovery: false,
+                kind: PeerKind::Apache,
                 has_reconnected: false,
             },
             pin: None,
@@ -168,6 +165,11 @@ impl LearnerLink {
             pong: 0,
             heard: now,
         }
+    }
+
+    /// What the learner runs. It counts as Apache ZooKeeper until its FOLLOWERINFO arrives.
+    const fn kind(&self) -> PeerKind {
+        self.history.kind
     }
 
     const fn is_live(&self) -> bool {
@@ -328,17 +330,15 @@ impl Leader {
                     observer,
                     standing,
                     listed,
-                    knows_overflows,
-                    knows_recovery,
+                    kind,
                     priority,
                 },
                 LearnerStep::AwaitInfo,
             ) => {
                 learner.priority = priority;
-                learner.knows_overflows = knows_overflows;
                 learner.observer = observer;
                 learner.standing = standing;
-                learner.history.knows_recovery = knows_recovery;
+                learner.history.kind = kind;
                 learner.listed = listed;
                 learner.accepted_epoch = accepted_epoch;
                 self.on_info(link, config_version, server, effects)
@@ -503,26 +503,17 @@ impl Leader {
             synced: learner.is_live(),
             silent: learner.is_live() && !learner.is_responsive(server),
             acked: learner.acked,
-            knows_recovery: learner.history.knows_recovery,
+            kind: learner.kind(),
             priority: learner.priority,
         })
     }
 
-    /// See [`crate::Zab::know_overflows`].
-    pub(crate) fn know_overflows(&self) -> bool {
+    /// See [`crate::Zab::has_only_rookeeper_learners`].
+    pub(crate) fn has_only_rookeeper_learners(&self) -> bool {
         let mut learners = self.learners.values();
         learners.all(|learner| {
-            learner.knows_overflows || matches!(learner.step, LearnerStep::AwaitInfo)
+            learner.kind() == PeerKind::RooKeeper || matches!(learner.step, LearnerStep::AwaitInfo)
         })
-    }
-
-    /// Whether the learners could read this ensemble in their logs, as far as a leader can tell.
-    /// Version 0.2.0, which alone knows overflows but not recovery, can't read ports for TLS.
-    // Compat: C-271
-    pub(crate) fn can_be_read(&self, ensemble: &Ensemble) -> bool {
-        let (mut members, mut learners) = (ensemble.members.values(), self.learners.values());
-        members.all(|member| member.secure_client.is_none())
-            || learners.all(|learner| !learner.knows_overflows || learner.history.knows_recovery)
     }
 
     /// The learner at the other end of a link; `None` until it is synchronised.

@@ -22,7 +22,7 @@ use roo_proto::ids::{ServerId, Time, Zxid};
 
 use crate::effect::{CloseReason, Effect, LinkEffect};
 use crate::event::EpochKind;
-use crate::message::{LinkId, Message, Proposal};
+use crate::message::{LinkId, Message, PeerKind, Proposal};
 use crate::rebreak::Bug;
 use crate::server::{NextRole, Server};
 
@@ -62,8 +62,8 @@ pub(crate) struct Learner {
     pub(crate) link: LinkId,
     /// The leader's epoch.
     pub(crate) epoch: u32,
-    /// See [`Message::LeaderInfo`].
-    pub(crate) grants_leases: bool,
+    /// What the leader runs. It counts as Apache ZooKeeper until its LEADERINFO arrives.
+    pub(crate) leader_kind: PeerKind,
     /// When to dial again. If this is set, there is no link.
     retry_at: Option<Time>,
     /// When to stop trying to reach the leader.
@@ -106,7 +106,7 @@ impl Learner {
             step: LearnerStage::Dialling,
             link: LinkId(0),
             epoch: 0,
-            grants_leases: false,
+            leader_kind: PeerKind::Apache,
             retry_at: None,
             deadline: server.in_ticks(server.config.init_limit),
             dialling_since: server.now,
@@ -139,7 +139,7 @@ impl Learner {
     /// Whether the leader must hear from this server even if its pings don't get through, because a
     /// snapshot or records for a slow disk are ahead of them.
     const fn sends_heartbeats(&self) -> bool {
-        self.grants_leases
+        matches!(self.leader_kind, PeerKind::RooKeeper)
             && matches!(
                 self.step,
                 LearnerStage::AwaitSnapshot | LearnerStage::Following
@@ -347,7 +347,7 @@ impl Learner {
         }
         // A server whose disk is behind stops reading from its link.
         self.heard = server.now;
-        if self.grants_leases && self.report_progress_at <= server.now {
+        if self.leader_kind == PeerKind::RooKeeper && self.report_progress_at <= server.now {
             self.report_progress_at = server.in_ticks(1);
             let (link, message) = (self.link, Message::Pong { round: 0 });
             effects.push(Effect::Send { link, message });

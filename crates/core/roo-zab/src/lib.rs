@@ -47,7 +47,7 @@ pub mod zab;
 pub use config::{Config, ListedEnsemble, RecoveredState};
 pub use effect::{Effect, Role};
 pub use event::Event;
-pub use message::{Message, Notification, Proposal, Standing};
+pub use message::{Message, Notification, PeerKind, Proposal, Standing};
 pub use quorum::weight;
 pub use status::Status;
 pub use zab::Zab;

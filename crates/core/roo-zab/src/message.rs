@@ -74,8 +74,19 @@ pub struct Notification {
     pub had: Option<Position>,
     /// A committed zxid that the receiver is known to have had on disk, or zero.
     pub witnessed: Zxid,
-    /// `None` from Apache's servers and version 0.2.0.
+    /// `None` from Apache's servers.
     pub report: Option<Report>,
+}
+
+/// The software at the other end of a link. It isn't sent: the link's protocol determines it.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+pub enum PeerKind {
+    /// Apache ZooKeeper, or any server on a link with Apache's protocol.
+    Apache,
+    /// Unlike Apache ZooKeeper, it applies only committed records and so can truncate any others.
+    /// It also compares digests, sends heartbeats, grants leases, answers [`Message::Fetch`], and
+    /// continues the numbers of sequential nodes after an overflow.
+    RooKeeper,
 }
 
 /// What a server says about itself in a notification.
@@ -114,12 +125,8 @@ pub enum Message {
         standing: Standing,
         /// The server list in the learner's configuration, unless clients can change the ensemble.
         listed: Option<Arc<Ensemble>>,
-        /// Whether the learner knows that the numbers of sequential nodes go on after an overflow.
-        knows_overflows: bool,
-        /// Whether the learner applies only committed records, so that it can truncate any others,
-        /// compares digests, sends heartbeats, and answers [`Self::Fetch`]. Apache's servers and version
-        /// 0.2.0 don't.
-        knows_recovery: bool,
+        /// What the learner runs.
+        kind: PeerKind,
         /// See [`crate::Config::priority`].
         priority: u32,
     },
@@ -128,9 +135,8 @@ pub enum Message {
         epoch: u32,
         /// The ensemble in force at the leader. A new server needs it before it receives any data.
         in_force: Option<Arc<Ensemble>>,
-        /// Whether the leader expects heartbeats, and lets learners keep their clients without a
-        /// leader. Apache's servers and version 0.2.0 don't.
-        grants_leases: bool,
+        /// What the leader runs.
+        kind: PeerKind,
     },
     /// Learner: it has accepted the leader's epoch.
     AckEpoch {

@@ -29,20 +29,15 @@ impl Zab {
     /// synchronised. The caller sets the version.
     #[must_use]
     pub fn demanded_ensemble(&self) -> Option<Ensemble> {
-        let leader = self.leader()?;
-        leader
-            .demanded(&self.server)
-            .filter(|next| leader.can_be_read(next))
+        self.leader()?.demanded(&self.server)
     }
 
     /// Whether this server leads and would have a quorum of `ensemble` with its synchronised
     /// followers, not counting those that are about to leave. Without such a quorum, a
-    /// reconfiguration could block all commits. Also false if a learner couldn't read `ensemble`.
-    /// Java: `Leader.isQuorumSynced`.
+    /// reconfiguration could block all commits. Java: `Leader.isQuorumSynced`.
     #[must_use]
     pub fn is_in_step(&self, ensemble: &Ensemble) -> bool {
-        self.leader().is_some_and(|leader| {
-            leader.is_quorum_synced(ensemble, &self.server) && leader.can_be_read(ensemble)
-        })
+        self.leader()
+            .is_some_and(|leader| leader.is_quorum_synced(ensemble, &self.server))
     }
 }

@@ -7,7 +7,7 @@ use roo_proto::recovery::{Position, Recovering};
 
 use crate::leader::{Leader, LeaderStage};
 use crate::learner::{Learner, LearnerStage};
-use crate::message::{LinkId, PeerState, Vote};
+use crate::message::{LinkId, PeerKind, PeerState, Vote};
 
 /// What a server is waiting for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
@@ -65,8 +65,8 @@ pub struct LinkStatus {
     pub silent: bool,
     /// The last zxid that the learner has acknowledged.
     pub acked: Zxid,
-    /// See [`crate::Message::FollowerInfo`].
-    pub knows_recovery: bool,
+    /// What the learner runs.
+    pub kind: PeerKind,
     /// See [`crate::Config::priority`].
     pub priority: u32,
 }

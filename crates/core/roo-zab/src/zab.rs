@@ -22,7 +22,7 @@ use crate::event::{EpochKind, Event};
 use crate::leader::Leader;
 use crate::learner::{Learner, LearnerStage};
 use crate::membership::Membership;
-use crate::message::{LinkId, Message, NO_VOTE, Notification, PeerState, Vote};
+use crate::message::{LinkId, Message, NO_VOTE, Notification, PeerKind, PeerState, Vote};
 use crate::rebreak::{Bug, Rebreak};
 use crate::server::{NextRole, Server};
 use crate::status::{Phase, Status, leader_phase, learner_phase};
@@ -187,13 +187,12 @@ impl Zab {
         &self.server.config
     }
 
-    /// Whether this server's leader lets it keep its clients without a leader; see
-    /// [`Message::LeaderInfo`].
+    /// Whether this server's leader lets it keep its clients without a leader. Apache's don't.
     #[must_use]
     pub const fn has_leases(&self) -> bool {
         match &self.machine {
             Machine::Leading(_) => true,
-            Machine::Learning(learner) => learner.grants_leases,
+            Machine::Learning(learner) => matches!(learner.leader_kind, PeerKind::RooKeeper),
             Machine::Draining { .. } | Machine::Looking => false,
         }
     }
@@ -211,11 +210,11 @@ impl Zab {
             .is_some_and(|leader| leader.is_confirmed(round, &self.server))
     }
 
-    /// Whether all learners know what happens when a counter overflows. This leader may then do what
-    /// others would misunderstand.
+    /// Whether this server leads, and no learner runs Apache ZooKeeper.
     #[must_use]
-    pub fn know_overflows(&self) -> bool {
-        self.leader().is_some_and(Leader::know_overflows)
+    pub fn has_only_rookeeper_learners(&self) -> bool {
+        self.leader()
+            .is_some_and(Leader::has_only_rookeeper_learners)
     }
 
     /// The learner at the other end of a link to this leader. `None` until the learner is
@@ -588,7 +587,8 @@ impl Zab {
             // In a transfer, a learner's link can overtake the leader's message. Otherwise it's turned
             // away at the next heartbeat.
             Machine::Learning(learner)
-                if !learner.grants_leases || learner.step != LearnerStage::Following =>
+                if learner.leader_kind == PeerKind::Apache
+                    || learner.step != LearnerStage::Following =>
             {
                 self.turn_away(link, peer, effects);
                 NextRole::Stay

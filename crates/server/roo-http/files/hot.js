@@ -131,7 +131,7 @@ function coverage({ sampled_ms: sampled }, { seconds }) {
 function missingNote(servers) {
   if (servers.length === 0) return null;
   const text = t(
-    'The clients of server {servers} aren’t included: it doesn’t respond, or runs Apache ZooKeeper or RooKeeper 0.2.0.|The clients of servers {servers} aren’t included: they don’t respond, or run Apache ZooKeeper or RooKeeper 0.2.0.',
+    'The clients of server {servers} aren’t included: it doesn’t respond, or runs Apache ZooKeeper.|The clients of servers {servers} aren’t included: they don’t respond, or run Apache ZooKeeper.',
     { count: servers.length, servers: list(servers.map(String)) },
   );
   return note('warning', text);

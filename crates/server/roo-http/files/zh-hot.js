@@ -29,8 +29,8 @@ export default {
     '最近 {period}中 {sampled}的平均值：服务器只在控制台打开时测量。',
   'Averages over the last {period}. Under a high load, they are estimated from samples.':
     '最近 {period}的平均值。负载较高时为抽样估算值。',
-  'The clients of server {servers} aren’t included: it doesn’t respond, or runs Apache ZooKeeper or RooKeeper 0.2.0.|The clients of servers {servers} aren’t included: they don’t respond, or run Apache ZooKeeper or RooKeeper 0.2.0.':
-    '未包含服务器 {servers} 的客户端：服务器没有响应，或运行的是 Apache ZooKeeper 或 RooKeeper 0.2.0。',
+  'The clients of server {servers} aren’t included: it doesn’t respond, or runs Apache ZooKeeper.|The clients of servers {servers} aren’t included: they don’t respond, or run Apache ZooKeeper.':
+    '未包含服务器 {servers} 的客户端：服务器没有响应，或运行的是 Apache ZooKeeper。',
   '{path} itself': '{path} 本身',
   'Other nodes': '其他节点',
   'Also missing, short-lived and protected ones': '包括不存在的、短暂存在的和受保护的节点',

@@ -5,8 +5,8 @@ use std::time::Duration;
 use bytes::Bytes;
 use roo_proto::ids::ServerId;
 use roo_replica::peer_message::PeerMessage;
-use roo_zab::Notification;
 use roo_zab::message::LinkId;
+use roo_zab::{Notification, PeerKind};
 use tokio::sync::{OwnedSemaphorePermit, oneshot};
 
 use crate::error::StartError;
@@ -42,14 +42,12 @@ pub trait PeerEvents: Send + Sync {
         }
     }
 
-    /// Reports the history of a peer that this server has dialled, and the minor version of the
-    /// protocol that it speaks. Old versions don't send a history. Apache's servers don't either, and
-    /// their minor version is 0. Called before any other event of the new stream or link, even if the
-    /// peer is refused.
-    fn on_handshake(&self, _peer: ServerId, _history: Option<HistoryId>, _minor: u32) {}
+    /// Reports the history of a peer that this server has dialled, and what it runs. Apache's servers
+    /// send no history. Called before any other event of the new stream or link, even if the peer is
+    /// refused.
+    fn on_handshake(&self, _peer: ServerId, _history: Option<HistoryId>, _kind: PeerKind) {}
 
-    /// Reports the client ports of an authenticated peer that this server has dialled. Old versions
-    /// send none.
+    /// Reports the client ports of an authenticated peer that this server has dialled.
     fn on_client_ports(&self, _peer: ServerId, _ports: ClientPortNumbers) {}
 
     /// Receives a query of another server. Dropping `response` refuses it. Must not block.

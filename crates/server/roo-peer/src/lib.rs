@@ -34,7 +34,6 @@ pub use error::StartError;
 pub use events::{
     ClientPortNumbers, HistoryId, LinkGone, PeerEvent, PeerEvents, Permit, RefusalReason,
 };
-pub use grpc::handshake::{MINOR_WITH_KEEPER, MINOR_WITH_QUERIES};
 pub use links::PeerLinks;
 pub use parameters::{BindAttempts, Joiners, Listen, Parameters};
 pub use tls::PeerTls;

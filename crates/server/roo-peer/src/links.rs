@@ -188,7 +188,7 @@ impl PeerLinks {
 
     /// Sends a query to a member, for people who look at the ensemble. Such queries have connections
     /// of their own, so they don't delay anything else. If there is no response, the channel closes.
-    /// Query only servers with [`crate::MINOR_WITH_QUERIES`]: others log an error.
+    /// Query only servers that run RooKeeper: Apache's log an error.
     pub fn query(&self, to: ServerId, query: Bytes) -> oneshot::Receiver<Bytes> {
         let (response, receiver) = oneshot::channel();
         self.with_runtime(|| queries::send(&self.shared, &self.queries, to, query, response));

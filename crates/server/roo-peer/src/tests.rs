@@ -54,7 +54,7 @@ use roo_replica::peer_message::{PeerMessage, SnapshotPart, ToLeader};
 use roo_testkit::servers::free_port;
 use roo_testkit::wait::{LONG_TIMEOUT, SHORT_TIMEOUT, WAIT_TIMEOUT, await_value};
 use roo_zab::Notification;
-use roo_zab::message::{LinkId, PeerState, Vote};
+use roo_zab::message::{LinkId, PeerKind, PeerState, Vote};
 
 use crate::{
     BindAttempts, HistoryId, Joiners, Listen, Parameters, PeerEvent, PeerEvents, PeerLinks,
@@ -83,7 +83,7 @@ impl PeerEvents for Inbox {
         self.arrived.notify_all();
     }
 
-    fn on_handshake(&self, peer: ServerId, history: Option<HistoryId>, _: u32) {
+    fn on_handshake(&self, peer: ServerId, history: Option<HistoryId>, _: PeerKind) {
         self.histories.lock().insert(peer, history);
     }
 }

@@ -219,7 +219,7 @@ impl BoundServer {
                 current: Mutex::new(member::initial_ensemble(&config)),
                 was_removed: false.into(),
                 peers: Mutex::default(),
-                minors: Mutex::default(),
+                kinds: Mutex::default(),
             },
             clients: Clients::new(io, &config, clock.now()),
             sasl,

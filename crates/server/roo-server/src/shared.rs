@@ -32,7 +32,6 @@ use parking_lot::Mutex;
 use roo_base::clock::Clock;
 use roo_base::memory::Memory;
 use roo_config::ServerConfig;
-use roo_peer::MINOR_WITH_KEEPER;
 use roo_proto::ensemble::Ensemble;
 use roo_proto::ids::{ServerId, Time};
 use roo_replica::Role;
@@ -45,6 +44,7 @@ use roo_telemetry::counters::ServerStats;
 use roo_telemetry::disk_monitor::{DiskUsageCache, SyncTimer};
 use roo_telemetry::recent_problems::RecentProblems;
 use roo_telemetry::traces::Traces;
+use roo_zab::PeerKind;
 
 use self::applied_state::AppliedState;
 use self::backup_state::BackupState;
@@ -133,8 +133,8 @@ pub struct EnsembleView {
     /// Whether a reconfiguration has removed this server since it started.
     pub was_removed: AtomicBool,
     pub peers: Mutex<PeerTable>,
-    /// The minor version of the protocol that each of the other servers speaks.
-    pub minors: Mutex<BTreeMap<ServerId, u32>>,
+    /// What each of the other servers ran when this server last connected to it.
+    pub kinds: Mutex<BTreeMap<ServerId, PeerKind>>,
 }
 
 impl EnsembleView {
@@ -156,15 +156,14 @@ impl EnsembleView {
     pub fn has_extensions(&self) -> bool {
         match self.role.lock().0 {
             Role::Standalone | Role::Leading { .. } => true,
-            Role::Learning { leader, .. } => self.speaks(leader, MINOR_WITH_KEEPER),
+            Role::Learning { leader, .. } => self.is_rookeeper(leader),
             Role::Looking | Role::ReadOnly => false,
         }
     }
 
-    /// Whether another server speaks this version of the protocol, or a later one.
+    /// Whether another server is known to run RooKeeper.
     #[must_use]
-    pub fn speaks(&self, peer: ServerId, minor: u32) -> bool {
-        let minors = self.minors.lock();
-        minors.get(&peer).is_some_and(|spoken| *spoken >= minor)
+    pub fn is_rookeeper(&self, peer: ServerId) -> bool {
+        self.kinds.lock().get(&peer) == Some(&PeerKind::RooKeeper)
     }
 }

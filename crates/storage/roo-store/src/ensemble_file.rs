@@ -70,7 +70,7 @@ pub fn load(disk: &dyn Disk, data_dir: &Path) -> Result<RememberedEnsembles, Sto
     let Some(bytes) = small_file::read(disk, &path, MAX_TEXT)? else {
         return Ok(RememberedEnsembles::default());
     };
-    let text = small_file::without_optional_checksum(&bytes);
+    let text = small_file::without_checksum(&bytes);
     let text = text.ok_or_else(|| "the checksum doesn't match the content".to_owned());
     text.and_then(parse)
         .map_err(|what| StoreError::corrupt(&path, 0, what, ADVICE))
@@ -162,7 +162,7 @@ mod tests {
             "[in force]\nversion=7",
         ] {
             let (disk, dir) = (disk_with(&["/d"]), Path::new("/d"));
-            small_file::replace(&disk, &path(dir), text.as_bytes()).unwrap();
+            small_file::replace(&disk, &path(dir), &small_file::with_checksum(text)).unwrap();
             let error = load(&disk, dir).unwrap_err().to_string();
             assert!(error.contains("/d/roo.ensemble"), "{error}");
         }

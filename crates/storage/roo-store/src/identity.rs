@@ -45,10 +45,8 @@ pub struct Identity {
     pub since_ms: i64,
     /// The newest file at that time, by the zxid in its name.
     pub found: Option<Zxid>,
-    /// Whether the directory has had a `roo.state`. Version 0.2.0 removes this key.
+    /// Whether the directory has had a `roo.state`.
     pub has_state: bool,
-    /// The newest log with a durable record, by the zxid in its name. Only version 0.2.0 sets it.
-    pub log: Option<Zxid>,
     /// The same number is stored in `dataDir` and next to the logs. It changes when the logs move,
     /// so that logs left behind no longer match.
     pair: u64,
@@ -79,8 +77,6 @@ pub struct Evidence {
     pub is_copy: bool,
     /// See [`Identity::has_state`].
     pub had_state: bool,
-    /// See [`Identity::log`].
-    pub newest_log: Option<Zxid>,
 }
 
 /// Reads the evidence, before [`check`] renews the files.
@@ -107,7 +103,6 @@ pub fn evidence(disk: &dyn Disk, dir: &DataDir, repairs: bool) -> Result<Evidenc
             let file_id = disk.file_id(&dir.snapshots).at("examine", &dir.snapshots)?;
             evidence.is_copy = file_id != identity.file_id;
             evidence.had_state = identity.has_state;
-            evidence.newest_log = identity.log;
         }
         Ok(None) => evidence.is_missing = true,
         Err(error) => note(error)?,
@@ -221,8 +216,8 @@ fn is_newer(disk: &dyn Disk, there: Option<&LogFile>, here: Option<&LogFile>) ->
 /// `dataLogDir`. If that happens on a majority of the servers, they elect a leader without the
 /// latest changes.
 ///
-/// Call this before [`DataDir::open`], whose lock file marks the directory as one of ours. Unlike the
-/// other files, servers of all versions create it, and they may rightly have no log.
+/// Call this before [`DataDir::open`], whose lock file marks the directory as one of ours. Our own
+/// servers may rightly have no log.
 ///
 /// # Errors
 /// If the logs are missing.
@@ -262,8 +257,7 @@ pub fn require_apaches_logs(
 }
 
 /// Checks that `dataDir` and `dataLogDir` belong together and that neither is missing, and returns
-/// the identity. Creates one for directories without it: new ones, and those of Apache or older
-/// versions.
+/// the identity. Creates one for directories without it: new ones, and those of Apache ZooKeeper.
 ///
 /// # Errors
 /// If files are missing or mixed up, because starting could lose changes, or if a disk operation
@@ -283,13 +277,8 @@ pub fn check(disk: &dyn Disk, dir: &DataDir, start: Start) -> Result<Identity, S
         },
         None => None,
     };
-    // Earlier versions wrote the file next to `version-2`.
-    let earlier = match roots.logs {
-        Some(logs) if pair.is_none() && files.has_logs => read_pair(disk, logs)?,
-        _ => None,
-    };
     if !is_damaged {
-        refuse_missing(&roots, &files, found.as_ref(), pair.or(earlier))?;
+        refuse_missing(&roots, &files, found.as_ref(), pair)?;
     }
     let mut identity = found.clone().unwrap_or_else(|| Identity {
         history: start.random[0],
@@ -299,7 +288,6 @@ pub fn check(disk: &dyn Disk, dir: &DataDir, start: Start) -> Result<Identity, S
         found: files.newest,
         // If this start is interrupted, the next one must still miss a lost `roo.state`.
         has_state: is_damaged,
-        log: None,
         pair: start.random[1],
         logs: Logs::Here,
         file_id: String::new(),
@@ -355,7 +343,6 @@ pub fn begin_history(
         since_ms: start.now_ms,
         found: Some(snapshot),
         has_state: false,
-        log: None,
         pair: start.random[0],
         // The server may have another directory for its logs.
         logs: Logs::Pending,
@@ -436,10 +423,8 @@ impl Identity {
         if self.has_state {
             text.push_str("state=true\n");
         }
-        for (key, zxid) in [("found", self.found), ("log", self.log)] {
-            if let Some(zxid) = zxid {
-                let _ = writeln!(text, "{key}={:x}", zxid.0);
-            }
+        if let Some(zxid) = self.found {
+            let _ = writeln!(text, "found={:x}", zxid.0);
         }
         text
     }
@@ -450,20 +435,17 @@ impl Identity {
             lines.find(|(name, _)| *name == key).map(|(_, value)| value)
         };
         let number = |key| u64::from_str_radix(value(key)?, 16).ok();
-        let zxid = |key| match value(key) {
-            Some(text) => i64::from_str_radix(text, 16)
-                .ok()
-                .map(|zxid| Some(Zxid(zxid))),
-            None => Some(None),
+        let found = match value("found") {
+            Some(text) => Some(Zxid(i64::from_str_radix(text, 16).ok()?)),
+            None => None,
         };
         Some(Self {
             history: number("history")?,
             is_settled: value("settled")?.parse().ok()?,
-            is_alone: value("alone").unwrap_or("false").parse().ok()?,
+            is_alone: value("alone")?.parse().ok()?,
             since_ms: value("since")?.parse().ok()?,
-            found: zxid("found")?,
+            found,
             has_state: value("state").is_some(),
-            log: zxid("log")?,
             pair: number("pair")?,
             logs: match value("logs")? {
                 "here" => Logs::Here,
@@ -489,7 +471,7 @@ pub fn read(disk: &dyn Disk, data_dir: &Path) -> Result<Option<Identity>, StoreE
     let Some(bytes) = small_file::read(disk, &path, MAX_CONTENT)? else {
         return Ok(None);
     };
-    let identity = small_file::without_optional_checksum(&bytes).and_then(Identity::parse);
+    let identity = small_file::without_checksum(&bytes).and_then(Identity::parse);
     identity.map(Some).ok_or_else(|| unreadable(&path))
 }
 
@@ -498,7 +480,7 @@ fn read_pair(disk: &dyn Disk, logs: &Path) -> Result<Option<u64>, StoreError> {
     let Some(bytes) = small_file::read(disk, &path, MAX_CONTENT)? else {
         return Ok(None);
     };
-    let text = small_file::without_optional_checksum(&bytes).unwrap_or_default();
+    let text = small_file::without_checksum(&bytes).unwrap_or_default();
     let pair = text.lines().find_map(|line| line.strip_prefix("pair="));
     let pair = pair.and_then(|digits| u64::from_str_radix(digits, 16).ok());
     pair.map(Some).ok_or_else(|| unreadable(&path))

@@ -8,8 +8,7 @@ use crate::error::{IoContext, StoreError};
 /// Java: `AtomicFileOutputStream.TMP_EXTENSION`.
 const TEMPORARY: &str = ".tmp";
 
-/// The beginning of a line with the CRC-32 of everything after it. Older versions read it as a
-/// comment.
+/// The beginning of a line with the CRC-32 of everything after it.
 const CHECKSUM: &[u8] = b"# checksum ";
 /// The length of that line.
 pub(crate) const CHECKSUM_LEN: usize = CHECKSUM.len() + 9;
@@ -43,15 +42,6 @@ pub(crate) fn without_checksum(bytes: &[u8]) -> Option<&str> {
     str::from_utf8(text)
         .ok()
         .filter(|_| line == checksum_line(text))
-}
-
-/// The same for a file that has no checksum if an older version has written it.
-pub(crate) fn without_optional_checksum(bytes: &[u8]) -> Option<&str> {
-    if bytes.starts_with(CHECKSUM) {
-        without_checksum(bytes)
-    } else {
-        str::from_utf8(bytes).ok()
-    }
 }
 
 /// Reads a file, or its first `limit` bytes; `None` without the file.

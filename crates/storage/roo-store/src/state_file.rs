@@ -1,5 +1,5 @@
 //! `version-2/roo.state`: what the other files of a data directory must contain. Apache's server
-//! and version 0.2.0 ignore it.
+//! ignores it.
 //!
 //! The file is text in three parts, each with a checksum in its first line:
 //!

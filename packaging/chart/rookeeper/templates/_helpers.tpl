@@ -1,6 +1,6 @@
 {{- /*
 `helm upgrade --reuse-values` keeps the defaults of the earlier chart. So every value that was added
-after version 0.2.0 may be missing: write (.Values.a).b, and repeat its default.
+after a release may be missing: write (.Values.a).b, and repeat its default.
 */}}
 
 {{- define "rookeeper.name" -}}

@@ -5,14 +5,12 @@ use std::path::Path;
 use std::process::Command;
 
 use anyhow::{Result, bail, ensure};
-use roo_testkit::servers::{output_of, roo_binary, root};
+use roo_testkit::servers::{output_of, roo_binary};
 
 use super::{CHART, Pods, configuration, helm, template};
 
 /// Values for every template, as a file: only there does Helm read numbers as floats.
 const EVERYTHING: &str = "tests/interop/chart/everything.yaml";
-/// The defaults of version 0.2.0, which `helm upgrade --reuse-values` keeps.
-const EARLIER_DEFAULTS: &str = "tests/interop/chart/values-0.2.0.yaml";
 
 /// Parts of the objects for [`EVERYTHING`], with single spaces between their words.
 const RENDERED: &[&str] = &[
@@ -85,9 +83,9 @@ pub(super) fn run(dir: &Path, pods: &Pods) -> Result<()> {
     let defaults = helm(&[CHART])?;
     check_with_server(dir, pods, &defaults)?;
     ensure!(defaults.contains("peer.secretFile="), "{defaults}");
-    // This also shows that nothing is random, which tools such as Argo CD rely on.
-    let upgraded = with_earlier_defaults(dir)?;
-    ensure!(upgraded == defaults, "{upgraded}\ninstead of\n{defaults}");
+    // Tools such as Argo CD rely on a result without random parts.
+    let again = helm(&[CHART])?;
+    ensure!(again == defaults, "{again}\ninstead of\n{defaults}");
 
     let objects = template("config.backup.url=s3://b/p,userId=auto,peerSecret=own")?;
     ensure!(objects.contains(" backup.url=s3://b/p\n"), "{objects}");
@@ -102,14 +100,6 @@ pub(super) fn run(dir: &Path, pods: &Pods) -> Result<()> {
         ensure!(error.to_string().contains(reason), "{values}: {error}");
     }
     Ok(())
-}
-
-fn with_earlier_defaults(dir: &Path) -> Result<String> {
-    let copy = dir.join("rookeeper");
-    let chart = root().join(CHART);
-    output_of(Command::new("cp").arg("-R").args([&chart, &copy]))?;
-    fs::copy(root().join(EARLIER_DEFAULTS), copy.join("values.yaml"))?;
-    helm(&[&copy.to_string_lossy()])
 }
 
 /// Requires that the server accepts the zoo.cfg in these objects without a warning.

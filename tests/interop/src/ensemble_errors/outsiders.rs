@@ -13,7 +13,7 @@ use roo_proto::ensemble::{Ensemble, parse_member};
 use roo_proto::ids::{ServerId, Zxid};
 use roo_replica::peer_message::PeerMessage;
 use roo_testkit::wait::wait_until;
-use roo_zab::message::{LinkId, PeerState, Vote};
+use roo_zab::message::{LinkId, PeerKind, PeerState, Vote};
 use roo_zab::{Message, Notification, Standing};
 
 use super::{Fixture, GOOD, WRONG};
@@ -196,10 +196,9 @@ pub(super) fn outsider_without_a_secret(fixture: &mut Fixture) -> Result<()> {
             config_version: 0,
             observer: false,
             standing: Standing::Intact,
-            knows_recovery: true,
+            kind: PeerKind::RooKeeper,
             priority: 1,
             listed: None,
-            knows_overflows: false,
         };
         links.send(link, PeerMessage::Zab(message));
         log.await_close(link)?;

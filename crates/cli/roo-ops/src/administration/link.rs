@@ -60,10 +60,10 @@ impl ServerLink {
         match error.kind() {
             ErrorKind::Unimplemented => Failure::failed(format!(
                 "{name} doesn't accept admin commands on the client port: it runs Apache \
-                 ZooKeeper or an older RooKeeper, or has adminRequests=false"
+                 ZooKeeper, or has adminRequests=false"
             )),
             ErrorKind::NoAuth => {
-                // Older servers don't say why.
+                // The request for the reason can fail, too.
                 let why = self.why_refused(command).await.unwrap_or_else(|| {
                     "log in as a superuser (see DigestAuthenticationProvider.superDigest); if no \
                      ACL protects any node, you can also run this on the server's machine with \

@@ -98,7 +98,7 @@ async fn transfer_by(
     let began = Instant::now();
     let next = match link.client.admin("leader_transfer", &arguments).await {
         Ok(answer) => Some(link.read::<Transfer>(&answer.json)?.to),
-        // Version 0.2.0 closes all connections, sometimes before the answer has arrived.
+        // The old leader closes its connections if its successor runs Apache ZooKeeper.
         Err(error) if *error.kind() == ErrorKind::ConnectionLoss => to,
         Err(error) => return Err(link.explain("leader_transfer", &error).await),
     };

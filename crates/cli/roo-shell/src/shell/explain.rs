@@ -2,8 +2,8 @@
 //! the node or by repeating the server's checks.
 
 use roo_client::{Client, Error, ErrorKind, Reconfig, Version};
+use roo_proto::ensemble::Ensemble;
 use roo_proto::ensemble::reconfig::{ReconfigContext, plan};
-use roo_proto::ensemble::{Ensemble, parse_member};
 use roo_proto::ids::Zxid;
 use roo_proto::path::CONFIG;
 use roo_proto::request;
@@ -52,11 +52,6 @@ pub(super) async fn reconfig(
         ErrorKind::Unimplemented => {
             "the server is standalone, or too old for reconfiguration".to_owned()
         }
-        ErrorKind::NewConfigNoQuorum if has_secure_port(change) => {
-            "too few servers of the new list are in sync, or a server still has version 0.2.0, \
-             which can't read a line with a TLS port"
-                .to_owned()
-        }
         ErrorKind::BadVersion | ErrorKind::BadArguments(_) | ErrorKind::Server(_) => {
             let reason = reason(client, change, from).await;
             reason.unwrap_or_else(|| {
@@ -66,13 +61,6 @@ pub(super) async fn reconfig(
         _ => return failure,
     };
     failure.reworded(format!("the ensemble was not changed: {why}"))
-}
-
-fn has_secure_port(change: &Reconfig) -> bool {
-    let (Reconfig::Incremental { joining: lines, .. } | Reconfig::Members(lines)) = change;
-    let lines = lines.split(',').filter_map(|line| line.split_once('='));
-    let mut members = lines.filter_map(|(_, line)| parse_member(line).ok());
-    members.any(|member| member.secure_client.is_some())
 }
 
 /// Why a server refuses this change, according to RooKeeper's own checks.

@@ -214,7 +214,7 @@ fn a_snapshot_from_the_leader_doesnt_help_it_to_outvote_another_server() {
 }
 
 #[test]
-fn beside_an_older_server_nobody_is_repaired() {
+fn beside_an_apache_server_nobody_is_repaired() {
     let mut leader = Server::leading_all();
     let (link, peer) = (LinkId(5), ServerId(4));
     leader.zab(roo_zab::Event::LinkAccepted { link, peer });
@@ -225,8 +225,7 @@ fn beside_an_older_server_nobody_is_repaired() {
         observer: true,
         standing: Standing::Intact,
         listed: None,
-        knows_overflows: false,
-        knows_recovery: false,
+        kind: PeerKind::Apache,
         priority: 1,
     });
     leader.receive(Message::AckEpoch {
@@ -335,7 +334,7 @@ fn a_client_whose_own_session_reveals_a_mismatch_is_refused() {
 }
 
 #[test]
-fn under_an_older_leader_a_mismatch_is_only_reported() {
+fn under_an_apache_leader_a_mismatch_is_only_reported() {
     let mut learner = Server::following(config());
     learner.commit_digest(1, OTHER);
     assert_eq!(learner.take_reports(), []);

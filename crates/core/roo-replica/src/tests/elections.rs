@@ -8,8 +8,8 @@ const LEASE_MS: u64 = 2666;
 
 impl Server {
     /// Follows server 3 in an epoch. `missed` are the session's transactions that it gets on the way.
-    fn rejoins(&mut self, epoch: u32, grants_leases: bool, missed: &[(u32, i32, Txn)]) {
-        self.finds_leader_of(epoch, grants_leases);
+    fn rejoins(&mut self, epoch: u32, kind: PeerKind, missed: &[(u32, i32, Txn)]) {
+        self.finds_leader_of(epoch, kind);
         let upto = self.state.last_zxid();
         self.receive(Message::Diff { upto });
         for (counter, cxid, txn) in missed {
@@ -41,7 +41,7 @@ impl Server {
 /// A follower whose client has sent writes with these xids when the link breaks.
 fn interrupted(xids: &[i32]) -> Server {
     let mut learner = Server::started(config(), ServerId(1), None);
-    learner.rejoins(1, true, &[]);
+    learner.rejoins(1, PeerKind::RooKeeper, &[]);
     learner.resume(Zxid::ZERO);
     learner.commit(1, 9, &refusal());
     xids.iter().for_each(|xid| learner.request_delete(*xid));
@@ -55,7 +55,7 @@ fn writes_in_the_new_history_are_answered_and_the_others_sent_again() {
     // The client's xids needn't be unique.
     let mut learner = interrupted(&[5, 5, 6]);
     learner.request_delete(7);
-    learner.rejoins(2, true, &[(2, 5, refusal())]);
+    learner.rejoins(2, PeerKind::RooKeeper, &[(2, 5, refusal())]);
     assert_eq!(learner.clients.replies, [(5, Zxid::new(1, 2))]);
     assert_eq!(learner.forwarded(), [5, 6, 7]);
     assert_eq!(
@@ -67,7 +67,7 @@ fn writes_in_the_new_history_are_answered_and_the_others_sent_again() {
 #[test]
 fn the_same_leader_first_commits_what_it_has_from_the_earlier_link() {
     let mut learner = interrupted(&[5, 6]);
-    learner.rejoins(1, true, &[]);
+    learner.rejoins(1, PeerKind::RooKeeper, &[]);
     assert_eq!(learner.forwarded(), []);
     learner.commit(2, 5, &refusal());
     learner.hear_leader(ToLearner::SyncDone);
@@ -78,19 +78,23 @@ fn the_same_leader_first_commits_what_it_has_from_the_earlier_link() {
 #[test]
 fn writes_of_a_session_that_has_moved_are_not_sent_again() {
     let mut learner = interrupted(&[5]);
-    learner.rejoins(2, true, &[(2, 0, Txn::CreateSession { timeout_ms: 8000 })]);
+    learner.rejoins(
+        2,
+        PeerKind::RooKeeper,
+        &[(2, 0, Txn::CreateSession { timeout_ms: 8000 })],
+    );
     assert_eq!(learner.forwarded(), []);
     assert_eq!(learner.clients.closed[0], (CONN, CloseReason::SessionMoved));
 }
 
 #[test]
-fn an_older_leader_or_a_snapshot_closes_all_connections() {
+fn an_apache_leader_or_a_snapshot_closes_all_connections() {
     let mut learner = interrupted(&[5]);
-    learner.rejoins(2, false, &[]);
+    learner.rejoins(2, PeerKind::Apache, &[]);
     assert_eq!((learner.clients.releases, learner.forwarded()), (1, vec![]));
 
     let mut learner = interrupted(&[5]);
-    learner.finds_leader_of(2, true);
+    learner.finds_leader_of(2, PeerKind::RooKeeper);
     let zxid = Zxid::new(2, 0);
     learner.receive(Message::Snap { zxid });
     assert_eq!(
@@ -111,7 +115,7 @@ fn without_a_leader_a_connection_is_closed_after_a_third_of_its_timeout() {
 #[test]
 fn a_follower_keeps_its_clients_only_while_the_leader_renews_its_lease() {
     let mut learner = interrupted(&[]);
-    learner.rejoins(1, true, &[]);
+    learner.rejoins(1, PeerKind::RooKeeper, &[]);
     let ping = |learner: &mut Server| learner.ping(1);
     learner.run(3 * LEASE_MS, |learner| {
         ping(learner);
@@ -127,7 +131,7 @@ fn a_follower_keeps_its_clients_only_while_the_leader_renews_its_lease() {
 #[test]
 fn a_late_renewal_does_not_revive_a_lease() {
     let mut learner = interrupted(&[]);
-    learner.rejoins(1, true, &[]);
+    learner.rejoins(1, PeerKind::RooKeeper, &[]);
     let at = Time(learner.now.0 + LEASE_MS / 2);
     learner.now.0 += LEASE_MS;
     learner.hear_leader(ToLearner::Renewed { at });
@@ -137,7 +141,7 @@ fn a_late_renewal_does_not_revive_a_lease() {
 #[test]
 fn a_follower_reports_its_clients_even_if_no_ping_arrives() {
     let mut learner = interrupted(&[]);
-    learner.rejoins(1, true, &[]);
+    learner.rejoins(1, PeerKind::RooKeeper, &[]);
     learner.sent.clear();
     let (session, at) = (SESSION, learner.now);
     learner.handle(Event::Touched { session, at });

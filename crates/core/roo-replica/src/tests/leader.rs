@@ -36,10 +36,9 @@ fn comes_on(leader: &mut Server, link: LinkId, observer: bool) -> LinkId {
         config_version: 0,
         observer,
         standing: Standing::Intact,
-        knows_recovery: true,
+        kind: PeerKind::RooKeeper,
         priority: 1,
         listed: None,
-        knows_overflows: false,
     });
     leader.receive(Message::AckEpoch {
         current_epoch: Some(0),

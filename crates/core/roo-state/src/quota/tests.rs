@@ -197,7 +197,7 @@ fn unreadable_counts_restart_at_zero() {
 }
 
 #[test]
-fn long_counts_of_an_older_leader_are_continued() {
+fn long_counts_of_an_apache_leader_are_continued() {
     let mut fixture = Fixture::new();
     fixture.create("/p", "");
     fixture.limit("count=9,bytes=-1");

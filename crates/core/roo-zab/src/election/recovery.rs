@@ -86,7 +86,7 @@ impl Election {
     }
 
     /// Whether this recovering server may lead: its history needn't be replaced, and the intact
-    /// voters aren't a quorum. Apache's servers and version 0.2.0 don't say if they are empty.
+    /// voters aren't a quorum. Apache's servers don't say if they are empty.
     fn is_last_resort(&self, server: &Server) -> bool {
         let is_intact = |id| {
             let heard = self.heard.get(&id);

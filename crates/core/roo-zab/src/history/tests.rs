@@ -4,7 +4,7 @@ use bytes::Bytes;
 use roo_proto::ids::Zxid;
 
 use super::{LearnerHistory, Plan, Window, follows, plan};
-use crate::message::Proposal;
+use crate::message::{PeerKind, Proposal};
 
 fn zxid(text: &str) -> Zxid {
     let (epoch, counter) = text.split_once('.').unwrap();
@@ -24,18 +24,18 @@ fn window(base: &str, records: &str) -> Window {
     window
 }
 
-/// A learner of an older version, or of Apache ZooKeeper.
-fn older(last: &str) -> LearnerHistory {
+/// A learner that runs Apache ZooKeeper.
+fn apache(last: &str) -> LearnerHistory {
     LearnerHistory {
         last: zxid(last),
-        knows_recovery: false,
+        kind: PeerKind::Apache,
         has_reconnected: false,
     }
 }
 
 #[track_caller]
 fn check(window: &Window, end: &str, learner: &str, expected: Plan) {
-    let (end, learner) = (zxid(end), older(learner));
+    let (end, learner) = (zxid(end), apache(learner));
     assert_eq!(plan(window, end, end, learner, false), expected);
 }
 
@@ -102,7 +102,7 @@ fn an_empty_leader_sends_a_snapshot_to_a_learner_that_asks_for_one() {
     let (window, end) = (window("0.0", ""), Zxid::ZERO);
     let learner = LearnerHistory {
         has_reconnected: true,
-        ..older("0.0")
+        ..apache("0.0")
     };
     assert_eq!(plan(&window, end, end, learner, false), Plan::Snapshot);
 }
@@ -111,7 +111,7 @@ fn an_empty_leader_sends_a_snapshot_to_a_learner_that_asks_for_one() {
 fn a_forced_snapshot_takes_nothing_from_the_learner() {
     let window = window("1.3", "1.4 1.5");
     let end = zxid("1.5");
-    let forced = |delivered: &str| plan(&window, end, zxid(delivered), older("1.4"), true);
+    let forced = |delivered: &str| plan(&window, end, zxid(delivered), apache("1.4"), true);
     assert_eq!(forced("1.5"), Plan::Snapshot);
     assert_eq!(forced("1.4"), Plan::Snapshot);
     assert_eq!(forced("1.3"), diff("1.4"));
@@ -122,8 +122,8 @@ fn a_learner_that_applies_only_committed_records_is_truncated_across_epochs() {
     let (window, end) = (window("1.3", "1.4 1.5 3.1"), zxid("3.1"));
     for last in ["1.6", "2.7"] {
         let learner = LearnerHistory {
-            knows_recovery: true,
-            ..older(last)
+            kind: PeerKind::RooKeeper,
+            ..apache(last)
         };
         assert_eq!(plan(&window, end, end, learner, false), trunc("1.5"));
     }

@@ -9,7 +9,7 @@ use roo_proto::ids::{ServerId, Zxid};
 use super::{Leader, LeaderStage, LearnerLink, LearnerStep};
 use crate::effect::{CloseReason, Effect};
 use crate::event::EpochKind;
-use crate::message::{LinkId, Message, Standing};
+use crate::message::{LinkId, Message, PeerKind, Standing};
 use crate::rebreak::Bug;
 use crate::server::{MAX_EPOCH, MAX_EPOCH_LEAD, NextRole, Server};
 
@@ -150,7 +150,7 @@ impl Leader {
                 message: Message::LeaderInfo {
                     epoch: self.epoch,
                     in_force: server.membership.confirmed(),
-                    grants_leases: true,
+                    kind: PeerKind::RooKeeper,
                 },
             });
         }
@@ -187,7 +187,7 @@ impl Leader {
         // Apache's servers don't say if they are recovering. One that has accepted an epoch, but
         // has never adopted one, may have lost the leader while it received the history.
         let is_unfinished = learner.accepted_epoch > 0 && current_epoch == Some(0);
-        if is_unfinished && !learner.knows_overflows {
+        if is_unfinished && learner.kind() == PeerKind::Apache {
             learner.standing = Standing::Recovering;
         }
         learner.step = LearnerStep::Promised {

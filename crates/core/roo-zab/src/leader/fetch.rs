@@ -10,14 +10,14 @@ use alloc::vec::Vec;
 use super::{Leader, LearnerLink, LearnerStep};
 use crate::effect::{CloseReason, Effect};
 use crate::history::follows;
-use crate::message::{LinkId, Message, Proposal, Standing};
+use crate::message::{LinkId, Message, PeerKind, Proposal, Standing};
 use crate::rebreak::Bug;
 use crate::server::{NextRole, Server};
 
 impl LearnerLink {
     /// Whether this learner's records can be fetched and trusted.
     pub(super) fn can_provide(&self, server: &Server) -> bool {
-        self.history.knows_recovery
+        self.kind() == PeerKind::RooKeeper
             && self.standing == Standing::Intact
             && server.recovering().is_none()
     }

@@ -9,6 +9,7 @@ use alloc::vec::Vec;
 use roo_proto::ids::Time;
 
 use super::{Leader, LeaderStage, LearnerLink, LearnerStep};
+use crate::PeerKind;
 use crate::effect::{CloseReason, Effect};
 use crate::server::{NextRole, Server};
 
@@ -41,7 +42,10 @@ impl Detector {
 impl LearnerLink {
     /// After how many ms of silence each end suspects the other. `None` if only `syncLimit` applies.
     pub(super) fn timeout_ms(&self, server: &Server) -> Option<u64> {
-        let rtt_ms = self.detector.rtt_ms.filter(|_| self.history.knows_recovery);
+        let rtt_ms = self
+            .detector
+            .rtt_ms
+            .filter(|_| self.kind() == PeerKind::RooKeeper);
         rtt_ms.map(|rtt_ms| server.config.timeout_with(rtt_ms))
     }
 

@@ -10,7 +10,7 @@ use roo_proto::ids::{ServerId, Time, Zxid};
 
 use super::{Leader, LeaderStage, LearnerLink, LearnerStep};
 use crate::effect::{Effect, Role};
-use crate::message::{Message, Standing};
+use crate::message::{Message, PeerKind, Standing};
 use crate::server::Server;
 
 /// How long the learners have to leave a leader that transfers its leadership.
@@ -110,7 +110,7 @@ impl Leader {
         let mut links = self.links_at(|step| matches!(step, LearnerStep::Live));
         links.sort_by_key(|link| self.learner(*link) != Some(leader));
         for link in links {
-            // Servers of earlier versions only know this message from reconfigurations. They ignore
+            // Apache's servers only know this message from reconfigurations. They ignore
             // the new leader, and hold an election when their link closes.
             let message = Message::CommitAndActivate { zxid, leader };
             effects.push(Effect::Send { link, message });
@@ -201,7 +201,7 @@ impl Leader {
                 && server.now.millis_since(it.steady_since) >= steady_ms
         };
         let is_able = |it: &&LearnerLink| {
-            it.history.knows_recovery
+            it.kind() == PeerKind::RooKeeper
                 && it.is_responsive(server)
                 && !server.connectivity.is_unreachable(it.peer)
                 && (is_preferred(it) || (is_too_slow && is_faster(it)))

@@ -9,7 +9,7 @@ use roo_proto::ids::Zxid;
 use super::{Learner, LearnerStage};
 use crate::effect::{CloseReason, Effect, LinkEffect};
 use crate::event::EpochKind;
-use crate::message::{LinkId, Message, Notification, PeerState, Report};
+use crate::message::{LinkId, Message, Notification, PeerKind, PeerState, Report};
 use crate::server::{MAX_EPOCH, NextRole, Server};
 
 impl Learner {
@@ -50,8 +50,7 @@ impl Learner {
                 observer: self.observer,
                 standing: server.standing(),
                 listed: server.membership.listed.clone(),
-                knows_overflows: true,
-                knows_recovery: true,
+                kind: PeerKind::RooKeeper,
                 priority: server.config.priority,
             },
         });
@@ -66,13 +65,13 @@ impl Learner {
         let Message::LeaderInfo {
             epoch,
             in_force,
-            grants_leases,
+            kind,
         } = message
         else {
             return self.leave(CloseReason::UnexpectedPacket, effects);
         };
         let epoch = *epoch;
-        (self.epoch, self.grants_leases) = (epoch, *grants_leases);
+        (self.epoch, self.leader_kind) = (epoch, *kind);
         let accepted = server.log.accepted_epoch;
         if epoch < accepted {
             if server.log.current_epoch > epoch {

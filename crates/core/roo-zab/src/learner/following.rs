@@ -47,8 +47,6 @@ impl Learner {
                 });
                 NextRole::Stay
             }
-            // A leader of version 0.2.0 offers the next epoch in this way when its zxids run out. Leaving
-            // makes it begin one by an election.
             Message::LeaderInfo { .. }
             | Message::NewLeader { .. }
             | Message::FollowerInfo { .. }

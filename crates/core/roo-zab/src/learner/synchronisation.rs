@@ -12,7 +12,7 @@ use super::{Learner, LearnerStage};
 use crate::effect::{CloseReason, Effect, Role};
 use crate::event::EpochKind;
 use crate::history::follows;
-use crate::message::{LinkId, Message, Proposal};
+use crate::message::{LinkId, Message, PeerKind, Proposal};
 use crate::rebreak::Bug;
 use crate::server::{NextRole, Server};
 
@@ -193,7 +193,9 @@ impl Learner {
             }
             Message::Ping { .. } => {
                 // The leader may be waiting for a slower learner. Round 0 confirms nothing.
-                if self.grants_leases && self.step == LearnerStage::AwaitUpToDate {
+                if self.leader_kind == PeerKind::RooKeeper
+                    && self.step == LearnerStage::AwaitUpToDate
+                {
                     let (link, message) = (self.link, Message::Pong { round: 0 });
                     effects.push(Effect::Send { link, message });
                 }

@@ -8,7 +8,7 @@ use roo_proto::recovery::{Cause, Recovering};
 use super::harness::{World, config, ensemble, follower_info, notified, recovered, started};
 use crate::effect::{CloseReason, FileEffect, LinkEffect};
 use crate::event::EpochKind;
-use crate::message::{LinkId, NO_VOTE, PeerState};
+use crate::message::{LinkId, NO_VOTE, PeerKind, PeerState};
 use crate::{Effect, Event, ListedEnsemble, Message, RecoveredState, Zab};
 
 fn handle(zab: &mut Zab, events: impl IntoIterator<Item = Event>) -> Vec<Effect> {
@@ -76,7 +76,10 @@ fn elected_by_an_apache_server(listed: Option<ListedEnsemble>) -> (Zab, LinkId, 
         ..recovered(ensemble(0, &[1, 2, 3], &[]))
     };
     let (mut zab, _) = started(config(ServerId(3)), recovered);
-    let (link, peer, message) = (LinkId(1), ServerId(1), follower_info(1));
+    let (link, peer, mut message) = (LinkId(1), ServerId(1), follower_info(1));
+    if let Message::FollowerInfo { kind, .. } = &mut message {
+        *kind = PeerKind::Apache;
+    }
     let events = [
         Event::Unreachable { peer: ServerId(2) },
         notified(1, PeerState::Looking, 1, 3, 3),
@@ -143,7 +146,7 @@ fn a_learner_gets_the_first_ensemble_before_any_data() {
     let expected = Message::LeaderInfo {
         epoch: 2,
         in_force: Some(first),
-        grants_leases: true,
+        kind: PeerKind::RooKeeper,
     };
     let tells =
         |effect: &Effect| matches!(effect, Effect::Send { message, .. } if *message == expected);
@@ -163,7 +166,7 @@ fn after_a_failed_truncation(later_epoch: u32) -> (Zab, LinkId, Vec<Effect>) {
         let message = Message::LeaderInfo {
             epoch,
             in_force,
-            grants_leases: true,
+            kind: PeerKind::RooKeeper,
         };
         [
             Event::LinkOpened { link },
@@ -246,7 +249,7 @@ fn a_commit_mark_at_the_beginning_of_an_epoch_proves_no_loss() {
             received(Message::LeaderInfo {
                 epoch: 2,
                 in_force,
-                grants_leases: true,
+                kind: PeerKind::RooKeeper,
             }),
             received(Message::Trunc { to }),
         ];

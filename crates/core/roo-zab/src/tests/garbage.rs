@@ -12,7 +12,7 @@ use super::random::Rng;
 use crate::effect::{FileEffect, HistoryJob, LinkEffect};
 use crate::event::{EpochKind, History};
 use crate::message::Standing;
-use crate::message::{LinkId, NO_VOTE, PeerState, Vote};
+use crate::message::{LinkId, NO_VOTE, PeerKind, PeerState, Vote};
 use crate::status::Phase;
 use crate::{Effect, Event, Message, Notification, Proposal, Zab};
 use roo_proto::recovery::WitnessedZxids;
@@ -158,6 +158,14 @@ impl Victim {
         }
     }
 
+    fn peer_kind(&mut self) -> PeerKind {
+        if self.rng.one_in(2) {
+            PeerKind::RooKeeper
+        } else {
+            PeerKind::Apache
+        }
+    }
+
     fn message(&mut self) -> Message {
         let (epoch, zxid, leader) = (self.epoch(), self.zxid(), self.server());
         match self.rng.roll(16) {
@@ -166,15 +174,14 @@ impl Victim {
                 config_version: [0, zxid.0][self.rng.roll(2)],
                 observer: self.rng.one_in(2),
                 standing: Standing::Intact,
-                knows_recovery: true,
                 priority: 1,
                 listed: Some(ensemble(0, &[1, 2], &[])),
-                knows_overflows: self.rng.one_in(2),
+                kind: self.peer_kind(),
             },
             1 | 2 => Message::LeaderInfo {
                 epoch,
                 in_force: None,
-                grants_leases: self.rng.one_in(2),
+                kind: self.peer_kind(),
             },
             3 => Message::AckEpoch {
                 current_epoch: self.rng.one_in(2).then_some(epoch),
@@ -230,7 +237,7 @@ impl Victim {
             Phase::AwaitLeaderInfo => Message::LeaderInfo {
                 epoch: epoch + 1,
                 in_force: None,
-                grants_leases: false,
+                kind: PeerKind::Apache,
             },
             Phase::AwaitSync => match self.rng.roll(3) {
                 0 => Message::Diff { upto: last },

@@ -20,7 +20,7 @@ use roo_proto::recovery::{Cause, Position, Recovering, WitnessedZxids};
 use crate::effect::FileEffect;
 use crate::event::{EpochKind, History};
 use crate::message::Standing;
-use crate::message::{LinkId, PeerState, Vote};
+use crate::message::{LinkId, PeerKind, PeerState, Vote};
 use crate::{
     Config, Effect, Event, ListedEnsemble, Message, Notification, Proposal, RecoveredState, Role,
     Zab,
@@ -221,10 +221,8 @@ pub(super) struct World {
     pub(super) log: Vec<String>,
     /// How many records a log read returns at once.
     pub(super) chunk: usize,
-    /// Whether learners that connect are Apache's, or of an older version.
-    pub(super) are_learners_old: bool,
-    /// Whether they have version 0.2.0.
-    pub(super) are_learners_0_2: bool,
+    /// What leaders take their learners for.
+    pub(super) learner_kind: PeerKind,
 }
 
 /// Something that can happen next.
@@ -340,10 +338,9 @@ pub(super) const fn follower_info(accepted_epoch: u32) -> Message {
         config_version: 0,
         observer: false,
         standing: Standing::Intact,
-        knows_recovery: true,
+        kind: PeerKind::RooKeeper,
         priority: 1,
         listed: None,
-        knows_overflows: false,
     }
 }
 
@@ -394,8 +391,7 @@ impl World {
             leaders: BTreeMap::new(),
             log: Vec::new(),
             chunk: 2,
-            are_learners_old: false,
-            are_learners_0_2: false,
+            learner_kind: PeerKind::RooKeeper,
         }
     }
 
@@ -741,15 +737,8 @@ impl World {
         };
         match packet {
             Packet::Message(mut message) => {
-                if let Message::FollowerInfo {
-                    knows_overflows,
-                    knows_recovery,
-                    ..
-                } = &mut message
-                {
-                    *knows_overflows &= !self.are_learners_old;
-                    *knows_overflows |= self.are_learners_0_2;
-                    *knows_recovery &= !self.are_learners_old && !self.are_learners_0_2;
+                if let Message::FollowerInfo { kind, .. } = &mut message {
+                    *kind = self.learner_kind;
                 }
                 self.log.push(message_text(from, to, &message));
                 self.handle(to, Event::Received { link, message });

@@ -2,7 +2,6 @@
 
 use std::vec::Vec;
 
-use roo_proto::ensemble::{ClientAddress, Ensemble};
 use roo_proto::ids::{ServerId, Time, Zxid};
 
 use super::harness::{World, config, ensemble, notified, recovered, started, zxids};
@@ -138,23 +137,6 @@ fn an_ensemble_begins_the_next_epoch_when_its_zxids_run_out() {
     world.break_links(leader, ServerId(1));
     world.advance(500);
     assert_eq!(world.zab(leader).status().epoch, first + 3);
-}
-
-#[test]
-fn ports_for_tls_are_not_proposed_to_learners_of_version_0_2() {
-    for are_learners_0_2 in [false, true] {
-        let mut world = World::started(config(NO_VOTE), &[1, 2], &[]);
-        world.are_learners_0_2 = are_learners_0_2;
-        world.break_links(ServerId(1), ServerId(2));
-        world.advance(5_000);
-        let zab = world.zab(world.leader().unwrap());
-        let mut next = Ensemble::clone(&ensemble(1, &[1, 2], &[]));
-        assert!(zab.is_in_step(&next));
-        let (host, port) = ("a".into(), 2281);
-        next.members.get_mut(&ServerId(1)).unwrap().secure_client =
-            Some(ClientAddress { host, port });
-        assert_eq!(zab.is_in_step(&next), !are_learners_0_2);
-    }
 }
 
 #[test]

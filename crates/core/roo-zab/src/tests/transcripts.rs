@@ -14,8 +14,8 @@ use std::vec::Vec;
 use roo_proto::ids::{ServerId, Zxid};
 
 use super::harness::{World, config, ensemble};
-use crate::Event;
 use crate::message::NO_VOTE;
+use crate::{Event, PeerKind};
 
 #[track_caller]
 fn check(name: &str) {
@@ -82,7 +82,7 @@ fn execute_on_many(world: &mut World, words: &[&str]) -> bool {
     match words {
         // Change the ensemble in the servers' configurations, not by requests.
         ["with", "lists"] => world.lists = true,
-        ["with", "older", "learners"] => world.are_learners_old = true,
+        ["with", "Apache", "learners"] => world.learner_kind = PeerKind::Apache,
         ["list", server, "voters", voters] => {
             let listed = ensemble(0, &ids(voters), &[]);
             world.nodes.get_mut(&id(server)).unwrap().listed = Some(listed);

@@ -7,7 +7,6 @@ use std::time::{Duration, Instant};
 
 use futures_util::future::join_all;
 use roo_config::keys::hint_if_unknown;
-use roo_peer::MINOR_WITH_QUERIES;
 use roo_status::health::{Details, NoDetails, ServerReport};
 use tokio::task::spawn_blocking;
 use tokio::time::timeout;
@@ -64,7 +63,7 @@ impl Console {
         let before = self.shared.clock.wall().0;
         let member = self.config.ensemble.as_ref();
         let diagnosis = match report.id().zip(member).filter(|(id, it)| *id != it.me) {
-            Some((id, _)) if self.shared.ensemble.speaks(id, MINOR_WITH_QUERIES) => {
+            Some((id, _)) if self.shared.ensemble.is_rookeeper(id) => {
                 let response = self.query_peer(id, &PeerQuery::Diagnosis);
                 timeout(PEER_TIMEOUT, response).await.ok()??
             }

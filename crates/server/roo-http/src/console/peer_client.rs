@@ -8,7 +8,6 @@ use std::time::Duration;
 use bytes::Bytes;
 use parking_lot::Mutex;
 use roo_config::DEFAULT_PORT;
-use roo_peer::MINOR_WITH_QUERIES;
 use roo_proto::ids::ServerId;
 use roo_status::probe::{ProbeError, ProbeErrorKind, ProbedStatus, probe, with_reported_ports};
 use roo_status::status::ServerStatus;
@@ -63,7 +62,7 @@ impl Console {
             return Vec::new();
         };
         let pending = self.others().into_iter().map(|id| {
-            let asks = self.shared.ensemble.speaks(id, MINOR_WITH_QUERIES);
+            let asks = self.shared.ensemble.is_rookeeper(id);
             (id, asks.then(|| links.query(id, text.clone().into())))
         });
         // All are asked before the first response is awaited.
@@ -123,7 +122,7 @@ impl Console {
     }
 }
 
-/// Asks a server by four-letter words, which older servers and Apache's understand.
+/// Asks a server by four-letter words, which Apache's servers understand, too.
 pub(super) async fn probe_client_port(address: String) -> Result<ProbedStatus, ProbeError> {
     probe(|command| send(&address, command)).await
 }

@@ -49,7 +49,7 @@ use crate::tls::BoxError;
 use crate::transport::accept::{Inbound, secure};
 use crate::transport::admission::{self, Caller};
 use crate::transport::dial::begin_login;
-use crate::transport::kinds::PeerKind;
+use crate::transport::kinds::KnownPeer;
 use crate::transport::listen::election_port;
 use crate::transport::unidentified::PeerPermit;
 use crate::transport::{LocalServer, Shared};
@@ -63,9 +63,9 @@ use crate::transport::{LocalServer, Shared};
 pub(crate) async fn detect_kind(
     shared: &Arc<Shared>,
     member: ServerId,
-) -> Result<PeerKind, String> {
+) -> Result<KnownPeer, String> {
     if !may_be_apache(shared, member) {
-        return Ok(PeerKind::RooKeeper);
+        return Ok(KnownPeer::RooKeeper);
     }
     tokio::select! {
         biased;
@@ -100,8 +100,8 @@ pub(crate) async fn stay_connected(
         sleep(pause).await;
         pause = (2 * pause).min(BACK_OFF_MAX);
         match timeout(DETECT_KIND_TIMEOUT, detect_kind(shared, member)).await {
-            Ok(Ok(PeerKind::Apache(newer))) => connection = newer,
-            Ok(Ok(PeerKind::RooKeeper) | Err(_)) | Err(_) => return,
+            Ok(Ok(KnownPeer::Apache(newer))) => connection = newer,
+            Ok(Ok(KnownPeer::RooKeeper) | Err(_)) | Err(_) => return,
         }
     }
 }
@@ -119,12 +119,12 @@ enum ProbeResult {
 }
 
 /// Connects to a member's election port to find out what it is.
-async fn connect_and_probe(shared: &Arc<Shared>, id: ServerId) -> Result<PeerKind, String> {
+async fn connect_and_probe(shared: &Arc<Shared>, id: ServerId) -> Result<KnownPeer, String> {
     let member = shared.member(id);
     let member = member.ok_or_else(|| format!("server {} is not in the ensemble", id.0))?;
     let rookeeper = || {
-        shared.kinds.learn(id, PeerKind::RooKeeper);
-        Ok(PeerKind::RooKeeper)
+        shared.kinds.learn(id, KnownPeer::RooKeeper);
+        Ok(KnownPeer::RooKeeper)
     };
     let login = begin_login(shared, (id, host_of(&member)), Protocol::Apache).await?;
     let Some((mut stream, endpoint)) = connect(shared, id, &member).await else {

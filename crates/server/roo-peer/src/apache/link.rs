@@ -12,6 +12,7 @@ use roo_proto::ids::ServerId;
 use roo_proto::quorum::auth::AuthPacket;
 use roo_proto::quorum::content::LearnerInfo;
 use roo_proto::quorum::packet::{PacketDecoder, PacketKind};
+use roo_zab::PeerKind;
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt, ReadHalf, WriteHalf, split};
 use tokio::time::{Instant, timeout};
 
@@ -37,7 +38,9 @@ pub(crate) async fn dial(shared: &Arc<Shared>, link: &Link) {
         let opened = open(shared, link.peer)
             .await
             .map_err(DialError::Unreachable)?;
-        shared.events.on_handshake(link.peer, None, 0);
+        shared
+            .events
+            .on_handshake(link.peer, None, PeerKind::Apache);
         Ok(opened)
     };
     let Some((via, (stream, received))) = open_link(shared, link, open).await else {

@@ -9,7 +9,7 @@ use crate::refusal::{Refusal, RefusedPeer};
 use crate::secret::SecretPolicy;
 use crate::transport::Shared;
 use crate::transport::admission::{self, Caller, comes_from_member};
-use crate::transport::kinds::PeerKind;
+use crate::transport::kinds::KnownPeer;
 use crate::transport::listen::election_port;
 
 /// Whether a member could be an Apache ZooKeeper server.
@@ -35,8 +35,8 @@ pub(crate) async fn is_apache(shared: &Shared, member: ServerId) -> bool {
     }
     shared.elections.dial_now(member);
     match timeout(DETECT_KIND_TIMEOUT, shared.kinds.wait(member)).await {
-        Ok(PeerKind::Apache(_)) => true,
-        Ok(PeerKind::RooKeeper) => false,
+        Ok(KnownPeer::Apache(_)) => true,
+        Ok(KnownPeer::RooKeeper) => false,
         Err(_) => shared.kinds.was_apache(member),
     }
 }

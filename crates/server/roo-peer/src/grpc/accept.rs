@@ -35,7 +35,7 @@ use crate::secret::{self, Exchange, Nonce, Side};
 use crate::stream::{PeekedStream, PeerStream, Purpose};
 use crate::transport::accept::Inbound;
 use crate::transport::admission::{self, Caller};
-use crate::transport::kinds::PeerKind;
+use crate::transport::kinds::KnownPeer;
 use crate::transport::unidentified::PeerPermit;
 use crate::transport::{LocalServer, Shared};
 
@@ -347,7 +347,7 @@ impl Acceptor {
         *self.permit.lock() = Some(permit);
         self.greeted.cancel();
         if shared.is_member(peer) {
-            shared.kinds.learn(peer, PeerKind::RooKeeper);
+            shared.kinds.learn(peer, KnownPeer::RooKeeper);
         }
         shared.refusal_log.forget(&RefusedPeer::Caller(peer));
         tracing::debug!(

@@ -14,8 +14,7 @@ use roo_replica::peer_message::{
     ForwardedRequest, PeerMessage, SnapshotPart, ToLeader, ToLearner, Verdict,
 };
 use roo_zab::Standing;
-use roo_zab::config::DEFAULT_PRIORITY;
-use roo_zab::message::{PeerState, Report, Vote};
+use roo_zab::message::{PeerKind, PeerState, Report, Vote};
 use roo_zab::{Message, Notification, Proposal};
 
 use super::generated as pb;
@@ -171,7 +170,7 @@ fn packet(packet: pb::Packet) -> Result<PeerMessage> {
         Kind::FollowerInfo(it) => follower_info(it)?,
         Kind::LeaderInfo(epoch) => Message::LeaderInfo {
             epoch,
-            grants_leases: packet.grants_leases,
+            kind: PeerKind::RooKeeper,
             in_force: packet.in_force.map(ensemble).transpose()?.map(Arc::new),
         },
         Kind::AckEpoch(it) => Message::AckEpoch {
@@ -230,9 +229,8 @@ fn follower_info(it: pb::FollowerInfo) -> Result<Message> {
             (true, false) => Standing::Recovering,
             (true, true) => Standing::MayHavePromised,
         },
-        knows_recovery: it.knows_recovery,
-        knows_overflows: it.knows_overflows,
-        priority: it.priority.unwrap_or(DEFAULT_PRIORITY),
+        kind: PeerKind::RooKeeper,
+        priority: it.priority,
         listed: it.listed.map(ensemble).transpose()?.map(Arc::new),
     })
 }

@@ -13,6 +13,7 @@ use hyper::rt::Executor;
 use hyper_util::rt::{TokioIo, TokioTimer};
 use parking_lot::Mutex;
 use roo_proto::ids::ServerId;
+use roo_zab::PeerKind;
 use tokio::sync::mpsc;
 use tokio::task::AbortHandle;
 use tokio::time::timeout;
@@ -321,7 +322,9 @@ fn check_reply(
     let trust = check_trust(shared, to, endpoint, &theirs, exchange.as_ref(), login);
     // Only a trusted peer may report its history, because a mismatch can stop this server.
     if trust.is_ok() && theirs.from == to && theirs.major == MAJOR {
-        shared.events.on_handshake(to, theirs.history, theirs.minor);
+        shared
+            .events
+            .on_handshake(to, theirs.history, PeerKind::RooKeeper);
         shared.events.on_client_ports(to, theirs.client_ports);
     }
     let local = shared.local.lock().clone();

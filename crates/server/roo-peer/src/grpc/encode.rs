@@ -154,20 +154,14 @@ pub(super) fn packets(mut messages: Vec<PeerMessage>) -> pb::Frame {
     let packets = messages
         .into_iter()
         .map(|message| {
-            let (in_force, grants_leases) = match &message {
-                PeerMessage::Zab(Message::LeaderInfo {
-                    in_force,
-                    grants_leases,
-                    ..
-                }) => (in_force.as_deref().map(ensemble), *grants_leases),
-                _ => (None, false),
+            let in_force = match &message {
+                PeerMessage::Zab(Message::LeaderInfo { in_force, .. }) => {
+                    in_force.as_deref().map(ensemble)
+                }
+                _ => None,
             };
             let kind = Some(packet(message));
-            pb::Packet {
-                kind,
-                in_force,
-                grants_leases,
-            }
+            pb::Packet { kind, in_force }
         })
         .collect();
     frame(FrameKind::Packets(pb::Packets { packets }))
@@ -271,8 +265,7 @@ fn zab(message: Message) -> Kind {
             observer,
             standing,
             listed,
-            knows_overflows,
-            knows_recovery,
+            kind: _,
             priority,
         } => Kind::FollowerInfo(pb::FollowerInfo {
             accepted_epoch,
@@ -281,9 +274,7 @@ fn zab(message: Message) -> Kind {
             listed: listed.as_deref().map(ensemble),
             is_recovering: standing != Standing::Intact,
             may_have_promised: standing == Standing::MayHavePromised,
-            knows_overflows,
-            knows_recovery,
-            priority: Some(priority),
+            priority,
         }),
         Message::LeaderInfo { epoch, .. } => Kind::LeaderInfo(epoch),
         Message::AckEpoch {

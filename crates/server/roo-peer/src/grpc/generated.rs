@@ -179,7 +179,7 @@ pub struct Notification {
     /// A committed zxid that the receiver is known to have had on disk, or 0.
     #[prost(sfixed64, tag = "8")]
     pub witnessed: i64,
-    /// Absent from version 0.2.0.
+    /// What the sender says about itself.
     #[prost(message, optional, tag = "9")]
     pub report: ::core::option::Option<Report>,
 }
@@ -300,9 +300,6 @@ pub struct Packet {
     /// With `leader_info`: the ensemble in force at the leader, unless the learner must have it already.
     #[prost(message, optional, tag = "27")]
     pub in_force: ::core::option::Option<Ensemble>,
-    /// With `leader_info`: the leader expects heartbeats, and answers `renew`.
-    #[prost(bool, tag = "32")]
-    pub grants_leases: bool,
     #[prost(
         oneof = "packet::Kind",
         tags = "1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15, 16, 17, 18, 19, 20, 21, 22, 23, 24, 25, 26, 28, 29, 30, 31, 33, 34, 35"
@@ -374,7 +371,7 @@ pub mod packet {
         ReadIndex(u64),
         #[prost(message, tag = "26")]
         ReadIndexed(super::ReadIndexed),
-        /// The zxid at which the leader wants the digest. Only for learners with `knows_recovery`.
+        /// The zxid at which the leader wants the digest.
         #[prost(sfixed64, tag = "28")]
         DigestRequest(i64),
         #[prost(message, tag = "29")]
@@ -384,11 +381,10 @@ pub mod packet {
         DigestMismatch(super::Empty),
         #[prost(message, tag = "31")]
         DigestVerdict(super::DigestVerdict),
-        /// The last zxid of a candidate that wants the learner's later records. Only for learners with
-        /// `knows_recovery`.
+        /// The last zxid of a candidate that wants the learner's later records.
         #[prost(sfixed64, tag = "33")]
         Fetch(i64),
-        /// The learner's time, in a request for a lease. Only for a leader with `grants_leases`.
+        /// The learner's time, in a request for a lease.
         #[prost(uint64, tag = "34")]
         Renew(u64),
         /// The time in the request that this grants.
@@ -417,19 +413,12 @@ pub struct FollowerInfo {
     /// It may have lost records or promises.
     #[prost(bool, tag = "5")]
     pub is_recovering: bool,
-    /// The numbers of sequential nodes may go on after an overflow. A leader of version 0.2.0 then also
-    /// offers its next epoch on the same link, which later versions answer by reconnecting.
-    #[prost(bool, tag = "6")]
-    pub knows_overflows: bool,
     /// With `is_recovering`: a candidate may still count a promise that it has forgotten.
     #[prost(bool, tag = "7")]
     pub may_have_promised: bool,
-    /// It applies only committed records, compares digests, sends heartbeats, and answers `fetch`.
-    #[prost(bool, tag = "8")]
-    pub knows_recovery: bool,
-    /// Its `leaderPriority`; absent means 1.
-    #[prost(uint32, optional, tag = "9")]
-    pub priority: ::core::option::Option<u32>,
+    /// Its `leaderPriority`.
+    #[prost(uint32, tag = "9")]
+    pub priority: u32,
 }
 /// ACKEPOCH.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
@@ -626,7 +615,7 @@ pub enum Purpose {
     Election = 1,
     /// A link of a learner to its leader.
     Follow = 2,
-    /// Questions of the caller, one after the other. Only servers with `Hello.minor` 2 know it.
+    /// Questions of the caller, one after the other.
     Ask = 3,
 }
 impl Purpose {

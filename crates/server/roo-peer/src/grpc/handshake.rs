@@ -10,14 +10,9 @@ use crate::stream::Purpose;
 use crate::transport::LocalServer;
 
 /// The protocol's major version. Servers with another one are refused.
-pub(crate) const MAJOR: u32 = 1;
+pub(crate) const MAJOR: u32 = 2;
 /// The protocol's minor version, increased when new kinds of packets are added.
-pub(crate) const MINOR: u32 = MINOR_WITH_QUERIES;
-/// Servers from this minor version on accept the writes of ClickHouse Keeper's clients from their
-/// learners.
-pub const MINOR_WITH_KEEPER: u32 = 1;
-/// Servers from this minor version on answer queries.
-pub const MINOR_WITH_QUERIES: u32 = 2;
+pub(crate) const MINOR: u32 = 0;
 
 /// The first frame in each direction.
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -14,7 +14,7 @@ use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio_util::sync::CancellationToken;
 
 use super::generated::frame::Kind;
-use super::handshake::Hello;
+use super::handshake::{Hello, MAJOR};
 use super::read_limit::ReadLimit;
 use super::{decode, dial, encode, generated};
 use crate::events::RefusalReason;
@@ -49,8 +49,8 @@ fn a_broken_connection_is_explained_without_rust_code() {
 #[test]
 fn another_major_version_is_reported_on_both_sides() {
     for (major, here, there) in [
-        (2, RefusalReason::TooNew, RefusalReason::TooOld),
-        (0, RefusalReason::TooOld, RefusalReason::TooNew),
+        (MAJOR + 1, RefusalReason::TooNew, RefusalReason::TooOld),
+        (MAJOR - 1, RefusalReason::TooOld, RefusalReason::TooNew),
     ] {
         let local = LocalServer {
             id: ServerId(1),
@@ -249,7 +249,6 @@ fn ensembles_that_cannot_be_written_to_a_file_are_refused_in_every_message() {
 fn invalid_messages_are_refused_with_a_reason() {
     let no_kind = generated::Packets {
         packets: vec![generated::Packet {
-            grants_leases: false,
             kind: None,
             in_force: None,
         }],
@@ -262,7 +261,6 @@ fn invalid_messages_are_refused_with_a_reason() {
     };
     let packets = generated::Packets {
         packets: vec![generated::Packet {
-            grants_leases: false,
             kind: Some(generated::packet::Kind::Touched(no_timeouts)),
             in_force: None,
         }],

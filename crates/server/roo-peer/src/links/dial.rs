@@ -17,7 +17,7 @@ use crate::limits::{BACK_OFF_MAX, BACK_OFF_MIN};
 use crate::transport::Shared;
 use crate::transport::dial::DialError;
 use crate::transport::elections::{LatestNotification, MemberDialler};
-use crate::transport::kinds::PeerKind;
+use crate::transport::kinds::KnownPeer;
 use crate::transport::registry::Link;
 use crate::{apache, grpc};
 
@@ -149,7 +149,7 @@ async fn connect(
     ended: &CancellationToken,
 ) -> Result<ElectionConnection, DialError> {
     let kind = apache::elections::detect_kind(shared, peer).await;
-    if let PeerKind::Apache(connection) = kind.map_err(DialError::Unreachable)? {
+    if let KnownPeer::Apache(connection) = kind.map_err(DialError::Unreachable)? {
         return Ok(ElectionConnection::Apache(connection));
     }
     let incoming = grpc::elections::dial(shared, peer, newest.subscribe(), ended).await?;

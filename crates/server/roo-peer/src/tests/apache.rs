@@ -416,10 +416,9 @@ fn links_with_apache_servers_use_their_protocol() {
         config_version: 0,
         observer: false,
         standing: Standing::Intact,
-        knows_recovery: false,
+        kind: PeerKind::Apache,
         priority: 1,
         listed: None,
-        knows_overflows: false,
     };
     two.links.send(LinkId(2), PeerMessage::Zab(message));
     let mut leader = peers.accept().unwrap().0;

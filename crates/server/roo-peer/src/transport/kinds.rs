@@ -16,14 +16,14 @@ use crate::limits::{APACHE_GRACE_PERIOD, MAX_UNANSWERED};
 
 /// What a member is at the moment.
 #[derive(Clone, Debug)]
-pub(crate) enum PeerKind {
+pub(crate) enum KnownPeer {
     /// It speaks gRPC.
     RooKeeper,
     /// It speaks Apache's protocol. The token is cancelled when its election connection ends.
     Apache(CancellationToken),
 }
 
-impl PeerKind {
+impl KnownPeer {
     fn has_ended(&self) -> bool {
         matches!(self, Self::Apache(connection) if connection.is_cancelled())
     }
@@ -32,7 +32,7 @@ impl PeerKind {
 /// The kinds of the members that are connected.
 #[derive(Default)]
 pub(crate) struct PeerKinds {
-    known: watch::Sender<BTreeMap<ServerId, PeerKind>>,
+    known: watch::Sender<BTreeMap<ServerId, KnownPeer>>,
     /// How often in a row a member has closed election connections without dialling back.
     unanswered: Mutex<BTreeMap<ServerId, u32>>,
     /// The Apache ZooKeeper servers whose election connection has ended, and when.
@@ -41,20 +41,20 @@ pub(crate) struct PeerKinds {
 
 impl PeerKinds {
     /// Records what a member is. If it had an election connection, that ends.
-    pub(crate) fn learn(&self, member: ServerId, kind: PeerKind) {
-        if matches!(kind, PeerKind::Apache(_)) {
+    pub(crate) fn learn(&self, member: ServerId, kind: KnownPeer) {
+        if matches!(kind, KnownPeer::Apache(_)) {
             self.unanswered.lock().remove(&member);
         }
         self.left.lock().remove(&member);
         self.known.send_modify(|known| {
-            if let Some(PeerKind::Apache(older)) = known.insert(member, kind) {
+            if let Some(KnownPeer::Apache(older)) = known.insert(member, kind) {
                 older.cancel();
             }
         });
     }
 
     /// Waits until it is known what a member is.
-    pub(crate) async fn wait(&self, member: ServerId) -> PeerKind {
+    pub(crate) async fn wait(&self, member: ServerId) -> KnownPeer {
         let mut known = self.known.subscribe();
         loop {
             let kind = known.borrow_and_update().get(&member).cloned();
@@ -65,21 +65,21 @@ impl PeerKinds {
             }
             if known.changed().await.is_err() {
                 // The sender lives as long as `self`.
-                return PeerKind::RooKeeper;
+                return KnownPeer::RooKeeper;
             }
         }
     }
 
     /// Ends the election connection of a member, if it has one.
     pub(crate) fn disconnect(&self, member: ServerId) {
-        if let Some(PeerKind::Apache(connection)) = self.known.borrow().get(&member) {
+        if let Some(KnownPeer::Apache(connection)) = self.known.borrow().get(&member) {
             connection.cancel();
         }
     }
 
     /// Forgets a member whose election connection has ended.
     pub(crate) fn forget_ended(&self, member: ServerId) {
-        if self.forget(member, PeerKind::has_ended) {
+        if self.forget(member, KnownPeer::has_ended) {
             self.left.lock().insert(member, Instant::now());
         }
     }
@@ -93,10 +93,10 @@ impl PeerKinds {
 
     /// Forgets a member that spoke gRPC.
     pub(crate) fn forget_rookeeper(&self, member: ServerId) {
-        self.forget(member, |kind| matches!(kind, PeerKind::RooKeeper));
+        self.forget(member, |kind| matches!(kind, KnownPeer::RooKeeper));
     }
 
-    fn forget(&self, member: ServerId, fits: impl Fn(&PeerKind) -> bool) -> bool {
+    fn forget(&self, member: ServerId, fits: impl Fn(&KnownPeer) -> bool) -> bool {
         self.known.send_if_modified(|known| {
             let fits = known.get(&member).is_some_and(fits);
             fits && known.remove(&member).is_some()

@@ -20,9 +20,6 @@ use crate::shared::inbox::Input;
 /// Time between two checks of a transfer in progress.
 const INTERVAL: Duration = Duration::from_millis(2);
 
-/// Apache's servers count as minor version 0 of the protocol.
-const MINOR_OF_ROOKEEPER: u32 = 1;
-
 /// The followers that can lead next: by priority, then the most up-to-date first.
 pub(crate) fn candidates(shared: &Shared, zab: &Status) -> Vec<ServerId> {
     let ensemble = shared.ensemble.current.lock().clone();
@@ -77,7 +74,7 @@ fn hand_over(admin: &Admin, deadline: Instant) -> Result<(), &'static str> {
             return Err("the other servers that are in sync aren't a quorum");
         }
         // Apache's servers would hold an election, which this server could win.
-        let is_rookeeper = |peer: &ServerId| shared.ensemble.speaks(*peer, MINOR_OF_ROOKEEPER);
+        let is_rookeeper = |peer: &ServerId| shared.ensemble.is_rookeeper(*peer);
         if !candidates.iter().all(is_rookeeper) {
             return Err("some voters run Apache ZooKeeper, or this server can't connect to them");
         }

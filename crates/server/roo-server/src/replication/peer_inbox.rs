@@ -15,7 +15,7 @@ use roo_replica::event::Event;
 use roo_replica::peer_message::PeerMessage;
 use roo_telemetry::counters::Counters;
 use roo_telemetry::stats::in_ms;
-use roo_zab::message::LinkId;
+use roo_zab::message::{LinkId, PeerKind};
 use tokio::sync::oneshot;
 use tokio::task::spawn_blocking;
 
@@ -195,13 +195,13 @@ impl PeerEvents for PeerInbox {
         self.shared.inbox.push_all(&mut inputs.collect());
     }
 
-    fn on_handshake(&self, peer: ServerId, history: Option<HistoryId>, minor: u32) {
+    fn on_handshake(&self, peer: ServerId, history: Option<HistoryId>, kind: PeerKind) {
         let ours = &self.shared.ensemble;
         let ensemble = Arc::clone(&ours.current.lock());
         if let Some(why) = ours.history.on_handshake(peer, history, &ensemble) {
             wrong_data(&why);
         }
-        ours.minors.lock().insert(peer, minor);
+        ours.kinds.lock().insert(peer, kind);
     }
 
     fn on_client_ports(&self, peer: ServerId, ports: ClientPortNumbers) {

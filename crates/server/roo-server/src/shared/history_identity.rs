@@ -87,7 +87,7 @@ fn begin(
     let before = identity.clone();
     if has_state {
         // `roo.state` says from now on what the logs must contain.
-        (identity.has_state, identity.log) = (true, None);
+        identity.has_state = true;
     }
     if is_member && identity.is_alone {
         identity.is_settled = nodes > SYSTEM_NODES;
@@ -371,7 +371,7 @@ fn settled(
         return Some(settled(id));
     }
     let mut voters = ensemble.voters().filter(|voter| *voter != me);
-    // A server of an older version may lead without a number, and take over another one later.
+    // An Apache server may lead without a number, and take over another one later.
     let agree = voters.all(|voter| match others.get(&voter) {
         Some(Some(theirs)) => !theirs.is_settled || theirs.id == own.id,
         Some(None) | None => false,

@@ -40,7 +40,6 @@ pub fn recall(config: &mut ServerConfig, disk: &dyn Disk) -> Result<(), StoreErr
             None => Ok(()),
         };
     };
-    let known = forget_secure_ports(known, &member.ensemble, disk, &config.data_dir);
     if config.reconfig_enabled {
         if recall_newest(member, known) {
             record_configured(member, disk, &config.data_dir);
@@ -65,28 +64,6 @@ pub fn recall(config: &mut ServerConfig, disk: &dyn Disk) -> Result<(), StoreErr
     }
     member.listed = Some(listed);
     Ok(())
-}
-
-/// Removes the ports for TLS from the stored first ensemble if the configuration no longer has them
-/// in its lines. Version 0.2.0 can't read such a file, and no later change may rewrite it.
-pub(crate) fn forget_secure_ports(
-    mut known: RememberedEnsembles,
-    configured: &Ensemble,
-    disk: &dyn Disk,
-    data_dir: &Path,
-) -> RememberedEnsembles {
-    let first = known.in_force.iter_mut().filter(|it| it.version == 0);
-    let mut has_changed = false;
-    for (id, member) in first.flat_map(|it| &mut it.members) {
-        let listed = configured.members.get(id);
-        if listed.is_some_and(|it| it.secure_client.is_none()) {
-            has_changed |= member.secure_client.take().is_some();
-        }
-    }
-    if has_changed && let Err(error) = ensemble_file::store(disk, data_dir, &known) {
-        tracing::warn!("cannot record the current configuration: {error}");
-    }
-    known
 }
 
 /// For `reconfigEnabled`: uses the configured ensemble or the one that this server remembers,
@@ -122,8 +99,7 @@ pub(crate) fn recall_newest(member: &mut EnsembleConfig, known: RememberedEnsemb
     is_configured
 }
 
-/// Remembers an ensemble that came into force while Apache's server, or an older version of this
-/// one, used the directory.
+/// Remembers an ensemble that came into force while Apache's server used the directory.
 pub(crate) fn record_configured(member: &EnsembleConfig, disk: &dyn Disk, data_dir: &Path) {
     if member.ensemble.version == 0 {
         return;

@@ -387,11 +387,11 @@ fn a_new_server_has_secret_session_passwords() {
 #[test]
 fn a_server_with_older_data_switches_to_secret_passwords_on_request_and_keeps_its_sessions() {
     let (dir, mut sessions) = (tempfile::tempdir().unwrap(), Vec::new());
-    // The first start leaves no secret, like Apache ZooKeeper and version 0.2.0.
+    // The first start leaves no secret, like Apache ZooKeeper.
     let settings = [Some(false), None, Some(true)];
     let open = settings.map(|it| has_open_passwords(dir.path(), it, &mut sessions));
     assert_eq!(open, [true, true, false]);
-    // This is how version 0.2.0 gets the secret.
+    // The secret of an ensemble works, too.
     let shared = dir.path().join("roo.secret");
     fs::rename(dir.path().join("roo.session-secret"), &shared).unwrap();
     assert!(!has_open_passwords(dir.path(), Some(true), &mut sessions));

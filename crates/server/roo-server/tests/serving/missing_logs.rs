@@ -52,7 +52,7 @@ fn voters_refuse_at_every_start() {
         let error = check_data(config).unwrap_err().to_string();
         assert!(error.contains(MISSING), "{error}");
     }
-    // Earlier versions left nothing else, and may rightly have no log.
+    // The lock file alone marks a directory as ours, which may rightly have no log.
     fs::write(dir.path().join("data/roo.lock"), "").unwrap();
     check_data(configured(dir.path(), &servers)).unwrap();
 }

@@ -31,16 +31,6 @@ fn remember(dir: &Path, text: &str) {
 }
 
 #[test]
-fn a_port_for_tls_that_has_left_the_first_list_leaves_the_file_too() {
-    let dir = member_dir(1);
-    let lines = "server.1=127.0.0.1:2888:3888;2181\nserver.2=127.0.0.1:2889:3889;2182";
-    remember(dir.path(), &format!("{lines};2282"));
-    in_force(dir.path(), lines);
-    let stored = fs::read_to_string(ensemble_file::path(&dir.path().join("data"))).unwrap();
-    assert_contains(&stored, ":2182\n");
-}
-
-#[test]
 fn a_restored_list_does_not_replace_the_ensemble_in_force() {
     let dir = member_dir(1);
     let ports = free_ports(4).unwrap();

@@ -62,7 +62,7 @@ fn an_identity_stays_as_it_is() {
 }
 
 #[test]
-fn directories_of_apache_or_of_an_older_version_need_no_step() {
+fn directories_of_apache_need_no_step() {
     for logs in ["/d", "/l"] {
         let disk = disk_with(&["/d/version-2", "/l/version-2"]);
         put(&disk, "/d/version-2/snapshot.100000005");
@@ -123,15 +123,6 @@ fn snapshots_that_are_missing_end_the_start() {
     // The operator emptied the directory so that the ensemble fills it again.
     remove(&disk, "/l/version-2/log.1");
     open(&disk, "/d", "/l", 3).unwrap();
-}
-
-#[test]
-fn a_directory_of_an_earlier_version_needs_no_step() {
-    let disk = split();
-    let [now, earlier] = ["/l/version-2/roo.identity", "/l/roo.identity"].map(Path::new);
-    disk.rename(now, earlier).unwrap();
-    open(&disk, "/d", "/l", 3).unwrap();
-    assert!(disk.files().iter().any(|(path, _)| path == now));
 }
 
 #[test]
@@ -388,22 +379,19 @@ fn log(disk: &SimDisk, dir: &str, zxids: RangeInclusive<i64>) {
 /// A server that has a snapshot in /d and its newest log, which begins at 5, in `logs`.
 fn with_newest_log(logs: &str) -> SimDisk {
     let disk = SimDisk::new();
-    let mut identity = open(&disk, "/d", logs, 1).unwrap();
+    open(&disk, "/d", logs, 1).unwrap();
     put(&disk, "/d/version-2/snapshot.0");
     log(&disk, logs, 1..=4);
     log(&disk, logs, 5..=9);
-    identity.log = Some(Zxid(5));
-    write(&disk, Path::new("/d"), &identity).unwrap();
     disk
 }
 
 #[test]
-fn the_evidence_has_the_newest_log_and_shows_a_copy() {
+fn the_evidence_shows_a_copy() {
     for logs in ["/d", "/l"] {
         let disk = with_newest_log(logs);
         let dir = data_dir(&disk, logs);
         let found = evidence(&disk, &dir, false).unwrap();
-        assert_eq!(found.newest_log, Some(Zxid(5)));
         assert!(!found.is_copy && !found.is_missing && !found.had_state);
         disk.move_to("backup");
         assert!(evidence(&disk, &dir, false).unwrap().is_copy);

@@ -109,7 +109,6 @@ impl<'a> Start<'a> {
                     && list_logs(disk, &dir.logs)?.is_empty() => {}
             Ok(None) => {
                 this.is_copy = evidence.is_copy;
-                this.state.durable_mark = evidence.newest_log.unwrap_or_default();
                 if evidence.had_state && !evidence.is_copy {
                     this.doubt(
                         Cause::Damage,
@@ -139,7 +138,7 @@ impl<'a> Start<'a> {
         let has_moved = evidence.is_copy || evidence.is_missing;
         let is_restored = self.is_copy && has_moved && self.settings.member.is_none();
         let durable_mark = self.state.durable_mark;
-        let is_known = (self.has_state || durable_mark > Zxid::ZERO) && !is_restored;
+        let is_known = self.has_state && !is_restored;
         let is_member = self.state.member.is_some() && self.settings.member.is_some();
         let defers = is_member && self.settings.max_unapplied_bytes > 0;
         ExpectedLogs {

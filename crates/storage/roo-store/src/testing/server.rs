@@ -142,7 +142,7 @@ impl Server {
         let mut identity = identity::check(disk.as_ref(), &dir, Start { random, now_ms })?;
         let (store, opened) = recovery::open(disk, &dir, &settings, &mut applied)?;
         if !identity.has_state {
-            (identity.has_state, identity.log) = (true, None);
+            identity.has_state = true;
             identity::write(disk.as_ref(), root, &identity)?;
         }
         let mut history = applied.zxids;

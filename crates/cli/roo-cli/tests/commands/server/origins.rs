@@ -79,7 +79,7 @@ fn a_server_with_its_own_data_does_not_adopt_that_of_an_ensemble() {
 fn data_that_may_belong_to_the_ensemble_is_replaced_and_backed_up() {
     let dir = tempfile::tempdir().unwrap();
     let (one, list) = (own_data(dir.path()), list());
-    // Apache ZooKeeper and older versions of RooKeeper don't create this file.
+    // Apache ZooKeeper doesn't create this file.
     fs::remove_file(one.join("data/roo.identity")).unwrap();
     let _others = new_ensemble(dir.path(), &list);
     prepare(&one, 1, &list);

@@ -171,7 +171,7 @@ fn feed_failed(error: &Error, position: Option<Zxid>) -> Failure {
     match (error.kind(), position) {
         (ErrorKind::Unimplemented, _) => Failure::failed(
             "the server has no change feed, which --list and --since require: it's Apache \
-             ZooKeeper or RooKeeper 0.2, or changeHistoryBytes is 0",
+             ZooKeeper, or changeHistoryBytes is 0",
         ),
         (ErrorKind::HistoryGone, Some(zxid)) => Failure::failed(format!(
             "the server's history doesn't have the changes after {zxid}; start again with --list"

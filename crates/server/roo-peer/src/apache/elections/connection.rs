@@ -21,7 +21,7 @@ use crate::parameters::Parameters;
 use crate::refusal::RefusedPeer;
 use crate::stream::PeerStream;
 use crate::transport::elections::{ReceiveBudget, Subscription, notifications};
-use crate::transport::kinds::PeerKind;
+use crate::transport::kinds::KnownPeer;
 use crate::transport::unidentified::PeerPermit;
 use crate::transport::{Shared, admission};
 
@@ -72,7 +72,7 @@ impl Connection {
         peer: ServerId,
         (stream, received): (PeerStream, BytesMut),
         permit: Option<PeerPermit>,
-    ) -> PeerKind {
+    ) -> KnownPeer {
         let ended = shared.stop.child_token();
         let is_member = shared.is_member(peer);
         let newest = shared.elections.outgoing(peer, &ended);
@@ -83,7 +83,7 @@ impl Connection {
             ended: ended.clone(),
             _permit: permit,
         };
-        let kind = PeerKind::Apache(ended);
+        let kind = KnownPeer::Apache(ended);
         if is_member {
             shared.kinds.learn(peer, kind.clone());
         }
@@ -142,7 +142,7 @@ impl Connection {
                 Err(error) => {
                     // A RooKeeper server that was slow to answer.
                     if self.is_member && recognize(&mut received) == Some(true) {
-                        self.shared.kinds.learn(self.peer, PeerKind::RooKeeper);
+                        self.shared.kinds.learn(self.peer, KnownPeer::RooKeeper);
                         return Ok(());
                     }
                     self.explain(&received, &error);

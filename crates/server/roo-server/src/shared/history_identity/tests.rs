@@ -185,7 +185,7 @@ fn an_identity_is_settled_only_when_all_voters_know_it() {
     assert_eq!(ask(&heard(&[(1, 5, false)])), None, "server 2 is missing");
     let mut mixed = all;
     mixed.insert(ServerId(2), None);
-    assert_eq!(ask(&mixed), None, "server 2 is of an older version");
+    assert_eq!(ask(&mixed), None, "server 2 runs Apache ZooKeeper");
     assert_eq!(ask(&heard(&[(1, 5, true), (2, 1, false)])), None);
     let most = ask(&heard(&[(1, 5, true), (2, 5, true)]));
     assert_eq!(most.map(|own| own.id), Some(5));

@@ -510,25 +510,6 @@ fn a_directory_of_apache_is_trusted_and_protected_from_then_on() {
 }
 
 #[test]
-fn a_directory_of_version_0_2_0_must_have_the_newest_log_that_its_identity_names() {
-    for member in [MEMBER, STANDALONE] {
-        let original = disk_of(member);
-        remove(&original, state_file::NAME);
-        let mut identity = identity::read(&original, Path::new(ROOT)).unwrap().unwrap();
-        (identity.has_state, identity.log) = (false, Some(Zxid::new(2, 6)));
-        identity::write(&original, Path::new(ROOT), &identity).unwrap();
-        let server = Server::on(&original.after_kill(), member);
-        assert_eq!((server.cause(), server.history), (None, whole_history()));
-        for fault in [Fault::Removed, Fault::Emptied] {
-            let disk = original.after_kill();
-            let damaged = fault.apply(&disk, &disk, &path("log.200000006")).unwrap();
-            let cause = Server::start(&damaged, member).ok().map(|it| it.cause());
-            assert_eq!(cause, member.map(|_| Some(Cause::Damage)), "{fault:?}");
-        }
-    }
-}
-
-#[test]
 fn a_member_keeps_what_another_program_has_added_but_is_recovering() {
     let disk = disk_of(MEMBER);
     let epochs = Epochs {
