@@ -44,6 +44,3 @@ pub use keyed_semaphore::KeyedSemaphore;
 pub use operation::acl_entry;
 pub use problem::Problem;
 pub use timeout::{AdaptiveTimeout, Deadline};
-
-/// The types of the sessions.
-pub use roo_client;

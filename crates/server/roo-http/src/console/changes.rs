@@ -5,8 +5,8 @@ use std::net::SocketAddr;
 
 use bytes::Bytes;
 use roo_base::limits;
-use roo_gateway::roo_client::subtree::{self, Atomicity, Change};
-use roo_gateway::roo_client::{self, Client, CreateOptions, ErrorKind, NodeKind, Version};
+use roo_client::subtree::{self, Atomicity, Change};
+use roo_client::{Client, CreateOptions, ErrorKind, NodeKind, Version};
 use roo_proto::acl::{Acl, Id, PERM_ADMIN, PERM_READ};
 use roo_proto::ids::{ServerId, SessionId};
 use roo_replica::event::{ConnId, Event};

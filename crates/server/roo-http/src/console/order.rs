@@ -1,6 +1,6 @@
 //! The order in which people expect names: 2 before 10, and a lock's nodes as they get the lock.
 
-use roo_gateway::roo_client::recipes::inspect::Claim;
+use roo_client::recipes::inspect::Claim;
 
 /// Bytes that sort like the name should. Different names have different keys, so the last name of a
 /// page is enough to find the next page.

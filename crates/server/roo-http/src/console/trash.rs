@@ -7,8 +7,8 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use roo_base::limits;
-use roo_gateway::roo_client::NodeKind;
-use roo_gateway::roo_client::subtree::Entry;
+use roo_client::NodeKind;
+use roo_client::subtree::Entry;
 use roo_history::snapshot::{examine_snapshot, write_snapshot};
 use roo_proto::acl::Acl;
 use roo_proto::ids::{WallTime, Zxid};

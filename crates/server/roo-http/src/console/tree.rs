@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use base64::Engine;
 use base64::prelude::BASE64_STANDARD;
 use roo_base::limits;
-use roo_gateway::roo_client::acls;
+use roo_client::acls;
 use roo_proto::acl::{Acl, PERM_ADMIN};
 use roo_proto::stat;
 use roo_server::access::Principal;

@@ -2,8 +2,8 @@
 
 use base64::Engine;
 use base64::prelude::BASE64_STANDARD;
+use roo_client::{Multi, Options, Version};
 use roo_config::admin::ConsoleMode;
-use roo_gateway::roo_client::{self, Multi, Options, Version};
 use roo_proto::op_code;
 use roo_testkit::wire::{self, set};
 use serde_json::{Value, json};
