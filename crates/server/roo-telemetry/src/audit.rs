@@ -7,6 +7,7 @@
 
 pub mod line;
 pub mod request;
+mod rotated_file;
 pub mod writer;
 
 use std::sync::atomic::{AtomicBool, Ordering};

@@ -21,8 +21,7 @@
 //! - [`ensemble_file`][]: the ensemble in which this server last served
 //! - [`identity`][]: which history a directory holds, and which directories belong together
 //! - [`retention`][]: purging old files; [`rewriting`]: encrypting or decrypting existing ones
-//! - [`small_file`][]: replacing small files atomically; [`rotated_file`]: appending to a file of
-//!   limited size
+//! - [`small_file`][]: replacing small files atomically
 //! - `aligned_buffer`: memory for direct I/O
 //! - [`error`][]: the errors; [`rebreak`][]: known bugs, for the simulator
 
@@ -47,7 +46,6 @@ pub mod recovery;
 pub mod replaced_files;
 pub mod retention;
 pub mod rewriting;
-pub mod rotated_file;
 pub mod scrub;
 pub mod sim_disk;
 pub mod small_file;

@@ -4,8 +4,8 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use roo_proto::acl::Id;
-use roo_store::rotated_file::Rotation;
 
+use super::rotated_file::Rotation;
 use super::writer::AuditThread;
 use super::*;
 

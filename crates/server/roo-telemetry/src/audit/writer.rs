@@ -10,11 +10,11 @@ use roo_base::clock::Clock;
 use roo_base::thread::spawn;
 use roo_base::{limits, ownership};
 use roo_config::ServerConfig;
-use roo_store::rotated_file::{RotatedFile, Rotation};
 use rustix::io::Errno;
 use thiserror::Error;
 
 use super::AuditLog;
+use super::rotated_file::{RotatedFile, Rotation};
 
 /// The file's name in `dataDir`, if no other is configured.
 const FILE: &str = "audit.log";

@@ -13,15 +13,15 @@ use rustix::fs::OFlags;
 
 /// When to start a new file, and how many old ones to keep.
 #[derive(Clone, Copy, Debug)]
-pub struct Rotation {
+pub(super) struct Rotation {
     /// The largest size of a file in bytes; 0 means no limit.
-    pub max_bytes: u64,
+    pub(super) max_bytes: u64,
     /// How many old files to keep. Their names end in `.1`, `.2` and so on, newest first.
-    pub old_files: u32,
+    pub(super) old_files: u32,
 }
 
 #[derive(Debug)]
-pub struct RotatedFile {
+pub(super) struct RotatedFile {
     path: PathBuf,
     rotation: Rotation,
     current: Option<OpenFile>,
@@ -45,7 +45,7 @@ impl RotatedFile {
     ///
     /// # Errors
     /// When the file can't be opened or rotated.
-    pub fn open(path: &Path, rotation: Rotation) -> io::Result<Self> {
+    pub(super) fn open(path: &Path, rotation: Rotation) -> io::Result<Self> {
         let mut this = Self::closed(path, rotation);
         let is_regular = this.current()?.is_regular;
         if is_regular && rotation.max_bytes > 0 {
@@ -57,7 +57,7 @@ impl RotatedFile {
 
     /// A file that is opened by the first write.
     #[must_use]
-    pub fn closed(path: &Path, rotation: Rotation) -> Self {
+    pub(super) fn closed(path: &Path, rotation: Rotation) -> Self {
         Self {
             path: path.to_owned(),
             rotation,
@@ -71,7 +71,7 @@ impl RotatedFile {
     ///
     /// # Errors
     /// When the file can't be written, created or rotated.
-    pub fn write(&mut self, lines: &mut Vec<u8>) -> io::Result<()> {
+    pub(super) fn write(&mut self, lines: &mut Vec<u8>) -> io::Result<()> {
         let mut done = 0;
         let written = self.write_from(lines, &mut done);
         lines.drain(..done);
@@ -102,7 +102,7 @@ impl RotatedFile {
     ///
     /// # Errors
     /// When the disk fails.
-    pub fn sync(&mut self) -> io::Result<()> {
+    pub(super) fn sync(&mut self) -> io::Result<()> {
         match &self.current {
             Some(current) if current.is_regular => current.file.sync_data(),
             _ => Ok(()),
