@@ -33,6 +33,11 @@ pub struct Client {
     session: SessionId,
     password: Vec<u8>,
     last_zxid: Zxid,
+    /// The highest zxid in the handshake and the replies of its connection, including those to pings.
+    connection_zxid: Zxid,
+    /// The zxid from which it restores its watches, until a server has confirmed that. Replies that
+    /// come first must not raise it, or another disconnection would lose events.
+    restoring_from: Option<Zxid>,
     next_xid: i32,
     asked: VecDeque<PendingRequest>,
     /// Data watches, and the zxid at which each was set.
@@ -166,6 +171,7 @@ impl World {
         client.heard = self.now;
         client.sent = self.now;
         client.asked.clear();
+        client.connection_zxid = client.last_zxid;
         client.synced = Zxid::ZERO;
         let mut out = Vec::new();
         jute::put_i32(&mut out, 0);
@@ -302,6 +308,14 @@ impl World {
         let xid = r.i32().map_err(bad)?;
         let zxid = Zxid(r.i64().map_err(bad)?);
         let code = ErrorCode(r.i32().map_err(bad)?);
+        if xid != XID_EVENT {
+            let before = std::mem::replace(&mut self.clients[at].connection_zxid, zxid);
+            if zxid < before {
+                return Err(format!(
+                    "the reply to {xid} goes back from {before} to {zxid}"
+                ));
+            }
+        }
         match xid {
             XID_EVENT => {
                 let _kind = r.i32().map_err(bad)?;
@@ -311,6 +325,10 @@ impl World {
                     Some(_) => Ok(()),
                     None => Err(format!("an event at {path}, where it has no watch")),
                 }
+            }
+            XID_SET_WATCHES if code == ErrorCode::OK => {
+                self.clients[at].restoring_from = None;
+                self.advance_client(at, zxid)
             }
             XID_PING | XID_SET_WATCHES => Ok(()),
             _ => {
@@ -340,11 +358,18 @@ impl World {
         client.password = password;
         client.is_connected = true;
         client.has_written = !client.is_read_only;
-        if client.watches.is_empty() {
+        self.restore_watches(at);
+    }
+
+    fn restore_watches(&mut self, at: usize) {
+        let client = &mut self.clients[at];
+        let relative_zxid = client.restoring_from.take().unwrap_or(client.last_zxid);
+        let Some(conn) = client.conn.filter(|_| !client.watches.is_empty()) else {
             return;
-        }
+        };
+        client.restoring_from = Some(relative_zxid);
         let mut body = Vec::new();
-        jute::put_i64(&mut body, client.last_zxid.0);
+        jute::put_i64(&mut body, relative_zxid.0);
         jute::put_count(&mut body, client.watches.len());
         for path in client.watches.keys() {
             jute::put_string(&mut body, path);
@@ -352,10 +377,39 @@ impl World {
         for _ in 0..4 {
             jute::put_count(&mut body, 0);
         }
-        let packet = request(XID_SET_WATCHES, op_code::SET_WATCHES2, &body);
-        if let Some(conn) = client.conn {
-            self.send_up(conn, packet);
+        // Like go-zookeeper, some clients send another request first: one that the I/O thread
+        // answers, or one for the replica.
+        let mut first = Vec::new();
+        jute::put_string(&mut first, "/p0");
+        match conn.0 % 4 {
+            0 => {
+                jute::put_bool(&mut first, false);
+                self.send_request(at, op_code::GET_DATA, "/p0".into(), false, &first);
+            }
+            1 => self.send_request(at, op_code::SYNC, "/p0".into(), false, &first),
+            _ => {}
         }
+        self.send_up(conn, request(XID_SET_WATCHES, op_code::SET_WATCHES2, &body));
+    }
+
+    /// Adopts the zxid of a reply. The events up to it must have arrived for all watches that are set.
+    fn advance_client(&mut self, at: usize, zxid: Zxid) -> Result<(), String> {
+        let client = &mut self.clients[at];
+        client.last_zxid = zxid;
+        if client.restoring_from.is_some() {
+            return Ok(());
+        }
+        for (path, set) in &client.watches {
+            if let Some(change) = self.oracle.first_change(path, *set)
+                && change <= zxid
+            {
+                return Err(format!(
+                    "an answer at {zxid} before the event of {path}, changed at {change}, \
+                     watched since {set}"
+                ));
+            }
+        }
+        Ok(())
     }
 
     fn answered(
@@ -373,24 +427,8 @@ impl World {
         if asked.xid != xid {
             return Err(format!("an answer {xid} where {} is next", asked.xid));
         }
-        if zxid < client.last_zxid {
-            return Err(format!(
-                "an answer at {zxid} behind one at {}",
-                client.last_zxid
-            ));
-        }
-        for (path, set) in &client.watches {
-            if let Some(change) = self.oracle.first_change(path, *set)
-                && change <= zxid
-            {
-                return Err(format!(
-                    "an answer at {zxid} before the event of {path}, changed at {change}, \
-                     watched since {set}"
-                ));
-            }
-        }
-        client.last_zxid = zxid;
         self.counts.read_only_answers += u64::from(client.is_read_only);
+        self.advance_client(at, zxid)?;
         if op_code::is_write(asked.op) {
             return self.write_answered(at, &asked, zxid, code);
         }
@@ -596,7 +634,7 @@ mod tests {
         world.oracle.committed(&[SET]).unwrap();
         let client = &mut world.clients[0];
         client.is_connected = true;
-        client.last_zxid = Zxid::new(1, 3);
+        client.connection_zxid = Zxid::new(1, 3);
         if let Some(since) = watched_since {
             client.watches.insert("/a".to_owned(), since);
         }
@@ -635,7 +673,18 @@ mod tests {
     fn fires_on_replies_out_of_order_or_from_the_past() {
         assert!(answer(&mut world(None), 7, Zxid::new(1, 3)).is_ok());
         assert!(answer(&mut world(None), 8, Zxid::new(1, 3)).is_err());
-        assert!(answer(&mut world(None), 7, Zxid::new(1, 2)).is_err());
+        for xid in [7, XID_PING, XID_SET_WATCHES] {
+            assert!(answer(&mut world(None), xid, Zxid::new(1, 2)).is_err());
+        }
+    }
+
+    #[test]
+    fn fires_when_a_restored_watch_misses_its_event() {
+        let since = Some(Zxid::new(1, 4));
+        let mut world = world(since);
+        world.clients[0].restoring_from = since;
+        answer(&mut world, 7, SET.zxid).unwrap();
+        assert!(answer(&mut world, XID_SET_WATCHES, SET.zxid).is_err());
     }
 
     #[test]

@@ -13,7 +13,9 @@ use roo_proto::connect::{ConnectRequest, ConnectResponse};
 use roo_proto::error_code::ErrorCode;
 use roo_proto::ids::{SessionId, Time, WallTime, Zxid};
 use roo_proto::path;
+use roo_proto::reply::decode::ReplyHeader;
 use roo_proto::reply::{self, EventType};
+use roo_proto::request::Request;
 use roo_proto::txn::{self, TxnHeader};
 use roo_replica::ReadMode;
 use roo_replica::effect::{ClientEffect, CloseReason, Deliveries, Effect, OrderedRead};
@@ -33,6 +35,7 @@ use roo_state::watch::{WatchTable, WatcherId};
 use roo_zab::message::LinkId;
 use roo_zab::{Proposal, Zab};
 
+use crate::clients::frames;
 use crate::options::Options;
 use crate::oracle::{NodeChange, TxnEffect};
 use crate::rebreak::BugLocation;
@@ -77,6 +80,8 @@ struct Conn {
     session: SessionId,
     is_connected: bool,
     in_flight: usize,
+    /// The highest zxid in its handshake and its replies.
+    last_zxid: Zxid,
     /// Packets that wait to be served.
     input: VecDeque<Vec<u8>>,
     /// How far reads in it may be served, in packets.
@@ -87,6 +92,32 @@ struct Conn {
 }
 
 impl Conn {
+    /// Executes a read, and returns the output.
+    fn read(
+        &mut self,
+        state: &State,
+        watches: &mut WatchTable,
+        reader: Reader<'_>,
+        xid: i32,
+        request: &Request<'_>,
+    ) -> Vec<u8> {
+        let mut out = Vec::new();
+        if let Request::SetWatches(again) = request {
+            read::serve_set_watches(state, watches, reader, xid, again, self.last_zxid, &mut out);
+        } else {
+            read::serve(state, watches, reader, xid, request, &mut out);
+        }
+        self.record_reply(&out);
+        out
+    }
+
+    /// Records the reply with which `output` ends.
+    fn record_reply(&mut self, output: &[u8]) {
+        if let Some((header, _)) = frames(output).last().and_then(ReplyHeader::split) {
+            self.last_zxid = self.last_zxid.max(header.zxid);
+        }
+    }
+
     /// Whether a packet has arrived in every half of the session's timeout.
     fn is_steady(&self, now: Time) -> bool {
         let half_ms = u64::try_from(self.timeout_ms / 2).unwrap_or(0);
@@ -389,6 +420,7 @@ impl FullServer {
             session: SessionId(0),
             is_connected: false,
             in_flight: 0,
+            last_zxid: Zxid::ZERO,
             input: VecDeque::new(),
             read_index: ReadIndexState::Idle,
             timeout_ms: 0,
@@ -421,6 +453,7 @@ impl FullServer {
                 return;
             };
             (known.timeout_ms, known.steady_at) = (connect.timeout_ms, Some(now));
+            known.last_zxid = connect.last_zxid_seen;
             let connect = Connect {
                 last_zxid_seen: connect.last_zxid_seen,
                 timeout_ms: connect.timeout_ms,
@@ -550,6 +583,7 @@ impl Deliveries for Sink<'_> {
             known.in_flight = known.in_flight.saturating_sub(1);
             let mut out = Vec::new();
             write(&mut out);
+            known.record_reply(&out);
             self.acts.push(Action::ToClient(conn, out));
         }
     }
@@ -565,9 +599,7 @@ impl Deliveries for Sink<'_> {
             ids: ordered.ids,
             watcher: watcher(conn),
         };
-        let mut out = Vec::new();
-        let (xid, request) = (ordered.xid, &ordered.request);
-        read::serve(state, self.watches, reader, xid, request, &mut out);
+        let out = known.read(state, self.watches, reader, ordered.xid, &ordered.request);
         self.acts.push(Action::ToClient(conn, out));
     }
 

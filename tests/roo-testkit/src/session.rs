@@ -28,6 +28,8 @@ pub struct Session {
     /// The connect request for the next connection.
     handshake: ConnectRequest,
     xid: i32,
+    /// The highest zxid in the handshake and the replies of the current connection.
+    connection_zxid: i64,
     reconnection: Option<Reconnection>,
     /// When the last request was sent that got a reply.
     pub last_contact: Instant,
@@ -52,6 +54,7 @@ impl Session {
             client: None,
             handshake,
             xid: 0,
+            connection_zxid: 0,
             reconnection,
             last_contact: Instant::now(),
             connections: 0,
@@ -87,6 +90,7 @@ impl Session {
         self.handshake.session = client.session;
         self.handshake.password.clone_from(&client.password);
         self.connections += 1;
+        self.connection_zxid = self.handshake.last_zxid;
         self.client = Some(client);
     }
 

@@ -2,10 +2,10 @@
 
 use alloc::boxed::Box;
 use alloc::sync::Arc;
-use alloc::vec::Vec;
 
 use bytes::Bytes;
 use roo_proto::acl::Id;
+use roo_proto::error_code::ErrorCode;
 use roo_proto::ids::{SessionId, Time, Zxid};
 use roo_zab::message::LinkId;
 
@@ -61,14 +61,12 @@ pub enum Event {
     /// An I/O thread needs a read index for its reads.
     /// [`crate::effect::Effect::ReadIndexConfirmed`] follows when there is a leader.
     ReadIndexRequested(ReadIndexRequest),
-    /// A reply that doesn't depend on the state, but must be sent after the replies to earlier
-    /// requests of the connection.
-    Answered {
+    /// An I/O thread has refused a request. The reply follows those to the connection's earlier
+    /// requests.
+    Refused {
         conn: ConnId,
-        /// The encoded reply.
-        frames: Vec<u8>,
-        /// Whether to close the connection afterwards.
-        close: bool,
+        xid: i32,
+        code: ErrorCode,
     },
     /// An operator ends a session, as if it had expired.
     SessionEnded {

@@ -263,14 +263,11 @@ impl Replica {
             Event::Connecting { conn, connect } => self.on_connecting(conn, &connect, state),
             Event::Requested(ordered) => self.on_requested(ordered, state),
             Event::ReadIndexRequested(request) => self.on_read_index_requested(request),
-            Event::Answered {
+            Event::Refused { conn, xid, code } => server.in_flight.push_back(InFlight::Refused {
                 conn,
-                frames,
-                close,
-            } => server.in_flight.push_back(InFlight::Answer {
-                conn,
-                frames,
-                close,
+                xid,
+                code,
+                close: false,
             }),
             Event::SessionEnded { session, conn, xid } => {
                 self.on_session_ended(session, conn, xid, state);

@@ -106,12 +106,6 @@ pub(crate) enum InFlight {
         code: ErrorCode,
         close: bool,
     },
-    /// A complete reply that only waits for earlier ones.
-    Answer {
-        conn: ConnId,
-        frames: Vec<u8>,
-        close: bool,
-    },
 }
 
 impl InFlight {

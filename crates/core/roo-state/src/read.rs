@@ -38,6 +38,28 @@ pub struct Reader<'a> {
     pub watcher: WatcherId,
 }
 
+/// Executes a whole setWatches, and appends the missed events and the reply to `out`. `seen` is the
+/// highest zxid in the connection's handshake and replies.
+pub fn serve_set_watches(
+    state: &State,
+    watches: &mut WatchTable,
+    reader: Reader<'_>,
+    xid: i32,
+    again: &SetWatches<'_>,
+    seen: Zxid,
+    out: &mut Vec<u8>,
+) -> ErrorCode {
+    let mut registration = Registration::new(usize::MAX);
+    let code = loop {
+        match registration.advance(state, watches, reader, again, out) {
+            Ok(true) => {}
+            done => break done.err().unwrap_or(ErrorCode::OK),
+        }
+    };
+    reply::header_only(out, xid, Registration::reply_zxid(state, again, seen), code);
+    code
+}
+
 /// Executes a read request and appends the reply to `out`. For setWatches, the events that the
 /// client has missed come first. Returns UNIMPLEMENTED for other requests.
 pub fn serve(
@@ -49,15 +71,9 @@ pub fn serve(
     out: &mut Vec<u8>,
 ) -> ErrorCode {
     if let Request::SetWatches(again) = request {
-        let mut registration = Registration::new(usize::MAX);
-        let code = loop {
-            match registration.advance(state, watches, reader, again, out) {
-                Ok(true) => {}
-                done => break done.err().unwrap_or(ErrorCode::OK),
-            }
-        };
-        reply::header_only(out, xid, Registration::reply_zxid(state, again), code);
-        return code;
+        // Earlier replies may have had any zxid up to the state's.
+        let seen = state.last_zxid();
+        return serve_set_watches(state, watches, reader, xid, again, seen, out);
     }
     let xid = if matches!(request, Request::Ping) {
         reply::XID_PING

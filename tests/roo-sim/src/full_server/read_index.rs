@@ -10,7 +10,7 @@ use roo_proto::op_code;
 use roo_proto::request::{self, RequestHeader};
 use roo_replica::event::{ConnId, Event, OrderedRequest};
 use roo_replica::read_index::ReadIndexState;
-use roo_state::read::{self, Reader};
+use roo_state::read::Reader;
 
 use crate::rebreak::BugLocation;
 
@@ -100,8 +100,7 @@ impl FullServer {
                 ids: &self.ids,
                 watcher: watcher(conn),
             };
-            let watches = &mut self.watches;
-            read::serve(&self.state, watches, reader, xid, &request, &mut out);
+            out = known.read(&self.state, &mut self.watches, reader, xid, &request);
         }
         acts.push(Action::ToClient(conn, out));
         Disposition::Served

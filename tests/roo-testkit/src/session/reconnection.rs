@@ -11,7 +11,7 @@ use anyhow::{Context, Result, bail, ensure};
 use super::Session;
 use crate::random::Random;
 use crate::wait::Wait;
-use crate::wire::{Client, ConnectRequest, Decoder, Encoder, Frame, Reply, code, op};
+use crate::wire::{self, Client, ConnectRequest, Decoder, Encoder, Frame, Reply, code, op};
 
 /// The default of [`Session::silence_timeout`].
 pub(super) const SILENCE_TIMEOUT: Duration = Duration::from_secs(3);
@@ -24,6 +24,8 @@ const SERVICE_WAIT: Wait = Wait::at_most(Duration::from_secs(120)).every_ms(3);
 
 const XID_EVENT: i32 = -1;
 const XID_SET_WATCHES: i32 = -8;
+/// For a request that is sent before the watches are restored.
+const XID_EARLY: i32 = i32::MAX;
 
 /// A watch event.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -113,6 +115,12 @@ impl Session {
         let (old, new) = (self.id(), client.session);
         ensure!(old == 0 || old == new, "session {old:x} became {new:x}");
         if !(self.data_watches.is_empty() && self.recursive_watches.is_empty()) {
+            // Like go-zookeeper, some connections send another request first.
+            match self.connections % 3 {
+                0 => client.send(XID_EARLY, op::EXISTS, &wire::read("/"))?,
+                1 => client.send(XID_EARLY, op::SYNC, &Encoder::new().text("/").0)?,
+                _ => {}
+            }
             client.send(XID_SET_WATCHES, op::SET_WATCHES2, &self.set_watches())?;
         }
         self.last_contact = sent;
@@ -170,9 +178,7 @@ impl Session {
         };
         self.last_contact = sent;
         if xid > 0 && reply.zxid > 0 {
-            let (id, old, new) = (self.id(), self.handshake.last_zxid, reply.zxid);
-            ensure!(new >= old, "session {id:x} saw zxid {old:x}, then {new:x}");
-            self.handshake.last_zxid = new;
+            self.handshake.last_zxid = reply.zxid;
         }
         Ok(Some(reply))
     }
@@ -181,7 +187,18 @@ impl Session {
     fn await_reply(&mut self, xid: i32, deadline: Instant) -> Result<Option<Reply>> {
         while let Some(frame) = receive(self.client()?, deadline) {
             let reply = Reply::read(&frame)?;
+            // Replies to logins have no zxid.
+            if reply.xid != XID_EVENT && reply.zxid > 0 {
+                let (id, old, new) = (self.id(), self.connection_zxid, reply.zxid);
+                ensure!(
+                    new >= old,
+                    "session {id:x} saw zxid {old:x}, then {new:x} in the reply to {}",
+                    reply.xid
+                );
+                self.connection_zxid = new;
+            }
             match reply.xid {
+                XID_EARLY => {}
                 XID_EVENT => {
                     let mut r = Decoder(&reply.body);
                     let (kind, _state, path) = (r.int()?, r.int()?, r.text()?);

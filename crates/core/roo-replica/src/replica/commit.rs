@@ -37,7 +37,7 @@ impl Replica {
             Some(InFlight::Sync(_)) => {
                 matches!(&self.machine, Machine::Learning(learner) if learner.syncs_done > 0)
             }
-            Some(InFlight::Refused { .. } | InFlight::Answer { .. }) => true,
+            Some(InFlight::Refused { .. }) => true,
         }
     }
 
@@ -165,16 +165,6 @@ impl Replica {
                 // The zxids in a session's replies must not decrease.
                 let zxid = state.last_zxid();
                 deliveries.reply(conn, &mut |out| reply::header_only(out, xid, zxid, code));
-                if close {
-                    deliveries.close(conn, CloseReason::SessionClosed);
-                }
-            }
-            Some(InFlight::Answer {
-                conn,
-                frames,
-                close,
-            }) => {
-                deliveries.reply(conn, &mut |out| out.extend_from_slice(&frames));
                 if close {
                     deliveries.close(conn, CloseReason::SessionClosed);
                 }

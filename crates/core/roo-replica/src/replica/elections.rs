@@ -95,7 +95,6 @@ impl Replica {
                     ..
                 }
                 | InFlight::Refused { conn, .. }
-                | InFlight::Answer { conn, .. }
                     if closed.contains(&conn) => {}
                 InFlight::Held(ordered)
                 | InFlight::Forwarded {
@@ -109,8 +108,7 @@ impl Replica {
                 | InFlight::Read { .. }
                 | InFlight::Sync(_)
                 | InFlight::SyncOf { .. }
-                | InFlight::Refused { .. }
-                | InFlight::Answer { .. } => server.in_flight.push_back(entry),
+                | InFlight::Refused { .. } => server.in_flight.push_back(entry),
             }
             for effect in self.server.effects.iter().skip(known_effects) {
                 if let Effect::Client(ClientEffect::Close { conn, .. }) = effect {
@@ -164,10 +162,7 @@ fn suspended(entry: InFlight) -> Option<InFlight> {
             round: 1..,
         }
         | InFlight::Sync(ordered) => InFlight::Held(ordered),
-        InFlight::Read { .. }
-        | InFlight::Held(_)
-        | InFlight::Refused { .. }
-        | InFlight::Answer { .. } => entry,
+        InFlight::Read { .. } | InFlight::Held(_) | InFlight::Refused { .. } => entry,
     })
 }
 

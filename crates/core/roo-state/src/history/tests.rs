@@ -5,7 +5,7 @@ use alloc::vec;
 use roo_proto::acl::{Id, PERM_ALL};
 use roo_proto::feed::{FeedReply, FeedRequest, Status};
 use roo_proto::reply::decode::{self, ReplyHeader};
-use roo_proto::request::{Request, SetWatches};
+use roo_proto::request::SetWatches;
 use roo_proto::txn::{CreateTxn, Txn};
 
 use super::*;
@@ -75,17 +75,10 @@ fn frames(mut out: &[u8]) -> Vec<String> {
     frames
 }
 
-fn reconnect(state: &State, ids: &[Id], again: SetWatches<'_>) -> Vec<String> {
+fn reconnect(state: &State, ids: &[Id], again: &SetWatches<'_>) -> Vec<String> {
     let (reader, mut out) = (Reader { ids, ..READER }, Vec::new());
-    let request = Request::SetWatches(again);
-    read::serve(
-        state,
-        &mut WatchTable::new(),
-        reader,
-        -8,
-        &request,
-        &mut out,
-    );
+    let (watches, seen) = (&mut WatchTable::new(), Zxid(again.relative_zxid));
+    read::serve_set_watches(state, watches, reader, -8, &again, seen, &mut out);
     frames(&out)
 }
 
@@ -133,9 +126,9 @@ fn missed_events_come_once_in_order_and_before_the_reply() {
         "-1 NodeCreated /ab",
         "1 reply",
     ];
-    assert_eq!(reconnect(&change(state(1 << 20)), &[], again), expected);
+    assert_eq!(reconnect(&change(state(1 << 20)), &[], &again), expected);
     assert_eq!(
-        reconnect(&change(state(0)), &[], recursive("/a")),
+        reconnect(&change(state(0)), &[], &recursive("/a")),
         ["5 reply"]
     );
 }
@@ -144,13 +137,13 @@ fn missed_events_come_once_in_order_and_before_the_reply() {
 fn a_reply_keeps_the_clients_zxid_because_more_packets_may_follow() {
     let mut state = state(1 << 20);
     set(&mut state, "/a", b"1");
-    assert_eq!(reconnect(&state, &[], recursive("/b")), ["1 reply"]);
+    assert_eq!(reconnect(&state, &[], &recursive("/b")), ["1 reply"]);
     let only_one_shot = SetWatches {
         exist: vec!["/x".into()],
         persistent_recursive: Vec::new(),
         ..recursive("/b")
     };
-    assert_eq!(reconnect(&state, &[], only_one_shot), ["1 reply"]);
+    assert_eq!(reconnect(&state, &[], &only_one_shot), ["1 reply"]);
 }
 
 /// Does a step of a replay after some writes. Returns whether it's catching up; `None` at its end.
@@ -221,9 +214,9 @@ fn acls_of_the_time_decide_about_events_and_later_ones_about_content_too() {
     set(&mut state, "/a/b", b"new");
     delete(&mut state, "/a/b");
     set(&mut state, "/a", b"");
-    let events = reconnect(&state, &[], recursive("/a/b"));
+    let events = reconnect(&state, &[], &recursive("/a/b"));
     assert_eq!(events, ["2 NodeCreated /a/b", "1 reply"]);
-    assert_eq!(reconnect(&state, &[owner()], recursive("/a/b")).len(), 4);
+    assert_eq!(reconnect(&state, &[owner()], &recursive("/a/b")).len(), 4);
     let seen = |ids: &[Id]| -> Vec<(i64, bool)> {
         let body = ask(&state, ids, Zxid(1), &[], 1 << 20);
         let changes = FeedReply::decode(&body).unwrap().changes.into_iter();
@@ -239,7 +232,7 @@ fn large_values_end_the_feed_but_not_the_events() {
     let mut state = state(4000);
     (0..5).for_each(|n| set(&mut state, "/a", &[n; 700]));
     assert_eq!(status(&state, 1), Status::Gone);
-    assert_eq!(reconnect(&state, &[], recursive("/a")).len(), 6);
+    assert_eq!(reconnect(&state, &[], &recursive("/a")).len(), 6);
     let body = ask(&state, &[], Zxid(4), &[], 1 << 20);
     let changes = FeedReply::decode(&body).unwrap().changes.into_iter();
     let data: Vec<_> = changes.map(|it| it.node.unwrap().data.unwrap()).collect();

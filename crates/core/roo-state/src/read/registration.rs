@@ -76,13 +76,16 @@ impl Registration {
         self.triggered.modes.allocation_size()
     }
 
-    /// The zxid for the reply. It must not raise the client's: clients split long lists into several
-    /// requests, and nothing shows which is the last. The events of the others would be lost if the
-    /// connection broke before them.
+    /// The zxid for the reply. `seen` is the highest zxid in the connection's handshake and replies.
+    ///
+    /// The reply must not raise the client's zxid: clients split long lists into several requests,
+    /// nothing shows which is the last, and the events of the others would be lost if the connection
+    /// broke before them. Nor must it lower that zxid: go-zookeeper sends other requests first and
+    /// adopts the zxid of each reply, so a server that is behind would then accept it.
     #[must_use]
-    pub fn reply_zxid(state: &State, again: &SetWatches<'_>) -> Zxid {
+    pub fn reply_zxid(state: &State, again: &SetWatches<'_>, seen: Zxid) -> Zxid {
         if state.history.is_on() && again.relative_zxid > 0 {
-            state.last_zxid().min(Zxid(again.relative_zxid))
+            state.last_zxid().min(seen.max(Zxid(again.relative_zxid)))
         } else {
             state.last_zxid()
         }

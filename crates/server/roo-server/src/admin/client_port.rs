@@ -155,8 +155,10 @@ fn error_json(error: &str) -> String {
 
 /// Sends a reply, which has a body unless the request is refused.
 fn send_reply(shared: &Shared, call: &Call, code: ErrorCode, json: &str, data: &[u8]) {
-    // All watch events up to this zxid are in the outbox already.
-    let zxid = shared.state.read().last_zxid();
+    // All watch events up to this zxid are in the outbox already. The state stays locked until the
+    // reply is there too, or the reply to a ping could overtake it with a higher zxid.
+    let state = shared.state.read();
+    let zxid = state.last_zxid();
     let Some(io) = shared.clients.io.get(call.key.io) else {
         return;
     };
@@ -174,6 +176,7 @@ fn send_reply(shared: &Shared, call: &Call, code: ErrorCode, json: &str, data: &
     let len = outbox.bytes.len() - before;
     outbox.push(call.key, OutboxItem::Reply { len });
     drop(locked);
+    drop(state);
     io.notify();
 }
 

@@ -13,7 +13,7 @@ use bytes::Bytes;
 use roo_base::buffer_pool::BufferPool;
 use roo_base::limits;
 use roo_proto::acl::Id;
-use roo_proto::ids::{SessionId, Time};
+use roo_proto::ids::{SessionId, Time, Zxid};
 use roo_replica::read_index::ReadIndexState;
 use roo_sasl::ServerExchange;
 use roo_telemetry::audit::request::{AuditedRequest, Client};
@@ -72,6 +72,8 @@ pub struct Connection {
     pub phase: Phase,
     /// Its session, 0 before the handshake.
     pub session: SessionId,
+    /// The highest zxid in its handshake and its replies. No later reply may have a lower one.
+    pub last_zxid: Zxid,
     /// The client's proven identities.
     pub ids: Arc<[Id]>,
     /// Requests that the replica hasn't answered yet, oldest first.
@@ -136,6 +138,7 @@ impl Connection {
             generation,
             phase: Phase::AwaitHandshake,
             session: NO_SESSION,
+            last_zxid: Zxid::ZERO,
             ids,
             in_flight: VecDeque::new(),
             input: Vec::new(),
@@ -160,6 +163,14 @@ impl Connection {
             dialect: None,
             login: None,
         }
+    }
+
+    /// Records a reply that has been added to the output.
+    #[inline]
+    pub fn record_reply(&mut self, op: i32, xid: i32, zxid: Zxid, now: Time, latency_ms: u64) {
+        self.last_zxid = self.last_zxid.max(zxid);
+        self.stats.sent.fetch_add(1, Ordering::Relaxed);
+        self.stats.replied(op, xid, zxid.0, now, latency_ms);
     }
 
     /// Memory used by its buffers and its requests in flight, in bytes.

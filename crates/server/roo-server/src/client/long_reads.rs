@@ -123,7 +123,7 @@ impl Round<'_> {
         if registration.has_gap {
             report_gap(self.shared, conn, self.now);
         }
-        let zxid = Registration::reply_zxid(self.state, again);
+        let zxid = Registration::reply_zxid(self.state, again, conn.last_zxid);
         let code = more.err().unwrap_or(ErrorCode::OK);
         reply::header_only(conn.output(self.spare), xid, zxid, code);
         self.replied(conn, op, xid, zxid, reply::HEADER_SIZE);

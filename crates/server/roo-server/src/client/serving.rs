@@ -299,6 +299,7 @@ impl Round<'_> {
             return;
         }
         conn.phase = Phase::AwaitAnswer;
+        conn.last_zxid = connect.last_zxid_seen;
         // With TLS, the client's certificate has proved who it is.
         if !matches!(conn.transport, Transport::Plain)
             && let Some(client) = self.io.clients.get_mut(slot as usize)
@@ -616,15 +617,14 @@ impl Round<'_> {
 
     pub(super) fn replied(
         &mut self,
-        conn: &Connection,
+        conn: &mut Connection,
         op: i32,
         xid: i32,
         zxid: Zxid,
         size: usize,
     ) {
-        conn.stats.sent.fetch_add(1, Ordering::Relaxed);
         let latency_ms = conn.waited_ms(self.now);
-        conn.stats.replied(op, xid, zxid.0, self.now, latency_ms);
+        conn.record_reply(op, xid, zxid, self.now, latency_ms);
         self.tally.replies.add(size as u64);
         self.work += size / work_budget::SENT;
         if let Some(tenants) = self.tenants {
@@ -703,13 +703,9 @@ impl Round<'_> {
     ) {
         let RequestHeader { xid, op } = header;
         self.submitted(conn, op, xid, 0, 0);
-        let mut frames = Vec::new();
-        reply::header_only(&mut frames, xid, Zxid::ZERO, code);
-        self.events.push(Input::Event(Event::Answered {
-            conn: self.key(slot, conn).conn(),
-            frames,
-            close: false,
-        }));
+        let conn = self.key(slot, conn).conn();
+        self.events
+            .push(Input::Event(Event::Refused { conn, xid, code }));
     }
 
     /// Writes an audit line about a failed authentication.

@@ -1,9 +1,11 @@
 //! Watches that a client sets again after it has reconnected.
 
+use std::net::SocketAddr;
+
 use roo_proto::acl::PERM_ALL;
 use roo_testkit::servers::four_letter_word;
 use roo_testkit::text::assert_contains;
-use roo_testkit::wire::{self, Encoder, op};
+use roo_testkit::wire::{self, ConnectRequest, Encoder, Reply, op};
 
 use crate::client::{log_in, serve, session};
 
@@ -51,4 +53,65 @@ fn a_long_list_takes_several_turns_and_doesnt_affect_the_next_one() {
     client.send(1, op::SET_WATCHES2, &body.0).unwrap();
     assert_eq!(client.receive_until(1).unwrap().len(), 10_001);
     assert_eq!(missed_events(&mut client, "/missing"), 2);
+}
+
+/// Creates a node, and returns the zxid of that change.
+fn create(client: &mut wire::Client, path: &str) -> i64 {
+    let reply = client.call(1, op::CREATE, &wire::create(path, b"", 0));
+    reply.unwrap().zxid
+}
+
+fn connect_after(address: SocketAddr, last_zxid: i64) -> wire::Client {
+    let handshake = ConnectRequest {
+        last_zxid,
+        ..ConnectRequest::default()
+    };
+    wire::Client::connect(address, &handshake).unwrap()
+}
+
+/// Restores a persistent watch. Returns the zxids of all packets up to the reply.
+fn restore(client: &mut wire::Client, path: &str, relative_zxid: i64) -> Vec<i64> {
+    let body = Encoder::new().long(relative_zxid).int(0).int(0).int(0);
+    let body = body.int(1).text(path).int(0);
+    client.send(9, op::SET_WATCHES2, &body.0).unwrap();
+    let frames = client.receive_until(9).unwrap();
+    frames
+        .iter()
+        .map(|it| Reply::read(it).unwrap().zxid)
+        .collect()
+}
+
+#[test]
+fn the_reply_keeps_the_zxid_of_a_request_that_was_sent_first() {
+    let (_server, address) = serve(|_| {});
+    let mut writer = session(address);
+    let [seen, missed] = ["/seen", "/missed"].map(|path| create(&mut writer, path));
+    for (op, body) in [
+        (op::PING, Vec::new()),
+        (op::EXISTS, wire::read("/none")),
+        (op::GET_DATA, wire::read("/seen")),
+        (op::GET_CHILDREN, wire::read("/")),
+        (op::SET_DATA, wire::set("/seen", b"")),
+    ] {
+        let mut client = connect_after(address, seen);
+        client.send(1, op, &body).unwrap();
+        let zxids = restore(&mut client, "/missed", seen);
+        assert!(zxids[0] > missed, "operation {op}");
+        assert_eq!(zxids[1..], [missed, zxids[0]], "operation {op}");
+    }
+    // go-zookeeper may send a setWatches that it had queued for an earlier connection.
+    let mut client = connect_after(address, missed);
+    assert_eq!(restore(&mut client, "/none", seen), [missed]);
+}
+
+#[test]
+fn events_survive_a_disconnection_between_two_parts_of_a_list() {
+    let (_server, address) = serve(|_| {});
+    let mut writer = session(address);
+    let [seen, b, a] = ["/seen", "/b", "/a"].map(|path| create(&mut writer, path));
+    let mut client = connect_after(address, seen);
+    assert_eq!(restore(&mut client, "/a", seen), [a, seen]);
+    let mut client = connect_after(address, seen);
+    assert_eq!(restore(&mut client, "/a", seen), [a, seen]);
+    assert_eq!(restore(&mut client, "/b", seen), [b, seen]);
 }

@@ -170,7 +170,9 @@ fn the_watches_of_a_subtree_are_limited_on_all_connections_together() {
     other
         .send(3, op::EXISTS, &wire::read_and_watch("/app/b"))
         .unwrap();
-    let replies = [next(&mut other), next(&mut other)].map(|reply| (reply.xid, reply.error));
+    let replies = [next(&mut other), next(&mut other)];
+    assert_eq!(replies[1].zxid, replies[0].zxid);
+    let replies = replies.map(|reply| (reply.xid, reply.error));
     assert_eq!(replies, [(2, code::OK), (3, code::THROTTLED_OP)]);
     // What a client registers again after a reconnection is accepted.
     let again = Encoder::new()

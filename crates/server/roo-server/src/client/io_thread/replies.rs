@@ -5,7 +5,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 
 use roo_proto::error_code::ErrorCode;
 use roo_proto::frame;
-use roo_proto::ids::{SessionId, Time};
+use roo_proto::ids::{SessionId, Time, Zxid};
 use roo_proto::jute::Reader;
 use roo_proto::op_code;
 use roo_telemetry::audit::request::AuditedRequest;
@@ -94,7 +94,6 @@ impl<'a> ReplyCounter<'a> {
         self.large_bytes += pending.large_bytes;
         conn.budget.bytes_in_flight -= pending.bytes;
         conn.stats.outstanding.fetch_sub(1, Ordering::Relaxed);
-        conn.stats.sent.fetch_add(1, Ordering::Relaxed);
         if let Some(traces) = &self.shared.traces {
             traces.finish(conn.session, pending.xid);
         }
@@ -106,8 +105,7 @@ impl<'a> ReplyCounter<'a> {
             Counters::inc(&self.shared.stats.counters.throttled_ops);
         }
         let shown = if refused { NO_OP } else { pending.op };
-        conn.stats
-            .replied(shown, pending.xid, zxid, self.now, latency);
+        conn.record_reply(shown, pending.xid, Zxid(zxid), self.now, latency);
         // Commands for the server aren't part of its work for clients.
         if pending.op == op_code::ADMIN {
             return None;
