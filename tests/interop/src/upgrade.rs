@@ -1,5 +1,6 @@
 //! `interop upgrade`: the servers of a running ensemble are replaced by those of another build one by
 //! one, and back again, while clients write. No acknowledged write and no session may be lost.
+//! If the builds can't talk to each other, all servers are upgraded at once instead.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -20,6 +21,10 @@ pub(crate) struct UpgradeArgs {
     /// The number of servers.
     #[arg(long, default_value_t = 3)]
     servers: usize,
+    /// The other build has an older major version of the peer protocol, as 0.3.0 does: check that
+    /// it's rejected, and then upgrade all servers at once.
+    #[arg(long)]
+    incompatible: bool,
 }
 
 /// Runs the test.
@@ -30,6 +35,10 @@ pub(crate) fn run(arguments: &UpgradeArgs) -> Result<()> {
     in_work_dir("upgrade", |dir| {
         let cluster = Cluster::builder(dir).servers(old, arguments.servers);
         while_writing(cluster.start()?, |cluster| {
+            if arguments.incompatible {
+                step("one server is rejected", || replace_one(cluster))?;
+                return step("all at once", || replace_at_once(cluster));
+            }
             step("to this build", || replace_all(cluster, Kind::Roo))?;
             step("back", || replace_all(cluster, old))
         })
@@ -42,4 +51,21 @@ fn replace_all(cluster: &mut Cluster, kind: Kind) -> Result<()> {
         cluster.await_ready()?;
     }
     Ok(())
+}
+
+fn replace_one(cluster: &mut Cluster) -> Result<()> {
+    cluster[0].replace(Kind::Roo)?;
+    let advice = ["of the protocol between servers", "upgrade it"];
+    cluster[0].server()?.await_line(&advice)?;
+    Ok(())
+}
+
+fn replace_at_once(cluster: &mut Cluster) -> Result<()> {
+    for member in &mut cluster.members {
+        member.stop()?;
+    }
+    for member in &mut cluster.members {
+        member.replace(Kind::Roo)?;
+    }
+    cluster.await_ready()
 }
