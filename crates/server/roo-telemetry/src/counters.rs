@@ -240,6 +240,12 @@ counters! {
     limit admin_queue,
     /// Snapshots for operators refused because too many were being read.
     limit admin_transfers,
+    /// Admin commands and console requests refused because their arguments were too long.
+    limit admin_request_size,
+    /// Requests over HTTP/2 refused because too many were waiting.
+    limit http2_requests,
+    /// Requests over HTTP/1 refused because their headers were too long.
+    limit http_header_size,
     /// Four-letter words refused.
     limit four_letter_queue,
     /// Links closed because the learner had too many requests in progress.

@@ -5,7 +5,7 @@ use std::time::{Duration, Instant};
 use axum::body::Body;
 use axum::extract::Request;
 use axum::response::{IntoResponse as _, Response};
-use http_body_util::{BodyExt, Limited};
+use http_body_util::{BodyExt, LengthLimitError, Limited};
 use hyper::header::{AUTHORIZATION, HeaderMap, RETRY_AFTER};
 use hyper::{Method, StatusCode};
 use parking_lot::Mutex;
@@ -225,7 +225,11 @@ impl AppState {
     async fn json_body(&self, body: Body) -> Result<Value, Failure> {
         const INVALID: &str = "Invalid JSON or failed to read request body";
         let body = Limited::new(body, limits::ADMIN_ARGUMENT_BYTES).collect();
-        let Ok(Ok(body)) = self.timeout.limit(body).await else {
+        let body = self.timeout.limit(body).await;
+        if matches!(&body, Ok(Err(error)) if error.is::<LengthLimitError>()) {
+            self.count(|it| &it.admin_request_size);
+        }
+        let Ok(Ok(body)) = body else {
             return Err(Failure::Failed(INVALID.into()));
         };
         let body = serde_json::from_slice(&body.to_bytes());

@@ -279,6 +279,9 @@ impl Listener {
         let caller = Arc::new(caller);
         let service = service_fn(|request: Request<Incoming>| {
             let reserved = self.request_budget.reserve(address.ip(), &request);
+            if reserved.is_none() {
+                self.state.count(|it| &it.http2_requests);
+            }
             let (mut head, body) = request.into_parts();
             // The original would keep the whole buffer that it arrived in.
             head.uri = head.uri.to_string().parse().unwrap_or_default();
@@ -349,6 +352,11 @@ impl Listener {
             .serve_connection(stream, service)
             .with_upgrades()
             .await
+            .inspect_err(|error| {
+                if error.is_parse_too_large() {
+                    self.state.count(|it| &it.http_header_size);
+                }
+            })
             .map_err(io::Error::other)
     }
 }

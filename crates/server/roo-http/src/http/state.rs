@@ -1,6 +1,7 @@
 //! What the handlers of a port share.
 
 use std::net::SocketAddr;
+use std::sync::atomic::AtomicU64;
 use std::sync::{Arc, OnceLock};
 
 use axum::body::Body;
@@ -97,10 +98,17 @@ impl AppState {
         with_guard(body, permit).into()
     }
 
+    /// Increments a counter, unless the server is still starting.
+    pub(super) fn count(&self, counter: fn(&Counters) -> &AtomicU64) {
+        if let Some(backend) = self.backend() {
+            Counters::inc(counter(&backend.admin.shared.stats.counters));
+        }
+    }
+
     /// Counts a connection without TLS on an admin port that offers it.
     pub(super) fn count_insecure(&self) {
-        if let Some(backend) = self.backend().filter(|_| self.pages == Pages::All) {
-            Counters::inc(&backend.admin.shared.stats.counters.insecure_admin_count);
+        if self.pages == Pages::All {
+            self.count(|it| &it.insecure_admin_count);
         }
     }
 }

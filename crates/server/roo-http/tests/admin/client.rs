@@ -10,7 +10,8 @@ use roo_config::ServerConfig;
 use roo_http::ServerWithHttp;
 use roo_server::testing::{self, FREE};
 use roo_testkit::http::{Response, exchange};
-use roo_testkit::wait::WAIT_TIMEOUT;
+use roo_testkit::servers::metric_of;
+use roo_testkit::wait::{WAIT_TIMEOUT, await_value};
 use roo_testkit::wire::{Client, ConnectRequest};
 use tempfile::TempDir;
 
@@ -48,6 +49,13 @@ impl Server {
     /// Sends a request without a body.
     pub(crate) fn request(&self, method: &str, target: &str, headers: &str) -> Response {
         self.send(method, target, headers, b"")
+    }
+
+    /// Waits until the counter of a limit shows that it was reached.
+    pub(crate) fn await_limit(&self, name: &str) {
+        let key = format!("roo_{name}");
+        let count = || metric_of::<u64>(self.clients, &key).unwrap();
+        await_value(&key, count, |count| *count > 0);
     }
 
     /// Opens a session on the client port.

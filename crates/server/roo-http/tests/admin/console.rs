@@ -178,3 +178,14 @@ fn an_open_page_is_told_what_changes() {
     client.create("/a/b", b"").unwrap();
     await_text("data: {\"kind\":\"children\",\"path\":\"/a\"}");
 }
+
+#[test]
+fn the_number_of_open_pages_is_limited() {
+    let server = Server::start(|_| {});
+    let request = b"GET /console/api/stream HTTP/1.1\r\nHost: localhost\r\n\r\n";
+    let mut pages = [(); 33].map(|()| connect(server.address));
+    for page in &mut pages {
+        page.write_all(request).unwrap();
+    }
+    server.await_limit("console_streams");
+}

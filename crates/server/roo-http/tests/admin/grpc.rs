@@ -365,6 +365,7 @@ async fn the_heads_of_waiting_requests_take_limited_memory() {
     }
     let first = timeout(WAIT_TIMEOUT, responses.join_next()).await.unwrap();
     assert_eq!(first.unwrap().unwrap().unwrap().status(), 429);
+    server.await_limit("http2_requests");
     assert_eq!(server.get("/livez").status, 200);
 }
 

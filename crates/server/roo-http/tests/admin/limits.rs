@@ -68,6 +68,15 @@ fn a_long_header_is_refused() {
         answered.is_err() || &response == b"HTTP/1.1 431",
         "{response:?}"
     );
+    server.await_limit("http_header_size");
+}
+
+#[test]
+fn long_arguments_of_a_command_are_refused() {
+    let server = Server::start(|_| {});
+    let response = server.send("POST", "/commands/shed", LOGIN, &vec![b' '; 64 * 1024 + 1]);
+    assert_eq!(response.status, 400);
+    server.await_limit("admin_request_size");
 }
 
 #[test]

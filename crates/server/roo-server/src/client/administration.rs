@@ -62,7 +62,10 @@ impl Round<'_> {
     ) {
         self.work += work_budget::work_of(body.len(), 0, conn.ids.len());
         let refused = match AdminRequest::decode(body) {
-            Ok(_) if body.len() > limits::ADMIN_REQUEST_BYTES => ErrorCode::BAD_ARGUMENTS,
+            Ok(_) if body.len() > limits::ADMIN_REQUEST_BYTES => {
+                Counters::inc(&self.shared.stats.counters.admin_request_size);
+                ErrorCode::BAD_ARGUMENTS
+            }
             Ok(request) => {
                 let arguments = request.arguments.into_iter();
                 let arguments = arguments.map(|(a, b)| (a.into_owned(), b.into_owned()));

@@ -202,6 +202,7 @@ fn malformed_commands_are_refused() {
     assert_eq!(next(&mut client).error, code::MARSHALLING_ERROR);
     let long = "x".repeat(70_000);
     assert_eq!(admin(&mut client, &long, &[]), Err(code::BAD_ARGUMENTS));
+    assert_eq!(metric(address, "roo_admin_request_size"), 1);
     let unknown = admin(&mut client, "unheard_of", &[]).unwrap();
     assert_error(&unknown, "unheard_of");
 }

@@ -129,7 +129,10 @@ impl Call {
         let invalid = |why: &str| Problem::bad_request(&format!("Invalid request: {why}."));
         let body = self.backend.gateway.receive_body(body, max).await;
         let body = body.map_err(|problem| match problem.status() {
-            StatusCode::PAYLOAD_TOO_LARGE => invalid("it's too long"),
+            StatusCode::PAYLOAD_TOO_LARGE => {
+                self.state.app.count(|it| &it.admin_request_size);
+                invalid("it's too long")
+            }
             _ => invalid("it hasn't arrived in time"),
         })?;
         serde_json::from_slice(&body).map_err(|error| invalid(&error.to_string()))
