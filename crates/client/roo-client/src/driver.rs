@@ -42,10 +42,10 @@ pub use four_letter_word::four_letter_word;
 pub use layered::Duplex;
 pub(crate) use layered::Opener;
 
-/// Size of an answer to `isro`. Limit: bytes.
+/// Size of an answer to `isro`.
 const ISRO_BYTES_MAX: u64 = 16;
 
-/// Events taken from callers at once. Limit: pieces.
+/// Events taken from callers at once.
 const EVENTS_MAX: usize = 1024;
 
 /// The result of a background task.

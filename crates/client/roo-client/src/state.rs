@@ -42,8 +42,7 @@ impl SessionState {
 }
 
 /// How many state changes are buffered for a slow reader. Further ones are dropped;
-/// [`crate::Client::state`] is always current. Limit: pieces, never reached by a reader that keeps
-/// up.
+/// [`crate::Client::state`] is always current. It's never reached by a reader that keeps up.
 pub(crate) const STATES_MAX: usize = 256;
 
 /// A stream of a session's state changes, in order. It ends after a final state.

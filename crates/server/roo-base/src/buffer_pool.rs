@@ -4,6 +4,12 @@ use roo_proto::ids::Time;
 
 use crate::limits;
 
+/// Free output buffers that a thread keeps for reuse.
+const SPARE_BUFFERS: usize = 128;
+
+/// Buffers of more bytes than this are freed when they are empty.
+const SPARE_BUFFER_BYTES: usize = 256 * 1024;
+
 /// Tells a thread when to free the unused capacity of the buffers that it reuses.
 ///
 /// Otherwise each buffer would keep the size of its largest batch, and rare events, such as a
@@ -42,8 +48,8 @@ impl BufferPool {
     /// Keeps a buffer without its content, unless it's too large or the pool is full.
     #[inline]
     pub fn put(&mut self, mut buffer: Vec<u8>) {
-        if (1..=limits::SPARE_BUFFER_BYTES).contains(&buffer.capacity())
-            && self.buffers.len() < limits::SPARE_BUFFERS
+        if (1..=SPARE_BUFFER_BYTES).contains(&buffer.capacity())
+            && self.buffers.len() < SPARE_BUFFERS
         {
             buffer.clear();
             self.buffers.push(buffer);
@@ -69,7 +75,7 @@ mod tests {
         pool.expire(Time(60_000));
         pool.put(vec![7; 100]);
         pool.put(Vec::new());
-        pool.put(vec![7; limits::SPARE_BUFFER_BYTES + 1]);
+        pool.put(vec![7; SPARE_BUFFER_BYTES + 1]);
         pool.expire(Time(60_001));
         let buffer = pool.take();
         assert_eq!((buffer.len(), buffer.capacity()), (0, 100));

@@ -1,6 +1,6 @@
 //! What all crates of the server use.
 //!
-//! - [`limits`][]: the fixed limits that protect the server
+//! - [`limits`][]: the fixed limits that several modules share
 //! - [`memory`][]: the memory budget of the process
 //! - [`buffer_pool`][]: empty buffers for reuse
 //! - [`clock`], [`random`], [`thread`] and [`queue`]: time, chance and threads

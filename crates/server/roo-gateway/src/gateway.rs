@@ -30,8 +30,8 @@ use crate::timeout::AdaptiveTimeout;
 /// How long a shared session is kept after its last use.
 const IDLE_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// Shared sessions that are kept at the same time. Limit: pieces; beyond it, the one that has been idle
-/// for longest ends.
+/// Shared sessions that are kept at the same time. Beyond it, the one that has been idle for
+/// longest ends.
 const SHARED_MAX: usize = 256;
 
 /// The timeout of shared sessions. They have no ephemeral nodes.
@@ -46,8 +46,8 @@ const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
 /// Unread watch events of a session, after which a watch ends.
 const EVENTS_MAX: usize = 4096;
 
-/// Memory for watch events that callers haven't read yet. Limit: pieces; slow readers lose their
-/// connection, and a watch ends if its caller needs more than is left for the others.
+/// Memory for watch events that callers haven't read yet. Slow readers lose their connection, and a
+/// watch ends if its caller needs more than is left for the others.
 const EVENTS_BYTES: usize = 64 * 1024 * 1024;
 
 /// Bytes that a change or a permission takes at least in a request for the server.
@@ -59,11 +59,11 @@ const ITEM_BYTES: usize = 512;
 /// A request with so few of them takes no memory that matters.
 const FREE_ITEMS: usize = 32;
 
-/// Memory for the responses of one connection, unless nodes can be very large. Limit: pieces; its further
-/// requests wait.
+/// Memory for the responses of one connection, unless nodes can be very large. Its further requests
+/// wait.
 const CONNECTION_BYTES: usize = 2 * (LIST_BYTES + 1024);
 
-/// An address gets as much as this many connections. Limit: pieces.
+/// An address gets as much as this many connections.
 const ADDRESS_CONNECTIONS: usize = 4;
 
 /// Memory that a page of children takes.
@@ -72,10 +72,10 @@ const LIST_BYTES: usize = 4 * 1024 * 1024;
 /// What most responses take at most.
 const SMALL_BYTES: usize = 16 * 1024;
 
-/// A stream's permit covers buffers for messages of this size. Limit: pieces.
+/// A stream's permit covers buffers for messages of this size.
 pub(crate) const BUFFER_BYTES: usize = 8 * 1024;
 
-/// JSON that is longer than this is read on another thread. Limit: pieces.
+/// JSON that is longer than this is read on another thread.
 const SHORT_BYTES: usize = 16 * 1024;
 
 /// Opens a connection on behalf of a caller.

@@ -27,10 +27,10 @@ const WATCH_BYTES: usize = 4096;
 /// How a protocol carries the messages of a session.
 #[tonic::async_trait]
 pub(crate) trait Transport: Sync {
-    /// Requests of a session that are in progress. Limit: pieces; the others wait.
+    /// Requests of a session that are in progress. The others wait.
     const CALLS_MAX: usize;
-    /// With this many requests in progress, small ones need memory too. Limit: pieces; with fewer, a
-    /// session keeps working while others occupy all memory.
+    /// With this many requests in progress, small ones need memory too. With fewer, a session keeps
+    /// working while others occupy all memory.
     const FREE_CALLS: usize;
     /// Whether clients can end a watch by the id of its request, which must then be unique.
     const CAN_UNWATCH: bool;

@@ -11,12 +11,12 @@ use hyper::rt::{Sleep, Timer};
 use tokio::sync::{Notify, OwnedSemaphorePermit, Semaphore};
 use tokio::time::sleep;
 
-/// How long a client may take for a handshake, a request or a part of a response while others wait for its
-/// permit. Limit: pieces.
+/// How long a client may take for a handshake, a request or a part of a response while others wait
+/// for its permit.
 const CONTENDED_TIMEOUT: Duration = Duration::from_millis(500);
 
-/// How long somebody waits for a permit or for memory before the others must hurry: usually, they give it
-/// back at once. Limit: pieces.
+/// How long somebody waits for a permit or for memory before the others must hurry: usually, they
+/// give it back at once.
 const GRACE_PERIOD: Duration = Duration::from_millis(100);
 
 /// The time that each client gets for its next step: a handshake, a request, or reading a part of

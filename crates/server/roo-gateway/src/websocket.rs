@@ -52,7 +52,7 @@ use crate::session::{self, End, Incoming, Open, Reply, Request, Subscription, Tr
 /// How long a client may take for its first message.
 const OPEN_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// Idle sockets keep this much memory for what arrives next. Limit: pieces.
+/// Idle sockets keep this much memory for what arrives next.
 const READ_BYTES: usize = 1024;
 
 /// What a client sends before the content of a ping or a pong.

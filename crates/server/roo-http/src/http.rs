@@ -58,6 +58,9 @@ pub use self::port::PortError;
 pub(crate) use self::state::Backend;
 use self::state::{AppState, Pages};
 
+/// Threads for admin commands, for one restore, and for metrics and reading snapshots.
+const ADMIN_THREADS: usize = limits::ADMIN_COMMANDS + 1 + 3;
+
 /// The running HTTP server. It ends when this is dropped.
 pub(crate) struct HttpServer {
     /// Where it listens.
@@ -164,7 +167,7 @@ fn serve(
     let runtime = Builder::new_current_thread()
         .enable_io()
         .enable_time()
-        .max_blocking_threads(limits::ADMIN_THREADS)
+        .max_blocking_threads(ADMIN_THREADS)
         .thread_name("roo-http-work")
         .thread_keep_alive(limits::THREAD_KEEP_ALIVE)
         .build()?;

@@ -20,7 +20,6 @@ use mio::{Poll, Waker};
 use parking_lot::Mutex;
 use roo_base::clock::Clock;
 use roo_base::fatal::PoisonGuard;
-use roo_base::limits;
 use roo_base::memory::Memory;
 use roo_base::thread::spawn;
 use roo_config::dynamic::ConfigFiles;
@@ -76,6 +75,22 @@ pub use data::{CheckedData, check_data};
 use data::{StoredData, open_dir};
 use logins::logins;
 use new_replica::replica;
+
+/// Four-letter words waiting for an answer.
+const FOUR_LETTER_QUEUE: usize = 256;
+
+/// Requests for administration waiting for an answer. Each connection can have one.
+const ADMIN_QUEUE: usize = 32;
+
+/// Bytes of records that may wait for this server's disk before it stops reading from the leader.
+const STORAGE_QUEUE_BYTES: usize = 64 * 1024 * 1024;
+
+/// Free bytes that a server needs on its disk to accept writes: with less, its first client could
+/// make it stop.
+const FREE_BYTES_TO_START: u64 = 1 << 20;
+
+/// Snapshots that may wait to be written or sent.
+const SNAPSHOT_QUEUE: usize = 32;
 
 /// A running server.
 pub struct RunningServer {
@@ -405,7 +420,7 @@ fn has_disk_space(
     identity: &Identity,
     clock: Clock,
 ) -> Result<bool, StoreError> {
-    let has_disk_space = || data_dir::has_disk_space(disk, &dir.logs, limits::FREE_BYTES_TO_START);
+    let has_disk_space = || data_dir::has_disk_space(disk, &dir.logs, FREE_BYTES_TO_START);
     if has_disk_space()? {
         return Ok(true);
     }
@@ -462,7 +477,7 @@ impl Starter {
             links.clone(),
         );
         let admin = Arc::new(admin);
-        let (snapshots, snapshot_inbox) = mpsc::sync_channel(limits::SNAPSHOT_QUEUE);
+        let (snapshots, snapshot_inbox) = mpsc::sync_channel(SNAPSHOT_QUEUE);
         let snapshot_thread = self.snapshot_thread(snapshot_inbox, links.clone());
         // Apache does not start from logs alone, so a new database needs its first snapshot
         // before its first record.
@@ -471,8 +486,8 @@ impl Starter {
         }
         self.unmark()?;
         self.warn_of_settings();
-        let (words, word_inbox) = mpsc::sync_channel(limits::FOUR_LETTER_QUEUE);
-        let (calls, call_inbox) = mpsc::sync_channel(limits::ADMIN_QUEUE);
+        let (words, word_inbox) = mpsc::sync_channel(FOUR_LETTER_QUEUE);
+        let (calls, call_inbox) = mpsc::sync_channel(ADMIN_QUEUE);
         let io_threads = self.io_threads(ports, polls, &(words, calls))?;
         let storage_thread = Self::spawn_storage(&storage)?;
         let slices = peers.as_ref().map(|peers| Arc::clone(&peers.inbox.slices));
@@ -686,7 +701,7 @@ impl Starter {
             history,
             keeps_log: ensemble_files::keeps_log(&self.config),
             timers: RoleTimers::default(),
-            backlog: Backlog::new(limits::STORAGE_QUEUE_BYTES),
+            backlog: Backlog::new(STORAGE_QUEUE_BYTES),
             group_commit: AdaptiveGroupCommit::default(),
         };
         spawn("replica", move || {

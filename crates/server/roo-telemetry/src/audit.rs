@@ -24,6 +24,9 @@ use crate::counters::Counters;
 use line::{Lines, Outcome, Record};
 use request::{AuditedReply, AuditedRequest, Client};
 
+/// How long audit lines are collected before they are written together.
+const AUDIT_BATCH_DELAY: Duration = Duration::from_millis(2);
+
 /// The lines that wait for the writer.
 #[derive(Debug)]
 struct Queue {
@@ -130,7 +133,7 @@ impl AuditLog {
             queue.sleeps = false;
         }
         if !queue.lines.text.is_empty() && !queue.stops {
-            self.arrived.wait_for(&mut queue, limits::AUDIT_BATCH_DELAY);
+            self.arrived.wait_for(&mut queue, AUDIT_BATCH_DELAY);
         }
         let lost = std::mem::take(&mut queue.lost);
         if lost > 0 {

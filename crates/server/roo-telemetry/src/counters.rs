@@ -5,11 +5,17 @@ use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use parking_lot::Mutex;
-use roo_base::limits;
 
 use crate::stats::durations::RequestDurations;
 use crate::stats::histogram::Percentiles;
 use crate::stats::{Latency, Tally};
+
+/// Top-level nodes for which `mntr` shows how much was written below them.
+const METRIC_NAMESPACES: usize = 256;
+
+/// Bytes in the name of such a node. Every answer with metrics contains the names several times.
+/// Longer ones count like those above [`METRIC_NAMESPACES`].
+const METRIC_NAMESPACE_BYTES: usize = 256;
 
 /// The type of a metric.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -408,8 +414,7 @@ impl ServerStats {
         let mut namespaces = self.write_per_namespace.lock();
         if let Some(written) = namespaces.get(namespace) {
             written.merge(sizes);
-        } else if namespaces.len() < limits::METRIC_NAMESPACES
-            && namespace.len() <= limits::METRIC_NAMESPACE_BYTES
+        } else if namespaces.len() < METRIC_NAMESPACES && namespace.len() <= METRIC_NAMESPACE_BYTES
         {
             let written = Latency::default();
             written.merge(sizes);

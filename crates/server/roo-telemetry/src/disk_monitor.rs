@@ -6,8 +6,10 @@ use std::time::Duration;
 
 use parking_lot::{Condvar, Mutex};
 use roo_base::clock::Clock;
-use roo_base::limits;
 use roo_store::disk::Space;
+
+/// How long a disk operation must take before the disk is reported as stalled.
+const DISK_STALL: Duration = Duration::from_secs(1);
 
 /// How long a caller waits for current facts.
 const DISK_TIMEOUT: Duration = Duration::from_millis(100);
@@ -68,7 +70,7 @@ impl SyncTimer {
     /// That age, if the disk counts as stalled.
     #[must_use]
     pub fn stalled_for(&self) -> Option<Duration> {
-        Some(self.age()).filter(|age| *age >= limits::DISK_STALL)
+        Some(self.age()).filter(|age| *age >= DISK_STALL)
     }
 }
 

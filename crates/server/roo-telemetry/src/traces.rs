@@ -10,12 +10,14 @@ use std::thread::JoinHandle;
 
 use parking_lot::Mutex;
 use roo_base::clock::Clock;
-use roo_base::limits;
 use roo_base::thread::spawn;
 use roo_config::traces::TraceSettings;
 use roo_proto::ids::{SessionId, Zxid};
 use roo_proto::jute::Reader;
 use roo_proto::op_code;
+
+/// Writes that are followed for a trace at the same time, and finished traces that wait to be sent.
+const TRACES: usize = 64;
 
 #[cfg(feature = "otlp")]
 mod otlp;
@@ -104,7 +106,7 @@ impl Traces {
     }
 
     fn new(ratio: f64, clock: Clock) -> (Self, Receiver<Trace>) {
-        let (done, finished) = mpsc::sync_channel(limits::TRACES);
+        let (done, finished) = mpsc::sync_channel(TRACES);
         #[allow(clippy::cast_possible_truncation, clippy::cast_sign_loss)] // It's at least 1.
         let every = (1.0 / ratio).round().max(1.0) as u64;
         let traces = Self {
@@ -129,7 +131,7 @@ impl Traces {
             return;
         }
         let mut current = self.current.lock();
-        if current.len() >= limits::TRACES {
+        if current.len() >= TRACES {
             // Its client is gone.
             current.remove(0);
         }
@@ -255,6 +257,6 @@ mod tests {
         for xid in 0..1000 {
             traces.begin(SessionId(1), xid, op_code::CREATE);
         }
-        assert_eq!(traces.current.lock().len(), limits::TRACES);
+        assert_eq!(traces.current.lock().len(), TRACES);
     }
 }

@@ -26,7 +26,7 @@ const HEADS: [&str; COLUMNS] = [
 /// The columns with numbers.
 const NUMBERS: Range<usize> = 2..14;
 
-/// Number of most-written top-level nodes to show. Limit: pieces.
+/// Number of most-written top-level nodes to show.
 const HOTTEST: usize = 5;
 
 /// The table in colour, with the footer.

@@ -6,7 +6,7 @@ use std::collections::VecDeque;
 use roo_client::{Client, EventKind, OneWatch, SessionState, WatchEnd, WatchEvent, WatchStream};
 use tokio::sync::mpsc;
 
-/// Maximum number of events that wait to be printed. Limit: pieces; more events wait in the client.
+/// Maximum number of events that wait to be printed. More events wait in the client.
 const WAITING_MAX: usize = 1000;
 /// How many printed events to remember, to detect duplicates from a second watch.
 const REMEMBERED: usize = 64;

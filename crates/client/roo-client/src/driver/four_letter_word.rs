@@ -8,7 +8,7 @@ use crate::error::{Error, ErrorKind, Result};
 use crate::hosts::{self, Servers};
 use crate::options::Options;
 
-/// Size of an answer; no server sends a longer one. Limit: bytes.
+/// Size of an answer; no server sends a longer one.
 const REPLY_BYTES_MAX: u64 = 4 << 20;
 
 /// Sends a four-letter word such as `srvr` to a server, `host:port`, and returns the answer. Uses

@@ -16,7 +16,7 @@ use tokio::time::timeout;
 use super::resolve::{Lookup, NamedEndpoint, Resolution, gathered};
 use crate::session::Endpoint;
 
-/// Targets per name. Limit: pieces.
+/// Targets per name.
 const TARGETS_MAX: usize = 256;
 
 /// Looks up the SRV records of a name, then resolves all targets concurrently.

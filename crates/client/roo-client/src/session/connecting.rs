@@ -13,7 +13,7 @@ use super::{Effect, Endpoint, Failure, LinkId, Phase, Session};
 use crate::error::ErrorKind;
 use crate::state::SessionState;
 
-/// Errors kept for the final error message, one per address. Limit: pieces.
+/// Errors kept for the final error message, one per address.
 const FAILURES_MAX: usize = 16;
 
 /// The state of the search for a server.

@@ -17,7 +17,7 @@ use crate::state::State;
 /// The size from which on a reply takes no more changes. Clients reject long replies.
 const REPLY_BYTES: usize = 512 * 1024;
 
-/// The work that one request, or one step of a replay, may cause. Limit: pieces.
+/// The work that one request, or one step of a replay, may cause.
 pub(super) const HISTORY_STEP: usize = 50_000;
 
 /// The work of examining a change in the history, in the server's unit of about 10 ns.

@@ -21,6 +21,9 @@ use crate::port::Port;
 use crate::read::{flag, within};
 use crate::{ConfigError, ServerConfig};
 
+/// The default of `peer.heartbeatTimeoutMs`.
+const HEARTBEAT_TIMEOUT_MS: u64 = 500;
+
 /// Exit code if this server isn't a member of its ensemble. Java: `ExitCode.UNEXPECTED_ERROR`.
 const NOT_A_MEMBER: u8 = 1;
 /// Exit code for a problem with the data directory.
@@ -170,7 +173,7 @@ impl Settings {
             }
         };
         unless_set(&mut options.handshake_timeout_ms, silence);
-        let timeout = roo_base::limits::HEARTBEAT_TIMEOUT_MS.max(options.heartbeat_interval_ms * 5);
+        let timeout = HEARTBEAT_TIMEOUT_MS.max(options.heartbeat_interval_ms * 5);
         unless_set(&mut options.heartbeat_timeout_ms, timeout.min(silence));
         let interval = (options.heartbeat_timeout_ms / 5).max(1);
         unless_set(&mut options.heartbeat_interval_ms, interval);

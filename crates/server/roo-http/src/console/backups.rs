@@ -25,6 +25,9 @@ use super::restorable::Restorable;
 use super::trash::parent;
 use super::{Console, ConsoleError};
 
+/// Differences from a snapshot that the console shows.
+const CONSOLE_DIFFERENCES: usize = 500;
+
 #[derive(Clone, Debug, Serialize)]
 pub(crate) struct Backups {
     /// Where changes are saved continuously.
@@ -218,7 +221,7 @@ impl Search<'_> {
 
     /// Adds a difference. Returns false if there are too many.
     fn add(&mut self, path: &str, kind: Kind) -> bool {
-        if self.found.differences.len() >= limits::CONSOLE_DIFFERENCES {
+        if self.found.differences.len() >= CONSOLE_DIFFERENCES {
             self.found.cut = true;
             return false;
         }

@@ -4,7 +4,6 @@
 use std::net::SocketAddr;
 
 use bytes::Bytes;
-use roo_base::limits;
 use roo_client::subtree::{self, Atomicity, Change};
 use roo_client::{Client, CreateOptions, ErrorKind, NodeKind, Version};
 use roo_proto::acl::{Acl, Id, PERM_ADMIN, PERM_READ};
@@ -26,6 +25,13 @@ use super::trash::{Label, Nodes, acl_size, entry, parent};
 use super::tree::{Stat, find};
 use super::{Console, ConsoleError};
 use crate::gateway;
+
+/// Nodes that the console deletes at once.
+const CONSOLE_DELETED: usize = 10_000;
+
+/// Bytes of data and ACLs that the console restores from a snapshot at once, and bytes of ACLs that
+/// it keeps of a deletion.
+const CONSOLE_RESTORED_BYTES: usize = 64 * 1024 * 1024;
 
 /// What a change of a node results in.
 #[derive(Clone, Debug, Serialize)]
@@ -241,14 +247,14 @@ impl Console {
                 "This node is reserved for the servers.".into(),
             ));
         }
-        if tree.below(top).0 > limits::CONSOLE_DELETED {
+        if tree.below(top).0 > CONSOLE_DELETED {
             return Err(too_many_nodes());
         }
         let rules = load_settings(&self.config).rules;
         let (mut copies, mut deletions) = (Vec::new(), Vec::new());
         // Longer paths can't fit into a request, so they needn't take memory.
         let mut left = self.config.jute_max_buffer;
-        let mut left_for_acls = limits::CONSOLE_RESTORED_BYTES;
+        let mut left_for_acls = CONSOLE_RESTORED_BYTES;
         for id in std::iter::once(top).chain(tree.descendant_ids(top)) {
             let path = tree.path_of(id);
             left = left.checked_sub(path.len()).ok_or_else(too_many_nodes)?;
@@ -366,7 +372,7 @@ impl Console {
         let missing = comparison.missing();
         let rules = load_settings(&self.config).rules;
         let mut nodes = Vec::new();
-        let mut left = limits::CONSOLE_RESTORED_BYTES;
+        let mut left = CONSOLE_RESTORED_BYTES;
         let examined = past.examine(self.disk.as_ref(), &mut |node| {
             if !missing.contains(node.path) {
                 return true;

@@ -13,6 +13,9 @@ use super::Console;
 use super::peer_query::PeerQuery;
 use super::recorder::per_second;
 
+/// Clients whose rates the console remembers from one look to the next.
+const CONSOLE_RATES: usize = 2_000;
+
 /// Which clients to show.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Search {
@@ -79,10 +82,10 @@ impl Rates {
         let (since, count) = before.unwrap_or((connection.established, 0));
         let ms = now.millis_since(since);
         if ms >= SOON_MS {
-            if seen.len() >= limits::CONSOLE_RATES {
+            if seen.len() >= CONSOLE_RATES {
                 seen.retain(|_, (at, _)| now.millis_since(*at) < LATE_MS);
             }
-            if seen.len() < limits::CONSOLE_RATES {
+            if seen.len() < CONSOLE_RATES {
                 seen.insert(id, (now, received));
             }
         }

@@ -7,6 +7,12 @@ use super::Console;
 use super::diagnoses::HIDDEN_KEY;
 use super::peer_query::PeerQuery;
 
+/// Events that the console shows.
+const CONSOLE_EVENTS: usize = 500;
+
+/// Bytes of an event's text.
+const CONSOLE_TEXT_BYTES: usize = 1_000;
+
 /// Something that has happened to a server.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Event {
@@ -64,7 +70,7 @@ impl Console {
         let surplus = all.len().saturating_sub(limits::RECENT_PROBLEMS);
         all.drain(..surplus);
         for event in &mut all {
-            let end = event.text.floor_char_boundary(limits::CONSOLE_TEXT_BYTES);
+            let end = event.text.floor_char_boundary(CONSOLE_TEXT_BYTES);
             event.text.truncate(end);
         }
         all
@@ -80,7 +86,7 @@ impl Console {
             .flat_map(|(server, events)| events.into_iter().map(move |it| Event { server, ..it }))
             .collect();
         events.sort_by_key(|event| std::cmp::Reverse(event.at));
-        events.truncate(limits::CONSOLE_EVENTS);
+        events.truncate(CONSOLE_EVENTS);
         Events { events }
     }
 }

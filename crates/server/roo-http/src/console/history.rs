@@ -20,6 +20,12 @@ use super::clients::Client;
 use super::masks::is_masked;
 use super::{Console, ConsoleError, tree};
 
+/// Bytes of the latest logs that the console searches for changes of a node.
+const CONSOLE_LOG_BYTES: u64 = 512 * 1024 * 1024;
+
+/// Bytes of a node's data that the console shows from before and after each change.
+const CONSOLE_PAST_BYTES: usize = 16 * 1024;
+
 /// What takes longer to find out about a node than what's in it.
 #[derive(Clone, Debug, Default, Serialize)]
 pub(crate) struct Details {
@@ -184,7 +190,7 @@ impl NodeHistory {
             }
             // A copy, because the record is in the same memory as many others.
             let prefix = |data: &[u8]| {
-                let prefix = data.get(..limits::CONSOLE_PAST_BYTES).unwrap_or(data);
+                let prefix = data.get(..CONSOLE_PAST_BYTES).unwrap_or(data);
                 Bytes::copy_from_slice(prefix)
             };
             self.found.push(LoggedChange {
@@ -354,7 +360,7 @@ impl Console {
     pub(super) fn latest_logs(&self) -> Vec<LogFile> {
         let mut logs = list_logs(self.disk.as_ref(), &self.dir.logs).unwrap_or_default();
         logs.reverse();
-        let mut left = limits::CONSOLE_LOG_BYTES;
+        let mut left = CONSOLE_LOG_BYTES;
         let is_next = |log: &LogFile| {
             let rest = left.checked_sub(log.len);
             left = rest.unwrap_or(0);

@@ -10,7 +10,6 @@ use std::hash::Hash;
 use std::time::Duration;
 
 use parking_lot::{Mutex, MutexGuard};
-use roo_base::limits;
 use roo_proto::acl::{Id, PERM_READ};
 use roo_proto::ids::Time;
 use roo_proto::path;
@@ -21,6 +20,16 @@ use serde::{Deserialize, Serialize};
 use super::Console;
 use super::recorder::STATE_TIMEOUT;
 use super::visibility::all_ancestors;
+
+/// Requests that an I/O thread keeps as a sample for the console, and that the console keeps of
+/// each interval.
+const CONSOLE_LOAD_SAMPLES: usize = 512;
+
+/// Watches that the console keeps as a sample, and visits at a time.
+const CONSOLE_WATCH_SAMPLES: usize = 2_048;
+
+/// Subtrees and clients that the console lists for each kind of load.
+const CONSOLE_HOT_SPOTS: usize = 30;
 
 /// The longest period, in ms.
 pub(super) const HISTORY_MS: u64 = 3_600_000;
@@ -165,7 +174,7 @@ fn condense(samples: impl Iterator<Item = (Key, Load)>, seed: u64) -> Vec<(Key, 
     for (key, load) in samples {
         *sums.entry(key).or_default() += load;
     }
-    let mut sampler = Sampler::new(limits::CONSOLE_LOAD_SAMPLES, seed);
+    let mut sampler = Sampler::new(CONSOLE_LOAD_SAMPLES, seed);
     for (key, load) in sums {
         sampler.offer(load, |_| key);
     }
@@ -260,7 +269,7 @@ impl Console {
         let mut samples = Vec::new();
         for (index, io) in (0..).zip(&self.shared.clients.io) {
             let seed = self.shared.clock.now_us() ^ (index << 56);
-            let new = next.map(|_| Sampler::new(limits::CONSOLE_LOAD_SAMPLES, seed));
+            let new = next.map(|_| Sampler::new(CONSOLE_LOAD_SAMPLES, seed));
             let old = std::mem::replace(&mut io.shared.try_lock_for(timeout)?.sampler, new);
             samples.extend(old.into_iter().flat_map(Sampler::finish));
         }
@@ -278,7 +287,7 @@ impl Console {
     }
 
     fn sample_watches(&self, records: &mut Records, now: Time) -> Option<()> {
-        let mut sampler = Sampler::new(limits::CONSOLE_WATCH_SAMPLES, now.0);
+        let mut sampler = Sampler::new(CONSOLE_WATCH_SAMPLES, now.0);
         let one = Load {
             watches: 1.0,
             ..Load::default()
@@ -290,7 +299,7 @@ impl Console {
                 let own = io.shared.try_lock_for(LOCK_TIMEOUT)?;
                 next = own
                     .watches
-                    .visit(from, limits::CONSOLE_WATCH_SAMPLES, |path, watcher| {
+                    .visit(from, CONSOLE_WATCH_SAMPLES, |path, watcher| {
                         if let Some(client) = own.clients.get(watcher.0 as usize) {
                             sampler.offer(one, |_| source(client.session, path));
                         }
@@ -301,7 +310,7 @@ impl Console {
             }
         }
         records.watches = self.locate(sampler.finish(), i64::MAX, LOCK_TIMEOUT)?;
-        let valid_ms = steps * limits::CONSOLE_WATCH_SAMPLES as u64 / WATCHES_PER_MS;
+        let valid_ms = steps * CONSOLE_WATCH_SAMPLES as u64 / WATCHES_PER_MS;
         records.watches_valid_until = Time(now.0 + SHORTEST_MS + valid_ms);
         Some(())
     }
@@ -373,11 +382,11 @@ pub(super) fn busiest<K: Clone + Eq + Hash>(all: HashMap<K, Load>) -> HashMap<K,
 
 /// The highest items, in any order.
 pub(super) fn highest<T>(items: &mut [T], compare: impl Fn(&T, &T) -> Ordering) -> &[T] {
-    if items.len() <= limits::CONSOLE_HOT_SPOTS {
+    if items.len() <= CONSOLE_HOT_SPOTS {
         return items;
     }
     items
-        .select_nth_unstable_by(limits::CONSOLE_HOT_SPOTS, |a, b| compare(b, a))
+        .select_nth_unstable_by(CONSOLE_HOT_SPOTS, |a, b| compare(b, a))
         .0
 }
 
@@ -410,7 +419,7 @@ mod tests {
         let mut history = History::default();
         add(&mut history, 0, 500, (0..5_000).map(|n| format!("/{n}")));
         let capacity = history.0[0].samples.capacity();
-        assert!(capacity <= limits::CONSOLE_LOAD_SAMPLES, "{capacity}");
+        assert!(capacity <= CONSOLE_LOAD_SAMPLES, "{capacity}");
     }
 
     #[test]
@@ -456,10 +465,10 @@ mod tests {
         let [interval] = &history.0[..] else {
             panic!("{} intervals", history.0.len());
         };
-        assert!(interval.samples.len() <= limits::CONSOLE_LOAD_SAMPLES);
+        assert!(interval.samples.len() <= CONSOLE_LOAD_SAMPLES);
         let samples = interval.samples.iter().map(|(key, load)| (key, *load));
         let report = summarize("/", samples, |_| Some(0), |_| true);
-        assert_eq!(report.children.len(), limits::CONSOLE_HOT_SPOTS);
+        assert_eq!(report.children.len(), CONSOLE_HOT_SPOTS);
     }
 
     #[test]

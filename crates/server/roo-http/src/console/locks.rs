@@ -19,6 +19,12 @@ use super::masks::is_masked;
 use super::systems::System;
 use super::visibility::may_find;
 
+/// Bytes of ephemeral nodes that the console decodes to name the members of systems.
+const CONSOLE_MEMBER_BYTES: usize = 32 * 1024 * 1024;
+
+/// Locks that the console shows.
+const CONSOLE_LOCKS: usize = 1_000;
+
 #[derive(Clone, Debug, Default, Serialize)]
 pub(crate) struct Locks {
     pub locks: Vec<Lock>,
@@ -90,7 +96,7 @@ impl Console {
         for owner in owners {
             let state = self.shared.state.read();
             examined += 1 + state.tree.count_ephemerals_of(owner);
-            if examined > limits::CONSOLE_EPHEMERALS || queues.len() > limits::CONSOLE_LOCKS {
+            if examined > limits::CONSOLE_EPHEMERALS || queues.len() > CONSOLE_LOCKS {
                 cut = true;
                 break;
             }
@@ -100,7 +106,7 @@ impl Console {
                     continue;
                 };
                 self.enqueue(&state, principal, &path, node, &mut queues);
-                if copied > limits::CONSOLE_MEMBER_BYTES {
+                if copied > CONSOLE_MEMBER_BYTES {
                     cut = true;
                 } else if let Some(candidate) = self.candidate(&state, principal, &path, node) {
                     copied += candidate.size();
@@ -115,9 +121,9 @@ impl Console {
             .map(|(path, queue)| Lock::of(path, &Standing::of(queue)))
             .collect();
         let mut systems = self.systems(candidates);
-        cut |= locks.len().max(systems.len()) > limits::CONSOLE_LOCKS;
-        locks.truncate(limits::CONSOLE_LOCKS);
-        systems.truncate(limits::CONSOLE_LOCKS);
+        cut |= locks.len().max(systems.len()) > CONSOLE_LOCKS;
+        locks.truncate(CONSOLE_LOCKS);
+        systems.truncate(CONSOLE_LOCKS);
         Locks {
             locks,
             systems,

@@ -14,6 +14,9 @@ use super::order::sort_key;
 use super::tree::find;
 use super::{Console, ConsoleError};
 
+/// Work of one search in the console, in bytes of data; names and patterns count, too.
+const CONSOLE_SEARCH_BYTES: usize = 256 * 1024 * 1024;
+
 /// What a node must have.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Conditions {
@@ -36,7 +39,7 @@ pub(crate) struct Matches {
 }
 
 const LONGEST_CONDITION: usize = 200;
-/// The work for any node, in the unit of [`limits::CONSOLE_SEARCH_BYTES`].
+/// The work for any node, in the unit of [`CONSOLE_SEARCH_BYTES`].
 const NODE_COST: usize = 256;
 /// The least work for a byte of a path. This also limits the memory for the paths.
 const PATH_COST: usize = 4;
@@ -72,7 +75,7 @@ impl Console {
         find(&self.shared.state.read(), principal, top)?;
         let pattern_len = name.as_ref().map_or(0, String::len);
         let (mut matches, mut first) = (Matches::default(), BTreeMap::new());
-        let mut left = limits::CONSOLE_SEARCH_BYTES;
+        let mut left = CONSOLE_SEARCH_BYTES;
         let mut parents = VecDeque::from([(top.to_owned(), 0_usize)]);
         'search: while let Some((parent, depth)) = parents.pop_front() {
             let cost = |name: &str| {

@@ -6,7 +6,6 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use bytes::Bytes;
-use roo_base::limits;
 use roo_client::NodeKind;
 use roo_client::subtree::Entry;
 use roo_history::snapshot::{examine_snapshot, write_snapshot};
@@ -28,6 +27,9 @@ use serde::{Deserialize, Serialize};
 use super::Console;
 use super::peer_query::PeerQuery;
 use super::visibility::may_find;
+
+/// Deletions that can be undone. Older ones are forgotten.
+const CONSOLE_UNDO: usize = 100;
 
 /// The directory in `dataDir`.
 const DIRECTORY: &str = "console-undo";
@@ -188,7 +190,7 @@ impl Console {
         for (index, file) in self.trash_files().into_iter().enumerate() {
             let is_old = |WallTime(at): WallTime| now.0.saturating_sub(at) > RETENTION_MS;
             let written = self.disk.modified(&file.path);
-            if index >= limits::CONSOLE_UNDO || written.is_ok_and(is_old) {
+            if index >= CONSOLE_UNDO || written.is_ok_and(is_old) {
                 self.forget(&file);
                 continue;
             }

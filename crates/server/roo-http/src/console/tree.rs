@@ -19,6 +19,9 @@ use super::order::{sort_key, write_sort_key};
 use super::systems::Member;
 use super::{Console, ConsoleError};
 
+/// Bytes of a node's data that the console shows.
+const CONSOLE_DATA_BYTES: usize = 1024 * 1024;
+
 /// A node with a page of its children.
 #[derive(Clone, Debug, Serialize)]
 pub(crate) struct Node {
@@ -158,7 +161,7 @@ impl Console {
         let data = tree.data(id).unwrap_or_default();
         let masked = is_masked(&self.config.admin.console_mask, path);
         let shown = if masked { &[] } else { data };
-        let shown = shown.get(..limits::CONSOLE_DATA_BYTES).unwrap_or(shown);
+        let shown = shown.get(..CONSOLE_DATA_BYTES).unwrap_or(shown);
         let is_admin = state.permits(tree.acl_id(id), PERM_ADMIN, &principal.ids);
         let acl = tree.acls.list(tree.acl_id(id));
         let acl_is_editable = is_admin && acl.len() <= limits::CONSOLE_PAGE;

@@ -10,7 +10,6 @@ use hyper::header::{AUTHORIZATION, HeaderMap, RETRY_AFTER};
 use hyper::{Method, StatusCode};
 use parking_lot::Mutex;
 use roo_base::caller::Denied;
-use roo_base::limits;
 use roo_proto::acl::Id;
 use roo_proto::ids::SessionId;
 use roo_server::access::{Principal, Refusal};
@@ -25,6 +24,9 @@ use super::commands::arguments;
 use super::listener::Caller;
 use super::response::{JSON, page, respond};
 use super::state::AppState;
+
+/// Bytes of the arguments in the body of an admin command.
+const ADMIN_ARGUMENT_BYTES: usize = 64 * 1024;
 
 /// Writes the audit line about a use of a command.
 pub(super) fn audit(admin: &Admin, principal: &Principal, command: &Command, outcome: Outcome) {
@@ -224,7 +226,7 @@ impl AppState {
 
     async fn json_body(&self, body: Body) -> Result<Value, Failure> {
         const INVALID: &str = "Invalid JSON or failed to read request body";
-        let body = Limited::new(body, limits::ADMIN_ARGUMENT_BYTES).collect();
+        let body = Limited::new(body, ADMIN_ARGUMENT_BYTES).collect();
         let body = self.timeout.limit(body).await;
         if matches!(&body, Ok(Err(error)) if error.is::<LengthLimitError>()) {
             self.count(|it| &it.admin_request_size);

@@ -44,6 +44,15 @@ use super::router::{self, router};
 use super::slow_reader::SlowReader;
 use super::state::AppState;
 
+/// Connections of the admin server. Further ones wait, and slow and idle ones are closed.
+const ADMIN_CONNECTIONS: usize = 128;
+
+/// Bytes of a request to the admin server up to its body.
+const ADMIN_HEADER_BYTES: usize = 32 * 1024;
+
+/// How long the admin server waits after it couldn't accept a connection.
+const ADMIN_RETRY: Duration = Duration::from_millis(200);
+
 /// The first byte of a TLS handshake. No HTTP request begins with it.
 const TLS_HANDSHAKE: u8 = 0x16;
 
@@ -62,7 +71,7 @@ const HTTP2_BEGINS: [u8; 3] = *b"PRI";
 
 /// The same limit as for HTTP/1, in the type that hyper wants.
 #[allow(clippy::cast_possible_truncation)]
-const HEADER_BYTES: u32 = limits::ADMIN_HEADER_BYTES as u32;
+const HEADER_BYTES: u32 = ADMIN_HEADER_BYTES as u32;
 
 /// How long a measurement of the memory of the process is used.
 const MEMORY_SAMPLE_INTERVAL: Duration = Duration::from_millis(100);
@@ -132,7 +141,7 @@ impl Listener {
             state,
             tls: config.certificates.clone(),
             accepts_plain: !config.force_https,
-            permits: Arc::new(Semaphore::new(limits::ADMIN_CONNECTIONS)),
+            permits: Arc::new(Semaphore::new(ADMIN_CONNECTIONS)),
             http2_memory: Pool::new(config.api_http2_max_bytes),
             memory_sample: Mutex::new((Instant::now(), false)),
             requests: Arc::new(Semaphore::new(limits::API_REQUESTS)),
@@ -167,7 +176,7 @@ impl Listener {
                 // Probably the process has too many open files. Others may close theirs.
                 Err(error) => {
                     tracing::debug!(%error, "cannot accept a connection for the admin server");
-                    tokio::time::sleep(limits::ADMIN_RETRY).await;
+                    tokio::time::sleep(ADMIN_RETRY).await;
                 }
             }
         }
@@ -346,7 +355,7 @@ impl Listener {
             .timer(self.timeout.clone())
             // This also ends connections on which no request arrives.
             .header_read_timeout(self.timeout.max())
-            .max_buf_size(limits::ADMIN_HEADER_BYTES)
+            .max_buf_size(ADMIN_HEADER_BYTES)
             // Otherwise a response would be copied, and the copy not counted.
             .writev(true)
             .serve_connection(stream, service)

@@ -10,6 +10,10 @@ use roo_base::limits;
 use roo_gateway::KeyedSemaphore;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
+/// Bytes for the headers and URLs of unanswered requests over HTTP/2. An address gets at most half
+/// of them. Further requests are refused, and slow clients are ended.
+const API_HEADS_BYTES: usize = 64 * 1024 * 1024;
+
 /// About what a decoded header or query parameter takes besides its text.
 const FIELD_BYTES: usize = 128;
 
@@ -65,7 +69,7 @@ impl RequestBudget {
     /// Leaves room for `max_streams` watches and sessions besides single requests.
     pub(super) fn new(max_streams: usize) -> Self {
         Self {
-            head_bytes: Pool::new(limits::API_HEADS_BYTES),
+            head_bytes: Pool::new(API_HEADS_BYTES),
             streams: Pool::new(max_streams + 2 * limits::API_REQUESTS),
         }
     }

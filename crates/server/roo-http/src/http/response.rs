@@ -8,8 +8,10 @@ use futures_util::stream;
 use hyper::StatusCode;
 use hyper::ext::ReasonPhrase;
 use hyper::header::{CACHE_CONTROL, CONTENT_TYPE};
-use roo_base::limits;
 use tokio::task::spawn_blocking;
+
+/// Bytes of a file that the admin server reads at a time.
+const ADMIN_PART_BYTES: usize = 256 * 1024;
 
 pub(super) const JSON: &str = "application/json";
 
@@ -40,8 +42,8 @@ pub(super) fn page(status: StatusCode, text: &str) -> Response {
 /// chunks, the client may take its time without occupying a thread.
 pub(super) fn stream(reader: Box<dyn Read + Send>, len: u64) -> Body {
     let read = |mut reader: io::Take<Box<dyn Read + Send>>| {
-        let mut chunk = Vec::with_capacity(limits::ADMIN_PART_BYTES);
-        let mut next = reader.by_ref().take(limits::ADMIN_PART_BYTES as u64);
+        let mut chunk = Vec::with_capacity(ADMIN_PART_BYTES);
+        let mut next = reader.by_ref().take(ADMIN_PART_BYTES as u64);
         match (next.read_to_end(&mut chunk)?, reader.limit()) {
             (0, 0) => Ok(None),
             (0, _) => Err(io::Error::from(io::ErrorKind::UnexpectedEof)),

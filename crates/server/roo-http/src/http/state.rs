@@ -18,6 +18,9 @@ use tokio::sync::Semaphore;
 use super::data_commands::RateLimits;
 use crate::console::Console;
 
+/// Requests for metrics that are served at the same time; further ones wait.
+const METRICS_REQUESTS: usize = 2;
+
 /// What a port is for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Pages {
@@ -68,7 +71,7 @@ impl AppState {
             config,
             backend: OnceLock::new(),
             command_permits: Arc::new(Semaphore::new(limits::ADMIN_COMMANDS)),
-            metrics_permits: Arc::new(Semaphore::new(limits::METRICS_REQUESTS)),
+            metrics_permits: Arc::new(Semaphore::new(METRICS_REQUESTS)),
             restore_permit: Arc::new(Semaphore::new(1)),
             http2_memory: Arc::new(Semaphore::new(limits::API_MEMORY_BYTES[0] / 1024)),
             response_memory: Arc::new(Semaphore::new(limits::ADMIN_RESPONSES_BYTES / 1024)),

@@ -27,6 +27,9 @@ use crate::shared::Shared;
 use crate::shared::io_handle::{ConnectionKey, OutboxItem};
 use crate::storage::snapshot_thread::SnapshotInput;
 
+/// Clients or sessions in one answer.
+const ADMIN_PAGE: usize = 1000;
+
 /// What a command returns.
 pub(super) enum Reply {
     Now {
@@ -190,8 +193,8 @@ fn page<K: Ord + Copy, V>(
         .filter(|(key, _)| after.is_none_or(|after| *key > after))
         .collect();
     items.sort_unstable_by_key(|(key, _)| *key);
-    let more = items.len() > limits::ADMIN_PAGE;
-    items.truncate(limits::ADMIN_PAGE);
+    let more = items.len() > ADMIN_PAGE;
+    items.truncate(ADMIN_PAGE);
     let next = items.last().map(|(key, _)| *key).filter(|_| more);
     (items, next)
 }

@@ -6,7 +6,6 @@ use std::collections::BTreeSet;
 use std::thread;
 use std::time::{Duration, Instant};
 
-use roo_base::limits;
 use roo_proto::ids::ServerId;
 use roo_replica::Role;
 use roo_replica::event::Event;
@@ -16,6 +15,12 @@ use roo_zab::status::{LinkStatus, Phase, Status};
 use crate::admin::Admin;
 use crate::shared::Shared;
 use crate::shared::inbox::Input;
+
+/// How long a leader waits for a transfer to begin before it considers the target unresponsive.
+const TRANSFER_TIMEOUT: Duration = Duration::from_millis(700);
+
+/// How long a leader that stops tries to hand over.
+const HANDOVER_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// Time between two checks of a transfer in progress.
 const INTERVAL: Duration = Duration::from_millis(2);
@@ -36,19 +41,19 @@ pub(crate) fn candidates(shared: &Shared, zab: &Status) -> Vec<ServerId> {
 pub(crate) fn transfer(admin: &Admin, to: ServerId, epoch: u32) -> bool {
     let event = Event::Zab(roo_zab::Event::TransferLeadership { to });
     admin.shared.inbox.push(Input::Event(event));
-    let deadline = Instant::now() + limits::TRANSFER_TIMEOUT;
+    let deadline = Instant::now() + TRANSFER_TIMEOUT;
     await_status(admin, deadline, |zab| {
         zab.phase != Phase::Broadcasting || zab.epoch != epoch
     })
 }
 
 /// If this server leads, hands over and waits until it follows its successor, for at most about
-/// [`limits::HANDOVER_TIMEOUT`]. Returns false if it led and that didn't succeed.
+/// [`HANDOVER_TIMEOUT`]. Returns false if it led and that didn't succeed.
 pub(crate) fn before_stop(admin: &Admin) -> bool {
     if !matches!(admin.shared.ensemble.role.lock().0, Role::Leading { .. }) {
         return true;
     }
-    match hand_over(admin, Instant::now() + limits::HANDOVER_TIMEOUT) {
+    match hand_over(admin, Instant::now() + HANDOVER_TIMEOUT) {
         Ok(()) => {
             tracing::info!("handed over leadership");
             true

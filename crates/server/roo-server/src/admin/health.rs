@@ -3,7 +3,6 @@
 use std::sync::atomic::Ordering;
 
 use roo_base::fatal::restart_process;
-use roo_base::limits;
 use roo_proto::ids::{Time, WallTime};
 use roo_status::recovery::{Damage, HealthStatus};
 use roo_store::data_dir::{DataDir, FORCE_FILE, VERSION_DIR};
@@ -12,6 +11,9 @@ use roo_zab::status::Phase;
 
 use super::Admin;
 use super::local_status::millis;
+
+/// How often a server looks for the file of `roo recover`, in ms.
+const HEALTH_INTERVAL_MS: u64 = 500;
 
 impl Admin {
     pub(super) fn health(&self, old_files: Vec<String>) -> HealthStatus {
@@ -62,7 +64,7 @@ impl HealthWatch {
     /// Must be called about once a second, and may be called more often.
     pub(super) fn check(&mut self, admin: &Admin) {
         let now = admin.shared.clock.now();
-        let is_recent = |at: Time| now.millis_since(at) < limits::HEALTH_INTERVAL_MS;
+        let is_recent = |at: Time| now.millis_since(at) < HEALTH_INTERVAL_MS;
         if self.checked.is_some_and(is_recent) {
             return;
         }

@@ -7,7 +7,6 @@ use std::io::Read;
 use std::path::Path;
 
 use roo_base::java_text::stamp;
-use roo_base::limits;
 use roo_history::snapshot::{LoadedSnapshot, read_state, write_snapshot};
 use roo_proto::ids::Zxid;
 use roo_store::error::StoreError;
@@ -20,6 +19,10 @@ use super::Admin;
 use crate::storage::disk_space::{self, snapshot_bytes};
 use crate::storage::history_replacement::log_replaced_files;
 use crate::storage::load_settings;
+
+/// Bytes of a node or an ACL in an uploaded snapshot, unless `jute.maxbuffer` allows more. A longer
+/// one fails the restore, which `restore_error_count` counts.
+const RESTORED_RECORD_BYTES: usize = 16 * 1024 * 1024;
 
 /// Zxids that are left out after the last one, for writes that are still in progress. Clients refuse
 /// a server that is behind what they have seen.
@@ -60,10 +63,7 @@ impl Admin {
             .memory
             .left(self.shared.state.read().tree.memory())
             / 2;
-        let max_record = self
-            .config
-            .max_record_bytes()
-            .max(limits::RESTORED_RECORD_BYTES);
+        let max_record = self.config.max_record_bytes().max(RESTORED_RECORD_BYTES);
         let reader = SnapshotReader::of(input, name, left, max_record);
         let settings = load_settings(&self.config);
         let read = reader.and_then(|reader| read_state(reader, &settings));

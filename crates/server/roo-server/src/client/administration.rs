@@ -3,7 +3,6 @@
 
 use std::sync::atomic::Ordering;
 
-use roo_base::limits;
 use roo_config::ServerConfig;
 use roo_proto::admin::AdminRequest;
 use roo_proto::error_code::ErrorCode;
@@ -18,6 +17,9 @@ use crate::client::connection::Connection;
 use crate::client::serving::Round;
 use crate::client::work_budget;
 use crate::shared::io_handle::ConnectionKey;
+
+/// Bytes of a request for administration.
+const ADMIN_REQUEST_BYTES: usize = 64 * 1024;
 
 impl Connection {
     /// Whether a request for administration is in progress. It's always the only request.
@@ -62,7 +64,7 @@ impl Round<'_> {
     ) {
         self.work += work_budget::work_of(body.len(), 0, conn.ids.len());
         let refused = match AdminRequest::decode(body) {
-            Ok(_) if body.len() > limits::ADMIN_REQUEST_BYTES => {
+            Ok(_) if body.len() > ADMIN_REQUEST_BYTES => {
                 Counters::inc(&self.shared.stats.counters.admin_request_size);
                 ErrorCode::BAD_ARGUMENTS
             }

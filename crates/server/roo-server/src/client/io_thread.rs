@@ -58,6 +58,9 @@ use crate::shared::io_handle::{ConnectionKey, IoHandle, IoShared, NO_SESSION, Ou
 use crate::shared::recent_disconnects::DisconnectedClient;
 use crate::shared::tenants::Tenants;
 
+/// Connections of a thread that get the same watch event in a light turn.
+const LIGHT_RECEIVERS: usize = 16;
+
 /// The waker's token.
 pub const WAKE: Token = Token(usize::MAX);
 const CLIENT_PORT: Token = Token(usize::MAX - 1);
@@ -377,7 +380,7 @@ impl Sockets {
                 OutboxItem::Events { .. } => {
                     conn.stats.sent.fetch_add(1, Ordering::Relaxed);
                     event_sizes.add(len.saturating_sub(frame::LENGTH_SIZE) as u64);
-                    if receivers.add(bytes) > limits::LIGHT_RECEIVERS {
+                    if receivers.add(bytes) > LIGHT_RECEIVERS {
                         self.scheduler.defer(key);
                         continue;
                     }

@@ -23,6 +23,9 @@ use crate::client::serving::Round;
 use crate::client::shared_output::SharedBody;
 use crate::client::work_budget;
 
+/// Paths of a setWatches request that are registered at a time.
+const SET_WATCHES_STEP: usize = 2_000;
+
 impl Round<'_> {
     /// Serves a read of these kinds, and returns whether it's done; `None` for other reads.
     #[inline]
@@ -69,7 +72,7 @@ impl Round<'_> {
         header: RequestHeader,
         again: &SetWatches<'_>,
     ) -> bool {
-        let mut progress = Registration::new(limits::SET_WATCHES_STEP);
+        let mut progress = Registration::new(SET_WATCHES_STEP);
         let is_done = self.register(slot, conn, header, again, &mut progress);
         if !is_done {
             let pending = PendingWatches::new(progress, again);
@@ -114,7 +117,7 @@ impl Round<'_> {
         let watches = &mut self.io.watches;
         let more = registration.advance(self.state, watches, reader, again, out);
         self.work += registration.work;
-        let paths = again.paths().take(limits::SET_WATCHES_STEP).count();
+        let paths = again.paths().take(SET_WATCHES_STEP).count();
         self.work += paths.max(1) * work_budget::work_of(0, 0, ids.len());
         if more == Ok(true) {
             conn.budget.is_over = true;

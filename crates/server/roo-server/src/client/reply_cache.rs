@@ -3,11 +3,13 @@
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
-use roo_base::limits;
 use roo_state::state::State;
 use roo_state::tree::NodeId;
 
 use crate::client::shared_output::SharedBody;
+
+/// Bytes of lists and values that an I/O thread keeps for further replies.
+const REPLY_CACHE_BYTES: usize = 4 * 1024 * 1024;
 
 /// The encoded bodies of one I/O thread's recent replies.
 ///
@@ -100,10 +102,10 @@ impl ReplyCache {
     pub fn keep(&mut self, content: Content, bytes: Vec<u8>) -> Arc<SharedBody> {
         let length = bytes.len();
         let body = SharedBody::new(bytes, &self.total);
-        if length <= limits::REPLY_CACHE_BYTES {
+        if length <= REPLY_CACHE_BYTES {
             let kept = self.slots.iter().flat_map(|slot| &slot.body);
             let kept: usize = kept.map(|body| body.bytes().len()).sum();
-            if kept + length > limits::REPLY_CACHE_BYTES {
+            if kept + length > REPLY_CACHE_BYTES {
                 self.slots.clear();
             }
             *self.slot(content) = Slot {
@@ -118,7 +120,7 @@ impl ReplyCache {
     #[must_use]
     pub fn excess_bytes(&self) -> usize {
         let total = self.total.load(Ordering::Relaxed);
-        total.saturating_sub(limits::REPLY_CACHE_BYTES)
+        total.saturating_sub(REPLY_CACHE_BYTES)
     }
 }
 
@@ -181,7 +183,7 @@ mod tests {
         let path = "/d/b".into();
         apply(&mut state, Txn::Delete { path });
         assert_eq!(kept(Content::children(&state, 1, d), 1), new);
-        let (other, max) = (Content::children(&state, 1, e), limits::REPLY_CACHE_BYTES);
+        let (other, max) = (Content::children(&state, 1, e), REPLY_CACHE_BYTES);
         assert_eq!(kept(other, max + 1), [false; 3], "too long");
         assert_eq!(kept(other, max), [false, true, true]);
         assert_eq!(kept(Content::children(&state, 1, d), 1), new, "no room");

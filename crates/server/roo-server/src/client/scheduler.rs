@@ -10,6 +10,16 @@ use std::collections::{BTreeSet, VecDeque};
 use roo_base::limits;
 use roo_proto::ids::Time;
 
+/// Work of all full turns of a round, in units of about 10 ns.
+const SLICE_WORK: usize = 50_000;
+
+/// After this time, only half of a connection's work counts against it, in ms.
+const USAGE_HALF_LIFE_MS: u64 = 1000;
+
+/// TLS handshakes that an I/O thread advances before it serves other clients: each takes about a
+/// millisecond.
+const HANDSHAKES_PER_ROUND: usize = 2;
+
 /// The queues of one I/O thread. They contain slots: if a slot is reused, its new connection may get
 /// a turn in which it has nothing to do.
 #[derive(Debug, Default)]
@@ -123,11 +133,11 @@ impl Scheduler {
 
     /// Chooses the connections that are read in a round.
     pub fn begin_round(&mut self, now: Time) {
-        self.epoch = self.epoch.max(now.0 / limits::USAGE_HALF_LIFE_MS);
-        self.slice = limits::SLICE_WORK;
+        self.epoch = self.epoch.max(now.0 / USAGE_HALF_LIFE_MS);
+        self.slice = SLICE_WORK;
         self.serves_oldest = !self.serves_oldest;
         self.admit(limits::ROUND_CONNECTIONS);
-        for _ in 0..limits::HANDSHAKES_PER_ROUND {
+        for _ in 0..HANDSHAKES_PER_ROUND {
             if let Some(slot) = self.handshakes.pop_front() {
                 self.state(slot).is_handshaking = false;
                 self.join(slot);
@@ -206,7 +216,7 @@ mod tests {
     use super::*;
 
     /// Ten such turns fill a slice.
-    const COST: usize = limits::SLICE_WORK / 10;
+    const COST: usize = SLICE_WORK / 10;
 
     /// Runs a round, and returns the order of service.
     fn round(scheduler: &mut Scheduler, now_ms: u64) -> Vec<usize> {
@@ -243,7 +253,7 @@ mod tests {
     fn modest_connections_overtake_and_old_usage_is_forgotten() {
         let mut scheduler = storm();
         scheduler.charge(0, 1000 * COST, false);
-        let later = 20 * limits::USAGE_HALF_LIFE_MS;
+        let later = 20 * USAGE_HALF_LIFE_MS;
         round(&mut scheduler, later);
         scheduler.defer(0);
         assert_eq!(round(&mut scheduler, later)[..2], [0, 11]);
@@ -270,8 +280,8 @@ mod tests {
         let mut scheduler = storm();
         for _ in 0..2 {
             scheduler.begin_round(Time(0));
-            assert_eq!(scheduler.next_full_turn(), Some((1, limits::SLICE_WORK)));
-            scheduler.charge(1, limits::SLICE_WORK, true);
+            assert_eq!(scheduler.next_full_turn(), Some((1, SLICE_WORK)));
+            scheduler.charge(1, SLICE_WORK, true);
             scheduler.put_back(1);
             assert_eq!(scheduler.end_round(), [1]);
         }
@@ -282,7 +292,7 @@ mod tests {
         let mut scheduler = Scheduler::default();
         (1000..2000).for_each(|slot| scheduler.wake_for_handshake(slot));
         (0..1000).for_each(|slot| scheduler.wake(slot));
-        let handshakes = 1000..1000 + limits::HANDSHAKES_PER_ROUND;
+        let handshakes = 1000..1000 + HANDSHAKES_PER_ROUND;
         let expected = (0..limits::ROUND_CONNECTIONS).chain(handshakes);
         assert_eq!(round(&mut scheduler, 0), expected.collect::<Vec<_>>());
     }

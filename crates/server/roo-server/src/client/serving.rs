@@ -9,7 +9,6 @@ use std::sync::mpsc::SyncSender;
 
 use bytes::Bytes;
 use roo_base::buffer_pool::BufferPool;
-use roo_base::limits;
 use roo_config::ServerConfig;
 use roo_proto::chunk_pool::ChunkPool;
 use roo_proto::connect::ConnectRequest;
@@ -46,6 +45,9 @@ use crate::shared::Shared;
 use crate::shared::inbox::Input;
 use crate::shared::io_handle::{ConnectionKey, IoShared, NO_SESSION};
 use crate::shared::tenants::Tenants;
+
+/// Work of a light turn, in units of about 10 ns: a few dozen small requests.
+const LIGHT_WORK: usize = 2_000;
 
 /// The context for serving connections during one round of an I/O thread.
 pub struct Round<'a> {
@@ -123,7 +125,7 @@ impl Round<'_> {
             self.check_lease(conn);
             self.io.touch(slot, self.now);
         }
-        let max_work = self.work + self.full_turn.unwrap_or(0).max(limits::LIGHT_WORK);
+        let max_work = self.work + self.full_turn.unwrap_or(0).max(LIGHT_WORK);
         while let Some(rest) = bytes.get(at..) {
             if self.work > max_work && !rest.is_empty() {
                 conn.paused = true;

@@ -4,7 +4,7 @@
 
 use std::io::{self, Read, Write};
 use std::sync::Arc;
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 use roo_base::limits;
 use rustls::pki_types::CertificateDer;
@@ -12,6 +12,10 @@ use rustls::{ServerConfig, ServerConnection};
 
 use crate::client::stream::Stream;
 use crate::security::acceptor::{Handshake, TlsAcceptor};
+
+/// How long an I/O thread decrypts what one client has sent before others get their turn, unless
+/// that is a single record.
+const TLS_TIME_SLICE: Duration = Duration::from_micros(200);
 
 /// The first byte of every TLS connection: the type of the record with the client's greeting.
 /// Clients without TLS begin with the length of a packet or with a four-letter word.
@@ -157,7 +161,7 @@ impl Tls {
             ..ReadOutcome::default()
         };
         let mut budget = limits::READ_STEP_BYTES;
-        let end = Instant::now() + limits::TLS_TIME_SLICE;
+        let end = Instant::now() + TLS_TIME_SLICE;
         loop {
             let space = buffer.get_mut(received.bytes..).unwrap_or_default();
             if space.is_empty() {

@@ -13,6 +13,9 @@ use roo_state::state::State;
 
 use crate::client::keeper;
 
+/// A read of more children or ACL entries than this needs a full turn.
+const LIGHT_ENTRIES: usize = 512;
+
 /// Work of receiving a request and finding a node.
 const REQUEST: usize = 32;
 
@@ -113,13 +116,13 @@ pub fn is_heavy(state: &State, op: i32, body: &[u8]) -> bool {
             };
             let tree = &state.tree;
             let entries = tree.acls.list(tree.acl_id(node)).len();
-            entries > limits::LIGHT_ENTRIES
+            entries > LIGHT_ENTRIES
                 || match op {
                     op_code::GET_DATA => {
                         tree.data(node).map_or(0, <[u8]>::len) > limits::LIGHT_DATA_BYTES
                     }
                     op_code::GET_CHILDREN | op_code::GET_CHILDREN2 => {
-                        tree.num_children(node) as usize > limits::LIGHT_ENTRIES
+                        tree.num_children(node) as usize > LIGHT_ENTRIES
                     }
                     _ => false,
                 }

@@ -6,7 +6,6 @@ use std::sync::atomic::{AtomicU64, Ordering};
 
 use parking_lot::MutexGuard;
 use roo_base::fatal::fatal;
-use roo_base::limits;
 use roo_proto::acl::PERM_READ;
 use roo_proto::connect::ConnectResponse;
 use roo_proto::error_code::ErrorCode;
@@ -30,6 +29,14 @@ use crate::client::{admission, work_budget};
 use crate::shared::Shared;
 use crate::shared::io_handle::{ConnectionKey, IoHandle, IoShared, OutboxItem};
 use crate::shared::sampler::{Load, source};
+
+/// Work after which the replica thread releases the state's lock even if more transactions are
+/// committed, in units of about 10 ns.
+const COMMIT_WORK: usize = 400_000;
+
+/// Time in ms from the decision about a write until it's applied, above which a client's thread
+/// gets the details, in case the request is slow.
+const SLOW_COMMIT_MS: u64 = 100;
 
 /// Work of applying a transaction, or each change of one that has several.
 const APPLIED_WORK: usize = 200;
@@ -380,7 +387,7 @@ impl Deliveries for Dispatcher<'_> {
     }
 
     fn must_rest(&self) -> bool {
-        self.work > limits::COMMIT_WORK
+        self.work > COMMIT_WORK
     }
 
     fn connected(&mut self, conn: ConnId, response: &ConnectResponse) {
@@ -422,7 +429,7 @@ impl Deliveries for Dispatcher<'_> {
             if let Some(commits) = &mut self.commits {
                 commits.add(took);
             }
-            if took >= limits::SLOW_COMMIT_MS
+            if took >= SLOW_COMMIT_MS
                 && let Some(conn) = conn
             {
                 let path = changes.first().map_or("", Change::path);

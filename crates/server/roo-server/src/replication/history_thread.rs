@@ -22,6 +22,15 @@ use roo_zab::message::LinkId;
 use crate::shared::Shared;
 use crate::shared::inbox::Input;
 
+/// Bytes of the log read for a learner at a time.
+const HISTORY_PART_BYTES: usize = 1024 * 1024;
+
+/// How often the server checks whether a learner has room for more of the log.
+const HISTORY_POLL: Duration = Duration::from_millis(2);
+
+/// How long this thread waits for the replica thread to take a part before it reads on.
+const HISTORY_HANDOVER: Duration = Duration::from_secs(1);
+
 /// The thread that reads the log for learners.
 pub struct HistoryThread {
     /// Its inbox receives the records.
@@ -61,7 +70,7 @@ impl HistoryThread {
                 Err(RecvTimeoutError::Timeout) => {}
                 Err(RecvTimeoutError::Disconnected) => return,
             }
-            wait = limits::HISTORY_POLL;
+            wait = HISTORY_POLL;
             transfers.retain_mut(|transfer| match self.links.has_space(transfer.job.link) {
                 Ok(true) => {
                     wait = Duration::ZERO;
@@ -99,7 +108,7 @@ impl HistoryThread {
             .inbox
             .push(Input::Query(Box::new(move |_| drop(done))));
         // The replica may have stopped.
-        let _ = handled.recv_timeout(limits::HISTORY_HANDOVER);
+        let _ = handled.recv_timeout(HISTORY_HANDOVER);
     }
 
     fn log_error(&self, link: LinkId, error: &StoreError) {
@@ -162,7 +171,7 @@ impl Transfer {
             }
             return Ok(None);
         }
-        let Some((records, end)) = reader.next_records(limits::HISTORY_PART_BYTES)? else {
+        let Some((records, end)) = reader.next_records(HISTORY_PART_BYTES)? else {
             return Ok(Some(History::Unavailable));
         };
         let records = records.into_iter();

@@ -6,7 +6,6 @@ use std::sync::Arc;
 use std::sync::mpsc::Sender;
 use std::time::Duration;
 
-use roo_base::limits;
 use roo_config::ServerConfig;
 use roo_config::ensemble::EnsembleConfig;
 use roo_peer::secret::SecretConfig;
@@ -25,6 +24,15 @@ use crate::replication::peer_logins;
 use crate::shared::Shared;
 use crate::start_error::StartError;
 use crate::storage::ensemble_files::reachable;
+
+/// How long a winning vote waits for a better one, in ms. Java waits 200.
+const FINALIZE_WAIT_MS: u64 = 50;
+
+/// Bytes of committed transactions kept in memory for learners that reconnect.
+const COMMIT_LOG_BYTES: usize = 64 * 1024 * 1024;
+
+/// Minimum time without a leader before a server serves reads, in ms.
+const READ_ONLY_AFTER_MS: u64 = 2000;
 
 /// Creates the replica of a member, which then looks for a leader.
 pub fn replica(
@@ -62,7 +70,7 @@ pub fn replica(
         (true, true) => LocalSessions::Upgrading,
     };
     // Java: `ReadOnlyZooKeeperServer` waits as long.
-    let timeout_ms = config.tick_time_ms.max(limits::READ_ONLY_AFTER_MS);
+    let timeout_ms = config.tick_time_ms.max(READ_ONLY_AFTER_MS);
     replica.read_only_after_ms = member.read_only_mode.then_some(timeout_ms);
     let mut zab = Zab::new(zab_config(config, member), recovered, now);
     if tracing::enabled!(target: "roo_zab::trace", tracing::Level::TRACE) {
@@ -97,12 +105,12 @@ fn zab_config(config: &ServerConfig, member: &EnsembleConfig) -> ZabConfig {
             .max(1),
         heartbeat_timeout_ms: member.heartbeat_timeout_ms,
         priority: member.leader_priority,
-        finalize_wait_ms: limits::FINALIZE_WAIT_MS,
+        finalize_wait_ms: FINALIZE_WAIT_MS,
         min_notification_ms: member.min_notification_interval_ms,
         max_notification_ms: member.max_notification_interval_ms,
         connect_retry_ms: member.leader_connect_delay_during_retry_ms,
         commit_log_count: member.commit_log_count,
-        commit_log_bytes: limits::COMMIT_LOG_BYTES,
+        commit_log_bytes: COMMIT_LOG_BYTES,
         force_snapshot_sync: member.force_snapshot_sync,
         reconfig_enabled: config.reconfig_enabled,
         last_counter: u32::MAX - member.initial_counter,

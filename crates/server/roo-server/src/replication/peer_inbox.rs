@@ -8,7 +8,6 @@ use std::sync::mpsc::{self, Receiver, Sender};
 use bytes::Bytes;
 use parking_lot::Mutex;
 use roo_base::fatal::{fatal_with, wrong_data};
-use roo_base::limits;
 use roo_peer::{ClientPortNumbers, HistoryId, PeerEvent, PeerEvents};
 use roo_proto::ids::ServerId;
 use roo_replica::event::Event;
@@ -23,6 +22,9 @@ use crate::shared::Shared;
 use crate::shared::inbox::Input;
 use crate::shared::peer_table::Refusal;
 use crate::storage::history_replacement::SlicePart;
+
+/// Questions of other servers that are answered at the same time. Further ones are refused.
+const QUESTIONS: usize = 4;
 
 /// Exit code of a server that cannot listen for other servers. Java: `ExitCode`.
 pub const PEER_PORT_EXIT: i32 = 14;
@@ -214,7 +216,7 @@ impl PeerEvents for PeerInbox {
             return;
         };
         let running = Arc::clone(&self.running);
-        if running.fetch_add(1, Ordering::Relaxed) >= limits::QUESTIONS {
+        if running.fetch_add(1, Ordering::Relaxed) >= QUESTIONS {
             running.fetch_sub(1, Ordering::Relaxed);
             Counters::inc(&self.shared.stats.counters.questions);
             return;

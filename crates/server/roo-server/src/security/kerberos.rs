@@ -7,9 +7,8 @@ use std::io;
 use std::os::unix::fs::MetadataExt as _;
 use std::sync::Arc;
 use std::sync::mpsc::{self, RecvTimeoutError, Sender};
-use std::time::SystemTime;
+use std::time::{Duration, SystemTime};
 
-use roo_base::limits;
 use roo_base::thread::spawn;
 use roo_config::auth::{AuthSettings, KerberosLogin};
 use roo_kerberos::acceptor::{Acceptor, DEFAULT_SKEW};
@@ -17,6 +16,9 @@ use roo_kerberos::key_tab::KeyTab;
 use roo_kerberos::system::{SystemError, krb5_conf, read_key_tab};
 use roo_sasl::principal::{NameRules, parse_rules};
 use roo_sasl::{Kerberos, SaslServer};
+
+/// How often the server looks for a new keytab. Until then, it refuses tickets for the new keys.
+const KEY_TAB_INTERVAL: Duration = Duration::from_millis(250);
 
 /// Identifies a version of a file: when its content and its permissions were changed, and its size.
 type Version = (SystemTime, (i64, i64), u64);
@@ -68,7 +70,7 @@ impl KeyTabFile {
         let (running, stopped) = mpsc::channel();
         // Nobody joins it: it may be stuck in the file system.
         spawn("key-tab", move || {
-            while stopped.recv_timeout(limits::KEY_TAB_INTERVAL) == Err(RecvTimeoutError::Timeout) {
+            while stopped.recv_timeout(KEY_TAB_INTERVAL) == Err(RecvTimeoutError::Timeout) {
                 if let (Some(kerberos), Some(keys)) = (server.kerberos(), self.new_keys()) {
                     kerberos.acceptor.set_keys(keys);
                     let file = self.login.key_tab.display();

@@ -3,6 +3,10 @@
 use roo_base::limits;
 use roo_proto::ids::Time;
 
+/// Lines about refused connections in the log before the others are only counted, for as long as
+/// [`limits::WARN_INTERVAL_MS`].
+const REFUSALS_LOGGED: u32 = 20;
+
 #[derive(Debug, Default)]
 pub(crate) struct LogBudget {
     since: Time,
@@ -17,7 +21,7 @@ impl LogBudget {
             self.since = now;
             self.lines = 0;
         }
-        if self.lines == limits::REFUSALS_LOGGED {
+        if self.lines == REFUSALS_LOGGED {
             self.skipped += 1;
             return None;
         }
@@ -34,9 +38,9 @@ mod tests {
     fn a_flood_of_refusals_takes_few_lines() {
         let mut budget = LogBudget::default();
         let logged = (0..1000).filter(|_| budget.spend(Time(5)).is_some());
-        assert_eq!(logged.count(), limits::REFUSALS_LOGGED as usize);
+        assert_eq!(logged.count(), REFUSALS_LOGGED as usize);
         let later = Time(5 + 2 * limits::WARN_INTERVAL_MS);
-        let skipped = 1000 - u64::from(limits::REFUSALS_LOGGED);
+        let skipped = 1000 - u64::from(REFUSALS_LOGGED);
         assert_eq!(budget.spend(later), Some(skipped));
         assert_eq!(budget.spend(later), Some(0));
     }

@@ -12,6 +12,12 @@ use parking_lot::Mutex;
 use roo_base::caller::{Denied, network};
 use roo_base::limits;
 
+/// Addresses whose attempts to log in the server remembers.
+const LOGIN_ADDRESSES: usize = 1_000;
+
+/// Pairs of an address and a `digest` user whose first password the server remembers, as a hash.
+const LOGIN_NAMES: usize = 50_000;
+
 /// Attempts that are allowed at once.
 const BURST: u32 = 10;
 /// How long it takes until another attempt is allowed.
@@ -124,7 +130,7 @@ impl LoginThrottle {
         let key = self.hasher.hash_one((source(address), user));
         let hash = self.hasher.hash_one(login);
         let mut attempts = self.attempts.lock();
-        if attempts.first_digests.len() >= limits::LOGIN_NAMES {
+        if attempts.first_digests.len() >= LOGIN_NAMES {
             attempts.first_digests.clear();
         }
         let is_first = *attempts.first_digests.entry(key).or_insert(hash) == hash;
@@ -142,9 +148,9 @@ impl LoginAttempts {
     /// attempts expire first. A bucket for all new ones would let an attacker lock them out.
     fn recent(&mut self, address: IpAddr, now: Instant) -> &mut RecentFailures {
         let (addresses, whom) = (&mut self.addresses, source(address));
-        if addresses.len() >= limits::LOGIN_ADDRESSES && !addresses.contains_key(&whom) {
+        if addresses.len() >= LOGIN_ADDRESSES && !addresses.contains_key(&whom) {
             addresses.retain(|_, recent| recent.free_at.values().any(|at| *at > now));
-            if addresses.len() >= limits::LOGIN_ADDRESSES {
+            if addresses.len() >= LOGIN_ADDRESSES {
                 let first = addresses
                     .iter()
                     .min_by_key(|(_, recent)| recent.free_at.values().max());
@@ -277,13 +283,13 @@ mod tests {
         for _ in 0..BURST {
             assert_eq!(check(guesser, false), Err(Denied::Wrong));
         }
-        for number in 0..u32::try_from(limits::LOGIN_ADDRESSES).unwrap() + 100 {
+        for number in 0..u32::try_from(LOGIN_ADDRESSES).unwrap() + 100 {
             let from = Ipv4Addr::from(number).into();
             assert_eq!(check(from, false), Err(Denied::Wrong));
         }
         assert_eq!(check(address("10.0.0.2"), true), Ok(()));
         assert_eq!(check(guesser, true), Err(Denied::TooMany(PAUSE)));
         let remembered = throttle.attempts.lock().addresses.len();
-        assert_eq!(remembered, limits::LOGIN_ADDRESSES);
+        assert_eq!(remembered, LOGIN_ADDRESSES);
     }
 }

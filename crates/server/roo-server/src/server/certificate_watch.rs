@@ -9,7 +9,6 @@ use std::sync::mpsc::{self, Receiver, RecvTimeoutError, Sender};
 use std::thread::JoinHandle;
 use std::time::Duration;
 
-use roo_base::limits;
 use roo_base::thread::spawn;
 use roo_config::ServerConfig;
 use roo_config::peer_certificates::PeerCertificates;
@@ -19,6 +18,9 @@ use roo_tls::{Expiry, ServerTls, TlsError};
 
 use crate::security::acceptor::time_left;
 use crate::shared::Shared;
+
+/// How often the server looks for new certificates.
+const CERTIFICATE_INTERVAL: Duration = Duration::from_secs(5);
 
 const DAY: Duration = Duration::from_secs(24 * 3600);
 
@@ -93,7 +95,7 @@ fn run(shared: &Shared, mut watched: Vec<WatchedCertificates>, wake: &Receiver<(
         for one in &mut watched {
             one.check_expiry(shared.clock.now(), shared.clock.wall());
         }
-        let is_asked = match wake.recv_timeout(limits::CERTIFICATE_INTERVAL) {
+        let is_asked = match wake.recv_timeout(CERTIFICATE_INTERVAL) {
             Ok(()) => true,
             Err(RecvTimeoutError::Timeout) => false,
             Err(RecvTimeoutError::Disconnected) => return,

@@ -4,7 +4,6 @@ use std::sync::Arc;
 
 use roo_base::clock::Clock;
 use roo_base::java_text::stamp;
-use roo_base::limits;
 use roo_config::ensemble::EnsembleConfig;
 use roo_config::{ServerConfig, encryption_keys, peer_secret};
 use roo_peer::secret::SecretConfig;
@@ -23,6 +22,10 @@ use super::session_passwords::SessionPasswords;
 use crate::shared::history_identity;
 use crate::storage::loading::{self, LoadedState};
 use crate::storage::{ensemble_files, load_settings};
+
+/// Bytes of records that a start leaves unapplied because they may not be committed. Older ones are
+/// applied.
+const UNAPPLIED_BYTES: usize = 64 << 20;
 
 pub(super) fn open_dir(config: &ServerConfig, disk: &dyn Disk) -> Result<DataDir, StoreError> {
     let (data_dir, logs) = (&config.data_dir, &config.data_log_dir);
@@ -133,11 +136,7 @@ fn store_settings(
             direct: config.direct_io,
         },
         max_payload: config.max_record_bytes(),
-        max_unapplied_bytes: if applies_all {
-            0
-        } else {
-            limits::UNAPPLIED_BYTES
-        },
+        max_unapplied_bytes: if applies_all { 0 } else { UNAPPLIED_BYTES },
         trust_empty: config.snapshot_trust_empty,
         evidence,
         now,

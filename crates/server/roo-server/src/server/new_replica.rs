@@ -17,6 +17,10 @@ use roo_store::recovery::OpenReport;
 
 use crate::replication::member;
 
+/// Bytes of requests from one learner that its leader hasn't answered yet. Half of that is enough
+/// for a correct learner; the link of one that exceeds the limit is closed.
+const LEARNER_REQUEST_BYTES: usize = 64 * 1024 * 1024;
+
 /// Creates the replica. On a full disk, a standalone server serves reads only. A member of an
 /// ensemble stays out of it: it couldn't acknowledge anything, and its clients can use other
 /// servers.
@@ -95,6 +99,6 @@ fn replica_config(config: &ServerConfig, session_keys: SessionKeys) -> ReplicaCo
         leader_serves: true,
         local_sessions: LocalSessions::Off,
         read_only_after_ms: None,
-        learner_request_bytes: limits::LEARNER_REQUEST_BYTES,
+        learner_request_bytes: LEARNER_REQUEST_BYTES,
     }
 }

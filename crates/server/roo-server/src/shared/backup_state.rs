@@ -5,11 +5,13 @@ use std::sync::atomic::{AtomicI64, AtomicU64, Ordering};
 use std::time::Duration;
 
 use parking_lot::Mutex;
-use roo_base::limits;
 use roo_config::ServerConfig;
 use roo_proto::ids::{Time, Zxid};
 use roo_store::disk::Disk;
 use roo_store::retention::UnsavedLogs;
+
+/// The server removes unsaved logs when less of the disk is free, in percent.
+const UNSAVED_LOGS_FREE: u64 = 10;
 
 /// Why the backup doesn't work.
 #[derive(Clone, Debug)]
@@ -79,7 +81,7 @@ impl BackupState {
     #[must_use]
     pub fn unsaved(&self, disk: &dyn Disk, logs: &Path) -> UnsavedLogs {
         let space = disk.space(logs).ok().flatten();
-        let is_short = space.is_some_and(|it| it.percent_free() < limits::UNSAVED_LOGS_FREE);
+        let is_short = space.is_some_and(|it| it.percent_free() < UNSAVED_LOGS_FREE);
         UnsavedLogs {
             after: Zxid(self.saved.load(Ordering::Acquire)),
             max_bytes: if is_short { 0 } else { self.max_unsaved_bytes },

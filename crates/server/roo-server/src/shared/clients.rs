@@ -5,9 +5,9 @@ use std::net::IpAddr;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::sync::mpsc::{self, RecvTimeoutError};
+use std::time::Duration;
 
 use parking_lot::Mutex;
-use roo_base::limits;
 use roo_base::rare_warning::RareWarning;
 use roo_config::ServerConfig;
 use roo_proto::ids::Time;
@@ -20,6 +20,10 @@ use crate::shared::io_handle::{IoHandle, IoShared, OutboxItem};
 use crate::shared::recent_disconnects::RecentDisconnects;
 use crate::shared::tenants::TenantRegistry;
 use crate::shared::throttle::Throttle;
+
+/// How long a server that stops waits for the requests in progress, and for their clients to read
+/// the replies.
+const DRAIN_TIMEOUT: Duration = Duration::from_secs(5);
 
 #[derive(Debug)]
 pub struct Clients {
@@ -126,7 +130,7 @@ impl Clients {
     }
 
     /// Closes the ports, and each connection once its requests in progress are answered. Waits for
-    /// at most [`limits::DRAIN_TIMEOUT`].
+    /// at most `DRAIN_TIMEOUT`.
     pub fn drain(&self) {
         let (done, finished) = mpsc::channel();
         for io in &self.io {
@@ -134,8 +138,7 @@ impl Clients {
             io.notify();
         }
         drop(done);
-        let is_late =
-            finished.recv_timeout(limits::DRAIN_TIMEOUT) == Err(RecvTimeoutError::Timeout);
+        let is_late = finished.recv_timeout(DRAIN_TIMEOUT) == Err(RecvTimeoutError::Timeout);
         let requests = self.outstanding.load(Ordering::Relaxed);
         if is_late && requests > 0 {
             tracing::warn!(

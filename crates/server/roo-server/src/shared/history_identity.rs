@@ -12,7 +12,6 @@ use std::sync::{Arc, OnceLock};
 
 use parking_lot::Mutex;
 use roo_base::clock::Clock;
-use roo_base::limits;
 use roo_base::random::random;
 use roo_config::ServerConfig;
 use roo_peer::{HistoryId, PeerLinks};
@@ -24,6 +23,10 @@ use roo_store::error::StoreError;
 use roo_store::file_name::{list_logs, list_snapshots};
 use roo_store::identity::{self, Identity, Start};
 use roo_store::scrub::UncachedDisk;
+
+/// How long files from before the server's first start aren't purged, in ms: time to notice that
+/// the directory is a backup.
+const FIRST_PURGE_AFTER_MS: i64 = 24 * 3_600_000;
 
 /// Checks that the directories belong together, and returns their identity.
 ///
@@ -384,7 +387,7 @@ fn settled(
 // Compat: C-111 Apache purges whatever is in the directory.
 #[must_use]
 pub fn spared(identity: &Identity, is_configured: bool, now: WallTime) -> Option<Zxid> {
-    let is_early = identity.age_ms(now.0) < limits::FIRST_PURGE_AFTER_MS;
+    let is_early = identity.age_ms(now.0) < FIRST_PURGE_AFTER_MS;
     identity.found.filter(|_| is_early || !is_configured)
 }
 

@@ -19,12 +19,14 @@ use std::sync::atomic::Ordering;
 use std::task::{Context, Poll, Waker};
 
 use parking_lot::Mutex;
-use roo_base::limits;
 use roo_proto::acl::Id;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 
 use crate::shared::clients::Clients;
 use crate::shared::io_handle::IoHandle;
+
+/// Bytes that wait in each direction of a connection inside the process.
+const LOCAL_BUFFER_BYTES: usize = 256 * 1024;
 
 /// Whom a connection inside the process serves.
 #[derive(Clone, Debug)]
@@ -105,7 +107,7 @@ fn forget(queue: &mut VecDeque<u8>, n: usize) {
 
 /// Adds as many of the bytes as there is room for, and returns their number.
 fn put(queue: &mut VecDeque<u8>, bytes: &[u8]) -> usize {
-    let free = limits::LOCAL_BUFFER_BYTES.saturating_sub(queue.len());
+    let free = LOCAL_BUFFER_BYTES.saturating_sub(queue.len());
     let fitting = bytes.get(..free).unwrap_or(bytes);
     queue.extend(fitting);
     fitting.len()
@@ -251,7 +253,7 @@ impl AsyncRead for LocalStream {
             buffer.put_slice(part.get(..buffer.remaining()).unwrap_or(part));
         }
         forget(&mut pipe.replies, before - buffer.remaining());
-        let has_room = pipe.replies.len() <= limits::LOCAL_BUFFER_BYTES / 2;
+        let has_room = pipe.replies.len() <= LOCAL_BUFFER_BYTES / 2;
         let is_awaited = has_room && std::mem::take(&mut pipe.is_blocked);
         let slot = pipe.slot.filter(|_| is_awaited);
         drop(pipe);

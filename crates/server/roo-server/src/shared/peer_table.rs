@@ -4,10 +4,15 @@
 
 use std::collections::BTreeMap;
 
-use roo_base::limits;
 use roo_peer::{ClientPortNumbers, RefusalReason};
 use roo_proto::ids::{ServerId, Time};
 use roo_zab::message::LinkId;
+
+/// Servers, including unknown ones, for which the reason of a refusal is kept.
+const REFUSED_PEERS: usize = 512;
+
+/// How long a refusal is kept if it isn't repeated, in ms.
+const REFUSAL_LASTS_MS: u64 = 10_000;
 
 /// Why a server refused another one.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -59,7 +64,7 @@ impl PeerTable {
     /// there are too many refusals to keep this one.
     pub fn refused(&mut self, peer: Option<ServerId>, refusal: Refusal) -> bool {
         self.forget_old(refusal.at);
-        if self.known.len() >= limits::REFUSED_PEERS && !self.known.contains_key(&peer) {
+        if self.known.len() >= REFUSED_PEERS && !self.known.contains_key(&peer) {
             return false;
         }
         self.known.entry(peer).or_default().refusal = Some(refusal);
@@ -70,8 +75,7 @@ impl PeerTable {
     /// every second.
     pub fn forget_old(&mut self, now: Time) {
         self.known.retain(|_, info| {
-            let is_old =
-                |refusal: &mut Refusal| now.millis_since(refusal.at) > limits::REFUSAL_LASTS_MS;
+            let is_old = |refusal: &mut Refusal| now.millis_since(refusal.at) > REFUSAL_LASTS_MS;
             info.refusal.take_if(is_old);
             info.reachable.is_some() || info.refusal.is_some() || info.client_ports.is_some()
         });
@@ -148,9 +152,9 @@ mod tests {
         assert!(table.refused(None, refusal("a port scan")));
         let refusals =
             |table: &PeerTable| table.iter().filter(|(_, it)| it.refusal.is_some()).count();
-        table.forget_old(Time(1 + limits::REFUSAL_LASTS_MS));
+        table.forget_old(Time(1 + REFUSAL_LASTS_MS));
         assert_eq!(refusals(&table), 2);
-        table.forget_old(Time(2 + limits::REFUSAL_LASTS_MS));
+        table.forget_old(Time(2 + REFUSAL_LASTS_MS));
         assert_eq!(refusals(&table), 0);
         assert_eq!(table.iter().count(), 1);
     }
@@ -158,7 +162,7 @@ mod tests {
     #[test]
     fn refusals_of_many_unknown_peers_use_limited_memory() {
         let mut table = PeerTable::default();
-        for id in 0..limits::REFUSED_PEERS {
+        for id in 0..REFUSED_PEERS {
             assert!(table.refused(Some(ServerId(id as i64)), refusal("")));
         }
         assert!(!table.refused(Some(ServerId(-1)), refusal("")));

@@ -16,6 +16,9 @@ use roo_store::small_file;
 
 use crate::shared::io_handle::NO_SESSION;
 
+/// Bytes of the identities that the server remembers of each disconnected client.
+const DISCONNECTED_ID_BYTES: usize = 1024;
+
 /// The longest file that is read.
 const FILE_BYTES: usize = 4 * 1024 * 1024;
 
@@ -109,7 +112,7 @@ impl RecentDisconnects {
 /// As many identities as there is room for. Those that a client can invent come last.
 fn shortened(ids: Arc<[Id]>) -> Arc<[Id]> {
     let bytes = |id: &Id| size_of::<Id>() + id.scheme.len() + id.id.len();
-    let mut left = limits::DISCONNECTED_ID_BYTES;
+    let mut left = DISCONNECTED_ID_BYTES;
     if ids.iter().map(bytes).sum::<usize>() <= left {
         return ids;
     }

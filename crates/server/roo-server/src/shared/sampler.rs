@@ -7,9 +7,11 @@
 
 use std::ops::AddAssign;
 
-use roo_base::limits;
 use roo_proto::ids::SessionId;
 use serde::{Deserialize, Serialize};
+
+/// Bytes of a path in a sample for the console.
+const CONSOLE_SAMPLED_PATH_BYTES: usize = 256;
 
 /// So many bytes weigh as much as a request, so that rare large requests are kept.
 const BYTES_PER_REQUEST: f64 = 1024.0;
@@ -95,7 +97,7 @@ pub type RequestSampler = Sampler<Source>;
 /// A path that is too long is cut after a slash, so it can't be mistaken for that of another node.
 #[must_use]
 pub fn source(session: SessionId, path: &str) -> Source {
-    let start = &path[..path.floor_char_boundary(limits::CONSOLE_SAMPLED_PATH_BYTES)];
+    let start = &path[..path.floor_char_boundary(CONSOLE_SAMPLED_PATH_BYTES)];
     let end = if start.len() == path.len() {
         path.len()
     } else {

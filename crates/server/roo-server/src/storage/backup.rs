@@ -35,6 +35,15 @@ use crate::shared::backup_state::Failure;
 use crate::storage::ensemble_files;
 use crate::storage::snapshot_thread::SnapshotInput;
 
+/// After each failed round, the backup waits one more interval, up to this many.
+const BACKUP_MAX_BACKOFF: u32 = 12;
+
+/// The longest wait after a failed round of the backup, unless its interval is longer.
+const BACKUP_RETRY: Duration = Duration::from_secs(60);
+
+/// How long the backup waits for a snapshot before it requests another one, in ms.
+const BACKUP_SNAPSHOT_MS: u64 = 600_000;
+
 /// The directory in which this server has saved changes last, in `dataDir`. It's only written for
 /// directories, which can disappear.
 const USED: &str = "roo.backup";
@@ -159,9 +168,8 @@ impl BackupThread {
             course.logged = Some(now);
             tracing::warn!("changes aren't saved at the moment: {error}");
         }
-        let wait = self.config.backup.interval * course.failures.min(limits::BACKUP_MAX_BACKOFF);
-        wait.min(limits::BACKUP_RETRY)
-            .max(self.config.backup.interval)
+        let wait = self.config.backup.interval * course.failures.min(BACKUP_MAX_BACKOFF);
+        wait.min(BACKUP_RETRY).max(self.config.backup.interval)
     }
 
     /// How long to wait before the next segment.
@@ -280,7 +288,7 @@ impl BackupThread {
             course.asked = None;
             return;
         };
-        let is_patient = |asked| at.now.millis_since(asked) < limits::BACKUP_SNAPSHOT_MS;
+        let is_patient = |asked| at.now.millis_since(asked) < BACKUP_SNAPSHOT_MS;
         if !course.asked.is_some_and(is_patient) {
             course.asked = Some(at.now);
             tracing::debug!(%wanted, "writing a snapshot for the backup");

@@ -9,6 +9,12 @@ use roo_store::data_dir::DataDir;
 use roo_store::disk::{Disk, Space};
 use roo_store::file_name::{Compression, list_snapshots};
 
+/// How often the server checks how full its disks are, in ms.
+const DISK_SPACE_INTERVAL_MS: u64 = 60_000;
+
+/// Warn when less than this part of a disk is free, in percent, largest first.
+const LOW_DISK_SPACE: [u64; 2] = [20, 10];
+
 /// How often a warning is repeated while the space is low.
 const DAY_MS: u64 = 24 * 3_600_000;
 
@@ -27,7 +33,7 @@ pub struct DiskSpaceWarning {
 impl DiskSpaceWarning {
     /// Warns if there is little space left. Can be called at any time, and mostly does nothing.
     pub fn check(&mut self, disk: &dyn Disk, dir: &DataDir, now: Time) {
-        let is_recent = |at: Time| now.millis_since(at) < limits::DISK_SPACE_INTERVAL_MS;
+        let is_recent = |at: Time| now.millis_since(at) < DISK_SPACE_INTERVAL_MS;
         if self.checked.is_some_and(is_recent) {
             return;
         }
@@ -50,7 +56,7 @@ impl DiskSpaceWarning {
     fn due(&mut self, dir: &Path, space: Space, now: Time) -> Option<u64> {
         let free = space.percent_free();
         let known = self.low.iter().position(|(low, ..)| low == dir);
-        let reached = limits::LOW_DISK_SPACE.into_iter().rfind(|at| free < *at);
+        let reached = LOW_DISK_SPACE.into_iter().rfind(|at| free < *at);
         let Some(reached) = reached else {
             if let Some(known) = known {
                 self.low.swap_remove(known);
@@ -129,7 +135,7 @@ mod tests {
     fn each_limit_is_warned_about_once_a_day() {
         let mut warning = DiskSpaceWarning::default();
         let dir = Path::new("/data");
-        let minute = limits::DISK_SPACE_INTERVAL_MS;
+        let minute = DISK_SPACE_INTERVAL_MS;
         let free = [50, 19, 15, 9, 8, 15, 25, 19];
         let mut now = Time(0);
         let due = free.map(|free| {

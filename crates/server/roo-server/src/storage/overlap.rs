@@ -7,6 +7,9 @@ use std::time::{Duration, Instant};
 
 use roo_base::limits;
 
+/// Most syncs of the log in progress, each on a thread of its own.
+const OVERLAPPING_SYNCS: u32 = 8;
+
 /// An overlapping sync earns a point if it's about as fast as a single one, and costs two otherwise.
 /// Overlapping ends when there aren't enough points left.
 const FIRST_CREDIT: u32 = 4;
@@ -70,10 +73,10 @@ impl Overlap {
     /// latest has begun `age` ago. Syncs are spread evenly, so that a burst doesn't use them all.
     #[must_use]
     pub fn delay(&self, running: u32, age: Duration) -> Duration {
-        if running >= (self.credit / 2).clamp(2, limits::OVERLAPPING_SYNCS) {
+        if running >= (self.credit / 2).clamp(2, OVERLAPPING_SYNCS) {
             return limits::LONG_WAIT;
         }
-        (self.alone.get() / limits::OVERLAPPING_SYNCS).saturating_sub(age)
+        (self.alone.get() / OVERLAPPING_SYNCS).saturating_sub(age)
     }
 
     /// Records how long a sync took.

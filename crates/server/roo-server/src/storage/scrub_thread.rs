@@ -30,6 +30,15 @@ use crate::storage::history_replacement::log_replaced_files;
 use crate::storage::snapshot_thread::SnapshotInput;
 use crate::storage::storage_thread::Storage;
 
+/// When the first scrub begins after the start, and the next one after an interruption.
+const FIRST_SCRUB_AFTER: Duration = Duration::from_secs(60);
+
+/// When the next scrub begins after one that couldn't read or repair the files.
+const SCRUB_RETRY_AFTER: Duration = Duration::from_secs(600);
+
+/// How long a repair waits until the end of the log is committed.
+const SCRUB_COMMIT_TIMEOUT: Duration = Duration::from_secs(60);
+
 /// Why a pass has ended early.
 #[derive(Debug, Error)]
 pub(crate) enum ScrubAbort {
@@ -57,7 +66,7 @@ impl ScrubThread {
             Duration::ZERO => Duration::MAX,
             interval => interval.min(limit),
         };
-        let mut wait = within(limits::FIRST_SCRUB_AFTER);
+        let mut wait = within(FIRST_SCRUB_AFTER);
         // The finding that hasn't been repaired yet. It only counts once.
         let mut unrepaired = None;
         while self.shared.scrub.await_pass(wait) {
@@ -67,10 +76,10 @@ impl ScrubThread {
                     *self.shared.scrub.last_pass.lock() = Some(self.shared.clock.wall());
                     within(Duration::MAX)
                 }
-                Err(ScrubAbort::Interrupted) => within(limits::FIRST_SCRUB_AFTER),
+                Err(ScrubAbort::Interrupted) => within(FIRST_SCRUB_AFTER),
                 Err(error) => {
                     tracing::error!(%error, "cannot check and repair the files; the server will retry");
-                    within(limits::SCRUB_RETRY_AFTER)
+                    within(SCRUB_RETRY_AFTER)
                 }
             };
         }
@@ -180,7 +189,7 @@ impl ScrubThread {
             )
         };
         while !(has_leader() && shared.state.read().last_zxid() >= zxid) {
-            if began.elapsed() > limits::SCRUB_COMMIT_TIMEOUT {
+            if began.elapsed() > SCRUB_COMMIT_TIMEOUT {
                 return Err(ScrubAbort::NoSnapshot("the end of the log isn't committed"));
             }
             pause(shared, limits::SNAPSHOT_POLL)?;

@@ -44,6 +44,26 @@ use crate::shared::Shared;
 use crate::shared::inbox::Input;
 use crate::storage::disk_space::{self, snapshot_bytes};
 
+/// Nodes written to a snapshot before others may use the state.
+const SNAPSHOT_SLICE_NODES: usize = 256;
+
+/// Bytes of a snapshot written to its file between two pauses.
+const SNAPSHOT_WRITE_BYTES: usize = 64 * 1024;
+
+/// Length of such a pause, which limits the writer to 32 MB/s. It's half as long when the log
+/// written since is as long as the snapshot, a third when it's twice as long, and so on.
+const SNAPSHOT_PAUSE: Duration = Duration::from_millis(2);
+
+/// Bytes of a snapshot sent to a learner in one message.
+const SNAPSHOT_PART_BYTES: usize = 256 * 1024;
+
+/// How often a server with a full disk checks the free space.
+const DISK_FULL_INTERVAL: Duration = Duration::from_secs(2);
+
+/// How long files replaced by a leader's history are kept even on a full disk, in ms: time to
+/// notice that data is missing.
+const REPLACED_RETENTION_MS: i64 = 24 * 3_600_000;
+
 /// A log that keeps a snapshot waiting for this long counts as stalled. Other work then no longer
 /// waits for that snapshot: learners are served, and operators are refused, so that they can turn to
 /// another server.
@@ -130,7 +150,7 @@ impl Purge {
 
 /// Makes room on a full disk: removes files that a leader's history replaced more than a day ago.
 pub(crate) fn remove_replaced(disk: &dyn Disk, dir: &DataDir, now: WallTime) {
-    let before = now.0.saturating_sub(limits::REPLACED_RETENTION_MS);
+    let before = now.0.saturating_sub(REPLACED_RETENTION_MS);
     for path in replaced_files::remove_before(disk, dir, &stamp(WallTime(before))) {
         tracing::warn!(
             "the disk is full: removed the old files in {}, which the leader's data had replaced",
@@ -151,7 +171,7 @@ impl SnapshotThread {
                 None => limits::LONG_WAIT,
             };
             let wait = if self.is_disk_full {
-                wait.min(limits::DISK_FULL_INTERVAL)
+                wait.min(DISK_FULL_INTERVAL)
             } else {
                 wait
             };
@@ -363,7 +383,7 @@ impl SnapshotThread {
             ..
         } = &*self.shared;
         let generation = publisher.generation();
-        let mut slices = self.begin(limits::SNAPSHOT_WRITE_BYTES);
+        let mut slices = self.begin(SNAPSHOT_WRITE_BYTES);
         let SnapshotMeta { zxid, digest, .. } = slices.meta;
         let compression = config.snapshot_compression;
         let mut file = SnapshotWriter::create(Arc::clone(disk), &dir.snapshots, zxid, compression)?;
@@ -401,7 +421,7 @@ impl SnapshotThread {
             return;
         };
         let began = Instant::now();
-        let mut slices = self.begin(limits::SNAPSHOT_PART_BYTES);
+        let mut slices = self.begin(SNAPSHOT_PART_BYTES);
         let zxid = slices.meta.zxid;
         let learner = self.shared.ensemble.peers.lock().end_of(link);
         match stream(links.as_ref(), link, &mut slices) {
@@ -477,7 +497,7 @@ impl WriteRate {
         };
         // The pause doesn't grow with the size of the part. Otherwise more changes would accumulate
         // for the next part during a longer pause, which would make the next pause even longer.
-        match inbox.recv_timeout(limits::SNAPSHOT_PAUSE / late.saturating_add(1)) {
+        match inbox.recv_timeout(SNAPSHOT_PAUSE / late.saturating_add(1)) {
             Err(RecvTimeoutError::Timeout) => {}
             Ok(SnapshotInput::Due) => *late = u32::try_from(lateness()).unwrap_or(u32::MAX),
             Err(RecvTimeoutError::Disconnected) => *self = Self::Hurried(None),
@@ -543,11 +563,8 @@ impl Slices<'_> {
             if self.shared.state.generation() != self.generation {
                 return Err(StateReplaced);
             }
-            self.done = state.snapshot_slice(
-                limits::SNAPSHOT_SLICE_NODES,
-                self.part_bytes,
-                &mut self.bytes,
-            );
+            self.done =
+                state.snapshot_slice(SNAPSHOT_SLICE_NODES, self.part_bytes, &mut self.bytes);
             // Lets a waiting thread go first. Otherwise the next iteration would take the lock
             // before that thread wakes up.
             RwLockWriteGuard::unlock_fair(state);
@@ -587,7 +604,7 @@ fn stream(links: &PeerLinks, link: LinkId, slices: &mut Slices<'_>) -> Result<u6
     while let Some(bytes) = slices.next()? {
         checksum.update(bytes);
         length += bytes.len() as u64;
-        for part in bytes.chunks(limits::SNAPSHOT_PART_BYTES) {
+        for part in bytes.chunks(SNAPSHOT_PART_BYTES) {
             let bytes = Bytes::copy_from_slice(part);
             let slice = SnapshotPart::Slice(bytes);
             links.send_bulk(link, PeerMessage::Snapshot(slice))?;

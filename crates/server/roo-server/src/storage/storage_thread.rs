@@ -39,6 +39,16 @@ use crate::storage::overlap::{Overlap, RecentMedian};
 
 use self::sync_threads::SyncThreads;
 
+/// Most records that the replica thread writes and syncs itself while the storage thread is idle.
+const SYNC_AT_ONCE: usize = 16;
+
+/// Proposals wait for clients that have just been answered for as long as a sync takes, but no
+/// longer than this.
+const GROUP_COMMIT_WAIT: Duration = Duration::from_millis(10);
+
+/// Proposals don't wait if a sync is quicker than this.
+const GROUP_COMMIT_MIN_SYNC: Duration = Duration::from_micros(500);
+
 /// Work for the storage thread.
 #[derive(Debug)]
 pub enum StorageInput {
@@ -112,7 +122,7 @@ impl Storage {
     pub fn is_light(&self, batch: &[StorageInput]) -> bool {
         let is_record = |input| matches!(input, &StorageInput::Append { .. });
         self.is_prompt
-            && batch.len() <= limits::SYNC_AT_ONCE
+            && batch.len() <= SYNC_AT_ONCE
             && self.is_quick.load(Ordering::Relaxed)
             && self.owed.load(Ordering::Acquire) == 0
             && batch.iter().all(is_record)
@@ -128,9 +138,9 @@ impl Storage {
     fn publish_speed(&self, syncer: &LogSyncer) {
         self.is_quick.store(syncer.is_quick, Ordering::Relaxed);
         let sync_time = syncer.sync_time.get();
-        let is_slow = sync_time >= limits::GROUP_COMMIT_MIN_SYNC;
+        let is_slow = sync_time >= GROUP_COMMIT_MIN_SYNC;
         let max_delay = if is_slow && self.is_prompt && !syncer.overlaps() {
-            sync_time.min(limits::GROUP_COMMIT_WAIT)
+            sync_time.min(GROUP_COMMIT_WAIT)
         } else {
             Duration::ZERO
         };

@@ -5,9 +5,12 @@ use std::fmt::Write;
 
 use jiff::Timestamp;
 use jiff::tz::TimeZone;
-use roo_base::limits;
 use roo_config::LogFormat;
 use roo_proto::ids::{SessionId, WallTime};
+
+/// Longest path or ACL in an audit line about a refused request in bytes. Otherwise, a client
+/// without any rights could soon replace all older lines.
+const AUDIT_REFUSED_BYTES: usize = 1024;
 
 /// The field `result`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -73,7 +76,7 @@ impl<'a> Record<'a> {
         let count = self.count.map(|count| count.to_string());
         let user = Some(self.user).filter(|user| !user.is_empty());
         let limit = match self.result {
-            Outcome::Failure => limits::AUDIT_REFUSED_BYTES,
+            Outcome::Failure => AUDIT_REFUSED_BYTES,
             Outcome::Success | Outcome::Invoked => usize::MAX,
         };
         let cut = |text| beginning(text, limit);

@@ -4,7 +4,7 @@ use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::mpsc::{self, Receiver, RecvTimeoutError};
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 use roo_base::clock::Clock;
 use roo_base::thread::spawn;
@@ -15,6 +15,13 @@ use thiserror::Error;
 
 use super::AuditLog;
 use super::rotated_file::{RotatedFile, Rotation};
+
+/// How often the audit log is synced, and how long the server waits after a failed attempt to write
+/// it.
+const AUDIT_INTERVAL: Duration = Duration::from_secs(1);
+
+/// How long a server that stops waits for the last lines of its audit log.
+const AUDIT_STOP: Duration = Duration::from_secs(2);
 
 /// The file's name in `dataDir`, if no other is configured.
 const FILE: &str = "audit.log";
@@ -107,7 +114,7 @@ impl AuditThread {
     /// Writes the remaining lines and stops the thread. If its disk doesn't respond, gives up.
     pub fn stop(self) {
         self.log.stop();
-        if self.ended.recv_timeout(limits::AUDIT_STOP) == Err(RecvTimeoutError::Timeout) {
+        if self.ended.recv_timeout(AUDIT_STOP) == Err(RecvTimeoutError::Timeout) {
             tracing::error!("the last lines of the audit log are lost: its disk doesn't respond");
         }
     }
@@ -128,7 +135,7 @@ impl Writer {
         let mut lines = Vec::new();
         loop {
             let timeout = self.unsynced.map_or(limits::LONG_WAIT, |since| {
-                limits::AUDIT_INTERVAL.saturating_sub(since.elapsed())
+                AUDIT_INTERVAL.saturating_sub(since.elapsed())
             });
             let mut stops = self.log.take(timeout, &mut lines);
             while let Err(error) = self.save(&mut lines, stops) {
@@ -138,7 +145,7 @@ impl Writer {
                     return;
                 }
                 self.complain(&error);
-                stops = self.log.rest(limits::AUDIT_INTERVAL);
+                stops = self.log.rest(AUDIT_INTERVAL);
             }
             self.log.report(true);
             if self.complained.take().is_some() {
@@ -158,7 +165,7 @@ impl Writer {
             self.file.write(lines)?;
             self.unsynced.get_or_insert_with(Instant::now);
         }
-        let is_due = |since: Instant| since.elapsed() >= limits::AUDIT_INTERVAL;
+        let is_due = |since: Instant| since.elapsed() >= AUDIT_INTERVAL;
         if self.unsynced.is_some_and(|since| is_last || is_due(since)) {
             self.file.sync()?;
             self.unsynced = None;

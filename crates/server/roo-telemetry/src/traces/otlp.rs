@@ -10,10 +10,12 @@ use opentelemetry_otlp::{SpanExporter, WithExportConfig as _};
 use opentelemetry_sdk::Resource;
 use opentelemetry_sdk::trace::{SdkTracer, SdkTracerProvider};
 use roo_base::clock::Clock;
-use roo_base::limits;
 use roo_proto::op_code;
 
 use super::{Step, Trace};
+
+/// How long a collector may take to accept traces.
+const TRACE_EXPORT: Duration = Duration::from_secs(5);
 
 /// The client for a collector.
 pub(super) struct Exporter {
@@ -25,7 +27,7 @@ impl Exporter {
         let exporter = SpanExporter::builder()
             .with_http()
             .with_endpoint(format!("{endpoint}/v1/traces"))
-            .with_timeout(limits::TRACE_EXPORT)
+            .with_timeout(TRACE_EXPORT)
             .build()
             .map_err(io::Error::other)?;
         let resource = Resource::builder().with_service_name("rookeeper").build();

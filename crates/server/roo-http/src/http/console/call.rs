@@ -22,6 +22,9 @@ use crate::http::listener::Caller;
 use crate::http::response::{JSON, respond};
 use crate::http::state::{AppState, Backend};
 
+/// Pages of the console that are told what changes. Others are refused.
+const CONSOLE_STREAMS: usize = 32;
+
 pub(super) type Router = axum::Router<Arc<ConsoleState>>;
 pub(super) type Route = axum::routing::MethodRouter<Arc<ConsoleState>>;
 
@@ -45,7 +48,7 @@ impl ConsoleState {
             overviews: OverviewCache::default(),
             command_permits: Arc::new(Semaphore::new(limits::ADMIN_COMMANDS / 2)),
             searches: Arc::new(Semaphore::new(1)),
-            streams: Arc::new(Semaphore::new(limits::CONSOLE_STREAMS)),
+            streams: Arc::new(Semaphore::new(CONSOLE_STREAMS)),
         }
     }
 }

@@ -22,6 +22,12 @@ use super::call::{Call, Route, Router, object};
 use crate::console::changes::Mode;
 use crate::console::{Console, ConsoleError};
 
+/// Bytes of a request to log in to the console.
+const CONSOLE_LOGIN_BYTES: usize = 2 * limits::LOGIN_BYTES;
+
+/// Bytes of a request of the console.
+const CONSOLE_BODY_BYTES: usize = 4 * 1024 * 1024;
+
 #[derive(Deserialize)]
 struct Create {
     path: String,
@@ -146,7 +152,7 @@ where
 {
     post(move |call: Call, body: Body| async move {
         authorize(&call)?;
-        let body = call.read(body, limits::CONSOLE_BODY_BYTES).await?;
+        let body = call.read(body, CONSOLE_BODY_BYTES).await?;
         let work = async move |console: &Console, user: &Principal| work(console, user, body).await;
         call.run_blocking(work).await
     })
@@ -166,7 +172,7 @@ fn authorize(call: &Call) -> Result<(), Problem> {
 }
 
 async fn log_in(call: Call, body: Body) -> Result<impl IntoResponse, Problem> {
-    let login = call.read(body, limits::CONSOLE_LOGIN_BYTES).await?;
+    let login = call.read(body, CONSOLE_LOGIN_BYTES).await?;
     let (sessions, admin) = (&call.state.sessions, &call.backend.admin);
     let cookie = sessions.log_in(admin, &call.caller, &call.session, &login)?;
     Ok((StatusCode::NO_CONTENT, [(SET_COOKIE, cookie)]))
@@ -179,7 +185,7 @@ async fn log_out(call: Call) -> StatusCode {
 
 /// Turns the switch for changes on or off.
 async fn allow_writing(call: Call, body: Body) -> Result<Response, Problem> {
-    let WritingSwitch { on } = call.read(body, limits::CONSOLE_BODY_BYTES).await?;
+    let WritingSwitch { on } = call.read(body, CONSOLE_BODY_BYTES).await?;
     if on && call.state.app.config.console != ConsoleMode::Write {
         let text = "This console is read-only: set console=write to allow changes.";
         return Err(Problem::forbidden(text));
@@ -199,7 +205,7 @@ async fn allow_writing(call: Call, body: Body) -> Result<Response, Problem> {
 
 async fn end_session(call: Call, body: Body) -> Result<StatusCode, Problem> {
     authorize(&call)?;
-    let EndSession { session } = call.read(body, limits::CONSOLE_BODY_BYTES).await?;
+    let EndSession { session } = call.read(body, CONSOLE_BODY_BYTES).await?;
     let console = &call.backend.console;
     console.end_session(&call.session.principal, parse_id(&session)?)?;
     Ok(StatusCode::NO_CONTENT)

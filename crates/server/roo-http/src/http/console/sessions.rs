@@ -12,7 +12,6 @@ use hyper::StatusCode;
 use hyper::header::{COOKIE, HeaderMap, HeaderValue, RETRY_AFTER};
 use parking_lot::Mutex;
 use roo_base::caller::Denied;
-use roo_base::limits;
 use roo_config::auth::SASL;
 use roo_gateway::Problem;
 use roo_kerberos::is_same;
@@ -25,6 +24,9 @@ use sha2::{Digest, Sha256};
 use crate::console::clients::user;
 use crate::http::authorization;
 use crate::http::listener::Caller;
+
+/// Visitors of the console that the server remembers.
+const CONSOLE_LOGINS: usize = 1_000;
 
 /// How long the switch for changes stays on.
 const WRITING: Duration = Duration::from_secs(15 * 60);
@@ -209,7 +211,7 @@ impl ConsoleSessions {
 
     fn remember(&self, cookie: &Secret, ids: Vec<Id>) {
         let mut known = self.known.lock();
-        if known.len() >= limits::CONSOLE_LOGINS {
+        if known.len() >= CONSOLE_LOGINS {
             // Anybody can turn the switch for changes on. That must not end logins.
             let oldest = known
                 .iter()
@@ -299,11 +301,11 @@ mod tests {
         let sessions = ConsoleSessions::new(1, WRITING);
         let login = Secret::default();
         sessions.remember(&login, vec![Id::new(SASL, "ann")]);
-        for _ in 0..=limits::CONSOLE_LOGINS {
+        for _ in 0..=CONSOLE_LOGINS {
             sessions.remember(&random().unwrap(), Vec::new());
         }
         let known = sessions.known.lock();
-        assert_eq!(known.len(), limits::CONSOLE_LOGINS);
+        assert_eq!(known.len(), CONSOLE_LOGINS);
         assert!(known.contains_key(&hash(&[&login])));
     }
 }

@@ -23,6 +23,12 @@ use crate::shared::Shared;
 use crate::shared::io_handle::ConnectionKey;
 use crate::storage::snapshot_thread::SnapshotInput;
 
+/// Snapshots that operators read from this server at the same time.
+const ADMIN_TRANSFERS: usize = 4;
+
+/// Bytes of a snapshot in one answer.
+const ADMIN_DATA_BYTES: u64 = 512 * 1024;
+
 /// Snapshots that operators are reading.
 pub(super) struct Transfers {
     snapshots: SyncSender<SnapshotInput>,
@@ -69,7 +75,7 @@ impl Transfers {
 
 pub(in crate::admin) fn begin(context: &mut Context, call: &Call) -> Result<Reply, String> {
     let Context { admin, transfers } = context;
-    if transfers.open.len() >= limits::ADMIN_TRANSFERS {
+    if transfers.open.len() >= ADMIN_TRANSFERS {
         Counters::inc(&admin.shared.stats.counters.admin_transfers);
         return Err("other snapshots are being read from this server: try again later".into());
     }
@@ -167,7 +173,7 @@ impl SnapshotReader {
             return Err("the parts of a snapshot must be read in order: start over".into());
         }
         let mut data = Vec::new();
-        let mut part = Read::by_ref(&mut self.content.reader).take(limits::ADMIN_DATA_BYTES);
+        let mut part = Read::by_ref(&mut self.content.reader).take(ADMIN_DATA_BYTES);
         let read = part.read_to_end(&mut data);
         if let Err(error) = read {
             tracing::error!(%error, "cannot read a snapshot for an operator");
@@ -175,7 +181,7 @@ impl SnapshotReader {
         }
         self.offset += data.len() as u64;
         self.crc32.update(&data);
-        let is_last = (data.len() as u64) < limits::ADMIN_DATA_BYTES;
+        let is_last = (data.len() as u64) < ADMIN_DATA_BYTES;
         let part = SnapshotPart {
             snapshot: Some(self.info.clone()),
             crc32: is_last.then(|| self.crc32.clone().finalize()),

@@ -9,7 +9,6 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use mio::net::TcpStream;
-use roo_base::limits;
 use roo_config::port::Port;
 use roo_proto::acl::Id;
 use roo_proto::ids::Time;
@@ -24,6 +23,9 @@ use crate::client::transport::Transport;
 use crate::security::auth;
 use crate::shared::io_handle::{ClientInfo, ConnectionKey, NO_SESSION, Replacements};
 use crate::shared::local::{Origin, ServerEnd};
+
+/// Connections that are accepted on a port in one round.
+const ACCEPTS_PER_ROUND: usize = 32;
 
 /// File descriptors reserved for logs, snapshots and links to other servers.
 const RESERVED_DESCRIPTORS: u64 = 64;
@@ -42,7 +44,7 @@ fn leaves_descriptors(stream: &TcpStream) -> bool {
 
 impl Sockets {
     pub(super) fn accept(&mut self, port: Port, now: Time) {
-        for _ in 0..limits::ACCEPTS_PER_ROUND {
+        for _ in 0..ACCEPTS_PER_ROUND {
             let Some(listener) = self.listeners.get(port) else {
                 return;
             };

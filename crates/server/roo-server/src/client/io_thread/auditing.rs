@@ -3,13 +3,15 @@
 
 use std::collections::{HashMap, VecDeque};
 
-use roo_base::limits;
 use roo_proto::frame;
 use roo_proto::ids::Time;
 use roo_telemetry::audit::request::{AuditedReply, AuditedRequest};
 
 use super::Sockets;
 use crate::client::connection::Pending;
+
+/// How long the audit log waits for the outcome of a write whose client has disconnected, in ms.
+const AUDIT_REPLY_TIMEOUT_MS: u64 = 30_000;
 
 /// The slot and the generation of a connection.
 type Key = (u32, u32);
@@ -62,7 +64,7 @@ impl PendingAudits {
 
     /// Gives up the requests that have waited for too long after their connection closed.
     fn expire(&mut self, now: Time) {
-        let waits = |since: Time| now.millis_since(since) < limits::AUDIT_REPLY_TIMEOUT_MS;
+        let waits = |since: Time| now.millis_since(since) < AUDIT_REPLY_TIMEOUT_MS;
         let overdue = self.left.extract_if(|_, (since, _)| !waits(*since));
         let overdue: Vec<_> = overdue.map(|(_, (_, in_flight))| in_flight).collect();
         for mut in_flight in overdue {

@@ -9,7 +9,6 @@ use std::io::{self, Read as _};
 use std::sync::mpsc::Sender;
 use std::time::Duration;
 
-use roo_base::limits;
 use roo_proto::ids::Time;
 
 use super::Sockets;
@@ -17,6 +16,9 @@ use crate::client::connection::{Connection, Phase};
 use crate::client::listener::Listeners;
 use crate::client::stream::Stream;
 use crate::shared::io_handle::NO_SESSION;
+
+/// How long a server that stops waits for an idle client to close its side of the connection.
+const IDLE_LINGER: Duration = Duration::from_millis(100);
 
 /// Time between two checks of the lingering sockets.
 pub(super) const INTERVAL: Duration = Duration::from_millis(5);
@@ -100,7 +102,7 @@ impl Sockets {
     /// Keeps the stream of a closed connection open, if the server is stopping.
     pub(super) fn linger(&mut self, conn: Connection) {
         if let Some(drain) = self.drain.as_mut().filter(|_| !conn.at_end) {
-            drain.idle_deadline = self.shared.clock.now().after(limits::IDLE_LINGER);
+            drain.idle_deadline = self.shared.clock.now().after(IDLE_LINGER);
             drain.lingering.push(LingeringStream {
                 stream: conn.stream,
                 is_idle: drain.rounds <= 1,

@@ -2,12 +2,17 @@
 
 use std::sync::Arc;
 
-use roo_base::limits;
 use roo_state::watch::WatcherId;
 use roo_telemetry::counters::Counters;
 
 use super::{Sockets, slot_of};
 use crate::client::connection::Phase;
+
+/// Bytes by which the memory of a thread's connections must change before the thread reports it.
+const MEMORY_STEP_BYTES: usize = 64 * 1024;
+
+/// Only connections that use more bytes than this are closed when memory is short.
+const MEMORY_HOG_BYTES: usize = 256 * 1024;
 
 impl Sockets {
     /// Reports the memory of this thread's connections after a large change. If all connections of
@@ -15,11 +20,11 @@ impl Sockets {
     pub(super) fn spare_memory(&mut self) {
         let bytes = self.buffer_bytes + self.watch_bytes + self.cache.excess_bytes();
         let memory = &self.shared.memory;
-        if bytes.abs_diff(self.shown_bytes) > limits::MEMORY_STEP_BYTES {
+        if bytes.abs_diff(self.shown_bytes) > MEMORY_STEP_BYTES {
             memory.count(self.shown_bytes, bytes);
             self.shown_bytes = bytes;
         }
-        if bytes > limits::MEMORY_HOG_BYTES && memory.is_tight() {
+        if bytes > MEMORY_HOG_BYTES && memory.is_tight() {
             self.close_worst();
         }
     }
@@ -34,8 +39,7 @@ impl Sockets {
         });
         let worst = taken.max();
         drop(own);
-        let Some((bytes, slot)) = worst.filter(|(bytes, _)| *bytes > limits::MEMORY_HOG_BYTES)
-        else {
+        let Some((bytes, slot)) = worst.filter(|(bytes, _)| *bytes > MEMORY_HOG_BYTES) else {
             return;
         };
         if let Some(conn) = self.connections.get_mut(slot)

@@ -6,7 +6,6 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use mio::Events;
-use roo_base::limits;
 use roo_replica::event::Event;
 use slab::Slab;
 
@@ -14,6 +13,10 @@ use super::{IoThread, PollPlan, Sockets};
 use crate::client::connection::Connection;
 use crate::shared::inbox::Input;
 use crate::shared::io_handle::{ConnectionKey, IoHandle};
+
+/// How many rounds an I/O thread delays a request for a read index while more reads arrive: the
+/// request costs as much as dozens of reads.
+const READ_INDEX_DELAY: u32 = 8;
 
 impl IoThread {
     /// Waits for sockets or the outbox, unless there is work already. If a request for a read index
@@ -43,7 +46,7 @@ impl IoThread {
 impl Sockets {
     /// Requests a read index for all waiting connections, unless the request is delayed.
     fn request_read_index(&mut self, more: bool) {
-        if more && self.read_index_delay < limits::READ_INDEX_DELAY {
+        if more && self.read_index_delay < READ_INDEX_DELAY {
             self.read_index_delay += 1;
             return;
         }

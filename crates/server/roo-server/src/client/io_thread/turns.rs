@@ -16,6 +16,12 @@ use crate::client::transport::Transport;
 use crate::client::work_budget;
 use crate::shared::io_handle::IoHandle;
 
+/// Bytes of a round's input that are set aside for each of its connections.
+const READ_RESERVE_BYTES: usize = 1024;
+
+/// Work that an I/O thread does before it releases the state's lock, in units of about 10 ns.
+const LOCKED_WORK: usize = 200_000;
+
 impl Sockets {
     /// Reads from the readable sockets of the round into one buffer.
     pub(super) fn read_sockets(&mut self, now: Time) {
@@ -26,7 +32,7 @@ impl Sockets {
             let Some(conn) = conn.filter(|conn| conn.wants_read()) else {
                 continue;
             };
-            let reserved = (slots.len() - 1 - index) * limits::READ_RESERVE_BYTES;
+            let reserved = (slots.len() - 1 - index) * READ_RESERVE_BYTES;
             let end = (at + limits::READ_STEP_BYTES).min(self.arena.len().saturating_sub(reserved));
             let Some(space) = self.arena.get_mut(at..end).filter(|it| !it.is_empty()) else {
                 continue;
@@ -104,7 +110,7 @@ impl Sockets {
         };
         let (connections, scheduler) = (&mut self.connections, &mut self.scheduler);
         while let Some((slot, from, to)) = self.chunks.get(next.0).copied()
-            && round.work < limits::LOCKED_WORK
+            && round.work < LOCKED_WORK
         {
             next.0 += 1;
             if let (Some(conn), Some(bytes)) = (connections.get_mut(slot), self.arena.get(from..to))
@@ -113,7 +119,7 @@ impl Sockets {
             }
         }
         while let Some(slot) = scheduler.round().get(next.1).copied()
-            && round.work < limits::LOCKED_WORK
+            && round.work < LOCKED_WORK
         {
             next.1 += 1;
             if let Some(conn) = connections.get_mut(slot).filter(|it| !it.input.is_empty()) {

@@ -7,8 +7,22 @@
 
 use std::time::Duration;
 
-use roo_base::limits;
 use roo_proto::ids::Time;
+
+/// How long the backup takes for a segment of 8 MiB at least, in ms, while it isn't far behind.
+const BACKUP_MIN_INTERVAL_MS: u64 = 100;
+
+/// The least time for a segment while the server logs more than [`BACKUP_BUSY_RATE`], in ms.
+const BACKUP_BUSY_INTERVAL_MS: u64 = 2000;
+
+/// The server is busy while it logs more bytes per second than this.
+const BACKUP_BUSY_RATE: u64 = 16 << 20;
+
+/// The rate is measured over this time at least, in ms.
+const BACKUP_MEASURE_MS: u64 = 1000;
+
+/// When the oldest unsaved change is this old, the backup works as fast as it can, in ms.
+const BACKUP_LAG_MS: u64 = 60_000;
 
 /// How much isn't saved yet, and how much clients write.
 #[derive(Debug)]
@@ -43,7 +57,7 @@ impl Backlog {
         self.unsaved = logged - self.saved;
         let (then, before) = self.measured;
         let ms = now.millis_since(then);
-        if ms >= limits::BACKUP_MEASURE_MS {
+        if ms >= BACKUP_MEASURE_MS {
             self.rate = logged.saturating_sub(before).saturating_mul(1000) / ms;
             self.measured = (now, logged);
         }
@@ -52,14 +66,14 @@ impl Backlog {
     /// How long to wait after a segment that took `took` ms. The oldest unsaved change is `lag` ms
     /// old, and the server keeps up to `max_bytes` of unsaved logs.
     pub(super) fn pause(&self, took: u64, lag: u64, max_bytes: u64) -> Duration {
-        let is_busy = self.rate > limits::BACKUP_BUSY_RATE;
+        let is_busy = self.rate > BACKUP_BUSY_RATE;
         let usual = match is_busy {
-            true => limits::BACKUP_BUSY_INTERVAL_MS,
-            false => limits::BACKUP_MIN_INTERVAL_MS,
+            true => BACKUP_BUSY_INTERVAL_MS,
+            false => BACKUP_MIN_INTERVAL_MS,
         };
         // In thousandths of what is acceptable.
         let used = |now: u64, limit: u64| now.saturating_mul(1000).checked_div(limit);
-        let used_time = used(lag, limits::BACKUP_LAG_MS).unwrap_or(1000);
+        let used_time = used(lag, BACKUP_LAG_MS).unwrap_or(1000);
         let used_space = used(self.unsaved, max_bytes / 4 * 3).unwrap_or(1000);
         let left = 1000_u64.saturating_sub(used_time.max(used_space));
         let wanted = usual * left.min(500) / 500;
@@ -72,7 +86,7 @@ mod tests {
     use super::*;
 
     const MAX: u64 = 4 << 30;
-    const BUSY: u64 = limits::BACKUP_BUSY_INTERVAL_MS;
+    const BUSY: u64 = BACKUP_BUSY_INTERVAL_MS;
 
     /// The backlog of a server that has logged `bytes` in the last ten seconds and saved nothing.
     fn after(bytes: u64) -> Backlog {
@@ -89,7 +103,7 @@ mod tests {
     #[test]
     fn the_backup_waits_while_clients_write_a_lot() {
         let (idle, busy) = (after(10 << 20), after(1 << 30));
-        assert_eq!(pause(&idle, 0, 5000), limits::BACKUP_MIN_INTERVAL_MS);
+        assert_eq!(pause(&idle, 0, 5000), BACKUP_MIN_INTERVAL_MS);
         assert_eq!(pause(&busy, 0, 5000), BUSY);
         // A slow upload is pause enough.
         assert_eq!(pause(&busy, BUSY / 2, 5000), BUSY / 2);
@@ -99,7 +113,7 @@ mod tests {
     #[test]
     fn a_backup_that_is_far_behind_hurries() {
         let busy = after(1 << 30);
-        let lags = [4, 6, 8, 10, 20].map(|tenths| limits::BACKUP_LAG_MS * tenths / 10);
+        let lags = [4, 6, 8, 10, 20].map(|tenths| BACKUP_LAG_MS * tenths / 10);
         let pauses = lags.map(|lag| pause(&busy, 0, lag));
         assert_eq!(pauses, [BUSY, BUSY * 4 / 5, BUSY * 2 / 5, 0, 0]);
         // Logs must not be deleted before they're saved.
