@@ -2,7 +2,7 @@
 //! `roo status` say it in the same words.
 
 use std::cmp::Reverse;
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 
 use roo_proto::ensemble::Ensemble;
@@ -19,24 +19,41 @@ use crate::hexadecimal::zxid;
 pub struct Waiting {
     /// The voters that don't take part in the election.
     pub missing: Vec<i64>,
-    /// The recovering voters on which `roo recover` helps.
+    /// The recovering voters; if none is missing, only those that had come furthest.
     pub recovering: Vec<i64>,
-    /// The one to begin with: the best candidate, or else the one that had come furthest.
+    /// The one to begin with: the recovering voter that has the most data left.
     pub first: i64,
     /// The last change that any of these is known to have had; `None` if they are all empty.
     #[serde(with = "zxid")]
     pub had: Option<Zxid>,
 }
 
+/// What a server knows about the voters in an election, including itself.
+#[derive(Clone, Debug)]
+pub struct Voters {
+    /// Those that don't take part.
+    pub missing: BTreeSet<ServerId>,
+    /// Those that are recovering, and how far they had come.
+    pub recovering: Vec<(ServerId, Position)>,
+    /// How far their histories go now.
+    pub positions: BTreeMap<ServerId, Position>,
+    /// The position of the server's candidate, if it has one.
+    pub offered: Option<Position>,
+    /// Whether `roo recover` has been run on any of them.
+    pub is_forced: bool,
+}
+
 impl Waiting {
-    /// `offered` is the best candidate and its position, if there is one.
+    /// Returns `None` if `roo recover` wouldn't help.
     #[must_use]
-    pub fn of(
-        ensemble: &Ensemble,
-        missing: &BTreeSet<ServerId>,
-        mut recovering: Vec<(ServerId, Position)>,
-        offered: Option<(ServerId, Position)>,
-    ) -> Option<Self> {
+    pub fn of(ensemble: &Ensemble, voters: Voters) -> Option<Self> {
+        let Voters {
+            missing,
+            mut recovering,
+            positions,
+            offered,
+            is_forced,
+        } = voters;
         let present: BTreeSet<_> = ensemble
             .voters()
             .filter(|id| !missing.contains(id))
@@ -46,20 +63,24 @@ impl Waiting {
         let mut intact = present.clone();
         intact.retain(|id| recovering.iter().all(|(other, _)| other != id));
         let is_quorum = |ids| ensemble.tolerated_failures(ids).is_some();
-        if !is_quorum(&present) || is_quorum(&intact) {
+        let (first, _) = *recovering
+            .iter()
+            .max_by_key(|(id, had)| (positions.get(id), *had, Reverse(*id)))?;
+        // A forced server counts as intact, but doesn't vote for less than another voter has.
+        let is_awaited = is_forced
+            && intact
+                .iter()
+                .all(|id| positions.get(id) < positions.get(&first));
+        if !is_quorum(&present) || (is_quorum(&intact) && !is_awaited) {
             return None;
         }
         let latest = recovering.iter().map(|(_, had)| *had).max()?;
-        let (candidate, offered) = offered.unzip();
         if missing.is_empty() {
             if latest <= offered.unwrap_or_default() {
                 return None;
             }
             recovering.retain(|(_, had)| *had == latest);
         }
-        let (first, _) = recovering
-            .iter()
-            .max_by_key(|(id, had)| (Some(*id) == candidate, *had, Reverse(*id)))?;
         Some(Self {
             first: first.0,
             missing: missing.iter().map(|id| id.0).collect(),
@@ -92,9 +113,10 @@ impl fmt::Display for Waiting {
                  because {recovering} {is} recovering. Start {missing}"
             )?;
         }
-        let place = match self.recovering.len() {
-            1 => recovering,
-            _ => format!("one server at a time, first on server {}", self.first),
+        let place = if self.missing.is_empty() || self.recovering.len() == 1 {
+            names(&[self.first])
+        } else {
+            format!("one server at a time, first on server {}", self.first)
         };
         write!(
             f,
@@ -108,22 +130,40 @@ impl fmt::Display for Waiting {
 mod tests {
     use super::*;
 
-    /// Recovering voters are pairs of an id and the counter that it had.
-    fn waiting(missing: &[i64], recovering: &[(i64, u32)], offered: u32) -> Option<Waiting> {
-        let ensemble = Ensemble::parse("server.1=a:1\nserver.2=b:1\nserver.3=c:1").unwrap();
+    /// Recovering voters are pairs of an id and the counter that it had. Server N has N records left.
+    fn voters(missing: &[i64], recovering: &[(i64, u32)], offered: u32) -> Voters {
         let at = |counter| Position::of(Zxid::new(1, counter));
-        let missing = missing.iter().copied().map(ServerId).collect();
         let recovering = recovering.iter().map(|(id, had)| (ServerId(*id), at(*had)));
-        let offered = Some((ServerId(1), at(offered)));
-        Waiting::of(&ensemble, &missing, recovering.collect(), offered)
+        Voters {
+            missing: missing.iter().copied().map(ServerId).collect(),
+            recovering: recovering.collect(),
+            positions: [1, 2, 3]
+                .map(|id: u32| (ServerId(id.into()), at(id)))
+                .into(),
+            offered: Some(at(offered)),
+            is_forced: false,
+        }
+    }
+
+    fn ensemble() -> Ensemble {
+        Ensemble::parse("server.1=a:1\nserver.2=b:1\nserver.3=c:1").unwrap()
+    }
+
+    fn waiting(missing: &[i64], recovering: &[(i64, u32)], offered: u32) -> Option<Waiting> {
+        Waiting::of(&ensemble(), voters(missing, recovering, offered))
     }
 
     #[test]
     fn the_server_with_the_most_data_is_forced_first() {
-        let both = waiting(&[3], &[(1, 5), (2, 9)], 5).unwrap();
-        assert_eq!(both.first, 1, "it's the best candidate");
-        let text = waiting(&[], &[(2, 9), (3, 9)], 5).unwrap().to_string();
+        let text = waiting(&[3], &[(1, 9), (2, 5)], 1).unwrap().to_string();
         assert!(text.contains("at a time, first on server 2;"), "{text}");
+        let text = waiting(&[], &[(2, 9), (3, 8)], 1).unwrap().to_string();
+        assert!(text.contains("zoo.cfg` on server 3;"), "{text}");
+        let others_forced = Voters {
+            is_forced: true,
+            ..voters(&[], &[(3, 9)], 0)
+        };
+        assert_eq!(Waiting::of(&ensemble(), others_forced).unwrap().first, 3);
     }
 
     #[test]

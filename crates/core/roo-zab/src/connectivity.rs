@@ -9,6 +9,7 @@ use roo_proto::ids::{ServerId, Time};
 use roo_proto::recovery::Position;
 
 use crate::config::Config;
+use crate::durable::Log;
 use crate::effect::{Effect, LinkEffect};
 use crate::membership::Membership;
 use crate::message::Report;
@@ -175,10 +176,23 @@ impl Connectivity {
         reports.filter_map(|(id, (report, _))| Some((*id, report.as_ref()?.position)))
     }
 
+    /// Whether a voter has sent a notification since this server last served, and hasn't gone since.
+    pub(crate) fn is_present(&self, peer: ServerId) -> bool {
+        let is_gone = self.is_unreachable(peer) && self.silent.contains(&peer);
+        self.reports.contains_key(&peer) && !is_gone
+    }
+
+    /// The voters that report a forced recovery.
+    pub(crate) fn forced_voters(&self) -> impl Iterator<Item = ServerId> {
+        let reports = self.reports.iter();
+        reports.filter_map(|(id, (report, _))| report.as_ref()?.is_forced.then_some(*id))
+    }
+
     /// The report for a peer.
-    pub(crate) fn report_to(&self, peer: ServerId, position: Position) -> Report {
+    pub(crate) fn report_to(&self, peer: ServerId, log: &Log) -> Report {
         Report {
-            position,
+            position: log.position(),
+            is_forced: log.is_forced,
             reaches_receiver: !self.is_unreachable(peer),
             is_cut_off: self.is_cut_off,
         }

@@ -278,10 +278,14 @@ impl Election {
             && self.may_cast(vote, server)
     }
 
-    /// Whether this server's candidate has turned out to be out of reach. Within a round, votes for
-    /// others only rise, so taking one back needs a new round.
+    /// Whether this server's candidate has turned out to be out of reach, or to lose more than a
+    /// forced recovery must. Within a round, votes for others only rise, so taking one back needs a
+    /// new round.
     fn must_withdraw(&self, server: &Server) -> bool {
-        self.proposal.leader != server.me() && !is_eligible(self.proposal.leader, server)
+        let candidate = self.proposal.leader;
+        let is_forced = server.log.is_forced && candidate != NO_VOTE;
+        (candidate != server.me() && !is_eligible(candidate, server))
+            || (is_forced && !recovery::is_best(self.proposal, server))
     }
 
     /// Votes again after a change of who can reach whom.
@@ -689,7 +693,7 @@ impl Election {
                 ensemble: Arc::clone(server.membership.named(state)),
                 had: server.recovering().map(|it| it.had),
                 witnessed: server.witnessed.get(&to).copied().unwrap_or_default(),
-                report: Some(server.connectivity.report_to(to, server.log.position())),
+                report: Some(server.connectivity.report_to(to, &server.log)),
             },
         }));
     }

@@ -98,6 +98,9 @@ pub struct Report {
     pub reaches_receiver: bool,
     /// Whether no quorum can connect to it, so that nobody should vote for it.
     pub is_cut_off: bool,
+    /// Whether an operator has accepted there that writes are lost; see
+    /// [`crate::RecoveredState::is_forced`].
+    pub is_forced: bool,
 }
 
 /// Whether a leader can count on a learner.

@@ -103,6 +103,10 @@ pub struct Status {
     pub missing_voters: Vec<ServerId>,
     /// During an election: the other voters that are recovering, and how far they had come.
     pub recovering_voters: Vec<(ServerId, Position)>,
+    /// During an election: how far the histories of this server and the other voters go.
+    pub positions: Vec<(ServerId, Position)>,
+    /// During an election: whether an operator has forced the recovery of any of them.
+    pub is_forced: bool,
     /// The last zxid in the log.
     pub last_proposed: Zxid,
     /// The last zxid known to be committed.

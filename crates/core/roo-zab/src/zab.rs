@@ -302,6 +302,8 @@ impl Zab {
             recovering: log.recovering,
             missing_voters: Vec::new(),
             recovering_voters: Vec::new(),
+            positions: Vec::new(),
+            is_forced: false,
             last_proposed: log.last(),
             committed: log.committed,
             durable: log.durable,
@@ -313,6 +315,10 @@ impl Zab {
                 status.vote = self.election.proposal;
                 status.missing_voters = self.election.missing_voters(&self.server).collect();
                 status.recovering_voters = self.election.recovering_voters().collect();
+                let connectivity = &self.server.connectivity;
+                status.positions = connectivity.positions().collect();
+                status.positions.push((self.server.me(), log.position()));
+                status.is_forced = log.is_forced || connectivity.forced_voters().next().is_some();
             }
             Machine::Leading(leader) => {
                 status.leader = Some(self.server.me());

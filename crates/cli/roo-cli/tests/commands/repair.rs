@@ -354,7 +354,7 @@ fn an_ensemble_that_has_lost_changes_waits_until_a_stopped_server_is_forced() {
         1,
         &[
             "3 of 3 voters are reachable, but changes are missing.",
-            "on one server at a time, first on server ",
+            "run `roo recover zoo.cfg` on server ",
         ],
     );
     let output = three.roo(&["doctor"]);
@@ -377,6 +377,26 @@ fn an_ensemble_that_has_lost_changes_waits_until_a_stopped_server_is_forced() {
     assert!(!has_force_file(&home));
     three.await_status("3 of 3 voters are in sync");
     assert_eq!(count(three.address(1)), WRITES);
+}
+
+#[test]
+fn the_server_with_the_most_data_is_advised_and_wins_even_if_another_is_forced() {
+    let three = ThreeServers::new();
+    let servers = three.start_all();
+    // The damage in the middle of the log spares the first of these.
+    for prefix in ["a", "b", "c"] {
+        write(three.address(2), prefix);
+    }
+    drop(servers.map(Server::stop));
+    remove_logs(&three.home(1));
+    damage_log(&three.home(2));
+    remove_logs(&three.home(3));
+    let _servers = [1, 2, 3].map(|id| three.start(id));
+    let output = three.await_status("the ensemble waits for the changes");
+    output.assert_all(1, &["run `roo recover zoo.cfg` on server 2;"]);
+    recover(&three.home(3), ACCEPT).assert_code(0);
+    three.await_status("3 of 3 voters are in sync");
+    assert!(count(three.address(1)) > WRITES);
 }
 
 #[test]

@@ -12,6 +12,10 @@ use crate::quorum::weight;
 use crate::rebreak::Bug;
 use crate::server::Server;
 
+/// How long a forced server waits for voters that it can't reach, in ticks. They may be restarting,
+/// because the operator has forced them, too.
+const RESTART_TICKS: u64 = 2;
+
 impl Election {
     /// Records how far the sender's history goes. Returns whether that has changed.
     pub(super) fn note_history(
@@ -62,20 +66,28 @@ impl Election {
     /// Whether this server may cast a vote. One that is recovering waits for all other voters,
     /// because any of them may have what it has lost, and only supports a history that lacks nothing
     /// that a voter has or had. If a quorum elects a leader in the meantime, it follows that leader.
+    /// Once an operator has accepted the loss on any voter, only what they still have counts.
     ///
     /// Our leaders don't count on such a server, but Apache's do, so its vote must be right.
     pub(super) fn may_cast(&self, vote: Vote, server: &Server) -> bool {
+        if server.log.is_forced && !(has_waited(server) && is_best(vote, server)) {
+            return false;
+        }
         let Some(recovering) = server.recovering() else {
             return true;
         };
+        let is_loss_accepted = server.connectivity.forced_voters().next().is_some();
+        let had = self
+            .recovering_voters()
+            .chain([(server.me(), recovering.had)]);
         let votes = self
             .heard
             .values()
             .map(|(vote, _)| (vote.leader, vote.position()));
         let mut known = votes
-            .chain(self.recovering_voters())
+            .chain(had.filter(|_| !is_loss_accepted))
             .chain(server.connectivity.positions())
-            .chain([(server.me(), recovering.had)]);
+            .chain(is_loss_accepted.then(|| (server.me(), server.log.position())));
         let is_later =
             |(id, position)| server.membership.may_lead(id) && position > vote.position();
         self.missing_voters(server).next().is_none()
@@ -91,6 +103,10 @@ impl Election {
         let is_intact = |id| {
             let heard = self.heard.get(&id);
             heard.is_some_and(|(vote, had)| had.is_none() && vote.peer_epoch > 0)
+                && server
+                    .connectivity
+                    .forced_voters()
+                    .all(|forced| forced != id)
         };
         !server.log.needs_snapshot() && !server.membership.has_quorum(is_intact)
     }
@@ -102,4 +118,34 @@ impl Election {
             && server.recovering().is_some()
             && self.proposal.leader != server.me()
     }
+}
+
+/// Whether no voter that takes part has a later history than this candidate. Its vote needn't show
+/// that, because a recovering voter may be withholding it.
+pub(super) fn is_best(vote: Vote, server: &Server) -> bool {
+    let counts = |id| server.membership.may_lead(id) && server.connectivity.is_present(id);
+    let own = server
+        .membership
+        .may_lead(server.me())
+        .then(|| server.log.position());
+    let others = server
+        .connectivity
+        .positions()
+        .filter_map(|(id, position)| counts(id).then_some(position));
+    others
+        .chain(own)
+        .all(|position| position <= vote.position())
+}
+
+/// Whether every other voter has reported its position since this server started, or has had time to.
+fn has_waited(server: &Server) -> bool {
+    let running_ms = server.now.millis_since(server.started);
+    server.membership.deciding_others().all(|id| {
+        let ticks = if server.connectivity.is_unreachable(id) {
+            RESTART_TICKS
+        } else {
+            server.config.init_limit
+        };
+        server.connectivity.is_present(id) || running_ms >= server.ticks_ms(ticks)
+    })
 }

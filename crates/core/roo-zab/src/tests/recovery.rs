@@ -166,6 +166,35 @@ fn a_forced_recovery_skips_epochs_and_the_other_damaged_server_follows_at_once()
     assert_eq!(world.zab(damaged).recovering(), None);
 }
 
+#[test]
+fn the_best_history_wins_whichever_servers_are_forced() {
+    for forced in [&[0][..], &[1], &[2], &[0, 1], &[0, 1, 2]] {
+        let (mut world, ids @ [leader, other, best]) = ensemble_of();
+        let kept = world.propose(leader, "kept").unwrap();
+        let lost = world.propose(leader, "lost").unwrap();
+        world.settle();
+        world.agreed.retain(|record| record.zxid != lost);
+        for id in ids {
+            world.crash(id, 0);
+            lose_last_record(&mut world, id, Some(Cause::Damage));
+        }
+        for id in [leader, other] {
+            world.nodes.get_mut(&id).unwrap().disk.history.pop();
+        }
+        for index in forced {
+            let node = world.nodes.get_mut(&ids[*index]).unwrap();
+            (node.disk.recovering, node.is_forced) = (None, true);
+        }
+        world.start(leader);
+        world.start(other);
+        // The server with the most data takes the longest to restart.
+        world.advance(world.config.tick_ms);
+        world.start(best);
+        world.advance(5_000);
+        assert!(ids.iter().all(|id| has(&world, *id, kept)), "{forced:?}");
+    }
+}
+
 /// Server 1, which was the only voter, and has logged the proposal that adds two more.
 fn growing(applied: Zxid) -> RecoveredState {
     RecoveredState {

@@ -21,6 +21,7 @@ fn vote(round: u64, leader: i64, counter: u32, reaches_receiver: bool) -> Notifi
         position: Position::of(Zxid::new(1, counter)),
         reaches_receiver,
         is_cut_off: false,
+        is_forced: false,
     };
     Notification {
         report: Some(report),

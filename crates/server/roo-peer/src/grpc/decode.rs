@@ -145,6 +145,7 @@ pub(super) fn notification(notification: pb::Notification) -> Result<Notificatio
             position: it.position.map(position).unwrap_or_default(),
             reaches_receiver: it.reaches_receiver,
             is_cut_off: it.is_cut_off,
+            is_forced: it.is_forced,
         }),
         witnessed: Zxid(notification.witnessed),
         ensemble: Arc::new(required_ensemble(notification.ensemble)?),

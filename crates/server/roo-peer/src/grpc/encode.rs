@@ -127,6 +127,7 @@ pub(super) fn notification(notification: &Notification) -> pb::Frame {
             position: Some(position(it.position)),
             reaches_receiver: it.reaches_receiver,
             is_cut_off: it.is_cut_off,
+            is_forced: it.is_forced,
         }),
         witnessed: notification.witnessed.0,
     }))

@@ -195,6 +195,9 @@ pub struct Report {
     /// No quorum can connect to it.
     #[prost(bool, tag = "3")]
     pub is_cut_off: bool,
+    /// An operator has accepted there that writes are lost.
+    #[prost(bool, tag = "4")]
+    pub is_forced: bool,
 }
 /// How far a history goes.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]

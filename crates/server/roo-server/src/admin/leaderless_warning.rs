@@ -9,7 +9,7 @@ use roo_base::limits;
 use roo_proto::ids::{ServerId, Time};
 use roo_proto::recovery::Cause;
 use roo_replica::Role;
-use roo_status::waiting::Waiting;
+use roo_status::waiting::{Voters, Waiting};
 use roo_zab::status::{Phase, Status};
 
 use crate::admin::Admin;
@@ -183,9 +183,15 @@ impl Admin {
         let recovering = zab.recovering_voters.iter().copied().chain(own).collect();
         let offered = ensemble
             .is_voter(zab.vote.leader)
-            .then(|| (zab.vote.leader, zab.vote.position()));
-        Waiting::of(&ensemble, &missing, recovering, offered)
-            .filter(|_| zab.phase == Phase::AwaitVotes)
+            .then(|| zab.vote.position());
+        let voters = Voters {
+            missing,
+            recovering,
+            positions: zab.positions.iter().copied().collect(),
+            offered,
+            is_forced: zab.is_forced,
+        };
+        Waiting::of(&ensemble, voters).filter(|_| zab.phase == Phase::AwaitVotes)
     }
 }
 
