@@ -91,7 +91,6 @@ groups:
           summary: The server {{ $labels.instance }} keeps finding damage, so its disk is failing.
           runbook: operations/alerts.html#rookeeperdiskfailing
 
-      # This happens right after a start, so Prometheus may never see the counter at 0.
       - alert: RooKeeperWritesLost
         expr: roo_lost_commits > 0
         labels:

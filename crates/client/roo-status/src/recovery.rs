@@ -20,8 +20,8 @@ pub struct HealthStatus {
     pub stalled_ms: Option<u64>,
     /// How long ago `roo recover` made the server go on with the data that was left.
     pub forced_ago_ms: Option<u64>,
-    /// Whether a leader has lacked writes that this server knew to be committed, since its start.
-    pub has_seen_lost_commits: bool,
+    /// The directories with acknowledged writes that the ensemble has lost.
+    pub lost_files: Vec<String>,
     /// Whether its digest differs from another server's, and no majority has decided.
     pub has_digest_mismatch: bool,
 }

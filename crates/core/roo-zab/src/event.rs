@@ -94,6 +94,9 @@ pub enum Event {
     },
     /// A quorum has another tree than this server, whose data must be replaced.
     Diverged,
+    /// A peer's history began independently of this server's, so equal zxids name different records.
+    /// It's reported before each link to that peer opens.
+    UnrelatedHistory { peer: ServerId },
     /// [`crate::Effect::InstallSnapshot`] is done and durable: the snapshot has replaced log and
     /// state.
     SnapshotInstalled {

@@ -91,6 +91,8 @@ pub(crate) struct Learner {
     sync_point: Zxid,
     /// Whether this server can't truncate its history as the leader has demanded.
     cannot_truncate: bool,
+    /// Whether this server has records of another history than the leader's.
+    pub(crate) is_unrelated: bool,
     /// The last zxid that this server has acknowledged.
     acked: Zxid,
     /// The ensemble in NEWLEADER.
@@ -121,6 +123,7 @@ impl Learner {
             noted: Zxid::ZERO,
             sync_point: Zxid::ZERO,
             cannot_truncate: false,
+            is_unrelated: false,
             acked: Zxid::ZERO,
             ensemble: None,
         };
@@ -356,7 +359,7 @@ impl Learner {
 
     /// Whether only a snapshot can bring this server up to date.
     fn needs_snapshot(&self, server: &Server) -> bool {
-        self.cannot_truncate || server.log.needs_snapshot()
+        self.cannot_truncate || self.is_unrelated || server.log.needs_snapshot()
     }
 
     /// Whether there is a link, open or being opened.

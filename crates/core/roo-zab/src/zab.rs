@@ -398,6 +398,7 @@ impl Zab {
                 return self.on_epoch_durable(which, epoch, effects);
             }
             Event::Truncated { last } => return self.on_truncated(last, effects),
+            Event::UnrelatedHistory { peer } => self.on_unrelated_history(peer),
             Event::Diverged => {
                 let had = self.server.log.position();
                 return self.begin_recovery(Cause::Divergence, had, effects);
@@ -489,6 +490,14 @@ impl Zab {
         match machine {
             Machine::Learning(learner) => learner.on_truncated(server, effects),
             Machine::Draining { .. } | Machine::Looking | Machine::Leading(_) => NextRole::Stay,
+        }
+    }
+
+    fn on_unrelated_history(&mut self, peer: ServerId) {
+        if let Machine::Learning(learner) = &mut self.machine
+            && learner.leader == peer
+        {
+            learner.is_unrelated = self.server.log.last() > Zxid::ZERO;
         }
     }
 

@@ -158,11 +158,11 @@ export default {
     '每次修复都会暂时降低容错能力；次数过多时，服务器会停止',
   "replace the disk, or check the machine's memory; on an empty directory, a member of an ensemble copies everything from the others":
     '更换磁盘，或检查机器的内存；目录为空时，集群成员会从其他服务器复制全部数据',
-  '{servers} had acknowledged writes that the ensemble has lost; its log says where it keeps them':
-    '{servers} 曾持有集群已丢失的已确认写入；保存位置见其日志',
+  '{servers} had acknowledged writes that the ensemble has lost; it keeps them in {text}':
+    '{servers} 曾持有集群已丢失的已确认写入；它们保存在 {text} 中',
   'clients were told that these writes had succeeded': '客户端已被告知这些写入成功',
-  "`roo restore` recovers them from the directory that the server's log names":
-    '用 `roo restore` 从服务器日志给出的目录中恢复它们',
+  'recover them with `roo restore`, and then move that directory away':
+    '用 `roo restore` 恢复这些写入，然后移走该目录',
   "{servers} has a digest mismatch: its data differs from another server's, and no majority has decided which is right":
     '{servers} 的摘要不匹配：其数据与另一台服务器不一致，且尚无多数派判定哪份正确',
   'clients may read wrong data, and a follower that differs from its leader accepts no new clients':

@@ -18,6 +18,9 @@ pub struct HistoryId {
     pub id: u64,
     /// Whether all later leaders of this history will use the same number.
     pub is_settled: bool,
+    /// Whether the number was chosen while the history was empty. Like a settled number, and unlike
+    /// one that was given to existing data, it tells this history from all others.
+    pub is_original: bool,
 }
 
 /// The ports on which a server accepts clients. The `server.N` lines don't have to list them.

@@ -58,7 +58,7 @@ use crate::replication::replica_loop::{ReplicaLoop, RoleTimers};
 use crate::shared::applied_state::AppliedState;
 use crate::shared::backup_state::BackupState;
 use crate::shared::clients::Clients;
-use crate::shared::history_identity::{self, HistoryIdentity};
+use crate::shared::history_identity;
 use crate::shared::inbox::Input;
 use crate::shared::io_handle::IoHandle;
 use crate::shared::scrub_state::ScrubState;
@@ -208,7 +208,7 @@ impl BoundServer {
         loaded.account(&stats);
         let (keys, state, opened) = (passwords.keys, &loaded.state, loaded.opened);
         let replica = replica(&config, keys, &dir, state, opened, clock, has_disk_space);
-        let (nodes, has_state) = (loaded.state.tree.node_count(), store.has_state_file());
+        let history = data::history(&disk, &config, identity, &store, &loaded.state)?;
         let (sasl, key_tab) = logins(&config)?;
         let backup = BackupState::new(&config, last);
         let traces = Traces::start(&config.traces, clock)?;
@@ -217,7 +217,7 @@ impl BoundServer {
         let config = Arc::new(config);
         let shared = Arc::new(Shared {
             config: Mutex::new(Arc::clone(&config)),
-            disk: Arc::clone(&disk),
+            disk,
             dir: Arc::new(dir),
             state: AppliedState::new(loaded.state),
             publisher: SnapshotPublisher::new(log),
@@ -228,7 +228,7 @@ impl BoundServer {
             has_digest_mismatch: false.into(),
             has_secret_passwords: passwords.are_secret,
             ensemble: EnsembleView {
-                history: HistoryIdentity::new(disk, &config, identity, nodes, has_state)?,
+                history,
                 is_member: config.ensemble.is_some() && has_disk_space,
                 role: Mutex::new((replica.role(), clock.now())),
                 current: Mutex::new(member::initial_ensemble(&config)),

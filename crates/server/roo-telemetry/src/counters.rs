@@ -211,8 +211,6 @@ counters! {
     own backup_errors,
     /// Bytes that scrubbing has read from logs and snapshots.
     own scrubbed_bytes,
-    /// Times that a leader lacked writes that this server knew to be acknowledged.
-    own lost_commits,
     /// Connections that were closed because their server had no contact with a quorum.
     own lease_lapsed,
     /// Old logs removed before they were saved in the continuous backup.

@@ -81,6 +81,8 @@ pub struct DiskUsage {
     pub snapshot_space: Option<Space>,
     /// The directories to which files have been moved since damage was last found.
     pub old_files: Vec<String>,
+    /// The directories with acknowledged writes that the ensemble has lost.
+    pub lost_files: Vec<String>,
 }
 
 /// Passes [`DiskUsage`] from the thread that reads it to those that must not block.

@@ -38,6 +38,8 @@ pub struct Identity {
     /// Whether all later leaders of this history will use the same number. Until then, a server
     /// adopts its leader's number.
     pub is_settled: bool,
+    /// Whether the number was chosen while the history was empty, and isn't settled yet.
+    pub is_original: bool,
     /// The last server here ran standalone, and the number isn't settled.
     pub is_alone: bool,
     /// When a server first started in this directory, in ms since 1970. Copying the directory
@@ -283,6 +285,7 @@ pub fn check(disk: &dyn Disk, dir: &DataDir, start: Start) -> Result<Identity, S
     let mut identity = found.clone().unwrap_or_else(|| Identity {
         history: start.random[0],
         is_settled: false,
+        is_original: false,
         is_alone: false,
         since_ms: start.now_ms,
         found: files.newest,
@@ -339,6 +342,7 @@ pub fn begin_history(
     let identity = Identity {
         history,
         is_settled: true,
+        is_original: false,
         is_alone: false,
         since_ms: start.now_ms,
         found: Some(snapshot),
@@ -420,6 +424,9 @@ impl Identity {
             self.moves,
             self.since_ms,
         );
+        if self.is_original {
+            text.push_str("original=true\n");
+        }
         if self.has_state {
             text.push_str("state=true\n");
         }
@@ -443,6 +450,7 @@ impl Identity {
             history: number("history")?,
             is_settled: value("settled")?.parse().ok()?,
             is_alone: value("alone")?.parse().ok()?,
+            is_original: value("original").is_some(),
             since_ms: value("since")?.parse().ok()?,
             found,
             has_state: value("state").is_some(),

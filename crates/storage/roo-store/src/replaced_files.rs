@@ -1,7 +1,7 @@
 //! Keeps the files that a leader's history replaces. They are moved to a directory next to
 //! `version-2`, which takes no time and lets an operator restore them. If `version-2` is a mount
 //! point, or its parent isn't writable, the directory is created inside it. Only the newest few of
-//! these directories are kept.
+//! these directories are kept, except of those with lost writes.
 
 use std::collections::BTreeSet;
 use std::io;
@@ -22,24 +22,29 @@ pub enum Reason {
     Cut,
     /// The files are damaged, or come after damage: they move to `version-2.damaged-DATE`.
     Damaged,
+    /// The leader lacks committed writes: all files move to `version-2.lost-DATE`. That may be the
+    /// last copy, so only an operator removes it.
+    Lost,
 }
 
 impl Reason {
-    const ALL: [Self; 3] = [Self::Replaced, Self::Cut, Self::Damaged];
+    const ALL: [Self; 4] = [Self::Replaced, Self::Cut, Self::Damaged, Self::Lost];
 
     const fn word(self) -> &'static str {
         match self {
             Self::Replaced => "replaced",
             Self::Cut => "cut",
             Self::Damaged => "damaged",
+            Self::Lost => "lost",
         }
     }
 
-    /// How many of these directories to keep.
-    const fn limit(self) -> usize {
+    /// How many of these directories to keep; `None` if the server never removes one.
+    const fn limit(self) -> Option<usize> {
         match self {
-            Self::Replaced | Self::Damaged => 3,
-            Self::Cut => 8,
+            Self::Replaced | Self::Damaged => Some(3),
+            Self::Cut => Some(8),
+            Self::Lost => None,
         }
     }
 }
@@ -97,17 +102,27 @@ pub(crate) fn directories(disk: &dyn Disk, dir: &Path) -> Vec<PathBuf> {
 /// The names of the directories with damaged or replaced files from `date` or later.
 #[must_use]
 pub fn names_since(disk: &dyn Disk, dir: &DataDir, date: &str) -> Vec<String> {
-    let is_wanted = |name: &&str| {
-        let dates = [Reason::Damaged, Reason::Replaced].map(|reason| date_of(name, reason));
-        dates.into_iter().flatten().any(|made| made >= date)
-    };
-    let paths = [&dir.snapshots, &dir.logs].map(|dir| directories(disk, dir));
-    let names = paths
-        .iter()
-        .flatten()
-        .filter_map(|path| path.file_name()?.to_str());
-    let names: BTreeSet<&str> = names.filter(is_wanted).collect();
-    names.into_iter().map(str::to_owned).collect()
+    names(disk, dir, &[Reason::Damaged, Reason::Replaced], date)
+}
+
+/// The names of the directories with acknowledged writes that the ensemble has lost.
+#[must_use]
+pub fn lost_names(disk: &dyn Disk, dir: &DataDir) -> Vec<String> {
+    names(disk, dir, &[Reason::Lost], "")
+}
+
+fn names(disk: &dyn Disk, dir: &DataDir, reasons: &[Reason], since: &str) -> Vec<String> {
+    let mut names = BTreeSet::new();
+    for dir in BTreeSet::from([&dir.snapshots, &dir.logs]) {
+        let dir = disk.canonical(dir).unwrap_or_else(|_| dir.clone());
+        for &reason in reasons {
+            let paths = kept(disk, &dir, reason);
+            let found = paths.iter().filter_map(|path| path.file_name()?.to_str());
+            let wanted = found.filter(|name| date_of(name, reason) >= Some(since));
+            names.extend(wanted.map(str::to_owned));
+        }
+    }
+    names.into_iter().collect()
 }
 
 /// Whether a file is in a directory that a server has created for damaged files.
@@ -131,7 +146,7 @@ pub fn remove_before(disk: &dyn Disk, dir: &DataDir, date: &str) -> Vec<PathBuf>
     let mut removed = Vec::new();
     for dir in [&dir.snapshots, &dir.logs] {
         let dir = disk.canonical(dir).unwrap_or_else(|_| dir.clone());
-        for reason in Reason::ALL {
+        for reason in Reason::ALL.into_iter().filter(|it| it.limit().is_some()) {
             let is_old = |path: &PathBuf| {
                 let name = path.file_name().and_then(|name| name.to_str());
                 let made = name.and_then(|name| date_of(name, reason));
@@ -326,6 +341,9 @@ impl ReplacedFiles {
         disk: &dyn Disk,
         mut on_removed: impl FnMut(&Path),
     ) -> Result<(), StoreError> {
+        let Some(limit) = self.reason.limit() else {
+            return Ok(());
+        };
         let mut outcome = Ok(());
         for replaced_files in [&self.snapshots, &self.logs] {
             let (Some(target), Some(made)) = (&replaced_files.target, replaced_files.made()) else {
@@ -336,7 +354,7 @@ impl ReplacedFiles {
             for (index, path) in older.filter(|path| path != made).enumerate() {
                 let files = disk.list(&path).unwrap_or_default();
                 bytes += files.iter().map(|file| file.len).sum::<u64>();
-                if index + 1 >= self.reason.limit() || bytes > OLDER_BYTES {
+                if index + 1 >= limit || bytes > OLDER_BYTES {
                     let removed = remove_with_files(disk, &path).map(|()| on_removed(&path));
                     outcome = outcome.and(removed);
                 }

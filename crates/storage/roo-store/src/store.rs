@@ -102,6 +102,12 @@ impl Store {
         self.last
     }
 
+    /// Whether this is a member of an ensemble that has no records, and hasn't adopted an epoch.
+    #[must_use]
+    pub fn is_empty_member(&self) -> bool {
+        self.last == Zxid::ZERO && self.state.member.is_some_and(|(_, it)| it.current == 0)
+    }
+
     /// Whether `roo.state` exists. A first start on a full disk can't write it.
     #[must_use]
     pub const fn has_state_file(&self) -> bool {

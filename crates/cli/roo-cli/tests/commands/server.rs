@@ -11,6 +11,7 @@ mod failing_disk;
 mod four_letter_words;
 mod log;
 mod log_gaps;
+mod lost_writes;
 mod origins;
 mod reload;
 mod scrubbing;

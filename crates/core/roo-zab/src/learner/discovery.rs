@@ -123,7 +123,8 @@ impl Learner {
     ) {
         self.step = LearnerStage::AwaitSync;
         // An empty history is the only way to ask for a snapshot. A leader that counts this
-        // acknowledgement towards a quorum must know the real one.
+        // acknowledgement towards a quorum must know the real one. That of an unrelated server is
+        // empty, because it has none of the leader's records.
         self.cannot_truncate &= current_epoch.is_none();
         let last_zxid = if self.needs_snapshot(server) {
             Zxid::ZERO
@@ -150,7 +151,7 @@ impl Learner {
         let (link, window) = (self.link, &server.log.window);
         // The first zxid of an epoch stands for the whole history before that epoch.
         let is_prefix = |common| common == after || (after.counter() == 0 && after > Zxid::ZERO);
-        if !window.at_or_before(after).is_some_and(is_prefix) {
+        if self.is_unrelated || !window.at_or_before(after).is_some_and(is_prefix) {
             return self.leave(CloseReason::LearnerAhead, effects);
         }
         for record in window.after(after) {

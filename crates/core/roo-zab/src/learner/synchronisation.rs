@@ -134,6 +134,7 @@ impl Learner {
         if self.step != LearnerStage::AwaitSnapshot || link != self.link {
             return NextRole::Stay;
         }
+        self.is_unrelated = false;
         self.resume(server, effects)
     }
 

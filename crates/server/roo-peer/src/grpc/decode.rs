@@ -80,6 +80,7 @@ pub(super) fn hello(hello: &pb::Hello) -> Result<Hello> {
         history: hello.history.map(|history| HistoryId {
             id: history.id,
             is_settled: history.settled,
+            is_original: history.original,
         }),
         nonce: match hello.nonce.is_empty() {
             true => None,

@@ -46,6 +46,7 @@ fn bare_hello(hello: &Hello) -> pb::Hello {
         history: hello.history.map(|history| pb::History {
             id: history.id,
             settled: history.is_settled,
+            original: history.is_original,
         }),
         nonce: hello
             .nonce

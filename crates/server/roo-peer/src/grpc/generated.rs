@@ -113,6 +113,9 @@ pub struct History {
     /// Every later leader of it has the same number.
     #[prost(bool, tag = "2")]
     pub settled: bool,
+    /// The number was chosen while the history was empty.
+    #[prost(bool, tag = "3")]
+    pub original: bool,
 }
 /// The acceptor has the secret of the ensemble.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]

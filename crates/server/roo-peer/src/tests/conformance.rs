@@ -559,7 +559,11 @@ fn servers_of_different_ensembles_refuse_each_other(transport: &Transport) {
 }
 
 fn servers_with_different_histories_refuse_each_other_once_both_are_settled(transport: &Transport) {
-    let history = |id, is_settled| HistoryId { id, is_settled };
+    let history = |id, is_settled| HistoryId {
+        id,
+        is_settled,
+        is_original: !is_settled,
+    };
     let [one, two, three] = [1, 2, 3].map(|id| transport.server(defaults(id)));
     one.links.set_history(history(0x11, true));
     two.links.set_history(history(0x22, true));

@@ -51,6 +51,7 @@ fn read_facts(admin: &Admin) -> DiskUsage {
         log_space: disk.space(&dir.logs).ok().flatten(),
         snapshot_space: disk.space(&dir.snapshots).ok().flatten(),
         old_files: finding.map(kept_since).unwrap_or_default(),
+        lost_files: replaced_files::lost_names(disk, dir),
     }
 }
 

@@ -7,6 +7,7 @@ use roo_proto::ids::{Time, WallTime};
 use roo_status::recovery::{Damage, HealthStatus};
 use roo_store::data_dir::{DataDir, FORCE_FILE, VERSION_DIR};
 use roo_store::health::{Finding, MAX_FINDINGS};
+use roo_telemetry::disk_monitor::DiskUsage;
 use roo_zab::status::Phase;
 
 use super::Admin;
@@ -16,7 +17,7 @@ use super::local_status::millis;
 const HEALTH_INTERVAL_MS: u64 = 500;
 
 impl Admin {
-    pub(super) fn health(&self, old_files: Vec<String>) -> HealthStatus {
+    pub(super) fn health(&self, facts: DiskUsage) -> HealthStatus {
         let health = self.shared.health.lock().clone();
         let now = self.shared.clock.wall();
         let ago_ms = |time: WallTime| now.0.saturating_sub(time.0).max(0).cast_unsigned();
@@ -25,15 +26,14 @@ impl Admin {
             ago_ms: ago_ms(finding.time),
             what: without_paths(&finding.what, &self.dir),
         };
-        let lost_commits = &self.shared.stats.counters.lost_commits;
         HealthStatus {
             recovering: health.recovering.map(|it| it.cause.name().to_owned()),
             findings: health.findings.iter().map(damage).collect(),
-            old_files,
+            old_files: facts.old_files,
             is_failing: health.is_failing(now),
             stalled_ms: self.shared.sync_timer.stalled_for().map(millis),
             forced_ago_ms: health.forced_at.map(ago_ms),
-            has_seen_lost_commits: lost_commits.load(Ordering::Relaxed) > 0,
+            lost_files: facts.lost_files,
             has_digest_mismatch: self.shared.has_digest_mismatch.load(Ordering::Relaxed),
         }
     }

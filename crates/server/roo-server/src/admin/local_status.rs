@@ -71,7 +71,7 @@ impl Admin {
             client_certificate_ms: self.client_certificate_left().map(millis),
             peer_certificate_ms: self.peer_certificate_left().map(millis),
             backup: self.backup(now),
-            health: Some(self.health(facts.old_files)),
+            health: Some(self.health(facts)),
             ensemble: self
                 .config
                 .ensemble

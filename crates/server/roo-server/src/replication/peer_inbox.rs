@@ -204,6 +204,10 @@ impl PeerEvents for PeerInbox {
             wrong_data(&why);
         }
         ours.kinds.lock().insert(peer, kind);
+        if ours.history.is_unrelated(peer) {
+            let event = roo_zab::Event::UnrelatedHistory { peer };
+            self.shared.inbox.push(Input::Event(Event::Zab(event)));
+        }
     }
 
     fn on_client_ports(&self, peer: ServerId, ports: ClientPortNumbers) {

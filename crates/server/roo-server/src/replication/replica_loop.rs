@@ -464,7 +464,7 @@ impl ReplicaLoop {
             return;
         }
         if why == CloseReason::LostCommits {
-            Counters::inc(&self.shared.stats.counters.lost_commits);
+            self.shared.ensemble.history.on_lost_commits();
             tracing::error!(
                 "{} lacks writes that this server knows were acknowledged: they were lost while \
                  this server was away. It takes the leader's data, and keeps its own files aside",

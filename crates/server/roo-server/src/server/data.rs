@@ -8,6 +8,7 @@ use roo_config::ensemble::EnsembleConfig;
 use roo_config::{ServerConfig, encryption_keys, peer_secret};
 use roo_peer::secret::SecretConfig;
 use roo_proto::ids::{WallTime, Zxid};
+use roo_state::state::State;
 use roo_store::data_dir::{DataDir, read_my_id};
 use roo_store::disk::Disk;
 use roo_store::error::StoreError;
@@ -19,7 +20,7 @@ use roo_store::store::Store;
 
 use super::StartError;
 use super::session_passwords::SessionPasswords;
-use crate::shared::history_identity;
+use crate::shared::history_identity::{self, HistoryIdentity};
 use crate::storage::loading::{self, LoadedState};
 use crate::storage::{ensemble_files, load_settings};
 
@@ -91,6 +92,22 @@ impl StoredData {
             loaded,
         })
     }
+}
+
+/// The identity of the history that a server has loaded.
+pub(super) fn history(
+    disk: &Arc<dyn Disk>,
+    config: &ServerConfig,
+    identity: Identity,
+    store: &Store,
+    state: &State,
+) -> Result<HistoryIdentity, StoreError> {
+    let (nodes, has_state) = (state.tree.node_count(), store.has_state_file());
+    let history = HistoryIdentity::new(Arc::clone(disk), config, identity, nodes, has_state)?;
+    if store.is_empty_member() && state.is_untouched() {
+        history.start_empty(store.health().recovering.is_some());
+    }
+    Ok(history)
 }
 
 /// The data that a server would start with.

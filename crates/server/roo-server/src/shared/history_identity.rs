@@ -5,6 +5,9 @@
 //! leader that a quorum followed, just as it has its history. Once all voters are known to do this,
 //! the number is settled. Servers refuse each other if both numbers are settled and differ. ADR
 //! 0025 has the reasons.
+//!
+//! Servers that start empty and elect a leader without the others begin a history whose number isn't
+//! settled. A member that returns follows them, but keeps its files (ADR 0053).
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
@@ -127,6 +130,24 @@ struct KnownHistories {
     others: BTreeMap<ServerId, Option<HistoryId>>,
     /// The leader to which this server last connected.
     leader: Option<ServerId>,
+    /// Whether that leader has demanded to truncate committed records.
+    lacks_commits: bool,
+}
+
+impl KnownHistories {
+    fn is_unrelated(&self, peer: ServerId) -> bool {
+        let is_unique = |it: HistoryId| it.is_settled || it.is_original;
+        let theirs = self.others.get(&peer).copied().flatten();
+        is_unique(self.own) && theirs.is_some_and(|it| is_unique(it) && it.id != self.own.id)
+    }
+}
+
+const fn id_of(identity: &Identity) -> HistoryId {
+    HistoryId {
+        id: identity.history,
+        is_settled: identity.is_settled,
+        is_original: identity.is_original,
+    }
 }
 
 /// How the leader's history relates to this server's.
@@ -162,10 +183,7 @@ impl HistoryIdentity {
             nodes,
             has_state,
         )?;
-        let own = HistoryId {
-            id: identity.history,
-            is_settled: identity.is_settled,
-        };
+        let own = id_of(&identity);
         Ok(Self {
             disk,
             data_dir,
@@ -173,10 +191,24 @@ impl HistoryIdentity {
                 own,
                 others: BTreeMap::new(),
                 leader: None,
+                lacks_commits: false,
             }),
             file: Mutex::new(identity),
             links: OnceLock::new(),
         })
+    }
+
+    /// Chooses a new number for a member without data, unless it's waiting to get its history back.
+    /// If it's elected, its zxids mean something else than those of the history that was here.
+    pub fn start_empty(&self, is_recovering: bool) {
+        let own = &mut self.known.lock().own;
+        if !(is_recovering && own.is_settled) {
+            *own = HistoryId {
+                id: random(),
+                is_settled: false,
+                is_original: true,
+            };
+        }
     }
 
     /// Tells the other servers which history this one has, also after later changes.
@@ -227,7 +259,30 @@ impl HistoryIdentity {
     }
 
     pub fn dials(&self, leader: ServerId) {
-        self.known.lock().leader = Some(leader);
+        let mut known = self.known.lock();
+        known.lacks_commits &= known.leader == Some(leader);
+        known.leader = Some(leader);
+    }
+
+    /// Notes that the last contacted leader has demanded to truncate committed records.
+    pub fn on_lost_commits(&self) {
+        self.known.lock().lacks_commits = true;
+    }
+
+    /// Whether the last contacted leader is known to lack what this server has committed.
+    #[must_use]
+    pub fn leader_lacks_commits(&self) -> bool {
+        let known = self.known.lock();
+        known.lacks_commits
+            || known
+                .leader
+                .is_some_and(|leader| known.is_unrelated(leader))
+    }
+
+    /// Whether a peer's history began independently of this server's.
+    #[must_use]
+    pub fn is_unrelated(&self, peer: ServerId) -> bool {
+        self.known.lock().is_unrelated(peer)
     }
 
     /// Adopts the leader's number after taking over its history. [`HistoryIdentity::save`] must
@@ -235,11 +290,15 @@ impl HistoryIdentity {
     pub fn follows(&self) {
         let mut known = self.known.lock();
         let theirs = known.leader.and_then(|leader| known.others.get(&leader));
-        if let Some(Some(theirs)) = theirs.copied()
-            && !known.own.is_settled
-        {
+        // Apache's leaders have no number, and their history may be older than this server's number.
+        let theirs = theirs.copied().flatten().unwrap_or(HistoryId {
+            is_original: false,
+            ..known.own
+        });
+        if !known.own.is_settled || known.leader.is_some_and(|it| known.is_unrelated(it)) {
             self.become_known(&mut known, theirs);
         }
+        known.lacks_commits = false;
     }
 
     /// How the history of the last contacted leader relates to this server's.
@@ -266,7 +325,7 @@ impl HistoryIdentity {
         drop(known);
         // If the file is locked, it's being written.
         let file = self.file.try_lock();
-        file.is_some_and(|file| (file.history, file.is_settled) != (own.id, own.is_settled))
+        file.is_some_and(|file| id_of(&file) != own)
     }
 
     /// Writes the file if its content is outdated.
@@ -276,11 +335,12 @@ impl HistoryIdentity {
     pub fn save(&self) -> Result<(), StoreError> {
         let mut file = self.file.lock();
         let own = self.known.lock().own;
-        if (file.history, file.is_settled) == (own.id, own.is_settled) {
+        if id_of(&file) == own {
             return Ok(());
         }
         self.change(&mut file, |identity| {
             (identity.history, identity.is_settled) = (own.id, own.is_settled);
+            identity.is_original = own.is_original;
         })
     }
 
@@ -346,6 +406,7 @@ fn common(others: &BTreeMap<ServerId, Option<HistoryId>>, ensemble: &Ensemble) -
         if let Some(Some(HistoryId {
             id,
             is_settled: true,
+            ..
         })) = others.get(&voter)
         {
             *votes.entry(*id).or_default() += 1;
@@ -369,8 +430,9 @@ fn settled(
     let settled = |id| HistoryId {
         id,
         is_settled: true,
+        is_original: false,
     };
-    if let Some(id) = common(others, ensemble) {
+    if let Some(id) = common(others, ensemble).filter(|id| !own.is_original || *id == own.id) {
         return Some(settled(id));
     }
     let mut voters = ensemble.voters().filter(|voter| *voter != me);

@@ -16,10 +16,12 @@ use roo_proto::recovery::Cause;
 use roo_replica::event::Event;
 use roo_replica::peer_message::SnapshotPart;
 use roo_state::state::State;
+use roo_store::data_dir::DataDir;
 use roo_store::disk::Disk;
 use roo_store::error::StoreError;
-use roo_store::file_name::list_logs;
-use roo_store::replaced_files::{Reason, ReplacedFiles};
+use roo_store::file_name::{SnapshotFile, list_logs};
+use roo_store::history_replacement::take_snapshots;
+use roo_store::replaced_files::{Reason, ReplacedFiles, lost_names};
 use roo_store::snapshot_file::SnapshotWriter;
 use roo_store::store::Store;
 use roo_telemetry::disk_monitor::SyncTimer;
@@ -82,16 +84,17 @@ impl HistoryReplacement {
             .is_none_or(|it| it.cause == Cause::Empty);
         let history = &self.shared.ensemble.history;
         let relation = history.relation();
-        let drops = had > upto || reason == Reason::Replaced;
-        if relation == Relation::Other && had > Zxid::ZERO && drops {
+        let drops = had > upto || reason != Reason::Cut;
+        // A standalone server's data, which has no epoch, was never this ensemble's to lose.
+        let is_outvoted = reason == Reason::Lost && had.epoch() > 0;
+        if relation == Relation::Other && had > Zxid::ZERO && drops && !is_outvoted {
             wrong_data(&history.explain("the leader has another history"));
         }
         let is_empty = || -> Result<bool, StoreError> {
             Ok(is_untouched && list_logs(disk, &dir.logs)?.is_empty())
         };
-        if reason == Reason::Replaced
-            && ((is_trusted && leader_has_all(relation, had, upto)) || is_empty()?)
-        {
+        let is_behind = is_trusted && leader_has_all(relation, had, upto);
+        if (reason == Reason::Replaced && is_behind) || (reason != Reason::Cut && is_empty()?) {
             return Ok(ReplacedFiles::nowhere());
         }
         // Autopurge doesn't look at the files once they have been moved.
@@ -172,7 +175,23 @@ impl HistoryReplacement {
         let digest = receive(&slices, &mut file, &shared.sync_timer)?;
         drop(slices);
         let replacement = shared.publisher.begin_replacement();
-        let mut replaced = self.replaced_files(store, zxid, Reason::Replaced)?;
+        if store.last() == Zxid::ZERO {
+            // After a crash, the leader's data must not pass for a history of this server's own.
+            history.follows();
+            history.save()?;
+        }
+        let is_lost = history.leader_lacks_commits();
+        let reason = if is_lost {
+            Reason::Lost
+        } else {
+            Reason::Replaced
+        };
+        let mut replaced = self.replaced_files(store, zxid, reason)?;
+        if is_lost {
+            // The leader's snapshot would overwrite one with the same name.
+            let is_namesake = |file: &SnapshotFile| file.zxid == zxid && !file.temporary;
+            take_snapshots(disk.as_ref(), dir, is_namesake, &mut replaced)?;
+        }
         // Drop the state before its files, so that the snapshot thread can tell why its file is
         // missing.
         shared.sync_timer.exclude(|| self.drop_state());
@@ -185,6 +204,12 @@ impl HistoryReplacement {
             "the leader's data has replaced this server's, which can happen after a change of \
              leader. If anything is missing, `roo restore` brings it back from the old files in",
         );
+        if is_lost {
+            log_lost_writes(disk.as_ref(), dir);
+            // Unrelated histories can have the same epoch, and then this server doesn't adopt it again.
+            history.follows();
+            history.save()?;
+        }
         shared.sync_timer.exclude(|| {
             let read = loading::read_checked(disk.as_ref(), &file, &self.load_settings())?;
             let (exact_after, mut installed) = (read.comparable_after(), read.state);
@@ -200,6 +225,16 @@ impl HistoryReplacement {
 
     fn zab(&self, event: roo_zab::Event) {
         self.shared.inbox.push(Input::Event(Event::Zab(event)));
+    }
+}
+
+/// Logs the directories with lost writes that no operator has released yet.
+pub(crate) fn log_lost_writes(disk: &dyn Disk, dir: &DataDir) {
+    for name in lost_names(disk, dir) {
+        tracing::error!(
+            "the ensemble has lost acknowledged writes, which this server keeps in {name}: recover \
+             them with `roo restore`, and then move that directory away"
+        );
     }
 }
 

@@ -23,7 +23,7 @@ use roo_store::store::Store;
 use roo_telemetry::counters::ServerStats;
 use roo_telemetry::stats::in_ms;
 
-use crate::storage::history_replacement::log_replaced_files;
+use crate::storage::history_replacement::{log_lost_writes, log_replaced_files};
 
 /// A state and where it came from.
 #[derive(Debug)]
@@ -88,6 +88,7 @@ pub fn load(
     loader.replay.state.begin_history(Zxid::ZERO, random());
     let (store, opened) = recovery::open(disk, dir, store, &mut loader)?;
     log_findings(&opened, disk.as_ref());
+    log_lost_writes(disk.as_ref(), dir);
     let log_ms = in_ms(began.elapsed()).saturating_sub(loader.snapshot_ms);
     let loaded = LoadedState {
         state: loader.replay.state,

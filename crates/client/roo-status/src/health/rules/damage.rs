@@ -111,17 +111,18 @@ pub(super) fn failing_disk(Server { name, status, .. }: &Server<'_>) -> Option<F
 }
 
 pub(super) fn lost_commits(Server { name, status, .. }: &Server<'_>) -> Option<Finding> {
-    status
+    let health = status
         .health
         .as_ref()
-        .filter(|it| it.has_seen_lost_commits)?;
+        .filter(|it| !it.lost_files.is_empty())?;
+    let dirs = health.lost_files.join(" and ");
     Some(error(
         format!(
-            "server {name} had acknowledged writes that the ensemble has lost; its log says where \
-             it keeps them"
+            "server {name} had acknowledged writes that the ensemble has lost; it keeps them in \
+             {dirs}"
         ),
         "clients were told that these writes had succeeded",
-        "`roo restore` recovers them from the directory that the server's log names",
+        "recover them with `roo restore`, and then move that directory away",
     ))
 }
 

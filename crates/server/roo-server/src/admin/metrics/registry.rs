@@ -456,6 +456,11 @@ const COMPUTED: &[Metric] = &[
         |facts| Some(u64::from(facts.health.is_failing(facts.shared.clock.wall())).into()),
     ),
     gauge(
+        "roo_lost_commits",
+        "Directories in which this server keeps acknowledged writes that the ensemble has lost.",
+        |facts| Some((facts.disk.lost_files.len() as u64).into()),
+    ),
+    gauge(
         "roo_digest_mismatch",
         "1 while this server's digest differs from another's and no majority has decided, otherwise 0.",
         |facts| Some(u64::from(facts.shared.has_digest_mismatch.load(Ordering::Relaxed)).into()),

@@ -43,7 +43,7 @@ pub(super) struct MetricsSample<'a> {
     pub(super) replica_delay: Duration,
     pub(super) process: Process,
     pub(super) health: Health,
-    disk: DiskUsage,
+    pub(super) disk: DiskUsage,
 }
 
 /// Facts about the tree.

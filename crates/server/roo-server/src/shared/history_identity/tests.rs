@@ -147,7 +147,7 @@ proptest! {
     ) {
         let all = ensemble(count);
         let server = |id| Server {
-            own: HistoryId { id, is_settled: false },
+            own: HistoryId { id, is_settled: false, is_original: false },
             epoch: 0,
             others: BTreeMap::new(),
         };
@@ -165,6 +165,7 @@ proptest! {
 fn heard(histories: &[(i64, u64, bool)]) -> BTreeMap<ServerId, Option<HistoryId>> {
     let history = |(peer, id, is_settled): &(i64, u64, bool)| {
         let history = HistoryId {
+            is_original: false,
             id: *id,
             is_settled: *is_settled,
         };
@@ -176,6 +177,7 @@ fn heard(histories: &[(i64, u64, bool)]) -> BTreeMap<ServerId, Option<HistoryId>
 #[test]
 fn an_identity_is_settled_only_when_all_voters_know_it() {
     let own = HistoryId {
+        is_original: false,
         id: 1,
         is_settled: false,
     };
