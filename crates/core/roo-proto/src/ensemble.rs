@@ -93,6 +93,9 @@ pub struct Ensemble {
     pub voting: Voting,
 }
 
+/// Hosts, in lower case, with peer ports.
+pub type Endpoints = BTreeSet<(String, u16)>;
+
 /// Maximum number of servers in an ensemble.
 pub const MAX_MEMBERS: usize = 1024;
 /// Maximum number of addresses of a server.
@@ -132,6 +135,16 @@ impl Ensemble {
             .iter()
             .filter(|(_, member)| member.role == MemberRole::Voter)
             .map(|(id, _)| *id)
+    }
+
+    /// The hosts and peer ports at which the members can be reached, so without wildcard addresses.
+    #[must_use]
+    pub fn endpoints(&self) -> Endpoints {
+        let addresses = self.members.values().flat_map(|member| &member.addresses);
+        addresses
+            .filter(|it| !is_wildcard(&it.host))
+            .map(|it| (it.host.to_ascii_lowercase(), it.peer_port))
+            .collect()
     }
 
     /// Whether Java considers both configurations equal: they have the same kind of quorum, and

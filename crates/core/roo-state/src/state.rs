@@ -266,8 +266,9 @@ impl State {
     /// `DataTree.addConfigNode`, `QuorumZooKeeperServer.setZKDatabase`.
     pub fn set_config(&mut self, ensemble: &Ensemble) -> Option<Change> {
         let node = self.tree.find(path::CONFIG)?;
-        let text = ensemble.client_text();
-        let text = text.as_bytes();
+        // A standalone server has no members, and its node is empty.
+        let text = (!ensemble.members.is_empty()).then(|| ensemble.client_text());
+        let text = text.as_deref().unwrap_or_default().as_bytes();
         if self.tree.data(node) == Some(text) {
             return None;
         }

@@ -24,6 +24,11 @@ use thiserror::Error;
 use super::properties;
 use crate::port::Port;
 
+/// The name of [`ConfigFiles::kept`].
+pub const KEPT: &str = "roo.dynamic";
+/// The name of [`ConfigFiles::kept_next`].
+pub const KEPT_NEXT: &str = "roo.dynamic.next";
+
 /// The files that belong to one `zoo.cfg`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ConfigFiles {
@@ -71,13 +76,13 @@ impl ConfigFiles {
     /// The file of the current configuration, in the data directory.
     #[must_use]
     pub fn kept(&self) -> PathBuf {
-        self.data_dir.join("roo.dynamic")
+        self.data_dir.join(KEPT)
     }
 
     /// The file of a proposed ensemble, in the data directory.
     #[must_use]
     pub fn kept_next(&self) -> PathBuf {
-        self.data_dir.join("roo.dynamic.next")
+        self.data_dir.join(KEPT_NEXT)
     }
 
     /// Checks whether this server can change `zoo.cfg`, and warns of the consequences if not.

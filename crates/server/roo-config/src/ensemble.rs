@@ -4,7 +4,7 @@ use std::path::PathBuf;
 use std::sync::Arc;
 
 use roo_peer::BindAttempts;
-use roo_proto::ensemble::{Ensemble, Member, MemberRole};
+use roo_proto::ensemble::{Endpoints, Ensemble, Member, MemberRole};
 use roo_proto::ids::ServerId;
 use roo_replica::ReadMode;
 
@@ -36,6 +36,8 @@ settings! {
         ensemble: Ensemble = Ensemble::default(),
         /// The configured ensemble, once `ensemble` is recalled; `None` with `reconfigEnabled`.
         listed: Option<Ensemble> = None,
+        /// The addresses in the configuration itself, whatever the data directory says.
+        endpoints: Endpoints = Endpoints::new(),
         /// Whether `ensemble` is the one in which this server last served.
         has_served: bool = false,
         /// An ensemble that was proposed before the last stop, and may not be in force yet. It's

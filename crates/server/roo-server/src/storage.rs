@@ -5,11 +5,13 @@
 //! - [`snapshot_thread`][]: writes snapshots
 //! - [`history_replacement`][]: truncates or replaces the history for a leader
 //! - [`ensemble_files`][]: the files that record the ensemble
+//! - [`clones`][]: keeps a copy of a data directory away from the original's ensemble
 //! - [`scrub_thread`][]: checks and repairs files
 //! - [`backup`][]: saves changes elsewhere
 //! - [`disk_space`][]: warns of full disks
 
 pub mod backup;
+pub mod clones;
 pub mod disk_space;
 pub mod ensemble_files;
 pub mod history_replacement;

@@ -4,7 +4,7 @@
 
 use std::path::{Path, PathBuf};
 
-use roo_proto::ensemble::Ensemble;
+use roo_proto::ensemble::{Endpoints, Ensemble};
 
 use crate::disk::Disk;
 use crate::error::StoreError;
@@ -16,6 +16,7 @@ pub const NAME: &str = "roo.ensemble";
 const MAX_TEXT: usize = 1 << 20;
 const HEAD: &str =
     "# The servers of the ensemble in which this server last served. RooKeeper keeps this file.\n";
+const CONFIGURED: &str = "configured=";
 const IN_FORCE: &str = "[in force]";
 const PROPOSED: &str = "[proposed]";
 const ADVICE: &str = "restore it from a backup of this server, or remove it if the configuration \
@@ -28,6 +29,9 @@ pub struct RememberedEnsembles {
     pub in_force: Option<Ensemble>,
     /// An ensemble proposed by a leader, which may be in force on other servers.
     pub proposed: Option<Ensemble>,
+    /// The addresses in the configuration at the last start. They can differ from the ensemble's for
+    /// good, for example behind proxies.
+    pub configured: Endpoints,
 }
 
 /// The versions of [`RememberedEnsembles`]. Only forgetting a proposed ensemble lowers them.
@@ -44,6 +48,23 @@ impl RememberedEnsembles {
             in_force: self.in_force.as_ref().map(version),
             proposed: self.proposed.as_ref().map(version),
         }
+    }
+
+    /// All addresses under which this server has known its ensemble.
+    #[must_use]
+    pub fn endpoints(&self) -> Endpoints {
+        let ensembles = self.in_force.iter().chain(&self.proposed);
+        ensembles
+            .flat_map(Ensemble::endpoints)
+            .chain(self.configured.clone())
+            .collect()
+    }
+
+    /// Whether there is an ensemble with addresses, and a configuration names none of them.
+    #[must_use]
+    pub fn is_foreign_to(&self, configured: &Endpoints) -> bool {
+        let known = self.endpoints();
+        self.versions() != Versions::default() && !known.is_empty() && known.is_disjoint(configured)
     }
 
     /// Notes which ensemble is in force now. A later one may already be proposed, and its
@@ -83,6 +104,7 @@ pub fn load(disk: &dyn Disk, data_dir: &Path) -> Result<RememberedEnsembles, Sto
 pub fn parse(text: &str) -> Result<RememberedEnsembles, String> {
     let (mut in_force, mut proposed) = (String::new(), String::new());
     let mut section = None;
+    let mut configured = Endpoints::new();
     for line in text.lines() {
         match (line.trim(), &mut section) {
             (IN_FORCE, _) => section = Some(&mut in_force),
@@ -92,7 +114,11 @@ pub fn parse(text: &str) -> Result<RememberedEnsembles, String> {
                 section.push_str(line);
                 section.push('\n');
             }
-            (line, None) => return Err(format!("{line:?} is in none of its sections")),
+            (line, None) => {
+                let endpoint = parse_endpoint(line)
+                    .ok_or_else(|| format!("{line:?} is in none of its sections"))?;
+                configured.insert(endpoint);
+            }
         }
     }
     let ensemble = |text: String| {
@@ -102,7 +128,13 @@ pub fn parse(text: &str) -> Result<RememberedEnsembles, String> {
     Ok(RememberedEnsembles {
         in_force: ensemble(in_force)?,
         proposed: ensemble(proposed)?,
+        configured,
     })
+}
+
+fn parse_endpoint(line: &str) -> Option<(String, u16)> {
+    let (host, port) = line.strip_prefix(CONFIGURED)?.rsplit_once(':')?;
+    Some((host.to_owned(), port.parse().ok()?))
 }
 
 /// Durably replaces the file.
@@ -115,6 +147,9 @@ pub fn store(
     known: &RememberedEnsembles,
 ) -> Result<(), StoreError> {
     let mut text = HEAD.to_owned();
+    for (host, port) in &known.configured {
+        text.push_str(&format!("{CONFIGURED}{host}:{port}\n"));
+    }
     for (section, ensemble) in [(IN_FORCE, &known.in_force), (PROPOSED, &known.proposed)] {
         if let Some(ensemble) = ensemble {
             text.push_str(&format!("{section}\n{}\n", ensemble.to_text()));
@@ -136,6 +171,7 @@ mod tests {
         let mut known = RememberedEnsembles {
             in_force: ensemble("server.1=a:1:2;3\nserver.2=b:1:2\ngroup.1=1\ngroup.2=2\nversion=7"),
             proposed: ensemble("server.1=a:1:2"),
+            configured: [("0:0:0:0:0:0:0:1".into(), 2888)].into(),
         };
         store(&disk, dir, &known).unwrap();
         disk.crash(&mut |_| 0);
@@ -149,6 +185,7 @@ mod tests {
                 .counts_like(known.in_force.as_ref().unwrap())
         );
         assert_eq!(found.proposed, known.proposed);
+        assert_eq!(found.configured, known.configured);
         known.proposed = None;
         store(&disk, dir, &known).unwrap();
         assert_eq!(load(&disk, dir).unwrap().proposed, None);

@@ -74,6 +74,22 @@ impl StoredState {
         Self::read_parts(disk, dir, 3)
     }
 
+    /// Whether this content was read from a copy of the file, or by another `member` than its own.
+    ///
+    /// # Errors
+    /// If the file in `dir` can't be examined.
+    pub fn is_copy(
+        &self,
+        disk: &dyn Disk,
+        dir: &Path,
+        member: Option<ServerId>,
+    ) -> Result<bool, StoreError> {
+        let path = dir.join(NAME);
+        let ids = self.member.map(|(id, _)| id).zip(member);
+        Ok(self.file_id != disk.file_id(&path).at("examine", &path)?
+            || ids.is_some_and(|(before, now)| before != now))
+    }
+
     /// Reads only the predecessors, which is also reliable while a server runs.
     ///
     /// # Errors

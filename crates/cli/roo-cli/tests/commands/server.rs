@@ -2,6 +2,7 @@
 
 mod admin;
 mod allocator;
+mod clones;
 mod container;
 mod data_directory;
 mod digests;

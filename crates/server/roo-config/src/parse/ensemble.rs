@@ -11,7 +11,7 @@ use roo_proto::ensemble::{
     Ensemble, EnsembleError, Member, MemberRole, parse_member, parse_text_version,
 };
 use roo_proto::ids::ServerId;
-use roo_store::ensemble_file;
+use roo_store::ensemble_file::{self, RememberedEnsembles};
 use roo_store::error::StoreError;
 
 use super::{ConfigResult, Settings};
@@ -69,11 +69,17 @@ impl Settings {
         });
         let listed = self.entries(config.reconfig_enabled)?;
         let configured = listed.as_ref().and_then(|(it, _)| it.ensemble().ok());
-        let configured = configured.map(|it| it.members).unwrap_or_default();
+        let configured = configured.unwrap_or_default();
+        options.endpoints = configured.endpoints();
+        let configured = configured.members;
+        let remembered = self.remembered(config);
+        // In a copy of another ensemble's directory, the recorded files name that ensemble's servers.
+        let is_foreign = remembered.is_foreign_to(&options.endpoints);
+        let files = options.files.clone().filter(|_| !is_foreign);
         // Without reconfigEnabled, the configured list is the ensemble that the operator wants, not
         // the one in force.
-        let newest = if config.reconfig_enabled || self.remembered(config).is_none() {
-            self.newest(options.files.as_ref(), listed)?
+        let newest = if config.reconfig_enabled || remembered.in_force.is_none() {
+            self.newest(files.as_ref(), listed)?
         } else {
             listed
         };
@@ -105,7 +111,7 @@ impl Settings {
         self.warn_of_shared_addresses(&ensemble);
         options.me = self.me(config, &ensemble, options.peer_type)?;
         options.is_guest = self.is_guest(config, &ensemble, &options);
-        options.next_ensemble = self.next_ensemble(options.files.as_ref(), version)?;
+        options.next_ensemble = self.next_ensemble(files.as_ref(), version)?;
         options.ensemble = ensemble;
         self.listen_everywhere(&mut options);
         self.warn_of_peer_type(&options);
@@ -357,11 +363,9 @@ impl Settings {
 
     /// The ensemble in which this server last served. `member::recall` reports a file that can't be
     /// read.
-    fn remembered(&self, config: &ServerConfig) -> Option<Ensemble> {
-        let bytes = (self.env.read)(&ensemble_file::path(&config.data_dir)).ok()?;
-        ensemble_file::parse(&String::from_utf8_lossy(&bytes))
-            .ok()?
-            .in_force
+    fn remembered(&self, config: &ServerConfig) -> RememberedEnsembles {
+        let bytes = (self.env.read)(&ensemble_file::path(&config.data_dir)).unwrap_or_default();
+        ensemble_file::parse(&String::from_utf8_lossy(&bytes)).unwrap_or_default()
     }
 
     fn read_if_there(&self, files: &ConfigFiles, path: &Path) -> ConfigResult<Option<Entries>> {
@@ -418,7 +422,7 @@ impl Settings {
         if ensemble.members.contains_key(&id) {
             return Ok(id);
         }
-        let remembered = self.remembered(config);
+        let remembered = self.remembered(config).in_force;
         if remembered.is_some_and(|it| it.members.contains_key(&id)) {
             // With reconfigEnabled, the list is outdated, and `member::recall` warns about it.
             if !config.reconfig_enabled {
@@ -468,7 +472,10 @@ impl Settings {
         !config.reconfig_enabled
             && options.peer_type == Some(MemberRole::Observer)
             && !ensemble.members.contains_key(&me)
-            && !self.remembered(config).is_some_and(|it| it.is_voter(me))
+            && !self
+                .remembered(config)
+                .in_force
+                .is_some_and(|it| it.is_voter(me))
     }
 
     fn warn_of_even_numbers(&mut self, voters: usize) {

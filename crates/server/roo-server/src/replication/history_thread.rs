@@ -21,6 +21,7 @@ use roo_zab::message::LinkId;
 
 use crate::shared::Shared;
 use crate::shared::inbox::Input;
+use crate::storage::clones::without_foreign_ensemble;
 
 /// Bytes of the log read for a learner at a time.
 const HISTORY_PART_BYTES: usize = 1024 * 1024;
@@ -176,7 +177,15 @@ impl Transfer {
         };
         let records = records.into_iter();
         let records = records.map(|(zxid, record)| proposal_of(zxid, Bytes::from(record)));
-        let records = records.collect();
+        let current = Arc::clone(&shared.ensemble.current.lock());
+        let config = Arc::clone(&shared.config.lock());
+        let next = config
+            .ensemble
+            .as_ref()
+            .and_then(|it| it.next_ensemble.as_ref());
+        let records = records
+            .map(|it| without_foreign_ensemble(it, &current, next))
+            .collect();
         Ok(Some(History::Records { records, end }))
     }
 }

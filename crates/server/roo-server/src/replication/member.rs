@@ -23,6 +23,7 @@ use crate::replication::peer_inbox::PeerInbox;
 use crate::replication::peer_logins;
 use crate::shared::Shared;
 use crate::start_error::StartError;
+use crate::storage::clones::without_foreign_ensemble;
 use crate::storage::ensemble_files::reachable;
 
 /// How long a winning vote waits for a better one, in ms. Java waits 200.
@@ -49,6 +50,7 @@ pub fn replica(
         applied: opened.applied,
         unapplied: unapplied
             .map(|(zxid, record)| proposal_of(zxid, record.into()))
+            .map(|it| without_foreign_ensemble(it, &member.ensemble, member.next_ensemble.as_ref()))
             .collect(),
         commit_mark: opened.commit_mark,
         ensemble: Arc::new(member.ensemble.clone()),

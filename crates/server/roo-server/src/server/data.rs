@@ -7,6 +7,7 @@ use roo_base::java_text::stamp;
 use roo_config::ensemble::EnsembleConfig;
 use roo_config::{ServerConfig, encryption_keys, peer_secret};
 use roo_peer::secret::SecretConfig;
+use roo_proto::ensemble::Ensemble;
 use roo_proto::ids::{WallTime, Zxid};
 use roo_state::state::State;
 use roo_store::data_dir::{DataDir, read_my_id};
@@ -22,7 +23,7 @@ use super::StartError;
 use super::session_passwords::SessionPasswords;
 use crate::shared::history_identity::{self, HistoryIdentity};
 use crate::storage::loading::{self, LoadedState};
-use crate::storage::{ensemble_files, load_settings};
+use crate::storage::{clones, ensemble_files, load_settings};
 
 /// Bytes of records that a start leaves unapplied because they may not be committed. Older ones are
 /// applied.
@@ -58,6 +59,7 @@ impl StoredData {
         repairs: bool,
     ) -> Result<Self, StartError> {
         read_my_id(disk.as_ref(), &config.data_dir)?;
+        let is_clone = clones::separate(config, disk.as_ref(), dir)?;
         ensemble_files::recall(config, disk.as_ref())?;
         let mut trust = peer_secret::load(disk, config)?;
         let member = config.ensemble.as_ref().filter(|_| repairs);
@@ -67,8 +69,15 @@ impl StoredData {
         let settings = store_settings(config, member, evidence, clock.wall());
         let has_mark = dir.has_initialize(disk.as_ref())?;
         let (store, mut loaded) = loading::load(disk, dir, &load_settings(config), &settings)?;
+        if is_clone {
+            // These are the original's servers, which may have come further than their copies.
+            loaded.opened.witnessed.clear();
+        }
         if let Some(member) = &config.ensemble {
             loading::show_ensemble(&mut loaded.state, &member.ensemble);
+        } else if clones::was_member(disk.as_ref(), dir) {
+            // Clients such as Curator would move to the servers that the node names.
+            loading::show_ensemble(&mut loaded.state, &Ensemble::default());
         }
         // An empty member that isn't recovering had the mark at an earlier start.
         let is_marked = has_mark || (member.is_some() && loaded.opened.recovering.is_none());

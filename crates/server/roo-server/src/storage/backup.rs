@@ -7,6 +7,7 @@
 mod backlog;
 
 use std::io;
+use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::sync::mpsc::SyncSender;
@@ -22,6 +23,7 @@ use roo_base::thread::spawn;
 use roo_config::ServerConfig;
 use roo_proto::ids::{ServerId, Time, Zxid};
 use roo_replica::Role;
+use roo_store::disk::Disk;
 use roo_store::error::StoreError;
 use roo_store::small_file;
 use roo_telemetry::counters::Counters;
@@ -44,11 +46,20 @@ const BACKUP_RETRY: Duration = Duration::from_secs(60);
 /// How long the backup waits for a snapshot before it requests another one, in ms.
 const BACKUP_SNAPSHOT_MS: u64 = 600_000;
 
-/// The directory in which this server has saved changes last, in `dataDir`. It's only written for
-/// directories, which can disappear.
+/// The file in `dataDir` that says where this server has saved changes last.
 const USED: &str = "roo.backup";
+/// The same file of the server from which this directory was cloned.
+const ORIGINAL: &str = "roo.backup.original";
 /// No path is longer.
 const MAX_PATH: usize = 4096;
+
+/// Keeps a clone from saving its changes in the backup of its original.
+pub(super) fn disown(disk: &dyn Disk, data_dir: &Path) -> Result<(), StoreError> {
+    match small_file::read(disk, &data_dir.join(USED), MAX_PATH)? {
+        Some(used) => small_file::replace(disk, &data_dir.join(ORIGINAL), &used),
+        None => Ok(()),
+    }
+}
 
 /// The thread that uploads.
 pub struct BackupThread {
@@ -205,12 +216,21 @@ impl BackupThread {
     async fn uploader(&self, location: &Location) -> Result<Uploader, UploadError> {
         let settings = &self.config.backup;
         let (place, own) = (location.clone(), settings.clone());
-        let was_used = self.was_used(location)?;
+        if self.is_named_in(ORIGINAL, location)? {
+            return Err(UploadError::from(StoreError::Layout {
+                path: self.config.data_dir.join(ORIGINAL),
+                what: format!("this data was copied from the ensemble whose backup is {location}"),
+                advice: "set backup.url to another place, or delete this file if these servers \
+                         have replaced that ensemble"
+                    .into(),
+            }));
+        }
+        let was_used = self.is_named_in(USED, location)?;
         // A directory on another machine can hang, and the server must be able to stop nevertheless.
         let opened =
             spawn_blocking(move || Store::open_for_server(&place, &own.credentials()?, was_used));
         let store = opened.await.map_err(BackupError::from)??;
-        if !was_used && matches!(location, Location::Directory(_)) {
+        if !was_used {
             let path = self.config.data_dir.join(USED);
             let disk = self.shared.disk.as_ref();
             small_file::replace(disk, &path, location.to_string().as_bytes())?;
@@ -220,9 +240,9 @@ impl BackupThread {
         Ok(Uploader::new(store, disk, dir, retention, max_record))
     }
 
-    /// Whether this server has already saved changes in this directory.
-    fn was_used(&self, location: &Location) -> Result<bool, StoreError> {
-        let path = self.config.data_dir.join(USED);
+    /// Whether a file in `dataDir` names this location.
+    fn is_named_in(&self, file: &str, location: &Location) -> Result<bool, StoreError> {
+        let path = self.config.data_dir.join(file);
         let used = small_file::read(self.shared.disk.as_ref(), &path, MAX_PATH)?;
         Ok(used.is_some_and(|used| used == location.to_string().as_bytes()))
     }

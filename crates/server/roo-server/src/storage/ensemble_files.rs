@@ -107,6 +107,7 @@ pub(crate) fn record_configured(member: &EnsembleConfig, disk: &dyn Disk, data_d
     let known = RememberedEnsembles {
         in_force: Some(member.ensemble.clone()),
         proposed: member.next_ensemble.clone(),
+        configured: member.endpoints.clone(),
     };
     // A full disk must not stop the server. The next start tries again.
     if let Err(error) = ensemble_file::store(disk, data_dir, &known) {
@@ -179,8 +180,8 @@ pub(crate) fn left_alone(config: &ServerConfig, ensemble: &Ensemble) -> StoreErr
             "this server belongs to an ensemble ({}), but its configuration makes it standalone",
             names(ensemble)
         ),
-        advice: "list the other servers again; if they are gone for good, remove this file to \
-                 run the server standalone with its current data"
+        advice: "list the other servers again; if they are gone for good, or this directory is a \
+                 copy, remove this file to run the server standalone with its current data"
             .into(),
     }
 }

@@ -25,7 +25,7 @@ fn in_force(dir: &Path, lines: &str) -> Ensemble {
 fn remember(dir: &Path, text: &str) {
     let known = RememberedEnsembles {
         in_force: Some(Ensemble::parse(text).unwrap()),
-        proposed: None,
+        ..RememberedEnsembles::default()
     };
     ensemble_file::store(&OsDisk, &dir.join("data"), &known).unwrap();
 }

@@ -88,9 +88,7 @@ impl<'a> Start<'a> {
         let path = dir.snapshots.join(state_file::NAME);
         match StoredState::read(disk, &dir.snapshots) {
             Ok(Some(state)) => {
-                let ids = state.member.map(|(id, _)| id).zip(settings.member);
-                this.is_copy = state.file_id != disk.file_id(&path).at("examine", &path)?
-                    || ids.is_some_and(|(before, now)| before != now);
+                this.is_copy = state.is_copy(disk, &dir.snapshots, settings.member)?;
                 // A program that has adopted a later epoch here may have truncated the log.
                 let adopted = epoch_file::read(disk, &dir.snapshots, EpochFile::Current)
                     .ok()
@@ -319,7 +317,7 @@ impl<'a> Start<'a> {
             }
             Err(error) => return Err(error),
         };
-        if std::mem::replace(&mut self.state.ensembles, versions) > versions {
+        if std::mem::replace(&mut self.state.ensembles, versions) > versions && !self.is_copy {
             self.doubt(
                 Cause::Outdated,
                 ensemble_file::path(root),
