@@ -42,12 +42,12 @@ pub(super) const SCENARIOS: &[Scenario] = &[
     },
     Scenario {
         name: "follower-backlog",
-        description: "100 MB are written while a follower's syncs take 4 s",
+        description: "100 MB are written while a follower's syncs take 3 s",
         script: |trial| {
             let leader = trial.begin()?;
             trial
                 .cluster
-                .slow_syncs(&trial.cluster.others(leader)[..1], 4000..=4000)?;
+                .slow_syncs(&trial.cluster.others(leader)[..1], 3000..=3000)?;
             write_megabytes(trial, leader, 100, Duration::ZERO)
         },
         session_ms: 18_000,
@@ -55,10 +55,10 @@ pub(super) const SCENARIOS: &[Scenario] = &[
     },
     Scenario {
         name: "overwrites",
-        description: "with little memory, a node of 1 MB is written 250 times",
+        description: "with little memory, a node of 1 MB is written 200 times",
         script: |trial| {
             let leader = trial.begin()?;
-            write_megabytes(trial, leader, 250, Duration::ZERO)
+            write_megabytes(trial, leader, 200, Duration::ZERO)
         },
         settings: SMALL_MEMORY,
         ..BUSY

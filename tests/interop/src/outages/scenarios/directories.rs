@@ -2,6 +2,7 @@
 
 use std::collections::BTreeSet;
 use std::fs;
+use std::net::TcpStream;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::time::Duration;
@@ -10,7 +11,7 @@ use anyhow::{Result, ensure};
 use roo_testkit::cluster::Role;
 use roo_testkit::disk::{Damage, files_by_zxid, used_length};
 use roo_testkit::servers::{output_of, pause, roo_binary};
-use roo_testkit::wait::Wait;
+use roo_testkit::wait::{Wait, wait_until};
 use roo_testkit::wire::{self, op};
 
 use super::Scenario;
@@ -22,8 +23,8 @@ const ALL: &[u8] = &[1, 2, 3];
 const NODES: usize = 320;
 const PREFIX: &str = "valuable-";
 
-/// How long servers have to start and to elect a leader.
-const START_TIMEOUT: Duration = Duration::from_secs(20);
+/// How long servers have to elect a leader once they listen.
+const ELECTION_TIMEOUT: Duration = Duration::from_secs(20);
 
 /// Long enough for servers to record their progress, and to tell each other about it.
 const SETTLING_TIME: Duration = Duration::from_millis(2500);
@@ -185,13 +186,19 @@ fn wipe_all(trial: &mut Trial) -> Result<()> {
         .try_for_each(|id| trial.cluster.member(*id).wipe())
 }
 
+/// Waits until the servers listen or exit, so that a JVM's slow start doesn't look like a refusal.
 fn start(trial: &mut Trial, ids: &[u8]) -> Result<()> {
-    ids.iter().try_for_each(|id| trial.cluster.start(*id))
+    ids.iter().try_for_each(|id| trial.cluster.start(*id))?;
+    ids.iter().try_for_each(|id| {
+        let member = trial.cluster.member_mut(*id);
+        let is_up = || Ok(member.check().is_err() || TcpStream::connect(member.address()).is_ok());
+        wait_until("the server listens or exits", is_up)
+    })
 }
 
 /// Returns the leader, or records that there is none.
 fn await_service(trial: &mut Trial, ids: &[u8]) -> Option<u8> {
-    let leader = trial.cluster.leader_within(ids, START_TIMEOUT);
+    let leader = trial.cluster.leader_within(ids, ELECTION_TIMEOUT);
     trial.outcome.is_unavailable = leader.is_none();
     leader
 }
@@ -229,7 +236,7 @@ fn start_copies(trial: &mut Trial, ids: [u8; 3]) -> Result<()> {
     trial.cluster.network.throttle(&hosts, &production)?;
     let leader = trial.begin()?;
     start(trial, &hosts)?;
-    trial.cluster.leader_within(&hosts, START_TIMEOUT);
+    trial.cluster.leader_within(&hosts, ELECTION_TIMEOUT);
     match hosts
         .into_iter()
         .find(|host| trial.cluster.member(*host).mode().is_some())
@@ -329,11 +336,11 @@ fn empty_majority(trial: &mut Trial) -> Result<()> {
                 .try_for_each(fs::remove_file)?;
         }
     }
-    trial.cluster.start(3)?;
+    start(trial, &[3])?;
     let intact = trial.cluster.member_mut(3);
     let has_reacted = || Ok(intact.check().is_err() || intact.mode().is_some());
     // It may also stay out of the ensemble.
-    let _ = Wait::at_most(START_TIMEOUT).until("the server joins or exits", has_reacted);
+    let _ = Wait::at_most(ELECTION_TIMEOUT).until("the server joins or exits", has_reacted);
     pause(SETTLING_TIME);
     if trial.is_ours() {
         let (is_healthy, _) = trial.status(ALL, &[])?;
