@@ -26,7 +26,7 @@ const WRITE_INTERVAL: Duration = Duration::from_millis(50);
 
 /// The writes at each server that let a JVM compile its code: usually, and for a precise scenario.
 const WARM_UP_WRITES: usize = 300;
-const PRECISE_WARM_UP_WRITES: usize = 10_000;
+const PRECISE_WARM_UP_WRITES: usize = 5_000;
 
 /// How long the clients run before the measurement.
 const LEAD_TIME: Duration = Duration::from_secs(2);

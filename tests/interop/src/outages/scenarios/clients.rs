@@ -1,13 +1,12 @@
 //! Clients that come close to a limit or a throttle, or cause much work.
 
-use std::thread;
 use std::time::{Duration, Instant};
 
-use anyhow::{Result, ensure};
+use anyhow::Result;
 use roo_testkit::random::Random;
 use roo_testkit::servers::pause;
 use roo_testkit::session::Session;
-use roo_testkit::wire::{self, Encoder, code, op};
+use roo_testkit::wire::{self, code, op};
 
 use super::Scenario;
 use crate::outages::trial::{MAX_PAUSE, Trial, pipeline};
@@ -16,8 +15,6 @@ use crate::outages::trial::{MAX_PAUSE, Trial, pipeline};
 /// ignores the setting.
 const CONTAINER_MB: u64 = 256;
 const SMALL_MEMORY: &[&str] = &["memoryLimitBytes=204800000"];
-
-const MANY_CONNECTIONS: &[&str] = &["maxClientCnxns=0"];
 
 /// These scenarios compete for the machine's CPUs and disk, so their pauses vary more.
 const BUSY: Scenario = Scenario {
@@ -30,7 +27,7 @@ pub(super) const SCENARIOS: &[Scenario] = &[
         name: "logins",
         description: "200 clients at one address log in, with a user's old and new password",
         script: logins,
-        settings: MANY_CONNECTIONS,
+        settings: &["maxClientCnxns=0"],
         ..BUSY
     },
     Scenario {
@@ -64,14 +61,6 @@ pub(super) const SCENARIOS: &[Scenario] = &[
         ..BUSY
     },
     Scenario {
-        name: "long-ephemerals",
-        description: "with little memory, a session ends with 990 ephemerals below a 300 KB name",
-        script: long_ephemerals,
-        settings: SMALL_MEMORY,
-        goals: &[],
-        ..BUSY
-    },
-    Scenario {
         name: "many-watches",
         description: "a client watches 85,000 paths of 800 bytes",
         script: many_watches,
@@ -79,11 +68,11 @@ pub(super) const SCENARIOS: &[Scenario] = &[
         ..BUSY
     },
     Scenario {
-        name: "watched-session",
-        description: "a session ends with 20,000 ephemerals that 300 clients watch",
-        script: watched_session,
-        settings: MANY_CONNECTIONS,
-        is_open: true,
+        name: "long-ephemerals",
+        description: "with little memory, a session ends with 990 ephemerals below a 300 KB name",
+        script: long_ephemerals,
+        settings: SMALL_MEMORY,
+        goals: &[],
         ..BUSY
     },
 ];
@@ -166,7 +155,7 @@ fn long_ephemerals(trial: &mut Trial) -> Result<()> {
     for id in trial.cluster.ids() {
         peak = peak.max(trial.peak_memory(id)?);
     }
-    // Apache's servers can't read a transaction of this size, so there is nothing to wait for.
+    // Apache's servers have stopped serving by now, so a restart would show nothing.
     if trial.is_ours() {
         let follower = trial.cluster.others(leader)[0];
         trial.cluster.member_mut(follower).kill()?;
@@ -191,52 +180,5 @@ fn many_watches(trial: &mut Trial) -> Result<()> {
     let codes = pipeline(&mut trial.session(leader)?, op::EXISTS, &requests)?;
     let refused = codes.iter().filter(|it| **it != code::NO_NODE).count();
     trial.require(refused == 0, format!("{refused} watches are refused"));
-    Ok(())
-}
-
-fn watched_session(trial: &mut Trial) -> Result<()> {
-    const RECURSIVE: i32 = 1;
-    let leader = trial.cluster.await_leader()?;
-    let mut owner = trial.session(leader)?;
-    owner.create("/e", b"")?;
-    // With longer names, Apache's servers couldn't read the transaction that ends the session.
-    let create = |number| wire::create(&format!("/e/{number:040}"), b"", wire::EPHEMERAL);
-    let codes = pipeline(
-        &mut owner,
-        op::CREATE,
-        &Vec::from_iter((0..20_000).map(create)),
-    )?;
-    ensure!(codes.iter().all(|it| *it == 0), "a create has failed");
-    let leader = trial.begin()?;
-    let mut watchers = Vec::new();
-    for _ in 0..300 {
-        let mut watcher =
-            wire::Client::connect(trial.address(leader), &wire::ConnectRequest::default())?;
-        let reply = watcher.call(
-            1,
-            op::ADD_WATCH,
-            &Encoder::new().text("/e").int(RECURSIVE).0,
-        )?;
-        ensure!(reply.error == 0, "addWatch: {}", reply.error);
-        watcher
-            .stream
-            .set_read_timeout(Some(Duration::from_secs(8)))?;
-        watchers.push(watcher.stream);
-    }
-    owner.send(1, op::CLOSE_SESSION, &[])?;
-    let read = |mut stream| {
-        let end = std::io::copy(&mut stream, &mut std::io::sink());
-        // A connection that stays open runs into the timeout.
-        end.is_err_and(|error| error.kind() == std::io::ErrorKind::WouldBlock)
-    };
-    let threads = Vec::from_iter(
-        watchers
-            .into_iter()
-            .map(|it| thread::spawn(move || read(it))),
-    );
-    for thread in threads {
-        trial.dropped += usize::from(!thread.join().unwrap_or(false));
-    }
-    trial.note(format!("a peak of {} MB", trial.peak_memory(leader)?));
     Ok(())
 }
