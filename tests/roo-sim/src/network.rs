@@ -15,6 +15,8 @@ pub enum Packet {
     /// The other side has accepted.
     Opened,
     Data(PeerMessage),
+    /// Some bytes of the next message.
+    Part,
     /// Bytes of Apache's packets.
     Apache(Vec<u8>),
     /// The other side is gone.
@@ -65,6 +67,8 @@ pub struct Channel {
 #[derive(Clone, Debug)]
 pub struct Network {
     servers: usize,
+    /// How long each proposal or forwarded request occupies its link, in microseconds.
+    pub transfer_us: u64,
     /// Links by number.
     pub links: BTreeMap<usize, Link>,
     next_link: usize,
@@ -79,6 +83,7 @@ impl Network {
     pub fn new(servers: usize) -> Self {
         Self {
             servers,
+            transfer_us: 0,
             links: BTreeMap::new(),
             next_link: 0,
             by_end: BTreeMap::new(),

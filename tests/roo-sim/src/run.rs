@@ -343,6 +343,37 @@ pub(crate) mod tests {
         }
     }
 
+    /// An ensemble without faults whose clients have all written.
+    fn busy_world(seed: u64, clients: usize) -> World {
+        let mut options = Options::draw(seed).plain();
+        (options.clients, options.apache_links, options.delay_spike) = (clients, 0, 0);
+        (options.delay_min_us, options.delay_max_us) = (100, 500);
+        (options.sync_limit, options.heartbeat_limit) = (20, 4);
+        let mut world = World::new(options);
+        world.calm();
+        while !serves(&world) || world.clients.iter().any(|client| client.done == 0) {
+            run_ticks(&mut world, 1);
+        }
+        run_ticks(&mut world, 5);
+        world
+    }
+
+    fn run_ticks(world: &mut World, ticks: u64) {
+        world.run_until(world.now + ticks * world.options.tick_ms * 1000);
+        assert_eq!(world.violation, None, "seed {}", world.options.seed);
+    }
+
+    #[test]
+    fn writes_that_take_longer_than_the_heartbeat_timeout_cause_no_election() {
+        for seed in 1..=3 {
+            let mut world = busy_world(seed, 1);
+            let epochs = world.counts.epochs;
+            world.network.transfer_us = 6 * world.options.tick_ms * 1000;
+            run_ticks(&mut world, 60);
+            assert_eq!(world.counts.epochs, epochs, "seed {seed}");
+        }
+    }
+
     /// The leader is paused for longer than a session timeout, and no follower leaves it.
     #[test]
     fn sessions_do_not_expire_because_their_leader_was_suspended() {

@@ -61,6 +61,9 @@ pub enum Event {
     LinkClosed { link: LinkId },
     /// A packet has arrived.
     Received { link: LinkId, message: Message },
+    /// Bytes of a message have arrived, so the peer isn't silent. The message may be incomplete, or
+    /// not for Zab. The transport's own traffic must not cause this: it goes on while a server hangs.
+    Receiving { link: LinkId },
     /// The leader's replica proposes a transaction, with the zxid from [`crate::Zab::next_zxid`].
     Propose { proposal: Proposal },
     /// The leader's replica needs confirmation that this server still leads.

@@ -126,8 +126,9 @@ struct LearnerLink {
     pin: Option<Zxid>,
     /// The last zxid that the learner's ACK of NEWLEADER covers.
     synced_to: Zxid,
-    /// The last zxid that the learner has acknowledged.
+    /// The last zxid that the learner has acknowledged, and when.
     acked: Zxid,
+    acked_at: Time,
     /// The oldest proposal that the learner hasn't acknowledged, and when the wait for it began.
     owed: Option<(Zxid, Time)>,
     /// The longest recent time from a proposal to its acknowledgement, in ms.
@@ -160,6 +161,7 @@ impl LearnerLink {
             pin: None,
             synced_to: Zxid::ZERO,
             acked: Zxid::ZERO,
+            acked_at: now,
             owed: None,
             ack_latency_ms: 0,
             pong: 0,

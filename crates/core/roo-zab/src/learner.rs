@@ -77,6 +77,8 @@ pub(crate) struct Learner {
     missed: u64,
     /// The earliest time for the next report of a synchronisation's progress.
     report_progress_at: Time,
+    /// When this server last sent a pong.
+    ponged_at: Time,
     /// The timeout in the leader's last ping.
     timeout_ms: Option<u64>,
     /// Packets that arrived while the log was being truncated or the snapshot installed.
@@ -116,6 +118,7 @@ impl Learner {
             heartbeat_at: server.now,
             missed: 0,
             report_progress_at: server.in_ticks(1),
+            ponged_at: server.now,
             timeout_ms: None,
             held: VecDeque::new(),
             unlogged: Vec::new(),
@@ -234,10 +237,42 @@ impl Learner {
             return self.leave(CloseReason::Silent, effects);
         }
         if is_silent || self.step == LearnerStage::AwaitSnapshot {
-            let (link, message) = (self.link, Message::Pong { round: 0 });
-            effects.push(Effect::Send { link, message });
+            self.pong(0, server, effects);
         }
         NextRole::Stay
+    }
+
+    /// Notes that the leader is sending. Its pings may be behind much data, so this server answers
+    /// without them.
+    pub(crate) fn on_receiving(
+        &mut self,
+        link: LinkId,
+        server: &Server,
+        effects: &mut Vec<Effect>,
+    ) {
+        if link != self.link {
+            return;
+        }
+        (self.heard, self.missed) = (server.now, 0);
+        let is_discovering = matches!(
+            self.step,
+            LearnerStage::Dialling
+                | LearnerStage::AwaitLeaderInfo
+                | LearnerStage::AwaitAcceptedEpoch
+                | LearnerStage::AwaitSync
+        );
+        // A little more than a heartbeat, because these bytes may be the next ping.
+        let is_due = server.now.millis_since(self.ponged_at) > server.config.heartbeats_ms(3) / 2;
+        if is_due && !is_discovering && self.leader_kind == PeerKind::RooKeeper {
+            self.pong(0, server, effects);
+        }
+    }
+
+    /// Answers a round of pings. Round 0 is only a sign of life.
+    fn pong(&mut self, round: u64, server: &Server, effects: &mut Vec<Effect>) {
+        self.ponged_at = server.now;
+        let (link, message) = (self.link, Message::Pong { round });
+        effects.push(Effect::Send { link, message });
     }
 
     pub(crate) fn on_received(
@@ -352,8 +387,7 @@ impl Learner {
         self.heard = server.now;
         if self.leader_kind == PeerKind::RooKeeper && self.report_progress_at <= server.now {
             self.report_progress_at = server.in_ticks(1);
-            let (link, message) = (self.link, Message::Pong { round: 0 });
-            effects.push(Effect::Send { link, message });
+            self.pong(0, server, effects);
         }
     }
 

@@ -375,6 +375,7 @@ impl Zab {
             }
             Event::LinkClosed { link } => return self.on_closed(link, effects),
             Event::Received { link, message } => return self.on_received(link, message, effects),
+            Event::Receiving { link } => self.on_receiving(link, effects),
             Event::Propose { proposal } => {
                 let Machine::Leading(leader) = &mut self.machine else {
                     panic!(
@@ -671,6 +672,14 @@ impl Zab {
                 }
                 NextRole::Stay
             }
+        }
+    }
+
+    fn on_receiving(&mut self, link: LinkId, effects: &mut Vec<Effect>) {
+        match &mut self.machine {
+            Machine::Leading(leader) => leader.on_receiving(link, &self.server),
+            Machine::Learning(learner) => learner.on_receiving(link, &self.server, effects),
+            Machine::Draining { .. } | Machine::Looking => {}
         }
     }
 

@@ -45,6 +45,10 @@ pub trait PeerEvents: Send + Sync {
         }
     }
 
+    /// Reports that bytes of a message have arrived on a link, even if the message is incomplete.
+    /// Calls are some milliseconds apart. Keep-alive probes don't count. Must not block.
+    fn on_receiving(&self, _link: LinkId) {}
+
     /// Reports the history of a peer that this server has dialled, and what it runs. Apache's servers
     /// send no history. Called before any other event of the new stream or link, even if the peer is
     /// refused.

@@ -20,6 +20,7 @@ mod generated;
 pub(crate) mod handshake;
 pub(crate) mod link;
 mod preface;
+mod progress;
 pub(crate) mod queries;
 mod read_limit;
 #[cfg(test)]
@@ -32,8 +33,9 @@ use tokio_stream::Stream;
 use crate::limits::BATCH_BYTES;
 use crate::transport::Shared;
 
-/// Maximum size of an HTTP/2 frame; large ones make bulk transfers cheaper.
-const HTTP_FRAME_BYTES: u32 = 256 << 10;
+/// Maximum size of an HTTP/2 frame. Only a whole frame is a sign of life, for heartbeats and for
+/// keep-alive probes, so one must not take long on a slow link.
+const HTTP_FRAME_BYTES: u32 = 16 << 10;
 
 /// The frames that the other side sends.
 pub(crate) type Frames = tonic::Streaming<generated::Frame>;

@@ -8,6 +8,8 @@ pub(crate) const BACK_OFF_MIN: Duration = Duration::from_millis(20);
 pub(crate) const BACK_OFF_MAX: Duration = Duration::from_secs(1);
 /// How long a closed link may take to send its remaining messages.
 pub(crate) const FLUSH_TIMEOUT: Duration = Duration::from_secs(1);
+/// The shortest time between two reports that a link is receiving.
+pub(crate) const RECEIVING_INTERVAL: Duration = Duration::from_millis(20);
 /// Maximum number of bytes that are batched into one frame.
 pub(crate) const BATCH_BYTES: usize = 64 << 10;
 /// How many bytes of received notifications per stream may be waiting to be processed.

@@ -66,6 +66,8 @@ use crate::{
 struct Inbox {
     events: Mutex<VecDeque<PeerEvent>>,
     arrived: Condvar,
+    /// How often links have reported that they are receiving.
+    receiving: Mutex<usize>,
     /// What the peers that this server has dialled have reported.
     histories: Mutex<BTreeMap<ServerId, Option<HistoryId>>>,
 }
@@ -81,6 +83,10 @@ impl PeerEvents for Inbox {
     fn deliver(&self, event: PeerEvent) {
         self.events.lock().push_back(event);
         self.arrived.notify_all();
+    }
+
+    fn on_receiving(&self, _: LinkId) {
+        *self.receiving.lock() += 1;
     }
 
     fn on_handshake(&self, peer: ServerId, history: Option<HistoryId>, _: PeerKind) {

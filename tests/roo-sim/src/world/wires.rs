@@ -5,7 +5,7 @@ use std::sync::Arc;
 use roo_proto::ids::ServerId;
 use roo_replica::backlog::brings_record;
 use roo_replica::event::Event as ReplicaEvent;
-use roo_replica::peer_message::{PeerMessage, SnapshotPart};
+use roo_replica::peer_message::{PeerMessage, SnapshotPart, ToLeader};
 use roo_zab::message::LinkId;
 use roo_zab::{Event, Message, Standing};
 
@@ -224,7 +224,29 @@ impl World {
 
     /// Sends a packet to one end of a link.
     pub(super) fn push(&mut self, number: usize, side: usize, packet: Packet) {
-        let ready = self.now + self.delay();
+        let mut ready = self.now + self.delay();
+        if let (Packet::Data(message), Some(link)) = (&packet, self.network.links.get(&number)) {
+            let mut at = self.now.max(link.last[side]);
+            let transfer_us = self.network.transfer_us;
+            if matches!(
+                message,
+                PeerMessage::Zab(Message::Proposal(_))
+                    | PeerMessage::ToLeader(ToLeader::Request(_))
+            ) {
+                ready = ready.max(at + transfer_us);
+            }
+            // In the other seeds, a late message is preceded by silence.
+            let has_parts = transfer_us > 0 || self.options.seed.is_multiple_of(2);
+            let step_us = self.options.heartbeat_ms().max(1) * 1000 / 2;
+            while has_parts && at + step_us < ready {
+                at += step_us;
+                self.push_at(at, number, side, Packet::Part);
+            }
+        }
+        self.push_at(ready, number, side, packet);
+    }
+
+    fn push_at(&mut self, ready: u64, number: usize, side: usize, packet: Packet) {
         let Some(link) = self.network.links.get_mut(&number) else {
             return;
         };
@@ -273,6 +295,7 @@ impl World {
         let (server, link) = (end.server, end.id);
         match packet {
             Packet::Opened => self.give(server, Event::LinkOpened { link }),
+            Packet::Part => self.give(server, Event::Receiving { link }),
             Packet::Closed => self.lose_link(number, side),
             Packet::Data(message) => self.receive_message(server, link, message),
             Packet::Apache(bytes) => self.receive_bytes(number, side, &bytes),

@@ -97,7 +97,7 @@ impl Leader {
         if learner.observer || zxid <= learner.acked {
             return NextRole::Stay;
         }
-        learner.acked = zxid;
+        (learner.acked, learner.acked_at) = (zxid, server.now);
         if let Some((_, since)) = learner.owed.filter(|(oldest, _)| *oldest <= zxid) {
             learner.ack_latency_ms = learner.ack_latency_ms.max(server.now.millis_since(since));
             learner.owed = (last > zxid).then_some((last, server.now));

@@ -11,6 +11,7 @@ use roo_proto::ids::Time;
 use super::{Leader, LeaderStage, LearnerLink, LearnerStep};
 use crate::PeerKind;
 use crate::effect::{CloseReason, Effect};
+use crate::message::LinkId;
 use crate::server::{NextRole, Server};
 
 /// With each sample, the estimate of the round-trip time falls by at most one part in this many.
@@ -19,7 +20,7 @@ const RTT_DECAY: u64 = 16;
 /// The failure detector of one link.
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct Detector {
-    /// The leader's heartbeats since the learner's last packet.
+    /// The leader's heartbeats since the learner's last bytes.
     pub(super) missed: u64,
     /// The round of pings that is being timed, and when it began.
     probe: Option<(u64, Time)>,
@@ -57,6 +58,13 @@ impl LearnerLink {
 }
 
 impl Leader {
+    /// Notes that a learner is sending. Its answers to pings may be behind a large request.
+    pub(crate) fn on_receiving(&mut self, link: LinkId, server: &Server) {
+        if let Some(learner) = self.learners.get_mut(&link) {
+            (learner.heard, learner.detector.missed) = (server.now, 0);
+        }
+    }
+
     pub(super) fn on_heartbeat(
         &mut self,
         server: &mut Server,
@@ -101,7 +109,7 @@ impl Leader {
         }
     }
 
-    /// Closes links that have been silent for `syncLimit`, or whose acknowledgements are that late.
+    /// Closes links that have been silent for `syncLimit`, or have owed an acknowledgement that long.
     /// A learner that is silent for less time can go on without a synchronisation.
     fn drop_silent(&mut self, server: &mut Server, effects: &mut Vec<Effect>) -> NextRole {
         let timeout_ms = server.ticks_ms(server.config.sync_limit);
@@ -122,7 +130,8 @@ impl Leader {
                 | LearnerStep::AwaitSpace { .. }
                 | LearnerStep::AwaitNewLeaderAck => longer_ms,
             };
-            let is_late = |(_, since)| server.now.millis_since(since) > timeout_ms;
+            let is_late =
+                |(_, since)| server.now.millis_since(learner.acked_at.max(since)) > timeout_ms;
             if server.now.millis_since(learner.heard) > limit {
                 lost.push((*link, CloseReason::Silent));
             } else if learner.owed.is_some_and(is_late) {

@@ -41,10 +41,7 @@ impl Learner {
             } => {
                 self.timeout_ms = timeout_ms;
                 server.record_progress(&witnessed, effects);
-                effects.push(Effect::Send {
-                    link: self.link,
-                    message: Message::Pong { round },
-                });
+                self.pong(round, server, effects);
                 NextRole::Stay
             }
             Message::LeaderInfo { .. }

@@ -197,8 +197,7 @@ impl Learner {
                 if self.leader_kind == PeerKind::RooKeeper
                     && self.step == LearnerStage::AwaitUpToDate
                 {
-                    let (link, message) = (self.link, Message::Pong { round: 0 });
-                    effects.push(Effect::Send { link, message });
+                    self.pong(0, server, effects);
                 }
                 NextRole::Stay
             }

@@ -2,7 +2,7 @@
 
 use roo_proto::ids::ServerId;
 
-use super::harness::{World, config, zxids};
+use super::harness::{Choice, World, config, zxids};
 use crate::message::NO_VOTE;
 use crate::status::Phase;
 use crate::{Event, Role};
@@ -46,6 +46,37 @@ fn followers_leave_a_leader_that_has_stepped_down_although_their_links_seem_open
     }
     for follower in [a, b] {
         assert_ne!(world.zab(follower).status().leader, Some(leader));
+    }
+}
+
+#[test]
+fn a_slow_message_in_any_direction_causes_no_election_until_its_bytes_stop() {
+    for (outwards, inwards) in [(true, true), (true, false), (false, true)] {
+        let (mut world, [leader, a, b]) = ensemble_of();
+        let before = world.epoch();
+        for other in [a, b] {
+            world.cut.extend(outwards.then_some((leader, other)));
+            world.cut.extend(inwards.then_some((other, leader)));
+        }
+        world.trickle(2 * world.config.sync_timeout_ms());
+        assert_eq!((world.leader(), world.epoch()), (Some(leader), before));
+        assert_eq!(world.zab(leader).status().synced_followers, 2);
+        world.advance(700);
+        assert!(world.leader().is_some_and(|id| id != leader));
+    }
+}
+
+#[test]
+fn a_follower_that_keeps_acknowledging_may_lag_by_more_than_the_sync_limit() {
+    let (mut world, [leader, slow, _]) = ensemble_of();
+    world.held_disks.insert(slow);
+    for _ in 0..10 {
+        world.propose(leader, "large");
+    }
+    for _ in 0..10 {
+        world.advance(world.config.sync_timeout_ms() / 4);
+        world.choose(Choice::Storage(slow));
+        assert_eq!(world.zab(leader).status().synced_followers, 2);
     }
 }
 

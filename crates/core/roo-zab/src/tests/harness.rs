@@ -766,6 +766,21 @@ impl World {
         }
     }
 
+    /// Lets time pass in which bytes arrive on the paths in `cut`, but no whole packet.
+    pub(super) fn trickle(&mut self, ms: u64) {
+        for _ in 0..ms / 50 {
+            let slow = self
+                .pipes
+                .iter()
+                .filter(|it| !self.connected(it.from, it.to));
+            let ends: Vec<_> = slow.map(|it| (it.to, it.link)).collect();
+            for (to, link) in ends {
+                self.handle(to, Event::Receiving { link });
+            }
+            self.advance(50);
+        }
+    }
+
     /// Drops all packets from a server that haven't been received yet.
     pub(super) fn lose_sent(&mut self, id: ServerId) {
         for pipe in self.pipes.iter_mut().filter(|pipe| pipe.from == id) {

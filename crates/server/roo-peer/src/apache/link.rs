@@ -228,6 +228,7 @@ async fn read<S: AsyncRead>(
     mut received: BytesMut,
     translator: &Mutex<impl Translator>,
 ) -> Result<Infallible, LinkEnd> {
+    let mut reporter = shared.registry.reporter(Some(link.id));
     let mut is_answered = !received.is_empty();
     loop {
         let translated = translator.lock().receive(&mut received);
@@ -237,7 +238,10 @@ async fn read<S: AsyncRead>(
         }
         received.reserve(READ_BYTES);
         match link.unless_ended(input.read_buf(&mut received)).await? {
-            Ok(1..) => is_answered = true,
+            Ok(1..) => {
+                is_answered = true;
+                reporter.on_bytes();
+            }
             Ok(0) | Err(_) if !is_answered => {
                 tracing::info!(
                     "cannot follow server {}: it has closed the connection, and its log says why; \

@@ -4,6 +4,7 @@ use std::net::SocketAddr;
 use std::sync::{Arc, OnceLock};
 
 use bytes::Bytes;
+use hyper::body::Incoming;
 use hyper::server::conn::http2;
 use hyper::service::service_fn;
 use hyper_util::rt::{TokioExecutor, TokioIo, TokioTimer};
@@ -24,6 +25,7 @@ use super::generated::frame::Kind;
 use super::generated::peer_server::{Peer, PeerServer};
 use super::handshake::{self, Hello};
 use super::link::OutgoingFrames;
+use super::progress::ProgressBody;
 use super::read_limit::ReadLimit;
 use super::{
     BoxStream, Frames, HTTP_FRAME_BYTES, decode, elections, encode, link, max_frame_bytes, queries,
@@ -36,6 +38,7 @@ use crate::stream::{PeekedStream, PeerStream, Purpose};
 use crate::transport::accept::Inbound;
 use crate::transport::admission::{self, Caller};
 use crate::transport::kinds::KnownPeer;
+use crate::transport::registry::ProgressReporter;
 use crate::transport::unidentified::PeerPermit;
 use crate::transport::{LocalServer, Shared};
 
@@ -51,7 +54,9 @@ pub(crate) async fn serve(
     caller: Caller,
     inbound: Inbound,
 ) {
+    let reporter = shared.registry.reporter(None);
     let acceptor = Acceptor {
+        reporter: reporter.clone(),
         shared: Arc::clone(&shared),
         caller,
         greeted: CancellationToken::new(),
@@ -78,7 +83,11 @@ pub(crate) async fn serve(
         .keep_alive_timeout(parameters.keep_alive_timeout)
         .serve_connection(
             TokioIo::new(ReadLimit::new(stream, UNIDENTIFIED_BYTES, greeted.clone())),
-            service_fn(move |request| service.clone().call(request)),
+            service_fn(move |request: hyper::Request<Incoming>| {
+                let reporter = reporter.clone();
+                let request = request.map(|body| ProgressBody { body, reporter });
+                service.clone().call(request)
+            }),
         );
     let mut connection = Box::pin(connection);
     let handshake = async {
@@ -124,6 +133,7 @@ fn explain(shared: &Shared, from: SocketAddr, error: &hyper::Error) {
 /// The gRPC service of one connection.
 #[derive(Clone)]
 struct Acceptor {
+    reporter: ProgressReporter,
     shared: Arc<Shared>,
     caller: Caller,
     greeted: CancellationToken,
@@ -365,6 +375,7 @@ impl Acceptor {
             }
             Purpose::Follow => {
                 let link = shared.registry.accept(peer, &shared.parameters);
+                self.reporter.attach(link.id);
                 let frames = tokio_stream::once(hello).chain(OutgoingFrames(Arc::clone(&link)));
                 let (shared, ended) = (Arc::clone(shared), self.ended.clone());
                 self.shared.tasks.spawn(async move {

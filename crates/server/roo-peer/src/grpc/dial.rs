@@ -7,13 +7,13 @@ use std::pin::Pin;
 use std::sync::Arc;
 use std::task::{Context, Poll};
 
-use hyper::body::Incoming;
 use hyper::client::conn::http2;
 use hyper::rt::Executor;
 use hyper_util::rt::{TokioIo, TokioTimer};
 use parking_lot::Mutex;
 use roo_proto::ids::ServerId;
 use roo_zab::PeerKind;
+use roo_zab::message::LinkId;
 use tokio::sync::mpsc;
 use tokio::task::AbortHandle;
 use tokio::time::timeout;
@@ -30,6 +30,7 @@ use super::generated::frame::Kind;
 use super::generated::peer_client::PeerClient;
 use super::handshake::{self, Hello, MAJOR};
 use super::preface::{PrefaceCheck, PrefaceError, PrefaceErrors};
+use super::progress::ProgressBody;
 use super::{Frames, HTTP_FRAME_BYTES, decode, encode, max_frame_bytes};
 use crate::events::RefusalReason;
 use crate::limits::{FLUSH_TIMEOUT, WINDOW_BYTES};
@@ -39,15 +40,17 @@ use crate::secret::{self, Exchange, Nonce, SecretPolicy, Side};
 use crate::stream::{PeerStream, Purpose};
 use crate::tls::{self, Binding, BoxError};
 use crate::transport::dial::{DialError, begin_login, connect};
+use crate::transport::registry::ProgressReporter;
 use crate::transport::{Shared, admission};
 
 /// Dials a peer and performs the handshake. Sends `frames` after our Hello, and returns the frames
 /// that follow the peer's Hello. After `ended` is cancelled, the connection has a moment to close
-/// cleanly.
+/// cleanly. `link` is the link that the stream carries, if any.
 pub(super) async fn dial(
     shared: &Arc<Shared>,
     to: ServerId,
     purpose: Purpose,
+    link: Option<LinkId>,
     frames: impl Stream<Item = pb::Frame> + Send + 'static,
     ended: &CancellationToken,
 ) -> Result<Frames, DialError> {
@@ -76,7 +79,8 @@ pub(super) async fn dial(
     let open_stream = async {
         let (stream, peer) = shared.encrypt(stream, (to, &member), &endpoint).await?;
         let stream = PrefaceCheck::new(stream, errors.clone());
-        let incoming = open_stream(shared, stream, &endpoint, Gate::new(gate), ended).await?;
+        let channel = channel(shared, stream, link, ended).await?;
+        let incoming = open_stream(shared, channel, &endpoint, Gate::new(gate)).await?;
         let handshake = Handshake {
             hello: &hello,
             binding: peer.map(|peer| peer.binding),
@@ -196,12 +200,10 @@ impl Handshake<'_> {
 /// Opens the gRPC stream.
 async fn open_stream(
     shared: &Arc<Shared>,
-    stream: PrefaceCheck<PeerStream>,
+    channel: Channel,
     endpoint: &str,
     frames: Gate<pb::Frame>,
-    ended: &CancellationToken,
 ) -> Result<Frames, BoxError> {
-    let channel = channel(shared, stream, ended).await?;
     // The authority is only a label, and the configured host may not be valid in a URI.
     let port = endpoint.rsplit(':').next().unwrap_or_default();
     let origin = http::Uri::try_from(format!("http://peer:{port}"))?;
@@ -216,6 +218,7 @@ async fn open_stream(
 async fn channel(
     shared: &Arc<Shared>,
     stream: PrefaceCheck<PeerStream>,
+    link: Option<LinkId>,
     ended: &CancellationToken,
 ) -> Result<Channel, BoxError> {
     let tasks = Tasks::default();
@@ -241,7 +244,7 @@ async fn channel(
             tasks.abort();
         }
     });
-    Ok(Channel(sender))
+    Ok(Channel(sender, shared.registry.reporter(link)))
 }
 
 /// The tasks that hyper spawns for a connection. One of them owns the socket while the stream
@@ -272,10 +275,10 @@ where
 }
 
 /// Replaces tonic's own transport.
-struct Channel(http2::SendRequest<Body>);
+struct Channel(http2::SendRequest<Body>, ProgressReporter);
 
 impl Service<http::Request<Body>> for Channel {
-    type Response = http::Response<Incoming>;
+    type Response = http::Response<ProgressBody>;
     type Error = hyper::Error;
     type Future = Pin<Box<dyn Future<Output = Result<Self::Response, Self::Error>> + Send>>;
 
@@ -284,7 +287,8 @@ impl Service<http::Request<Body>> for Channel {
     }
 
     fn call(&mut self, request: http::Request<Body>) -> Self::Future {
-        Box::pin(self.0.send_request(request))
+        let (response, reporter) = (self.0.send_request(request), self.1.clone());
+        Box::pin(async move { Ok(response.await?.map(|body| ProgressBody { body, reporter })) })
     }
 }
 

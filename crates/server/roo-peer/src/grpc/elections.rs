@@ -25,7 +25,7 @@ pub(crate) async fn dial(
     ended: &CancellationToken,
 ) -> Result<Frames, DialError> {
     let frames = UntilCancelled::new(frames(newest), ended.clone());
-    dial::dial(shared, peer, Purpose::Election, frames, ended).await
+    dial::dial(shared, peer, Purpose::Election, None, frames, ended).await
 }
 
 fn frames(newest: Subscription) -> impl Stream<Item = pb::Frame> {

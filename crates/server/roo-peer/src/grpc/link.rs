@@ -21,7 +21,14 @@ use crate::transport::registry::{Link, LinkEnd};
 /// Dials a leader, and serves the link until it ends.
 pub(crate) async fn dial(shared: &Arc<Shared>, link: &Arc<Link>) {
     let frames = OutgoingFrames(Arc::clone(link));
-    let open = dial::dial(shared, link.peer, Purpose::Follow, frames, &link.gone);
+    let open = dial::dial(
+        shared,
+        link.peer,
+        Purpose::Follow,
+        Some(link.id),
+        frames,
+        &link.gone,
+    );
     if let Some(incoming) = open_link(shared, link, open).await {
         serve(shared, link, incoming).await;
     }

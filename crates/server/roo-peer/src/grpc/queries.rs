@@ -72,7 +72,7 @@ async fn send_queries(
     let dialled = tokio::select! {
         biased;
         () = shared.stop.cancelled() => return,
-        dialled = dial::dial(&shared, to, Purpose::Query, ReceiverStream::new(outgoing), &ended) => dialled,
+        dialled = dial::dial(&shared, to, Purpose::Query, None, ReceiverStream::new(outgoing), &ended) => dialled,
     };
     let Ok(mut incoming) = dialled else {
         return;

@@ -142,6 +142,25 @@ fn a_peer_that_falls_silent_is_noticed_by_probes() {
 }
 
 #[test]
+fn both_ends_report_the_bytes_of_a_message_that_is_incomplete() {
+    let (one, two, between) = pair_with_proxy(parameters);
+    two.links.open(LinkId(2), ServerId(1));
+    let link = next!(one, PeerEvent::LinkAccepted { link, .. } => link);
+    between.slow(Duration::from_millis(100));
+    one.links.send(link, slice(15 << 20));
+    two.links.send(LinkId(2), slice(15 << 20));
+    for server in [&one, &two] {
+        await_value(
+            "reports",
+            || *server.inbox.receiving.lock(),
+            |count| *count > 3,
+        );
+        assert_eq!(count!(server, PeerEvent::Received { .. }), 0);
+    }
+    between.cut();
+}
+
+#[test]
 fn broken_connections_are_noticed_while_reading_is_paused() {
     let narrow = |id| Parameters {
         receive_bytes: 1 << 10,

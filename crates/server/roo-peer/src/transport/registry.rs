@@ -2,8 +2,8 @@
 //! with none if the server closed it itself.
 
 use std::collections::HashMap;
-use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use parking_lot::Mutex;
@@ -11,11 +11,13 @@ use roo_proto::ids::ServerId;
 use roo_replica::peer_message::PeerMessage;
 use roo_zab::message::LinkId;
 use tokio::sync::Semaphore;
+use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
 use super::message_size;
 use super::queue::{BulkError, PushError, SendQueue};
 use crate::events::{LinkGone, PeerEvent, PeerEvents, Permit};
+use crate::limits::RECEIVING_INTERVAL;
 use crate::parameters::Parameters;
 
 /// One end of a link.
@@ -38,6 +40,30 @@ pub(crate) struct Registry {
     next_accepted: AtomicU64,
     max_message_bytes: usize,
     bulk_timeout: Duration,
+}
+
+/// Reports that a link is receiving; see [`PeerEvents::on_receiving`].
+#[derive(Clone)]
+pub(crate) struct ProgressReporter {
+    events: Arc<dyn PeerEvents>,
+    /// Empty until the connection is known to carry a link.
+    link: Arc<OnceLock<LinkId>>,
+    next_at: Instant,
+}
+
+impl ProgressReporter {
+    /// Names the link, also for the clones of this reporter.
+    pub(crate) fn attach(&self, link: LinkId) {
+        self.link.get_or_init(|| link);
+    }
+
+    pub(crate) fn on_bytes(&mut self) {
+        let now = Instant::now();
+        if let Some(link) = self.link.get().filter(|_| now >= self.next_at) {
+            self.next_at = now + RECEIVING_INTERVAL;
+            self.events.on_receiving(*link);
+        }
+    }
 }
 
 /// Why a link ends.
@@ -130,6 +156,14 @@ impl Registry {
         let old = self.links.lock().insert(id, Arc::clone(&link));
         assert!(old.is_none(), "the id of a link is used twice: {id:?}");
         link
+    }
+
+    pub(crate) fn reporter(&self, link: Option<LinkId>) -> ProgressReporter {
+        ProgressReporter {
+            events: Arc::clone(&self.events),
+            link: Arc::new(link.map(OnceLock::from).unwrap_or_default()),
+            next_at: Instant::now(),
+        }
     }
 
     pub(crate) fn opened(&self, link: &Link) {

@@ -197,6 +197,11 @@ impl PeerEvents for PeerInbox {
         self.shared.inbox.push_all(&mut inputs.collect());
     }
 
+    fn on_receiving(&self, link: LinkId) {
+        let event = Event::Zab(roo_zab::Event::Receiving { link });
+        self.shared.inbox.push(Input::Event(event));
+    }
+
     fn on_handshake(&self, peer: ServerId, history: Option<HistoryId>, kind: PeerKind) {
         let ours = &self.shared.ensemble;
         let ensemble = Arc::clone(&ours.current.lock());
