@@ -81,6 +81,8 @@ pub(crate) struct Learner {
     ponged_at: Time,
     /// The timeout in the leader's last ping.
     timeout_ms: Option<u64>,
+    /// See [`crate::Zab::is_dispensable`].
+    pub(crate) is_dispensable: bool,
     /// Packets that arrived while the log was being truncated or the snapshot installed.
     held: VecDeque<Message>,
     /// Proposals that aren't logged yet because of a bug (`Bug::Zk3911`).
@@ -120,6 +122,7 @@ impl Learner {
             report_progress_at: server.in_ticks(1),
             ponged_at: server.now,
             timeout_ms: None,
+            is_dispensable: false,
             held: VecDeque::new(),
             unlogged: Vec::new(),
             unseen: Vec::new(),

@@ -207,7 +207,7 @@ pub enum Message {
         round: u64,
         /// The last proposed zxid.
         zxid: Zxid,
-        /// What the voters have on disk. Empty except in the regular pings.
+        /// What each synchronised voter has on disk. Empty except in the regular pings.
         witnessed: WitnessedZxids,
         /// After how many ms of silence the learner should look for another leader; `None` for
         /// `syncLimit`.

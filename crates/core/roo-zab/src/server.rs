@@ -114,7 +114,8 @@ impl Server {
     ) {
         let mut has_changed = false;
         for (voter, zxid) in witnessed {
-            if *voter != self.me() && self.membership.is_voter(*voter) {
+            // The first zxid of an epoch isn't a record.
+            if zxid.counter() > 0 && *voter != self.me() && self.membership.is_voter(*voter) {
                 has_changed |= self.witnessed.insert(*voter, *zxid) != Some(*zxid);
             }
         }

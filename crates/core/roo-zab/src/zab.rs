@@ -233,6 +233,12 @@ impl Zab {
         }
     }
 
+    /// Whether this server follows a leader that had a quorum without it at its last heartbeat.
+    #[must_use]
+    pub const fn is_dispensable(&self) -> bool {
+        matches!(&self.machine, Machine::Learning(learner) if learner.is_dispensable)
+    }
+
     /// Whether these servers are a quorum: of both ensembles, while a change is under way.
     pub fn is_quorum(&self, has: impl Fn(ServerId) -> bool) -> bool {
         self.server.membership.has_quorum(has)

@@ -213,15 +213,14 @@ impl Leader {
             .map_or(me, |learner| learner.peer)
     }
 
-    /// The last committed record that this leader and each of its followers have on disk. The first
-    /// zxid of an epoch isn't a record.
+    /// The last committed record that this leader and each of its followers have on disk.
     pub(super) fn witnessed(&self, server: &Server) -> WitnessedZxids {
         let followers = self.learners.values().filter(|learner| learner.follows());
         followers
             .map(|learner| (learner.peer, learner.acked))
             .chain([(server.me(), server.log.durable)])
             .map(|(id, durable)| (id, durable.min(server.log.commit_mark)))
-            .filter(|(id, zxid)| zxid.counter() > 0 && server.membership.is_voter(*id))
+            .filter(|(id, _)| server.membership.is_voter(*id))
             .collect()
     }
 

@@ -40,6 +40,10 @@ impl Learner {
                 ..
             } => {
                 self.timeout_ms = timeout_ms;
+                if !witnessed.is_empty() {
+                    let stays = |id| id != server.me() && witnessed.contains_key(&id);
+                    self.is_dispensable = server.membership.has_quorum(stays);
+                }
                 server.record_progress(&witnessed, effects);
                 self.pong(round, server, effects);
                 NextRole::Stay

@@ -110,6 +110,23 @@ fn the_only_server_that_all_can_reach_leads_and_fetches_what_it_lacks() {
 }
 
 #[test]
+fn a_former_leader_is_needed_until_its_successor_has_a_quorum_without_it() {
+    let (mut world, [leader, successor, slow]) = ensemble_of();
+    let before = world.epoch();
+    world.held_disks.insert(slow);
+    world.handle(leader, Event::TransferLeadership { to: successor });
+    world.advance(300);
+    assert_eq!(world.zab(leader).status().phase, Phase::Following);
+    assert!(!world.zab(leader).is_dispensable());
+    world.held_disks.clear();
+    world.advance(100);
+    assert!(world.zab(leader).is_dispensable());
+    world.crash(leader, 0);
+    world.advance(2 * TIMEOUT_MS);
+    assert_eq!(world.epoch(), before + 1);
+}
+
+#[test]
 fn a_transfer_waits_for_its_target_and_is_dropped_if_that_hangs() {
     for has_frozen in [true, false] {
         let (mut world, [leader, target, _]) = ensemble_of();

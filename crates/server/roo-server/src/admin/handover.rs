@@ -42,13 +42,13 @@ pub(crate) fn transfer(admin: &Admin, to: ServerId, epoch: u32) -> bool {
     let event = Event::Zab(roo_zab::Event::TransferLeadership { to });
     admin.shared.inbox.push(Input::Event(event));
     let deadline = Instant::now() + TRANSFER_TIMEOUT;
-    await_status(admin, deadline, |zab| {
+    await_zab(admin, deadline, Zab::status, |zab| {
         zab.phase != Phase::Broadcasting || zab.epoch != epoch
     })
 }
 
-/// If this server leads, hands over and waits until it follows its successor, for at most about
-/// [`HANDOVER_TIMEOUT`]. Returns false if it led and that didn't succeed.
+/// If this server leads, hands over and waits until its successor has a quorum without it, for at
+/// most about [`HANDOVER_TIMEOUT`]. Returns false if it led and that didn't succeed.
 pub(crate) fn before_stop(admin: &Admin) -> bool {
     if !matches!(admin.shared.ensemble.role.lock().0, Role::Leading { .. }) {
         return true;
@@ -70,7 +70,7 @@ fn hand_over(admin: &Admin, deadline: Instant) -> Result<(), &'static str> {
     let shared = &admin.shared;
     let mut tried = BTreeSet::new();
     loop {
-        let zab = status(admin, deadline).ok_or(NO_RESPONSE)?;
+        let zab = query(admin, deadline, Zab::status).ok_or(NO_RESPONSE)?;
         if zab.phase != Phase::Broadcasting {
             break;
         }
@@ -88,13 +88,14 @@ fn hand_over(admin: &Admin, deadline: Instant) -> Result<(), &'static str> {
             break;
         }
     }
-    // The successor may need this server for its quorum, unless the others are stopping, too.
-    let mut follows = false;
-    await_status(admin, deadline, |zab| {
-        follows = zab.phase == Phase::Following;
-        follows || !may_reach_quorum(admin)
+    // A successor that loses its quorum steps down, so it needs this server until enough of the
+    // others have caught up. They never will if they are stopping, too.
+    let mut is_dispensable = false;
+    await_zab(admin, deadline, Zab::is_dispensable, |now| {
+        is_dispensable = now;
+        is_dispensable || !may_reach_quorum(admin)
     });
-    follows.then_some(()).ok_or(NO_RESPONSE)
+    is_dispensable.then_some(()).ok_or(NO_RESPONSE)
 }
 
 fn is_quorum(shared: &Shared, servers: impl Iterator<Item = ServerId>) -> bool {
@@ -117,16 +118,21 @@ fn may_reach_quorum(admin: &Admin) -> bool {
     is_quorum(&admin.shared, others.into_iter())
 }
 
-/// Zab's status; `None` if the replica thread doesn't answer before the deadline.
-fn status(admin: &Admin, deadline: Instant) -> Option<Status> {
+/// Reads from Zab; `None` if the replica thread doesn't answer before the deadline.
+fn query<T: Send + 'static>(admin: &Admin, deadline: Instant, read: fn(&Zab) -> T) -> Option<T> {
     let left = deadline.checked_duration_since(Instant::now())?;
-    admin.query_within(left, |replica| replica.zab().map(Zab::status))?
+    admin.query_within(left, move |replica| replica.zab().map(read))?
 }
 
-/// Whether Zab's status fits before the deadline.
-fn await_status(admin: &Admin, deadline: Instant, mut fits: impl FnMut(&Status) -> bool) -> bool {
-    while let Some(zab) = status(admin, deadline) {
-        if fits(&zab) {
+/// Whether the result of `read` fits before the deadline.
+fn await_zab<T: Send + 'static>(
+    admin: &Admin,
+    deadline: Instant,
+    read: fn(&Zab) -> T,
+    mut fits: impl FnMut(T) -> bool,
+) -> bool {
+    while let Some(value) = query(admin, deadline, read) {
+        if fits(value) {
             return true;
         }
         thread::park_timeout(INTERVAL);
