@@ -73,6 +73,7 @@ struct ReplyHeader {
 struct PendingRequest {
     asked: SentRequest,
     watches: bool,
+    sent_at: u64,
 }
 
 /// The two directions of a connection.
@@ -421,7 +422,12 @@ impl World {
     ) -> Result<(), String> {
         let ReplyHeader { xid, zxid, code } = answer;
         let client = &mut self.clients[at];
-        let Some(PendingRequest { asked, watches }) = client.asked.pop_front() else {
+        let Some(PendingRequest {
+            asked,
+            watches,
+            sent_at,
+        }) = client.asked.pop_front()
+        else {
             return Err(format!("an answer {xid} to nothing"));
         };
         if asked.xid != xid {
@@ -430,6 +436,9 @@ impl World {
         self.counts.read_only_answers += u64::from(client.is_read_only);
         self.advance_client(at, zxid)?;
         if op_code::is_write(asked.op) {
+            if code == ErrorCode::OK {
+                self.oracle.written_at.insert(asked.session, sent_at);
+            }
             return self.write_answered(at, &asked, zxid, code);
         }
         if asked.op == op_code::GET_DATA {
@@ -544,7 +553,11 @@ impl World {
             },
         };
         let packet = request(client.next_xid, op, body);
-        client.asked.push_back(PendingRequest { asked, watches });
+        client.asked.push_back(PendingRequest {
+            asked,
+            watches,
+            sent_at: self.now,
+        });
         self.send_up(conn, packet);
     }
 
@@ -647,7 +660,11 @@ mod tests {
             must_see: Zxid::ZERO,
         };
         let watches = false;
-        client.asked.push_back(PendingRequest { asked, watches });
+        client.asked.push_back(PendingRequest {
+            asked,
+            watches,
+            sent_at: 0,
+        });
         world
     }
 

@@ -79,6 +79,8 @@ pub struct Oracle {
     last_cxid: BTreeMap<SessionId, i32>,
     /// The sessions that have expired since the leases were last checked.
     pub expired: Vec<SessionId>,
+    /// When the last successful write of each session was sent, in microseconds.
+    pub written_at: BTreeMap<SessionId, u64>,
     /// The last write that was answered.
     pub answered: Zxid,
     /// Which servers may know which session.

@@ -82,6 +82,8 @@ impl Leader {
         match message {
             ToLeader::Request(request) => {
                 let (session, cxid) = (request.session, request.cxid);
+                // The learner may answer this write, and fail before its next report.
+                server.sessions.touch(server.now, session);
                 let Some(header) = self.decider.header(session, cxid, server) else {
                     return;
                 };

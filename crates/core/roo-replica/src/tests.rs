@@ -6,6 +6,7 @@ mod elections;
 mod ending;
 mod leader;
 mod learner;
+mod leases;
 mod local_sessions;
 mod read_index;
 mod standstill;

@@ -77,8 +77,18 @@ fn live(
                 None => SessionEnd::Unknown,
             });
         }
+        // After a write, the session has its whole timeout, unless the leader is Apache's.
+        let write = wire::create(&paths[0], b"", wire::EPHEMERAL);
+        let has_written =
+            random.below(2) == 0 && session.call(op::CREATE2, &write)?.error == NODE_EXISTS;
+        let timeout = Duration::from_millis(TIMEOUT_MS.unsigned_abs().into());
+        let lifetime = if has_written && !context.is_mixed {
+            timeout
+        } else {
+            MIN_LIFETIME
+        };
         session.disconnect();
-        Ok(SessionEnd::Silent(session.last_contact))
+        Ok(SessionEnd::Silent(session.last_contact, lifetime))
     };
     match life() {
         // The session timeout is short: faults, and waiting for the observer, may have delayed the
@@ -98,8 +108,8 @@ enum SessionEnd {
     Closed,
     /// By a close request without a reply.
     Unknown,
-    /// By sending nothing after this time.
-    Silent(Instant),
+    /// By sending nothing after this time. The session must then live for this long.
+    Silent(Instant, Duration),
 }
 
 /// Checks that a node exists, unless its session may have expired since `last_contact`; `None` means now.
@@ -139,9 +149,9 @@ fn await_end(
         );
         context.random_pause(random);
     }
-    if let SessionEnd::Silent(since) = ending {
+    if let SessionEnd::Silent(since, lifetime) = ending {
         ensure!(
-            since.elapsed() > MIN_LIFETIME,
+            since.elapsed() > lifetime,
             "{path} is gone {:?} after its session was heard, whose timeout is {TIMEOUT_MS} ms",
             since.elapsed()
         );

@@ -107,13 +107,27 @@ impl World {
         }
     }
 
-    /// Checks that a client that keeps pinging has lost its connection before its session expires. That
-    /// needs leaders that grant leases, and clocks that run at the same rate.
-    pub(crate) fn check_leases(&mut self) {
+    /// Checks that no session has expired too early. That needs clocks that run at the same rate.
+    pub(crate) fn check_expiries(&mut self) {
         let expired = std::mem::take(&mut self.oracle.expired);
-        if expired.is_empty() || self.options.apache_links > 0 || self.options.skews > 0 {
+        if expired.is_empty() || self.options.skews > 0 {
             return;
         }
+        for session in &expired {
+            let written_at = self.oracle.written_at.remove(session);
+            let passed_ms = written_at.map(|at| (self.now - at) / 1000);
+            if let Some(ms) = passed_ms.filter(|ms| *ms < self.timeout_ms()) {
+                let what = format!("session {session} has expired {ms} ms after a write");
+                self.break_rule("sessions", what);
+            }
+        }
+        if self.options.apache_links == 0 {
+            self.check_leases(&expired);
+        }
+    }
+
+    /// Checks that a client that keeps pinging has lost its connection before its session expires.
+    fn check_leases(&mut self, expired: &[SessionId]) {
         // A paused server answers nobody.
         let wrong = self
             .servers
@@ -201,6 +215,19 @@ mod tests {
         assert!(answer(op_code::SET_DATA, ErrorCode::NOT_READ_ONLY).is_ok());
         // Closing a session that only this server knows isn't a write.
         assert!(answer(op_code::CLOSE_SESSION, ErrorCode::OK).is_ok());
+    }
+
+    #[test]
+    fn fires_when_a_session_expires_within_its_timeout_after_a_write() {
+        for early_us in [0, 1] {
+            let mut world = world(false);
+            world.options.skews = 0;
+            world.oracle.written_at.insert(S, world.now);
+            world.now += world.timeout_ms() * 1000 - early_us;
+            world.oracle.expired.push(S);
+            world.check_expiries();
+            assert_eq!(world.violation.is_some(), early_us > 0);
+        }
     }
 
     #[test]

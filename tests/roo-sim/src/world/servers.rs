@@ -396,7 +396,7 @@ impl World {
         if let Err(what) = self.oracle.committed(committed) {
             self.break_rule("sessions", what);
         }
-        self.check_leases();
+        self.check_expiries();
     }
 
     pub(super) fn establish(&mut self, server: usize, epoch: u32, history: Vec<Entry>) {

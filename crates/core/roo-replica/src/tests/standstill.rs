@@ -14,7 +14,7 @@ impl Server {
     }
 }
 
-fn lives(server: &Server, session: SessionId) -> bool {
+pub(super) fn lives(server: &Server, session: SessionId) -> bool {
     let found = server.replica.sessions().find(session);
     found.is_some_and(|tracked| !tracked.closing)
 }
