@@ -86,6 +86,8 @@ struct Conn {
     input: VecDeque<Vec<u8>>,
     /// How far reads in it may be served, in packets.
     read_index: ReadIndexState,
+    /// Since when `input` has been waiting for a lease.
+    awaits_lease: Option<Time>,
     timeout_ms: i32,
     /// When its last packet arrived; `None` if the client has been silent for too long before.
     steady_at: Option<Time>,
@@ -293,6 +295,7 @@ impl FullServer {
         mut events: Vec<Event>,
         acts: &mut Vec<Action>,
     ) {
+        let lease = self.replica.lease();
         if self.bug == Some(BugLocation::Syncs) {
             events.sort_by_key(|event| !answers_sync(event));
         }
@@ -306,6 +309,16 @@ impl FullServer {
         }
         self.effects = effects;
         self.settle(now, acts);
+        if self.replica.lease() != lease {
+            let waiting = self
+                .conns
+                .iter()
+                .filter(|(_, it)| it.awaits_lease.is_some());
+            let waiting: Vec<ConnId> = waiting.map(|(conn, _)| *conn).collect();
+            for conn in waiting {
+                self.serve_input(now, wall, conn, acts);
+            }
+        }
     }
 
     /// Executes the replica's effects and applies committed transactions until nothing is left, or
@@ -423,6 +436,7 @@ impl FullServer {
             last_zxid: Zxid::ZERO,
             input: VecDeque::new(),
             read_index: ReadIndexState::Idle,
+            awaits_lease: None,
             timeout_ms: 0,
             steady_at: None,
         };
@@ -463,11 +477,6 @@ impl FullServer {
             };
             self.handle(now, wall, Event::Connecting { conn, connect }, acts);
             return;
-        }
-        let is_covered = self.replica.lease().ends_at(known.timeout_ms) > now;
-        if !is_covered && self.bug != Some(BugLocation::Leases) {
-            acts.push(Action::CloseClient(conn));
-            return self.disconnect(now, wall, conn, acts);
         }
         known.steady_at = known.is_steady(now).then_some(now);
         let session = known.session;

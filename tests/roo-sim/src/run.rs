@@ -374,6 +374,28 @@ pub(crate) mod tests {
         }
     }
 
+    /// The pause is longer than a third of the sessions' timeout.
+    #[test]
+    fn a_pause_of_all_servers_closes_no_connection_and_causes_no_election() {
+        for seed in 1..=3 {
+            let mut world = busy_world(seed, 5);
+            let before = (world.counts.epochs, world.next_conn);
+            for server in &mut world.servers {
+                server.paused = true;
+            }
+            run_ticks(&mut world, 6);
+            for server in 0..world.servers.len() {
+                world.resume(server);
+            }
+            run_ticks(&mut world, 20);
+            assert_eq!(
+                (world.counts.epochs, world.next_conn),
+                before,
+                "seed {seed}"
+            );
+        }
+    }
+
     /// The leader is paused for longer than a session timeout, and no follower leaves it.
     #[test]
     fn sessions_do_not_expire_because_their_leader_was_suspended() {

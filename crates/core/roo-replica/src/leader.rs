@@ -18,12 +18,13 @@ use crate::config::LocalSessions;
 use crate::config::ReadMode;
 use crate::decider::{Decider, refusal};
 use crate::effect::Effect;
+use crate::lease::LeaseHolder;
 use crate::local_sessions::makes_ephemeral;
 use crate::peer_message::{ForwardedRequest, PeerMessage, ToLeader, ToLearner, ensemble_of};
 use crate::requests::{UnansweredRequests, request_size};
 use crate::rounds::Requester;
 use crate::server::{InFlight, Origin, Server};
-use crate::sessions::Owner;
+use crate::sessions::{Owner, TrackedSession};
 
 /// How many requests for leases may wait. Servers ask again at each heartbeat.
 const MAX_RENEWALS: usize = 4096;
@@ -49,8 +50,8 @@ pub(crate) struct Leader {
     read_indexes: VecDeque<(Requester, Zxid)>,
     /// Requests for leases, oldest first.
     renewals: VecDeque<Renewal>,
-    /// The link on which each learner has last asked for a lease.
-    renewed_links: BTreeMap<ServerId, LinkId>,
+    /// The learners that have asked for leases, including those that have left since.
+    holders: BTreeMap<ServerId, LeaseHolder>,
     /// Why it can't propose the ensemble that the servers' configurations list.
     pub(crate) refused_lists: Option<ErrorCode>,
 }
@@ -60,7 +61,7 @@ impl Leader {
         Self {
             epoch,
             renewals: VecDeque::new(),
-            renewed_links: BTreeMap::new(),
+            holders: BTreeMap::new(),
             decider,
             unanswered: UnansweredRequests::default(),
             read_indexes: VecDeque::new(),
@@ -124,14 +125,36 @@ impl Leader {
     }
 
     fn on_renew(&mut self, link: LinkId, peer: ServerId, at: Time, server: &mut Server) {
+        // A learner reports its clients' activity before it answers a ping.
+        let pinged_at = server
+            .zab
+            .as_deref()
+            .and_then(|zab| zab.answered_ping_at(link));
+        let holder = LeaseHolder {
+            link,
+            renewed_at: server.now,
+            reported_until: pinged_at.unwrap_or(Time(0)),
+        };
+        let before = self.holders.insert(peer, holder);
         if is_confirmed_by(link, server) {
             return server.send(link, PeerMessage::ToLearner(ToLearner::Renewed { at }));
         }
         self.queue_renewal(Some(link), at, server);
         // After an election, the learner's lease has little time left.
-        if self.renewed_links.insert(peer, link) != Some(link) {
+        if before.is_none_or(|it| it.link != link) {
             server.zab_event(roo_zab::Event::PingNow);
         }
+    }
+
+    /// Until when a learner's lease keeps a session from expiring.
+    pub(crate) fn leased_until(&self, session: &TrackedSession) -> Option<Time> {
+        let may_own = |peer: ServerId| match session.owner {
+            Some(Owner::Learner(owner)) => owner == peer,
+            Some(Owner::Inherited) => true,
+            Some(Owner::Connection(_)) | None => false,
+        };
+        let owners = self.holders.iter().filter(|(peer, _)| may_own(**peer));
+        owners.filter_map(|(_, it)| it.relies_until(session)).max()
     }
 
     /// Asks for this server's own lease. Nobody can replace a leader that is a quorum alone.

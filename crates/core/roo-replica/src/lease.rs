@@ -1,11 +1,18 @@
 //! The lease under which a member of an ensemble keeps its clients.
 //!
-//! A lease that begins at time `t` says that a leader knows what this server's clients did until
-//! `t`, and that no later leader existed at `t`. So the session of a client that sends something in
-//! every half of its timeout can't expire before `t` plus half the timeout. The server closes the
-//! connection after a third, which leaves the client time to reach another one.
+//! A lease that begins at time `t` is a promise: no leader ends the session of a client that keeps
+//! pinging this server before `t` plus its timeout. See "Leases" in docs/internals/protocol.md.
+//!
+//! ```text
+//! t               1/3                 2/3             5/6      t + timeout
+//! |---- serves ----|-- requests wait --| after a pause |            |
+//!                                    closes                   may expire
+//! ```
 
 use roo_proto::ids::Time;
+use roo_zab::message::LinkId;
+
+use crate::sessions::TrackedSession;
 
 /// See the module's documentation.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -23,10 +30,46 @@ impl Lease {
         max_ms: u64::MAX,
     };
 
-    /// The first moment at which it doesn't cover a session with this timeout.
+    /// Whether a request may be served that has been waiting since `arrived`. It needs a lease for
+    /// that moment, so requests make progress on a link on which every renewal is late.
     #[must_use]
-    pub fn ends_at(self, timeout_ms: i32) -> Time {
-        let third = u64::try_from(timeout_ms / 3).unwrap_or(0);
-        Time(self.since.0.saturating_add(third.min(self.max_ms)))
+    pub fn covers(self, timeout_ms: i32, arrived: Time, now: Time) -> bool {
+        arrived.millis_since(self.since) < sixths(2, timeout_ms).min(self.max_ms)
+            && now.millis_since(self.since) < sixths(4, timeout_ms)
     }
+
+    /// When to close a connection. A server that was paused until `resumed` gets time for a renewal.
+    pub(crate) fn closes_at(self, timeout_ms: i32, resumed: Time) -> Time {
+        let after = |from: Time, ms: u64| Time(from.0.saturating_add(ms));
+        let usual = after(self.since, sixths(4, timeout_ms).min(self.max_ms));
+        let latest = after(self.since, sixths(5, timeout_ms));
+        usual.max(after(resumed, sixths(1, timeout_ms).min(self.max_ms)).min(latest))
+    }
+}
+
+/// What a leader knows about a learner that has asked for a lease. Times are by the leader's clock.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct LeaseHolder {
+    pub(crate) link: LinkId,
+    /// When its last request arrived. Its lease began no later.
+    pub(crate) renewed_at: Time,
+    /// It has reported everything that its clients did until then.
+    pub(crate) reported_until: Time,
+}
+
+impl LeaseHolder {
+    /// Until when this learner may rely on a session; `None` if its reports show that the client
+    /// was silent for half of its timeout.
+    pub(crate) fn relies_until(self, session: &TrackedSession) -> Option<Time> {
+        let timeout_ms = session.timeout_ms;
+        let ping_due = Time(session.expires_at.0.saturating_sub(sixths(3, timeout_ms)));
+        let since = self.renewed_at.min(ping_due);
+        (self.reported_until < ping_due)
+            .then(|| Time(since.0.saturating_add(sixths(6, timeout_ms))))
+    }
+}
+
+/// A part of a session's timeout in ms.
+fn sixths(count: u64, timeout_ms: i32) -> u64 {
+    (u64::try_from(timeout_ms).unwrap_or(0) * count / 6).max(1)
 }

@@ -367,6 +367,7 @@ impl Replica {
     /// only seem to be silent.
     // Compat: C-142
     fn on_standstill(&mut self, passed_ms: u64) {
+        self.server.resumed_at = self.server.now;
         // Part of the pause still counts. Otherwise, sessions would never expire if pauses are
         // frequent.
         let missed_ms = passed_ms - self.beat_ms();

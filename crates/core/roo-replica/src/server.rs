@@ -134,7 +134,9 @@ pub(crate) struct Server {
     pub(crate) rounds: Rounds,
     pub(crate) digests: Digests,
     pub(crate) lease: Lease,
-    /// The lease covers all connections at least until then.
+    /// When the last pause of the process ended.
+    pub(crate) resumed_at: Time,
+    /// No connection has to be closed for the lease before then.
     pub(crate) check_lease_at: Time,
     /// `None` without an ensemble.
     pub(crate) zab: Option<Box<Zab>>,
@@ -157,6 +159,7 @@ impl Server {
             rounds: Rounds::new(),
             digests: Digests::default(),
             lease: Lease::UNLIMITED,
+            resumed_at: Time(0),
             check_lease_at: Time(u64::MAX),
             zab,
             effects: Vec::new(),

@@ -317,8 +317,13 @@ impl Sessions {
         self.buckets.keys().next().copied()
     }
 
-    /// Returns the sessions that have expired, and marks them as closing.
-    pub(crate) fn expire(&mut self, now: Time) -> Vec<SessionId> {
+    /// Returns the sessions that have expired, and marks them as closing. None expires before the
+    /// time from `leased_until`.
+    pub(crate) fn expire(
+        &mut self,
+        now: Time,
+        leased_until: impl Fn(&TrackedSession) -> Option<Time>,
+    ) -> Vec<SessionId> {
         let mut expired = Vec::new();
         while let Some(entry) = self.buckets.first_entry()
             && *entry.key() <= now
@@ -335,6 +340,13 @@ impl Sessions {
                     if bucket != Time(u64::MAX) {
                         self.buckets.entry(bucket).or_default().push(session);
                     }
+                } else if let Some(until) = leased_until(tracked).filter(|until| *until > now) {
+                    // A late report may release the session sooner.
+                    tracked.bucket = until.min(bucket(self.tick_ms, now, 0));
+                    self.buckets
+                        .entry(tracked.bucket)
+                        .or_default()
+                        .push(session);
                 } else if !tracked.closing {
                     tracked.closing = true;
                     expired.push(session);
@@ -389,19 +401,19 @@ mod tests {
     fn a_silent_session_expires_up_to_a_tick_late_and_never_early() {
         let mut sessions = sessions();
         assert_eq!(sessions.next_deadline(), Some(Time(6_000)));
-        assert!(sessions.expire(Time(5_999)).is_empty());
-        assert_eq!(sessions.expire(Time(6_000)), [S]);
-        assert!(sessions.expire(Time(60_000)).is_empty());
+        assert!(sessions.expire(Time(5_999), |_| None).is_empty());
+        assert_eq!(sessions.expire(Time(6_000), |_| None), [S]);
+        assert!(sessions.expire(Time(60_000), |_| None).is_empty());
     }
 
     #[test]
     fn touching_a_session_extends_it() {
         let mut sessions = sessions();
         sessions.touch(Time(5_000), S);
-        assert!(sessions.expire(Time(6_000)).is_empty());
+        assert!(sessions.expire(Time(6_000), |_| None).is_empty());
         assert_eq!(sessions.next_deadline(), Some(Time(10_000)));
         sessions.touch(Time(2_000), S);
-        assert_eq!(sessions.expire(Time(10_000)), [S]);
+        assert_eq!(sessions.expire(Time(10_000), |_| None), [S]);
     }
 
     #[test]
@@ -409,7 +421,7 @@ mod tests {
         let mut sessions = Sessions::new(1_000);
         sessions.track(Time(0), S, 40_000, None);
         sessions.attach(Time(0), S, 2_000, OWNER);
-        assert_eq!(sessions.expire(Time(3_000)), [S]);
+        assert_eq!(sessions.expire(Time(3_000), |_| None), [S]);
     }
 
     #[test]
@@ -422,11 +434,11 @@ mod tests {
             for timeout_ms in [10_000, 2_000] {
                 sessions.attach(now, S, timeout_ms, OWNER);
             }
-            assert!(sessions.expire(now).is_empty());
+            assert!(sessions.expire(now, |_| None).is_empty());
             most = most.max(sessions.buckets.values().map(Vec::len).sum());
         }
         assert!(most <= 12, "{most}");
-        assert_eq!(sessions.expire(Time(1_002_000)), [S]);
+        assert_eq!(sessions.expire(Time(1_002_000), |_| None), [S]);
     }
 
     #[test]

@@ -224,6 +224,12 @@ impl Zab {
         self.leader()?.learner(link)
     }
 
+    /// When this leader sent a recent ping that a learner has answered.
+    #[must_use]
+    pub fn answered_ping_at(&self, link: LinkId) -> Option<Time> {
+        self.leader()?.answered_ping_at(link)
+    }
+
     /// The link to the elected leader, even before this server is synchronised.
     #[must_use]
     pub const fn dialled_link(&self) -> Option<LinkId> {

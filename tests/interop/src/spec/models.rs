@@ -189,6 +189,7 @@ const BUGS: &[(Model, &[Bug])] = &[
         &[
             ("unconfirmed lease", ENDS_FIRST),
             ("lost report", ENDS_FIRST),
+            ("no promise", ENDS_FIRST),
             ("no new timeout", ENDS_FIRST),
         ],
     ),

@@ -34,6 +34,14 @@ impl FullServer {
         conn: ConnId,
         acts: &mut Vec<Action>,
     ) {
+        if let Some(known) = self.conns.get_mut(&conn) {
+            let arrived = known.awaits_lease.take().unwrap_or(now);
+            let is_covered = self.replica.lease().covers(known.timeout_ms, arrived, now);
+            if !is_covered && self.bug != Some(BugLocation::Leases) {
+                known.awaits_lease = Some(arrived);
+                return acts.push(Action::Reached("lease awaited"));
+            }
+        }
         let mut served = 0;
         while let Some(packet) = self.conns.get_mut(&conn).and_then(|c| c.input.pop_front()) {
             match self.serve(now, conn, &packet, served + 1, acts) {

@@ -20,8 +20,8 @@ use crate::peer_message::ToLeader;
 use crate::server::{InFlight, Origin, Server};
 
 impl Replica {
-    /// The lease that covers this server's connections. The I/O threads must check it, too, because
-    /// the replica can't close them while it's paused.
+    /// The lease that covers this server's connections. The I/O threads check it before they serve
+    /// a request.
     #[must_use]
     pub const fn lease(&self) -> Lease {
         self.server.lease
@@ -204,7 +204,7 @@ impl Server {
     /// Makes sure that a new connection is closed in time.
     pub(crate) fn watch_lease(&mut self, timeout_ms: i32) {
         if self.zab.is_some() {
-            let at = self.lease_from_now().ends_at(timeout_ms);
+            let at = self.lease_from_now().closes_at(timeout_ms, self.resumed_at);
             self.check_lease_at = self.check_lease_at.min(at);
         }
     }
@@ -217,7 +217,7 @@ impl Server {
         }
     }
 
-    /// Closes the connections that the lease no longer covers.
+    /// Closes the connections that can no longer wait for a renewal.
     pub(crate) fn check_lease(&mut self) {
         if self.check_lease_at > self.now {
             return;
@@ -226,10 +226,12 @@ impl Server {
         let mut lapsed: Vec<(SessionId, ConnId)> = Vec::new();
         self.check_lease_at = Time(u64::MAX);
         for (session, conn, timeout_ms) in self.sessions.connections() {
-            if lease.ends_at(timeout_ms) <= now {
+            if lease.closes_at(timeout_ms, self.resumed_at) <= now {
                 lapsed.push((session, conn));
             } else {
-                let at = earliest.ends_at(timeout_ms).max(Time(now.0 + 1));
+                let at = earliest
+                    .closes_at(timeout_ms, self.resumed_at)
+                    .max(Time(now.0 + 1));
                 self.check_lease_at = self.check_lease_at.min(at);
             }
         }

@@ -159,7 +159,13 @@ impl Replica {
     /// Ends the sessions that have timed out.
     pub(crate) fn expire_sessions(&mut self, state: &State) {
         let server = &mut self.server;
-        for session in server.sessions.expire(server.now) {
+        let expired = server.sessions.expire(server.now, |session| {
+            let Machine::Leading(leader) = &self.machine else {
+                return None;
+            };
+            leader.leased_until(session)
+        });
+        for session in expired {
             let Some(tracked) = server.sessions.find(session).copied() else {
                 continue;
             };

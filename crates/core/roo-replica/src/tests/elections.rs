@@ -3,8 +3,8 @@
 use super::leader::with_client;
 use super::*;
 
-/// A third of the session's timeout.
-const LEASE_MS: u64 = 2666;
+/// `syncLimit`, which is less than two thirds of the session's timeout.
+const LEASE_MS: u64 = 5000;
 
 impl Server {
     /// Follows server 3 in an epoch. `missed` are the session's transactions that it gets on the way.
@@ -104,7 +104,7 @@ fn an_apache_leader_or_a_snapshot_closes_all_connections() {
 }
 
 #[test]
-fn without_a_leader_a_connection_is_closed_after_a_third_of_its_timeout() {
+fn without_a_leader_a_connection_is_closed_when_the_lease_ends() {
     let mut learner = interrupted(&[]);
     learner.run(LEASE_MS - 1, |_| {});
     assert_eq!(learner.clients.closed, []);
@@ -129,11 +129,30 @@ fn a_follower_keeps_its_clients_only_while_the_leader_renews_its_lease() {
 }
 
 #[test]
+fn after_a_pause_requests_wait_and_connections_close_only_without_a_renewal() {
+    for is_renewed in [true, false] {
+        let mut learner = interrupted(&[]);
+        learner.rejoins(1, PeerKind::RooKeeper, &[]);
+        learner.now.0 += LEASE_MS + 200;
+        let at = learner.now;
+        learner.run(1000, |learner| learner.ping(1));
+        if is_renewed {
+            learner.hear_leader(ToLearner::Renewed { at });
+        }
+        assert_eq!(learner.clients.closed, []);
+        let lease = learner.replica.lease();
+        assert_eq!(lease.covers(8000, at, learner.now), is_renewed);
+        learner.run(400, |learner| learner.ping(1));
+        assert_eq!(learner.clients.closed.is_empty(), is_renewed);
+    }
+}
+
+#[test]
 fn a_late_renewal_does_not_revive_a_lease() {
     let mut learner = interrupted(&[]);
     learner.rejoins(1, PeerKind::RooKeeper, &[]);
     let at = Time(learner.now.0 + LEASE_MS / 2);
-    learner.now.0 += LEASE_MS;
+    learner.now.0 += 8000 * 5 / 6;
     learner.hear_leader(ToLearner::Renewed { at });
     assert_eq!(learner.clients.closed, [(CONN, CloseReason::LeaseLapsed)]);
 }

@@ -1,7 +1,8 @@
-//! When a leader ends the sessions of its learners' clients.
+//! How long leases last, and when a leader ends the sessions of its learners' clients.
 
 use super::standstill::lives;
 use super::*;
+use crate::lease::Lease;
 
 impl Server {
     fn hear_request(&mut self, cxid: i32, op: i32, body: Vec<u8>) {
@@ -31,4 +32,55 @@ fn a_forwarded_write_extends_its_session_without_a_report() {
     assert!(lives(&leader, SESSION));
     leader.run(1000, |leader| leader.ack(2));
     assert!(!lives(&leader, SESSION));
+}
+
+/// The follower answers all pings, and asks for a lease.
+fn renews(leader: &mut Server) {
+    leader.receive(Message::Pong { round: u64::MAX });
+    renews_blindly(leader);
+}
+
+/// The follower asks for a lease, but no ping has reached it.
+fn renews_blindly(leader: &mut Server) {
+    leader.ack(1);
+    leader.hear_learner(ToLeader::Renew { at: Time(0) });
+}
+
+#[test]
+fn a_session_lasts_for_its_timeout_after_its_server_has_stopped_reporting() {
+    let mut leader = with_remote_client();
+    leader.run(3000, renews);
+    leader.run(7999, |leader| leader.ack(1));
+    assert!(lives(&leader, SESSION));
+    leader.run(1, |leader| leader.ack(1));
+    assert!(!lives(&leader, SESSION));
+}
+
+#[test]
+fn a_lease_does_not_extend_a_session_whose_client_is_known_to_be_silent() {
+    let mut leader = with_remote_client();
+    leader.run(9000, renews);
+    assert!(!lives(&leader, SESSION));
+}
+
+#[test]
+fn late_reports_extend_a_session_by_at_most_half_its_timeout() {
+    let mut leader = with_remote_client();
+    leader.run(12_000, renews_blindly);
+    assert!(lives(&leader, SESSION));
+    leader.run(1000, renews_blindly);
+    assert!(!lives(&leader, SESSION));
+}
+
+#[test]
+fn a_lease_serves_for_a_third_and_keeps_connections_for_two_thirds() {
+    let lease = Lease {
+        since: Time(0),
+        max_ms: 10_000,
+    };
+    assert!(lease.covers(6000, Time(1999), Time(3999)));
+    assert!(!lease.covers(6000, Time(2000), Time(2000)));
+    assert!(!lease.covers(6000, Time(1999), Time(4000)));
+    let closes = [0, 3500, 9000].map(|resumed| lease.closes_at(6000, Time(resumed)).0);
+    assert_eq!(closes, [4000, 4500, 5000]);
 }

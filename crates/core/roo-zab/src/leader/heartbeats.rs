@@ -24,6 +24,8 @@ pub(super) struct Detector {
     pub(super) missed: u64,
     /// The round of pings that is being timed, and when it began.
     probe: Option<(u64, Time)>,
+    /// When the last timed round began that the learner has answered.
+    answered: Option<Time>,
     /// The longest recent round-trip time in ms; `None` before the first pong.
     rtt_ms: Option<u64>,
 }
@@ -31,6 +33,7 @@ pub(super) struct Detector {
 impl Detector {
     pub(super) fn on_pong(&mut self, round: u64, server: &Server) {
         if let Some((_, sent)) = self.probe.take_if(|(probed, _)| *probed <= round) {
+            self.answered = Some(sent);
             let before = self.rtt_ms.unwrap_or(0);
             // One long pause says little about the link.
             let sample = server.now.millis_since(sent);
@@ -96,6 +99,11 @@ impl Leader {
                 NextRole::Stay
             }
         })
+    }
+
+    /// See [`crate::Zab::answered_ping_at`].
+    pub(crate) fn answered_ping_at(&self, link: LinkId) -> Option<Time> {
+        self.learners.get(&link)?.detector.answered
     }
 
     /// Gives learners at least one more tick to acknowledge proposals.

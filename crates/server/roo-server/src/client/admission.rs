@@ -18,6 +18,7 @@ use roo_proto::ids::Time;
 use roo_proto::jute::Reader;
 use roo_proto::op_code;
 use roo_proto::request::{self, MultiOp, MultiReadOp, Request, RequestHeader};
+use roo_replica::lease::Lease;
 use roo_state::watch::WatcherId;
 
 use crate::client::connection::{Connection, Phase};
@@ -66,6 +67,9 @@ struct TenantShare {
 pub struct Delays {
     /// The connections that wait, with slot and generation, and when to continue.
     pub connections: BTreeSet<(Time, usize, u32)>,
+    /// The slots of the connections that wait for a newer lease than `old_lease`.
+    pub awaiting_lease: BTreeSet<usize>,
+    pub old_lease: Option<Lease>,
     /// The tenants of the current request.
     shares: Vec<TenantShare>,
 }

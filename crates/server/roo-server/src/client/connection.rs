@@ -100,6 +100,8 @@ pub struct Connection {
     pub hung_up: bool,
     /// Since when the first packet in `input` has been waiting for other clients' requests.
     pub stalled: Option<Time>,
+    /// Since when `input` has been waiting for a renewal of the server's lease.
+    pub awaits_lease: Option<Time>,
     /// When its next request is served, if a tenant's limit slows it down.
     pub delayed_until: Option<Time>,
     /// That request is refused then, because it's too large to be served out of turn.
@@ -152,6 +154,7 @@ impl Connection {
             read_index_since: Time(0),
             hung_up: false,
             stalled: None,
+            awaits_lease: None,
             delayed_until: None,
             is_over_limit: false,
             membership: None,

@@ -431,6 +431,7 @@ impl Sockets {
         }
         self.buffer_bytes -= conn.budget.counted;
         self.scheduler.forget(slot);
+        self.delays.awaiting_lease.remove(&slot);
         drain_and_close(&mut conn, &mut self.arena);
         let large_bytes = conn.in_flight.iter().map(|pending| pending.large_bytes);
         let large_bytes = large_bytes.sum();
@@ -568,7 +569,7 @@ pub(super) fn report_lapsed_lease(shared: &Shared, now: Time) {
     if shared.clients.lease_warning.is_due(now) {
         tracing::warn!(
             "closing clients, so that they can reach another server before their sessions expire: \
-             this server has had no contact with a quorum for a third of their timeout"
+             this server has had no contact with a quorum for too long"
         );
     }
 }

@@ -20,6 +20,7 @@ use roo_proto::op_code;
 use roo_proto::reply;
 use roo_proto::request::{self, BadRequest, Request, RequestHeader};
 use roo_replica::event::{Connect, Event, OrderedRequest};
+use roo_replica::lease::Lease;
 use roo_replica::read_index::{ReadIndexRequests, ReadIndexState};
 use roo_replica::replica::read_path::put_bad_request;
 use roo_state::read::{self, Reader};
@@ -35,7 +36,6 @@ use crate::client::administration::{Call, WordRequest};
 use crate::client::admission::Delays;
 use crate::client::connection::{Connection, Pending, Phase};
 use crate::client::dialect::{Dialect, Selection};
-use crate::client::io_thread::report_lapsed_lease;
 use crate::client::keeper::Translation;
 use crate::client::limit_warnings::{report_read, report_word};
 use crate::client::reply_cache::ReplyCache;
@@ -121,8 +121,9 @@ impl Round<'_> {
         conn.paused = false;
         let was_held = std::mem::take(&mut conn.held);
         let (waited_ms, replies) = (conn.waited_ms(self.now), self.tally.replies.count);
+        let mut old_lease = None;
         if conn.phase == Phase::Serving && !bytes.is_empty() {
-            self.check_lease(conn);
+            old_lease = self.check_lease(conn);
             self.io.touch(slot, self.now);
         }
         let max_work = self.work + self.full_turn.unwrap_or(0).max(LIGHT_WORK);
@@ -164,6 +165,10 @@ impl Round<'_> {
                 at += length;
                 continue;
             }
+            if let Some(lease) = old_lease {
+                self.await_lease(slot, conn, lease);
+                break;
+            }
             if !self.packet(slot, conn, packet, at + frame::LENGTH_SIZE + packet.len()) {
                 conn.paused = true;
                 break;
@@ -180,15 +185,24 @@ impl Round<'_> {
         at
     }
 
-    /// The replica does the same, but after a pause of the process this thread may run first.
-    fn check_lease(&self, conn: &mut Connection) {
+    /// Returns the lease if it's too old for the connection's input.
+    fn check_lease(&self, conn: &mut Connection) -> Option<Lease> {
         let lease = self.shared.state.lease();
-        if lease.since < self.now
-            && lease.ends_at(conn.stats.timeout_ms.load(Ordering::Relaxed)) <= self.now
-        {
-            report_lapsed_lease(self.shared, self.now);
-            conn.phase = Phase::Dead;
+        let arrived = conn.awaits_lease.unwrap_or(self.now);
+        let timeout_ms = conn.stats.timeout_ms.load(Ordering::Relaxed);
+        if lease.since >= self.now || lease.covers(timeout_ms, arrived, self.now) {
+            conn.awaits_lease = None;
+            return None;
         }
+        Some(lease)
+    }
+
+    /// Holds the connection's input until the lease is renewed, or the replica closes the connection.
+    fn await_lease(&mut self, slot: u32, conn: &mut Connection, lease: Lease) {
+        conn.paused = true;
+        conn.awaits_lease.get_or_insert(self.now);
+        self.delays.old_lease.get_or_insert(lease);
+        self.delays.awaiting_lease.insert(slot as usize);
     }
 
     fn refuse_length(&self, conn: &Connection, length: i32, bytes: &[u8]) {

@@ -93,7 +93,7 @@ pub fn initial_ensemble(config: &ServerConfig) -> Arc<Ensemble> {
 
 fn zab_config(config: &ServerConfig, member: &EnsembleConfig) -> ZabConfig {
     let tick_ms = config.tick_time_ms.max(1);
-    // A lease lasts for a third of a session's timeout, and a renewal takes up to two heartbeats.
+    // A lease serves for a third of a session's timeout, and a renewal takes up to two heartbeats.
     let longest_ms = u64::try_from(config.min_session_timeout_ms / 12).unwrap_or(0);
     ZabConfig {
         me: member.me,

@@ -1,8 +1,9 @@
-//! The limits of tenants, and the connections that they have slowed down.
+//! The limits of tenants, and the connections that wait for them or for a lease.
 
 use std::time::Duration;
 
 use roo_proto::ids::Time;
+use roo_replica::lease::Lease;
 use roo_state::state::State;
 use roo_state::watch::WatcherId;
 use roo_telemetry::counters::Counters;
@@ -10,6 +11,9 @@ use roo_telemetry::counters::Counters;
 use super::Sockets;
 use crate::client::limit_warnings::report_watch;
 use crate::shared::io_handle::IoShared;
+
+/// Time between two checks of the lease while connections wait for its renewal.
+const LEASE_POLL: Duration = Duration::from_millis(5);
 
 impl Sockets {
     /// Takes over changed limits.
@@ -40,6 +44,9 @@ impl Sockets {
 
     /// How long until the next of these connections continues.
     pub(super) fn next_delay(&self) -> Option<Duration> {
+        if !self.delays.awaiting_lease.is_empty() {
+            return Some(LEASE_POLL);
+        }
         let (until, ..) = self.delays.connections.first()?;
         let left_ms = until.millis_since(self.shared.clock.now());
         Some(Duration::from_millis(left_ms))
@@ -47,6 +54,12 @@ impl Sockets {
 
     /// Continues the connections whose time has come.
     pub(super) fn end_delays(&mut self, now: Time) {
+        let is_renewed = |old: &mut Lease| *old != self.shared.state.lease();
+        if self.delays.old_lease.take_if(is_renewed).is_some() {
+            for slot in std::mem::take(&mut self.delays.awaiting_lease) {
+                self.enqueue(slot);
+            }
+        }
         while let Some((until, slot, generation)) = self.delays.connections.first().copied()
             && until <= now
         {

@@ -175,8 +175,10 @@ impl Sockets {
                 conn.phase = Phase::Dead;
             }
             let waits_for_reader = conn.unsent() > self.config.connection_write_queue_bytes;
-            let waits_for_others =
-                conn.stalled.is_some() || conn.delayed_until.is_some() || conn.read_index.waits();
+            let waits_for_others = conn.stalled.is_some()
+                || conn.awaits_lease.is_some()
+                || conn.delayed_until.is_some()
+                || conn.read_index.waits();
             let is_deferred = conn.budget.is_over || conn.budget.is_sending;
             let mut continues = conn.wants_read();
             if is_deferred {
