@@ -197,19 +197,6 @@ impl Zab {
         }
     }
 
-    /// The number of this leader's next round of pings.
-    #[must_use]
-    pub fn next_round(&self) -> Option<u64> {
-        self.leader().map(Leader::next_round)
-    }
-
-    /// Whether a quorum has answered that round, so that this server still led when it began.
-    #[must_use]
-    pub fn is_confirmed(&self, round: u64) -> bool {
-        self.leader()
-            .is_some_and(|leader| leader.is_confirmed(round, &self.server))
-    }
-
     /// Whether this server leads, and no learner runs Apache ZooKeeper.
     #[must_use]
     pub fn has_only_rookeeper_learners(&self) -> bool {
@@ -222,12 +209,6 @@ impl Zab {
     #[must_use]
     pub fn learner(&self, link: LinkId) -> Option<ServerId> {
         self.leader()?.learner(link)
-    }
-
-    /// When this leader sent a recent ping that a learner has answered.
-    #[must_use]
-    pub fn answered_ping_at(&self, link: LinkId) -> Option<Time> {
-        self.leader()?.answered_ping_at(link)
     }
 
     /// The link to the elected leader, even before this server is synchronised.

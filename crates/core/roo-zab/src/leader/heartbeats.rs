@@ -10,6 +10,7 @@ use roo_proto::ids::Time;
 
 use super::{Leader, LeaderStage, LearnerLink, LearnerStep};
 use crate::PeerKind;
+use crate::Zab;
 use crate::effect::{CloseReason, Effect};
 use crate::message::LinkId;
 use crate::server::{NextRole, Server};
@@ -57,6 +58,27 @@ impl LearnerLink {
     pub(super) fn is_responsive(&self, server: &Server) -> bool {
         let silent_ms = server.config.heartbeats_ms(self.detector.missed);
         self.is_live() && self.timeout_ms(server).is_none_or(|ms| silent_ms < ms)
+    }
+}
+
+impl Zab {
+    /// The number of this leader's next round of pings.
+    #[must_use]
+    pub fn next_round(&self) -> Option<u64> {
+        self.leader().map(Leader::next_round)
+    }
+
+    /// Whether a quorum has answered that round, so that this server still led when it began.
+    #[must_use]
+    pub fn is_confirmed(&self, round: u64) -> bool {
+        self.leader()
+            .is_some_and(|leader| leader.is_confirmed(round, &self.server))
+    }
+
+    /// When this leader sent a recent ping that a learner has answered.
+    #[must_use]
+    pub fn answered_ping_at(&self, link: LinkId) -> Option<Time> {
+        self.leader()?.answered_ping_at(link)
     }
 }
 
