@@ -34,6 +34,8 @@ pub(crate) struct Decider {
     /// Transactions up to this zxid can be applied.
     pub(crate) committed: Zxid,
     pub(crate) reaper: Reaper,
+    /// The zxid of the last deletion of a container or TTL node.
+    reaped: Zxid,
     /// A buffer for encoding records.
     record: Vec<u8>,
     /// Memory for encoded records.
@@ -48,6 +50,7 @@ impl Decider {
             proposed: state.last_zxid(),
             committed: state.last_zxid(),
             reaper: Reaper::new(rules, now),
+            reaped: Zxid::ZERO,
             record: Vec::new(),
             records: ChunkPool::new(),
         }
@@ -260,6 +263,10 @@ impl Decider {
         if quota == 0 {
             return;
         }
+        // Nothing else slows these proposals down, so they would pile up in front of a slow disk.
+        if let Some(after) = after.filter(|_| state.last_zxid() < self.reaped) {
+            return self.reaper.continue_soon(server.now, after, quota);
+        }
         let rules = ExpiryRules {
             max_never_used_ms: server.config.reaper.max_never_used_ms,
         };
@@ -271,6 +278,7 @@ impl Decider {
         for path in found.paths {
             let request = Request::DeleteContainer { path: path.into() };
             self.decide_alone(SessionId(0), &request, Origin::Elsewhere, state, server);
+            self.reaped = self.proposed;
         }
     }
 

@@ -111,6 +111,12 @@ pub struct OrderedRead<'a> {
 pub trait Deliveries {
     /// Sends watch events for a change.
     fn changed(&mut self, state: &State, zxid: Zxid, change: &Change);
+    /// Sends watch events for a node that is deleted because its session ends. Nothing limits the
+    /// total length of these paths, so they are reported one by one while the transaction is being
+    /// applied, and not again to [`Deliveries::applied`].
+    fn ephemeral_deleted(&mut self, state: &State, header: &TxnHeader, change: &Change) {
+        self.changed(state, header.zxid, change);
+    }
     /// Sends a reply, which `write` appends to the connection's buffer.
     fn reply(&mut self, conn: ConnId, write: &mut dyn FnMut(&mut Vec<u8>));
     /// Executes a read after all earlier requests.

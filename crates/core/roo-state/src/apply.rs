@@ -27,9 +27,24 @@ use crate::tree::{MAX_NAME, NewNode, NodeId, NodeKind, ROOT, kind_of};
 
 type ApplyResult = Result<WriteResult, ErrorCode>;
 
+/// Receives a change that clients may watch, with the state right after it.
+pub type ChangeSink<'a> = dyn FnMut(&State, Change) + 'a;
+
 impl State {
-    /// Applies a transaction, and adds the changes that clients may watch to `changes`.
+    /// Applies a transaction, and adds the changes that clients may watch to `changes`. The paths of a
+    /// session's ephemeral nodes can be far larger than the tree, so use [`State::apply_with`] for
+    /// the transactions of clients.
     pub fn apply(&mut self, header: &TxnHeader, txn: Txn, changes: &mut Vec<Change>) -> AppliedTxn {
+        self.apply_with(header, txn, &mut |_, change| changes.push(change))
+    }
+
+    /// Applies a transaction, and reports each change as soon as it's made.
+    pub fn apply_with(
+        &mut self,
+        header: &TxnHeader,
+        txn: Txn,
+        on_change: &mut ChangeSink<'_>,
+    ) -> AppliedTxn {
         self.tree.acls.sweep();
         let session = SessionId(header.client_id);
         let applied = match txn {
@@ -38,11 +53,11 @@ impl State {
                 ok(Outcome::SessionCreated { timeout_ms })
             }
             Txn::CloseSession { paths } => {
-                self.close_session(session, header.zxid, paths.unwrap_or_default(), changes);
+                self.close_session(session, header.zxid, paths.unwrap_or_default(), on_change);
                 ok(Outcome::SessionClosed)
             }
-            Txn::Multi(ops) => ok(Outcome::Multi(self.multi(header, ops, changes))),
-            single => match self.apply_one(header, single, changes) {
+            Txn::Multi(ops) => ok(Outcome::Multi(self.multi(header, ops, on_change))),
+            single => match self.apply_one(header, single, on_change) {
                 Ok(result) => ok(Outcome::Single(result)),
                 Err(error) => AppliedTxn {
                     error,
@@ -58,7 +73,7 @@ impl State {
         &mut self,
         header: &TxnHeader,
         ops: Vec<Txn>,
-        changes: &mut Vec<Change>,
+        on_change: &mut ChangeSink<'_>,
     ) -> Vec<ApplyResult> {
         // If one operation is refused, none is executed. The ones before it are reported as errors
         // with code 0.
@@ -72,7 +87,7 @@ impl State {
                 .collect();
         }
         ops.into_iter()
-            .map(|op| self.apply_one(header, op, changes))
+            .map(|op| self.apply_one(header, op, on_change))
             .collect()
     }
 
@@ -80,10 +95,10 @@ impl State {
         &mut self,
         header: &TxnHeader,
         txn: Txn,
-        changes: &mut Vec<Change>,
+        on_change: &mut ChangeSink<'_>,
     ) -> ApplyResult {
         let is_refused = matches!(txn, Txn::Error(_));
-        let result = self.execute(header, txn, changes);
+        let result = self.execute(header, txn, on_change);
         if result.is_err() && !is_refused {
             // The state comes from a snapshot that already contains this change, or later ones.
             self.history.forget(header.zxid);
@@ -91,7 +106,12 @@ impl State {
         result
     }
 
-    fn execute(&mut self, header: &TxnHeader, txn: Txn, changes: &mut Vec<Change>) -> ApplyResult {
+    fn execute(
+        &mut self,
+        header: &TxnHeader,
+        txn: Txn,
+        on_change: &mut ChangeSink<'_>,
+    ) -> ApplyResult {
         let zxid = header.zxid;
         match txn {
             Txn::Create {
@@ -100,32 +120,32 @@ impl State {
                 ephemeral,
             } => {
                 let owner = if ephemeral { header.client_id } else { 0 };
-                self.create(header, node, owner, op, changes)
+                self.create(header, node, owner, op, on_change)
             }
             Txn::CreateContainer(node) => {
                 let owner = NodeKind::Container.owner();
-                self.create(header, node, owner, op_code::CREATE_CONTAINER, changes)
+                self.create(header, node, owner, op_code::CREATE_CONTAINER, on_change)
             }
             Txn::CreateTtl { node, ttl } => {
                 let owner = NodeKind::Ttl(ttl).owner();
-                self.create(header, node, owner, op_code::CREATE_TTL, changes)
+                self.create(header, node, owner, op_code::CREATE_TTL, on_change)
             }
-            Txn::Delete { path } => self.delete(path, zxid, op_code::DELETE, changes),
+            Txn::Delete { path } => self.delete(path, zxid, op_code::DELETE, on_change),
             Txn::DeleteContainer { path } => {
-                self.delete(path, zxid, op_code::DELETE_CONTAINER, changes)
+                self.delete(path, zxid, op_code::DELETE_CONTAINER, on_change)
             }
             Txn::SetData {
                 path,
                 data,
                 version,
-            } => self.set_data(header, path, data.as_deref(), version, changes),
+            } => self.set_data(header, path, data.as_deref(), version, on_change),
             Txn::Reconfig {
                 path,
                 data,
                 version,
             } => {
                 let data = data.map(for_clients);
-                let done = self.set_data(header, path, data.as_deref(), version, changes)?;
+                let done = self.set_data(header, path, data.as_deref(), version, on_change)?;
                 Ok(match done {
                     WriteResult::Changed { stat, .. } => WriteResult::Reconfigured {
                         text: data.unwrap_or_default().into(),
@@ -166,7 +186,7 @@ impl State {
         txn: CreateTxn,
         owner: i64,
         op: i32,
-        changes: &mut Vec<Change>,
+        on_change: &mut ChangeSink<'_>,
     ) -> ApplyResult {
         let CreateTxn {
             path,
@@ -225,13 +245,16 @@ impl State {
         let applied = Applied::of(header.zxid, ChangeKind::Created, &path, Some(node));
         self.history.record(&self.tree, applied.below(parent));
         let parent_acl = self.tree.acl_id(parent);
-        changes.push(Change::Created {
-            path,
-            bytes,
-            acl,
-            parent_acl,
-            has_ttl: self.has_ttl(owner),
-        });
+        on_change(
+            self,
+            Change::Created {
+                path,
+                bytes,
+                acl,
+                parent_acl,
+                has_ttl: self.has_ttl(owner),
+            },
+        );
         Ok(result)
     }
 
@@ -259,7 +282,7 @@ impl State {
         path: String,
         zxid: Zxid,
         op: i32,
-        changes: &mut Vec<Change>,
+        on_change: &mut ChangeSink<'_>,
     ) -> ApplyResult {
         let (parent_path, _) = path::split(&path).ok_or(ErrorCode::NO_NODE)?;
         let parent = self.tree.find(parent_path).ok_or(ErrorCode::NO_NODE)?;
@@ -270,7 +293,7 @@ impl State {
         if node == ROOT {
             return Err(ErrorCode::BAD_ARGUMENTS);
         }
-        self.delete_node(zxid, parent, node, path, changes);
+        self.delete_node(zxid, parent, node, path, on_change);
         Ok(WriteResult::Nothing { op })
     }
 
@@ -280,7 +303,7 @@ impl State {
         parent: NodeId,
         node: NodeId,
         path: String,
-        changes: &mut Vec<Change>,
+        on_change: &mut ChangeSink<'_>,
     ) {
         let acl = self.tree.acl_id(node);
         let owner = self.tree.owner(node);
@@ -296,12 +319,15 @@ impl State {
             ..Applied::of(zxid, ChangeKind::Deleted, &path, None)
         };
         self.history.record(&self.tree, applied.below(parent));
-        changes.push(Change::Deleted {
-            path,
-            acl,
-            parent_acl: self.tree.acl_id(parent),
-            has_ttl: self.has_ttl(owner),
-        });
+        on_change(
+            self,
+            Change::Deleted {
+                path,
+                acl,
+                parent_acl: self.tree.acl_id(parent),
+                has_ttl: self.has_ttl(owner),
+            },
+        );
     }
 
     fn has_ttl(&self, owner: i64) -> bool {
@@ -314,7 +340,7 @@ impl State {
         path: String,
         data: Option<&[u8]>,
         version: i32,
-        changes: &mut Vec<Change>,
+        on_change: &mut ChangeSink<'_>,
     ) -> ApplyResult {
         let node = self.tree.find(&path).ok_or(ErrorCode::NO_NODE)?;
         let op = QuotaOp::SetData {
@@ -330,11 +356,14 @@ impl State {
         self.count_for_quota(&path, op.usage());
         let applied = Applied::of(header.zxid, ChangeKind::DataChanged, &path, Some(node));
         self.history.record(&self.tree, applied);
-        changes.push(Change::DataChanged {
-            path,
-            bytes: data.map_or(0, <[u8]>::len),
-            acl: self.tree.acl_id(node),
-        });
+        on_change(
+            self,
+            Change::DataChanged {
+                path,
+                bytes: data.map_or(0, <[u8]>::len),
+                acl: self.tree.acl_id(node),
+            },
+        );
         Ok(WriteResult::Changed {
             op: op_code::SET_DATA,
             stat: self.tree.stat(node),
@@ -346,12 +375,11 @@ impl State {
         session: SessionId,
         zxid: Zxid,
         listed: Vec<String>,
-        changes: &mut Vec<Change>,
+        on_change: &mut ChangeSink<'_>,
     ) {
-        self.sessions.remove(&session);
         for path in listed {
             // If the node doesn't exist, an earlier transaction has already deleted it.
-            let _ = self.delete(path, zxid, op_code::DELETE, changes);
+            let _ = self.delete(path, zxid, op_code::DELETE, on_change);
         }
         // Don't look up each node by its path: a session may own hundreds of thousands, and no
         // writes are possible in the meantime.
@@ -363,9 +391,10 @@ impl State {
                     self.tree.change_stat(parent, |stat| stat.pzxid = zxid.0);
                 }
                 let path = self.tree.path_of(node);
-                self.delete_node(zxid, parent, node, path, changes);
+                self.delete_node(zxid, parent, node, path, on_change);
             }
         }
+        self.sessions.remove(&session);
     }
 }
 

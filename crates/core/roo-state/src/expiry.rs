@@ -19,6 +19,9 @@ pub struct ExpiryRules {
 /// How many containers and TTL nodes to check at a time. No writes are possible in the meantime.
 const MOST_VISITED: usize = 20_000;
 
+/// A search pauses once the paths that it has found are this long in total.
+const MOST_PATH_BYTES: usize = 1024 * 1024;
+
 /// The result of [`candidates`].
 #[derive(Debug, PartialEq, Eq)]
 pub struct ExpiredNodes {
@@ -39,16 +42,18 @@ pub fn candidates(
     after: Option<NodeId>,
 ) -> ExpiredNodes {
     let mut paths = Vec::new();
-    let mut visited = 0;
+    let (mut visited, mut bytes) = (0, 0);
     for id in state.tree.collectable(after) {
         if paths.len() == limit {
             break;
         }
         visited += 1;
         if is_due(state, id, now, rules) {
-            paths.push(state.tree.path_of(id));
+            let path = state.tree.path_of(id);
+            bytes += path.len();
+            paths.push(path);
         }
-        if visited == MOST_VISITED {
+        if visited == MOST_VISITED || bytes >= MOST_PATH_BYTES {
             let next = Some(id);
             return ExpiredNodes { paths, next };
         }
@@ -191,5 +196,22 @@ mod tests {
         assert_eq!(first.paths.len(), MOST_VISITED);
         let second = search(first.next);
         assert_eq!((second.paths.len(), second.next), (5, None));
+    }
+
+    #[test]
+    fn nodes_below_a_long_name_are_found_a_few_at_a_time() {
+        let mut state = fresh();
+        let top = alloc::format!("/{}", "n".repeat(MOST_PATH_BYTES / 2));
+        testing::create(&mut state, testing::node(&top), 0);
+        for child in 0..3 {
+            let node = testing::node(&alloc::format!("{top}/{child}"));
+            apply(&mut state, Txn::CreateTtl { node, ttl: 1 }, 0);
+        }
+        let first = candidates(&state, WallTime(9), &NEVER, 10, None);
+        let rest = candidates(&state, WallTime(9), &NEVER, 10, first.next);
+        assert_eq!(
+            (first.paths.len(), rest.paths.len(), rest.next),
+            (2, 1, None)
+        );
     }
 }

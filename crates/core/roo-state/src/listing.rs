@@ -4,6 +4,7 @@
 
 use alloc::vec::Vec;
 
+use roo_proto::error_code::ErrorCode;
 use roo_proto::ids::SessionId;
 use roo_proto::jute;
 
@@ -78,6 +79,7 @@ pub struct EphemeralSearch {
     after: Option<NodeId>,
     found: usize,
     paths: Vec<u8>,
+    is_too_long: bool,
 }
 
 impl EphemeralSearch {
@@ -92,6 +94,7 @@ impl EphemeralSearch {
             after: None,
             found: 0,
             paths,
+            is_too_long: false,
         }
     }
 
@@ -104,21 +107,30 @@ impl EphemeralSearch {
         // Java's `trim` removes all ASCII control characters and spaces, but no other whitespace.
         let all = matches!(prefix.trim_matches(|letter| letter <= ' '), "" | "/");
         let prefix = if all { "" } else { prefix };
-        let Self { paths, found, .. } = self;
         let add = |path: &[u8]| {
-            jute::put_buffer(paths, Some(path));
-            *found += 1;
+            // Compat: C-132 the paths below a long name can be far larger than the tree.
+            self.is_too_long |=
+                self.paths.len() + path.len() > state.rules.reads.max_response_bytes;
+            if !self.is_too_long {
+                jute::put_buffer(&mut self.paths, Some(path));
+                self.found += 1;
+            }
         };
         let (tree, after) = (&state.tree, self.after);
         self.after = tree.each_ephemeral(self.session, prefix.as_bytes(), after, most, add);
         put_count_at(&mut self.paths, 0, self.found);
-        self.after.is_some()
+        self.after.is_some() && !self.is_too_long
     }
 
     /// The list, encoded for a reply.
-    #[must_use]
-    pub const fn paths(&self) -> &Vec<u8> {
-        &self.paths
+    ///
+    /// # Errors
+    /// If it's longer than a reply may be.
+    pub fn paths(&self) -> Result<&[u8], ErrorCode> {
+        if self.is_too_long {
+            return Err(ErrorCode::MARSHALLING_ERROR);
+        }
+        Ok(&self.paths)
     }
 }
 
@@ -145,13 +157,25 @@ mod tests {
         assert!(search.collect(&state, Some("/a"), 2));
         assert!(search.collect(&state, Some("/a"), 2));
         assert!(!search.collect(&state, Some("/a"), 2));
-        assert_eq!(search.paths().len(), 4 + 3 * 7);
+        assert_eq!(search.paths().unwrap().len(), 4 + 3 * 7);
         let mut search = EphemeralSearch::new(&state, SessionId(7));
         assert!(search.collect(&state, Some("/a"), 4));
         let path = "/a1".into();
         apply(&mut state, 7, Txn::Delete { path });
         assert!(!search.collect(&state, Some("/a"), 4));
-        assert_eq!(search.paths().len(), 4 + 2 * 7);
+        assert_eq!(search.paths().unwrap().len(), 4 + 2 * 7);
+    }
+
+    #[test]
+    fn a_list_of_ephemerals_has_a_limit() {
+        let mut state = State::new(Rules::default(), 1);
+        state.rules.reads.max_response_bytes = 12;
+        for name in ["/a1", "/a2", "/a3"] {
+            create(&mut state, node(name), 7);
+        }
+        let mut search = EphemeralSearch::new(&state, SessionId(7));
+        assert!(!search.collect(&state, None, 2));
+        assert_eq!(search.paths(), Err(ErrorCode::MARSHALLING_ERROR));
     }
 
     #[test]

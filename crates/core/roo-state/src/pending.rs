@@ -61,17 +61,16 @@ pub(crate) enum AppliedNode {
 }
 
 impl PendingNode {
-    fn of_tree(state: &State, path: &str) -> Option<Self> {
+    fn of_tree(state: &State, id: NodeId) -> Self {
         let tree = &state.tree;
-        let id = tree.find(path)?;
-        Some(Self {
+        Self {
             stat: tree.persisted(id),
             children: tree.num_children(id),
             acl: PendingAcl::Stored(tree.acl_id(id)),
             content_crc: None,
             data_length: tree.data(id).map_or(0, <[u8]>::len),
             applied: AppliedNode::At(id),
-        })
+        }
     }
 
     pub(crate) fn permits(&self, state: &State, perms: i32, ids: &[Id]) -> bool {
@@ -127,6 +126,7 @@ impl<'a> PreviousNode<'a> {
     fn of(
         state: &'a State,
         ended: &VecDeque<(Zxid, SessionId)>,
+        parents: &'a BTreeMap<NodeId, Record>,
         place: &'a Entry<'_, Arc<str>, Record, DefaultHashBuilder>,
         node: Option<&PendingNode>,
     ) -> Self {
@@ -142,7 +142,14 @@ impl<'a> PreviousNode<'a> {
                 .find(vacant.key())
                 .filter(|id| !has_ended(ended, state, state.tree.owner(*id))),
         };
-        applied.map_or(Self::Absent, |id| Self::Applied(state, id))
+        applied.map_or(Self::Absent, |id| Self::by_id(state, parents, id))
+    }
+
+    /// An applied node that has no record under its path.
+    fn by_id(state: &'a State, parents: &'a BTreeMap<NodeId, Record>, id: NodeId) -> Self {
+        parents
+            .get(&id)
+            .map_or(Self::Applied(state, id), Self::Pending)
     }
 
     /// The node's contribution to the tree's digest.
@@ -233,6 +240,14 @@ pub struct Overlay {
     ended: VecDeque<(Zxid, SessionId)>,
     /// The session that the current request ends, and the sum of the digests of these nodes.
     ending: Option<(SessionId, u64)>,
+    /// The records of applied nodes whose only pending change is that ending sessions delete their
+    /// children. No request has named these nodes, so nothing limits the total length of their paths.
+    /// A record in `nodes` is always newer, so an id can't be reused while it's in here.
+    parents: BTreeMap<NodeId, Record>,
+    /// The keys of `parents` for each transaction, to remove their records once it's applied.
+    parent_order: VecDeque<(Zxid, NodeId)>,
+    /// What the current request adds to `parents`, and whether each node counts for the digest.
+    staged_parents: Vec<(NodeId, PendingNode, bool)>,
     /// The tree's digest after all pending changes.
     digest: u64,
     /// Whether the numbers of sequential nodes go on after `i32::MAX`. All servers must know that.
@@ -244,12 +259,21 @@ pub struct Overlay {
 impl Overlay {
     /// The number of nodes with pending changes. It's bounded by the limit for pending proposals.
     pub(crate) fn len(&self) -> usize {
-        self.nodes.len()
+        self.nodes.len() + self.parents.len()
     }
 
     /// Removes all changes up to `zxid`, which has been applied.
     pub fn applied(&mut self, zxid: Zxid) {
         while self.ended.pop_front_if(|(at, _)| *at <= zxid).is_some() {}
+        while let Some((at, id)) = self.parent_order.pop_front_if(|(at, _)| *at <= zxid) {
+            if self
+                .parents
+                .get(&id)
+                .is_some_and(|record| record.zxid == at)
+            {
+                self.parents.remove(&id);
+            }
+        }
         self.usage.applied(zxid);
         while let Some((at, _)) = self.order.front()
             && *at <= zxid
@@ -271,7 +295,7 @@ impl Overlay {
     /// Starts a request. If nothing is pending, the digest is that of the applied tree.
     pub(crate) fn begin(&mut self, state: &State) {
         self.drop_stage();
-        if self.nodes.is_empty() {
+        if self.len() == 0 {
             self.digest = state.digest();
         }
     }
@@ -289,7 +313,11 @@ impl Overlay {
         match self.nodes.get(path) {
             Some(record) => record.node.clone(),
             None => {
-                let node = PendingNode::of_tree(state, path)?;
+                let id = state.tree.find(path)?;
+                if let Some(record) = self.parents.get(&id) {
+                    return record.node.clone();
+                }
+                let node = PendingNode::of_tree(state, id);
                 let owner = node.stat.ephemeral_owner;
                 (!has_ended(&self.ended, state, owner)).then_some(node)
             }
@@ -326,9 +354,19 @@ impl Overlay {
         self.staged.put(path, node);
     }
 
+    /// Stages the applied node `id` at `path`, which loses children because a session ends.
+    pub(crate) fn stage_parent(&mut self, path: &str, id: NodeId, node: PendingNode) {
+        if self.has_staged(path) || self.nodes.contains_key(path) {
+            self.stage(path, Some(node));
+        } else {
+            self.staged_parents.push((id, node, digest::counts(path)));
+        }
+    }
+
     /// Drops the staged changes.
     pub(crate) fn drop_stage(&mut self) {
         self.staged.clear();
+        self.staged_parents.clear();
         self.usage.drop_stage();
         self.ending = None;
     }
@@ -338,7 +376,7 @@ impl Overlay {
         for (path, node) in self.staged.changes.drain(..) {
             let counts = state.rules.digest && digest::counts(&path);
             let place = self.nodes.entry(path);
-            let before = PreviousNode::of(state, &self.ended, &place, node.as_ref());
+            let before = PreviousNode::of(state, &self.ended, &self.parents, &place, node.as_ref());
             let digest = match &node {
                 Some(node) if counts => u64::from(before.digest_of(node)),
                 _ => 0,
@@ -362,9 +400,28 @@ impl Overlay {
         if let Some((session, digests)) = self.ending {
             self.digest = self.digest.wrapping_sub(digests);
             self.ended.push_back((zxid, session));
+            self.commit_parents(state, zxid);
         }
         self.usage.commit_stage(zxid);
         self.drop_stage();
+    }
+
+    fn commit_parents(&mut self, state: &State, zxid: Zxid) {
+        for (id, node, counts) in core::mem::take(&mut self.staged_parents) {
+            let before = PreviousNode::by_id(state, &self.parents, id);
+            let digest = if state.rules.digest && counts {
+                u64::from(before.digest_of(&node))
+            } else {
+                0
+            };
+            self.digest = self
+                .digest
+                .wrapping_sub(before.share())
+                .wrapping_add(digest);
+            let node = Some(node);
+            self.parents.insert(id, Record { zxid, node, digest });
+            self.parent_order.push_back((zxid, id));
+        }
     }
 
     /// A session's ephemeral nodes that have pending changes.

@@ -653,12 +653,12 @@ impl Preparer<'_> {
                 *parents.entry(parent).or_default() += 1;
             }
         }
-        for (parent, deleted) in parents {
-            let path = tree.path_of(parent);
+        for (id, deleted) in parents {
+            let path = tree.path_of(id);
             if let Ok(mut parent) = self.node(&path) {
                 parent.children = parent.children.saturating_sub(deleted);
                 parent.stat.pzxid = parent.stat.pzxid.max(self.header.zxid.0);
-                self.overlay.stage(&path, Some(parent));
+                self.overlay.stage_parent(&path, id, parent);
             }
         }
         self.overlay.stage_end(session, digests);

@@ -140,7 +140,7 @@ impl ReadContext<'_> {
             Request::GetEphemerals { prefix } => {
                 let mut search = EphemeralSearch::new(self.state, self.reader.session);
                 search.collect(self.state, prefix.as_deref(), usize::MAX);
-                out.extend_from_slice(search.paths());
+                out.extend_from_slice(search.paths()?);
             }
             Request::MultiRead(ops) => self.multi_read(ops, out)?,
             Request::FilteredList(list) => self.filtered_list(list, out)?,

@@ -15,7 +15,7 @@ use roo_proto::ids::Zxid;
 use roo_proto::jute;
 
 use crate::state::State;
-use crate::tree::{NodeId, SnapshotCursor};
+use crate::tree::SnapshotCursor;
 
 mod load;
 pub use load::{
@@ -70,20 +70,16 @@ impl State {
             return true;
         };
         for _ in 0..max_nodes {
-            if cursor.next == cursor.end {
+            if cursor.is_finished() {
                 break;
             }
-            let slot = cursor.next;
-            cursor.next += 1;
-            if self.tree.is_live(slot) {
-                cursor.write(&self.tree, NodeId(slot));
-            }
+            cursor.advance(&self.tree);
             if out.len() + cursor.out.len() >= enough_bytes {
                 break;
             }
         }
         out.append(&mut cursor.out);
-        if cursor.next == cursor.end {
+        if cursor.is_finished() {
             jute::put_string(out, END);
             return true;
         }

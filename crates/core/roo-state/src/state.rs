@@ -240,13 +240,12 @@ impl State {
             .filter(|session| !self.sessions.contains_key(session))
             .collect();
         for session in &orphans {
-            // By path, because a damaged file can contain nested ephemeral nodes: the lower ones
-            // are deleted with the upper ones.
-            let paths: Vec<String> = self.ephemerals(*session).collect();
-            for path in paths {
-                // The parent keeps its pzxid: servers load at different zxids, and must end up with
-                // the same digest.
-                if let Some(node) = self.tree.find(&path) {
+            for node in self.tree.take_ephemerals_of(*session) {
+                // A damaged file can contain nested ephemeral nodes: the lower ones are deleted with
+                // the upper ones.
+                if self.tree.is_live(node.0) {
+                    // The parent keeps its pzxid: servers load at different zxids, and must end up
+                    // with the same digest.
                     self.tree.remove(node);
                 }
             }

@@ -85,6 +85,10 @@ pub const ADMIN_STOP: Duration = Duration::from_secs(2);
 /// Disconnected clients whose addresses the server remembers.
 pub const RECENT_DISCONNECTS: usize = 4_000;
 
+/// Total bytes of the paths in one list of `dump` or the console. Paths below a long name can be far
+/// larger than the tree.
+pub const LISTED_PATHS_BYTES: usize = 8 * 1024 * 1024;
+
 /// Rows of a page of the console.
 pub const CONSOLE_PAGE: usize = 200;
 

@@ -262,17 +262,14 @@ impl Audit<'_> {
         self.add(!is_refused, |add| add(&record));
     }
 
-    /// Adds the lines about the ephemeral nodes that were deleted with their session.
-    pub fn session_ended(&self, session: SessionId, deleted: &[String]) {
-        self.add(true, |add| {
-            for path in deleted {
-                add(&Record {
-                    session: Some(session),
-                    znode: Some(path),
-                    ..Record::new(&self.log.user, EPHEMERAL_DELETED, Outcome::Success)
-                });
-            }
-        });
+    /// Adds the line about an ephemeral node that was deleted with its session.
+    pub fn ephemeral_deleted(&self, session: SessionId, path: &str) {
+        let record = Record {
+            session: Some(session),
+            znode: Some(path),
+            ..Record::new(&self.log.user, EPHEMERAL_DELETED, Outcome::Success)
+        };
+        self.add(true, |add| add(&record));
     }
 }
 

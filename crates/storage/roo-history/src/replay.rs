@@ -4,7 +4,7 @@ use std::path::{Path, PathBuf};
 
 use roo_proto::ids::Zxid;
 use roo_proto::txn::{self, DIGEST_VERSION, Txn, TxnDigest, TxnHeader};
-use roo_state::state::{Change, State};
+use roo_state::state::State;
 use roo_store::error::StoreError;
 use roo_store::log::reader::Record;
 
@@ -51,8 +51,6 @@ pub struct Replay {
     expected: Option<u64>,
     /// The time of the last record.
     last_ms: Option<i64>,
-    /// Reused for every record.
-    changes: Vec<Change>,
 }
 
 impl Replay {
@@ -67,7 +65,6 @@ impl Replay {
             skipped: None,
             expected: snapshot.expected_digest(),
             last_ms: None,
-            changes: Vec::new(),
             state: snapshot.state,
         };
         replay.compare();
@@ -78,8 +75,7 @@ impl Replay {
     pub fn apply(&mut self, (header, txn, digest): Transaction) {
         // A refused request changes nothing and has no digest.
         let is_refused = matches!(txn, Txn::Error(_));
-        self.changes.clear();
-        self.state.apply(&header, txn, &mut self.changes);
+        self.state.apply_with(&header, txn, &mut |_, _| {});
         self.records += 1;
         self.last_ms = Some(header.time);
         let is_comparable = self.state.rules.digest && header.zxid > self.comparable_after;

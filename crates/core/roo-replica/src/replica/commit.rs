@@ -274,7 +274,14 @@ impl Replica {
         let op = txn.op();
         let keeper = KeeperReply::of(&origin, &txn);
         let overflows = txn.overflows();
-        let applied = state.apply(&header, txn, &mut changes);
+        let ends_session = matches!(txn, Txn::CloseSession { .. });
+        let applied = state.apply_with(&header, txn, &mut |state, change| {
+            if ends_session {
+                deliveries.ephemeral_deleted(state, &header, &change);
+            } else {
+                changes.push(change);
+            }
+        });
         if let Some(decider) = self.machine.decider_mut() {
             decider.overlay.applied(header.zxid);
         }

@@ -15,6 +15,7 @@ struct Fixture {
     overlay: Overlay,
     rules: PrepareRules,
     zxid: i64,
+    session: i64,
     in_flight: Vec<(TxnHeader, PreparedTxn)>,
 }
 
@@ -25,6 +26,7 @@ impl Fixture {
             overlay: Overlay::default(),
             rules: PrepareRules::default(),
             zxid: 0,
+            session: 7,
             in_flight: Vec::new(),
         }
     }
@@ -33,7 +35,7 @@ impl Fixture {
         self.zxid += 1;
         let zxid = Zxid(self.zxid);
         let header = TxnHeader {
-            client_id: 7,
+            client_id: self.session,
             cxid: 1,
             zxid,
             time: 1_000,
@@ -439,6 +441,31 @@ fn requests_after_the_end_of_a_session_see_none_of_its_nodes() {
     assert_eq!(fixture.ask(&delete("/dir", -1)), ErrorCode::OK);
     fixture.settle();
     assert_eq!(fixture.state.tree.node_count(), 4);
+}
+
+#[test]
+fn pending_ends_of_sessions_add_up_in_a_shared_parent() {
+    let mut fixture = Fixture::new(Rules::default());
+    fixture.ask(&create("/dir", 0));
+    for (session, path) in [(1, "/dir/a"), (2, "/dir/b"), (3, "/dir/c")] {
+        fixture.session = session;
+        fixture.ask(&create(path, 1));
+    }
+    fixture.settle();
+    for session in [1, 2] {
+        fixture.session = session;
+        fixture.ask(&Request::CloseSession);
+    }
+    // Only the first end is applied.
+    let (header, first) = fixture.in_flight.remove(0);
+    fixture.state.apply(&header, first.txn, &mut Vec::new());
+    fixture.overlay.applied(header.zxid);
+    fixture.session = 3;
+    assert_eq!(fixture.ask(&delete("/dir", -1)), ErrorCode::NOT_EMPTY);
+    assert_eq!(fixture.ask(&create("/dir/a", 1)), ErrorCode::OK);
+    fixture.ask(&Request::CloseSession);
+    assert_eq!(fixture.ask(&delete("/dir", -1)), ErrorCode::OK);
+    fixture.settle();
 }
 
 #[test]

@@ -1,5 +1,7 @@
 //! Writes the nodes of a running snapshot, each before it changes.
 
+use alloc::boxed::Box;
+use alloc::collections::{BTreeMap, VecDeque};
 use alloc::vec;
 use alloc::vec::Vec;
 
@@ -7,16 +9,26 @@ use roo_proto::{frame, jute};
 
 use super::{NodeId, ROOT, Tree};
 
+/// Longer paths are only built when a slice has room for them. The end of one session can delete any
+/// number of nodes below a long name, which the tree stores only once.
+const LONG_PATH_BYTES: usize = 512;
+
 /// The progress of a running snapshot.
 #[derive(Debug)]
 pub(crate) struct SnapshotCursor {
-    pub(crate) next: u32,
-    pub(crate) end: u32,
+    next: u32,
+    end: u32,
     /// Marks the slots that are already written, or that contain new nodes.
     done: Vec<u64>,
     /// Records written early because their nodes were about to change. They belong to the next
     /// slice.
     pub(crate) out: Vec<u8>,
+    /// Nodes with long paths, and the rest of their records. Ancestors still come first, because
+    /// everything below a long path has a long path, too.
+    deferred: VecDeque<(NodeId, Vec<u8>)>,
+    /// The parents and names of nodes that have changed while records were deferred, since they may
+    /// no longer be in the tree.
+    names: BTreeMap<NodeId, (NodeId, Box<[u8]>)>,
 }
 
 impl SnapshotCursor {
@@ -27,6 +39,8 @@ impl SnapshotCursor {
             end,
             done: vec![0; end as usize / 64 + 1],
             out: Vec::new(),
+            deferred: VecDeque::new(),
+            names: BTreeMap::new(),
         }
     }
 
@@ -50,10 +64,55 @@ impl SnapshotCursor {
 
     pub(crate) fn before_change(&mut self, tree: &Tree, id: NodeId) {
         self.write(tree, id);
+        if !self.deferred.is_empty() {
+            let node = tree.at(id);
+            let name = || (NodeId(node.parent), tree.name_of(node).into());
+            self.names.entry(id).or_insert_with(name);
+        }
+    }
+
+    /// Whether every node has been written to `out`.
+    pub(crate) fn is_finished(&self) -> bool {
+        self.next == self.end && self.deferred.is_empty()
+    }
+
+    /// Writes a deferred record, or else visits the next slot.
+    pub(crate) fn advance(&mut self, tree: &Tree) {
+        if let Some((id, content)) = self.deferred.pop_front() {
+            self.put_former_path(tree, id);
+            self.out.extend_from_slice(&content);
+            if self.deferred.is_empty() {
+                self.names.clear();
+            }
+        } else {
+            if tree.is_live(self.next) {
+                self.write(tree, NodeId(self.next));
+            }
+            self.next += 1;
+        }
+    }
+
+    /// Writes the path that a node had at the start of the snapshot.
+    fn put_former_path(&mut self, tree: &Tree, mut id: NodeId) {
+        let mut names: Vec<&[u8]> = Vec::new();
+        while id != ROOT {
+            let (parent, name) = match self.names.get(&id) {
+                Some((parent, name)) => (*parent, &**name),
+                None => (NodeId(tree.at(id).parent), tree.name_of(tree.at(id))),
+            };
+            names.push(name);
+            id = parent;
+        }
+        let mark = frame::begin(&mut self.out);
+        for name in names.into_iter().rev() {
+            self.out.push(b'/');
+            self.out.extend_from_slice(name);
+        }
+        frame::end(&mut self.out, mark);
     }
 
     /// Writes a node and its ancestors, ancestors first, unless they are already written.
-    pub(crate) fn write(&mut self, tree: &Tree, id: NodeId) {
+    fn write(&mut self, tree: &Tree, id: NodeId) {
         let mut line = Vec::new();
         let mut at = Some(id);
         while let Some(node) = at
@@ -64,7 +123,13 @@ impl SnapshotCursor {
         }
         while let Some(node) = line.pop() {
             self.set_done(node);
-            put_node(tree, node, &mut self.out);
+            if tree.path_len(node) > LONG_PATH_BYTES {
+                let mut content = Vec::new();
+                put_content(tree, node, &mut content);
+                self.deferred.push_back((node, content));
+            } else {
+                put_node(tree, node, &mut self.out);
+            }
         }
     }
 }
@@ -76,6 +141,10 @@ fn put_node(tree: &Tree, id: NodeId, out: &mut Vec<u8>) {
         tree.put_path(id, out);
     }
     frame::end(out, mark);
+    put_content(tree, id, out);
+}
+
+fn put_content(tree: &Tree, id: NodeId, out: &mut Vec<u8>) {
     jute::put_buffer(out, tree.data(id));
     jute::put_i64(out, tree.acls.key(tree.acl_id(id)));
     tree.persisted(id).encode(out);

@@ -177,6 +177,7 @@ impl Console {
             saved: HashSet::new(),
             listable: HashSet::new(),
             found: Comparison::default(),
+            path_bytes: 0,
         };
         let examined = past.examine(self.disk.as_ref(), &mut |node| search.saved(node));
         if let RestoreSource::Snapshot(file) = past {
@@ -212,6 +213,8 @@ struct Search<'s> {
     /// Hashes of those that the user can find and read, then and now.
     listable: HashSet<u64>,
     found: Comparison,
+    /// The total length of the paths in `found`.
+    path_bytes: usize,
 }
 
 impl Search<'_> {
@@ -221,7 +224,10 @@ impl Search<'_> {
 
     /// Adds a difference. Returns false if there are too many.
     fn add(&mut self, path: &str, kind: Kind) -> bool {
-        if self.found.differences.len() >= CONSOLE_DIFFERENCES {
+        self.path_bytes += path.len();
+        if self.found.differences.len() >= CONSOLE_DIFFERENCES
+            || self.path_bytes > limits::LISTED_PATHS_BYTES
+        {
             self.found.cut = true;
             return false;
         }

@@ -93,6 +93,7 @@ impl Console {
         };
         let (mut queues, mut candidates) = (Queues::new(), Vec::new());
         let (mut examined, mut copied, mut cut) = (0, 0, false);
+        let mut path_bytes = 0;
         for owner in owners {
             let state = self.shared.state.read();
             examined += 1 + state.tree.count_ephemerals_of(owner);
@@ -105,6 +106,11 @@ impl Console {
                 let Some(node) = node.filter(|_| may_find(&state, principal, top, &path)) else {
                     continue;
                 };
+                path_bytes += path.len();
+                if path_bytes > limits::LISTED_PATHS_BYTES {
+                    cut = true;
+                    break;
+                }
                 self.enqueue(&state, principal, &path, node, &mut queues);
                 if copied > CONSOLE_MEMBER_BYTES {
                     cut = true;

@@ -67,8 +67,13 @@ impl Console {
                     && may_find(&state, principal, "/", path)
             };
             let nodes = state.ephemerals(SessionId(session));
+            let mut bytes = 0;
             nodes
                 .take(limits::CONSOLE_PAGE)
+                .take_while(|path| {
+                    bytes += path.len();
+                    bytes <= limits::LISTED_PATHS_BYTES
+                })
                 .filter(is_visible)
                 .collect()
         };

@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::fmt::Write;
 
 use roo_base::java_text::date;
+use roo_base::limits;
 use roo_proto::ids::{SessionId, Time, WallTime};
 use roo_replica::sessions::TrackedSession;
 use serde::Serialize;
@@ -12,6 +13,9 @@ use super::Admin;
 use super::connections::ConnectionInfo;
 use super::ensemble::Mode;
 use super::response::{Pairs, object};
+
+/// Bytes that are shown of each path after [`limits::LISTED_PATHS_BYTES`].
+const SHORTENED_PATH_BYTES: usize = 1024;
 
 impl Admin {
     pub(super) fn dump(&self) -> impl Serialize {
@@ -85,10 +89,19 @@ impl Admin {
         let state = self.shared.state.read();
         let owners: Vec<SessionId> = state.sessions_with_ephemerals().collect();
         drop(state);
+        let mut bytes = 0;
+        let mut shorten = |path: String| {
+            bytes += path.len();
+            if bytes <= limits::LISTED_PATHS_BYTES || path.len() <= SHORTENED_PATH_BYTES {
+                return path;
+            }
+            let (start, _) = path.split_at(path.floor_char_boundary(SHORTENED_PATH_BYTES));
+            format!("{start}...")
+        };
         // Lock the state for one session at a time, so that writes can continue in between.
         let paths = |owner: SessionId| {
             let state = self.shared.state.read();
-            let paths = state.ephemerals(owner).map(|path| path.to_string());
+            let paths = state.ephemerals(owner).map(&mut shorten);
             (owner.0, paths.collect())
         };
         Pairs(owners.into_iter().map(paths).collect())

@@ -169,8 +169,11 @@ impl Round<'_> {
             return false;
         }
         let out = conn.output(self.spare);
-        read::serve_collected(state, header.xid, search.paths(), out);
-        let (zxid, size) = (state.last_zxid(), search.paths().len());
+        let (zxid, size) = (state.last_zxid(), search.paths().map_or(0, <[u8]>::len));
+        match search.paths() {
+            Ok(paths) => read::serve_collected(state, header.xid, paths, out),
+            Err(code) => reply::header_only(out, header.xid, zxid, code),
+        }
         self.replied(conn, header.op, header.xid, zxid, size);
         true
     }

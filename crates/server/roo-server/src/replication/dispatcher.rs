@@ -59,8 +59,6 @@ pub struct Dispatcher<'a> {
     /// The namespace of the last write, and the sizes of the writes to it.
     namespace: String,
     written: Tally,
-    /// Nodes deleted by the transaction that is being applied; `None` without an audit log.
-    deleted: Option<Vec<String>>,
     /// Work done since the state was locked, in the unit of [`work_budget`].
     work: usize,
 }
@@ -88,7 +86,6 @@ impl<'a> Dispatcher<'a> {
             commits: commit_times(&shared.stats, role),
             namespace: String::new(),
             written: Tally::default(),
-            deleted: shared.audit().map(|_| Vec::new()),
             work: 0,
         }
     }
@@ -220,20 +217,6 @@ impl<'a> Dispatcher<'a> {
         }
     }
 
-    /// As in an ensemble of Apache's, every server writes lines about the ephemeral nodes of a session
-    /// that ends.
-    fn audit_deleted(&mut self, op: i32, header: &TxnHeader) {
-        let Some(deleted) = self.deleted.as_mut().filter(|deleted| !deleted.is_empty()) else {
-            return;
-        };
-        if op == op_code::CLOSE_SESSION
-            && let Some(audit) = self.shared.audit()
-        {
-            audit.session_ended(SessionId(header.client_id), deleted);
-        }
-        deleted.clear();
-    }
-
     fn show_written(&mut self) {
         let sizes = std::mem::take(&mut self.written);
         if sizes.count > 0 {
@@ -265,9 +248,6 @@ impl Deliveries for Dispatcher<'_> {
         self.framed = None;
         self.count_bytes(change);
         self.count_ttl(change);
-        if let (Some(deleted), Change::Deleted { path, .. }) = (&mut self.deleted, change) {
-            deleted.push(path.clone());
-        }
         let mut fired = [0; 4];
         let mut threads = std::mem::take(&mut self.threads);
         for (handle, io, has_output) in &mut threads {
@@ -326,6 +306,15 @@ impl Deliveries for Dispatcher<'_> {
         }
         self.threads = threads;
         self.count_events(fired);
+    }
+
+    fn ephemeral_deleted(&mut self, state: &State, header: &TxnHeader, change: &Change) {
+        self.work += APPLIED_WORK;
+        // As in an ensemble of Apache's, every server writes this line.
+        if let Some(audit) = self.shared.audit() {
+            audit.ephemeral_deleted(SessionId(header.client_id), change.path());
+        }
+        self.changed(state, header.zxid, change);
     }
 
     fn reply(&mut self, conn: ConnId, write: &mut dyn FnMut(&mut Vec<u8>)) {
@@ -441,7 +430,6 @@ impl Deliveries for Dispatcher<'_> {
                 );
             }
         }
-        self.audit_deleted(op, header);
         // Only a client's request has a cxid. The leader ends the sessions that have expired, and
         // counts them for the whole ensemble, as in Apache's.
         let has_expired = op == op_code::CLOSE_SESSION && conn.is_none() && header.cxid == 0;
