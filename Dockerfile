@@ -23,6 +23,8 @@ COPY --from=files --chown=1000:1000 /empty/ /datalog/
 COPY --from=files --chown=1000:1000 /empty/ /logs/
 ENV PATH=/usr/bin
 USER 1000:1000
+# New data only needs /data. Compose passes an anonymous volume with existing logs on to the next
+# container only if its image declares /datalog, too.
 VOLUME ["/data", "/datalog"]
 EXPOSE 2181 2888 3888 8080
 # This doesn't require a leader: Swarm only lets healthy containers find each other, and restarts the

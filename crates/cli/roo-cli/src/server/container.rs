@@ -17,6 +17,9 @@ use std::path::{Path, PathBuf};
 
 use roo_config::parse::{Settings, is_kubernetes_variable};
 use roo_config::{ConfigError, keys, properties};
+use roo_store::data_dir::VERSION_DIR;
+use roo_store::disk::OsDisk;
+use roo_store::file_name::list_logs;
 use rustix::fs::{Access, access};
 use rustix::system::uname;
 
@@ -76,7 +79,7 @@ const NEEDED: [&str; 2] = ["SERVERS", "ADDRESS"];
 pub(super) struct Container {
     pub(super) variables: BTreeMap<String, String>,
     pub(super) host_name: String,
-    /// Where to look for the directories of Bitnami's image.
+    /// Where to look for the images' directories.
     pub(super) root: PathBuf,
     /// Whether this process only asks the server. Then it writes no files, since the server may be
     /// reading them, or may have been started without them.
@@ -133,6 +136,19 @@ impl Container {
         let volume = self.root.join(bitnami::VOLUME);
         let is_mounted = volume.parent().is_some_and(Path::is_dir);
         (is_mounted && self.value("ZOO_DATA_DIR").is_none()).then(|| volume.join("data"))
+    }
+
+    /// Whether an earlier container has kept its logs in `/datalog`, as the official image does. New
+    /// data stays in one directory, because `/datalog` may be an anonymous volume, which the next
+    /// container doesn't get.
+    fn has_separate_logs(&self) -> bool {
+        let logs_in = |dir: &str| list_logs(&OsDisk, &self.root.join(dir).join(VERSION_DIR));
+        let data = self.value("ZOO_DATA_DIR").unwrap_or("data".into());
+        match logs_in("datalog") {
+            Ok(logs) => !logs.is_empty() || logs_in(&data).unwrap_or_default().is_empty(),
+            // The start reports a directory that can't be read.
+            Err(error) => !error.is_missing(),
+        }
     }
 
     /// Writes `zoo.cfg` and `myid` unless they exist, and returns the path of `zoo.cfg`.
@@ -263,6 +279,7 @@ impl Container {
             let default = match (key, &data_dir) {
                 ("dataDir", Some(dir)) => dir.to_str(),
                 ("dataLogDir", Some(_)) => None,
+                ("dataLogDir", None) if !self.has_separate_logs() => None,
                 ("initLimit", _) if is_bitnamis => Some("10"),
                 ("syncLimit", _) if is_bitnamis => Some("5"),
                 ("4lw.commands.whitelist", _) if is_bitnamis => Some("srvr, mntr, peer"),
@@ -377,10 +394,39 @@ mod tests {
         );
         assert_eq!(
             container.configuration().unwrap(),
-            "# Written by `roo server --container`.\ndataDir=/data\ndataLogDir=/datalog\n\
+            "# Written by `roo server --container`.\ndataDir=/data\n\
              initLimit=5\nsyncLimit=2\nadmin.serverAddress=0.0.0.0\nserver.1=a:2888:3888;2181\n\
              server.2=b:2888:3888;2181\ntickTime=1000\nsnapCount=500\n"
         );
+    }
+
+    #[test]
+    fn logs_stay_where_they_are_and_new_ones_go_to_the_data_volume() {
+        let cases: [(&[&str], bool); 6] = [
+            (&[], false),
+            (&["datalog/lost+found"], false),
+            (&["data/version-2/log.1"], false),
+            (&["data/version-2/log.1", "datalog/version-2/other"], false),
+            (&["datalog/version-2/log.1"], true),
+            (&["datalog/version-2/roo.identity"], true),
+        ];
+        for (files, is_separate) in cases {
+            let root = tempfile::tempdir().unwrap();
+            for file in files.iter().map(|file| root.path().join(file)) {
+                fs::create_dir_all(file.parent().unwrap()).unwrap();
+                fs::write(file, "").unwrap();
+            }
+            let mut container = container("zk", &[]);
+            container.root = root.path().into();
+            let text = container.configuration().unwrap();
+            assert_eq!(
+                text.contains("dataLogDir=/datalog"),
+                is_separate,
+                "{files:?}"
+            );
+        }
+        let chosen = container("zk", &[("ZOO_DATA_LOG_DIR", "/fast")]);
+        assert!(chosen.configuration().unwrap().contains("dataLogDir=/fast"));
     }
 
     #[test]
