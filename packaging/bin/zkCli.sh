@@ -4,4 +4,4 @@
 ZOOBINDIR=$(dirname "$(readlink -f "$0")")
 # shellcheck source=packaging/bin/zkEnv.sh
 . "$ZOOBINDIR/zkEnv.sh"
-exec "$ROO" shell "$@"
+exec "$ROO" shell --zkcli "$@"

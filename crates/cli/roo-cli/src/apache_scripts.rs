@@ -26,7 +26,7 @@ pub(crate) fn translate(called: Option<&OsStr>, mut words: Vec<OsString>) -> Vec
             return words;
         }
         [script, ..] if script == "zkCli.sh" => {
-            words.splice(..1, ["shell".into()]);
+            words.splice(..1, ["shell".into(), "--zkcli".into()]);
             return words;
         }
         [script, command, ..] if script == "zkServer.sh" => {
@@ -68,8 +68,12 @@ mod tests {
             ("/bin/zkServer.sh", "status", "server --container --status"),
             ("zkServer.sh", "stop", "zkServer.sh stop"),
             ("zkServer.sh", "", "zkServer.sh"),
-            ("zkCli.sh", "-server a:1 ls /", "shell -server a:1 ls /"),
-            ("roo", "zkCli.sh", "shell"),
+            (
+                "zkCli.sh",
+                "-server a:1 ls /",
+                "shell --zkcli -server a:1 ls /",
+            ),
+            ("roo", "zkCli.sh", "shell --zkcli"),
             (
                 "roo",
                 "server -Xmx1g -Dcom.sun.management.jmxremote -Da=b zoo.cfg",

@@ -49,6 +49,16 @@ pub(super) struct Shell {
     doing: RunningCommand,
     /// Whether to print zkCli's error messages.
     for_zkcli: bool,
+    parsing: Parsing,
+}
+
+/// How to treat the parts of a line that zkCli ignores, such as surplus arguments.
+#[derive(Clone, Copy, Debug)]
+enum Parsing {
+    /// They are an error, or a warning in a script, which may have been written for zkCli.
+    Checked,
+    /// They are ignored.
+    Lenient,
 }
 
 /// Whether to read another line.
@@ -71,6 +81,7 @@ impl Shell {
             print_watches: true,
             doing: RunningCommand::default(),
             for_zkcli: false,
+            parsing: Parsing::Checked,
         }
     }
 
@@ -125,9 +136,10 @@ impl Shell {
 
     /// Runs a line that the user has entered.
     async fn line(&mut self, line: &str) -> Result<Flow> {
-        let words = line::words(line);
         self.history.push(line.to_owned());
+        let words = self.words(line)?;
         if words.first().is_some_and(|name| name == "redo") && words.len() > 1 {
+            self.check_arguments("redo", words.get(1..).unwrap_or_default())?;
             let number = words.get(1).and_then(|text| decode(text));
             // The last entry is the current line.
             let earlier = self.history.len() - 1;
@@ -138,7 +150,7 @@ impl Shell {
                         .or_in_zkcli("Command index out of range"),
                 );
             };
-            let words = line::words(&again);
+            let words = self.words(&again)?;
             if words.first().is_some_and(|name| name == "redo") {
                 return Err(
                     Failure::failed("redo cannot repeat a redo").or_in_zkcli("No redoing redos")
@@ -150,6 +162,33 @@ impl Shell {
             return self.command(&words).await;
         }
         self.command(&words).await
+    }
+
+    /// Splits a line into words.
+    fn words(&mut self, line: &str) -> Result<Vec<String>> {
+        let (words, unclosed) = line::split(line);
+        if let Some(quote) = unclosed {
+            self.on_ignored_input(Failure::usage(format!("the closing {quote} is missing")))?;
+        }
+        Ok(words)
+    }
+
+    /// Checks that a command of zkCli uses all its arguments. The command reports other mistakes.
+    fn check_arguments(&mut self, name: &str, rest: &[String]) -> Result<()> {
+        let spec = table::find(if name == "exit" { "quit" } else { name });
+        let Some(Ok(given)) = spec.map(|spec| options::read(spec, rest)) else {
+            return Ok(());
+        };
+        entry::check_surplus(&given).or_else(|failure| self.on_ignored_input(failure))
+    }
+
+    fn on_ignored_input(&mut self, failure: Failure) -> Result<()> {
+        match self.parsing {
+            Parsing::Checked if self.for_zkcli => self.out.note(format!("warning: {failure}")),
+            Parsing::Checked => return Err(failure),
+            Parsing::Lenient => {}
+        }
+        Ok(())
     }
 
     /// Runs a command with its arguments.
@@ -167,6 +206,7 @@ impl Shell {
     }
 
     async fn named(&mut self, name: &str, rest: &[String], words: &[String]) -> Result<Flow> {
+        self.check_arguments(name, rest)?;
         if matches!(name, "quit" | "exit") {
             return Ok(Flow::Quit);
         }

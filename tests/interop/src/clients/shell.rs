@@ -53,7 +53,7 @@ impl Shell {
             }
             Self::Roo => {
                 let mut roo = Command::new(roo_binary());
-                roo.arg("shell");
+                roo.arg("zkCli.sh");
                 roo
             }
         };

@@ -9,7 +9,7 @@ use roo_units::parse_duration;
 use super::extra::{self, Extra};
 use super::options::{self, ParsedArguments};
 use super::table::Spec;
-use super::{Flow, Shell, interactive, table};
+use super::{Flow, Parsing, Shell, interactive, table};
 use crate::connect::{ConnectArguments, SecurityArguments, block_on};
 use crate::failure::{Exit, Failure, Result, exit_with};
 
@@ -26,7 +26,7 @@ enum Mode {
     /// A single command of zkCli.
     OneShot(Vec<String>),
     /// The shell, or a command that runs as in zkCli.
-    Shell(Option<Vec<String>>),
+    Shell(Option<Vec<String>>, Parsing),
     /// The command line is invalid.
     Invalid(Failure),
 }
@@ -79,6 +79,12 @@ fn shell_command() -> Command {
 Keys: Tab completes commands, options and paths, Ctrl-R searches the history, Ctrl-C stops a command, \
 Ctrl-D leaves the shell. The history is kept in $XDG_STATE_HOME/roo/history, without addauth commands \
 and lines that begin with a space.",
+        )
+        .arg(
+            clap::Arg::new("zkcli")
+                .long("zkcli")
+                .action(clap::ArgAction::SetTrue)
+                .help("Ignore surplus arguments and unclosed quotes, as zkCli.sh does"),
         )
         .arg(
             clap::Arg::new("words")
@@ -228,15 +234,36 @@ fn check_words(given: &ParsedArguments) -> Result<()> {
     if spec.words > 0 && given.words.is_empty() && !given.has("?") {
         return Err(given.usage("no path given"));
     }
+    match given.word(spec.words) {
+        Some(word) if is_address(word) => Err(Failure::usage(format!(
+            "{}: unexpected argument {word}; to name a server, use --server {word}",
+            spec.name
+        ))),
+        _ => check_surplus(given),
+    }
+}
+
+/// Refuses arguments that the command would ignore.
+pub(super) fn check_surplus(given: &ParsedArguments) -> Result<()> {
+    let spec = given.spec;
+    if let Some(option) = given.repeated() {
+        return Err(given.usage(&format!("-{option} can have only one value")));
+    }
     let Some(word) = given.word(spec.words) else {
         return Ok(());
     };
-    let advice = if is_address(word) {
-        format!("to name a server, use --server {word}")
+    // Don't print a part of a password.
+    let word = if spec.name == "addauth" {
+        "after the credentials"
+    } else {
+        word
+    };
+    let advice = if spec.words > 1 {
+        "put quotes around a value that contains spaces: '...'".to_owned()
     } else if spec.name == "delete" {
         format!("to delete the node only if it has this version, use -v {word}")
     } else {
-        format!("usage: roo {} {}", spec.name, spec.syntax)
+        format!("usage: {} {}", spec.name, spec.syntax)
     };
     let name = spec.name;
     Err(Failure::usage(format!(
@@ -254,12 +281,17 @@ fn invalid(failure: Failure) -> Request {
 
 /// Parses the arguments of `shell`: our options and zkCli's, optionally followed by a command.
 fn shell(mut connect: ConnectArguments, mut json: bool, words: &[String]) -> Option<Request> {
+    let mut parsing = Parsing::Checked;
     let mut rest = words.iter();
     while let Some(word) = rest.next() {
         let option = match word.as_str() {
             "--help" | "-h" => return None,
             "--json" => {
                 json = true;
+                continue;
+            }
+            "--zkcli" => {
+                parsing = Parsing::Lenient;
                 continue;
             }
             // We always wait for the connection.
@@ -274,7 +306,7 @@ fn shell(mut connect: ConnectArguments, mut json: bool, words: &[String]) -> Opt
                 return Some(Request {
                     connect,
                     json,
-                    mode: Mode::Shell(Some(command)),
+                    mode: Mode::Shell(Some(command), parsing),
                 });
             }
         };
@@ -287,7 +319,7 @@ fn shell(mut connect: ConnectArguments, mut json: bool, words: &[String]) -> Opt
     Some(Request {
         connect,
         json,
-        mode: Mode::Shell(None),
+        mode: Mode::Shell(None, parsing),
     })
 }
 
@@ -356,14 +388,18 @@ impl Request {
         match self.mode {
             Mode::Invalid(failure) => Err(failure),
             Mode::OneShot(words) => once(Shell::new(connect, json), words),
-            Mode::Shell(Some(words)) => {
-                once(Shell::for_zkcli(connect, json), words).or_else(|failure| {
+            Mode::Shell(Some(words), parsing) => {
+                let shell = Shell {
+                    parsing,
+                    ..Shell::for_zkcli(connect, json)
+                };
+                once(shell, words).or_else(|failure| {
                     let code = zkcli_code(failure.exit);
                     failure.in_zkcli().report("");
                     exit_with(code)
                 })
             }
-            Mode::Shell(None) => block_on(interactive::run(connect, json)),
+            Mode::Shell(None, parsing) => block_on(interactive::run(connect, json, parsing)),
         }
     }
 }
@@ -462,8 +498,8 @@ mod tests {
         let five = std::time::Duration::from_secs(5);
         assert_eq!(request.connect.session_timeout, Some(five));
         assert!(request.connect.read_only);
-        assert!(matches!(request.mode, Mode::Shell(Some(words)) if words == ["ls", "-s", "/"]));
-        assert!(matches!(read("shell").unwrap().mode, Mode::Shell(None)));
+        assert!(matches!(request.mode, Mode::Shell(Some(words), _) if words == ["ls", "-s", "/"]));
+        assert!(matches!(read("shell").unwrap().mode, Mode::Shell(None, _)));
         let request = read("shell -client-configuration c.properties").unwrap();
         let file = request.connect.security.client_configuration;
         assert_eq!(file, Some("c.properties".into()));

@@ -16,7 +16,7 @@ use rustyline::{CompletionType, Config, Editor, ExternalPrinter};
 use tokio::sync::mpsc;
 
 use super::entry::zkcli_code;
-use super::{Flow, Shell};
+use super::{Flow, Parsing, Shell};
 use crate::connect::ConnectArguments;
 use crate::failure::{Failure, Result, exit_with};
 use crate::terminal::visible_lines;
@@ -36,14 +36,16 @@ enum Input {
 }
 
 /// Runs all lines of the input; the exit code is that of the last one.
-pub(super) async fn run(connect: ConnectArguments, json: bool) -> Result<()> {
+pub(super) async fn run(connect: ConnectArguments, json: bool, parsing: Parsing) -> Result<()> {
     let is_terminal = io::stdin().is_terminal() && io::stdout().is_terminal();
     let (mut shell, code);
     if is_terminal {
         shell = Shell::new(connect, json);
+        shell.parsing = parsing;
         code = on_terminal(&mut shell).await?;
     } else {
         shell = Shell::for_zkcli(connect, json);
+        shell.parsing = parsing;
         code = on_script(&mut shell).await?;
     }
     shell.close().await;

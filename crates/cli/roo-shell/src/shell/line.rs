@@ -3,7 +3,12 @@
 /// The words of a line. A quote in the middle of a word is an ordinary character; an unclosed quote
 /// is ignored.
 pub(super) fn words(line: &str) -> Vec<String> {
-    let mut words = Vec::new();
+    split(line).0
+}
+
+/// The words of a line, and the first quote that isn't closed.
+pub(super) fn split(line: &str) -> (Vec<String>, Option<char>) {
+    let (mut words, mut unclosed) = (Vec::new(), None);
     let mut rest = line.trim_start();
     while let Some(first) = rest.chars().next() {
         let body = &rest[first.len_utf8()..];
@@ -11,6 +16,7 @@ pub(super) fn words(line: &str) -> Vec<String> {
             match body.split_once(first) {
                 Some((word, after)) => (word, after),
                 None => {
+                    unclosed.get_or_insert(first);
                     rest = body.trim_start();
                     continue;
                 }
@@ -21,7 +27,7 @@ pub(super) fn words(line: &str) -> Vec<String> {
         words.push(word.to_owned());
         rest = after.trim_start();
     }
-    words
+    (words, unclosed)
 }
 
 /// Quotes a word so that [`words`] returns it unchanged, if that's possible.

@@ -28,6 +28,13 @@ impl ParsedArguments {
         found.and_then(|(_, value)| value.as_deref())
     }
 
+    /// An option that was given several times, with different values.
+    pub(super) fn repeated(&self) -> Option<&'static str> {
+        let mut options = self.options.iter();
+        let found = options.find(|(name, value)| value.as_deref() != self.value(name));
+        found.map(|(name, _)| *name)
+    }
+
     /// Adds an option as if the user had given it.
     pub(super) fn add(&mut self, name: &'static str) {
         self.options.push((name, None));

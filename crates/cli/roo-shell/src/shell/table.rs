@@ -173,6 +173,7 @@ pub(super) const SPECS: &[Spec] = &[
     },
     Spec {
         name: "addauth",
+        words: 2,
         syntax: "scheme auth",
         about: "Add credentials to the session",
         details: "Outside the shell, use --auth SCHEME:DATA.",
@@ -181,6 +182,7 @@ pub(super) const SPECS: &[Spec] = &[
     },
     Spec {
         name: "close",
+        words: 0,
         about: "Close the session; connect opens a new one",
         one_shot: false,
         ..BARE
@@ -368,6 +370,7 @@ pub(super) const SPECS: &[Spec] = &[
     },
     Spec {
         name: "history",
+        words: 0,
         about: "List the last eleven commands with their numbers",
         one_shot: false,
         ..BARE
@@ -417,6 +420,7 @@ pub(super) const SPECS: &[Spec] = &[
     },
     Spec {
         name: "quit",
+        words: 0,
         about: "Leave the shell; ctrl-D does the same",
         one_shot: false,
         ..BARE
@@ -593,6 +597,7 @@ pub(super) const SPECS: &[Spec] = &[
     },
     Spec {
         name: "version",
+        words: 0,
         about: "Print the shell's version",
         one_shot: false,
         ..BARE

@@ -7,7 +7,7 @@ use roo_testkit::servers::free_address;
 use roo_testkit::wait::concurrently;
 
 use super::script;
-use crate::support::process::roo;
+use crate::support::process::{roo, terminal};
 use crate::support::{Fixture, Output, args};
 
 fn roo_at(hosts: &str, words: &[&str]) -> Output {
@@ -317,4 +317,51 @@ fn sessions_lost_during_a_command_have_their_own_exit_code() {
     });
     assert!(!fixture.path().join("out.json").exists());
     assert_eq!(fixture.ok(&["get", "/a"]).out, "data\n");
+}
+
+/// Types a line into a shell on a terminal, and returns its error output.
+fn typed(fixture: &Fixture, shell: &str, line: &str) -> Output {
+    let (mut ours, theirs) = terminal();
+    let state = tempfile::tempdir().unwrap();
+    let mut command = roo();
+    command.args([shell, "-server", &fixture.hosts]);
+    command
+        .env("TERM", "xterm")
+        .env("XDG_STATE_HOME", state.path());
+    command.stdin(theirs.try_clone().unwrap()).stdout(theirs);
+    let child = command.stderr(Stdio::piped()).spawn().unwrap();
+    drop(command);
+    for (prompt, line) in [(b" 0] ", line), (b" 1] ", "quit")] {
+        let mut shown = Vec::new();
+        while !shown.ends_with(prompt) {
+            let mut byte = [0];
+            ours.read_exact(&mut byte).unwrap();
+            shown.extend(byte);
+        }
+        ours.write_all(format!("{line}\r").as_bytes()).unwrap();
+    }
+    (&child.wait_with_output().unwrap()).into()
+}
+
+#[test]
+fn only_zkcli_drops_input_silently() {
+    let fixture = Fixture::new("");
+    fixture.ok(&["create", "/a", "old"]);
+    let json = r#"set /a {"a": 1}"#;
+    for (line, error) in [
+        (json, "unexpected argument 1}; put quotes around"),
+        ("set /a 'new", "the closing ' is missing"),
+        ("set -v 0 -v 7 /a new", "-v can have only one value"),
+        ("delete /a 7", "use -v 7"),
+        ("deleteall /a b", "unexpected argument b"),
+        ("addauth digest ann:two words", "after the credentials"),
+    ] {
+        typed(&fixture, "shell", line).assert_err(error);
+        fixture.roo(&["get", "/a"]).assert_out("old");
+    }
+    assert_eq!(typed(&fixture, "zkCli.sh", json).err, "");
+    fixture.roo(&["get", "/a"]).assert_out("{\"a\":\n");
+    script(&fixture, json)
+        .assert_code(0)
+        .assert_err("warning: set: unexpected argument 1}");
 }
