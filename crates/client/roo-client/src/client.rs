@@ -24,6 +24,7 @@ use crate::session::{Call, CallId, Event, Failure, NewWatch, OnLoss, Reply, Watc
 use crate::state::{STATES_MAX, SessionEvents, SessionState};
 
 mod administration;
+mod conditional;
 mod ensemble;
 mod extensions;
 mod feed_pages;

@@ -72,6 +72,7 @@
 //! - [`acls`]: common access control lists
 //! - `multi`: [`Multi`] and [`MultiRead`]
 //! - [`hosts`]: connect strings
+//! - `revision`: [`Revision`], for conditional changes
 //! - `login`, `options`: [`Login`] and [`Options`]
 //! - `state`: [`SessionState`] and its stream
 //! - [`session`]: the state machine that makes all decisions but does no I/O
@@ -99,6 +100,7 @@ mod login;
 mod multi;
 mod options;
 pub mod recipes;
+mod revision;
 pub mod session;
 mod state;
 pub mod subtree;
@@ -123,6 +125,7 @@ pub use hub::Hub;
 pub use login::Login;
 pub use multi::{Multi, MultiRead, OpResult, ReadResult};
 pub use options::{BackOff, Credentials, Options};
+pub use revision::Revision;
 pub use state::{SessionEvents, SessionState};
 pub use types::{
     Children, ChildrenPage, CreateOptions, Created, Node, NodeKind, Quota, QuotaStatus, Reconfig,

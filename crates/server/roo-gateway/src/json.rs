@@ -101,7 +101,7 @@ pub(crate) struct Stat {
     pub(crate) created_at: i64,
     /// In milliseconds since 1970.
     pub(crate) modified_at: i64,
-    /// How often the data has been set. It's also the ETag.
+    /// How often the data has been set.
     pub(crate) version: i32,
     pub(crate) children_version: i32,
     pub(crate) acl_version: i32,

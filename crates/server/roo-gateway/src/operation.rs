@@ -9,8 +9,8 @@ use bytes::Bytes;
 use futures_util::stream::{BoxStream, StreamExt as _, unfold};
 use hyper::StatusCode;
 use roo_client::{
-    Acl, Client, CreateOptions, ErrorKind, HeldEvent, Id, Multi, Node, NodeKind, OpResult, Stat,
-    Version, WatchEvent, WatchMode, acls,
+    Acl, Client, CreateOptions, ErrorKind, HeldEvent, Id, Multi, Node, NodeKind, OpResult,
+    Revision, Stat, Version, WatchEvent, WatchMode, acls,
 };
 
 use crate::gateway::{RequestContext, ResponsePermit, ResponseSize};
@@ -36,11 +36,14 @@ pub(crate) enum Operation {
     Create(Create),
     CreateWithParents(Create),
     Set(Set),
+    SetIf(String, Bytes, Revision),
     SetOrCreate(String, Bytes),
     Delete(String, Version),
+    DeleteIf(String, Revision),
     DeleteRecursive { path: String, limit: u32 },
     GetAcl(String),
     SetAcl(String, Vec<Acl>, Version),
+    SetAclIf(String, Vec<Acl>, Revision),
     Sync(String),
     Multi(Vec<Change>),
     WhoAmI,
@@ -175,9 +178,17 @@ impl Operation {
                 let stat = client.set(&set.path, set.data, set.version).await?;
                 Outcome::DataSet(set.path, stat)
             }
+            Self::SetIf(path, data, revision) => {
+                let stat = client.set_if(&path, data, revision).await?;
+                Outcome::DataSet(path, stat)
+            }
             Self::SetOrCreate(path, data) => set_or_create(client, path, &data).await?,
             Self::Delete(path, version) => {
                 client.delete(&path, version).await?;
+                Outcome::Done
+            }
+            Self::DeleteIf(path, revision) => {
+                client.delete_if(&path, revision).await?;
                 Outcome::Done
             }
             Self::DeleteRecursive { path, limit } => {
@@ -190,6 +201,10 @@ impl Operation {
             }
             Self::SetAcl(path, acl, version) => {
                 let stat = client.set_acl(&path, &acl, version).await?;
+                Outcome::AclSet(path, stat)
+            }
+            Self::SetAclIf(path, acl, revision) => {
+                let stat = client.set_acl_if(&path, &acl, revision).await?;
                 Outcome::AclSet(path, stat)
             }
             Self::Sync(path) => {

@@ -19,7 +19,7 @@ use hyper::header::{
     ACCEPT, ALLOW, CONTENT_TYPE, ETAG, HeaderMap, HeaderName, HeaderValue, LOCATION,
 };
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
-use roo_client::Version;
+use roo_client::Revision;
 use serde::de::DeserializeOwned;
 
 use crate::fair_semaphore::Permit;
@@ -150,23 +150,21 @@ impl Call {
         Ok(response)
     }
 
-    /// The version in `If-Match` or `If-None-Match`. `*` is any version: the node exists.
-    fn condition(&self, name: &HeaderName) -> Result<Option<Version>, Problem> {
+    /// The value of `If-Match` or `If-None-Match`.
+    fn condition(&self, name: &HeaderName) -> Result<Option<Condition>, Problem> {
         let Some(value) = self.headers.get(name) else {
             return Ok(None);
         };
         let text = value.to_str().unwrap_or_default().trim();
         if text == "*" {
-            return Ok(Some(Version::Any));
+            return Ok(Some(Condition::Any));
         }
         let tag = text.strip_prefix("W/").unwrap_or(text).trim_matches('"');
-        // ZooKeeper takes -1 for any version.
-        let version = tag.parse().ok().filter(|version| *version != -1);
-        let version = version.ok_or_else(|| {
-            let why = format!("{name} must be * or one version, as in the header ETag");
+        let revision = Revision::parse(tag).ok_or_else(|| {
+            let why = format!("{name} must be * or the value of the header ETag");
             Problem::bad_request(&why)
         });
-        Ok(Some(Version::Exactly(version?)))
+        Ok(Some(Condition::Tag(revision?)))
     }
 
     /// Whether the caller wants data as it is.
@@ -193,13 +191,21 @@ impl Call {
     }
 }
 
+/// What a conditional request compares a node with.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Condition {
+    /// `*`, which matches if the node exists.
+    Any,
+    Tag(Revision),
+}
+
 /// The usual response for an outcome.
 fn respond(outcome: Outcome) -> Response {
-    let version = match &outcome {
-        Outcome::Node(_, node) => Some(node.stat.version),
-        Outcome::Exists(stat) => stat.map(|stat| stat.version),
-        Outcome::Created(_, stat) | Outcome::DataSet(_, stat) => Some(stat.version),
-        Outcome::Acl(_, stat) | Outcome::AclSet(_, stat) => Some(stat.aversion),
+    let revision = match &outcome {
+        Outcome::Node(_, node) => Some(Revision::of_data(&node.stat)),
+        Outcome::Exists(stat) => stat.as_ref().map(Revision::of_data),
+        Outcome::Created(_, stat) | Outcome::DataSet(_, stat) => Some(Revision::of_data(stat)),
+        Outcome::Acl(_, stat) | Outcome::AclSet(_, stat) => Some(Revision::of_acl(stat)),
         _ => None,
     };
     // With a body of known length, axum would claim that the response to GET is empty.
@@ -219,11 +225,11 @@ fn respond(outcome: Outcome) -> Response {
         }
         _ => json(StatusCode::OK, Output::from(outcome)),
     };
-    with_etag(response, version)
+    with_etag(response, revision)
 }
 
-fn with_etag(mut response: Response, version: Option<i32>) -> Response {
-    if let Some(Ok(tag)) = version.map(|version| format!("\"{version}\"").parse()) {
+fn with_etag(mut response: Response, revision: Option<Revision>) -> Response {
+    if let Some(Ok(tag)) = revision.map(|revision| format!("\"{revision}\"").parse()) {
         response.headers_mut().insert(ETAG, tag);
     }
     response

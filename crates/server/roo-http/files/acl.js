@@ -92,7 +92,7 @@ export function openAcl(facts, reload) {
     };
     const save = async () => {
       try {
-        await post('tree/acl', { path: facts.at, version: base.stat.acl_version, acl, lock_out: locksOut });
+        await post('tree/acl', { path: facts.at, revision: base.stat.acl_revision, acl, lock_out: locksOut });
       } catch (error) {
         if (error.status !== 409 && error.status !== 422) throw error;
         if (error.status === 422) locksOut = true;

@@ -56,7 +56,7 @@ function lineEnds(text) {
 }
 
 export function openEdit(facts, data, reload) {
-  let base = { data, version: facts.stat.version };
+  let base = { data, revision: facts.stat.revision };
   let hasConflict = false;
   const ends = lineEnds(asText(data));
   if (ends.shown.includes('\r') || ends.restore(ends.shown) !== asText(data)) {
@@ -75,11 +75,11 @@ export function openEdit(facts, data, reload) {
     const save = () =>
       sending.send(async () => {
         try {
-          await post('tree/set', { path: facts.at, version: base.version, data: toBase64(after) });
+          await post('tree/set', { path: facts.at, revision: base.revision, data: toBase64(after) });
         } catch (error) {
           if (error.status !== 409) throw error;
           const latest = await get('tree', { path: facts.at });
-          base = { data: fromBase64(latest.data), version: latest.stat.version };
+          base = { data: fromBase64(latest.data), revision: latest.stat.revision };
           hasConflict = true;
           return;
         }

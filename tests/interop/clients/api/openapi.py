@@ -21,11 +21,10 @@ assert created.status_code == 201 and created.parsed.path == "/python", created
 node = read_node.sync("python", client=client)
 assert (node.text, node.stat.version) == ("one", 0), node
 
-stale = write_node.sync_detailed(
-    "python", client=client, body=NewData(text="two"), if_match='"7"'
-)
+etag = created.headers["ETag"]
+written = write_node.sync("python", client=client, body=NewData(text="two"), if_match=etag)
+stale = write_node.sync_detailed("python", client=client, body=NewData(text="two"), if_match=etag)
 assert stale.status_code == 412 and stale.parsed.code == "BAD_VERSION", stale
-written = write_node.sync("python", client=client, body=NewData(text="two"), if_match='"0"')
 assert written.stat.version == 1, written
 
 for number in range(3):

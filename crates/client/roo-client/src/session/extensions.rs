@@ -64,10 +64,14 @@ pub(super) enum NextCall {
 
 fn group_of(call: &Call) -> Option<Group> {
     let packet = call.frame.get(4..).unwrap_or_default();
-    let (header, _) = RequestHeader::split(packet)?;
+    let (header, body) = RequestHeader::split(packet)?;
     match header.op {
         op_code::CHILDREN_PAGE => Some(Group::Own),
         op_code::FEED => Some(Group::Feed),
+        // The only extension that this client puts into a multi is a check at its start.
+        op_code::MULTI if body.starts_with(&op_code::CHECK_STAT.to_be_bytes()) => {
+            Some(Group::Keeper)
+        }
         op => op_code::is_keepers(op).then_some(Group::Keeper),
     }
 }

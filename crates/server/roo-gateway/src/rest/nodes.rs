@@ -4,9 +4,9 @@
 use axum::response::Response;
 use hyper::StatusCode;
 use hyper::header::{IF_MATCH, IF_NONE_MATCH};
-use roo_client::{NodeKind, Version};
+use roo_client::{NodeKind, Revision, Version};
 
-use super::{Call, RAW, respond, with_etag};
+use super::{Call, Condition, RAW, respond, with_etag};
 use crate::http::{empty, with_body};
 use crate::json::{
     AccessList, Children, Committed, Identities, Mode, NewAccessList, NewData, NewNode, Node,
@@ -17,8 +17,8 @@ use crate::problem::Problem;
 
 /// Read a node.
 ///
-/// With `Accept: application/octet-stream`, the answer is the data as it is. `If-None-Match` with a
-/// version saves the transfer if the node hasn't changed.
+/// With `Accept: application/octet-stream`, the answer is the data as it is. `If-None-Match` with an
+/// ETag saves the transfer if the data hasn't changed.
 #[utoipa::path(
     get,
     operation_id = "read_node",
@@ -29,22 +29,28 @@ use crate::problem::Problem;
         ("sync" = Option<bool>, Query, description = "Let the server catch up with its leader first"),
     ),
     responses(
-        (status = 200, body = Node, headers(("ETag" = String, description = "The version"))),
-        (status = 304, description = "The node still has the version in If-None-Match"),
+        (status = 200, body = Node, headers(("ETag" = String, description = "Identifies this state of the data"))),
+        (status = 304, description = "The node still has the ETag in If-None-Match"),
         (status = "default", body = Problem),
     )
 )]
 pub(super) async fn get(mut call: Call) -> Result<Response, Problem> {
-    let cached = call.condition(&IF_NONE_MATCH)?;
+    // A cache may have tags in another format, which match nothing. Servers change their own nodes,
+    // such as the counts of quotas, without a new revision.
+    let cached = call.condition(&IF_NONE_MATCH).unwrap_or_default();
+    let cached = cached.filter(|_| !call.path.starts_with("/zookeeper/"));
     let (path, sync) = (call.path.clone(), call.query.flag("sync")?);
     let wants_raw = call.wants_raw();
     let respond = move |outcome| match outcome {
-        Outcome::Node(_, node) if cached == Some(Version::Exactly(node.stat.version)) => {
-            with_etag(empty(StatusCode::NOT_MODIFIED), Some(node.stat.version))
+        Outcome::Node(_, node) if cached == Some(Condition::Tag(Revision::of_data(&node.stat))) => {
+            with_etag(
+                empty(StatusCode::NOT_MODIFIED),
+                Some(Revision::of_data(&node.stat)),
+            )
         }
         Outcome::Node(_, node) if wants_raw => {
             let response = with_body(StatusCode::OK, RAW, node.data.into());
-            with_etag(response, Some(node.stat.version))
+            with_etag(response, Some(Revision::of_data(&node.stat)))
         }
         outcome => respond(outcome),
     };
@@ -60,7 +66,7 @@ pub(super) async fn get(mut call: Call) -> Result<Response, Problem> {
     tag = "nodes",
     params(("path" = String, Path, description = "The node's path, without the first slash")),
     responses(
-        (status = 200, headers(("ETag" = String, description = "The version"))),
+        (status = 200, headers(("ETag" = String, description = "Identifies this state of the data"))),
         (status = 404, description = "There is no such node"),
         (status = "default", description = "See the status"),
     )
@@ -71,7 +77,7 @@ pub(super) async fn exists(call: Call) -> Result<Response, Problem> {
 
 /// Set a node's data.
 ///
-/// `If-Match` with a version changes the node only if it still has this version. `If-None-Match: *`
+/// `If-Match` changes the node only if it still has this ETag. `If-None-Match: *`
 /// creates the node, and fails if it exists. Without either, the node is created if it doesn't exist.
 /// A body is the data as it is, unless its type is `application/json`.
 #[utoipa::path(
@@ -81,7 +87,7 @@ pub(super) async fn exists(call: Call) -> Result<Response, Problem> {
     tag = "nodes",
     params(
         ("path" = String, Path, description = "The node's path, without the first slash"),
-        ("If-Match" = Option<String>, Header, description = "The version that the node must have"),
+        ("If-Match" = Option<String>, Header, description = "The ETag that the node must have"),
         ("If-None-Match" = Option<String>, Header, description = "* if the node mustn't exist"),
     ),
     request_body(content(
@@ -106,20 +112,21 @@ pub(super) async fn put(mut call: Call) -> Result<Response, Problem> {
     let path = call.path.clone();
     let conditional = match conditions {
         (None, None) => return call.execute(Operation::SetOrCreate(path, data)).await,
-        (None, Some(Version::Any)) => Operation::Create(Create::new(
+        (None, Some(Condition::Any)) => Operation::Create(Create::new(
             path,
             Some(data),
             NodeKind::Persistent,
             None,
             None,
         )?),
-        (Some(version), None) => Operation::Set(Set {
+        (Some(Condition::Any), None) => Operation::Set(Set {
             path,
             data,
-            version,
+            version: Version::Any,
         }),
+        (Some(Condition::Tag(revision)), None) => Operation::SetIf(path, data, revision),
         _ => {
-            let why = "use If-Match with a version, or If-None-Match: *, not both";
+            let why = "use If-Match with an ETag, or If-None-Match: *, not both";
             return Err(Problem::bad_request(why));
         }
     };
@@ -173,7 +180,7 @@ pub(super) async fn create(mut call: Call) -> Result<Response, Problem> {
 
 /// Delete a node.
 ///
-/// `If-Match` with a version deletes the node only if it still has this version. With `recursive`,
+/// `If-Match` deletes the node only if it still has this ETag. With `recursive`,
 /// everything below it is deleted in the same transaction, unless there are more than `limit` nodes.
 #[utoipa::path(
     delete,
@@ -182,7 +189,7 @@ pub(super) async fn create(mut call: Call) -> Result<Response, Problem> {
     tag = "nodes",
     params(
         ("path" = String, Path, description = "The node's path, without the first slash"),
-        ("If-Match" = Option<String>, Header, description = "The version that the node must have"),
+        ("If-Match" = Option<String>, Header, description = "The ETag that the node must have"),
         ("recursive" = Option<bool>, Query, description = "Delete everything below it, too"),
         ("limit" = Option<u32>, Query, description = "The most nodes to delete; 1000 without this"),
     ),
@@ -193,11 +200,11 @@ pub(super) async fn create(mut call: Call) -> Result<Response, Problem> {
     )
 )]
 pub(super) async fn delete(mut call: Call) -> Result<Response, Problem> {
-    let (path, version) = (call.path.clone(), call.condition(&IF_MATCH)?);
+    let (path, condition) = (call.path.clone(), call.condition(&IF_MATCH)?);
     let is_recursive = call.query.flag("recursive")?;
     let limit = call.query.value("limit")?;
     call.query.finish()?;
-    match (is_recursive, version) {
+    match (is_recursive, condition) {
         (true, None) => {
             let limit = limit.unwrap_or(1000);
             call.execute(Operation::DeleteRecursive { path, limit })
@@ -208,11 +215,11 @@ pub(super) async fn delete(mut call: Call) -> Result<Response, Problem> {
             Err(Problem::bad_request(why))
         }
         (false, _) if limit.is_some() => Err(Problem::bad_request("limit needs recursive=true")),
-        (false, version) => {
-            let version = version.unwrap_or(Version::Any);
-            let deleted = call.execute(Operation::Delete(path, version)).await;
-            deleted.map_err(|problem| of_version(problem, version))
+        (false, Some(Condition::Tag(revision))) => {
+            let deleted = call.execute(Operation::DeleteIf(path, revision)).await;
+            deleted.map_err(Problem::of_condition)
         }
+        (false, _) => call.execute(Operation::Delete(path, Version::Any)).await,
     }
 }
 
@@ -224,7 +231,7 @@ pub(super) async fn delete(mut call: Call) -> Result<Response, Problem> {
     tag = "nodes",
     params(("path" = String, Path, description = "The node's path, without the first slash")),
     responses(
-        (status = 200, body = AccessList, headers(("ETag" = String, description = "The ACL's version"))),
+        (status = 200, body = AccessList, headers(("ETag" = String, description = "Identifies this state of the ACL"))),
         (status = "default", body = Problem),
     )
 )]
@@ -240,7 +247,7 @@ pub(super) async fn acl(call: Call) -> Result<Response, Problem> {
     tag = "nodes",
     params(
         ("path" = String, Path, description = "The node's path, without the first slash"),
-        ("If-Match" = Option<String>, Header, description = "The version that the ACL must have"),
+        ("If-Match" = Option<String>, Header, description = "The ETag that the ACL must have"),
     ),
     request_body = NewAccessList,
     responses(
@@ -250,10 +257,15 @@ pub(super) async fn acl(call: Call) -> Result<Response, Problem> {
     )
 )]
 pub(super) async fn set_acl(mut call: Call) -> Result<Response, Problem> {
-    let version = call.condition(&IF_MATCH)?.unwrap_or(Version::Any);
+    let (path, condition) = (call.path.clone(), call.condition(&IF_MATCH)?);
     let acl = permissions(&call.read::<NewAccessList>().await?.acl)?;
-    let set = call.execute(Operation::SetAcl(call.path.clone(), acl, version));
-    set.await.map_err(|problem| of_version(problem, version))
+    let Some(Condition::Tag(revision)) = condition else {
+        return call
+            .execute(Operation::SetAcl(path, acl, Version::Any))
+            .await;
+    };
+    let set = call.execute(Operation::SetAclIf(path, acl, revision));
+    set.await.map_err(Problem::of_condition)
 }
 
 /// See who the server takes you for.
@@ -325,12 +337,4 @@ pub(super) async fn sync(call: Call) -> Result<Response, Problem> {
 pub(super) async fn multi(mut call: Call) -> Result<Response, Problem> {
     let operation = call.read::<Transaction>().await?.decode()?;
     call.execute(operation).await
-}
-
-/// The problem of a request that may have named a version.
-fn of_version(problem: Problem, version: Version) -> Problem {
-    match version {
-        Version::Exactly(_) => problem.of_condition(),
-        Version::Any => problem,
-    }
 }

@@ -5,7 +5,7 @@ use std::net::SocketAddr;
 
 use bytes::Bytes;
 use roo_client::subtree::{self, Atomicity, Change};
-use roo_client::{Client, CreateOptions, ErrorKind, NodeKind, Version};
+use roo_client::{Client, CreateOptions, ErrorKind, NodeKind, Revision, Version};
 use roo_proto::acl::{Acl, Id, PERM_ADMIN, PERM_READ};
 use roo_proto::ids::{ServerId, SessionId};
 use roo_replica::event::{ConnId, Event};
@@ -136,16 +136,16 @@ impl Console {
     /// Changes the data of a node, if nobody else has changed it in the meantime.
     ///
     /// # Errors
-    /// If the user may not, or the node has another version.
+    /// If the user may not, or the node has another revision.
     pub(crate) async fn set(
         &self,
         principal: &Principal,
         path: &str,
-        version: i32,
+        revision: Revision,
         data: Bytes,
     ) -> Result<ChangedNode, ConsoleError> {
         let client = self.session(principal).await?;
-        let stat = client.set(path, data, Version::Exactly(version)).await?;
+        let stat = client.set_if(path, data, revision).await?;
         Ok(ChangedNode {
             path: path.to_owned(),
             stat: stat.into(),
@@ -155,16 +155,16 @@ impl Console {
     /// Replaces the ACL of a node, if nobody else has changed it in the meantime.
     ///
     /// # Errors
-    /// If the user may not, the ACL is invalid, or the node's ACL has another version.
+    /// If the user may not, the ACL is invalid, or the node's ACL has another revision.
     pub(crate) async fn set_acl(
         &self,
         principal: &Principal,
         path: &str,
-        version: i32,
+        revision: Revision,
         acl: &[Acl],
     ) -> Result<ChangedNode, ConsoleError> {
         let client = self.session(principal).await?;
-        let stat = client.set_acl(path, acl, Version::Exactly(version)).await?;
+        let stat = client.set_acl_if(path, acl, revision).await?;
         Ok(ChangedNode {
             path: path.to_owned(),
             stat: stat.into(),

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use base64::Engine;
 use base64::prelude::BASE64_STANDARD;
 use roo_base::limits;
-use roo_client::acls;
+use roo_client::{Revision, acls};
 use roo_proto::acl::{Acl, PERM_ADMIN};
 use roo_proto::stat;
 use roo_server::access::Principal;
@@ -45,7 +45,7 @@ pub(crate) struct Node {
     pub next: Option<String>,
 }
 
-#[derive(Clone, Copy, Debug, Serialize)]
+#[derive(Clone, Debug, Serialize)]
 pub(crate) struct Stat {
     #[serde(with = "roo_status::hexadecimal")]
     pub czxid: i64,
@@ -58,6 +58,10 @@ pub(crate) struct Stat {
     pub version: i32,
     pub children_version: i32,
     pub acl_version: i32,
+    /// What a change of the data must name.
+    pub revision: String,
+    /// What a change of the ACL must name.
+    pub acl_revision: String,
     pub owner: Option<Session>,
     pub bytes: i32,
     pub children: i32,
@@ -77,6 +81,8 @@ impl From<stat::Stat> for Stat {
             version: stat.version,
             children_version: stat.cversion,
             acl_version: stat.aversion,
+            revision: Revision::of_data(&stat).to_string(),
+            acl_revision: Revision::of_acl(&stat).to_string(),
             owner: (stat.ephemeral_owner != 0).then_some(Session(stat.ephemeral_owner)),
             bytes: stat.data_length,
             children: stat.num_children,

@@ -49,7 +49,10 @@ fn nodes_are_created_read_set_and_deleted() {
     assert_eq!(created.status, 201);
     assert_eq!(created.header("location"), Some("/v1/nodes/a"));
     let node = server.get("/v1/nodes/a");
-    assert_eq!((node.status, node.header("etag")), (200, Some("\"0\"")));
+    assert_eq!(
+        (node.status, node.header("etag")),
+        (200, created.header("etag"))
+    );
     let node = json_of(&node);
     assert_eq!(node["path"], "/a");
     assert_eq!(node["text"], "one");
@@ -58,7 +61,8 @@ fn nodes_are_created_read_set_and_deleted() {
         (&json!(0), &json!(3))
     );
     let set = server.send("PUT", "/v1/nodes/a", "", &[0, 159, 146]);
-    assert_eq!((set.status, set.header("etag")), (200, Some("\"1\"")));
+    assert_eq!(set.status, 200);
+    assert_ne!(set.header("etag"), created.header("etag"));
     let node = json_of(&server.get("/v1/nodes/a"));
     assert_eq!(
         (&node["text"], &node["base64"]),
@@ -68,28 +72,65 @@ fn nodes_are_created_read_set_and_deleted() {
     assert_eq!((raw.status, raw.body.as_slice()), (200, &[0, 159, 146][..]));
     assert_eq!(
         server.request("HEAD", "/v1/nodes/a", "").header("etag"),
-        Some("\"1\"")
+        set.header("etag")
     );
     assert_eq!(server.request("DELETE", "/v1/nodes/a", "").status, 204);
     assert_eq!(server.request("HEAD", "/v1/nodes/a", "").status, 404);
     assert_refused(&server.get("/v1/nodes/a"), 404, "NO_NODE");
 }
 
+/// A header with the ETag of a response.
+fn condition(name: &str, response: &Response) -> String {
+    format!("{name}: {}\r\n", response.header("etag").unwrap())
+}
+
+#[test]
+fn a_recreated_node_has_other_etags() {
+    const OPEN: &[u8] = br#"{"acl":[{"scheme":"world","id":"anyone","permissions":"cdrwa"}]}"#;
+    let (node, acl) = ("/v1/nodes/a", "/v1/acl/a");
+    for has_extensions in [true, false] {
+        let server = Server::start(|config| config.keeper_extensions = has_extensions);
+        for (method, url, body, done) in [
+            ("PUT", node, &b"x"[..], 200),
+            ("PUT", acl, OPEN, 200),
+            ("DELETE", node, b"", 204),
+        ] {
+            let recreate = || {
+                server.request("DELETE", node, "");
+                assert_eq!(server.send("PUT", node, "", b"new").status, 201);
+                server.get(url)
+            };
+            let (old, new) = (recreate(), recreate());
+            let read = server.request("GET", url, &condition("If-None-Match", &old));
+            assert_eq!(read.status, 200);
+            let change = |seen| server.send(method, url, &condition("If-Match", seen), body);
+            assert_refused(&change(&old), 412, "BAD_VERSION");
+            assert_eq!(change(&new).status, done, "{method} {url}");
+            assert_eq!(change(&new).status, 412, "{method} {url}");
+        }
+    }
+}
+
 #[test]
 fn conditions_protect_changes_of_others() {
     let server = api();
     let put = |headers: &str, data: &[u8]| server.send("PUT", "/v1/nodes/a", headers, data);
-    assert_eq!(put("If-None-Match: *\r\n", b"1").status, 201);
+    let created = put("If-None-Match: *\r\n", b"1");
+    assert_eq!(created.status, 201);
+    let first = condition("If-Match", &created);
     let again = put("If-None-Match: *\r\n", b"2");
     assert_refused(&again, 412, "NODE_EXISTS");
-    assert_eq!(put("If-Match: \"0\"\r\n", b"2").status, 200);
-    let late = put("If-Match: \"0\"\r\n", b"3");
+    let set = put(&first, b"2");
+    assert_eq!(set.status, 200);
+    let late = put(&first, b"3");
     assert_refused(&late, 412, "BAD_VERSION");
-    let known = server.request("GET", "/v1/nodes/a", "If-None-Match: \"1\"\r\n");
+    let known = server.request("GET", "/v1/nodes/a", &condition("If-None-Match", &set));
     assert_eq!((known.status, known.body.len()), (304, 0));
-    let late = server.request("DELETE", "/v1/nodes/a", "If-Match: \"0\"\r\n");
+    let late = server.request("DELETE", "/v1/nodes/a", &first);
     assert_refused(&late, 412, "BAD_VERSION");
-    assert_eq!(put("", b"4").header("etag"), Some("\"2\""));
+    assert_eq!(json_of(&put("", b"4"))["stat"]["version"], 2);
+    let foreign = server.request("GET", "/v1/nodes/a", "If-None-Match: \"2\"\r\n");
+    assert_eq!(foreign.status, 200);
     let unclear = put("If-Match: yes\r\n", b"5");
     assert_refused(&unclear, 400, "BAD_ARGUMENTS");
 }
@@ -214,9 +255,8 @@ fn access_control_lists_apply_to_the_login() {
     let names = json_of(&server.request("GET", "/v1/whoami", &ann));
     assert_eq!(names["identities"].as_array().unwrap().len(), 2);
     let acl = server.request("GET", "/v1/acl/a", &ann);
-    assert_eq!(acl.header("etag"), Some("\"0\""));
     let open = br#"{"acl":[{"scheme":"world","id":"anyone","permissions":"r"}]}"#;
-    let headers = format!("{JSON}{ann}If-Match: \"0\"\r\n");
+    let headers = format!("{JSON}{ann}{}", condition("If-Match", &acl));
     assert_eq!(server.send("PUT", "/v1/acl/a", &headers, open).status, 200);
     assert_eq!(server.get("/v1/nodes/a").status, 200);
     assert_eq!(server.send("PUT", "/v1/nodes/a", &ann, b"1").status, 403);

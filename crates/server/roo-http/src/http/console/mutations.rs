@@ -9,6 +9,7 @@ use bytes::Bytes;
 use hyper::StatusCode;
 use hyper::header::SET_COOKIE;
 use roo_base::limits;
+use roo_client::Revision;
 use roo_config::admin::ConsoleMode;
 use roo_gateway::{Problem, acl_entry};
 use roo_proto::acl::Acl;
@@ -39,7 +40,7 @@ struct Create {
 #[derive(Deserialize)]
 struct Set {
     path: String,
-    version: i32,
+    revision: String,
     data: String,
 }
 
@@ -47,7 +48,7 @@ struct Set {
 struct SetAcl {
     path: String,
     /// Of the ACL.
-    version: i32,
+    revision: String,
     acl: Vec<AclEntry>,
     /// Whether the user has agreed to lose access to the node.
     #[serde(default)]
@@ -102,7 +103,9 @@ pub(super) fn routes() -> Router {
     });
     let set = mutation(async |console, user, set: Set| {
         let data = decode(&set.data)?;
-        console.set(user, &set.path, set.version, data).await
+        console
+            .set(user, &set.path, parse_revision(&set.revision)?, data)
+            .await
     });
     let set_acl = mutation(async |console, user, set: SetAcl| {
         let acl = set.acl.iter().map(AclEntry::decode);
@@ -110,7 +113,9 @@ pub(super) fn routes() -> Router {
         if !set.lock_out {
             console.check_access_remains(user, &acl)?;
         }
-        console.set_acl(user, &set.path, set.version, &acl).await
+        console
+            .set_acl(user, &set.path, parse_revision(&set.revision)?, &acl)
+            .await
     });
     let delete = mutation(async |console, user, Delete { path, name, nodes }| {
         if path.rsplit('/').next() != Some(&name) {
@@ -241,4 +246,9 @@ fn decode(data: &str) -> Result<Bytes, ConsoleError> {
 
 fn parse_id(id: &str) -> Result<i64, ConsoleError> {
     hexadecimal::parse(id).ok_or_else(|| ConsoleError::Invalid("The id isn't hexadecimal.".into()))
+}
+
+/// No node has a revision in another format.
+fn parse_revision(text: &str) -> Result<Revision, ConsoleError> {
+    Revision::parse(text).ok_or(ConsoleError::Changed)
 }

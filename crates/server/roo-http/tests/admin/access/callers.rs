@@ -215,11 +215,13 @@ impl<'d> Caller<'d> {
             headers = headers_after(&post("login", &headers, login)).unwrap_or(headers);
         }
         assert_eq!(post("writing", &headers, json!({ "on": true })).status, 200);
-        // The ACL is checked before the version.
-        let set = json!({ "path": "/node", "version": 1_000, "data": "" });
+        let read = get("tree?path=/node", &headers);
+        let node: Value = serde_json::from_slice(&read.body).unwrap_or_default();
+        let revision = node["stat"]["revision"].as_str().unwrap_or("0-0-0");
+        let set = json!({ "path": "/node", "revision": revision, "data": "" });
         vec![
-            is_allowed(&get("tree?path=/node", &headers), 200),
-            is_allowed(&post("tree/set", &headers, set), 409),
+            is_allowed(&read, 200),
+            is_allowed(&post("tree/set", &headers, set), 200),
             is_allowed(&post("backups/save", &headers, json!({})), 200),
         ]
     }

@@ -60,10 +60,27 @@ fn a_change_needs_the_version_that_was_read() {
     let child = json!({ "path": "/a/n-", "data": "", "mode": "sequential" });
     let child = done(&browser, "tree/create", &child);
     assert_eq!(child["path"], "/a/n-0000000000");
-    let set = json!({ "path": "/a", "version": 0, "data": "Mg==" });
+    let set = json!({ "path": "/a", "revision": created["stat"]["revision"], "data": "Mg==" });
     assert_eq!(done(&browser, "tree/set", &set)["stat"]["version"], 1);
     assert_eq!(browser.post("tree/set", &set).status, 409);
     assert_eq!(browser.get("tree?path=/a")["data"], "Mg==");
+}
+
+#[test]
+fn an_edit_does_not_overwrite_a_recreated_node() {
+    let server = writing();
+    let (browser, mut client) = (browser(&server), server.client());
+    client.create("/a", b"").unwrap();
+    let stat = browser.get("tree?path=/a")["stat"].clone();
+    client
+        .call(1, op_code::DELETE, &wire::delete("/a"))
+        .unwrap();
+    client.create("/a", b"").unwrap();
+    let set = json!({ "path": "/a", "revision": stat["revision"], "data": "" });
+    assert_eq!(browser.post("tree/set", &set).status, 409);
+    let acl = json!([{ "scheme": "world", "id": "anyone", "permissions": "ra" }]);
+    let set = json!({ "path": "/a", "revision": stat["acl_revision"], "acl": acl });
+    assert_eq!(browser.post("tree/acl", &set).status, 409);
 }
 
 #[test]
@@ -127,7 +144,7 @@ fn nodes_missing_since_a_snapshot_are_brought_back() {
     done(
         &browser,
         "tree/set",
-        &json!({ "path": "/a/changed", "version": 0, "data": "Mg==" }),
+        &json!({ "path": "/a/changed", "revision": browser.get("tree?path=/a/changed")["stat"]["revision"], "data": "Mg==" }),
     );
     client.create("/a/new", b"").unwrap();
     let compared = browser.get(&format!("backups/compare?name={name}&path=/a"));

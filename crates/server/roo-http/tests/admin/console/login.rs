@@ -135,10 +135,10 @@ fn users_behind_a_proxy_do_not_get_the_rights_of_its_address() {
     let mut browser = Browser::open(&server);
     assert_eq!(browser.log_in(SASL, "bob", "right"), 204);
     assert_eq!(browser.post("writing", &json!({ "on": true })).status, 200);
-    let set = |version| json!({ "path": "/near", "version": version, "data": "" });
-    assert_eq!(browser.post("tree/set", &set(0)).status, 200);
+    let set = |node: &serde_json::Value| json!({ "path": "/near", "revision": node["stat"]["revision"], "data": "" });
+    let changed = super::changes::done(&browser, "tree/set", &set(&browser.get("tree?path=/near")));
     browser.headers += "X-Forwarded-For: 10.0.0.1\r\n";
-    assert_eq!(browser.post("tree/set", &set(1)).status, 403);
+    assert_eq!(browser.post("tree/set", &set(&changed)).status, 403);
 }
 
 #[test]

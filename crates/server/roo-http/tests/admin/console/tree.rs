@@ -74,12 +74,15 @@ fn a_search_stops_at_its_limit_and_says_so() {
 fn an_acl_is_changed_with_the_protections_of_other_changes() {
     let server = Server::start(|config| config.admin.console = ConsoleMode::Write);
     server.client().create("/a", b"").unwrap();
+    let node = Browser::open(&server).get("tree?path=/a");
+    let first = node["stat"]["acl_revision"].as_str().unwrap();
+    let revision = |version: i32| format!("{}{version}", first.strip_suffix('0').unwrap());
     let change = |version: i32, permissions: &str, lock_out: bool| {
         let acl = json!([
             { "scheme": "world", "id": "anyone", "permissions": permissions },
             { "scheme": "digest", "id": "ann:hash=", "permissions": "cdrwa" },
         ]);
-        json!({ "path": "/a", "version": version, "acl": acl, "lock_out": lock_out })
+        json!({ "path": "/a", "revision": revision(version), "acl": acl, "lock_out": lock_out })
     };
     let switched_off = Browser::open(&server).post("tree/acl", &change(0, "ra", false));
     assert_eq!(switched_off.status, 403);
@@ -91,7 +94,7 @@ fn an_acl_is_changed_with_the_protections_of_other_changes() {
     };
     assert_eq!(status(change(0, "rax", false)), 400);
     assert_eq!(
-        status(json!({ "path": "/a", "version": 0, "acl": [] })),
+        status(json!({ "path": "/a", "revision": first, "acl": [] })),
         400
     );
     done(&browser, "tree/acl", &change(0, "ra", false));
