@@ -12,6 +12,7 @@ mod failing_disk;
 mod four_letter_words;
 mod log;
 mod log_gaps;
+mod long_names;
 mod lost_writes;
 mod origins;
 mod reload;

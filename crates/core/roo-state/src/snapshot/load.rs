@@ -160,6 +160,8 @@ fn record_len(bytes: &[u8]) -> Result<usize, &'static str> {
 /// The number of directories that the decoder and the builder keep. Their children may be anywhere in
 /// a snapshot.
 const DIRECTORIES: usize = 1 << 16;
+/// The total length of their paths.
+const DIRECTORY_BYTES: usize = 8 << 20;
 
 /// The numbers of the directories that were needed last, by their paths. The builder has their ids.
 #[derive(Default)]
@@ -185,7 +187,7 @@ impl Directories {
         if let Some(directory) = known.find(spread(hash), is_wanted) {
             return Directory::Known(directory.number);
         }
-        if known.len() == DIRECTORIES {
+        if known.len() == DIRECTORIES || paths.len() >= DIRECTORY_BYTES {
             known.clear();
             paths.clear();
         }
@@ -350,7 +352,9 @@ impl<'s> Decoder<'s> {
                     break 0;
                 }
                 nodes.add(record, offset + len as u64, &mut self.context)?;
-                if nodes.nodes.len() >= BATCH_NODES || nodes.data.len() >= BATCH_BYTES {
+                if nodes.nodes.len() >= BATCH_NODES
+                    || nodes.paths.len() + nodes.data.len() >= BATCH_BYTES
+                {
                     break 0;
                 }
             };

@@ -39,7 +39,8 @@ fn facts(state: &State) -> Vec<String> {
 }
 
 fn mutate(state: &mut State, zxid: i64, op: u8, a: u8, b: u8) {
-    let path = format!("/n{}", a % 5);
+    // Some paths are long enough for their records to be deferred.
+    let path = format!("/n{}", "x".repeat(usize::from(a % 5) * 255));
     let path = if b.is_multiple_of(2) {
         path
     } else {
@@ -117,6 +118,29 @@ proptest! {
     fn loading_never_panics(bytes: Vec<u8>) {
         let _ = load(&mut &bytes[..], Rules::default(), 5);
     }
+}
+
+#[test]
+fn slices_stay_small_if_a_session_ends_below_a_long_name() {
+    use crate::testing::{apply, create, node};
+    let mut state = State::new(Rules::default(), 5);
+    let top = format!("/{}", "n".repeat(10_000));
+    create(&mut state, node(&top), 0);
+    for child in 0..50 {
+        create(&mut state, node(&format!("{top}/{child}")), 7);
+    }
+    let (expected, mut bytes) = (facts(&state), Vec::new());
+    state.begin_snapshot(&mut bytes);
+    apply(&mut state, 7, Txn::CloseSession { paths: None });
+    apply(&mut state, 7, Txn::Delete { path: top });
+    create(&mut state, node("/reuses-a-slot"), 0);
+    let (mut slice, mut is_complete) = (Vec::new(), false);
+    while !is_complete {
+        is_complete = state.snapshot_slice(1000, 5_000, &mut slice);
+        assert!(slice.len() < 20_000, "{}", slice.len());
+        bytes.append(&mut slice);
+    }
+    assert_eq!(facts(&loaded(&bytes)), expected);
 }
 
 #[test]
