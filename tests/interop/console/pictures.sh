@@ -3,14 +3,17 @@
 #
 # Starts an ensemble with the nodes and clients of a web shop, lets it run for some minutes, so that the charts have
 # lines, and takes the pictures. All of it has a network of its own, with names and addresses as on real machines.
-# Needs `cargo build --release --bin roo`, the packages that `cargo xtask interop console` has installed, and a
-# Chinese font.
+# Needs Node.js, Chromium, a Chinese font, and a quiet machine, because the pictures show latencies. ROO names the
+# program; by default, it's that of `cargo build --profile dist --bin roo`.
 set -euo pipefail
 cd "$(dirname "$0")/../../.."
 if [ -z "${OWN_NETWORK:-}" ]; then
+  mkdir -p target/interop/clients/console
+  cp tests/interop/console/{package.json,pictures.js} target/interop/clients/console/
+  (cd target/interop/clients/console && npm install --no-package-lock --no-audit --no-fund --loglevel=error)
   OWN_NETWORK=1 TZ=UTC exec unshare --map-root-user --net --mount --pid --fork --mount-proc --kill-child "$0" "$@"
 fi
-ROO=${ROO:-$PWD/target/release/roo}
+ROO=${ROO:-$PWD/target/dist/roo}
 dir=$(mktemp -d)
 trap 'kill $(jobs -p); wait; rm -rf "$dir"' EXIT
 
@@ -71,5 +74,4 @@ sleep "$((${1:-15} * 60 - 45))"
 ROO_AUTH=digest:alice:a at 2 set /config/shop/opening-hours '{"monday":"9-18","saturday":"10-14"}' >/dev/null
 ROO_AUTH=digest:bob:b at 3 delete /config/shop/opening-hours >/dev/null
 sleep 45
-cp tests/interop/console/pictures.js target/interop/clients/console/
 node target/interop/clients/console/pictures.js docs/book/src/operations/console

@@ -1,4 +1,4 @@
-//! The results that users see first: three tables in the book, and the chart that the README shows, too.
+//! The results that users see first: three tables and a chart in the book.
 
 use std::fs;
 
