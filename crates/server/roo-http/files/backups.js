@@ -44,8 +44,8 @@ export function backupsPage(app) {
 
   async function restore() {
     try {
-      await post('backups/restore', { name: chosen, path, apply: true });
-      toast(t('Restored'));
+      const { restored } = await post('backups/restore', { name: chosen, path, apply: true });
+      toast(t('Restored {count} node|Restored {count} nodes', { count: restored }));
       compare();
     } catch (error) {
       toast(error.message);
@@ -99,7 +99,9 @@ export function backupsPage(app) {
     };
     return h.section(
       { key: 'comparison' },
-      h.h2(chosen ? t('What has changed since {moment}?', { moment: h.bdi(sinceWhen(chosen)) }) : t('What has changed?')),
+      h.h2(
+        chosen ? t('What has changed since {moment}?', { moment: h.bdi(sinceWhen(chosen)) }) : t('What has changed?'),
+      ),
       h.form(
         { class: 'line', onsubmit: submit },
         h.label(
@@ -131,11 +133,7 @@ export function backupsPage(app) {
                     ),
                   ),
                 ),
-                cut &&
-                  h.p(
-                    { class: 'muted' },
-                    t('There are more differences. Compare a smaller subtree to see them.'),
-                  ),
+                cut && h.p({ class: 'muted' }, t('There are more differences. Compare a smaller subtree to see them.')),
                 canWrite &&
                   h.div(
                     h.button(

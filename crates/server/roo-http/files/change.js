@@ -253,9 +253,33 @@ function subtreeFacts({ nodes, bytes: size, ephemerals, examples }) {
 /** Brings back what was deleted. */
 export const undoDelete = ({ id, server }, path, app) => bringBack('undo', { id, server }, path, app);
 
-/** Restores a node and everything below it as it was right before a change. */
-export function restoreBefore(zxid, path, app) {
-  return bringBack('backups/restore', { name: changeBefore(zxid), path, apply: true }, path, app);
+/** Restores the node that a change has deleted, with the descendants that were deleted along with it. */
+export const undelete = (zxid, path, app) => bringBack('tree/undelete', { zxid, path }, path, app);
+
+/** A toast is gone too soon for the news that something is still missing. */
+function reportRestored({ restored, skipped, earlier }, path) {
+  const title = t('Restored {count} node|Restored {count} nodes', { count: restored });
+  if (skipped + earlier === 0) return toast(title);
+  openDialog((refresh, close) =>
+    frame(
+      title,
+      close,
+      close,
+      place(path),
+      skipped > 0 &&
+        note(
+          'warning',
+          t('Not restored, because they were ephemeral or you can’t read them: {count}.', { count: skipped }),
+        ),
+      earlier > 0 &&
+        note('warning', [
+          t('Not restored, because they were deleted separately in the hour before: {count}.', { count: earlier }),
+          ' ',
+          t('To get them back, choose an earlier moment under Backups.'),
+        ]),
+      h.footer(h.button({ type: 'submit', class: 'primary' }, t('Close'))),
+    ),
+  );
 }
 
 export const changeBefore = (zxid) => `0x${(BigInt(zxid) - 1n).toString(16)}`;
@@ -263,8 +287,9 @@ export const changeBefore = (zxid) => `0x${(BigInt(zxid) - 1n).toString(16)}`;
 async function bringBack(call, wish, path, app) {
   const from = location.hash;
   try {
-    await post(call, wish);
-    toast(t('Restored'));
+    const counts = await post(call, wish);
+    if (counts) reportRestored(counts, path);
+    else toast(t('Restored'));
     // Somebody may have gone on to another page meanwhile.
     if (location.hash === from) location.hash = treeLink(path);
     app.refresh();

@@ -1,7 +1,7 @@
 // One node: its data, who changed it, and everything else that is known about it.
 
 import { aclList, openAcl } from './acl.js';
-import { changeBefore, openCreate, openDelete, openEdit, restoreBefore } from './change.js';
+import { changeBefore, openCreate, openDelete, openEdit, undelete } from './change.js';
 import { asText, dataView, fromBase64, isGzip, unpack, viewsOf } from './data.js';
 import { h } from './dom.js';
 import { nodeHistory } from './history.js';
@@ -108,7 +108,7 @@ export function nodePage(app, { reload, slow }) {
         ),
         app.me.mode === 'write' &&
           h.button(
-            { type: 'button', onclick: () => app.whileWriting(() => restoreBefore(last.zxid, facts.at, app)) },
+            { type: 'button', onclick: () => app.whileWriting(() => undelete(last.zxid, facts.at, app)) },
             t('Restore'),
           ),
       );

@@ -278,6 +278,8 @@ export default {
   "Server {id} didn't respond": '服务器 {id} 没有响应',
   'Check in a moment whether the nodes were restored': '请稍后检查节点是否已恢复',
   'The parent of this node was deleted, too': '此节点的父节点也已被删除',
+  'Only {done} of {total} nodes were restored: {text}': '{total} 个节点中只恢复了 {done} 个：{text}',
+  "An ephemeral node can't be restored: it belongs to its session": '临时节点属于其会话，无法恢复',
   'Restore the parent': '请恢复父节点',
   'There are too many differences: restore a smaller part of the tree': '差异过多：请恢复较小的子树',
   'This is too much data: restore a smaller part of the tree, or use roo restore':

@@ -110,6 +110,12 @@ export default {
   'Deleted {time} by {who}.': '{time}被 {who} 删除。',
   'What else has changed since?': '此后还有哪些变化？',
   Restore: '恢复',
+  'Restored {count} node|Restored {count} nodes': '已恢复 {count} 个节点',
+  'Not restored, because they were ephemeral or you can’t read them: {count}.':
+    '有 {count} 个节点未恢复：它们是临时节点，或你没有读取权限。',
+  'Not restored, because they were deleted separately in the hour before: {count}.':
+    '有 {count} 个节点未恢复：它们是在此前一小时内单独删除的。',
+  'To get them back, choose an earlier moment under Backups.': '要找回它们，请在“备份”页选择更早的时间点。',
   'This node doesn’t exist': '此节点不存在',
   'The server’s latest logs don’t mention it.': '服务器最近的日志中没有它的记录。',
   'Show as': '显示格式',

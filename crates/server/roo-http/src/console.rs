@@ -7,7 +7,7 @@
 //! nodes, which their ACLs protect: they only see what the caller may read (`visibility`). So does
 //! `backups` where it compares nodes with those of the `point_in_time`; `restorable` finds out which
 //! moments exist. `changes` has what the console does, and `trash` keeps what it deletes. `load`
-//! samples this server's requests for `hot`.
+//! samples this server's requests for `hot`. `undelete` restores what any client has deleted.
 //! `search` finds nodes, `order` sorts their names, and `systems` knows those of Kafka and others.
 
 pub(crate) mod backups;
@@ -33,6 +33,7 @@ pub(crate) mod search;
 mod systems;
 pub(crate) mod trash;
 pub(crate) mod tree;
+mod undelete;
 mod visibility;
 pub(crate) mod writes;
 

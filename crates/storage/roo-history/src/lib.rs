@@ -7,9 +7,11 @@
 //! - [`replay`][]: applying records to it, and comparing their digests
 //! - [`history`][]: choosing the snapshot and the records for a moment
 //! - [`changes`][]: the nodes that transactions change
+//! - [`deletion`][]: the nodes that a recursive delete has removed
 //! - [`error`][]: the errors
 
 pub mod changes;
+pub mod deletion;
 pub mod error;
 pub mod history;
 pub mod replay;

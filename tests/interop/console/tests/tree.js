@@ -236,6 +236,7 @@ export default {
     ask('delete /shop/live');
     await open('#/tree/shop/live', other);
     await button(page.locator('.answer'), 'Restore').click();
+    await page.locator('#toast').getByText('Restored 1 node').waitFor();
     await page.locator('.data').waitFor();
   },
 };

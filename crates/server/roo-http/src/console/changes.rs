@@ -21,7 +21,7 @@ use tokio::runtime::Handle;
 
 use super::peer_query::PeerQuery;
 use super::point_in_time::RestoreSource;
-use super::trash::{Label, Nodes, acl_size, entry, parent};
+use super::trash::{Label, Nodes, acl_size, entry, entry_size, parent};
 use super::tree::{Stat, find};
 use super::{Console, ConsoleError};
 use crate::gateway;
@@ -31,7 +31,7 @@ const CONSOLE_DELETED: usize = 10_000;
 
 /// Bytes of data and ACLs that the console restores from a snapshot at once, and bytes of ACLs that
 /// it keeps of a deletion.
-const CONSOLE_RESTORED_BYTES: usize = 64 * 1024 * 1024;
+pub(super) const CONSOLE_RESTORED_BYTES: usize = 64 * 1024 * 1024;
 
 /// What a change of a node results in.
 #[derive(Clone, Debug, Serialize)]
@@ -336,8 +336,12 @@ impl Console {
         Ok(())
     }
 
-    /// Creates nodes again. Those that exist stay as they are.
-    async fn restore(&self, principal: &Principal, nodes: Nodes) -> Result<(), ConsoleError> {
+    /// Creates nodes again, and returns how many. Those that exist stay as they are.
+    pub(super) async fn restore(
+        &self,
+        principal: &Principal,
+        nodes: Nodes,
+    ) -> Result<usize, ConsoleError> {
         let client = self.session(principal).await?;
         let creations = nodes.into_iter().filter_map(|(path, mut entry)| {
             let is_missing = self.shared.state.read().tree.find(&path).is_none();
@@ -347,10 +351,27 @@ impl Console {
         let creations: Vec<_> = creations.collect();
         let written =
             subtree::write(&client, &creations, Atomicity::split(usize::MAX), |_| {}).await;
-        written.map_err(|partial| partial.error.into())
+        let total = creations.len();
+        match written {
+            Ok(()) => Ok(total),
+            Err(partial) if partial.done == 0 => Err(partial.error.into()),
+            Err(partial) => Err(ConsoleError::Failed(format!(
+                "Only {} of {total} nodes were restored: {}.",
+                partial.done,
+                partial.error.reason()
+            ))),
+        }
     }
 
-    /// Creates the nodes at and below a path that no longer exist.
+    pub(super) fn require_parent(&self, path: &str) -> Result<(), ConsoleError> {
+        if self.shared.state.read().tree.find(parent(path)).is_none() {
+            let text = "The parent of this node was deleted, too. Restore the parent.";
+            return Err(ConsoleError::Invalid(text.into()));
+        }
+        Ok(())
+    }
+
+    /// Creates the nodes at and below a path that no longer exist, and returns how many.
     ///
     /// # Errors
     /// If the snapshot is damaged, or the user may not create the nodes.
@@ -359,11 +380,8 @@ impl Console {
         principal: &Principal,
         past: &RestoreSource,
         path: &str,
-    ) -> Result<(), ConsoleError> {
-        if self.shared.state.read().tree.find(parent(path)).is_none() {
-            let text = "The parent of this node was deleted, too. Restore the parent.";
-            return Err(ConsoleError::Invalid(text.into()));
-        }
+    ) -> Result<usize, ConsoleError> {
+        self.require_parent(path)?;
         let comparison = self.compare(principal, past, path)?;
         if comparison.cut {
             let text = "There are too many differences: restore a smaller part of the tree.";
@@ -377,16 +395,13 @@ impl Console {
             if !missing.contains(node.path) {
                 return true;
             }
-            let size = node.data.map_or(0, <[u8]>::len) + acl_size(node);
-            let rest = left.checked_sub(size);
+            let rest = left.checked_sub(entry_size(node));
             left = rest.unwrap_or(0);
             nodes.extend(entry(node, &rules));
             rest.is_some()
         });
         if !examined.map_err(|_| ConsoleError::Damaged)? {
-            let text =
-                "This is too much data: restore a smaller part of the tree, or use roo restore.";
-            return Err(ConsoleError::Invalid(text.into()));
+            return Err(too_much_data());
         }
         self.restore(principal, nodes).await
     }
@@ -446,6 +461,11 @@ impl Console {
         self.shared.inbox.push(Input::Event(event));
         Ok(())
     }
+}
+
+pub(super) fn too_much_data() -> ConsoleError {
+    let text = "This is too much data: restore a smaller part of the tree, or use roo restore.";
+    ConsoleError::Invalid(text.into())
 }
 
 fn too_many_nodes() -> ConsoleError {

@@ -11,6 +11,7 @@ use roo_backup::plan::PlanError;
 use roo_backup::store::Store;
 use roo_history::error::HistoryError;
 use roo_history::history::History;
+use roo_history::replay::Replay;
 use roo_history::snapshot::examine_snapshot;
 use roo_server::storage::load_settings;
 use roo_state::snapshot::SavedNode;
@@ -74,20 +75,34 @@ impl Console {
             return self.snapshot(name).map(RestoreSource::Snapshot);
         }
         let moment: Moment = name.parse().map_err(ConsoleError::Invalid)?;
+        let (replay, guard) = self.replay_to(moment).await?;
+        Ok(RestoreSource::Moment(Box::new(replay.state), guard))
+    }
+
+    /// This server's snapshots and logs.
+    pub(super) fn own_history(&self) -> History {
+        let (snapshots, logs) = (&self.dir.snapshots, &self.dir.logs);
+        History::open(&self.disk, snapshots, logs, load_settings(&self.config))
+    }
+
+    /// The data of a moment, and a guard to hold while it's in memory.
+    pub(super) async fn replay_to(
+        &self,
+        moment: Moment,
+    ) -> Result<(Replay, OwnedMutexGuard<()>), ConsoleError> {
         let guard = Arc::clone(&self.restore_source_lock).lock_owned().await;
         let tree = self.shared.state.read().tree.memory();
         if self.shared.memory.left(tree) < tree {
             let text = "The server has too little memory for this. Use roo restore.";
             return Err(ConsoleError::Invalid(text.into()));
         }
-        let (snapshots, logs) = (&self.dir.snapshots, &self.dir.logs);
-        let history = History::open(&self.disk, snapshots, logs, load_settings(&self.config));
+        let history = self.own_history();
         // This server may have applied a change that isn't in its log yet, so the log may end earlier.
         let own = history
             .zxid_at(moment)
             .and_then(|end| history.state_from(end, end));
-        let state = match (own, &self.config.backup.location) {
-            (Ok(replay), _) => replay.state,
+        let replay = match (own, &self.config.backup.location) {
+            (Ok(replay), _) => replay,
             (_, Some(location)) => self.download(location, moment).await?,
             (Err(HistoryError::Store(error)), None) => {
                 tracing::warn!(%error, "the console can't read the logs");
@@ -99,11 +114,11 @@ impl Console {
                 return Err(ConsoleError::Invalid(text.into()));
             }
         };
-        Ok(RestoreSource::Moment(Box::new(state), guard))
+        Ok((replay, guard))
     }
 
     /// The data of a moment from the continuous backup.
-    async fn download(&self, location: &Location, moment: Moment) -> Result<State, ConsoleError> {
+    async fn download(&self, location: &Location, moment: Moment) -> Result<Replay, ConsoleError> {
         let credentials = self.config.backup.credentials();
         let store = credentials.and_then(|credentials| Store::open(location, &credentials));
         let store = store.map_err(|it| failed(&it))?;
@@ -124,7 +139,7 @@ impl Console {
         let replay = history.map(|history| history.state_at(Moment::Latest));
         remove(self.disk.as_ref(), &files);
         let replay = replay.map_err(|error| failed(&error))?;
-        Ok(replay.map_err(|_| ConsoleError::Damaged)?.state)
+        replay.map_err(|_| ConsoleError::Damaged)
     }
 }
 

@@ -93,6 +93,11 @@ pub(super) fn acl_size(node: &SavedNode<'_>) -> usize {
     node.acl.map_or(0, |list| list.iter().map(size).sum())
 }
 
+/// The memory that [`entry`] takes for a node.
+pub(super) fn entry_size(node: &SavedNode<'_>) -> usize {
+    size_of::<Entry>() + node.path.len() + node.data.map_or(0, <[u8]>::len) + acl_size(node)
+}
+
 fn create(state: &mut State, zxid: Zxid, path: String, entry: Entry) {
     let node = CreateTxn {
         path,

@@ -13,6 +13,7 @@ use roo_client::Revision;
 use roo_config::admin::ConsoleMode;
 use roo_gateway::{Problem, acl_entry};
 use roo_proto::acl::Acl;
+use roo_proto::ids::Zxid;
 use roo_server::access::Principal;
 use roo_status::hexadecimal;
 use serde::de::DeserializeOwned;
@@ -79,6 +80,13 @@ struct Undo {
 }
 
 #[derive(Deserialize)]
+struct Undelete {
+    path: String,
+    /// The transaction that deleted the node.
+    zxid: String,
+}
+
+#[derive(Deserialize)]
 struct EndSession {
     session: String,
 }
@@ -129,10 +137,16 @@ pub(super) fn routes() -> Router {
     });
     let restore = mutation(async |console, user, Restore { name, path, apply }| {
         let past = console.saved_nodes(&name).await?;
-        if apply {
-            console.restore_missing(user, &past, &path).await?;
-        }
-        console.compare(user, &past, &path)
+        let restored = if apply {
+            console.restore_missing(user, &past, &path).await?
+        } else {
+            0
+        };
+        let left = console.compare(user, &past, &path)?;
+        Ok(json!({ "restored": restored, "differences": left.differences, "cut": left.cut }))
+    });
+    let undelete = mutation(async |console, user, Undelete { path, zxid }| {
+        console.undelete(user, &path, Zxid(parse_id(&zxid)?)).await
     });
     Router::new()
         .route("/login", post(log_in))
@@ -142,6 +156,7 @@ pub(super) fn routes() -> Router {
         .route("/tree/set", set)
         .route("/tree/acl", set_acl)
         .route("/tree/delete", delete)
+        .route("/tree/undelete", undelete)
         .route("/undo", undo)
         .route("/clients/end", post(end_session))
         .route("/backups/save", post(save))

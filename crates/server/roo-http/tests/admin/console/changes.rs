@@ -264,6 +264,56 @@ fn nodes_return_as_they_were_before_any_change() {
     assert_eq!([from - 1, from].map(status), [400, 200]);
 }
 
+#[test]
+fn a_recursive_delete_is_restored_with_its_descendants() {
+    let server = writing();
+    let (mut client, mut other) = (server.client(), server.client());
+    let call = |client: &mut wire::Client, op, body: Vec<u8>| {
+        assert_eq!(client.call(1, op, &body).unwrap().error, 0);
+    };
+    for path in ["/a", "/a/dir", "/a/obsolete"] {
+        client.create(path, b"").unwrap();
+    }
+    let paths: Vec<_> = (0..5000).map(|number| format!("/a/dir/{number}")).collect();
+    let in_batches = |client: &mut wire::Client, op, body: fn(&str) -> Vec<u8>| {
+        for batch in paths.chunks(500) {
+            let ops: Vec<_> = batch.iter().map(|path| (op, body(path))).collect();
+            call(client, op_code::MULTI, wire::multi(&ops));
+        }
+    };
+    in_batches(&mut client, op_code::CREATE, |path| {
+        wire::create(path, b"1", 0)
+    });
+    let secret = wire::create_with_acl("/a/secret", b"", &[(31, "digest", "ann:hash")], 0);
+    call(&mut other, op_code::CREATE, secret);
+    call(
+        &mut other,
+        op_code::CREATE,
+        wire::create("/a/lock", b"", wire::EPHEMERAL),
+    );
+    call(&mut other, op_code::DELETE, wire::delete("/a/obsolete"));
+
+    in_batches(&mut client, op_code::DELETE, wire::delete);
+    call(&mut other, op_code::SET_DATA, wire::set("/a/dir", b"2"));
+    for path in ["/a/dir", "/a/secret", "/a/lock", "/a"] {
+        call(&mut client, op_code::DELETE, wire::delete(path));
+    }
+
+    let browser = browser(&server);
+    let undelete =
+        json!({ "path": "/a", "zxid": browser.get("node?path=/a")["history"][0]["zxid"] });
+    let counts = done(&browser, "tree/undelete", &undelete);
+    assert_eq!(
+        counts,
+        json!({ "restored": 5002, "skipped": 2, "earlier": 1 })
+    );
+    let dir = browser.get("tree?path=/a/dir");
+    assert_eq!(dir["stat"]["children"], 5000);
+    assert_eq!(dir["data"], "Mg==");
+    assert_eq!(browser.get("tree?path=/a/dir/0")["data"], "MQ==");
+    assert_eq!(browser.post("tree/undelete", &undelete).status, 409);
+}
+
 fn restorable(browser: &Browser<'_>) -> Value {
     let ask = || browser.get("backups")["restorable"].clone();
     await_value("what can be restored", ask, |it| !it.is_null())

@@ -1,0 +1,167 @@
+//! Finds the nodes that a recursive delete has removed. Clients delete a subtree from the bottom up, in
+//! many transactions, so it's already empty right before its top node is deleted.
+
+use roo_proto::ids::Zxid;
+use roo_proto::path::is_under;
+use roo_proto::txn::TxnHeader;
+use roo_state::snapshot::SavedNode;
+use roo_store::error::StoreError;
+
+use crate::changes::{NodeWrite, Operation, for_each_write};
+use crate::history::{History, Step};
+use crate::replay::Replay;
+
+/// A longer pause separates two deletions, in ms. An election in the middle of one is shorter.
+const MAX_PAUSE_MS: i64 = 30_000;
+
+/// How long before a recursive delete other deletions in its subtree are counted, in ms.
+const EARLIER_MS: i64 = 3_600_000;
+
+/// The transactions that deleted a subtree. The log doesn't mark them, so these are the deletions in
+/// it that one session made in a row: without a long pause, and without another write to the subtree.
+#[derive(Debug)]
+pub struct RecursiveDelete<'p> {
+    top: &'p str,
+    /// The transaction that deleted the top node.
+    last: TxnHeader,
+    /// The first transaction, as far as the log has been read.
+    first: Zxid,
+    /// The time of the session's latest write to the subtree, if that was a deletion.
+    previous_ms: Option<i64>,
+    /// Recent deletions in the subtree by any session.
+    recent: usize,
+    /// How many of those came before `first`.
+    earlier: usize,
+}
+
+const fn deletes(write: &NodeWrite<'_>) -> bool {
+    matches!(write.operation, Operation::Delete | Operation::Reap)
+}
+
+impl<'p> RecursiveDelete<'p> {
+    /// Starts the search, given the transaction that deleted `top`.
+    #[must_use]
+    pub const fn ending_with(last: TxnHeader, top: &'p str) -> Self {
+        Self {
+            top,
+            last,
+            first: last.zxid,
+            previous_ms: None,
+            recent: 0,
+            earlier: 0,
+        }
+    }
+
+    /// Takes the next write of the log, oldest first.
+    pub fn observe(&mut self, header: &TxnHeader, write: &NodeWrite<'_>) {
+        if header.zxid > self.last.zxid || !is_under(write.path, self.top) {
+            return;
+        }
+        let is_within = |from: i64, to: i64, ms| to.saturating_sub(from) <= ms;
+        if header.client_id == self.last.client_id {
+            if !self
+                .previous_ms
+                .is_some_and(|at| is_within(at, header.time, MAX_PAUSE_MS))
+            {
+                (self.first, self.earlier) = (header.zxid, self.recent);
+            }
+            self.previous_ms = deletes(write).then_some(header.time);
+        }
+        if deletes(write) && is_within(header.time, self.last.time, EARLIER_MS) {
+            self.recent += 1;
+        }
+        // What came before belongs to an earlier node with the same path.
+        if write.operation == Operation::Create && write.path == self.top {
+            (self.previous_ms, self.recent) = (None, 0);
+        }
+    }
+
+    /// The last moment at which the subtree was whole.
+    #[must_use]
+    pub const fn before(&self) -> Zxid {
+        Zxid(self.first.0.saturating_sub(1))
+    }
+
+    /// The number of deletions in the subtree in the hour before, which aren't part of this one.
+    #[must_use]
+    pub const fn earlier(&self) -> usize {
+        self.earlier
+    }
+
+    /// Passes each deleted node to `each`, with its last content, children first. That includes nodes
+    /// that others deleted meanwhile, such as containers that had become empty. `replay` must be at
+    /// [`RecursiveDelete::before`].
+    ///
+    /// # Errors
+    /// If a log is damaged, or a record is missing.
+    pub fn nodes(
+        &self,
+        history: &History,
+        replay: &mut Replay,
+        each: &mut dyn FnMut(&SavedNode<'_>),
+    ) -> Result<(), StoreError> {
+        history.replay(replay, self.last.zxid, |step| {
+            let Step::Before(state, _, txn) = step else {
+                return Ok(());
+            };
+            let tree = &state.tree;
+            for_each_write(txn, &mut |write| {
+                if deletes(&write)
+                    && is_under(write.path, self.top)
+                    && let Some(id) = tree.find(write.path)
+                {
+                    each(&SavedNode {
+                        path: write.path,
+                        data: tree.data(id),
+                        acl: Some(&tree.acls.list(tree.acl_id(id)).into()),
+                        owner: tree.owner(id),
+                    });
+                }
+            });
+            Ok(())
+        })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use Operation::{Create, Delete, SetData};
+
+    #[test]
+    fn a_recursive_delete_is_one_sessions_deletions_in_a_row() {
+        // Session 1 deletes /a/x at 0 s. Then comes this write, and session 1 deletes /a.
+        for (session, seconds, operation, path, expected) in [
+            (1, 1, Delete, "/a/y", (0, 0)),
+            (2, 1, Create, "/a/y", (0, 0)),
+            (1, 1, SetData, "/ab", (0, 0)),
+            (1, 1, SetData, "/a", (2, 1)),
+            (1, 60, Delete, "/a/y", (1, 1)),
+            (1, 7200, Delete, "/a/y", (1, 0)),
+            (2, 1, Create, "/a", (2, 0)),
+        ] {
+            let header = |zxid, client_id, seconds: i64| TxnHeader {
+                zxid: Zxid(zxid),
+                client_id,
+                cxid: 0,
+                time: seconds * 1000,
+            };
+            let write = |operation, path| NodeWrite {
+                operation,
+                path,
+                data: None,
+                acl: None,
+            };
+            let last = header(3, 1, seconds);
+            let mut found = RecursiveDelete::ending_with(last, "/a");
+            found.observe(&header(1, 1, 0), &write(Delete, "/a/x"));
+            found.observe(&header(2, session, seconds), &write(operation, path));
+            found.observe(&last, &write(Delete, "/a"));
+            assert_eq!(
+                (found.before().0, found.earlier()),
+                expected,
+                "{operation:?} {path} at {seconds} s"
+            );
+        }
+    }
+}
