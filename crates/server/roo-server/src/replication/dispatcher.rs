@@ -41,6 +41,9 @@ const SLOW_COMMIT_MS: u64 = 100;
 /// Work of applying a transaction, or each change of one that has several.
 const APPLIED_WORK: usize = 200;
 
+/// Longer watch events are only queued within an eighth of `memoryLimitBytes`.
+const LONG_EVENT_BYTES: usize = 4096;
+
 /// Holds the locks of all I/O threads' shared data while a batch is applied.
 pub struct Dispatcher<'a> {
     shared: &'a Shared,
@@ -282,7 +285,7 @@ impl Deliveries for Dispatcher<'_> {
                     }
                     *has_output = true;
                     self.work += work_budget::work_of(0, self.frame.len(), 0);
-                    if outbox.bytes.len() + self.frame.len() > handle.max_outbox_bytes {
+                    if !has_room(self.shared, handle, outbox.bytes.len(), self.frame.len()) {
                         // The client will learn of the change when it reconnects and registers its
                         // watches again.
                         Counters::inc(&self.shared.stats.counters.mailbox);
@@ -471,6 +474,14 @@ impl Deliveries for Dispatcher<'_> {
         // This repeats with every record. The replica's loop logs a warning.
         tracing::debug!(%zxid, expected, actual, "the digest of the tree differs from the one in the transaction");
     }
+}
+
+/// Whether a watch event of `len` bytes fits into an outbox that has `queued` bytes. A small tree with
+/// a long name can fill all outboxes in one transaction, which a server with little memory wouldn't
+/// survive.
+fn has_room(shared: &Shared, handle: &IoHandle, queued: usize, len: usize) -> bool {
+    let share = || shared.memory.limit() / 8 / shared.clients.io.len() as u64;
+    queued + len <= handle.max_outbox_bytes && (len <= LONG_EVENT_BYTES || queued as u64 <= share())
 }
 
 fn commit_times(stats: &ServerStats, role: Role) -> Option<Runs<'_>> {

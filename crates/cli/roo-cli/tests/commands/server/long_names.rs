@@ -16,7 +16,7 @@ fn peak_mb(server: &Server) -> u64 {
 #[test]
 fn a_session_below_a_long_name_ends_and_is_replayed_in_little_memory() {
     // The second start also loads most of the nodes from a snapshot.
-    let (dir, server) = standalone("forceSync=no\nsnapCount=400\n");
+    let (dir, server) = standalone("forceSync=no\nsnapCount=400\nmemoryLimitBytes=32000000\n");
     let connect =
         |server: &Server| Client::connect(server.address, &ConnectRequest::default()).unwrap();
     let mut client = connect(&server);
@@ -28,6 +28,12 @@ fn a_session_below_a_long_name_ends_and_is_replayed_in_little_memory() {
         let create = wire::create(&format!("{top}/{number}/e"), b"", wire::EPHEMERAL);
         assert_eq!(client.call(1, op::CREATE, &create).unwrap().error, 0);
     }
+    let mut watcher = connect(&server);
+    let recursive = wire::Encoder::new().text("/").int(1);
+    assert_eq!(
+        watcher.call(1, op::ADD_WATCH, &recursive.0).unwrap().error,
+        0
+    );
     let limit = peak_mb(&server) + 25;
     let check = |server: Server| {
         let reply = connect(&server).call(1, op::EXISTS, &wire::read(&format!("{top}/0/e")));
