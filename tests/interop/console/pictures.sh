@@ -74,4 +74,5 @@ sleep "$((${1:-15} * 60 - 45))"
 ROO_AUTH=digest:alice:a at 2 set /config/shop/opening-hours '{"monday":"9-18","saturday":"10-14"}' >/dev/null
 ROO_AUTH=digest:bob:b at 3 delete /config/shop/opening-hours >/dev/null
 sleep 45
-node target/interop/clients/console/pictures.js docs/book/src/operations/console
+# The browser must not compete with the servers for the CPU or the disk, or the charts would show that.
+TMPDIR=/dev/shm nice node target/interop/clients/console/pictures.js docs/book/src/operations/console
