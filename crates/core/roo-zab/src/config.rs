@@ -79,6 +79,12 @@ impl Config {
         self.heartbeat_timeout_ms.saturating_add(extra_ms)
     }
 
+    /// How much longer than a link's timeout to wait for a silent peer, in ms. It may only be paused,
+    /// and waiting for as long as the election would take at most doubles the outage if it isn't.
+    pub(crate) fn grace_ms(&self, election_ms: u64) -> u64 {
+        election_ms.min(self.sync_timeout_ms() / 2)
+    }
+
     /// The length of some heartbeats in ms.
     pub(crate) const fn heartbeats_ms(&self, count: u64) -> u64 {
         self.heartbeat_ms.saturating_mul(count)

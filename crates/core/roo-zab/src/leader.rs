@@ -31,6 +31,7 @@ use crate::message::{LinkId, Message, Notification, PeerKind, PeerState, Standin
 use crate::quorum::is_quorum;
 use crate::server::{NextRole, Server};
 use crate::status::LinkStatus;
+use crate::sync_time::SyncTime;
 use heartbeats::Detector;
 use transfer::{DiskLag, Transfer};
 
@@ -228,6 +229,7 @@ pub(crate) struct Leader {
     history_epoch: u32,
     transfer: Option<Transfer>,
     disk_lag: DiskLag,
+    sync_time: SyncTime,
 }
 
 impl Leader {
@@ -249,6 +251,7 @@ impl Leader {
             history_epoch: server.log.current_epoch,
             transfer: None,
             disk_lag: DiskLag::default(),
+            sync_time: SyncTime::default(),
         };
         leader.settle_epoch(server, effects);
         leader

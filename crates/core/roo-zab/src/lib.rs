@@ -41,6 +41,7 @@ pub mod rebreak;
 mod reconfig_view;
 mod server;
 pub mod status;
+mod sync_time;
 pub mod trace;
 pub mod zab;
 

@@ -56,7 +56,12 @@ impl LearnerLink {
 
     /// Whether the learner is synchronised, and hasn't been silent for its timeout.
     pub(super) fn is_responsive(&self, server: &Server) -> bool {
+        self.is_responsive_within(0, server)
+    }
+
+    fn is_responsive_within(&self, grace_ms: u64, server: &Server) -> bool {
         let silent_ms = server.config.heartbeats_ms(self.detector.missed);
+        let silent_ms = silent_ms.saturating_sub(grace_ms);
         self.is_live() && self.timeout_ms(server).is_none_or(|ms| silent_ms < ms)
     }
 }
@@ -104,7 +109,12 @@ impl Leader {
         let is_established = self.stage == LeaderStage::Broadcasting;
         // A proposed voter that still observes answers pings, but can't help to commit anything.
         // Only the next epoch can complete a change that depends on it.
-        let can_commit = |it: &LearnerLink| it.follows() && it.is_responsive(server);
+        let can_commit = |it: &LearnerLink| {
+            let election_ms = it
+                .election_ms()
+                .max(self.sync_time.election_ms(&server.config));
+            it.follows() && it.is_responsive_within(server.config.grace_ms(election_ms), server)
+        };
         if is_established && !self.has_quorum(server, can_commit) {
             server.connectivity.on_lost_quorum();
             return NextRole::Look;

@@ -12,13 +12,12 @@ use super::{Leader, LeaderStage, LearnerLink, LearnerStep};
 use crate::effect::{Effect, Role};
 use crate::message::{Message, PeerKind, Standing};
 use crate::server::Server;
+use crate::sync_time::ELECTION_SYNCS;
 
 /// How long the learners have to leave a leader that transfers its leadership.
 const RETIRE_MS: u64 = 100;
 /// The first candidate may take this many heartbeat timeouts to accept its own epoch.
 const STALL_TIMEOUTS: u64 = 2;
-/// The most syncs that an ordinary election waits for, one after the other.
-const ELECTION_SYNCS: u64 = 4;
 /// At each heartbeat, the estimate of a learner's latency falls by one part in this many.
 const LATENCY_DECAY: u64 = 32;
 
@@ -43,7 +42,7 @@ impl LearnerLink {
     }
 
     /// How long an election would take if all disks were like this learner's, in ms.
-    const fn election_ms(&self) -> u64 {
+    pub(super) const fn election_ms(&self) -> u64 {
         self.ack_latency_ms.saturating_mul(ELECTION_SYNCS)
     }
 }
@@ -145,7 +144,13 @@ impl Leader {
 
     /// At each heartbeat: updates what is known about this server's disk and the learners'.
     pub(super) fn measure_disks(&mut self, server: &Server) {
-        for learner in self.learners.values_mut() {
+        self.sync_time.on_heartbeat(&server.log);
+        // A silent learner's estimate decides how long to wait for it.
+        for learner in self
+            .learners
+            .values_mut()
+            .filter(|it| it.is_responsive(server))
+        {
             learner.ack_latency_ms -= learner.ack_latency_ms.div_ceil(LATENCY_DECAY);
         }
         let durable = server.log.durable.max(Zxid::new(self.epoch, 0));

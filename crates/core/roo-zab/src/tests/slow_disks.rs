@@ -140,3 +140,26 @@ fn a_follower_that_returns_to_its_leader_does_not_wait_for_its_disk() {
     world.settle();
     assert_eq!(world.zab(follower).status().delivered, zxid);
 }
+
+#[test]
+fn servers_wait_for_a_silent_peer_for_as_long_as_an_election_would_take() {
+    // The last sync takes 0.9 s, unless fast ones follow it.
+    for (fast_syncs, silent_ms, elects) in [(0, 2_000, false), (0, 5_000, true), (4, 900, true)] {
+        let (mut world, [leader, a, b]) = ensemble_of();
+        let before = world.epoch();
+        world.held_disks.extend([leader, a, b]);
+        world.propose(leader, "slow");
+        world.advance(900);
+        world.held_disks.clear();
+        world.advance(200);
+        for _ in 0..fast_syncs {
+            world.propose(leader, "fast");
+            world.advance(100);
+        }
+        world
+            .cut
+            .extend([(leader, a), (leader, b), (a, leader), (b, leader)]);
+        world.advance(silent_ms);
+        assert_eq!(world.epoch() > before, elects, "{fast_syncs} {silent_ms}");
+    }
+}
