@@ -93,6 +93,8 @@ pub struct Status {
     pub synced_observers: usize,
     /// Leader: learners that aren't synchronised yet.
     pub syncing: usize,
+    /// Leader: whether a transfer of the leadership is waiting for its target.
+    pub transferring: bool,
     /// Number of voters in the ensemble in force. Java: `quorum_size`.
     pub quorum_size: usize,
     /// Whether a reconfiguration is in progress, so that no other can be proposed.

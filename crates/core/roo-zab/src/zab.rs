@@ -290,6 +290,7 @@ impl Zab {
             synced_followers: 0,
             synced_observers: 0,
             syncing: 0,
+            transferring: false,
             quorum_size: self.server.membership.current.voters().count(),
             reconfiguring: self.server.membership.next.is_some(),
             recovering: log.recovering,
@@ -316,6 +317,7 @@ impl Zab {
             Machine::Leading(leader) => {
                 status.leader = Some(self.server.me());
                 status.epoch = leader.epoch.max(log.current_epoch);
+                status.transferring = leader.is_transferring(&self.server);
                 status.links = leader.links(&self.server).collect();
                 for link in &status.links {
                     match (link.synced, link.observer) {

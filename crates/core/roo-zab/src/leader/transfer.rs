@@ -82,6 +82,11 @@ impl Leader {
         });
     }
 
+    /// Whether a transfer is still waiting for its target.
+    pub(crate) fn is_transferring(&self, server: &Server) -> bool {
+        self.transfer.is_some_and(|it| it.deadline >= server.now)
+    }
+
     /// The learners that could lead next. A server that can't be elected must not begin an epoch: if
     /// it failed halfway, it could be ahead of every candidate.
     fn successors<'a>(&'a self, server: &'a Server) -> impl Iterator<Item = &'a LearnerLink> {
@@ -187,7 +192,7 @@ impl Leader {
 
     /// At each heartbeat: begins a transfer if another server would be a better leader.
     pub(super) fn consider_transfer(&mut self, server: &mut Server, effects: &mut Vec<Effect>) {
-        if self.transfer.is_some_and(|it| it.deadline >= server.now) {
+        if self.is_transferring(server) {
             return;
         }
         let config = &server.config;

@@ -16,9 +16,6 @@ use crate::admin::Admin;
 use crate::shared::Shared;
 use crate::shared::inbox::Input;
 
-/// How long a leader waits for a transfer to begin before it considers the target unresponsive.
-const TRANSFER_TIMEOUT: Duration = Duration::from_millis(700);
-
 /// How long a leader that stops tries to hand over.
 const HANDOVER_TIMEOUT: Duration = Duration::from_secs(3);
 
@@ -38,13 +35,15 @@ pub(crate) fn candidates(shared: &Shared, zab: &Status) -> Vec<ServerId> {
 
 /// Starts a transfer. Returns whether this server has stepped down in time; Zab silently drops a
 /// transfer whose target doesn't respond.
-pub(crate) fn transfer(admin: &Admin, to: ServerId, epoch: u32) -> bool {
+pub(crate) fn transfer(admin: &Admin, to: ServerId, epoch: u32, deadline: Instant) -> bool {
     let event = Event::Zab(roo_zab::Event::TransferLeadership { to });
     admin.shared.inbox.push(Input::Event(event));
-    let deadline = Instant::now() + TRANSFER_TIMEOUT;
+    let mut has_stepped_down = false;
     await_zab(admin, deadline, Zab::status, |zab| {
-        zab.phase != Phase::Broadcasting || zab.epoch != epoch
-    })
+        has_stepped_down = zab.phase != Phase::Broadcasting || zab.epoch != epoch;
+        has_stepped_down || !zab.transferring
+    });
+    has_stepped_down
 }
 
 /// If this server leads, hands over and waits until its successor has a quorum without it, for at
@@ -84,7 +83,7 @@ fn hand_over(admin: &Admin, deadline: Instant) -> Result<(), &'static str> {
             return Err("some voters run Apache ZooKeeper, or this server can't connect to them");
         }
         let next = candidates.into_iter().find(|peer| tried.insert(*peer));
-        if transfer(admin, next.ok_or(NO_RESPONSE)?, zab.epoch) {
+        if transfer(admin, next.ok_or(NO_RESPONSE)?, zab.epoch, deadline) {
             break;
         }
     }

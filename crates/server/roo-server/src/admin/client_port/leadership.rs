@@ -1,5 +1,7 @@
 //! Hands leadership over, for example before the leader is restarted.
 
+use std::time::{Duration, Instant};
+
 use roo_proto::ids::ServerId;
 use roo_status::responses::Transfer;
 use roo_units::server_list;
@@ -9,6 +11,9 @@ use roo_zab::status::Phase;
 use super::{Context, Reply};
 use crate::admin::handover;
 use crate::client::administration::Call;
+
+/// The longest wait for a transfer to begin. Zab gives up much sooner, unless the disks are slow.
+const TIMEOUT: Duration = Duration::from_secs(15);
 
 /// Makes the server in the argument `to` the leader, or else the follower that has acknowledged the
 /// most and responds. Answers when this server has stepped down.
@@ -45,8 +50,9 @@ pub(in crate::admin) fn transfer(context: &mut Context, call: &Call) -> Result<R
     if targets.is_empty() {
         return Err(unchanged("no other voting server is in sync"));
     }
+    let deadline = Instant::now() + TIMEOUT;
     let mut each = targets.iter();
-    if let Some(to) = each.find(|to| handover::transfer(admin, **to, zab.epoch)) {
+    if let Some(to) = each.find(|to| handover::transfer(admin, **to, zab.epoch, deadline)) {
         return Reply::json(&Transfer { to: to.0 });
     }
     let names: Vec<String> = targets.iter().map(|id| id.0.to_string()).collect();
