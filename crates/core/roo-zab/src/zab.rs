@@ -8,6 +8,8 @@
 //!        +-- a reconfiguration named the leader --^
 //! ```
 
+mod monitoring;
+
 use alloc::vec::Vec;
 
 use roo_proto::ids::{ServerId, Time, Zxid};
@@ -25,7 +27,6 @@ use crate::membership::Membership;
 use crate::message::{LinkId, Message, NO_VOTE, Notification, PeerKind, PeerState, Vote};
 use crate::rebreak::{Bug, Rebreak};
 use crate::server::{NextRole, Server};
-use crate::status::{Phase, Status, leader_phase, learner_phase};
 use crate::trace::{PriorState, Step, Trace};
 
 /// One server's side of the Zab protocol.
@@ -273,75 +274,6 @@ impl Zab {
     #[must_use]
     pub const fn role(&self) -> Role {
         self.server.role
-    }
-
-    /// The current status, for monitoring.
-    #[must_use]
-    pub fn status(&self) -> Status {
-        let log = &self.server.log;
-        let mut status = Status {
-            state: self.state(),
-            phase: self.phase(),
-            leader: None,
-            epoch: log.current_epoch,
-            round: self.election.round,
-            vote: self.server.vote,
-            links: Vec::new(),
-            synced_followers: 0,
-            synced_observers: 0,
-            syncing: 0,
-            transferring: false,
-            quorum_size: self.server.membership.current.voters().count(),
-            reconfiguring: self.server.membership.next.is_some(),
-            recovering: log.recovering,
-            missing_voters: Vec::new(),
-            recovering_voters: Vec::new(),
-            positions: Vec::new(),
-            is_forced: false,
-            last_proposed: log.last(),
-            committed: log.committed,
-            durable: log.durable,
-            delivered: log.delivered,
-        };
-        match &self.machine {
-            Machine::Draining { .. } => {}
-            Machine::Looking => {
-                status.vote = self.election.proposal;
-                status.missing_voters = self.election.missing_voters(&self.server).collect();
-                status.recovering_voters = self.election.recovering_voters().collect();
-                let connectivity = &self.server.connectivity;
-                status.positions = connectivity.positions().collect();
-                status.positions.push((self.server.me(), log.position()));
-                status.is_forced = log.is_forced || connectivity.forced_voters().next().is_some();
-            }
-            Machine::Leading(leader) => {
-                status.leader = Some(self.server.me());
-                status.epoch = leader.epoch.max(log.current_epoch);
-                status.transferring = leader.is_transferring(&self.server);
-                status.links = leader.links(&self.server).collect();
-                for link in &status.links {
-                    match (link.synced, link.observer) {
-                        (false, _) => status.syncing += 1,
-                        (true, false) => status.synced_followers += 1,
-                        (true, true) => status.synced_observers += 1,
-                    }
-                }
-            }
-            Machine::Learning(learner) => {
-                status.leader = Some(learner.leader);
-                status.epoch = learner.epoch.max(log.current_epoch);
-            }
-        }
-        status
-    }
-
-    fn phase(&self) -> Phase {
-        match &self.machine {
-            Machine::Draining { .. } => Phase::AwaitDurable,
-            Machine::Looking => Phase::AwaitVotes,
-            Machine::Leading(leader) => leader_phase(leader),
-            Machine::Learning(learner) => learner_phase(learner),
-        }
     }
 
     /// The server's state, without the cost of a full [`Self::status`].

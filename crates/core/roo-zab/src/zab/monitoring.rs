@@ -1,0 +1,77 @@
+//! Collects the [`Status`] from the current role.
+
+use alloc::vec::Vec;
+
+use super::{Machine, Zab};
+use crate::status::{Phase, Status, leader_phase, learner_phase};
+
+impl Zab {
+    /// The current status, for monitoring.
+    #[must_use]
+    pub fn status(&self) -> Status {
+        let log = &self.server.log;
+        let mut status = Status {
+            state: self.state(),
+            phase: self.phase(),
+            leader: None,
+            epoch: log.current_epoch,
+            round: self.election.round,
+            vote: self.server.vote,
+            links: Vec::new(),
+            synced_followers: 0,
+            synced_observers: 0,
+            syncing: 0,
+            transferring: false,
+            quorum_size: self.server.membership.current.voters().count(),
+            reconfiguring: self.server.membership.next.is_some(),
+            recovering: log.recovering,
+            missing_voters: Vec::new(),
+            recovering_voters: Vec::new(),
+            positions: Vec::new(),
+            is_forced: false,
+            last_proposed: log.last(),
+            committed: log.committed,
+            durable: log.durable,
+            delivered: log.delivered,
+        };
+        match &self.machine {
+            Machine::Draining { .. } => {}
+            Machine::Looking => {
+                status.vote = self.election.proposal;
+                status.missing_voters = self.election.missing_voters(&self.server).collect();
+                status.recovering_voters = self.election.recovering_voters().collect();
+                let connectivity = &self.server.connectivity;
+                status.positions = connectivity.positions().collect();
+                status.positions.push((self.server.me(), log.position()));
+                status.is_forced = log.is_forced || connectivity.forced_voters().next().is_some();
+            }
+            Machine::Leading(leader) => {
+                status.leader = Some(self.server.me());
+                status.epoch = leader.epoch.max(log.current_epoch);
+                status.transferring = leader.is_transferring(&self.server);
+                status.links = leader.links(&self.server).collect();
+                for link in &status.links {
+                    match (link.synced, link.observer) {
+                        (false, _) => status.syncing += 1,
+                        (true, false) => status.synced_followers += 1,
+                        (true, true) => status.synced_observers += 1,
+                    }
+                }
+            }
+            Machine::Learning(learner) => {
+                status.leader = Some(learner.leader);
+                status.epoch = learner.epoch.max(log.current_epoch);
+            }
+        }
+        status
+    }
+
+    fn phase(&self) -> Phase {
+        match &self.machine {
+            Machine::Draining { .. } => Phase::AwaitDurable,
+            Machine::Looking => Phase::AwaitVotes,
+            Machine::Leading(leader) => leader_phase(leader),
+            Machine::Learning(learner) => learner_phase(learner),
+        }
+    }
+}
