@@ -267,6 +267,7 @@ impl Listener {
         if memory.try_reserve(&self.http2_memory, client.ip(), self.is_memory_short()) {
             return Ok(());
         }
+        self.state.count(|it| &it.http2_memory);
         self.timeout.shorten();
         if self.warning.is_due(self.clock.now()) {
             tracing::warn!(%client, "closed a connection with HTTP/2: admin.api.http2MaxBytes is reached; raise it if there are many gRPC clients, or memoryLimitBytes if memory is short");

@@ -401,6 +401,7 @@ async fn an_address_has_half_of_the_memory_for_connections() {
     let mut refused = connect(&server).await;
     assert!(refused.send_request(alive().unwrap()).await.is_err());
     await_log("admin.api.http2MaxBytes");
+    server.await_limit("http2_memory");
     assert_eq!(server.get("/livez").status, 200);
 }
 
