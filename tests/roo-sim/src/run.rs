@@ -146,7 +146,9 @@ fn await_service(world: &mut World, broken: &[usize], is_quorum_enough: bool) {
     let mut asked = None;
     while !world.has_ended() {
         world.run_until(world.now + 20_000);
-        let leader = world.leader().filter(|leader| others.contains(leader));
+        // A leader doesn't need its own disk while its followers are a quorum.
+        let may_lead = |at: &usize| others.contains(at) || world.servers[*at].stalled_until > end;
+        let leader = world.leader().filter(may_lead);
         let epoch = leader.and_then(|leader| world.servers[leader].epoch());
         let all = others.iter().map(|server| &world.servers[*server]);
         let serving: Vec<&Process> = all.filter(|it| it.epoch() == epoch).collect();

@@ -12,6 +12,7 @@
 //! - `server`, `durable` and `membership`: the state that all roles share
 //! - `election`, `leader` and `learner`: the roles
 //! - `connectivity`: which candidates can be reached
+//! - `sync_time`: what an election would cost
 //! - `history`: how to bring a learner up to date
 //! - `quorum`: the definition of a quorum
 //! - `reconfig_view`: what a leader checks before it proposes another ensemble

@@ -175,11 +175,14 @@ impl Leader {
     }
 
     /// Whether a follower is so far ahead of this server's disk that it should lead instead: by half
-    /// of the backlog at which commits stop, or by `syncLimit`, for which a follower would be dropped.
+    /// of the backlog at which commits stop, or by `syncLimit` while a learner waits for the log.
     /// And it must have been ahead for longer than an election would take.
+    ///
+    /// A hanging disk alone is no reason: this server couldn't follow, and would lose its clients.
     fn outpaces_disk(&self, learner: &LearnerLink, server: &Server) -> bool {
         let (lag, config) = (self.disk_lag, &server.config);
-        let hangs = config.heartbeats_ms(lag.stalled) >= config.sync_timeout_ms();
+        let hangs = config.heartbeats_ms(lag.stalled) >= config.sync_timeout_ms()
+            && self.learners.values().any(LearnerLink::awaits_log);
         let is_far_ahead = server
             .log
             .half_backlog()

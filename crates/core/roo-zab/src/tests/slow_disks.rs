@@ -79,15 +79,13 @@ fn a_synchronisation_may_take_longer_than_init_limit_while_the_disk_makes_progre
 }
 
 #[test]
-fn a_leader_whose_disk_delays_no_commit_stays_for_sync_limit() {
+fn a_leader_whose_disk_delays_no_commit_stays() {
     let (mut world, [leader, ..]) = ensemble_of::<3>();
     world.held_disks.insert(leader);
     let zxid = world.propose(leader, "second").unwrap();
-    world.advance(world.config.sync_timeout_ms() - 500);
+    world.advance(3 * world.config.sync_timeout_ms());
     assert_eq!(world.leader(), Some(leader));
     assert_eq!(world.zab(leader).status().committed, zxid);
-    world.advance(1_000);
-    assert!(world.leader().is_some_and(|id| id != leader));
 }
 
 #[test]

@@ -208,6 +208,16 @@ pub(super) const SCENARIOS: &[Scenario] = &[
     },
     Scenario {
         name: "disk-hangs",
+        description: "the leader's disk hangs",
+        script: |trial| {
+            let leader = trial.begin()?;
+            trial.cluster.stall_syncs(&[leader])
+        },
+        length: Duration::from_secs(20),
+        ..Scenario::HARMLESS
+    },
+    Scenario {
+        name: "disk-backlog",
         description: "the leader's disk hangs while 400 MB are written",
         script: disk_hangs,
         goals: &[Elections(1), SurvivorsUnaffected, NoExpiry],
