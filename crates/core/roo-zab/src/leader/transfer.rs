@@ -16,7 +16,7 @@ use crate::sync_time::ELECTION_SYNCS;
 
 /// How long the learners have to leave a leader that transfers its leadership.
 const RETIRE_MS: u64 = 100;
-/// The first candidate may take this many heartbeat timeouts to accept its own epoch.
+/// The first candidate may take this many heartbeat timeouts to write an epoch.
 const STALL_TIMEOUTS: u64 = 2;
 /// At each heartbeat, the estimate of a learner's latency falls by one part in this many.
 const LATENCY_DECAY: u64 = 32;
@@ -30,8 +30,8 @@ pub(super) struct DiskLag {
     behind: u64,
     /// For how much of that time the disk has finished nothing.
     stalled: u64,
-    /// For how long the disk has been writing this server's accepted epoch.
-    accepting: u64,
+    /// For how long the election has been waiting for this disk alone.
+    blocking: u64,
 }
 
 impl LearnerLink {
@@ -137,14 +137,27 @@ impl Leader {
 
     /// Whether this server has been elected, but should let another one try because its disk may hang.
     ///
-    /// Nothing shows yet whether the other disks are faster. So only the first candidate gives way, and
-    /// only if the others can do without it. That wastes less than one of its syncs.
+    /// The other disks may be no faster. So only the first candidate gives way, and only if most of its
+    /// election has been spent on this one write. That wastes less than one of its syncs.
     pub(crate) fn is_stuck_candidate(&self, server: &Server) -> bool {
-        let waited_ms = server.config.heartbeats_ms(self.disk_lag.accepting);
-        self.stage == LeaderStage::AwaitAcceptedEpoch
+        let waited_ms = server.config.heartbeats_ms(self.disk_lag.blocking);
+        self.blocks_election(server)
             && waited_ms / STALL_TIMEOUTS >= server.config.heartbeat_timeout_ms
+            && waited_ms >= server.now.millis_since(self.elected_at) / 4 * 3
             && !server.has_seen_withdrawal
-            && self.has_quorum_of_others(server, |it| it.standing == Standing::Intact)
+    }
+
+    /// Whether learners that could do without this server only wait for it to write an epoch.
+    fn blocks_election(&self, server: &Server) -> bool {
+        self.has_quorum_of_others(server, |it| match self.stage {
+            LeaderStage::AwaitAcceptedEpoch => it.standing == Standing::Intact,
+            LeaderStage::AwaitSyncQuorum => it.is_live(),
+            LeaderStage::AwaitEpochQuorum
+            | LeaderStage::AwaitAckEpochQuorum
+            | LeaderStage::AwaitCurrentEpoch
+            | LeaderStage::Broadcasting
+            | LeaderStage::Retiring { .. } => false,
+        })
     }
 
     /// At each heartbeat: updates what is known about this server's disk and the learners'.
@@ -167,10 +180,7 @@ impl Leader {
             durable,
             behind: count(is_behind, before.behind),
             stalled: count(is_behind && durable == before.durable, before.stalled),
-            accepting: count(
-                self.stage == LeaderStage::AwaitAcceptedEpoch,
-                before.accepting,
-            ),
+            blocking: count(self.blocks_election(server), before.blocking),
         };
     }
 

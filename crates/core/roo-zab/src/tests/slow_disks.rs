@@ -161,3 +161,16 @@ fn servers_wait_for_a_silent_peer_for_as_long_as_an_election_would_take() {
         assert_eq!(world.epoch() > before, elects, "{fast_syncs} {silent_ms}");
     }
 }
+
+#[test]
+fn a_candidate_gives_way_if_only_its_own_disk_hangs_at_the_current_epoch() {
+    let (mut world, [leader, .., favourite]) = ensemble_of::<5>();
+    world.crash(leader, 0);
+    for _ in 0..2 {
+        one_slow_write(&mut world, 100);
+    }
+    assert_eq!(world.node(favourite).disk.accepted, 2);
+    world.held_disks.retain(|id| *id == favourite);
+    world.advance(2_000);
+    assert!(world.leader().is_some());
+}
