@@ -152,6 +152,21 @@ pub(super) const SCENARIOS: &[Scenario] = &[
         },
         ..SILENT_LEADER
     },
+    Scenario {
+        name: "slow-restart",
+        description: "all servers are killed and start again, and syncs take 1 s",
+        script: |trial| {
+            trial.begin()?;
+            let cluster = &mut trial.cluster;
+            ALL.iter()
+                .try_for_each(|id| cluster.member_mut(*id).kill())?;
+            cluster.slow_syncs(ALL, 1000..=1000)?;
+            cluster.start_all().map(drop)
+        },
+        session_ms: 30_000,
+        is_open: true,
+        ..Scenario::DEFAULT
+    },
     random(1),
 ];
 
