@@ -31,7 +31,6 @@ use crate::message::{LinkId, Message, Notification, PeerKind, PeerState, Standin
 use crate::quorum::is_quorum;
 use crate::server::{NextRole, Server};
 use crate::status::LinkStatus;
-use crate::sync_time::SyncTime;
 use heartbeats::Detector;
 use transfer::{DiskLag, Transfer};
 
@@ -229,7 +228,6 @@ pub(crate) struct Leader {
     history_epoch: u32,
     transfer: Option<Transfer>,
     disk_lag: DiskLag,
-    sync_time: SyncTime,
 }
 
 impl Leader {
@@ -251,7 +249,6 @@ impl Leader {
             history_epoch: server.log.current_epoch,
             transfer: None,
             disk_lag: DiskLag::default(),
-            sync_time: SyncTime::default(),
         };
         leader.settle_epoch(server, effects);
         leader

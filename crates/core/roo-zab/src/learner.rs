@@ -25,7 +25,6 @@ use crate::event::EpochKind;
 use crate::message::{LinkId, Message, PeerKind, Proposal};
 use crate::rebreak::Bug;
 use crate::server::{NextRole, Server};
-use crate::sync_time::SyncTime;
 
 /// What the learner waits for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -76,7 +75,6 @@ pub(crate) struct Learner {
     /// packet.
     heartbeat_at: Time,
     missed: u64,
-    sync_time: SyncTime,
     /// The earliest time for the next report of a synchronisation's progress.
     report_progress_at: Time,
     /// When this server last sent a pong.
@@ -121,7 +119,6 @@ impl Learner {
             heard: server.now,
             heartbeat_at: server.now,
             missed: 0,
-            sync_time: SyncTime::default(),
             report_progress_at: server.in_ticks(1),
             ponged_at: server.now,
             timeout_ms: None,
@@ -237,9 +234,9 @@ impl Learner {
         let is_reading = server.log.durable == server.log.last();
         let is_silent = server.now.millis_since(self.heard) > server.config.heartbeat_ms;
         self.missed += u64::from(is_reading);
-        self.sync_time.on_heartbeat(&server.log);
+        server.sync_time.on_heartbeat(&server.log);
         let config = &server.config;
-        let grace_ms = config.grace_ms(self.sync_time.election_ms(config));
+        let grace_ms = config.grace_ms(server.sync_time.election_ms(config));
         let silent_ms = config.heartbeats_ms(self.missed).saturating_sub(grace_ms);
         if is_silent && self.timeout_ms.is_some_and(|ms| silent_ms >= ms) {
             server.connectivity.suspect(self.leader, effects);

@@ -13,6 +13,7 @@ use crate::effect::{Effect, FileEffect, Role};
 use crate::membership::Membership;
 use crate::message::{LinkId, Proposal, Standing, Vote};
 use crate::rebreak::{Bug, Rebreak};
+use crate::sync_time::SyncTime;
 
 /// The highest epoch that a leader may start. Zxids and epoch files use signed numbers.
 pub(crate) const MAX_EPOCH: u32 = i32::MAX.unsigned_abs() - 1;
@@ -57,6 +58,7 @@ pub(crate) struct Server {
     pub(crate) has_seen_withdrawal: bool,
     /// The epoch in which this process last served as a learner.
     pub(crate) followed_epoch: Option<u32>,
+    pub(crate) sync_time: SyncTime,
     pub(crate) connectivity: Connectivity,
 }
 

@@ -26,7 +26,11 @@ impl SyncTime {
             self.estimate = self.pending.saturating_sub(1).max(self.estimate / 2);
             (self.durable, self.pending) = (log.durable, 0);
         }
-        self.pending += u64::from(log.durable < log.last());
+        self.pending = if log.durable < log.last() {
+            self.pending + 1
+        } else {
+            0
+        };
     }
 
     /// How long an election would take if all disks were like this one, in ms.

@@ -27,6 +27,7 @@ use crate::membership::Membership;
 use crate::message::{LinkId, Message, NO_VOTE, Notification, PeerKind, PeerState, Vote};
 use crate::rebreak::{Bug, Rebreak};
 use crate::server::{NextRole, Server};
+use crate::sync_time::SyncTime;
 use crate::trace::{PriorState, Step, Trace};
 
 /// One server's side of the Zab protocol.
@@ -90,6 +91,7 @@ impl Zab {
                 claimed_epoch: 0,
                 has_seen_withdrawal: false,
                 followed_epoch: None,
+                sync_time: SyncTime::default(),
                 connectivity: Connectivity::default(),
                 last_link: 0,
             },

@@ -112,7 +112,7 @@ impl Leader {
         let can_commit = |it: &LearnerLink| {
             let election_ms = it
                 .election_ms()
-                .max(self.sync_time.election_ms(&server.config));
+                .max(server.sync_time.election_ms(&server.config));
             it.follows() && it.is_responsive_within(server.config.grace_ms(election_ms), server)
         };
         if is_established && !self.has_quorum(server, can_commit) {

@@ -138,12 +138,14 @@ impl Leader {
     /// Whether this server has been elected, but should let another one try because its disk may hang.
     ///
     /// The other disks may be no faster. So only the first candidate gives way, and only if most of its
-    /// election has been spent on this one write. That wastes less than one of its syncs.
+    /// election has been spent on one write that is much slower than its recent ones. That wastes less
+    /// than one of its syncs.
     pub(crate) fn is_stuck_candidate(&self, server: &Server) -> bool {
         let waited_ms = server.config.heartbeats_ms(self.disk_lag.blocking);
         self.blocks_election(server)
             && waited_ms / STALL_TIMEOUTS >= server.config.heartbeat_timeout_ms
             && waited_ms >= server.now.millis_since(self.elected_at) / 4 * 3
+            && waited_ms >= server.sync_time.election_ms(&server.config)
             && !server.has_seen_withdrawal
     }
 
@@ -161,8 +163,8 @@ impl Leader {
     }
 
     /// At each heartbeat: updates what is known about this server's disk and the learners'.
-    pub(super) fn measure_disks(&mut self, server: &Server) {
-        self.sync_time.on_heartbeat(&server.log);
+    pub(super) fn measure_disks(&mut self, server: &mut Server) {
+        server.sync_time.on_heartbeat(&server.log);
         // A silent learner's estimate decides how long to wait for it.
         for learner in self
             .learners

@@ -174,3 +174,17 @@ fn a_candidate_gives_way_if_only_its_own_disk_hangs_at_the_current_epoch() {
     world.advance(2_000);
     assert!(world.leader().is_some());
 }
+
+#[test]
+fn the_target_of_a_transfer_does_not_give_way_if_its_disk_is_as_slow_as_usual() {
+    let (mut world, [leader, target, ..]) = ensemble_of::<5>();
+    world.propose(leader, "slow");
+    one_slow_write(&mut world, 1_500);
+    world.held_disks.clear();
+    world.advance(200);
+    world.handle(leader, Event::TransferLeadership { to: target });
+    for _ in 0..3 {
+        one_slow_write(&mut world, 1_500);
+    }
+    assert_eq!(world.leader(), Some(target));
+}
