@@ -33,6 +33,11 @@ impl SyncTime {
         };
     }
 
+    /// Notes that writing an epoch has taken at least this many heartbeats.
+    pub(crate) fn on_slow_epoch(&mut self, heartbeats: u64) {
+        self.estimate = self.estimate.max(heartbeats);
+    }
+
     /// How long an election would take if all disks were like this one, in ms.
     pub(crate) const fn election_ms(self, config: &Config) -> u64 {
         config.heartbeats_ms(self.estimate.saturating_mul(ELECTION_SYNCS))

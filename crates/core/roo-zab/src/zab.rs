@@ -644,8 +644,7 @@ impl Zab {
                 leader.close_all(effects);
                 // Its learners would otherwise wait for it for as long as its disk hangs.
                 if is_stuck {
-                    self.server.has_seen_withdrawal = true;
-                    self.server.connectivity.on_lost_quorum();
+                    leader.withdraw(&mut self.server);
                     self.election.send_all(&self.server, effects);
                 }
             }

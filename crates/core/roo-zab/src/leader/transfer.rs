@@ -149,6 +149,15 @@ impl Leader {
             && !server.has_seen_withdrawal
     }
 
+    /// Notes that this candidate gives way.
+    pub(crate) fn withdraw(&self, server: &mut Server) {
+        server.has_seen_withdrawal = true;
+        server.connectivity.on_lost_quorum();
+        // Without writes, nothing else shows that the disk is slow. A server with a higher priority
+        // would be named and give way again for ever.
+        server.sync_time.on_slow_epoch(self.disk_lag.blocking);
+    }
+
     /// Whether learners that could do without this server only wait for it to write an epoch.
     fn blocks_election(&self, server: &Server) -> bool {
         self.has_quorum_of_others(server, |it| match self.stage {

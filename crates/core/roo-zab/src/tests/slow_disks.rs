@@ -188,3 +188,16 @@ fn the_target_of_a_transfer_does_not_give_way_if_its_disk_is_as_slow_as_usual() 
     }
     assert_eq!(world.leader(), Some(target));
 }
+
+#[test]
+fn a_preferred_server_comes_to_lead_an_idle_ensemble_with_slow_disks() {
+    let (mut world, [_, preferred, _]) = ensemble_of();
+    world.crash(preferred, 0);
+    world.config.priority = 2;
+    world.start(preferred);
+    for _ in 0..40 {
+        one_slow_write(&mut world, 3_000);
+    }
+    assert_eq!(world.leader(), Some(preferred));
+    assert!(world.epoch() <= 4, "{}", world.epoch());
+}
