@@ -70,7 +70,12 @@ impl RememberedEnsembles {
     /// Notes which ensemble is in force now. A later one may already be proposed, and its
     /// transaction on disk.
     pub fn activate(&mut self, ensemble: &Ensemble) {
-        self.in_force = Some(ensemble.clone());
+        if let Some(before) = self.in_force.replace(ensemble.clone()) {
+            // A clone may get the host of a removed member, and must not take it for a known one.
+            for retired in before.endpoints().difference(&ensemble.endpoints()) {
+                self.configured.remove(retired);
+            }
+        }
         self.proposed
             .take_if(|next| next.version <= ensemble.version);
     }
@@ -162,6 +167,25 @@ pub fn store(
 mod tests {
     use super::*;
     use crate::testing::disk_with;
+
+    #[test]
+    fn the_address_of_a_removed_member_is_no_longer_the_ensembles() {
+        let [both, left, clone] = [
+            "server.1=a:1:2\nserver.2=b:1:2",
+            "server.1=a:1:2",
+            "server.7=b:1:2",
+        ]
+        .map(|text| Ensemble::parse(text).unwrap());
+        let mut known = RememberedEnsembles {
+            configured: both.endpoints(),
+            ..RememberedEnsembles::default()
+        };
+        known.activate(&both);
+        assert!(!known.is_foreign_to(&clone.endpoints()));
+        known.activate(&left);
+        assert!(known.is_foreign_to(&clone.endpoints()));
+        assert!(!known.is_foreign_to(&both.endpoints()));
+    }
 
     #[test]
     fn stored_ensembles_survive_a_crash() {
