@@ -20,7 +20,7 @@ func main() {
 	ctx := context.Background()
 	client, err := rookeeper.NewClientWithResponses(os.Args[1])
 	check(err == nil, err)
-	text, newer, known, stale := "one", "two", "\"0\"", "\"7\""
+	text, newer := "one", "two"
 
 	created, err := client.CreateNodeWithResponse(ctx, "go", nil, rookeeper.NewNode{Text: &text})
 	check(err == nil && created.JSON201 != nil && created.JSON201.Path == "/go", created)
@@ -28,10 +28,11 @@ func main() {
 	check(err == nil && node.JSON200 != nil && *node.JSON200.Text == "one", node)
 
 	data := rookeeper.NewData{Text: &newer}
-	refused, err := client.WriteNodeWithResponse(ctx, "go", &rookeeper.WriteNodeParams{IfMatch: &stale}, data)
-	check(err == nil && refused.JSON412 != nil && refused.JSON412.Code == "BAD_VERSION", refused)
-	written, err := client.WriteNodeWithResponse(ctx, "go", &rookeeper.WriteNodeParams{IfMatch: &known}, data)
+	etag := node.HTTPResponse.Header.Get("ETag")
+	written, err := client.WriteNodeWithResponse(ctx, "go", &rookeeper.WriteNodeParams{IfMatch: &etag}, data)
 	check(err == nil && written.JSON200 != nil && written.JSON200.Stat.Version == 1, written)
+	refused, err := client.WriteNodeWithResponse(ctx, "go", &rookeeper.WriteNodeParams{IfMatch: &etag}, data)
+	check(err == nil && refused.JSON412 != nil && refused.JSON412.Code == "BAD_VERSION", refused)
 
 	page, err := client.ListChildrenWithResponse(ctx, "", nil)
 	check(err == nil && page.JSON200 != nil && page.JSON200.Children[0] == "go", page)
