@@ -26,6 +26,10 @@ use crate::message::{LinkId, Message, PeerKind, Proposal};
 use crate::rebreak::Bug;
 use crate::server::{NextRole, Server};
 
+/// How many timeouts a dial may take if the leader is suspected already. A server only joins such a
+/// leader if a quorum follows it, so giving up early would just start the same dial again.
+const SUSPECTED_DIAL_TIMEOUTS: u64 = 4;
+
 /// What the learner waits for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum LearnerStage {
@@ -70,6 +74,8 @@ pub(crate) struct Learner {
     deadline: Time,
     /// Since when this server has been trying to open a link, or will be after a pause.
     dialling_since: Time,
+    /// How many timeouts opening a link may take.
+    dial_timeouts: u64,
     heard: Time,
     /// When this server's next heartbeat is due, and how many have passed since the leader's last
     /// packet.
@@ -116,6 +122,11 @@ impl Learner {
             retry_at: None,
             deadline: server.in_ticks(server.config.init_limit),
             dialling_since: server.now,
+            dial_timeouts: if server.connectivity.is_unreachable(leader) {
+                SUSPECTED_DIAL_TIMEOUTS
+            } else {
+                1
+            },
             heard: server.now,
             heartbeat_at: server.now,
             missed: 0,
@@ -183,6 +194,7 @@ impl Learner {
             return self.deadline;
         }
         let timeout_ms = connectivity.timeout_ms(self.leader, &server.config);
+        let timeout_ms = timeout_ms.saturating_mul(self.dial_timeouts);
         Time(self.dialling_since.0.saturating_add(timeout_ms)).min(self.deadline)
     }
 

@@ -257,3 +257,23 @@ fn a_server_with_priority_0_hands_over_at_once() {
     world.advance(2 * TIMEOUT_MS);
     assert!(world.leader().is_some_and(|id| id != reluctant));
 }
+
+#[test]
+fn a_follower_gives_its_suspected_leader_time_to_answer_a_dial() {
+    let (mut world, [leader, follower, _]) = ensemble_of();
+    world.cut.insert((leader, follower));
+    world.advance(2 * TIMEOUT_MS);
+    world.cut.clear();
+    // The network has become slow: open connections work, and new ones aren't open yet.
+    while world.zab(follower).status().phase != Phase::Dialling {
+        let mut choices = world.choices().into_iter();
+        world.choose(
+            choices
+                .find(|it| !matches!(it, Choice::Redial(..)))
+                .unwrap(),
+        );
+    }
+    world.now.0 += 3 * TIMEOUT_MS;
+    world.handle(follower, Event::DeadlineReached);
+    assert_eq!(world.zab(follower).status().phase, Phase::Dialling);
+}
