@@ -220,6 +220,7 @@ pub(super) const SCENARIOS: &[Scenario] = &[
         name: "disk-backlog",
         description: "the leader's disk hangs while 400 MB are written",
         script: disk_hangs,
+        is_open: true,
         goals: &[Elections(1), SurvivorsUnaffected, NoExpiry],
         ..FAILOVER
     },
