@@ -335,8 +335,7 @@ impl Options {
 
     fn draw_all(seed: u64, rng: &mut Rng) -> Self {
         let (tick_ms, delay_min_us) = (rng.pick(&[20, 50, 100, 200]), rng.pick(&[50, 200, 1000]));
-        let delay_max_us = delay_min_us * rng.pick(&[1, 3, 10, 30]);
-        let sync_min_us = rng.pick(&[0, 100, 1000]);
+        let (spread, sync_min_us) = (rng.pick(&[1, 3, 10, 30]), rng.pick(&[0, 100, 1000]));
         Self {
             seed,
             voters: rng.pick(&[3, 3, 3, 3, 5, 5, 7]),
@@ -356,7 +355,7 @@ impl Options {
             proposals: rng.pick(&[2_000, 10_000, 40_000]),
             burst: rng.pick(&[1, 3, 10]),
             delay_min_us,
-            delay_max_us,
+            delay_max_us: delay_min_us * spread,
             delay_spike: rng.pick(&[0, 0, 2, 10]),
             resets: rate(rng, &[100, 500, 2_000]),
             partitions: rate(rng, &[100, 300, 1_000]),

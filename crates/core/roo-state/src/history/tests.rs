@@ -78,7 +78,7 @@ fn frames(mut out: &[u8]) -> Vec<String> {
 fn reconnect(state: &State, ids: &[Id], again: &SetWatches<'_>) -> Vec<String> {
     let (reader, mut out) = (Reader { ids, ..READER }, Vec::new());
     let (watches, seen) = (&mut WatchTable::new(), Zxid(again.relative_zxid));
-    read::serve_set_watches(state, watches, reader, -8, &again, seen, &mut out);
+    read::serve_set_watches(state, watches, reader, -8, again, seen, &mut out);
     frames(&out)
 }
 

@@ -116,7 +116,7 @@ fn files_and_alert_outlast_restarts_and_snapshots_which_raise_none_themselves() 
     assert!(lost_dirs(&cluster[1 - loser]).is_empty());
     await_metric(member, "1");
     assert_contains(
-        &member.output_since_restart(),
+        member.output_since_restart(),
         "has lost acknowledged writes",
     );
     let status = || {
