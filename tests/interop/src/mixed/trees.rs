@@ -32,19 +32,28 @@ pub(crate) type ServerState = BTreeMap<String, String>;
 
 /// Waits until all servers know the same, and returns the number of nodes.
 pub(super) fn await_equal(cluster: &Cluster) -> Result<usize> {
-    let nodes = Wait::at_most(APPLY_TIMEOUT).poll("all servers know the same", || {
-        let nodes = known_by_all(cluster, walk)?;
-        // The sessions of the walk have been closed.
-        let sessions = known_by_all(cluster, |server| {
-            Ok(sessions(&four_letter_word(server, "dump")?))
-        })?;
-        let difference = difference(&nodes).or_else(|| difference(&sessions));
-        Ok(difference.map_or(Ok(nodes), Err))
+    let nodes = await_same(cluster, "nodes", walk)?;
+    // Each walk opens and closes a session, which a slow server may still list. So the sessions are
+    // compared afterwards, without further walks.
+    await_same(cluster, "sessions", |server| {
+        Ok(sessions(&four_letter_word(server, "dump")?))
     })?;
     let members = cluster.members.iter();
     let exact = members.filter(|member| !member.output().contains(APPLIED_TWICE));
     digests::agree(&exact.map(Member::address).collect::<Vec<_>>())?;
     Ok(nodes.first().map_or(0, |(_, nodes)| nodes.len()))
+}
+
+/// Waits until `ask` returns the same for all servers.
+fn await_same(
+    cluster: &Cluster,
+    what: &str,
+    ask: impl Fn(SocketAddr) -> Result<ServerState>,
+) -> Result<Vec<(u16, ServerState)>> {
+    Wait::at_most(APPLY_TIMEOUT).poll(&format!("all servers have the same {what}"), || {
+        let known = known_by_all(cluster, &ask)?;
+        Ok(difference(&known).map_or(Ok(known), Err))
+    })
 }
 
 fn known_by_all(
