@@ -9,7 +9,7 @@ use roo_proto::ids::Zxid;
 use super::{Learner, LearnerStage};
 use crate::effect::{CloseReason, Effect, LinkEffect};
 use crate::event::EpochKind;
-use crate::message::{LinkId, Message, Notification, PeerKind, PeerState, Report};
+use crate::message::{LinkId, Message, Notification, PeerKind, PeerState, Report, Standing};
 use crate::server::{MAX_EPOCH, NextRole, Server};
 
 impl Learner {
@@ -42,13 +42,20 @@ impl Learner {
         }
         self.heard = server.now;
         self.step = LearnerStage::AwaitLeaderInfo;
+        // A leader that has sent TRUNC has admitted this server. A second admission would wait for
+        // the epoch to be established, which may need this very server.
+        let standing = if self.cannot_truncate {
+            Standing::Intact
+        } else {
+            server.standing()
+        };
         effects.push(Effect::Send {
             link,
             message: Message::FollowerInfo {
                 accepted_epoch: server.latest_epoch(),
                 config_version: server.membership.current.version,
                 observer: self.observer,
-                standing: server.standing(),
+                standing,
                 listed: server.membership.listed.clone(),
                 kind: PeerKind::RooKeeper,
                 priority: server.config.priority,
@@ -71,6 +78,10 @@ impl Learner {
             return self.leave(CloseReason::UnexpectedPacket, effects);
         };
         let epoch = *epoch;
+        // A recovering server was only admitted to the epoch in which it received TRUNC.
+        if self.cannot_truncate && server.recovering().is_some() && epoch != self.epoch {
+            return self.leave(CloseReason::RoleChanged, effects);
+        }
         (self.epoch, self.leader_kind) = (epoch, *kind);
         let accepted = server.log.accepted_epoch;
         if epoch < accepted {

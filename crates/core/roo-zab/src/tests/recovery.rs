@@ -316,3 +316,28 @@ fn an_observer_with_damaged_epochs_recovers_in_a_later_epoch() {
     assert_eq!(world.epoch(), epoch + 1);
     assert!(has(&world, observer, written));
 }
+
+#[test]
+fn a_recovering_voter_that_cannot_truncate_helps_to_establish_the_epoch() {
+    let (mut world, [leader, copy]) = ensemble_of();
+    let uncommitted = world.propose(leader, "uncommitted").unwrap();
+    world.settle();
+    world.agreed.retain(|record| record.zxid != uncommitted);
+    for id in [leader, copy] {
+        world.crash(id, 0);
+    }
+    // The leader has adopted a later epoch without the record, and the copy has applied it.
+    lose_last_record(&mut world, leader, None);
+    let disk = &mut world.nodes.get_mut(&leader).unwrap().disk;
+    (disk.accepted, disk.current) = (2, 2);
+    let disk = &mut world.nodes.get_mut(&copy).unwrap().disk;
+    let (cause, had) = (Cause::Copy, Position::of(uncommitted));
+    (disk.snapshot, disk.recovering) = (uncommitted, Some(Recovering { cause, had }));
+    for id in [leader, copy] {
+        world.start(id);
+    }
+    world.advance(60_000);
+    assert_eq!(world.leader(), Some(leader));
+    assert_eq!(world.epoch(), 3);
+    assert!(!has(&world, copy, uncommitted));
+}
