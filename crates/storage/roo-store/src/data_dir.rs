@@ -23,6 +23,8 @@ pub const FORCE_FILE: &str = "roo.recover";
 pub(crate) const LOCK_FILE: &str = "roo.lock";
 /// Maximum length of `myid`.
 const SMALL: usize = 64;
+/// With this much free space, [`has_disk_space`] trusts a write without syncing it.
+const AMPLE_FREE_BYTES: u64 = 1 << 30;
 
 /// An open data directory.
 #[derive(Debug)]
@@ -245,6 +247,11 @@ fn write_zeros(disk: &dyn Disk, path: &Path, bytes: u64) -> io::Result<()> {
     while end < bytes {
         file.write_at(end, &zeros)?;
         end += PIECE as u64;
+    }
+    // Some file systems only report at the sync that they are full, but that wait delays every start.
+    let space = disk.space(path).ok().flatten();
+    if space.is_some_and(|space| space.free >= AMPLE_FREE_BYTES) {
+        return Ok(());
     }
     file.sync_data()
 }

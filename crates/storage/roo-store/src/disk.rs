@@ -6,6 +6,7 @@
 pub(crate) mod layer;
 
 use std::any::Any;
+use std::collections::BTreeSet;
 use std::fs::{self, DirBuilder, File, OpenOptions, TryLockError};
 use std::io;
 use std::os::unix::fs::{DirBuilderExt, FileExt, MetadataExt, OpenOptionsExt};
@@ -14,7 +15,7 @@ use std::time::UNIX_EPOCH;
 
 use roo_proto::ids::WallTime;
 
-use crate::error::StoreError;
+use crate::error::{IoContext, StoreError};
 use crate::keys::Keys;
 
 /// The unit that a disk writes atomically, in bytes.
@@ -142,6 +143,43 @@ pub trait DiskFile: Send {
     fn set_len(&mut self, len: u64) -> io::Result<()>;
     /// Makes the file's content and length durable.
     fn sync_data(&mut self) -> io::Result<()>;
+}
+
+/// The most syncs that [`sync_all`] runs at the same time. Each takes a thread.
+const MAX_CONCURRENT_SYNCS: usize = 16;
+
+/// Something that can be made durable.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum SyncTarget<'a> {
+    /// The content of a file.
+    File(&'a Path),
+    /// The names in a directory.
+    Dir(&'a Path),
+}
+
+/// Syncs files and directories concurrently, and so in no particular order.
+pub(crate) fn sync_all<'a>(
+    disk: &dyn Disk,
+    targets: impl IntoIterator<Item = SyncTarget<'a>>,
+) -> Result<(), StoreError> {
+    let targets = Vec::from_iter(BTreeSet::from_iter(targets));
+    let mut batches = targets.chunks(MAX_CONCURRENT_SYNCS);
+    batches.try_for_each(|batch| sync_batch(disk, batch))
+}
+
+fn sync_batch(disk: &dyn Disk, targets: &[SyncTarget<'_>]) -> Result<(), StoreError> {
+    match *targets {
+        [] => Ok(()),
+        [SyncTarget::Dir(dir)] => disk.sync_dir(dir).at("sync", dir),
+        [SyncTarget::File(path)] => {
+            let mut file = disk.open(path, OpenMode::Read).at("open", path)?;
+            file.sync_data().at("sync", path)
+        }
+        [first, ref rest @ ..] => {
+            let mut sync_first = || sync_batch(disk, &[first]);
+            disk.join(&mut sync_first, &mut || sync_batch(disk, rest))
+        }
+    }
 }
 
 /// How many bytes to prefetch ahead of the reader.

@@ -1,12 +1,12 @@
 //! Moves logs and snapshots out of the history, into [`ReplacedFiles`].
 //!
-//! The newest file goes first, and each step is durable before the next. So if the machine stops
-//! halfway, the remaining files are the beginning of the old ones.
+//! While the files are the history, the newest goes first, and each step is durable before the next.
+//! So if the machine stops halfway, the remaining files are the beginning of the old ones.
 
 use std::path::Path;
 
 use crate::data_dir::DataDir;
-use crate::disk::Disk;
+use crate::disk::{Disk, SyncTarget, sync_all};
 use crate::error::StoreError;
 use crate::file_name::{LogFile, SnapshotFile, list_logs, list_snapshots};
 use crate::replaced_files::ReplacedFiles;
@@ -44,7 +44,8 @@ pub fn take_logs(
     files.try_for_each(|file| replaced.logs.take(disk, &dir.logs, &file.path))
 }
 
-/// Moves everything except a new snapshot, which must be later than all of it.
+/// Moves everything except a new snapshot, which must be durable and later than all of it. A start
+/// needs none of the old files then, so they share one sync.
 ///
 /// # Errors
 /// If a disk operation fails.
@@ -54,6 +55,18 @@ pub fn keep_only(
     snapshot: &Path,
     replaced: &mut ReplacedFiles,
 ) -> Result<(), StoreError> {
-    take_snapshots(disk, dir, |file| file.path != snapshot, replaced)?;
-    take_logs(disk, dir, |_| true, replaced)
+    for file in list_snapshots(disk, &dir.snapshots)? {
+        if file.path != snapshot {
+            replaced.snapshots.take_unsynced(disk, &file.path)?;
+        }
+    }
+    for file in list_logs(disk, &dir.logs)?.iter().rev() {
+        replaced.logs.take_unsynced(disk, &file.path)?;
+    }
+    let sources = [SyncTarget::Dir(&dir.snapshots), SyncTarget::Dir(&dir.logs)];
+    let targets = replaced
+        .snapshots
+        .changed_dirs()
+        .chain(replaced.logs.changed_dirs());
+    sync_all(disk, targets.chain(sources))
 }

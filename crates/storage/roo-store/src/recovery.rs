@@ -13,7 +13,7 @@ use roo_proto::ids::{ServerId, WallTime, Zxid};
 use roo_proto::recovery::{Cause, Recovering, WitnessedZxids};
 
 pub use self::open::open;
-use crate::disk::{Disk, OpenMode};
+use crate::disk::{Disk, OpenMode, SyncTarget, sync_all};
 use crate::epoch_file::Epochs;
 use crate::error::{IoContext, REPAIR, StoreError};
 use crate::file_name::{SnapshotFile, list_logs, list_snapshots};
@@ -222,19 +222,16 @@ pub fn settle(
             LogWarning::EmptyLastFile(path) => empty = Some(path),
         }
     }
-    let logs = replayed.files.iter().filter(|path| Some(*path) != empty);
-    for path in logs.map(PathBuf::as_path).chain(snapshot) {
-        let mut file = disk.open(path, OpenMode::Read).at("open", path)?;
-        file.sync_data().at("sync", path)?;
-    }
     if let Some(path) = empty {
         disk.remove(path).at("remove", path)?;
     }
-    disk.sync_dir(dir).at("sync", dir)?;
-    match snapshot.and_then(Path::parent) {
-        Some(snapshots) if snapshots != dir => disk.sync_dir(snapshots).at("sync", snapshots),
-        _ => Ok(()),
-    }
+    let logs = replayed.files.iter().filter(|path| Some(*path) != empty);
+    let files = logs.map(PathBuf::as_path).chain(snapshot);
+    let dirs = snapshot.and_then(Path::parent).into_iter().chain([dir]);
+    sync_all(
+        disk,
+        files.map(SyncTarget::File).chain(dirs.map(SyncTarget::Dir)),
+    )
 }
 
 #[cfg(test)]

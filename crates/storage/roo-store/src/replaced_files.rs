@@ -8,7 +8,7 @@ use std::io;
 use std::path::{Path, PathBuf};
 
 use crate::data_dir::{DataDir, VERSION_DIR};
-use crate::disk::{Disk, OpenMode};
+use crate::disk::{Disk, OpenMode, SyncTarget, sync_all};
 use crate::error::{IoContext, StoreError};
 use crate::file_name::TEMPORARY_PREFIX;
 
@@ -208,27 +208,35 @@ impl ReplacedDir {
         Ok(target.made.as_deref())
     }
 
-    /// Durably moves a file out of `dir`. The file may be gone already: purged, or removed by its
-    /// writer.
+    /// Durably moves a file out of `dir`.
     pub(crate) fn take(
         &mut self,
         disk: &dyn Disk,
         dir: &Path,
         path: &Path,
     ) -> Result<(), StoreError> {
+        self.take_unsynced(disk, path)?;
+        sync_all(disk, self.changed_dirs().chain([SyncTarget::Dir(dir)]))
+    }
+
+    /// The directories to sync so that the files that were moved here are durable.
+    pub(crate) fn changed_dirs(&self) -> impl Iterator<Item = SyncTarget<'_>> {
+        let made = self.made().into_iter();
+        made.flat_map(|dir| dir.ancestors().take(2))
+            .map(SyncTarget::Dir)
+    }
+
+    /// Moves a file here. The file may be gone already: purged, or removed by its writer.
+    pub(crate) fn take_unsynced(&mut self, disk: &dyn Disk, path: &Path) -> Result<(), StoreError> {
         let target = self.make(disk)?;
         let taken = match (target, path.file_name()) {
             (Some(target), Some(name)) => disk.rename(path, &target.join(name)),
             _ => disk.remove(path),
         };
         match taken {
-            Err(error) if error.kind() == io::ErrorKind::NotFound => {}
-            taken => taken.at("move away", path)?,
+            Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
+            taken => taken.at("move away", path),
         }
-        if let Some(target) = target {
-            disk.sync_dir(target).at("sync", target)?;
-        }
-        disk.sync_dir(dir).at("sync", dir)
     }
 
     /// Keeps a file with this name, which `write` writes to the given path.
@@ -242,7 +250,7 @@ impl ReplacedDir {
             return Ok(());
         };
         write(&target.join(name))?;
-        disk.sync_dir(target).at("sync", target)
+        sync_all(disk, self.changed_dirs())
     }
 }
 
@@ -258,8 +266,7 @@ fn prepare(disk: &dyn Disk, dir: &Path, target: &Path) -> io::Result<()> {
     if moved.is_err() {
         let _ = disk.remove_dir(target);
     }
-    moved?;
-    disk.sync_dir(target.parent().unwrap_or(target))
+    moved
 }
 
 /// Takes the replaced files of a data directory.

@@ -392,10 +392,13 @@ impl Store {
             self.save()?;
         }
         let file = publish()?;
-        history_replacement::keep_only(self.disk.as_ref(), &self.dir, &file.path, replaced)?;
         self.last = zxid;
         self.raise_durable_mark();
-        self.save()?;
+        let disk = self.disk.as_ref();
+        disk.join(
+            &mut || history_replacement::keep_only(disk, &self.dir, &file.path, replaced),
+            &mut || self.file.update(disk, &mut self.state),
+        )?;
         Ok(file)
     }
 

@@ -9,7 +9,7 @@ use roo_proto::recovery::{Cause, Position, Recovering};
 use super::scan::{ExpectedLogs, Loss, Scan, scan};
 use super::{Loader, OpenReport, Settings, settle};
 use crate::data_dir::DataDir;
-use crate::disk::Disk;
+use crate::disk::{Disk, SyncTarget, sync_all};
 use crate::ensemble_file;
 use crate::epoch_file::{self, EpochFile, Epochs};
 use crate::error::{IoContext, REPAIR, StoreError};
@@ -401,12 +401,12 @@ impl<'a> Start<'a> {
         let kept = is_damaged.then(salvage).transpose()?;
         let snapshot = scan.snapshot.as_ref();
         let snapshot_path = snapshot.map(|file| file.path.as_path());
-        settle(disk, &dir.logs, snapshot_path, &scan.replayed)?;
+        let mut sync_history = || settle(disk, &dir.logs, snapshot_path, &scan.replayed);
         // A process that was killed may have replaced `roo.ensemble` only in the page cache.
         let has_ensembles = store.state.ensembles != ensemble_file::Versions::default();
-        if has_ensembles && !rebreak::has(Bug::UnsyncedEnsemble) {
-            disk.sync_dir(dir.root()).at("sync", dir.root())?;
-        }
+        let syncs_root = has_ensembles && !rebreak::has(Bug::UnsyncedEnsemble);
+        let root = syncs_root.then_some(SyncTarget::Dir(dir.root()));
+        disk.join(&mut sync_history, &mut || sync_all(disk, root))?;
         if settings.log.force_sync {
             store.state.durable_mark = last;
         }

@@ -534,3 +534,20 @@ fn files_from_before_an_election_are_noticed_when_they_are_copied_over_the_new_o
         Some(Cause::Copy)
     );
 }
+
+#[test]
+fn a_restart_takes_three_syncs_however_many_files_there_are() {
+    let disk = member_disk();
+    let before = disk.sequential_syncs();
+    intact(&disk);
+    assert_eq!(disk.sequential_syncs() - before, 3);
+}
+
+#[test]
+fn installing_a_snapshot_takes_three_syncs_however_many_files_it_replaces() {
+    let disk = member_disk();
+    let mut server = intact(&disk);
+    let before = disk.sequential_syncs();
+    server.install(&zxids(2, 1..=20)).unwrap();
+    assert_eq!(disk.sequential_syncs() - before, 3);
+}

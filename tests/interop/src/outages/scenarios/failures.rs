@@ -200,6 +200,14 @@ pub(super) const SCENARIOS: &[Scenario] = &[
         ..FAILOVER
     },
     Scenario {
+        name: "snapshot-sync-1s",
+        description: "the quorum needs a server that must start and get a snapshot, and syncs take 1 s",
+        script: snapshot_with_slow_syncs,
+        goals: &[NoExpiry],
+        session_ms: 30_000,
+        ..Scenario::DEFAULT
+    },
+    Scenario {
         name: "clean-stops",
         description: "15 times, the leader stops cleanly and starts again",
         script: clean_stops,
@@ -292,18 +300,34 @@ fn frozen_target(trial: &mut Trial) -> Result<()> {
     .map(drop)
 }
 
-fn slow_snapshot(trial: &mut Trial) -> Result<()> {
+/// Kills [`LAST`], and creates more nodes than a leader keeps writes in memory. Their data can't be
+/// compressed.
+fn leave_last_behind(trial: &mut Trial, node_bytes: usize) -> Result<()> {
     trial.session(LAST)?.close()?;
     trial.cluster.member_mut(LAST).kill()?;
     let leader = trial.cluster.await_leader()?;
     let mut session = trial.session(leader)?;
-    // 26 MB that can't be compressed, in more writes than a leader keeps in memory.
     let mut random = Random::new(1);
     for node in 0..650 {
-        let data = (0..40_000).map(|_| random.below(256).to_le_bytes()[0]);
+        let data = (0..node_bytes).map(|_| random.below(256).to_le_bytes()[0]);
         session.create(&format!("/data-{node}"), &data.collect::<Vec<u8>>())?;
     }
     session.close()?;
+    Ok(())
+}
+
+fn snapshot_with_slow_syncs(trial: &mut Trial) -> Result<()> {
+    leave_last_behind(trial, 4000)?;
+    let leader = trial.begin()?;
+    trial.victims = vec![leader, LAST];
+    let survivors = trial.cluster.others(leader);
+    trial.cluster.slow_syncs(&survivors, 1000..=1000)?;
+    trial.cluster.member_mut(leader).kill()?;
+    trial.cluster.start(LAST)
+}
+
+fn slow_snapshot(trial: &mut Trial) -> Result<()> {
+    leave_last_behind(trial, 40_000)?;
     let leader = trial.begin()?;
     trial.victims = trial.cluster.others(leader);
     trial.cluster.network.throttle(&[leader], &[LAST])?;

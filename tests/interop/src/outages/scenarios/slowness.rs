@@ -26,13 +26,13 @@ const PHASES: usize = 10;
 pub(super) const SCENARIOS: &[Scenario] = &[
     Scenario {
         name: "slow-syncs",
-        description: "for a minute, every sync on every server takes 0 to 2 s",
+        description: "for two minutes, every sync on every server takes 0 to 2 s",
         script: |trial| {
             trial.begin()?;
             trial.cluster.slow_syncs(ALL, 0..=2000)
         },
         session_ms: 18_000,
-        length: Duration::from_secs(60),
+        length: Duration::from_secs(120),
         ..Scenario::HARMLESS
     },
     Scenario {
@@ -164,7 +164,6 @@ pub(super) const SCENARIOS: &[Scenario] = &[
             cluster.start_all().map(drop)
         },
         session_ms: 30_000,
-        is_open: true,
         ..Scenario::DEFAULT
     },
     random(1),
