@@ -118,7 +118,7 @@ fn main() -> ExitCode {
         return traces(dir, first..first + arguments.seeds());
     }
     let began = Instant::now();
-    let seeds = AtomicU64::new(0);
+    let (seeds, events_hash) = (AtomicU64::new(0), AtomicU64::new(0));
     let failed = AtomicBool::new(false);
     let total = Mutex::new(Counts::default());
     let done = Mutex::new(BTreeMap::new());
@@ -132,6 +132,7 @@ fn main() -> ExitCode {
         if !arguments.leaves_out(&Options::draw(seed)) {
             seeds.fetch_add(1, Ordering::Relaxed);
             let verdict = run_seed(&arguments, seed, &done);
+            events_hash.fetch_xor(verdict.trace, Ordering::Relaxed);
             report(&verdict, &failed, arguments.mode());
             let mut total = total.lock().unwrap_or_else(PoisonError::into_inner);
             total.add(&verdict.counts);
@@ -147,6 +148,7 @@ fn main() -> ExitCode {
         seeds as f64 / minutes,
         total.happenings as f64 / minutes / 60.0
     );
+    println!("hash of all events: {:016x}", events_hash.into_inner());
     let done = done.into_inner().unwrap_or_else(PoisonError::into_inner);
     if arguments.recipes {
         println!("{done:?}");
