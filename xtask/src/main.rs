@@ -26,7 +26,7 @@ const HELP: &str = "cargo xtask COMMAND
   fix                      format the code and apply the lints' fixes
   tidy                     check the rules that no lint knows
   gen [--check]            generate code from .proto files
-  sim [--seeds N] [--seed S] [--minutes M] [--rebreak [--check]]
+  sim [--seeds N] [--seed S] [--minutes M] [--injected-bugs [--check]]
                            simulate ensembles with faults (docs/internals/simulation.md)
   fuzz [--minutes N] [TARGET]
                            feed random bytes to the decoders (docs/internals/fuzzing.md)
@@ -155,11 +155,11 @@ fn measure(arguments: &[String]) -> Result<()> {
     build::run_built("performance", &arguments, &variables)
 }
 
-/// Builds the simulator with all assertions enabled. The known bugs for `--rebreak` are always
+/// Builds the simulator with all assertions enabled. The known bugs for `--injected-bugs` are always
 /// compiled in, so that this option needs no second build; they're disabled by default.
 pub(crate) fn sim(arguments: &[impl AsRef<str>]) -> Result<()> {
     let mut call = vec!["run", "--quiet", "--profile", "sim", "--package", "roo-sim"];
-    call.extend(["--features", "rebreak", "--"]);
+    call.extend(["--features", "injected-bugs", "--"]);
     call.extend(arguments.iter().map(AsRef::as_ref));
     run("cargo", &call, &[])
 }

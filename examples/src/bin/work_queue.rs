@@ -39,7 +39,7 @@ async fn work(client: &Client, items: usize) -> Result<()> {
         let result = format!("{DONE}/{name}");
         let both = Multi::new().create(&result, "1,024 rows", NodeKind::Persistent);
         client.multi(item.fence(both)).await?;
-        item.forget_after();
+        item.mark_removed();
         println!("finished: {name}");
     }
     Ok(())

@@ -11,7 +11,7 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 use anyhow::{Context, Result, ensure};
 use roo_kerberos::initiator::Credential;
 use roo_kerberos::issuer::Issuer;
-use roo_kerberos::key_tab::KeyTab;
+use roo_kerberos::keytab::Keytab;
 use roo_kerberos::krb5_conf::Krb5Conf;
 use roo_kerberos::principal::Principal;
 use roo_kerberos::random::Random;
@@ -33,11 +33,11 @@ const SECRET: &[u8] = b"only for the owner";
 const BOB: &str = "bob/host1.example.com@EXAMPLE.COM";
 
 /// A login module with a keytab, as Java's clients and servers need it.
-pub(crate) fn section(name: &str, principal: &str, key_tab: &Path) -> String {
+pub(crate) fn section(name: &str, principal: &str, keytab: &Path) -> String {
     format!(
         "{name} {{ com.sun.security.auth.module.Krb5LoginModule required useKeyTab=true \
          storeKey=true keyTab=\"{}\" principal=\"{principal}\"; }};\n",
-        key_tab.display()
+        keytab.display()
     )
 }
 
@@ -56,9 +56,9 @@ pub(crate) fn run() -> Result<()> {
     empty_dir(&directory)?;
     let kdc = Kdc::start(&directory.join("kdc"))?;
     let fixture = Fixture {
-        server_keys: kdc.key_tab("server.keytab", &[SERVICE, "zookeeper/other@EXAMPLE.COM"])?,
-        alice_keys: kdc.key_tab("alice.keytab", &[ALICE])?,
-        bob_keys: kdc.key_tab("bob.keytab", &[BOB])?,
+        server_keys: kdc.keytab("server.keytab", &[SERVICE, "zookeeper/other@EXAMPLE.COM"])?,
+        alice_keys: kdc.keytab("alice.keytab", &[ALICE])?,
+        bob_keys: kdc.keytab("bob.keytab", &[BOB])?,
         conf: system::krb5_conf(Some(&kdc.krb5_conf())),
         kdc,
         directory,
@@ -116,12 +116,12 @@ impl Fixture {
     /// Our client logs in with a keytab, and with the ticket of `kinit`.
     fn our_client(&self, server: &Server) -> Result<()> {
         let cache = self.kdc.kinit(ALICE, &self.alice_keys, "alice.cache")?;
-        let key_tab = Source::KeyTab {
+        let keytab = Source::Keytab {
             path: self.bob_keys.clone(),
             client: Principal::parse(BOB)?,
         };
         let robert = "robert/host1.example.com@EXAMPLE.COM";
-        for (source, id) in [(Source::Cache(cache), ALICE), (key_tab, robert)] {
+        for (source, id) in [(Source::Cache(cache), ALICE), (keytab, robert)] {
             let mut session = Session::open(server.address)?;
             let error = log_in(&mut session, self.ticket(&source, SERVICE)?, now()?)?;
             ensure!(error == code::OK, "{id} can't log in: {error}");
@@ -151,7 +151,7 @@ impl Fixture {
         let now = now()?;
         let mut random = Random::new(seed());
         let file = fs::read(&self.server_keys)?;
-        let keys = KeyTab::parse(&file)?.of(&Principal::parse(SERVICE)?)?;
+        let keys = Keytab::parse(&file)?.for_principal(&Principal::parse(SERVICE)?)?;
         let issuer = Issuer::with_key_of(&keys).context("the server has no key")?;
         let alice = Principal::parse(ALICE)?;
         let expired = issuer.issue(&alice, (now - hour * 2, now - hour), &mut random)?;

@@ -164,7 +164,7 @@ pub fn snapshot_file(bytes: &[u8]) {
     };
     for file in list_snapshots(&disk, Path::new(DIR)).unwrap_or_default() {
         // The server checks this first; the tool doesn't.
-        let _ = roo_store::snapshot_file::looks_whole(&disk, &file);
+        let _ = roo_store::snapshot_file::looks_complete(&disk, &file);
         let _ = read_snapshot(&disk, &file, &settings());
     }
 }

@@ -7,7 +7,7 @@ use roo_kerberos::credential_cache::CredentialCache;
 use roo_kerberos::initiator::Initiator;
 use roo_kerberos::issuer::{Issuer, forge};
 use roo_kerberos::key::EncryptionType;
-use roo_kerberos::key_tab::KeyTab;
+use roo_kerberos::keytab::Keytab;
 use roo_kerberos::krb5_conf::Krb5Conf;
 use roo_kerberos::principal::Principal;
 use roo_kerberos::random::Random;
@@ -16,11 +16,11 @@ use crate::take;
 
 /// A keytab, a credential cache, or `krb5.conf`.
 pub fn kerberos_files(bytes: &[u8]) {
-    if let Ok(keys) = KeyTab::parse(bytes) {
+    if let Ok(keys) = Keytab::parse(bytes) {
         for name in keys.principals() {
             assert_eq!(Principal::parse(&name.to_string()).as_ref(), Ok(&name));
             // There may only be weak keys.
-            let _ = keys.of(&name);
+            let _ = keys.for_principal(&name);
         }
     }
     if let Ok(cache) = CredentialCache::parse(bytes) {
@@ -46,7 +46,7 @@ pub fn kerberos_tokens(bytes: &[u8]) {
         _ => EncryptionType::Aes256Sha1,
     };
     let issuer = Issuer::new(name("zookeeper/a@X"), kind, &mut random);
-    let keys = KeyTab::parse(&issuer.key_tab()).expect("a valid keytab");
+    let keys = Keytab::parse(&issuer.keytab()).expect("a valid keytab");
     let acceptor = Acceptor::new(keys, DEFAULT_SKEW);
     assert!(acceptor.accept(bytes, now, &mut random).is_err());
 

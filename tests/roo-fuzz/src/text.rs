@@ -26,10 +26,10 @@ const NOWHERE: Environment = Environment {
 /// The content of a `zoo.cfg`. It must result in a configuration or in an error that names the
 /// place. The text of an ensemble must parse to the same ensemble.
 pub fn zoo_cfg(bytes: &[u8]) {
-    let mut settings = Settings::of(NOWHERE);
+    let mut settings = Settings::with_environment(NOWHERE);
     let read = settings.read_text("zoo.cfg", bytes);
     match read.and_then(|()| settings.config()) {
-        Err(error) => assert!(!error.place.is_empty() && !error.problem.is_empty()),
+        Err(error) => assert!(!error.origin.is_empty() && !error.problem.is_empty()),
         Ok(config) => {
             if let Some(ensemble) = config.ensemble.map(|config| config.ensemble) {
                 let again = Ensemble::parse(&ensemble.to_text());
@@ -83,10 +83,10 @@ pub fn dynamic_config(bytes: &[u8]) {
         return;
     };
     assert_written_and_read(&committed);
-    let standing = ReconfigContext {
+    let context = ReconfigContext {
         committed: &committed,
         last_seen: &committed,
-        fewest_voters: 1,
+        min_voters: 1,
     };
     let mut part = || parts.next().filter(|part| !part.is_empty()).map(Into::into);
     let request = Reconfig {
@@ -95,7 +95,7 @@ pub fn dynamic_config(bytes: &[u8]) {
         new_members: part(),
         config_id: -1,
     };
-    if let Ok(next) = plan(&request, &standing, Zxid(7)) {
+    if let Ok(next) = plan(&request, &context, Zxid(7)) {
         assert_eq!(next.version, 7);
         assert!(next.voters().next().is_some());
         assert_written_and_read(&next);

@@ -159,8 +159,8 @@ impl World {
                 || copy.is_some_and(|copy| self.could_revive(&copy.ensemble, server))
         };
         let remains = |id| id != victim && self.position(id).is_some_and(|at| self.is_intact(at));
-        let in_force: &Ensemble = self.invariants.durability.in_force();
-        if self.servers.iter().any(needs_witness) || !is_quorum(in_force, remains) {
+        let active: &Ensemble = self.invariants.durability.active();
+        if self.servers.iter().any(needs_witness) || !is_quorum(active, remains) {
             return false;
         }
         if !self.options.is_changing() {
@@ -171,7 +171,7 @@ impl World {
         };
         // Voters that haven't heard of the last change wait for the only voter before it.
         let needs_it = |other: &Process| {
-            let known = other.zab().filter(|_| in_force.is_voter(other.id));
+            let known = other.zab().filter(|_| active.is_voter(other.id));
             known.is_some_and(|zab| zab.recorded_ensemble().voters().eq([victim]))
         };
         is_quorum(leader.last_seen_ensemble(), remains) && !self.servers.iter().any(needs_it)
@@ -186,7 +186,7 @@ impl World {
             self.is_intact(at) && weight(old, voter.id) > 0 && version > Some(old.version)
         };
         let voters = old.voters().filter_map(|id| self.position(id));
-        !old.counts_like(self.invariants.durability.in_force())
+        !old.has_same_quorums(self.invariants.durability.active())
             && !voters.filter(|at| *at != victim).any(knows_better)
     }
 
@@ -371,7 +371,7 @@ impl World {
         // Apache's votes have no room for witnesses, and those of another ensemble may not count.
         if self.options.apache_links > 0
             || self.options.is_changing()
-            || is_quorum(self.invariants.durability.in_force(), is_unaware)
+            || is_quorum(self.invariants.durability.active(), is_unaware)
         {
             return None;
         }

@@ -304,8 +304,7 @@ impl World {
                 at.filter(|at| *at != server && !broken.contains(at))
                     .is_some_and(|at| self.is_intact(at) && self.servers[at].health.has_served)
             };
-            if !broken.contains(&server)
-                && is_quorum(self.invariants.durability.in_force(), remains)
+            if !broken.contains(&server) && is_quorum(self.invariants.durability.active(), remains)
             {
                 broken.push(server);
                 self.break_server(server);

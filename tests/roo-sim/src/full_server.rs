@@ -36,9 +36,9 @@ use roo_zab::message::LinkId;
 use roo_zab::{Proposal, Zab};
 
 use crate::clients::frames;
+use crate::injected_bugs::BugLocation;
 use crate::options::Options;
 use crate::oracle::{NodeChange, TxnEffect};
-use crate::rebreak::BugLocation;
 use crate::storage::LoadedHistory;
 use subscribers::Subscribers;
 
@@ -174,13 +174,13 @@ pub fn rebuild(
     let mut source = &found.state[..];
     let rules = Rules {
         // Small, so that changes are evicted.
-        history_bytes: 32 * 1024,
+        change_buffer_bytes: 32 * 1024,
         ..Rules::default()
     };
     let mut state =
         snapshot::load(&mut source, rules, HASH_SEED).map_err(|error| error.to_string())?;
     state.set_last_zxid(found.base);
-    state.begin_history(found.base, found.base.0.cast_unsigned());
+    state.start_change_buffer(found.base, found.base.0.cast_unsigned());
     let mut effects = Vec::new();
     let mut changes = Vec::new();
     for record in &found.records {
@@ -348,7 +348,7 @@ impl FullServer {
             };
             self.replica
                 .commit(now, &mut self.state, &mut sink, &mut self.effects);
-            if sink.must_rest() && self.replica.can_commit() {
+            if sink.should_yield() && self.replica.can_commit() {
                 acts.push(Action::Reached("paused commit"));
                 self.resume_at = Some(Time(now.0 + 1));
             }
@@ -555,7 +555,7 @@ struct Sink<'a> {
 }
 
 impl Deliveries for Sink<'_> {
-    fn must_rest(&self) -> bool {
+    fn should_yield(&self) -> bool {
         self.applied >= APPLIED_BETWEEN_PAUSES
     }
 
@@ -663,7 +663,7 @@ impl Deliveries for Sink<'_> {
         for conn in self
             .conns
             .values()
-            .filter(|conn| conn.is_connected && role.serves())
+            .filter(|conn| conn.is_connected && role.is_serving())
         {
             self.acts.push(Action::Reached(match conn.in_flight {
                 0 => "connection kept",

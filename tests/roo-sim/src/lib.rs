@@ -10,7 +10,7 @@
 //! [`fact`], what the checkers see; [`invariants`], the checkers; [`run`], a seed from
 //! its options to its verdict; [`slow`], runs in which everything is slow and nothing is broken;
 //! [`users`], processes that run the real client; [`recipes`], what they do with it, and its
-//! checkers; [`rebreak`], known bugs that must be found; [`traces`], runs for the specification.
+//! checkers; [`injected_bugs`], known bugs that must be found; [`traces`], runs for the specification.
 
 pub mod apache_link;
 pub mod clients;
@@ -18,12 +18,12 @@ pub mod damage;
 pub mod fact;
 pub mod faults;
 pub mod full_server;
+pub mod injected_bugs;
 pub mod invariants;
 pub mod network;
 pub mod options;
 pub mod oracle;
 pub mod process;
-pub mod rebreak;
 pub mod recipes;
 pub mod rng;
 pub mod run;

@@ -18,7 +18,7 @@ use roo_sim::world::Counts;
 /// Runs seeds of the simulator
 #[derive(Parser)]
 struct Arguments {
-    /// Number of seeds [default: 1 with --seed, 10000 with --rebreak, otherwise 100]
+    /// Number of seeds [default: 1 with --seed, 10000 with --injected-bugs, otherwise 100]
     #[arg(long)]
     seeds: Option<u64>,
     /// First seed [default: random, and printed]
@@ -62,11 +62,11 @@ struct Arguments {
     traces: Option<PathBuf>,
     /// Put each known bug back, find a seed that reveals it (the recorded one, or the first of
     /// --seeds), and update the table in docs/internals/simulation.md
-    #[cfg(feature = "rebreak")]
+    #[cfg(feature = "injected-bugs")]
     #[arg(long)]
-    rebreak: bool,
-    /// With --rebreak: don't change the table
-    #[cfg(feature = "rebreak")]
+    injected_bugs: bool,
+    /// With --injected-bugs: don't change the table
+    #[cfg(feature = "injected-bugs")]
     #[arg(long)]
     check: bool,
 }
@@ -104,9 +104,9 @@ fn main() -> ExitCode {
     let arguments = Arguments::parse();
     // Panics are caught and reported with their seed.
     std::panic::set_hook(Box::new(|_| {}));
-    #[cfg(feature = "rebreak")]
-    if arguments.rebreak {
-        return rebreak(&arguments);
+    #[cfg(feature = "injected-bugs")]
+    if arguments.injected_bugs {
+        return injected_bugs(&arguments);
     }
     if arguments.naive {
         return naive(&arguments);
@@ -224,9 +224,9 @@ fn run_seed(
 
 /// Puts back each known bug, finds a seed that reveals it, and updates the table. With `--check`,
 /// it only reports whether the table is up to date.
-#[cfg(feature = "rebreak")]
-fn rebreak(arguments: &Arguments) -> ExitCode {
-    use roo_sim::rebreak::{BUGS, hunt, table};
+#[cfg(feature = "injected-bugs")]
+fn injected_bugs(arguments: &Arguments) -> ExitCode {
+    use roo_sim::injected_bugs::{BUGS, hunt, table};
     let crate_dir = std::env::var("CARGO_MANIFEST_DIR");
     let crate_dir = crate_dir.unwrap_or_else(|_| env!("CARGO_MANIFEST_DIR").to_owned());
     let path = format!("{crate_dir}/../../docs/internals/simulation.md");
@@ -257,7 +257,7 @@ fn rebreak(arguments: &Arguments) -> ExitCode {
         println!("the table in docs/internals/simulation.md is up to date");
     } else if arguments.check {
         println!(
-            "the table in docs/internals/simulation.md is out of date: run cargo xtask sim --rebreak"
+            "the table in docs/internals/simulation.md is out of date: run cargo xtask sim --injected-bugs"
         );
     } else if let Err(error) = std::fs::write(&path, renewed) {
         eprintln!("write {path}: {error}");

@@ -7,7 +7,7 @@ use roo_proto::ids::ServerId;
 use roo_replica::LocalSessions;
 
 use crate::damage::Damage;
-use crate::rebreak::BugLocation;
+use crate::injected_bugs::BugLocation;
 use crate::rng::Rng;
 
 /// Rates are expected events per 1000 virtual seconds; 0 disables the fault. Times are virtual, in

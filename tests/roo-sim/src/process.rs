@@ -13,7 +13,7 @@ use roo_replica::peer_message::proposal_of;
 use roo_state::state::State;
 use roo_store::keys::Keys;
 use roo_store::sim_disk::SimDisk;
-use roo_zab::config::{Config, ListedEnsemble, RecoveredState};
+use roo_zab::config::{Config, ConfiguredEnsemble, RecoveredState};
 use roo_zab::effect::Role;
 use roo_zab::message::LinkId;
 use roo_zab::{Effect, Event, Zab};
@@ -21,8 +21,8 @@ use roo_zab::{Effect, Event, Zab};
 use crate::damage::DiskHealth;
 use crate::fact::Entry;
 use crate::full_server::{Action, FullServer};
+use crate::injected_bugs::BugLocation;
 use crate::options::Options;
-use crate::rebreak::BugLocation;
 use crate::storage::{StartupState, Storage};
 
 /// A clock that runs too fast or too slow: local time is a linear function of the world's time.
@@ -258,8 +258,8 @@ impl Process {
 
     /// The ensemble with which the server starts.
     pub fn ensemble_in(&self, found: &StartupState) -> Arc<Ensemble> {
-        let in_force = found.ensembles.in_force.clone();
-        in_force.map_or_else(|| Arc::clone(&self.storage.listed), Arc::new)
+        let active = found.ensembles.active.clone();
+        active.map_or_else(|| Arc::clone(&self.storage.listed), Arc::new)
     }
 
     /// Starts the process with what its disk holds.
@@ -280,9 +280,9 @@ impl Process {
         self.state_zxid = opened.applied;
         self.promised = opened.epochs.accepted;
         self.safe_version = ensemble.version;
-        let listed = (options.relistings > 0).then(|| ListedEnsemble {
+        let listed = (options.relistings > 0).then(|| ConfiguredEnsemble {
             ensemble: Arc::clone(&self.storage.listed),
-            has_served: found.ensembles.in_force.is_some(),
+            has_served: found.ensembles.active.is_some(),
         });
         let unapplied = opened.unapplied.into_iter();
         let unapplied = unapplied.map(|(zxid, record)| proposal_of(zxid, record.into()));
@@ -297,13 +297,13 @@ impl Process {
             recovering: opened.recovering,
             is_forced: opened.is_forced,
             witnessed: opened.witnessed,
-            listed,
+            configured: listed,
         };
         let recovered = if options.bug == Some(BugLocation::Ensembles) {
             RecoveredState {
                 ensemble: Arc::clone(&self.storage.listed),
                 next_ensemble: None,
-                listed: None,
+                configured: None,
                 ..recovered
             }
         } else {
@@ -313,9 +313,9 @@ impl Process {
         if options.is_traced {
             zab.enable_trace();
         }
-        #[cfg(feature = "rebreak")]
+        #[cfg(feature = "injected-bugs")]
         if let Some(BugLocation::Zab(bug)) = options.bug {
-            zab.set_rebreak(roo_zab::rebreak::Rebreak::with(bug));
+            zab.set_injected_bugs(roo_zab::injected_bugs::InjectedBugs::with(bug));
         }
         let Some(state) = state else {
             let mut effects: Vec<Effect> = Vec::new();
@@ -376,7 +376,7 @@ pub fn config(me: ServerId, options: &Options) -> Config {
         force_snapshot_sync: options.force_snapshot_sync,
         reconfig_enabled: options.reconfigurations > 0,
         last_counter: options.last_counter,
-        is_guest: false,
+        is_unlisted_observer: false,
     }
 }
 

@@ -154,7 +154,7 @@ fn await_service(world: &mut World, broken: &[usize], is_quorum_enough: bool) {
         let serving: Vec<&Process> = all.filter(|it| it.epoch() == epoch).collect();
         let serves = |id| serving.iter().any(|it| it.id == id);
         let is_enough = serving.len() == others.len()
-            || (is_quorum_enough && is_quorum(world.invariants.durability.in_force(), serves));
+            || (is_quorum_enough && is_quorum(world.invariants.durability.active(), serves));
         if let Some(leader) = leader.filter(|_| is_enough) {
             // Clients may all be waiting at the broken servers.
             let has = |it: &Process| asked.is_some_and(|entry| it.applied.contains(&entry));
@@ -191,14 +191,14 @@ fn waits_for_operator(world: &World, broken: &[usize]) -> bool {
         health.is_some_and(|it| it.recovering.is_none() && (it.has_served || has_own_packets))
     };
     let has_faults = !broken.is_empty() || world.servers.iter().any(|it| it.health.is_damaged);
-    let in_force = world.invariants.durability.in_force();
+    let active = world.invariants.durability.active();
     let known = || world.servers.iter().filter_map(Process::zab);
     let proposed = known()
         .map(Zab::last_seen_ensemble)
-        .filter(|it| it.version > in_force.version);
+        .filter(|it| it.version > active.version);
     // The only server that knew of the last activation may have lost its files.
-    let active = known().map(Zab::ensemble).max_by_key(|it| it.version);
-    let mut needed = proposed.chain(active).chain([&**in_force]);
+    let newest = known().map(Zab::ensemble).max_by_key(|it| it.version);
+    let mut needed = proposed.chain(newest).chain([&**active]);
     has_faults && needed.any(|it| !is_quorum(it, trusts))
 }
 
@@ -239,7 +239,7 @@ pub(crate) fn liveness_timeout_ms(options: &Options) -> u64 {
 
 /// The servers of the ensemble in force; the others needn't serve.
 fn members(world: &World) -> Vec<&Process> {
-    let Some(ensemble) = world.in_force() else {
+    let Some(ensemble) = world.active() else {
         return world.servers.iter().collect();
     };
     let is_member = |server: &&Process| ensemble.members.contains_key(&server.id);

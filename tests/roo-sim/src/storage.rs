@@ -39,8 +39,8 @@ use roo_zab::{Event, Proposal};
 
 use crate::fact::{Entry, FactHasher};
 use crate::full_server;
+use crate::injected_bugs::BugLocation;
 use crate::options::Options;
-use crate::rebreak::BugLocation;
 
 /// `dataDir`.
 pub const ROOT: &str = "/d";
@@ -401,7 +401,7 @@ impl Storage {
         if opened.snapshot.is_none() {
             self.write_snapshot(Zxid::ZERO, &snapshot_body(Zxid::ZERO, &[], &self.initial))?;
         }
-        if let Some(kept) = &opened.kept {
+        if let Some(kept) = &opened.moved_aside {
             kept.remove_older(&self.disk, |_| {})?;
         }
         self.durable_log = DurableLog::new(opened.replayed.last, opened.epochs.current);
@@ -590,7 +590,7 @@ impl Storage {
         let (disk, dir) = (Arc::clone(&self.shared), &self.dir().snapshots);
         let mut writer = SnapshotWriter::create_received(disk, dir, zxid, Compression::Plain)?;
         writer.write(body)?;
-        let mut replaced = ReplacedFiles::nowhere();
+        let mut replaced = ReplacedFiles::deleting();
         let publish = || finish_snapshot(writer, zxid);
         let file = self.store().install(zxid, &mut replaced, publish)?;
         let mut loaded = LoadedHistory::default();

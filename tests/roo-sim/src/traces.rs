@@ -33,18 +33,18 @@ pub fn write(dir: &Path, seeds: impl Iterator<Item = u64>) -> io::Result<()> {
         };
         fs::write(dir.join(format!("seed-{seed}.trace")), record(options))?;
     }
-    #[cfg(feature = "rebreak")]
+    #[cfg(feature = "injected-bugs")]
     write_bugs(dir)?;
     Ok(())
 }
 
 /// Writes runs that the simulator's own checks reject.
-#[cfg(feature = "rebreak")]
+#[cfg(feature = "injected-bugs")]
 fn write_bugs(dir: &Path) -> io::Result<()> {
-    use crate::rebreak::{BugLocation, hunt, options};
-    use roo_zab::rebreak::Bug;
+    use crate::injected_bugs::{BugLocation, hunt, options};
+    use roo_zab::injected_bugs::Bug;
 
-    for bug in [Bug::Zk4646, Bug::BlankVotes] {
+    for bug in [Bug::Zk4646, Bug::VotesAfterDataLoss] {
         let place = BugLocation::Zab(bug);
         let found = hunt(place, None, 10_000);
         let (seed, _) = found.ok_or_else(|| io::Error::other(format!("no seed shows {bug:?}")))?;

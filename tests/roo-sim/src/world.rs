@@ -229,9 +229,9 @@ pub struct World {
 impl World {
     /// Creates the world of a seed, with every server about to start.
     pub fn new(options: Options) -> Self {
-        #[cfg(feature = "rebreak")]
-        roo_store::rebreak::set(match options.bug {
-            Some(crate::rebreak::BugLocation::Store(bug)) => Some(bug),
+        #[cfg(feature = "injected-bugs")]
+        roo_store::injected_bugs::set(match options.bug {
+            Some(crate::injected_bugs::BugLocation::Store(bug)) => Some(bug),
             _ => None,
         });
         let mut rng = Rng::new(options.seed);

@@ -55,7 +55,7 @@ impl World {
     }
 
     fn is_right_without(&self, server: usize) -> bool {
-        is_quorum(self.invariants.durability.in_force(), |id| {
+        is_quorum(self.invariants.durability.active(), |id| {
             let other = self.position(id).filter(|at| *at != server);
             other.is_some_and(|at| !self.servers[at].health.had_wrong_tree)
         })

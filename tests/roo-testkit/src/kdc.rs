@@ -89,7 +89,7 @@ impl Kdc {
     }
 
     /// Creates principals with random keys. Returns a keytab with all of these.
-    pub fn key_tab(&self, name: &str, principals: &[&str]) -> Result<PathBuf> {
+    pub fn keytab(&self, name: &str, principals: &[&str]) -> Result<PathBuf> {
         let path = self.directory.join(name);
         let mut commands = String::new();
         for principal in principals {
@@ -106,10 +106,10 @@ impl Kdc {
     }
 
     /// Logs in with a keytab, and stores the ticket in a credential cache.
-    pub fn kinit(&self, principal: &str, key_tab: &Path, cache: &str) -> Result<PathBuf> {
+    pub fn kinit(&self, principal: &str, keytab: &Path, cache: &str) -> Result<PathBuf> {
         let cache = self.directory.join(cache);
         let mut kinit = command(&self.directory, "/usr/bin/kinit");
-        let kinit = kinit.arg("-k").arg("-t").arg(key_tab).arg("-c").arg(&cache);
+        let kinit = kinit.arg("-k").arg("-t").arg(keytab).arg("-c").arg(&cache);
         output_of(kinit.arg(principal))?;
         Ok(cache)
     }

@@ -258,7 +258,7 @@ fn simulation(size: Size) -> Result<()> {
     crate::sim(&["--seed", "1", "--seeds", seeds])?;
     crate::sim(&["--recipes", "--seed", "1", "--seeds", "60"])?;
     crate::sim(&["--slow", "--seed", "1", "--seeds", "100"])?;
-    crate::sim(&["--rebreak", "--check"])
+    crate::sim(&["--injected-bugs", "--check"])
 }
 
 fn specification() -> Result<()> {

@@ -1,8 +1,8 @@
 //! `barriers`: every client enters a number of double barriers, and then leaves them, as in section
 //! 5.3 of the ZooKeeper paper. The recipe is that of its section 2.4.
 //!
-//! Each client is a thread with one request at a time. A barrier is the node `b#`; it has a child
-//! for each client that is inside, and the child `ready` once all have arrived.
+//! Each client is a thread with one request at a time. A barrier is the node `b<number>`; it has a
+//! child for each client that is inside, and the child `ready` once all have arrived.
 
 use std::sync::mpsc;
 
@@ -20,7 +20,8 @@ const BARRIERS_DEFAULT: u64 = 200;
 const READY: &str = "ready";
 
 impl Bench {
-    /// In the report, each enter and each leave counts as one request.
+    /// Runs the `barriers` workload. In the report, each enter and each leave counts as one
+    /// request.
     pub(super) fn measure_barriers(&self, plan: &Plan) -> Result<Report> {
         let count = self.args.requests.unwrap_or(BARRIERS_DEFAULT);
         let count = u32::try_from(count).context("too many barriers")?;
@@ -35,25 +36,25 @@ impl Bench {
             })
         });
         let mut clients = clients.collect::<Result<Vec<_>>>()?;
-        let from = self.sample()?;
-        let (done, results) = mpsc::channel();
+        let start = self.sample()?;
+        let (sender, results) = mpsc::channel();
         std::thread::scope(|scope| {
             for client in &mut clients {
-                let done = done.clone();
+                let sender = sender.clone();
                 // The receiver outlives the threads.
-                let run = move || drop(done.send(client.run(barriers).map(|it| (it, now_ns()))));
+                let run = move || drop(sender.send(client.run(barriers).map(|it| (it, now_ns()))));
                 std::thread::Builder::new().spawn_scoped(scope, run)?;
             }
             anyhow::Ok(())
         })?;
-        let usage = self.usage(from, self.sample()?);
+        let usage = self.usage(start, self.sample()?);
         let mut tally = Tally::new(TallyOptions::default(), 0)?;
         let mut total_seconds = 0.0;
         // If a client fails, the others time out later, so the first error is the cause.
         for result in results.try_iter() {
-            let (part, finished_ns) = result?;
-            tally.add(part)?;
-            total_seconds += seconds(finished_ns - from.now_ns);
+            let (client_tally, finished_ns) = result?;
+            tally.add(client_tally)?;
+            total_seconds += seconds(finished_ns - start.now_ns);
         }
         let mut report = Report::new(Workload::Barriers, &self.args, &tally, usage);
         let mean = total_seconds / f64::from(self.args.connections);
@@ -66,7 +67,7 @@ impl Bench {
 
     fn create_barriers(&self, barriers: impl Iterator<Item = String>) -> Result<()> {
         let mut setup = SetupSession::connect(&self.targets.servers[0])?;
-        // An earlier run below the same root may have left them open.
+        // Also delete `ready`: an earlier run below the same root may have left the barriers open.
         let requests = barriers.flat_map(|barrier| {
             let create = Template::create(&barrier, b"", Mode::Persistent);
             [create, Template::delete(&format!("{barrier}/{READY}"))].map(|it| it.frame(0, &[]))
@@ -78,7 +79,7 @@ impl Bench {
 
 struct Client {
     session: SetupSession,
-    /// The name of its node in each barrier.
+    /// The name of this client's node in each barrier.
     name: String,
     /// The number of clients that a barrier waits for.
     threshold: usize,
@@ -101,17 +102,17 @@ impl Client {
     fn enter(&mut self, barrier: &str) -> Result<()> {
         let ready = format!("{barrier}/{READY}");
         self.session.watch(&ready)?;
-        let own = format!("{barrier}/{}", self.name);
-        self.send(&Template::create(&own, b"", Mode::Ephemeral), &[])?;
+        let own_path = format!("{barrier}/{}", self.name);
+        self.send(&Template::create(&own_path, b"", Mode::Ephemeral), &[])?;
         if self.members(barrier)?.len() < self.threshold {
             return self.session.await_event();
         }
-        let open = Template::create(&ready, b"", Mode::Persistent);
-        self.send(&open, &[NODE_EXISTS])
+        let create_ready = Template::create(&ready, b"", Mode::Persistent);
+        self.send(&create_ready, &[NODE_EXISTS])
     }
 
-    /// Waits until all clients have left. The lowest one leaves last and the others watch only its
-    /// node, so that a delete doesn't wake everybody.
+    /// Waits until all clients have left. The client with the lowest name leaves last, and the
+    /// others watch only its node, so that a delete doesn't wake everybody.
     fn leave(&mut self, barrier: &str) -> Result<()> {
         let delete_own = Template::delete(&format!("{barrier}/{}", self.name));
         loop {
@@ -142,7 +143,7 @@ impl Client {
         Ok(names)
     }
 
-    fn send(&mut self, request: &Template, accepted: &[i32]) -> Result<()> {
-        self.session.run([request.frame(0, &[])], accepted)
+    fn send(&mut self, request: &Template, accepted_errors: &[i32]) -> Result<()> {
+        self.session.run([request.frame(0, &[])], accepted_errors)
     }
 }

@@ -1,8 +1,8 @@
 //! Charts as SVG text, for `roo bench --svg` and `cargo xtask bench`.
 //!
-//! Only lines over two axes (linear or logarithmic), and [`bars`]: no fonts or styles to load, no
-//! dependencies. The same figures give the same bytes, so that a committed chart changes only with
-//! its data.
+//! There are only line charts, with linear or logarithmic axes, and bar charts in [`bars`]. They
+//! need no external fonts, styles or libraries. The output is deterministic, so that a committed
+//! chart changes only with its data.
 
 pub mod bars;
 
@@ -11,9 +11,9 @@ use std::fmt::Write as _;
 /// How an axis places its values.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Scale {
-    /// Even steps, from zero.
+    /// A linear scale that starts at zero.
     Linear,
-    /// Even factors; values that aren't positive are left out.
+    /// A logarithmic scale; values that aren't positive are left out.
     Log,
 }
 
@@ -27,7 +27,7 @@ pub struct Axis {
 /// A line of a chart.
 #[derive(Clone, Debug)]
 pub struct Line {
-    /// Its name in the legend.
+    /// The line's name in the legend.
     pub name: String,
     /// The points, ordered by x.
     pub points: Vec<(f64, f64)>,
@@ -43,18 +43,18 @@ pub struct Chart {
     /// The vertical axis.
     pub y: Axis,
     pub lines: Vec<Line>,
-    /// What the lines are compared with. These are dashed, and have the same colours in turn.
+    /// Dashed reference lines. Each has the colour of the line with the same index in `lines`.
     pub baselines: Vec<Line>,
 }
 
 const WIDTH: f64 = 760.0;
 const HEIGHT: f64 = 340.0;
-const LEFT: f64 = 80.0;
-const RIGHT: f64 = 150.0;
-const TOP: f64 = 34.0;
-const BOTTOM: f64 = 48.0;
+const MARGIN_LEFT: f64 = 80.0;
+const MARGIN_RIGHT: f64 = 150.0;
+const MARGIN_TOP: f64 = 34.0;
+const MARGIN_BOTTOM: f64 = 48.0;
 
-/// Most people with colour blindness can tell these apart, too (Okabe and Ito).
+/// The Okabe-Ito palette, whose colours most people with colour blindness can tell apart.
 const COLOURS: [&str; 7] = [
     "#0072b2", "#d55e00", "#009e73", "#cc79a7", "#e69f00", "#56b4e9", "#000000",
 ];
@@ -76,12 +76,22 @@ pub fn svg(charts: &[Chart]) -> String {
 }
 
 impl Chart {
-    fn draw(&self, out: &mut String, above: f64) {
-        let across = AxisMapping::of(&self.x, self.values(|point| point.0), LEFT, WIDTH - RIGHT);
-        let floor = above + HEIGHT - BOTTOM;
-        let up = AxisMapping::of(&self.y, self.values(|point| point.1), floor, above + TOP);
-        text(out, (LEFT, above + 20.0), "start", &self.title);
-        self.draw_axes(out, above, &across, &up);
+    fn draw(&self, out: &mut String, y_offset: f64) {
+        let x_axis = AxisMapping::of(
+            &self.x,
+            self.values(|point| point.0),
+            MARGIN_LEFT,
+            WIDTH - MARGIN_RIGHT,
+        );
+        let bottom = y_offset + HEIGHT - MARGIN_BOTTOM;
+        let y_axis = AxisMapping::of(
+            &self.y,
+            self.values(|point| point.1),
+            bottom,
+            y_offset + MARGIN_TOP,
+        );
+        draw_text(out, (MARGIN_LEFT, y_offset + 20.0), "start", &self.title);
+        self.draw_axes(out, y_offset, &x_axis, &y_axis);
         let styles = [(&self.lines, "none"), (&self.baselines, "5 3")];
         let lines = styles.into_iter().flat_map(|(lines, dashes)| {
             let coloured = lines.iter().zip(COLOURS.iter().cycle());
@@ -92,38 +102,50 @@ impl Chart {
         });
         for (index, (line, stroke)) in (0_u32..).zip(lines) {
             let points = line.points.iter();
-            let points = points.filter_map(|&(x, y)| Some((across.at(x)?, up.at(y)?)));
+            let points = points
+                .filter_map(|&(x, y)| Some((x_axis.pixel_position(x)?, y_axis.pixel_position(y)?)));
             let points: Vec<String> = points.map(|(x, y)| format!("{x:.1},{y:.1}")).collect();
-            // Writing to a string can't fail, here and below.
+            // Writing to a `String` can't fail.
             let _ = writeln!(
                 out,
                 "<polyline fill=\"none\" {stroke} stroke-width=\"1.6\" points=\"{}\"/>",
                 points.join(" ")
             );
-            let y = above + TOP + 10.0 + 18.0 * f64::from(index);
-            let x = WIDTH - RIGHT + 12.0;
+            let y = y_offset + MARGIN_TOP + 10.0 + 18.0 * f64::from(index);
+            let x = WIDTH - MARGIN_RIGHT + 12.0;
             let _ = writeln!(
                 out,
                 "<path d=\"M{x} {}h14\" {stroke} stroke-width=\"3\"/>",
                 y - 4.0
             );
-            text(out, (x + 20.0, y), "start", &line.name);
+            draw_text(out, (x + 20.0, y), "start", &line.name);
         }
     }
 
-    fn draw_axes(&self, out: &mut String, above: f64, across: &AxisMapping, up: &AxisMapping) {
-        let (right, floor) = (WIDTH - RIGHT, above + HEIGHT - BOTTOM);
-        for (value, x) in across.ticks() {
-            rule(out, (x, above + TOP), (x, floor));
-            text(out, (x, floor + 16.0), "middle", &short(value));
+    fn draw_axes(
+        &self,
+        out: &mut String,
+        y_offset: f64,
+        x_axis: &AxisMapping,
+        y_axis: &AxisMapping,
+    ) {
+        let (right, bottom) = (WIDTH - MARGIN_RIGHT, y_offset + HEIGHT - MARGIN_BOTTOM);
+        for (value, x) in x_axis.ticks() {
+            draw_grid_line(out, (x, y_offset + MARGIN_TOP), (x, bottom));
+            draw_text(out, (x, bottom + 16.0), "middle", &format_tick(value));
         }
-        for (value, y) in up.ticks() {
-            rule(out, (LEFT, y), (right, y));
-            text(out, (LEFT - 6.0, y + 4.0), "end", &short(value));
+        for (value, y) in y_axis.ticks() {
+            draw_grid_line(out, (MARGIN_LEFT, y), (right, y));
+            draw_text(
+                out,
+                (MARGIN_LEFT - 6.0, y + 4.0),
+                "end",
+                &format_tick(value),
+            );
         }
-        let middle = f64::midpoint(LEFT, right);
-        text(out, (middle, floor + 36.0), "middle", &self.x.label);
-        let (x, y) = (16.0, f64::midpoint(above + TOP, floor));
+        let middle = f64::midpoint(MARGIN_LEFT, right);
+        draw_text(out, (middle, bottom + 36.0), "middle", &self.x.label);
+        let (x, y) = (16.0, f64::midpoint(y_offset + MARGIN_TOP, bottom));
         let _ = writeln!(
             out,
             "<text x=\"{x}\" y=\"{y}\" text-anchor=\"middle\" \
@@ -132,14 +154,14 @@ impl Chart {
         );
     }
 
-    fn values(&self, part: fn(&(f64, f64)) -> f64) -> Vec<f64> {
+    fn values(&self, coordinate: fn(&(f64, f64)) -> f64) -> Vec<f64> {
         let lines = self.lines.iter().chain(&self.baselines);
         let points = lines.flat_map(|line| &line.points);
-        points.map(part).collect()
+        points.map(coordinate).collect()
     }
 }
 
-/// Maps the values of an axis to positions in the chart.
+/// Maps the values `low..=high` of an axis to the pixel positions `from..=to`.
 struct AxisMapping {
     scale: Scale,
     low: f64,
@@ -150,10 +172,11 @@ struct AxisMapping {
 
 impl AxisMapping {
     fn of(axis: &Axis, values: Vec<f64>, from: f64, to: f64) -> Self {
-        let fits = |value: &f64| value.is_finite() && (axis.scale == Scale::Linear || *value > 0.0);
+        let is_plottable =
+            |value: &f64| value.is_finite() && (axis.scale == Scale::Linear || *value > 0.0);
         let (low, high) = values
             .into_iter()
-            .filter(fits)
+            .filter(is_plottable)
             .fold((f64::INFINITY, 0.0_f64), |(low, high), value| {
                 (low.min(value), high.max(value))
             });
@@ -172,13 +195,14 @@ impl AxisMapping {
         }
     }
 
-    fn at(&self, value: f64) -> Option<f64> {
-        let part = match self.scale {
+    fn pixel_position(&self, value: f64) -> Option<f64> {
+        let fraction = match self.scale {
             Scale::Linear => (value - self.low) / (self.high - self.low),
             Scale::Log => (value / self.low).ln() / (self.high / self.low).ln(),
         };
-        part.is_finite()
-            .then_some(self.from + part * (self.to - self.from))
+        fraction
+            .is_finite()
+            .then_some(self.from + fraction * (self.to - self.from))
     }
 
     /// Round values within the axis, with their positions.
@@ -196,7 +220,11 @@ impl AxisMapping {
                     &[1.0, 2.0, 5.0]
                 };
                 (-9..=12)
-                    .flat_map(|power| factors.iter().map(move |by| by * 10_f64.powi(power)))
+                    .flat_map(|power| {
+                        factors
+                            .iter()
+                            .map(move |factor| factor * 10_f64.powi(power))
+                    })
                     .collect()
             }
         };
@@ -205,22 +233,22 @@ impl AxisMapping {
         values
             .into_iter()
             .filter(|value| (low..=high).contains(value))
-            .filter_map(|value| Some((value, self.at(value)?)))
+            .filter_map(|value| Some((value, self.pixel_position(value)?)))
             .collect()
     }
 }
 
-/// 1, 2 or 5 of some power of ten, at least `least`.
-fn round_step(least: f64) -> f64 {
-    let power = 10_f64.powf(least.log10().floor());
-    let step = [1.0, 2.0, 5.0].map(|by| by * power);
+/// The smallest number of the form 1, 2 or 5 times a power of ten that is at least `minimum`.
+fn round_step(minimum: f64) -> f64 {
+    let power = 10_f64.powf(minimum.log10().floor());
+    let step = [1.0, 2.0, 5.0].map(|factor| factor * power);
     step.into_iter()
-        .find(|step| *step >= least)
+        .find(|step| *step >= minimum)
         .unwrap_or(10.0 * power)
 }
 
 /// A tick's value in short form, such as 200k.
-fn short(value: f64) -> String {
+fn format_tick(value: f64) -> String {
     let (scaled, unit) = match value.abs() {
         size if size >= 1e9 => (value / 1e9, "G"),
         size if size >= 1e6 => (value / 1e6, "M"),
@@ -232,7 +260,7 @@ fn short(value: f64) -> String {
     format!("{digits}{unit}")
 }
 
-fn rule(out: &mut String, from: (f64, f64), to: (f64, f64)) {
+fn draw_grid_line(out: &mut String, from: (f64, f64), to: (f64, f64)) {
     let _ = writeln!(
         out,
         "<line x1=\"{:.1}\" y1=\"{:.1}\" x2=\"{:.1}\" y2=\"{:.1}\" stroke=\"#dddddd\"/>",
@@ -240,7 +268,7 @@ fn rule(out: &mut String, from: (f64, f64), to: (f64, f64)) {
     );
 }
 
-fn text(out: &mut String, at: (f64, f64), anchor: &str, content: &str) {
+fn draw_text(out: &mut String, at: (f64, f64), anchor: &str, content: &str) {
     let _ = writeln!(
         out,
         "<text x=\"{:.1}\" y=\"{:.1}\" text-anchor=\"{anchor}\">{}</text>",
@@ -305,7 +333,11 @@ mod tests {
     #[test]
     fn ticks_are_round() {
         let place = AxisMapping::of(&axis(Scale::Linear), vec![7.3e5], 0.0, 1.0);
-        let ticks: Vec<String> = place.ticks().iter().map(|tick| short(tick.0)).collect();
+        let ticks: Vec<String> = place
+            .ticks()
+            .iter()
+            .map(|tick| format_tick(tick.0))
+            .collect();
         assert_eq!(ticks, ["0", "200k", "400k", "600k"]);
     }
 }

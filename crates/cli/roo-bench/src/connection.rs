@@ -1,7 +1,7 @@
 //! One session of the load generator on a non-blocking socket, with its requests in progress. It
 //! reads and writes many frames per system call.
 //!
-//! `worker`, `sessions` and `fanout` decide when to send.
+//! The modules `worker`, `sessions` and `fanout` decide when to send.
 
 use std::collections::VecDeque;
 use std::io::{self, ErrorKind, Read as _, Write as _};
@@ -41,9 +41,10 @@ pub(super) enum Message<T> {
 /// A request in progress.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct PendingRequest<T> {
-    /// The caller's name for the request.
+    /// The value that the caller attached to the request.
     pub(super) tag: T,
-    /// When the request was sent or, in an open loop, was due.
+    /// When the request was sent or, in an open loop (a run at a fixed rate), was scheduled to be
+    /// sent.
     pub(super) due_ns: u64,
     xid: i32,
 }
@@ -108,14 +109,15 @@ impl<T: Copy> Connection<T> {
             is_resuming: false,
             is_expired: false,
         };
-        *connection.requests() = wire::connect_request(timeout_ms);
+        *connection.request_buffer() = wire::connect_request(timeout_ms);
         Ok(connection)
     }
 
-    /// Makes this new connection continue the session of a lost one, if that had one.
+    /// Makes this new connection resume the session of the connection `lost`, if `lost` had
+    /// established one. `zxid` is the last zxid that the session has seen.
     pub(super) fn resume(&mut self, lost: &Self, zxid: i64) {
         if lost.credentials.len() == wire::CREDENTIALS_END {
-            *self.requests() = wire::resume_request(&lost.credentials, zxid);
+            *self.request_buffer() = wire::resume_request(&lost.credentials, zxid);
             self.credentials.clone_from(&lost.credentials);
             self.is_resuming = true;
         }
@@ -133,8 +135,8 @@ impl<T: Copy> Connection<T> {
 
     pub(super) fn register(&mut self, registry: &Registry, token: Token) -> Result<()> {
         let interest = Interest::READABLE | Interest::WRITABLE;
-        let done = registry.register(&mut self.stream, token, interest);
-        done.context("register a connection")
+        let result = registry.register(&mut self.stream, token, interest);
+        result.context("register a connection")
     }
 
     pub(super) fn deregister(&mut self, registry: &Registry) -> Result<()> {
@@ -145,7 +147,7 @@ impl<T: Copy> Connection<T> {
 
     /// Marks the connection as closed and returns the number of requests without a reply.
     /// Afterwards the connection does nothing.
-    pub(super) fn lose(&mut self) -> u64 {
+    pub(super) fn mark_lost(&mut self) -> u64 {
         self.is_lost = true;
         std::mem::take(&mut self.in_flight).len() as u64
     }
@@ -166,7 +168,7 @@ impl<T: Copy> Connection<T> {
     }
 
     /// The buffer for requests.
-    fn requests(&mut self) -> &mut Vec<u8> {
+    fn request_buffer(&mut self) -> &mut Vec<u8> {
         match &mut self.tls {
             Some(tls) => &mut tls.requests,
             None => &mut self.out,
@@ -177,7 +179,7 @@ impl<T: Copy> Connection<T> {
     pub(super) fn queue(&mut self, due_ns: u64, encode: impl FnOnce(&mut Vec<u8>, i32) -> T) {
         let xid = self.next_xid;
         self.next_xid = if xid == i32::MAX { 1 } else { xid + 1 };
-        let tag = encode(self.requests(), xid);
+        let tag = encode(self.request_buffer(), xid);
         self.in_flight
             .push_back(PendingRequest { tag, due_ns, xid });
     }
@@ -186,7 +188,7 @@ impl<T: Copy> Connection<T> {
     pub(super) fn keep_alive(&mut self, now_ns: u64) {
         let idle_ms = now_ns.saturating_sub(self.last_sent_ns) / 1_000_000;
         if self.is_ready() && idle_ms >= u64::from(self.timeout_ms.unsigned_abs()) / 3 {
-            Template::new(op::PING).push(self.requests(), PING_XID, &[]);
+            Template::new(op::PING).push(self.request_buffer(), PING_XID, &[]);
             self.ping_sent_ns = now_ns;
         }
     }
@@ -201,10 +203,11 @@ impl<T: Copy> Connection<T> {
         }
         while self.out_written < self.out.len() {
             match self.stream.write(&self.out[self.out_written..]) {
-                Ok(0) => return Err(self.ended()),
+                Ok(0) => return Err(self.closed_error()),
                 Ok(written) => self.out_written += written,
                 Err(e) if is_not_ready(&e) => {
-                    // With a deep pipeline, the queue may never become empty.
+                    // Discard the written part now: with many requests in flight, the buffer may
+                    // never become empty.
                     if self.out_written > self.out.len() / 2 {
                         self.out.drain(..std::mem::take(&mut self.out_written));
                     }
@@ -234,7 +237,7 @@ impl<T: Copy> Connection<T> {
         }
         loop {
             let read = match self.stream.read(buffer) {
-                Ok(0) => return Err(self.ended()),
+                Ok(0) => return Err(self.closed_error()),
                 Ok(read) => read,
                 Err(e) if is_not_ready(&e) => return Ok(()),
                 Err(e) if e.kind() == ErrorKind::Interrupted => continue,
@@ -245,7 +248,7 @@ impl<T: Copy> Connection<T> {
             let mut on_bytes = |bytes: &[u8]| {
                 let missing = wire::CREDENTIALS_END - self.credentials.len();
                 self.credentials.extend(bytes.iter().take(missing));
-                deframer.feed(bytes, |head| on_message(self.matched(head)?))
+                deframer.feed(bytes, |head| on_message(self.to_message(head)?))
             };
             match &mut tls {
                 Some(tls) => tls
@@ -261,16 +264,17 @@ impl<T: Copy> Connection<T> {
         }
     }
 
-    fn ended(&self) -> anyhow::Error {
+    fn closed_error(&self) -> anyhow::Error {
         let error = anyhow::Error::from(io::Error::from(ErrorKind::UnexpectedEof));
         error.context(format!("{}: the server closed the connection", self.server))
     }
 
-    fn matched(&mut self, head: ReplyHead) -> Result<Message<T>> {
+    /// Classifies an incoming frame, and matches a reply with its request.
+    fn to_message(&mut self, head: ReplyHead) -> Result<Message<T>> {
         if !self.handshake_done {
             if self.is_resuming && head.session_timeout_ms <= 0 {
                 self.is_expired = true;
-                return Err(self.ended());
+                return Err(self.closed_error());
             }
             ensure!(
                 head.session_timeout_ms > 0,
@@ -303,10 +307,10 @@ impl<T: Copy> Connection<T> {
         }
     }
 
-    /// Asks the server to close the session. `finish` waits for this.
+    /// Queues a request to close the session. `finish` waits until the server has closed it.
     pub(super) fn queue_close(&mut self) {
         let xid = self.next_xid;
-        Template::new(op::CLOSE_SESSION).push(self.requests(), xid, &[]);
+        Template::new(op::CLOSE_SESSION).push(self.request_buffer(), xid, &[]);
     }
 
     /// Waits until the server has closed the connection, ignoring everything that it still sends.
@@ -335,13 +339,13 @@ pub(super) fn wait(poll: &mut Poll, events: &mut Events, limit: Option<Duration>
     loop {
         match poll.poll(events, limit) {
             Err(e) if e.kind() == ErrorKind::Interrupted => {}
-            done => return done.context("wait for events"),
+            result => return result.context("wait for events"),
         }
     }
 }
 
-/// Whether a socket has nothing to read or no room at the moment. NotConnected: it becomes writable
-/// once it's connected.
+/// Whether the error only means that the socket can't be read or written yet. That includes
+/// `NotConnected`, which occurs while a non-blocking connect is in progress.
 fn is_not_ready(error: &io::Error) -> bool {
     matches!(
         error.kind(),

@@ -7,18 +7,18 @@ use hdrhistogram::Histogram;
 use super::clock::now_ns;
 use super::connection::{Message, REPLY_TIMEOUT};
 use super::sessions::SessionPool;
-use super::tally::{Tally, TallyOptions, latencies};
+use super::tally::{Tally, TallyOptions, latency_histogram};
 use super::wire::{Template, Watch, op};
 use super::workload::{Layout, value};
 
 /// The state of a run.
 pub(super) struct Fanout {
-    /// The watchers, and the connection that makes the changes, which is the last one. The rounds
-    /// are the writes of its tally.
+    /// The watchers' connections, followed by one connection that changes the node. The latency of
+    /// each round is recorded in `pool.tally.writes`.
     pub(super) pool: SessionPool<()>,
     watch: Template,
     change: Template,
-    /// By connection: whether the event of the current round is still missing.
+    /// For each connection, whether it still waits for the event of the current round.
     awaits_event: Vec<bool>,
     changed_ns: u64,
     last_event_ns: u64,
@@ -38,13 +38,13 @@ impl Fanout {
             awaits_event: vec![false; count],
             changed_ns: 0,
             last_event_ns: 0,
-            event_latencies: latencies()?,
+            event_latencies: latency_histogram()?,
         };
         fanout.watch_all()?;
         Ok(fanout)
     }
 
-    fn watchers(&self) -> usize {
+    fn watcher_count(&self) -> usize {
         self.pool.connections.len() - 1
     }
 
@@ -58,12 +58,12 @@ impl Fanout {
     /// Whether there is still a connection to make changes and one to receive events.
     fn is_alive(&self) -> bool {
         let is_open = |index: usize| !self.pool.connections[index].is_lost();
-        is_open(self.watchers()) && (0..self.watchers()).any(is_open)
+        is_open(self.watcher_count()) && (0..self.watcher_count()).any(is_open)
     }
 
     /// Makes changes until `end_ns`, but at most `rounds_max`.
     pub(super) fn run(&mut self, end_ns: u64, rounds_max: u64) -> Result<()> {
-        let writer = self.watchers();
+        let writer = self.watcher_count();
         let mut rounds = 0;
         while now_ns() < end_ns && rounds < rounds_max && self.is_alive() {
             rounds += 1;
@@ -87,15 +87,15 @@ impl Fanout {
     /// Sets all watches again. This doesn't happen as each event arrives, because then the latency
     /// of the other events would include the load generator's work.
     fn watch_all(&mut self) -> Result<()> {
-        for watcher in 0..self.watchers() {
+        for watcher in 0..self.watcher_count() {
             self.pool.send(watcher, &self.watch, ())?;
         }
         self.wait()
     }
 
-    /// Receives events and replies until no open connection lacks one.
+    /// Receives until every open connection has got its event and all its replies.
     fn wait(&mut self) -> Result<()> {
-        for index in 0..=self.watchers() {
+        for index in 0..=self.watcher_count() {
             while let connection = &self.pool.connections[index]
                 && !connection.is_lost()
                 && (self.awaits_event[index] || connection.in_flight() > 0)
@@ -107,7 +107,7 @@ impl Fanout {
     }
 
     fn receive(&mut self) -> Result<()> {
-        let is_active = self.pool.step(REPLY_TIMEOUT, |index, message| {
+        let had_activity = self.pool.poll_once(REPLY_TIMEOUT, |index, message| {
             if let Message::Reply { head, .. } = message {
                 ensure!(head.err == 0, "the server replies with error {}", head.err);
                 return Ok(());
@@ -119,7 +119,10 @@ impl Fanout {
             self.event_latencies.saturating_record(latency);
             Ok(())
         })?;
-        ensure!(is_active, "no watch event or reply for {REPLY_TIMEOUT:?}");
+        ensure!(
+            had_activity,
+            "no watch event or reply for {REPLY_TIMEOUT:?}"
+        );
         Ok(())
     }
 }

@@ -1,4 +1,5 @@
-//! Chooses the keys of requests: uniformly, or with the skewed distributions of YCSB.
+//! Chooses the keys of requests: uniformly, or with the skewed distributions of the Yahoo! Cloud
+//! Serving Benchmark (YCSB).
 
 use std::collections::{BTreeSet, VecDeque};
 use std::sync::atomic::{AtomicU32, Ordering};
@@ -20,7 +21,7 @@ pub(super) enum Distribution {
 #[derive(Debug)]
 pub(super) struct Keys {
     distribution: Distribution,
-    /// The number of keys before the first one whose insert is unfinished.
+    /// The keys `0..count` can be chosen: all their inserts have finished.
     count: AtomicU32,
     next_insert: AtomicU32,
     /// Inserts that have finished before an earlier one.
@@ -47,7 +48,8 @@ impl Keys {
     }
 }
 
-/// YCSB draws from this many ranks, whatever the number of keys, and hashes them to keys.
+/// YCSB draws from this many popularity ranks, whatever the number of keys, and hashes each rank to
+/// a key.
 const SCRAMBLED_RANKS: u64 = 10_000_000_000;
 
 /// Chooses the keys of one connection.
@@ -92,14 +94,15 @@ impl<'k> KeyChooser<'k> {
         key
     }
 
-    /// Notes the reply to the oldest insert in progress.
+    /// Records that the connection's oldest insert in progress has got its reply.
     pub(super) fn finish_insert(&mut self) {
         if let Some(key) = self.inserts.pop_front() {
             self.keys.finish_insert(key);
         }
     }
 
-    /// Gives up the inserts of a lost connection, which would hold back all later keys.
+    /// Treats the inserts of a lost connection as finished. Otherwise no later key could ever be
+    /// chosen.
     pub(super) fn abandon_inserts(&mut self) {
         for key in self.inserts.drain(..) {
             self.keys.finish_insert(key);
@@ -109,12 +112,12 @@ impl<'k> KeyChooser<'k> {
 
 /// YCSB's skew: the probability of rank `r`, counted from 1, is proportional to `r^-THETA`.
 const THETA: f64 = 0.99;
-/// `1 / (1 - THETA)`.
+/// The exponent `alpha` in the approximation that `Zipf` uses: `1 / (1 - THETA)`.
 const ALPHA: i32 = 100;
 /// Riemann's zeta function at `THETA`.
 const ZETA: f64 = -99.423_512_978;
 /// The weight of the first two ranks, `1 + 2^-THETA`.
-const FIRST_TWO: f64 = 1.503_477_775;
+const FIRST_TWO_RANKS_WEIGHT: f64 = 1.503_477_775;
 
 /// Zipf's distribution, with the approximation that YCSB uses: Gray et al., "Quickly Generating
 /// Billion-Record Synthetic Databases", 1994.
@@ -123,15 +126,17 @@ struct Zipf {
     ranks: u64,
     /// The weight of all ranks.
     total: f64,
+    /// The constant `eta` from the paper by Gray et al.
     eta: f64,
 }
 
 impl Zipf {
     fn new(ranks: u64) -> Self {
         let n = ranks as f64;
-        // The sum in closed form (Euler-Maclaurin), since "latest" needs it after every insert.
+        // Approximate the sum of the weights in closed form (Euler-Maclaurin), since
+        // `Distribution::Latest` recomputes it after every insert.
         let total = ZETA + (n + 0.5).powf(1.0 - THETA) / (1.0 - THETA);
-        let eta = (1.0 - (2.0 / n).powf(1.0 - THETA)) / (1.0 - FIRST_TWO / total);
+        let eta = (1.0 - (2.0 / n).powf(1.0 - THETA)) / (1.0 - FIRST_TWO_RANKS_WEIGHT / total);
         Self { ranks, total, eta }
     }
 
@@ -140,15 +145,15 @@ impl Zipf {
     fn draw(&self, random: &mut Random) -> u64 {
         let fraction = random.fraction();
         let weight = fraction * self.total;
-        if weight < FIRST_TWO {
+        if weight < FIRST_TWO_RANKS_WEIGHT {
             return u64::from(weight >= 1.0);
         }
-        let part = (self.eta * (fraction - 1.0) + 1.0).powi(ALPHA);
-        ((self.ranks as f64 * part) as u64).min(self.ranks - 1)
+        let relative_rank = (self.eta * (fraction - 1.0) + 1.0).powi(ALPHA);
+        ((self.ranks as f64 * relative_rank) as u64).min(self.ranks - 1)
     }
 }
 
-/// FNV-1a of the rank's bytes, without the sign that it has in Java.
+/// The absolute value of the rank's FNV-1a hash, taken as a signed number as in YCSB's Java code.
 fn scramble(rank: u64) -> u64 {
     let step = |hash: u64, byte: u8| (hash ^ u64::from(byte)).wrapping_mul(0x100_0000_01b3);
     let bytes = rank.to_le_bytes().into_iter();

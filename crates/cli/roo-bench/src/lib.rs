@@ -3,7 +3,8 @@
 //!
 //! The generator must not be the bottleneck. It uses few threads and non-blocking sockets, encodes
 //! each request once and then only patches it, and reads only the headers of replies. So it checks
-//! nothing but the length, xid and error code of a reply; the differential test checks the rest.
+//! nothing but the length, xid and error code of a reply. The content of replies is checked by the
+//! differential tests against Apache ZooKeeper.
 //!
 //! It's a crate of its own so that it's optimised even in builds in which `roo-cli` isn't.
 //!
@@ -89,7 +90,8 @@ impl fmt::Display for StartError {
     }
 }
 
-/// Runs a null server on a port of 127.0.0.1 until the process ends, and writes its address to `out`.
+/// Runs a null server on a port of 127.0.0.1 until the process ends, and writes its address to
+/// `out`.
 ///
 /// # Errors
 /// If the port can't be bound or a socket fails.
@@ -120,11 +122,11 @@ pub fn run(args: BenchArgs, tls: Option<Arc<ClientTls>>, mut out: &mut dyn Write
     for &workload in &bench.args.workloads {
         let mut report = bench.measure(workload).with_context(|| workload.name())?;
         if bench.args.beside_null && workload.runs_on_null_server() {
-            report.null = Some(bench.measure_null(workload)?.beside(&report));
+            report.null = Some(bench.measure_null(workload)?.compare_with(&report));
         }
         failed |= report.has_errors();
         if let Some(path) = &bench.args.svg {
-            bench.draw(path, &report)?;
+            bench.write_svg(path, &report)?;
         }
         if bench.args.json {
             writeln!(out, "{}", serde_json::to_string(&report)?)?;
@@ -136,14 +138,15 @@ pub fn run(args: BenchArgs, tls: Option<Arc<ClientTls>>, mut out: &mut dyn Write
     Ok(failed)
 }
 
-/// Default number of nodes for `fill` and of sessions for `sessions`.
+/// Default number of nodes for the workloads `fill` and `drain`.
 const FILL_DEFAULT: u64 = 100_000;
+/// Default number of sessions for the workload `sessions`.
 const SESSIONS_DEFAULT: u64 = 1_000;
 const SECONDS_DEFAULT: f64 = 5.0;
-/// Larger values wouldn't fit into a server's default request limit.
+/// The largest accepted `--value-size`, in bytes.
 const VALUE_SIZE_MAX: usize = 64 << 20;
 const NULL_SERVER_BANNER: &str = "null server on ";
-/// Stands for "no time limit"; small enough not to overflow when added to the clock.
+/// A duration in seconds that means "no time limit", but doesn't overflow when added to the clock.
 const FOREVER_S: f64 = 1e6;
 
 struct Bench {
@@ -151,7 +154,7 @@ struct Bench {
     targets: Targets,
 }
 
-/// The resource usage until now.
+/// A reading of the clock, and of the cumulative resource usage of the generator and the server.
 #[derive(Clone, Copy)]
 struct Sample {
     now_ns: u64,
@@ -184,21 +187,21 @@ impl Bench {
 
     fn measure(&self, workload: Workload) -> Result<Report> {
         match workload {
-            Workload::Barriers => self.on_znodes(workload, |plan| self.measure_barriers(plan)),
+            Workload::Barriers => self.with_znodes(workload, |plan| self.measure_barriers(plan)),
             Workload::Sessions => self.measure_sessions(),
             Workload::Storm | Workload::StormWatchers => {
-                let is_shared = workload == Workload::Storm || self.args.root.is_some();
+                let has_storm_root = workload == Workload::Storm || self.args.root.is_some();
                 let problem = "storm-watchers needs the --root of its storm";
-                ensure!(is_shared, StartError::Invalid(problem.to_owned()));
-                self.on_znodes(workload, |plan| self.measure_storm(&plan.layout))
+                ensure!(has_storm_root, StartError::Invalid(problem.to_owned()));
+                self.with_znodes(workload, |plan| self.measure_storm(&plan.layout))
             }
-            Workload::WatchFanout => self.on_znodes(workload, |plan| self.measure_fanout(plan)),
-            _ => self.on_znodes(workload, |plan| self.measure_stream(plan)),
+            Workload::WatchFanout => self.with_znodes(workload, |plan| self.measure_fanout(plan)),
+            _ => self.with_znodes(workload, |plan| self.measure_stream(plan)),
         }
     }
 
     /// Creates the nodes, runs `body`, and deletes the nodes even if `body` fails.
-    fn on_znodes(
+    fn with_znodes(
         &self,
         workload: Workload,
         body: impl FnOnce(&Plan) -> Result<Report>,
@@ -210,10 +213,10 @@ impl Bench {
             args.keys
         };
         let children = args.children.unwrap_or_else(|| workload.children_default());
-        let own_root = || format!("/bench-{}", std::process::id());
+        let default_root = || format!("/bench-{}", std::process::id());
         let plan = Plan::new(Layout {
             workload,
-            root: args.root.clone().unwrap_or_else(own_root),
+            root: args.root.clone().unwrap_or_else(default_root),
             connections: args.connections,
             keys,
             children,
@@ -239,6 +242,7 @@ impl Bench {
         outcome
     }
 
+    /// Runs a workload that is a plain stream of requests on each connection.
     fn measure_stream(&self, plan: &Plan) -> Result<Report> {
         let args = &self.args;
         let workload = plan.layout.workload;
@@ -251,18 +255,18 @@ impl Bench {
                 LoadClient::new(connection, RequestGenerator::new(plan, i), i as usize)
             })
             .collect();
-        let (tally, usage) = self.drive(&mut clients, self.schedule(workload))?;
+        let (tally, usage) = self.run_workers(&mut clients, self.schedule(workload))?;
         if let Some(path) = &args.samples {
             write_samples(path, &tally)?;
         }
         let mut report = Report::new(workload, args, &tally, usage);
-        let each = match workload {
+        let metric_name = match workload {
             Workload::Fill => Some("rss_bytes_per_znode"),
             Workload::Watches => Some("rss_bytes_per_watch"),
             _ => None,
         };
-        let grown = each.and_then(|name| rss_growth(name, before, usage, report.requests));
-        report.extra.extend(grown);
+        let growth = metric_name.and_then(|name| rss_growth(name, before, usage, report.requests));
+        report.extra.extend(growth);
         if workload == Workload::YcsbD {
             report.extra.insert("stale_reads", tally.stale_reads as f64);
         }
@@ -276,7 +280,7 @@ impl Bench {
         }
         if workload == Workload::Watches {
             let hold_ns = clock::ns(args.seconds.unwrap_or(0.0));
-            pool.hold(now_ns() + hold_ns)?;
+            pool.keep_alive_until(now_ns() + hold_ns)?;
             report.disconnects += pool.tally.disconnects;
         }
         pool.close();
@@ -322,7 +326,7 @@ impl Bench {
         measured.context("beside a null server")
     }
 
-    fn draw(&self, path: &Path, report: &Report) -> Result<()> {
+    fn write_svg(&self, path: &Path, report: &Report) -> Result<()> {
         let stem = path.file_stem().unwrap_or_default().to_string_lossy();
         let path = match self.args.workloads.len() {
             1 => path.to_owned(),
@@ -338,29 +342,33 @@ impl Bench {
     }
 
     /// Runs the workers on their threads while this thread samples the server's resource usage.
-    fn drive(
+    fn run_workers(
         &self,
         clients: &mut [LoadClient<'_>],
         schedule: Schedule,
     ) -> Result<(Tally, ResourceUsage)> {
         let workers = (self.args.threads as usize).min(clients.len());
         std::thread::scope(|scope| {
-            let (done, workers_done) = mpsc::channel();
+            let (sender, workers_done) = mpsc::channel();
             let (mut clients, mut unsent) = (clients, schedule.requests_max);
-            for left in (1..=workers).rev() {
-                let done = done.clone();
-                let (own, others) = clients.split_at_mut(clients.len().div_ceil(left));
+            for workers_left in (1..=workers).rev() {
+                let sender = sender.clone();
+                let (assigned, others) = clients.split_at_mut(clients.len().div_ceil(workers_left));
                 clients = others;
                 let schedule = Schedule {
-                    requests_max: unsent.div_ceil(left as u64),
+                    requests_max: unsent.div_ceil(workers_left as u64),
                     ..schedule
                 };
                 unsent -= schedule.requests_max;
                 scope.spawn(move || {
                     // The receiver is gone if another worker has failed.
-                    let tally =
-                        worker::drive(own, schedule, &self.targets, self.args.session_timeout_ms);
-                    let _ = done.send(tally);
+                    let tally = worker::drive(
+                        assigned,
+                        schedule,
+                        &self.targets,
+                        self.args.session_timeout_ms,
+                    );
+                    let _ = sender.send(tally);
                 });
             }
             let mut results = WorkerResults {
@@ -375,8 +383,8 @@ impl Bench {
             to.now_ns = to.now_ns.min(schedule.end_ns).max(from.now_ns);
             results.wait_until(u64::MAX)?;
             let mut tally = Tally::new(schedule.tally_options, schedule.measure_from_ns)?;
-            for part in results.tallies {
-                tally.add(part)?;
+            for worker_tally in results.tallies {
+                tally.add(worker_tally)?;
             }
             Ok((tally, self.usage(from, to)))
         })
@@ -409,7 +417,8 @@ impl Bench {
             Workload::Fill | Workload::Drain => {
                 (args.requests.or(Some(FILL_DEFAULT)), args.seconds)
             }
-            // Each connection stops by itself; -t sets how long the connections are kept.
+            // Each connection stops once it watches every key. `--seconds` only sets how long the
+            // connections stay open afterwards.
             Workload::Watches => (Some(u64::MAX), None),
             _ => (args.requests, args.seconds),
         };
@@ -452,9 +461,9 @@ impl Bench {
         fanout.run(schedule.end_ns, schedule.requests_max)?;
         let usage = self.usage(from, self.sample()?);
         let mut report = Report::new(plan.layout.workload, args, &fanout.pool.tally, usage);
-        let each = Latency::of(&fanout.event_latencies);
-        report.extra.insert("each_event_p50_us", each.p50_us);
-        report.extra.insert("each_event_p99_us", each.p99_us);
+        let per_event = Latency::of(&fanout.event_latencies);
+        report.extra.insert("each_event_p50_us", per_event.p50_us);
+        report.extra.insert("each_event_p99_us", per_event.p99_us);
         fanout.pool.close();
         Ok(report)
     }
@@ -473,8 +482,8 @@ impl Bench {
         let opened = self.sample()?;
         let usage = self.usage(before, opened);
         let opening = std::mem::replace(&mut pool.tally, Tally::new(TallyOptions::default(), 0)?);
-        pool.hold(opened.now_ns + hold_ns)?;
-        let held = self.usage(opened, self.sample()?);
+        pool.keep_alive_until(opened.now_ns + hold_ns)?;
+        let idle_usage = self.usage(opened, self.sample()?);
         let mut report = Report::new(Workload::Sessions, args, &opening, usage);
         report.connections = u32::try_from(count).unwrap_or(u32::MAX);
         report.extra.extend(rss_growth(
@@ -483,8 +492,9 @@ impl Bench {
             usage,
             report.requests,
         ));
-        if let Some(held) = held.server {
-            let percent = 100.0 * clock::seconds(held.cpu_ns) / clock::seconds(hold_ns).max(1e-9);
+        if let Some(idle_usage) = idle_usage.server {
+            let percent =
+                100.0 * clock::seconds(idle_usage.cpu_ns) / clock::seconds(hold_ns).max(1e-9);
             report
                 .extra
                 .insert("server_cpu_percent_while_idle", percent);
@@ -502,7 +512,7 @@ impl Bench {
     }
 }
 
-/// Waits until given times, but stops early if the workers end.
+/// Collects the results of the worker threads.
 struct WorkerResults {
     workers_done: mpsc::Receiver<Result<Tally>>,
     workers: usize,
@@ -510,10 +520,10 @@ struct WorkerResults {
 }
 
 impl WorkerResults {
-    /// Waits until `moment_ns` or until all workers are done; fails when a worker has failed.
-    fn wait_until(&mut self, moment_ns: u64) -> Result<()> {
+    /// Waits until `deadline_ns` or until all workers are done; fails when a worker has failed.
+    fn wait_until(&mut self, deadline_ns: u64) -> Result<()> {
         while self.tallies.len() < self.workers {
-            let pause = Duration::from_nanos(moment_ns.saturating_sub(now_ns()));
+            let pause = Duration::from_nanos(deadline_ns.saturating_sub(now_ns()));
             match self.workers_done.recv_timeout(pause) {
                 Ok(tally) => self.tallies.push(tally?),
                 Err(RecvTimeoutError::Timeout) => return Ok(()),
@@ -524,6 +534,7 @@ impl WorkerResults {
     }
 }
 
+/// Returns `name` with the growth of the server's resident memory in bytes, divided by `count`.
 #[expect(clippy::cast_precision_loss, reason = "for people to read")]
 fn rss_growth(
     name: &'static str,
@@ -531,8 +542,8 @@ fn rss_growth(
     usage: ResourceUsage,
     count: u64,
 ) -> Option<(&'static str, f64)> {
-    let grown = usage.server?.rss_bytes as f64 - before.rss_bytes as f64;
-    Some((name, grown / count.max(1) as f64))
+    let growth = usage.server?.rss_bytes as f64 - before.rss_bytes as f64;
+    Some((name, growth / count.max(1) as f64))
 }
 
 fn write_samples(path: &Path, tally: &Tally) -> Result<()> {

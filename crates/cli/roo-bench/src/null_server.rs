@@ -4,8 +4,8 @@
 //! Its I/O resembles a real server's: one thread, non-blocking sockets, many frames per system
 //! call. It keeps no state and checks nothing.
 //!
-//! With a log, it's the floor for writes: it also appends them to a file, and syncs that once for
-//! all clients before it replies.
+//! With a log file, the server also shows the minimum cost of durable writes: it appends each write
+//! request to the file, and syncs the file once for all clients before it replies.
 
 mod log;
 
@@ -29,6 +29,7 @@ const READ_BUFFER_LEN: usize = 64 * 1024;
 /// Minimum free space in the buffer before a read.
 const READ_SPACE_MIN: usize = 16 * 1024;
 const FRAME_LEN_MAX: usize = 1 << 27;
+/// An encoded node stat with all fields zero.
 const STAT: [u8; 68] = [0; 68];
 
 /// The sizes of the fixed replies.
@@ -130,18 +131,22 @@ impl NullServer {
     }
 }
 
+/// Whether a connection stays open.
 #[derive(PartialEq, Eq)]
 enum Progress {
     Open,
     Finished,
 }
 
+/// A client's connection.
 struct Peer {
     stream: TcpStream,
     input: Vec<u8>,
+    /// The number of received bytes at the start of `input`.
     filled: usize,
     out: Vec<u8>,
     out_written: usize,
+    /// Whether the client's connect request has been answered.
     connected: bool,
     closing: bool,
     /// The socket may have more to read.
@@ -190,20 +195,20 @@ impl Peer {
     }
 
     fn reply_to_requests(&mut self, replies: &Replies, log: &mut Option<Log>) -> io::Result<()> {
-        let mut at = 0;
-        while self.filled - at >= 4 {
-            let len = usize::try_from(int_at(&self.input, at)).unwrap_or(usize::MAX);
+        let mut offset = 0;
+        while self.filled - offset >= 4 {
+            let len = usize::try_from(int_at(&self.input, offset)).unwrap_or(usize::MAX);
             if !(8..=FRAME_LEN_MAX).contains(&len) {
                 return Err(io::ErrorKind::InvalidData.into());
             }
-            if self.filled - at < 4 + len {
+            if self.filled - offset < 4 + len {
                 break;
             }
-            let xid = int_at(&self.input, at + 4);
-            let op = int_at(&self.input, at + 8);
+            let xid = int_at(&self.input, offset + 4);
+            let op = int_at(&self.input, offset + 8);
             if self.connected {
                 if let Some(log) = log.as_mut().filter(|_| op_code::is_write(op)) {
-                    log.append(&self.input[at..at + 4 + len]);
+                    log.append(&self.input[offset..offset + 4 + len]);
                     self.awaits_sync = true;
                 }
                 replies.push(&mut self.out, xid, op);
@@ -212,10 +217,10 @@ impl Peer {
                 self.connected = true;
                 self.out.extend_from_slice(&replies.connected);
             }
-            at += 4 + len;
+            offset += 4 + len;
         }
-        self.input.copy_within(at..self.filled, 0);
-        self.filled -= at;
+        self.input.copy_within(offset..self.filled, 0);
+        self.filled -= offset;
         Ok(())
     }
 
@@ -241,7 +246,7 @@ impl Peer {
 /// The fixed replies.
 struct Replies {
     connected: Vec<u8>,
-    bare: Vec<u8>,
+    header_only: Vec<u8>,
     created: Vec<u8>,
     stat: Vec<u8>,
     data: Vec<u8>,
@@ -276,7 +281,7 @@ impl Replies {
         let end_mark = [&(-1_i32).to_be_bytes()[..], &[1], &(-1_i32).to_be_bytes()].concat();
         Self {
             connected,
-            bare: reply(&[]),
+            header_only: reply(&[]),
             created: reply(&string("/bench-00000/c00000000/n00000000")),
             stat: reply(&STAT),
             data: reply(&data),
@@ -294,7 +299,7 @@ impl Replies {
             op::GET_CHILDREN => &self.children,
             op::GET_ALL_CHILDREN_NUMBER => &self.count,
             op::MULTI => &self.multi,
-            _ => &self.bare,
+            _ => &self.header_only,
         };
         let xid = if op == op::PING { PING_XID } else { xid };
         let start = out.len();

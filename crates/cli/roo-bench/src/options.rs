@@ -107,13 +107,14 @@ pub struct BenchArgs {
 }
 
 impl BenchArgs {
-    /// Whether to delete the run's root afterwards. One that the user chose may have other nodes.
+    /// Whether to delete the run's root znode afterwards. A root given with `--root` is kept, since
+    /// it may contain other nodes.
     pub(super) const fn deletes_root(&self) -> bool {
         !self.keep && self.root.is_none()
     }
 }
 
-/// The workloads append their own names, such as `/k`, so the path must not end with a slash.
+/// Validates `--root`. The workloads append paths such as `/k`, so it must not end with a slash.
 fn parse_root(text: &str) -> Result<String, &'static str> {
     if text == "/" || !roo_proto::path::is_valid(text) {
         return Err("expected the path of a znode other than the root, such as /bench");

@@ -16,6 +16,7 @@ impl Random {
         self.0.wrapping_mul(0x2545_f491_4f6c_dd1d)
     }
 
+    /// A number in `0..limit`.
     pub(super) fn below(&mut self, limit: u32) -> u32 {
         let scaled = ((self.next() >> 32) * u64::from(limit)) >> 32;
         u32::try_from(scaled).unwrap_or(0)

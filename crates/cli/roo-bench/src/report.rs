@@ -34,27 +34,28 @@ pub(super) struct Report {
     pub(super) disconnects: u64,
     /// Requests without a reply because their connection was closed.
     pub(super) unanswered: u64,
-    /// Open loop: requests that were due but never sent.
+    /// With `--rate`: the number of requests that were due but never sent.
     pub(super) overdue: u64,
     pub(super) megabytes_received_per_second: f64,
     pub(super) generator_cpu_seconds: f64,
     pub(super) server: Option<Server>,
     /// Results that only some workloads have.
     pub(super) extra: BTreeMap<&'static str, f64>,
-    /// When something happened, in seconds of the machine's monotonic clock. Only useful for comparing
-    /// the reports of several generators.
+    /// The times of named events, such as `last_change`, in seconds of the machine's monotonic
+    /// clock. Only useful for comparing the reports of several generators.
     pub(super) instants: BTreeMap<&'static str, f64>,
     /// Latency over the time of the run, if requested.
     pub(super) timeline: Option<Vec<Slice>>,
     pub(super) null: Option<NullComparison>,
 }
 
-/// Compares a run with the limit of the sockets and the load generator.
+/// Compares a run with the same load on a null server, which only sends fixed replies and so shows
+/// the limit of the sockets and the load generator.
 #[derive(Clone, Copy, Debug, Serialize)]
 pub(super) struct NullComparison {
     /// The null server's requests per second under the same load.
     pub(super) per_second: f64,
-    /// The ratio of the measured server's requests per second to that.
+    /// The measured server's throughput as a fraction of the null server's.
     pub(super) part: f64,
     /// CPU usage of the load generator, in cores.
     pub(super) generator_cores: f64,
@@ -85,7 +86,8 @@ pub(super) struct Server {
 pub(super) struct ResourceUsage {
     pub(super) elapsed_ns: u64,
     pub(super) generator_cpu_ns: u64,
-    /// The server's CPU time in between and its memory at the end, if it's a local process.
+    /// The server's CPU time during the interval and its memory at the end, if it's a local
+    /// process.
     pub(super) server: Option<Usage>,
 }
 
@@ -139,8 +141,9 @@ impl Report {
         !self.errors.is_empty() || self.disconnects > 0
     }
 
-    /// Compares this run, of a null server, with a real server's run under the same load.
-    pub(super) fn beside(&self, measured: &Self) -> NullComparison {
+    /// Compares `self`, the run on a null server, with `measured`, a real server's run under the
+    /// same load.
+    pub(super) fn compare_with(&self, measured: &Self) -> NullComparison {
         NullComparison {
             per_second: self.per_second,
             part: measured.per_second / self.per_second.max(1e-9),
@@ -234,13 +237,13 @@ impl Report {
 impl Latency {
     #[expect(clippy::cast_precision_loss, reason = "for people to read")]
     pub(super) fn of(histogram: &Histogram<u64>) -> Self {
-        let at = |quantile| histogram.value_at_quantile(quantile) as f64 / 1e3;
+        let quantile_us = |quantile| histogram.value_at_quantile(quantile) as f64 / 1e3;
         Self {
             mean_us: histogram.mean() / 1e3,
-            p50_us: at(0.5),
-            p90_us: at(0.9),
-            p99_us: at(0.99),
-            p99_9_us: at(0.999),
+            p50_us: quantile_us(0.5),
+            p90_us: quantile_us(0.9),
+            p99_us: quantile_us(0.99),
+            p99_9_us: quantile_us(0.999),
             max_us: histogram.max() as f64 / 1e3,
         }
     }

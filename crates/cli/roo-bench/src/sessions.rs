@@ -16,7 +16,7 @@ use super::wire::Template;
 /// Concurrent handshakes. This is enough for a server to batch them, and below the default backlog
 /// of Apache ZooKeeper, 50 connections. With a full backlog the system would retry the connection
 /// after 1 to 30 seconds, while existing sessions expire.
-const HANDSHAKES: usize = 40;
+const HANDSHAKES_MAX: usize = 40;
 /// Interval at which idle sessions are checked.
 const TICK_NS: u64 = 200_000_000;
 
@@ -28,7 +28,7 @@ pub(super) struct Targets {
 }
 
 impl Targets {
-    /// Starts connection number `index`, going through both lists in turn.
+    /// Starts a connection. `index` selects the server and the local address, round-robin.
     pub(super) fn open<T: Copy>(&self, index: usize, timeout_ms: i32) -> Result<Connection<T>> {
         let server = &self.servers[index % self.servers.len()];
         let from = self.from.get(index % self.from.len().max(1)).copied();
@@ -42,8 +42,8 @@ pub(super) struct SessionPool<T> {
     events: Events,
     buffer: Vec<u8>,
     pub(super) connections: Vec<Connection<T>>,
-    /// Why the first connection was lost.
-    first_loss: Option<anyhow::Error>,
+    /// The error of the first connection that was lost.
+    first_disconnect: Option<anyhow::Error>,
     pub(super) tally: Tally,
 }
 
@@ -55,7 +55,7 @@ impl<T: Copy> SessionPool<T> {
             events,
             buffer: vec![0; 256 * 1024],
             connections: Vec::new(),
-            first_loss: None,
+            first_disconnect: None,
             tally: Tally::new(TallyOptions::default(), 0)?,
         })
     }
@@ -64,20 +64,20 @@ impl<T: Copy> SessionPool<T> {
     pub(super) fn open_all(targets: &Targets, count: u32, timeout_ms: i32) -> Result<Self> {
         let mut pool = Self::new()?;
         pool.open(targets, count as usize, timeout_ms)?;
-        pool.first_loss.take().map_or(Ok(pool), Err)
+        pool.first_disconnect.take().map_or(Ok(pool), Err)
     }
 
     /// Opens `count` sessions, or as many as the servers accept.
     pub(super) fn open(&mut self, targets: &Targets, count: usize, timeout_ms: i32) -> Result<()> {
         let mut handshakes = Vec::new();
         while self.connections.len() < count || !handshakes.is_empty() {
-            while self.connections.len() < count && handshakes.len() < HANDSHAKES {
+            while self.connections.len() < count && handshakes.len() < HANDSHAKES_MAX {
                 let index = self.connections.len();
                 handshakes.push(index);
                 self.add(targets.open(index, timeout_ms)?)?;
             }
-            let is_active = self.step(REPLY_TIMEOUT, |_, _| Ok(()))?;
-            ensure!(is_active, "no session was opened in {REPLY_TIMEOUT:?}");
+            let had_activity = self.poll_once(REPLY_TIMEOUT, |_, _| Ok(()))?;
+            ensure!(had_activity, "no session was opened in {REPLY_TIMEOUT:?}");
             handshakes.retain(|&index| {
                 let connection = &self.connections[index];
                 !connection.is_ready() && !connection.is_lost()
@@ -102,7 +102,7 @@ impl<T: Copy> SessionPool<T> {
     }
 
     /// Keeps the sessions alive until `end_ns`, ignoring everything that they receive.
-    pub(super) fn hold(&mut self, end_ns: u64) -> Result<()> {
+    pub(super) fn keep_alive_until(&mut self, end_ns: u64) -> Result<()> {
         let mut next_tick_ns = 0;
         loop {
             let now = now_ns();
@@ -117,21 +117,22 @@ impl<T: Copy> SessionPool<T> {
                 }
             }
             let pause = end_ns.min(next_tick_ns).saturating_sub(now);
-            self.step(Duration::from_nanos(pause), |_, _| Ok(()))?;
+            self.poll_once(Duration::from_nanos(pause), |_, _| Ok(()))?;
         }
     }
 
-    /// Replaces a lost connection with connection number `number` for the same session, unless that
-    /// fails at once.
+    /// Replaces the lost connection at `index` with a new one that resumes its session.
+    /// `target_index` selects the server, and `zxid` is the last one that the session has seen.
+    /// Does nothing if connecting fails at once.
     pub(super) fn resume(
         &mut self,
         index: usize,
         targets: &Targets,
-        number: usize,
+        target_index: usize,
         zxid: i64,
     ) -> Result<()> {
         let lost = &mut self.connections[index];
-        if let Ok(mut connection) = targets.open(number, lost.timeout_ms()) {
+        if let Ok(mut connection) = targets.open(target_index, lost.timeout_ms()) {
             connection.resume(lost, zxid);
             connection.register(self.poll.registry(), Token(index))?;
             *lost = connection;
@@ -139,7 +140,7 @@ impl<T: Copy> SessionPool<T> {
         Ok(())
     }
 
-    /// Sends a request without placeholders, unless the connection is lost.
+    /// Sends a request, unless the connection is lost. The template must have no `#` placeholders.
     pub(super) fn send(&mut self, index: usize, request: &Template, tag: T) -> Result<()> {
         let (now, connection) = (now_ns(), &mut self.connections[index]);
         if !connection.is_lost() {
@@ -153,26 +154,27 @@ impl<T: Copy> SessionPool<T> {
 
     /// Sends what a connection has queued.
     pub(super) fn flush(&mut self, index: usize, now_ns: u64) -> Result<()> {
-        let done = self.connections[index].flush(now_ns);
-        self.unless_lost(index, done)
+        let result = self.connections[index].flush(now_ns);
+        self.handle_disconnect(index, result)
     }
 
     /// Waits for the sockets once, and passes on replies and watch events with the index of their
     /// connection. Returns `false` if nothing has happened within `timeout`.
-    pub(super) fn step(
+    pub(super) fn poll_once(
         &mut self,
         timeout: Duration,
         mut on_message: impl FnMut(usize, Message<T>) -> Result<()>,
     ) -> Result<bool> {
         wait(&mut self.poll, &mut self.events, Some(timeout))?;
-        // No further event reports an end that has arrived together with data, so read twice.
+        // Polling is edge-triggered: if the end of the stream arrives together with data, no
+        // further event reports it. So read twice from a socket that the server has closed.
         let ready = self.events.iter().flat_map(|event| {
             std::iter::repeat_n(event.token().0, 1 + usize::from(event.is_read_closed()))
         });
         let ready: Vec<usize> = ready.collect();
         for &index in &ready {
             let (connection, tally) = (&mut self.connections[index], &mut self.tally);
-            let done = connection.receive(&mut self.buffer, |message| {
+            let result = connection.receive(&mut self.buffer, |message| {
                 let (latencies, since_ns) = match message {
                     Message::Connected { started_ns } => (&mut tally.writes, started_ns),
                     Message::Pong { sent_ns } => (&mut tally.reads, sent_ns),
@@ -181,22 +183,23 @@ impl<T: Copy> SessionPool<T> {
                 latencies.saturating_record(now_ns() - since_ns);
                 Ok(())
             });
-            let done = done.and_then(|()| connection.flush(now_ns()));
-            self.unless_lost(index, done)?;
+            let result = result.and_then(|()| connection.flush(now_ns()));
+            self.handle_disconnect(index, result)?;
         }
         Ok(!ready.is_empty())
     }
 
-    /// Counts a closed connection. Other errors end the run.
-    fn unless_lost(&mut self, index: usize, done: Result<()>) -> Result<()> {
-        match done {
+    /// If `result` is a disconnect, counts it and marks the connection as lost. Returns any other
+    /// error, which ends the run.
+    fn handle_disconnect(&mut self, index: usize, result: Result<()>) -> Result<()> {
+        match result {
             Err(error) if is_disconnect(&error) => {
                 self.tally.disconnects += 1;
-                self.tally.unanswered += self.connections[index].lose();
-                self.first_loss.get_or_insert(error);
+                self.tally.unanswered += self.connections[index].mark_lost();
+                self.first_disconnect.get_or_insert(error);
                 Ok(())
             }
-            done => done,
+            result => result,
         }
     }
 

@@ -1,5 +1,5 @@
-//! A blocking session. It creates a run's nodes and deletes them afterwards, and is the client of
-//! `barriers`.
+//! A simple blocking session for the load generator. It creates a run's nodes and deletes them
+//! afterwards. The `barriers` workload also uses it for its clients.
 
 use std::io::{BufReader, Read, Write};
 use std::net::TcpStream;
@@ -13,8 +13,9 @@ use super::tls::Target;
 use super::wire::{self, EVENT_XID, Mode, NO_NODE, NODE_EXISTS, Template, Watch, int_at, op};
 use super::workload::{Layout, TABLES, Workload, value};
 
-/// Maximum number and size of the requests in progress.
+/// The maximum number of requests to send before reading their replies.
 const CHUNK_REQUESTS: usize = 500;
+/// A chunk of requests is sent once it has reached this size.
 const CHUNK_BYTES: usize = 1 << 20;
 const SESSION_TIMEOUT_MS: i32 = 30_000;
 
@@ -65,38 +66,39 @@ impl SetupSession {
         let root = &layout.root;
         let needs = RequiredNodes::of(layout);
         let create = |path: &str, data: &[u8]| Template::create(path, data, Mode::Persistent);
-        let tops = [
+        let top_nodes = [
             (true, ""),
             (needs.keys, "/k"),
             (needs.list, "/l"),
             (layout.tables, "/tables"),
         ];
-        let tops = tops.into_iter().filter(|(is_needed, _)| *is_needed);
-        let tops = tops.map(|(_, top)| create(&format!("{root}{top}"), b"").frame(0, &[]));
-        self.run(tops, &[NODE_EXISTS])?;
+        let top_nodes = top_nodes.into_iter().filter(|(is_needed, _)| *is_needed);
+        let top_nodes =
+            top_nodes.map(|(_, suffix)| create(&format!("{root}{suffix}"), b"").frame(0, &[]));
+        self.run(top_nodes, &[NODE_EXISTS])?;
         // The keys are created in order, so they all exist if the last one does.
         let last_key = format!("{root}/k/{:08x}", layout.keys - 1);
         let lacks_keys = needs.keys && self.read(op::EXISTS, &last_key, Watch::No)?.is_none();
-        let mut all = |count: u32, path: &str, data: &[u8]| {
+        let mut create_numbered = |count: u32, path: &str, data: &[u8]| {
             let node = create(path, data);
             self.run((0..count).map(|i| node.frame(0, &[i])), &[NODE_EXISTS])
         };
         if lacks_keys {
-            all(
+            create_numbered(
                 layout.keys,
                 &format!("{root}/k/#"),
                 &value(layout.value_size),
             )?;
         }
         if needs.list {
-            all(layout.children, &format!("{root}/l/child-#"), b"")?;
+            create_numbered(layout.children, &format!("{root}/l/child-#"), b"")?;
         }
         if layout.tables {
-            for directory in layout.table() {
-                all(TABLES, &directory, b"")?;
+            for directory in layout.table_directories() {
+                create_numbered(TABLES, &directory, b"")?;
             }
         } else if needs.directories {
-            all(layout.connections, &format!("{root}/c#"), b"")?;
+            create_numbered(layout.connections, &format!("{root}/c#"), b"")?;
         }
         Ok(())
     }
@@ -140,16 +142,18 @@ impl SetupSession {
     pub(super) fn await_event(&mut self) -> Result<()> {
         while self.watched.is_some() {
             let frame = self.read_frame().context("wait for a watch event")?;
-            ensure!(self.note_event(&frame), "a reply without a request");
+            ensure!(self.handle_if_event(&frame), "a reply without a request");
         }
         Ok(())
     }
 
-    /// Returns whether a frame is a watch event.
-    fn note_event(&mut self, frame: &[u8]) -> bool {
+    /// Returns whether a frame is a watch event, and clears `watched` if the event is for that
+    /// path.
+    fn handle_if_event(&mut self, frame: &[u8]) -> bool {
         let is_event = frame.starts_with(&EVENT_XID.to_be_bytes());
         if is_event {
-            // The path follows the header, the type, the state and its own length.
+            // The path starts at byte 28, after the reply header (16 bytes), and the event type,
+            // the session state and the path's length (4 bytes each).
             self.watched
                 .take_if(|path| frame.get(28..) == Some(path.as_bytes()));
         }
@@ -169,11 +173,12 @@ impl SetupSession {
         }
     }
 
-    /// Sends `frames` and reads the replies. An error code that isn't in `accepted` ends the run.
+    /// Sends `frames` and reads the replies. An error code that isn't in `accepted_errors` ends the
+    /// run.
     pub(super) fn run(
         &mut self,
         frames: impl IntoIterator<Item = Vec<u8>>,
-        accepted: &[i32],
+        accepted_errors: &[i32],
     ) -> Result<()> {
         let mut frames = frames.into_iter().peekable();
         while frames.peek().is_some() {
@@ -191,7 +196,7 @@ impl SetupSession {
             self.stream.get_mut().write_all(&chunk)?;
             for xid in first_xid..self.next_xid {
                 let err = int_at(&self.read_reply(xid)?, 12);
-                if err != 0 && !accepted.contains(&err) {
+                if err != 0 && !accepted_errors.contains(&err) {
                     bail!("create or delete a znode: the server replies with error {err}");
                 }
             }
@@ -208,7 +213,7 @@ impl SetupSession {
 
     fn read_reply(&mut self, xid: i32) -> Result<Vec<u8>> {
         let mut reply = self.read_frame()?;
-        while self.note_event(&reply) {
+        while self.handle_if_event(&reply) {
             reply = self.read_frame()?;
         }
         ensure!(
@@ -216,10 +221,10 @@ impl SetupSession {
             "the server sent a frame of {} bytes",
             reply.len()
         );
-        let replied = int_at(&reply, 0);
+        let reply_xid = int_at(&reply, 0);
         ensure!(
-            replied == xid,
-            "a reply to xid {replied} where xid {xid} was due"
+            reply_xid == xid,
+            "a reply to xid {reply_xid} where xid {xid} was due"
         );
         Ok(reply)
     }
@@ -255,8 +260,11 @@ fn decode_names(bytes: &[u8]) -> Option<Vec<String>> {
 
 /// The nodes that a workload needs.
 struct RequiredNodes {
+    /// The nodes below `k/`, which are read and set.
     keys: bool,
+    /// The directory `l/`, whose children are listed.
     list: bool,
+    /// A directory `c<number>/` for each connection to create nodes in.
     directories: bool,
 }
 

@@ -1,9 +1,12 @@
-//! `storm`: many sessions watch a list, and read it again after each event, while a member joins and
-//! leaves. The latencies are those of a bystander, who writes and reads a node of its own.
+//! The `storm` workload: many sessions watch a node's children, and list them again after each
+//! event, while a writer keeps creating and deleting one child. With `--watch-data`, they watch the
+//! node's data instead. The reported latencies are those of a bystander: an unrelated client that
+//! writes and reads another node.
 //!
-//! The watchers, the member and the bystander each have a thread. The last change makes the list two
-//! children longer than it was at first, so a watcher only needs the first four bytes of a reply to
-//! know that it's up to date, even in another process (`storm-watchers`).
+//! The watchers share one thread, and the writer and the bystander each have their own. The last
+//! change makes the list two children longer than it was at first. So a watcher only needs the
+//! length in the first four bytes of a reply to know that it's up to date, even if it runs in
+//! another process (`storm-watchers`).
 
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
@@ -22,35 +25,36 @@ use super::{Bench, SECONDS_DEFAULT};
 
 const CHANGES_PER_SECOND: f64 = 20.0;
 const BYSTANDER_PAUSE_NS: u64 = 5_000_000;
-/// Each watcher is checked once a second, in one of these ticks. So those that have lost their
-/// server return within a second, as Java's clients do.
-const TICKS: usize = 20;
+/// Each tick checks a share of the watchers, so that every watcher is checked once a second. A
+/// watcher that has lost its connection thus reconnects within a second, as Java's clients do.
+const TICKS_PER_SECOND: usize = 20;
 const TICK: Duration = Duration::from_millis(50);
 
 /// The requests of a storm.
 struct Requests {
     path: String,
-    is_data: bool,
+    watches_data: bool,
     read: Template,
-    /// The changes, which alternate.
+    /// The two writes that the writer alternates between; the second undoes the first.
     changes: [Template; 2],
-    /// Follows the first of them, and gives the list or the data its final length.
+    /// The final write. It is sent after `changes[0]`, and brings the list or the data to
+    /// `final_length`.
     last_change: Template,
     final_length: i32,
 }
 
 impl Requests {
-    /// Also creates the nodes.
-    fn prepare(layout: &Layout, is_data: bool, setup: &mut SetupSession) -> Result<Self> {
+    /// Creates the storm's nodes, and builds the requests.
+    fn prepare(layout: &Layout, watches_data: bool, setup: &mut SetupSession) -> Result<Self> {
         let path = format!("{}/storm", layout.root);
         let create = |path: &str, data: &[u8]| Template::create(path, data, Mode::Persistent);
         let node = create(&path, &value(layout.value_size));
         setup.run([node.frame(0, &[])], &[NODE_EXISTS])?;
-        if is_data {
-            let set = |more| Template::set(&path, &value(layout.value_size + more));
+        if watches_data {
+            let set = |extra_bytes| Template::set(&path, &value(layout.value_size + extra_bytes));
             setup.run([set(0).frame(0, &[])], &[])?;
             return Ok(Self {
-                is_data,
+                watches_data,
                 read: Template::read(op::GET_DATA, &path, Watch::Yes),
                 changes: [set(1), set(0)],
                 last_change: set(2),
@@ -58,7 +62,7 @@ impl Requests {
                 path,
             });
         }
-        // Names of 60 bytes.
+        // Pad each child's name to 60 bytes: 52 here, and 8 digits in place of `#`.
         let child = create(&format!("{path}/{:-<52}#", "member"), b"");
         let children = (0..layout.children).map(|number| child.frame(0, &[number]));
         setup.run(children, &[NODE_EXISTS])?;
@@ -66,7 +70,7 @@ impl Requests {
         let leftovers = [&member, &last].map(|path| Template::delete(path).frame(0, &[]));
         setup.run(leftovers, &[NO_NODE])?;
         Ok(Self {
-            is_data,
+            watches_data,
             read: Template::read(op::GET_CHILDREN, &path, Watch::Yes),
             changes: [create(&member, b""), Template::delete(&member)],
             last_change: create(&last, b""),
@@ -78,7 +82,7 @@ impl Requests {
 
 #[derive(Clone, Copy, Default)]
 struct Watcher {
-    /// It has read the node, and got no event since.
+    /// Whether the watcher has read the node, and received no event since.
     has_watch: bool,
     is_up_to_date: bool,
     zxid: i64,
@@ -94,18 +98,18 @@ struct Watchers<'a> {
     ticks: usize,
     next_tick_ns: u64,
     reads: u32,
-    /// When the last watcher so far became up to date.
+    /// The latest time at which a watcher became up to date.
     up_to_date_ns: Option<u64>,
 }
 
 impl Watchers<'_> {
-    /// Serves the watchers until `is_done` holds for each one whose session hasn't expired, or
-    /// nothing happens any more.
+    /// Runs the watchers until `is_done` holds for each one whose session hasn't expired. Stops
+    /// early if `has_failed` is set, or if no read completes for twice the reply timeout.
     fn run(&mut self, is_done: fn(&Watcher) -> bool, has_failed: &AtomicBool) -> Result<()> {
         let mut notified = Vec::new();
         let mut last_read = (self.reads, now_ns());
         loop {
-            self.pool.step(TICK, |index, message| {
+            self.pool.poll_once(TICK, |index, message| {
                 let state = &mut self.states[index];
                 match message {
                     Message::Reply { request, head } if request.tag => {
@@ -152,7 +156,7 @@ impl Watchers<'_> {
     fn tick(&mut self, now: u64) -> Result<()> {
         self.ticks += 1;
         self.next_tick_ns = now + clock::ns(TICK.as_secs_f64());
-        for index in (self.ticks % TICKS..self.states.len()).step_by(TICKS) {
+        for index in (self.ticks % TICKS_PER_SECOND..self.states.len()).step_by(TICKS_PER_SECOND) {
             let (state, connection) = (&mut self.states[index], &mut self.pool.connections[index]);
             if !connection.is_lost() || connection.is_expired() {
                 connection.keep_alive(now);
@@ -164,8 +168,10 @@ impl Watchers<'_> {
             let number = index + state.reconnections;
             self.pool.resume(index, self.targets, number, zxid)?;
             if has_watch {
-                let Requests { path, is_data, .. } = self.requests;
-                let watch = Template::set_watch(zxid, path, *is_data);
+                let Requests {
+                    path, watches_data, ..
+                } = self.requests;
+                let watch = Template::set_watch(zxid, path, *watches_data);
                 self.pool.send(index, &watch, false)?;
             } else {
                 self.read(index)?;
@@ -174,8 +180,8 @@ impl Watchers<'_> {
         Ok(())
     }
 
-    fn count(&self, counts: impl Fn(usize) -> bool) -> f64 {
-        let counted = (0..self.states.len()).filter(|index| counts(*index));
+    fn count(&self, predicate: impl Fn(usize) -> bool) -> f64 {
+        let counted = (0..self.states.len()).filter(|index| predicate(*index));
         f64::from(u32::try_from(counted.count()).unwrap_or(u32::MAX))
     }
 }
@@ -185,22 +191,22 @@ fn call(pool: &mut SessionPool<()>, request: &Template) -> Result<u64> {
     let began_ns = now_ns();
     pool.send(0, request, ())?;
     while pool.connections[0].in_flight() > 0 {
-        let is_active = pool.step(REPLY_TIMEOUT, |_, message| {
+        let had_activity = pool.poll_once(REPLY_TIMEOUT, |_, message| {
             if let Message::Reply { head, .. } = message {
                 ensure!(head.err == 0, "the server replies with error {}", head.err);
             }
             Ok(())
         })?;
-        ensure!(is_active, "no reply for {REPLY_TIMEOUT:?}");
+        ensure!(had_activity, "no reply for {REPLY_TIMEOUT:?}");
     }
     let is_lost = pool.connections[0].is_lost();
     ensure!(!is_lost, "the first server has closed a connection");
     Ok(now_ns() - began_ns)
 }
 
-/// Makes a change in each interval, or later if the previous one isn't done. Returns how many began
-/// before `end_ns`, and when the last change began, which comes after these.
-fn change(
+/// Makes one change per interval until `end_ns`, never more than one at a time, and then makes the
+/// final change. Returns the number of periodic changes, and the time at which the final one began.
+fn run_writer(
     pool: &mut SessionPool<()>,
     requests: &Requests,
     (start_ns, end_ns): (u64, u64),
@@ -210,7 +216,7 @@ fn change(
     while let due_ns = start_ns + u64::from(count) * interval_ns
         && due_ns.max(now_ns()) < end_ns
     {
-        pool.hold(due_ns)?;
+        pool.keep_alive_until(due_ns)?;
         call(pool, &requests.changes[count as usize % 2])?;
         count += 1;
     }
@@ -222,14 +228,15 @@ fn change(
     Ok((count, last_ns))
 }
 
-fn stand_by(pool: &mut SessionPool<()>, root: &str, end_ns: u64) -> Result<Tally> {
+/// Writes and reads `root` until `end_ns`, and returns the latencies.
+fn run_bystander(pool: &mut SessionPool<()>, root: &str, end_ns: u64) -> Result<Tally> {
     let write = Template::set(root, b"bystander");
     let read = Template::read(op::GET_DATA, root, Watch::No);
     let mut tally = Tally::new(TallyOptions::default(), 0)?;
     while now_ns() < end_ns {
         tally.writes.saturating_record(call(pool, &write)?);
         tally.reads.saturating_record(call(pool, &read)?);
-        pool.hold(now_ns() + BYSTANDER_PAUSE_NS)?;
+        pool.keep_alive_until(now_ns() + BYSTANDER_PAUSE_NS)?;
     }
     Ok(tally)
 }
@@ -289,21 +296,21 @@ impl Bench {
         Ok(report)
     }
 
-    /// Runs the member and the bystander beside the watchers.
+    /// Runs the writer and the bystander on their own threads, while this thread runs the watchers.
     fn cause_storm(&self, layout: &Layout, watchers: &mut Watchers<'_>) -> Result<Report> {
         let (args, requests) = (&self.args, watchers.requests);
         let open = || SessionPool::open_all(&self.targets, 1, args.session_timeout_ms);
-        let (mut member, mut bystander) = (open()?, open()?);
+        let (mut writer, mut bystander) = (open()?, open()?);
         let interval_ns = clock::ns(1.0 / args.rate.unwrap_or(CHANGES_PER_SECOND));
         let from = self.sample()?;
         let end_ns = from.now_ns + clock::ns(args.seconds.unwrap_or(SECONDS_DEFAULT).min(1e6));
         let has_failed = AtomicBool::new(false);
         let (watched, changed, tally) = std::thread::scope(|scope| {
             let changed = scope.spawn(|| {
-                change(&mut member, requests, (from.now_ns, end_ns), interval_ns)
+                run_writer(&mut writer, requests, (from.now_ns, end_ns), interval_ns)
                     .inspect_err(|_| has_failed.store(true, Ordering::Relaxed))
             });
-            let tally = scope.spawn(|| stand_by(&mut bystander, &layout.root, end_ns));
+            let tally = scope.spawn(|| run_bystander(&mut bystander, &layout.root, end_ns));
             let watched = watchers.run(|state| state.is_up_to_date, &has_failed);
             (watched, changed.join(), tally.join())
         });
@@ -311,7 +318,7 @@ impl Bench {
         let died = |_| anyhow!("a thread of the generator died");
         let ((changes, last_ns), tally) = (changed.map_err(died)??, tally.map_err(died)??);
         let usage = self.usage(from, self.sample()?);
-        member.close();
+        writer.close();
         bystander.close();
         let mut report = Report::new(layout.workload, args, &tally, usage);
         let due = (end_ns - from.now_ns).div_ceil(interval_ns.max(1));

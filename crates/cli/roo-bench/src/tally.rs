@@ -13,7 +13,7 @@ const LATENCY_NS_MIN: u64 = 1_000;
 const LATENCY_NS_MAX: u64 = 100_000_000_000;
 
 /// An empty histogram for latencies in nanoseconds.
-pub(super) fn latencies() -> Result<Histogram<u64>> {
+pub(super) fn latency_histogram() -> Result<Histogram<u64>> {
     Histogram::new_with_bounds(LATENCY_NS_MIN, LATENCY_NS_MAX, 2).context("make a histogram")
 }
 
@@ -29,15 +29,17 @@ pub(super) struct Sample {
 pub(super) struct Tally {
     pub(super) reads: Histogram<u64>,
     pub(super) writes: Histogram<u64>,
+    /// The number of replies with each error code.
     pub(super) errors: BTreeMap<i32, u64>,
     /// Connections that were closed unexpectedly.
     pub(super) disconnects: u64,
-    /// Requests on these connections that got no reply.
+    /// Requests that got no reply because their connection was closed.
     pub(super) unanswered: u64,
-    /// Reads of a new key that their server didn't have yet.
+    /// Reads of a newly created key that the connected server didn't have yet.
     pub(super) stale_reads: u64,
     pub(super) bytes_received: u64,
-    /// Open loop: requests that were due, but for which no connection was free before the end.
+    /// With `--rate`: requests that were due, but never sent because their connection was busy
+    /// until the end of the run.
     pub(super) overdue: u64,
     pub(super) samples: Option<Vec<Sample>>,
     pub(super) timeline: Option<Timeline>,
@@ -46,13 +48,16 @@ pub(super) struct Tally {
 /// What to record besides the histograms.
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct TallyOptions {
+    /// Whether to record the time and latency of every reply.
     pub(super) samples: bool,
+    /// Whether to record latency over time.
     pub(super) timeline: bool,
 }
 
 impl Tally {
+    /// Creates an empty tally. `from_ns` is the start of its timeline, if it has one.
     pub(super) fn new(tally_options: TallyOptions, from_ns: u64) -> Result<Self> {
-        let empty = latencies()?;
+        let empty = latency_histogram()?;
         Ok(Self {
             reads: empty.clone(),
             writes: empty.clone(),

@@ -268,7 +268,7 @@ fn latency_over_time_is_drawn() {
     let options = ["-n", "500", "--svg", file.to_str().unwrap()];
     let bench = Bench::new(args(&null_server(), &options), None).unwrap();
     let report = bench.measure(Workload::Read).unwrap();
-    bench.draw(&file, &report).unwrap();
+    bench.write_svg(&file, &report).unwrap();
     let text = std::fs::read_to_string(&file).unwrap();
     assert!(text.contains("read, 3 connections x depth 4"), "{text}");
 }

@@ -12,7 +12,7 @@ const SLICES_MAX: usize = 256;
 /// The initial length of a slice.
 const SLICE_NS: u64 = 10_000_000;
 
-/// The slices so far.
+/// A latency histogram for each time slice since `from_ns`.
 #[derive(Debug)]
 pub(super) struct Timeline {
     from_ns: u64,
@@ -33,7 +33,8 @@ pub(super) struct Slice {
 }
 
 impl Timeline {
-    /// Each slice begins as a copy of `empty`.
+    /// Creates a timeline that starts at `from_ns`. Each slice begins as a copy of the histogram
+    /// `empty`.
     pub(super) fn new(from_ns: u64, empty: Histogram<u64>) -> Self {
         Self {
             from_ns,
@@ -43,14 +44,14 @@ impl Timeline {
         }
     }
 
-    /// Records a reply by the time of its arrival or, in an open loop, by the time when the request
-    /// was due.
+    /// Records a latency in the slice that contains `moment_ns`. That is when the reply arrived or,
+    /// in a run at a fixed rate, when the request was due.
     pub(super) fn record(&mut self, moment_ns: u64, latency_ns: u64) {
-        let after_ns = moment_ns.saturating_sub(self.from_ns);
-        while after_ns / self.slice_ns >= SLICES_MAX as u64 {
+        let elapsed_ns = moment_ns.saturating_sub(self.from_ns);
+        while elapsed_ns / self.slice_ns >= SLICES_MAX as u64 {
             self.coarsen();
         }
-        let index = usize::try_from(after_ns / self.slice_ns).unwrap_or(SLICES_MAX);
+        let index = usize::try_from(elapsed_ns / self.slice_ns).unwrap_or(SLICES_MAX);
         while self.slices.len() <= index {
             self.slices.push(self.empty.clone());
         }
@@ -68,8 +69,8 @@ impl Timeline {
         while self.slices.len() < other.slices.len() {
             self.slices.push(self.empty.clone());
         }
-        for (slice, more) in self.slices.iter_mut().zip(&other.slices) {
-            slice.add(more).context("add histograms")?;
+        for (slice, other_slice) in self.slices.iter_mut().zip(&other.slices) {
+            slice.add(other_slice).context("add histograms")?;
         }
         Ok(())
     }
@@ -110,11 +111,11 @@ impl Timeline {
 
 /// An SVG document with a chart of the latency and, below it, one of the rate.
 pub(super) fn svg(title: &str, slices: &[Slice]) -> String {
-    let line = |name: &str, of: fn(&Slice) -> f64| Line {
+    let line = |name: &str, value_of: fn(&Slice) -> f64| Line {
         name: name.to_owned(),
         points: slices
             .iter()
-            .map(|slice| (slice.second, of(slice)))
+            .map(|slice| (slice.second, value_of(slice)))
             .collect(),
     };
     let chart = |title: &str, label: &str, scale, lines| Chart {
@@ -145,15 +146,15 @@ pub(super) fn svg(title: &str, slices: &[Slice]) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::tally::latencies;
+    use crate::tally::latency_histogram;
 
     #[test]
     fn slices_grow_with_the_run_and_keep_all_values() {
-        let mut long = Timeline::new(1_000, latencies().unwrap());
+        let mut long = Timeline::new(1_000, latency_histogram().unwrap());
         for i in 0..5_000_u64 {
             long.record(1_000 + i * SLICE_NS, 2_000 + i);
         }
-        let mut short = Timeline::new(1_000, latencies().unwrap());
+        let mut short = Timeline::new(1_000, latency_histogram().unwrap());
         short.record(1_000, 5_000_000);
         short.add(long).unwrap();
         let slices = short.slices();

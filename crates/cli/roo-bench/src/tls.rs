@@ -1,5 +1,5 @@
-//! TLS for the load generator. This module encrypts and decrypts; `connection` and `setup` have
-//! the sockets.
+//! TLS for the load generator. This module only encrypts and decrypts; the modules `connection` and
+//! `setup` own the sockets.
 //!
 //! Every connection needs a full handshake, because `roo_tls` resumes no sessions.
 
@@ -15,7 +15,8 @@ use rustls::{ClientConfig, ClientConnection};
 #[derive(Clone, Debug)]
 pub(super) struct Target {
     pub(super) address: SocketAddr,
-    /// The name that the server's certificate must contain, with the configuration.
+    /// The TLS configuration, and the name that the server's certificate must contain. `None` for
+    /// plain text.
     pub(super) tls: Option<(Arc<ClientConfig>, ServerName<'static>)>,
 }
 
@@ -40,7 +41,7 @@ pub(super) struct Tls {
 
 impl Tls {
     pub(super) fn new(mut client: ClientConnection) -> Self {
-        // The workloads limit the requests in progress.
+        // rustls needs no buffer limit, because the workloads already limit the requests in flight.
         client.set_buffer_limit(None);
         Self {
             client,
@@ -67,7 +68,8 @@ impl Tls {
         mut bytes: &[u8],
         mut on_plain: impl FnMut(&[u8]) -> Result<()>,
     ) -> Result<()> {
-        // After the server has ended the connection, nothing more is read.
+        // `read_tls` returns 0 once the server has closed the TLS session; ignore any further
+        // bytes.
         while !bytes.is_empty() && self.client.read_tls(&mut bytes)? > 0 {
             self.client.process_new_packets().context("TLS failed")?;
             let mut reader = self.client.reader();

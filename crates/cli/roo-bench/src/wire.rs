@@ -55,9 +55,10 @@ pub(super) fn connect_request(timeout_ms: i32) -> Vec<u8> {
 /// The length of a connect response up to the end of the session's password.
 pub(super) const CREDENTIALS_END: usize = 40;
 
-/// The first frame of a connection that continues the session of a connect `response`.
+/// The first frame of a connection that resumes a session. `response` is the start of the connect
+/// response that created the session, and `zxid` the last zxid seen.
 pub(super) fn resume_request(response: &[u8], zxid: i64) -> Vec<u8> {
-    // Only the zxid is missing there.
+    // The timeout, session id and password have the same layout in the response and the request.
     let (length, timeout_and_session) = (45_i32.to_be_bytes(), &response[8..CREDENTIALS_END]);
     [
         &length[..],
@@ -74,7 +75,7 @@ pub(super) fn resume_request(response: &[u8], zxid: i64) -> Vec<u8> {
 #[derive(Clone, Debug)]
 pub(super) struct Template {
     bytes: Vec<u8>,
-    holes: Vec<usize>,
+    placeholder_offsets: Vec<usize>,
 }
 
 impl Template {
@@ -84,9 +85,9 @@ impl Template {
         bytes.extend_from_slice(&op.to_be_bytes());
         Self {
             bytes,
-            holes: Vec::new(),
+            placeholder_offsets: Vec::new(),
         }
-        .sealed()
+        .with_length_prefix()
     }
 
     /// exists, getData or getChildren of `path`, with or without a watch.
@@ -152,13 +153,13 @@ impl Template {
     /// Appends the request to `out` with this xid, and with `numbers` in place of the placeholders,
     /// in order.
     pub(super) fn push(&self, out: &mut Vec<u8>, xid: i32, numbers: &[u32]) {
-        debug_assert_eq!(numbers.len(), self.holes.len());
+        debug_assert_eq!(numbers.len(), self.placeholder_offsets.len());
         let start = out.len();
         out.extend_from_slice(&self.bytes);
         let frame = &mut out[start..];
         frame[4..8].copy_from_slice(&xid.to_be_bytes());
-        for (&hole, &number) in self.holes.iter().zip(numbers) {
-            frame[hole..hole + 8].copy_from_slice(&hex(number));
+        for (&offset, &number) in self.placeholder_offsets.iter().zip(numbers) {
+            frame[offset..offset + 8].copy_from_slice(&hex(number));
         }
     }
 
@@ -190,10 +191,10 @@ impl Template {
     fn path(mut self, path: &str) -> Self {
         let expanded = path.replace('#', "00000000");
         let text_start = self.bytes.len() + 4;
-        let mut grown = 0;
+        let mut shift = 0;
         for (at, _) in path.match_indices('#') {
-            self.holes.push(text_start + at + grown);
-            grown += 7;
+            self.placeholder_offsets.push(text_start + at + shift);
+            shift += 7;
         }
         self.text(&expanded)
     }
@@ -212,10 +213,10 @@ impl Template {
 
     fn raw(mut self, bytes: &[u8]) -> Self {
         self.bytes.extend_from_slice(bytes);
-        self.sealed()
+        self.with_length_prefix()
     }
 
-    fn sealed(mut self) -> Self {
+    fn with_length_prefix(mut self) -> Self {
         let len = jute_len(self.bytes.len() - 4);
         self.bytes[..4].copy_from_slice(&len.to_be_bytes());
         self
@@ -229,7 +230,8 @@ pub(super) enum Watch {
     Yes = 1,
 }
 
-/// The lengths come from options that are already limited.
+/// Converts a length to the `i32` of jute, ZooKeeper's serialisation format. It never saturates in
+/// practice, since the command-line options limit all lengths.
 pub(super) fn jute_len(len: usize) -> i32 {
     i32::try_from(len).unwrap_or(i32::MAX)
 }
@@ -249,7 +251,7 @@ pub(super) struct ReplyHead {
     pub(super) xid: i32,
     pub(super) zxid: i64,
     pub(super) err: i32,
-    /// Bytes 4 to 8 of the body; in a connect response, this is the session timeout.
+    /// The negotiated session timeout. Only meaningful if the frame is a connect response.
     pub(super) session_timeout_ms: i32,
     /// The first four bytes after the header; -1 in the reply to a failed multi.
     pub(super) first_body_int: Option<i32>,
@@ -266,14 +268,15 @@ const HEAD_LEN: usize = HEADER_LEN + 4;
 #[derive(Debug, Default)]
 pub(super) struct Deframer {
     head: [u8; HEAD_LEN],
-    have: usize,
+    head_filled: usize,
+    /// How many bytes of the current reply's body remain to be discarded.
     skip: usize,
 }
 
 impl Deframer {
     /// Processes `bytes` and calls `on_reply` for each reply whose head is complete.
     ///
-    /// The rest of that reply's body may still be missing, but less than one read.
+    /// `on_reply` may be called before the rest of the reply's body has arrived.
     pub(super) fn feed(
         &mut self,
         mut bytes: &[u8],
@@ -286,12 +289,12 @@ impl Deframer {
                 bytes = &bytes[skipped..];
                 continue;
             }
-            let wanted = self.wanted()?;
-            let taken = (wanted - self.have).min(bytes.len());
-            self.head[self.have..self.have + taken].copy_from_slice(&bytes[..taken]);
-            self.have += taken;
+            let head_len = self.head_len()?;
+            let taken = (head_len - self.head_filled).min(bytes.len());
+            self.head[self.head_filled..self.head_filled + taken].copy_from_slice(&bytes[..taken]);
+            self.head_filled += taken;
             bytes = &bytes[taken..];
-            if self.have > 4 && self.have == self.wanted()? {
+            if self.head_filled > 4 && self.head_filled == self.head_len()? {
                 let head = self.take_head()?;
                 on_reply(head)?;
             }
@@ -299,8 +302,10 @@ impl Deframer {
         Ok(())
     }
 
-    fn wanted(&self) -> Result<usize> {
-        if self.have < 4 {
+    /// How many bytes `head` must contain: first only the length prefix, then the reply's whole
+    /// head.
+    fn head_len(&self) -> Result<usize> {
+        if self.head_filled < 4 {
             return Ok(4);
         }
         let len = self.body_len()?;
@@ -318,16 +323,16 @@ impl Deframer {
 
     fn take_head(&mut self) -> Result<ReplyHead> {
         let bytes = 4 + self.body_len()?;
-        self.skip = bytes - self.have;
+        self.skip = bytes - self.head_filled;
         let head = ReplyHead {
             xid: self.int_at(4),
             session_timeout_ms: self.int_at(8),
             zxid: i64::from(self.int_at(8)) << 32 | i64::from(self.int_at(12).cast_unsigned()),
             err: self.int_at(16),
-            first_body_int: (self.have == HEAD_LEN).then(|| self.int_at(HEADER_LEN)),
+            first_body_int: (self.head_filled == HEAD_LEN).then(|| self.int_at(HEADER_LEN)),
             bytes,
         };
-        self.have = 0;
+        self.head_filled = 0;
         Ok(head)
     }
 

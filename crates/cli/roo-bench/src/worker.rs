@@ -1,7 +1,7 @@
-//! One thread of load. A closed loop keeps a fixed number of requests in progress on each
-//! connection. An open loop sends at a fixed rate whatever the server does, and measures latency
-//! from the time when a request was due; otherwise a stalled server would look better, because
-//! fewer requests were sent meanwhile.
+//! A worker thread of the load generator. In a closed loop, it keeps a fixed number of requests in
+//! flight on each connection. In an open loop, it sends at a fixed rate whatever the server does,
+//! and measures latency from the time when a request was due; otherwise a stalled server would look
+//! better, because fewer requests were sent meanwhile (coordinated omission).
 
 use std::collections::VecDeque;
 use std::hash::{BuildHasher as _, RandomState};
@@ -26,7 +26,7 @@ use super::workload::{Action, RequestGenerator};
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Schedule {
     pub(super) start_ns: u64,
-    /// Earlier replies belong to the warm-up.
+    /// The start of the measurement. Replies before this time belong to the warm-up.
     pub(super) measure_from_ns: u64,
     /// No request is sent after this time, and later replies aren't counted.
     pub(super) end_ns: u64,
@@ -48,7 +48,7 @@ impl Schedule {
         if !self.is_poisson {
             return interval;
         }
-        // Every `RandomState` has other keys.
+        // Each `RandomState` has different keys, so hashing a constant yields a random number.
         let random = u32::try_from(RandomState::new().hash_one(0) >> 32).unwrap_or(0);
         let uniform = (f64::from(random) + 1.0) / (f64::from(u32::MAX) + 1.0);
         clock::ns(-uniform.ln() * clock::seconds(interval)).max(1)
@@ -102,7 +102,7 @@ pub(super) fn drive(
         timer: None,
         next_due_ns: schedule.start_ns,
         next_client: 0,
-        unsent: schedule.requests_max,
+        requests_left: schedule.requests_max,
         last_tick_ns: schedule.start_ns,
         last_reply_ns: schedule.start_ns,
         tally: Tally::new(schedule.tally_options, schedule.measure_from_ns)?,
@@ -124,11 +124,12 @@ struct Worker<'t> {
     targets: &'t Targets,
     session_timeout_ms: i32,
     poll: Poll,
+    /// Fires when the next request is due in an open loop; `None` in a closed loop.
     timer: Option<Timer>,
     schedule: Schedule,
     next_due_ns: u64,
     next_client: usize,
-    unsent: u64,
+    requests_left: u64,
     last_tick_ns: u64,
     last_reply_ns: u64,
     tally: Tally,
@@ -159,7 +160,7 @@ impl Worker<'_> {
         loop {
             let now = now_ns();
             let sending = now < self.schedule.end_ns
-                && self.unsent > 0
+                && self.requests_left > 0
                 && clients.iter().any(|client| !client.source.is_done());
             if !sending
                 && clients
@@ -181,8 +182,8 @@ impl Worker<'_> {
             for event in &*events {
                 let token = event.token();
                 if let Some(client) = clients.get_mut(token.0) {
-                    let done = self.on_ready(client, &mut buffer);
-                    self.unless_lost(client, token, done)?;
+                    let result = self.on_ready(client, &mut buffer);
+                    self.handle_disconnect(client, token, result)?;
                 }
             }
             if self.timer.is_some() && now_ns() >= self.next_due_ns {
@@ -197,14 +198,14 @@ impl Worker<'_> {
             return self.send_due(clients);
         }
         for (i, client) in clients.iter_mut().enumerate() {
-            let done = self.fill(client);
-            self.unless_lost(client, Token(i), done)?;
+            let result = self.fill_pipeline(client);
+            self.handle_disconnect(client, Token(i), result)?;
         }
         Ok(())
     }
 
     /// Sends requests until the maximum number is in progress.
-    fn fill(&mut self, client: &mut LoadClient<'_>) -> Result<()> {
+    fn fill_pipeline(&mut self, client: &mut LoadClient<'_>) -> Result<()> {
         let now = now_ns();
         for _ in 0..self.schedule.depth {
             self.send(client, now, now);
@@ -212,20 +213,21 @@ impl Worker<'_> {
         client.connection.flush(now)
     }
 
-    /// Counts a lost connection and opens a new one. If the connection was never established, the
-    /// next tick does that instead. Other errors end the run.
-    fn unless_lost(
+    /// If `result` is a disconnect, counts it and reconnects. If the connection was never
+    /// established, reconnecting is left to the next tick. Returns any other error, which ends the
+    /// run.
+    fn handle_disconnect(
         &mut self,
         client: &mut LoadClient<'_>,
         token: Token,
-        done: Result<()>,
+        result: Result<()>,
     ) -> Result<()> {
-        let Err(error) = done else { return Ok(()) };
+        let Err(error) = result else { return Ok(()) };
         if !is_disconnect(&error) {
             return Err(error);
         }
         let was_ready = client.connection.is_ready();
-        let unanswered = client.connection.lose();
+        let unanswered = client.connection.mark_lost();
         client.source.keys.abandon_inserts();
         let now = now_ns();
         if now >= self.schedule.measure_from_ns && now < self.schedule.end_ns {
@@ -253,30 +255,30 @@ impl Worker<'_> {
 
     /// Reads once, handles the replies and sends the next requests, then writes once.
     fn on_ready(&mut self, client: &mut LoadClient<'_>, buffer: &mut [u8]) -> Result<()> {
-        let mut replied = 0;
+        let mut reply_count = 0;
         let mut first_reply = None;
-        let mut is_new = false;
+        let mut just_connected = false;
         client.connection.receive(buffer, |message| {
-            is_new |= matches!(message, Message::Connected { .. });
+            just_connected |= matches!(message, Message::Connected { .. });
             if let Message::Reply { request, head } = message {
                 let now = *first_reply.get_or_insert_with(now_ns);
-                replied += u32::from(request.tag != Action::AsyncDelete);
+                reply_count += u32::from(request.tag != Action::AsyncDelete);
                 if request.tag == Action::Insert {
                     client.source.keys.finish_insert();
                 }
-                self.count(request, head, now);
+                self.record_reply(request, head, now);
             }
             Ok(())
         })?;
-        if is_new && self.timer.is_none() {
-            return self.fill(client);
+        if just_connected && self.timer.is_none() {
+            return self.fill_pipeline(client);
         }
         let now = first_reply.unwrap_or_else(now_ns);
-        if replied > 0 {
+        if reply_count > 0 {
             self.last_reply_ns = now;
         }
         if self.timer.is_none() {
-            for _ in 0..replied {
+            for _ in 0..reply_count {
                 self.send(client, now, now);
             }
         } else {
@@ -285,7 +287,7 @@ impl Worker<'_> {
         client.connection.flush(now)
     }
 
-    fn count(&mut self, request: PendingRequest<Action>, head: ReplyHead, now: u64) {
+    fn record_reply(&mut self, request: PendingRequest<Action>, head: ReplyHead, now: u64) {
         // An open loop uses the due time, so that late replies aren't excluded from the
         // measurement.
         let moment = if self.timer.is_some() {
@@ -326,10 +328,10 @@ impl Worker<'_> {
     }
 
     fn send(&mut self, client: &mut LoadClient<'_>, now: u64, due_ns: u64) {
-        if self.unsent == 0 || now >= self.schedule.end_ns || client.source.is_done() {
+        if self.requests_left == 0 || now >= self.schedule.end_ns || client.source.is_done() {
             return;
         }
-        self.unsent -= 1;
+        self.requests_left -= 1;
         let source = &mut client.source;
         for _ in 0..=u32::from(source.has_async_delete()) {
             client
@@ -349,8 +351,8 @@ impl Worker<'_> {
             client.backlog.push_back(self.next_due_ns);
             self.next_due_ns += self.schedule.next_interval_ns();
             self.send_backlog(client, now);
-            let done = client.connection.flush(now);
-            self.unless_lost(client, Token(index), done)?;
+            let result = client.connection.flush(now);
+            self.handle_disconnect(client, Token(index), result)?;
         }
         let Some(timer) = &self.timer else {
             return Ok(());
@@ -387,8 +389,8 @@ impl Worker<'_> {
                 self.reconnect(client, Token(i), now);
             }
             client.connection.keep_alive(now);
-            let done = client.connection.flush(now);
-            self.unless_lost(client, Token(i), done)?;
+            let result = client.connection.flush(now);
+            self.handle_disconnect(client, Token(i), result)?;
         }
         Ok(())
     }

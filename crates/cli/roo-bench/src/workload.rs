@@ -1,7 +1,8 @@
 //! The workloads: which requests a connection sends, in which proportions, and to which nodes.
 //!
-//! Nodes below the root of a run: `k/#` are read and set, `l/` is a directory to list, and each
-//! connection creates its nodes in its own directory `c#/`.
+//! Nodes below the root of a run, where `#` is a placeholder for a number: the keys `k/#` are read
+//! and set, `l/` is a directory to list, and each connection creates its nodes in its own directory
+//! `c#/`.
 
 use std::sync::atomic::{AtomicU32, Ordering};
 
@@ -131,7 +132,7 @@ impl Workload {
         }
     }
 
-    /// Default number of children in the listed directory. `mixed` has always used 100.
+    /// Default number of children in the directory `l/`, or in the directory that a storm watches.
     pub(super) fn children_default(self) -> u32 {
         match self {
             Self::Mixed => 100,
@@ -165,7 +166,7 @@ impl Workload {
     }
 }
 
-/// A request of a mix.
+/// A kind of request that a workload sends.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Action {
     Get,
@@ -211,32 +212,33 @@ pub(super) struct Layout {
     pub(super) multi_ops: u32,
     /// The share of reads in `read-write`, at most 100.
     pub(super) read_percent: u32,
-    /// Whether `fill` and `drain` use the listed directory.
+    /// Whether `fill` and `drain` use the directory `l/`.
     pub(super) flat: bool,
-    /// Whether they use directories like those of ClickHouse's tables.
+    /// Whether `fill` and `drain` use deep directories like those of ClickHouse's tables.
     pub(super) tables: bool,
     /// The number of the first node for `fill` and `drain`.
     pub(super) first: u32,
 }
 
-/// The number of directories that [`Layout::table`] describes.
+/// The number of ClickHouse-like tables that `--tables` creates.
 pub(super) const TABLES: u32 = 10_000;
 
 impl Layout {
-    /// The directory of a table and those below it, with a placeholder for its number.
-    pub(super) fn table(&self) -> [String; 5] {
+    /// The paths of a table's five nested directories, outermost first, with a placeholder for the
+    /// table's number.
+    pub(super) fn table_directories(&self) -> [String; 5] {
         let table = format!("{}/tables/#-7c1d-4e2b-9a55-1f0e8d3b6c42", self.root);
         let below = ["", "/01", "/replicas", "/chi-events-0-1-0", "/parts"];
         std::array::from_fn(|depth| table.clone() + &below[..=depth].concat())
     }
 
-    /// The path of created nodes, with placeholders for the directory's or connection's number and
-    /// the node's own.
-    fn created(&self) -> String {
+    /// The path template for created nodes, with placeholders for the number of the table or
+    /// connection, and for the number of the node.
+    fn created_path(&self) -> String {
         let root = &self.root;
         let in_list = self.flat || self.workload == Workload::ListHeavy;
         if self.tables {
-            let [.., parts] = self.table();
+            let [.., parts] = self.table_directories();
             format!("{parts}/202612_#_#")
         } else if in_list {
             format!("{root}/l/n#-#")
@@ -253,7 +255,8 @@ pub(super) struct Plan {
     frames: Frames,
     mix: Vec<(u32, Action)>,
     keys: Keys,
-    /// `fill` and `drain`: the next number, for whichever connection is next.
+    /// The number of the next node that `fill` creates or `drain` deletes, shared by all
+    /// connections.
     next_number: AtomicU32,
 }
 
@@ -275,8 +278,8 @@ struct Frames {
 #[derive(Clone, Debug)]
 struct MultiFrame {
     template: Template,
-    /// The meaning of its placeholders, in order.
-    holes: Vec<Placeholder>,
+    /// What to fill in for each of the template's placeholders, in order.
+    placeholders: Vec<Placeholder>,
 }
 
 #[derive(Clone, Copy, Debug)]
@@ -293,7 +296,7 @@ impl Plan {
     pub(super) fn new(layout: Layout) -> Self {
         let sizes = layout.workload.value_sizes(&layout);
         let root = &layout.root;
-        let created = layout.created();
+        let created = layout.created_path();
         let key = format!("{root}/k/#");
         let directory = format!("{root}/l");
         let creates = |mode, path: &str| -> Vec<Template> {
@@ -321,10 +324,10 @@ impl Plan {
             sequential: creates(Mode::PersistentSequential, &format!("{root}/c#/s-")),
             multi: match layout.workload {
                 Workload::ProdMix => (3..=7)
-                    .map(|ops| creating_multi(&key, &created, &sizes, ops))
+                    .map(|ops| multi_with_create(&key, &created, &sizes, ops))
                     .collect(),
                 Workload::MultiLarge => {
-                    vec![setting_multi(&key, layout.value_size, layout.multi_ops)]
+                    vec![multi_of_sets(&key, layout.value_size, layout.multi_ops)]
                 }
                 _ => vec![multi_of_five(&key, &created, layout.value_size)],
             },
@@ -348,7 +351,7 @@ fn multi_of_five(key: &str, created: &str, value_size: usize) -> MultiFrame {
         .multi_create(created, &value(value_size))
         .multi_delete(created)
         .multi_end();
-    let holes = vec![
+    let placeholders = vec![
         Placeholder::RandomKey,
         Placeholder::RandomKey,
         Placeholder::RandomKey,
@@ -357,33 +360,36 @@ fn multi_of_five(key: &str, created: &str, value_size: usize) -> MultiFrame {
         Placeholder::Connection,
         Placeholder::TemporaryName,
     ];
-    MultiFrame { template, holes }
+    MultiFrame {
+        template,
+        placeholders,
+    }
 }
 
 /// A multi that sets many nodes.
-fn setting_multi(key: &str, value_size: usize, ops: u32) -> MultiFrame {
+fn multi_of_sets(key: &str, value_size: usize, ops: u32) -> MultiFrame {
     let value = value(value_size);
     let template = (0..ops).fold(Template::new(op::MULTI), |template, _| {
         template.multi_set(key, &value)
     });
     MultiFrame {
         template: template.multi_end(),
-        holes: vec![Placeholder::RandomKey; ops as usize],
+        placeholders: vec![Placeholder::RandomKey; ops as usize],
     }
 }
 
 /// A multi with a create and then several sets, with values of different sizes.
-fn creating_multi(key: &str, created: &str, sizes: &[usize], ops: usize) -> MultiFrame {
+fn multi_with_create(key: &str, created: &str, sizes: &[usize], ops: usize) -> MultiFrame {
     let size = |i: usize| sizes[(ops + 3 * i) % sizes.len()];
     let mut template = Template::new(op::MULTI).multi_create(created, &value(size(0)));
-    let mut holes = vec![Placeholder::Connection, Placeholder::NewName];
+    let mut placeholders = vec![Placeholder::Connection, Placeholder::NewName];
     for i in 1..ops {
         template = template.multi_set(key, &value(size(i)));
-        holes.push(Placeholder::RandomKey);
+        placeholders.push(Placeholder::RandomKey);
     }
     MultiFrame {
         template: template.multi_end(),
-        holes,
+        placeholders,
     }
 }
 
@@ -400,7 +406,7 @@ pub(super) struct RequestGenerator<'p> {
     connection: u32,
     random: Random,
     pub(super) keys: KeyChooser<'p>,
-    weights: u32,
+    total_weight: u32,
     created: u32,
     deleted: u32,
     watched: u32,
@@ -410,14 +416,14 @@ pub(super) struct RequestGenerator<'p> {
 
 impl<'p> RequestGenerator<'p> {
     pub(super) fn new(plan: &'p Plan, connection: u32) -> Self {
-        let weights = plan.mix.iter().map(|(weight, _)| weight).sum();
+        let total_weight = plan.mix.iter().map(|(weight, _)| weight).sum();
         let random = Random::new(u64::from(connection));
         Self {
             plan,
             connection,
             random,
             keys: KeyChooser::new(&plan.keys),
-            weights,
+            total_weight,
             created: 0,
             deleted: 0,
             watched: 0,
@@ -437,8 +443,8 @@ impl<'p> RequestGenerator<'p> {
 
     /// Appends the next request to `out` and returns its kind.
     pub(super) fn push_next(&mut self, out: &mut Vec<u8>, xid: i32) -> Action {
-        let drawn = self.draw();
-        let action = self.settle(drawn);
+        let drawn = self.draw_action();
+        let action = self.resolve_action(drawn);
         let frames = &self.plan.frames;
         match action {
             Action::Get | Action::GetLatest => frames.get.push(out, xid, &[self.key()]),
@@ -450,7 +456,7 @@ impl<'p> RequestGenerator<'p> {
                 frame.push(out, xid, &[self.key()]);
             }
             Action::Create | Action::Churn => {
-                let number = self.new_name();
+                let number = self.next_node_number();
                 self.random
                     .pick(&frames.create)
                     .push(out, xid, &[self.connection, number]);
@@ -470,9 +476,9 @@ impl<'p> RequestGenerator<'p> {
             Action::Count => frames.count.push(out, xid, &[]),
             Action::Fill => {
                 let frame = self.random.pick(&frames.create);
-                self.push_shared(frame, out, xid);
+                self.push_numbered(frame, out, xid);
             }
-            Action::Drain => self.push_shared(&frames.delete, out, xid),
+            Action::Drain => self.push_numbered(&frames.delete, out, xid),
             Action::Watch => {
                 frames.watch.push(out, xid, &[self.watched]);
                 self.watched += 1;
@@ -483,7 +489,7 @@ impl<'p> RequestGenerator<'p> {
 
     /// Appends a request of `fill` or `drain`. The nodes' numbers have no gaps, however they are
     /// distributed among the connections.
-    fn push_shared(&self, frame: &Template, out: &mut Vec<u8>, xid: i32) {
+    fn push_numbered(&self, frame: &Template, out: &mut Vec<u8>, xid: i32) {
         let number = self.plan.next_number.fetch_add(1, Ordering::Relaxed);
         if self.plan.layout.tables {
             frame.push(out, xid, &[number % TABLES, number, number]);
@@ -496,11 +502,11 @@ impl<'p> RequestGenerator<'p> {
         let multi = self.random.pick(&self.plan.frames.multi);
         let mut numbers = std::mem::take(&mut self.numbers);
         numbers.clear();
-        for hole in &multi.holes {
-            numbers.push(match hole {
+        for placeholder in &multi.placeholders {
+            numbers.push(match placeholder {
                 Placeholder::RandomKey => self.key(),
                 Placeholder::Connection => self.connection,
-                Placeholder::NewName => self.new_name(),
+                Placeholder::NewName => self.next_node_number(),
                 Placeholder::TemporaryName => u32::MAX,
             });
         }
@@ -508,20 +514,21 @@ impl<'p> RequestGenerator<'p> {
         self.numbers = numbers;
     }
 
-    fn draw(&mut self) -> Action {
-        let mut left = self.random.below(self.weights);
+    fn draw_action(&mut self) -> Action {
+        let mut remaining = self.random.below(self.total_weight);
         for &(weight, action) in &self.plan.mix {
-            if left < weight {
+            if remaining < weight {
                 return action;
             }
-            left -= weight;
+            remaining -= weight;
         }
         Action::Exists
     }
 
-    /// A delete needs an existing node, so this may choose a create instead. The requests of a
-    /// connection are executed in order.
-    fn settle(&self, action: Action) -> Action {
+    /// Adjusts a randomly drawn action to the nodes that this connection has created: for example,
+    /// a delete becomes a create if there is no node to delete. A create that is still in flight
+    /// counts, since a connection's requests are executed in order.
+    fn resolve_action(&self, action: Action) -> Action {
         let has_node = self.deleted < self.created;
         match action {
             Action::Create if self.has_async_delete() => Action::AsyncDelete,
@@ -535,7 +542,7 @@ impl<'p> RequestGenerator<'p> {
         self.keys.choose(&mut self.random)
     }
 
-    fn new_name(&mut self) -> u32 {
+    fn next_node_number(&mut self) -> u32 {
         self.created += 1;
         self.created - 1
     }

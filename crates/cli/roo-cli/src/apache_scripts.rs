@@ -1,49 +1,50 @@
-//! Apache's scripts `zkServer.sh` and `zkCli.sh` as names of this program: as links to it, or as its
-//! first argument. Container images without a shell need them, because existing health checks and
-//! start commands call them.
+//! Lets `roo` stand in for Apache ZooKeeper's scripts `zkServer.sh` and `zkCli.sh`, either through
+//! a link with that name or with the name as the first argument. Existing health checks and start
+//! commands call these scripts, and a container image without a shell can't run real ones.
 
 use std::ffi::{OsStr, OsString};
 use std::path::Path;
 
 /// The options of `roo server` for each command of `zkServer.sh` that makes sense in a container.
-const SERVER: [(&str, &[&str]); 3] = [
+const ZK_SERVER_COMMANDS: [(&str, &[&str]); 3] = [
     ("start-foreground", &["server", "--container"]),
     ("status", &["server", "--container", "--status"]),
     ("version", &["--version"]),
 ];
 
-/// Replaces the name and the arguments of one of the scripts by the equivalent arguments of `roo`.
-/// `called` is the name under which the program was started.
-pub(crate) fn translate(called: Option<&OsStr>, mut words: Vec<OsString>) -> Vec<OsString> {
-    let called = called.and_then(|path| Path::new(path).file_name());
+/// Rewrites a call of `zkServer.sh` or `zkCli.sh` into the equivalent arguments of `roo`, and
+/// strips JVM options from `roo server`. `program` is the name under which the process was started.
+pub(crate) fn translate(program: Option<&OsStr>, mut args: Vec<OsString>) -> Vec<OsString> {
+    let program = program.and_then(|path| Path::new(path).file_name());
     let is_script = |name: &OsStr| name == "zkServer.sh" || name == "zkCli.sh";
-    if let Some(name) = called.filter(|name| is_script(name)) {
-        words.insert(0, name.to_owned());
+    if let Some(name) = program.filter(|name| is_script(name)) {
+        args.insert(0, name.to_owned());
     }
-    let ours: &[&str] = match words.as_slice() {
+    let replacement: &[&str] = match args.as_slice() {
         [command, ..] if command == "server" => {
-            words.retain(|word| !word.to_str().is_some_and(is_jvm_option));
-            return words;
+            args.retain(|arg| !arg.to_str().is_some_and(is_jvm_option));
+            return args;
         }
         [script, ..] if script == "zkCli.sh" => {
-            words.splice(..1, ["shell".into(), "--zkcli".into()]);
-            return words;
+            args.splice(..1, ["shell".into(), "--zkcli".into()]);
+            return args;
         }
         [script, command, ..] if script == "zkServer.sh" => {
-            let mut known = SERVER.iter();
-            let Some((_, ours)) = known.find(|(name, _)| command == *name) else {
-                return words;
+            let mut commands = ZK_SERVER_COMMANDS.iter();
+            let Some((_, replacement)) = commands.find(|(name, _)| command == *name) else {
+                return args;
             };
-            ours
+            replacement
         }
-        _ => return words,
+        _ => return args,
     };
-    words.splice(..2, ours.iter().map(Into::into));
-    words
+    args.splice(..2, replacement.iter().map(Into::into));
+    args
 }
 
-/// Whether an argument only means something to Java. Start commands pass `$JVMFLAGS` as it is.
-fn is_jvm_option(word: &str) -> bool {
+/// Whether an argument is a JVM option that can be ignored. Existing start commands often pass
+/// `$JVMFLAGS` unchanged.
+fn is_jvm_option(arg: &str) -> bool {
     let prefixes = [
         "-X",
         "-javaagent:",
@@ -51,8 +52,9 @@ fn is_jvm_option(word: &str) -> bool {
         "-verbose:",
         "-Dcom.sun.management.",
     ];
-    let may_have_flags = word.starts_with("-XX:VMOptionsFile");
-    word == "-server" || (prefixes.iter().any(|it| word.starts_with(it)) && !may_have_flags)
+    // An options file may contain ZooKeeper settings, so it must not be ignored silently.
+    let is_options_file = arg.starts_with("-XX:VMOptionsFile");
+    arg == "-server" || (prefixes.iter().any(|it| arg.starts_with(it)) && !is_options_file)
 }
 
 #[cfg(test)]

@@ -1,4 +1,5 @@
-//! `roo bench`: gives the load generator in [`roo_bench`] its servers and its output.
+//! `roo bench`: runs the load generator in [`roo_bench`] with the command line's connection
+//! options.
 
 use roo_bench::{BenchArgs, StartError};
 use roo_os::process::raise_descriptor_limit;
@@ -6,20 +7,21 @@ use roo_shell::connect::ConnectArguments;
 use roo_shell::failure::{Exit, Failure, exit_with};
 use roo_shell::terminal::Stdout;
 
-/// Runs the workloads and prints their results.
-pub(crate) fn run(mut args: BenchArgs, before: &ConnectArguments) -> Result<(), Failure> {
+/// Runs the workloads and prints their results. `global` has the connection options that precede
+/// the subcommand.
+pub(crate) fn run(mut args: BenchArgs, global: &ConnectArguments) -> Result<(), Failure> {
     if let Some(port) = args.null_server {
         roo_bench::serve_null(&args, port, &mut Stdout)?;
     }
     if args.servers.is_empty() {
-        args.servers = before.addresses()?;
+        args.servers = global.addresses()?;
     }
-    let options = before.options()?;
+    let options = global.options()?;
     if options.login.is_some() {
         let text = "roo bench can't log in; choose servers and znodes that need no login";
         return Err(Failure::usage(text));
     }
-    // If this fails, opening connections will report it.
+    // A failure is ignored here: if the limit is too low, opening the connections reports it.
     let _ = raise_descriptor_limit();
     let has_errors = roo_bench::run(args, options.tls, &mut Stdout).map_err(|error| {
         let exit = match error.downcast_ref() {

@@ -3,7 +3,8 @@
 
 use clap::Command;
 
-/// The commands by topic. A test checks that this lists exactly those that aren't hidden.
+/// The commands, as `(topic, space-separated names)`. A test checks that exactly the commands that
+/// aren't hidden are listed.
 const GROUPS: [(&str, &str); 9] = [
     ("Read nodes", "get ls stat tree find du watch getAcl"),
     ("Change nodes", "create set delete deleteall cp mv setAcl"),
@@ -59,7 +60,7 @@ pub(crate) fn with_overview(roo: Command) -> Command {
 }
 
 /// The text of `roo help --all`.
-pub(crate) fn all(roo: Command) -> String {
+pub(crate) fn full_help(roo: Command) -> String {
     let mut list = String::new();
     for (title, names) in GROUPS {
         list.push_str(&format!("{title}:\n"));
@@ -67,7 +68,7 @@ pub(crate) fn all(roo: Command) -> String {
         for command in commands {
             let about = command.get_about().map(ToString::to_string);
             let (name, about) = (command.get_name(), about.unwrap_or_default());
-            // The one long name gets a line of its own.
+            // If a name is wider than its column, the description starts on the next line.
             let gap = if name.len() > 11 {
                 "\n             "
             } else {

@@ -4,8 +4,8 @@
 //! Most commands are in `roo-shell` and `roo-ops`. The modules here, in reading order:
 //!
 //! - `help`: the overviews of all commands
-//! - `server`: `roo server`, with its log, signals and the variables of containers
-//! - `observe`: `roo observe`, an observer that its ensemble doesn't list
+//! - `server`: `roo server`, with its logging, signal handling and container support
+//! - `observe`: `roo observe`, an observer that isn't in the ensemble's configuration
 //! - `recover`: `roo recover`, for a server with damaged data
 //! - `bench`: `roo bench`
 //! - `apache_scripts`: runs as `zkServer.sh` or `zkCli.sh`
@@ -42,7 +42,7 @@ use signal_hook::consts::SIGXFSZ;
 #[derive(Debug, Parser)]
 #[command(name = "roo", version)]
 struct Arguments {
-    // A command that declares its own `json`, to describe its output, shares the value.
+    // A subcommand may redeclare `json` with its own help text; clap gives both the same value.
     /// Print results and errors as JSON.
     #[arg(long, global = true, display_order = 900)]
     json: bool,
@@ -144,8 +144,8 @@ limits, which only log a warning."
     Extra(shell::Extra),
 }
 
-/// The command to run if `roo` has no arguments, instead of printing the help. `.cargo/config.toml`
-/// sets it for `cargo run`.
+/// The environment variable with the command to run if `roo` has no arguments, instead of printing
+/// the help. `.cargo/config.toml` sets it for `cargo run`.
 const DEFAULT_COMMAND: &str = "ROO_DEFAULT_COMMAND";
 
 /// With a signal handler, reaching the file size limit (`ulimit -f`) makes the write fail with an
@@ -158,22 +158,22 @@ fn survive_file_size_limit() {
 fn main() -> ExitCode {
     roo_os::process::restore_name();
     survive_file_size_limit();
-    let mut line = std::env::args_os();
-    let called = line.next();
-    let mut words = apache_scripts::translate(called.as_deref(), line.collect());
-    if words.is_empty() {
-        words.extend(std::env::var_os(DEFAULT_COMMAND).filter(|command| !command.is_empty()));
+    let mut argv = std::env::args_os();
+    let program = argv.next();
+    let mut args = apache_scripts::translate(program.as_deref(), argv.collect());
+    if args.is_empty() {
+        args.extend(std::env::var_os(DEFAULT_COMMAND).filter(|command| !command.is_empty()));
     }
-    match run(&words) {
+    match run(&args) {
         Ok(()) => ExitCode::SUCCESS,
-        Err(failure) => failure.formatted(wants_json(&words)).report("roo: "),
+        Err(failure) => failure.formatted(wants_json(&args)).report("roo: "),
     }
 }
 
 /// Whether the command line asks for JSON, even if it's invalid.
-fn wants_json(words: &[OsString]) -> bool {
-    let mut options = words.iter().take_while(|word| *word != "--");
-    options.any(|word| word == "--json")
+fn wants_json(args: &[OsString]) -> bool {
+    let mut options = args.iter().take_while(|arg| *arg != "--");
+    options.any(|arg| arg == "--json")
 }
 
 /// The definitions of all commands.
@@ -181,26 +181,26 @@ fn command() -> clap::Command {
     help::with_overview(shell::augment(Arguments::command()))
 }
 
-fn run(words: &[OsString]) -> Result<()> {
-    let texts: Option<Vec<String>> = words
+fn run(args: &[OsString]) -> Result<()> {
+    let utf8_args: Option<Vec<String>> = args
         .iter()
-        .map(|word| word.to_str().map(str::to_owned))
+        .map(|arg| arg.to_str().map(str::to_owned))
         .collect();
-    if let Some(request) = texts.as_deref().and_then(shell::recognise) {
+    if let Some(request) = utf8_args.as_deref().and_then(shell::recognise) {
         return request.run();
     }
-    if let Some(arguments) = server::ServerArguments::recognise(words) {
+    if let Some(arguments) = server::ServerArguments::try_parse_fast(args) {
         return server::run(&arguments);
     }
-    if words == ["help", "--all"] || words == ["help", "-a"] {
-        return terminal::print_text(&help::all(command()));
+    if args == ["help", "--all"] || args == ["help", "-a"] {
+        return terminal::print_text(&help::full_help(command()));
     }
-    let line = std::iter::once("roo".into()).chain(words.iter().cloned());
-    match command().try_get_matches_from(line) {
+    let argv = std::iter::once("roo".into()).chain(args.iter().cloned());
+    match command().try_get_matches_from(argv) {
         Ok(matches) => run_parsed(&matches),
         Err(error) => {
-            let error = with_equivalent(error, words);
-            if error.use_stderr() && wants_json(words) {
+            let error = suggest_equivalent_command(error, args);
+            if error.use_stderr() && wants_json(args) {
                 let text = error.to_string();
                 return Err(Failure::usage(
                     text.trim_start_matches("error: ").trim_end(),
@@ -213,35 +213,38 @@ fn run(words: &[OsString]) -> Result<()> {
 
 fn run_parsed(matches: &ArgMatches) -> Result<()> {
     let arguments = Arguments::from_arg_matches(matches).unwrap_or_else(|error| error.exit());
-    let (before, json) = (arguments.connect, arguments.json);
+    // `global` has the connection options that precede the subcommand.
+    let (global, json) = (arguments.connect, arguments.json);
     match arguments.command {
         Some(Command::Extra(extra)) => {
-            let own = matches.subcommand().map(|(_, own)| own);
-            let connect = own.and_then(|own| ConnectArguments::from_arg_matches(own).ok());
-            shell::run_extra(extra, connect.unwrap_or_default().or(&before), json)
+            let sub_matches = matches.subcommand().map(|(_, sub_matches)| sub_matches);
+            let connect = sub_matches
+                .and_then(|sub_matches| ConnectArguments::from_arg_matches(sub_matches).ok());
+            shell::run_extra(extra, connect.unwrap_or_default().merge(&global), json)
         }
-        Some(Command::Coordination(command)) => coordination::run(command, &before),
-        Some(Command::Mirror(arguments)) => mirror::run(arguments, &before),
-        Some(Command::Top(arguments)) => top::run(arguments, &before),
-        Some(Command::Doctor(arguments)) => doctor::run(arguments, &before),
-        Some(Command::Migrate(arguments)) => migrate::run(arguments, &before, json),
-        Some(Command::Observe(arguments)) => observe::run(*arguments, &before, json),
-        Some(Command::Client(arguments)) => administration::clients(arguments, &before, json),
-        Some(Command::Quota(arguments)) => quota::run(arguments, &before),
-        Some(Command::Session(arguments)) => administration::sessions(arguments, &before, json),
-        Some(Command::Ping(arguments)) => ping::run(*arguments, &before, json),
-        Some(Command::Leader(arguments)) => ensemble::leader::run(arguments, &before, json),
-        Some(Command::PreStop(arguments)) => pre_stop::run(*arguments, &before),
-        Some(Command::Status(arguments)) => ensemble::report::run_short(*arguments, &before),
+        Some(Command::Coordination(command)) => coordination::run(command, &global),
+        Some(Command::Mirror(arguments)) => mirror::run(arguments, &global),
+        Some(Command::Top(arguments)) => top::run(arguments, &global),
+        Some(Command::Doctor(arguments)) => doctor::run(arguments, &global),
+        Some(Command::Migrate(arguments)) => migrate::run(arguments, &global, json),
+        Some(Command::Observe(arguments)) => observe::run(*arguments, &global, json),
+        Some(Command::Client(arguments)) => administration::clients(arguments, &global, json),
+        Some(Command::Quota(arguments)) => quota::run(arguments, &global),
+        Some(Command::Session(arguments)) => administration::sessions(arguments, &global, json),
+        Some(Command::Ping(arguments)) => ping::run(*arguments, &global, json),
+        Some(Command::Leader(arguments)) => ensemble::leader::run(arguments, &global, json),
+        Some(Command::PreStop(arguments)) => pre_stop::run(*arguments, &global),
+        Some(Command::Status(arguments)) => ensemble::report::run_status(*arguments, &global),
         Some(Command::Ensemble(arguments)) => {
-            // With --temporary, the clients' connections pass through this process.
+            // With --temporary, this process proxies all client connections, so it needs many file
+            // descriptors.
             let _ = roo_os::process::raise_descriptor_limit();
-            ensemble::run(arguments, &before, json)
+            ensemble::run(arguments, &global, json)
         }
-        Some(Command::Backup(arguments)) => backup::run(arguments, &before, json),
-        Some(Command::Restore(arguments)) => restore::run(*arguments, &before, json),
-        Some(Command::Bench(arguments)) => bench::run(arguments, &before),
-        command if before.is_given() => Err(out_of_place(command.is_some())),
+        Some(Command::Backup(arguments)) => backup::run(arguments, &global, json),
+        Some(Command::Restore(arguments)) => restore::run(*arguments, &global, json),
+        Some(Command::Bench(arguments)) => bench::run(arguments, &global),
+        command if global.is_given() => Err(misplaced_options_error(command.is_some())),
         None => print_help(),
         Some(Command::Server(arguments)) => server::run(&arguments),
         Some(Command::Recover(arguments)) => recover::run(arguments, json),
@@ -255,25 +258,25 @@ fn run_parsed(matches: &ArgMatches) -> Result<()> {
     }
 }
 
-/// If other tools use this name for one of our commands, suggests that command instead of similarly
-/// spelled ones.
-fn with_equivalent(mut error: clap::Error, words: &[OsString]) -> clap::Error {
+/// If an unknown subcommand is another tool's name for one of ours, makes the error suggest ours
+/// instead of similarly spelt ones.
+fn suggest_equivalent_command(mut error: clap::Error, args: &[OsString]) -> clap::Error {
     let Some(ContextValue::String(name)) = error.get(ContextKind::InvalidSubcommand) else {
         return error;
     };
     let command = command();
-    let mut before = words.iter().take_while(|word| *word != name.as_str());
-    let is_first = !before.any(|word| command.find_subcommand(word).is_some());
-    let found = other_tools::equivalent(name).filter(|_| is_first);
-    if let Some(found) = found {
-        let found = ContextValue::Strings(vec![found.to_owned()]);
-        error.insert(ContextKind::SuggestedSubcommand, found);
+    let mut preceding = args.iter().take_while(|arg| *arg != name.as_str());
+    let is_top_level = !preceding.any(|arg| command.find_subcommand(arg).is_some());
+    let suggestion = other_tools::equivalent(name).filter(|_| is_top_level);
+    if let Some(suggestion) = suggestion {
+        let suggestion = ContextValue::Strings(vec![suggestion.to_owned()]);
+        error.insert(ContextKind::SuggestedSubcommand, suggestion);
     }
     error
 }
 
 /// The error for connection options without a command that connects.
-fn out_of_place(has_command: bool) -> Failure {
+fn misplaced_options_error(has_command: bool) -> Failure {
     Failure::usage(if has_command {
         "--server and the other connection options are for commands that connect to a server"
     } else {

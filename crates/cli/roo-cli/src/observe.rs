@@ -1,8 +1,8 @@
-//! `roo observe`: runs an observer of an ensemble that doesn't list it.
+//! `roo observe`: runs an unlisted observer, which replicates an ensemble's data without being in
+//! the ensemble's configuration.
 //!
-//! The first start asks one of the ensemble's servers for the list of all of them, and writes a
-//! `zoo.cfg` with it to the data directory. After that, this is an ordinary server with this
-//! configuration, and `roo server` starts it as well.
+//! The first start fetches the server list from a member, and writes a `zoo.cfg` to the data
+//! directory. From then on, the observer is an ordinary server, which `roo server` can start too.
 
 use std::collections::hash_map::RandomState;
 use std::fs::{self, DirBuilder};
@@ -30,20 +30,22 @@ use serde_json::json;
 
 use crate::server::{self, ServerArguments};
 
-/// The beginning of each configuration that this command has written.
+/// The first words of every `zoo.cfg` that this command writes, by which it recognises its own
+/// files.
 const MARK: &str = "# Written by `roo observe`.";
 
-/// The first number to choose. The numbers of an ensemble's servers are usually small, so that an
-/// operator who adds one later won't take the observer's.
+/// The lowest id that is chosen automatically. Members usually have small ids, so one that is added
+/// later is unlikely to collide with the observer.
 const FIRST_ID: i64 = 128;
-/// How many numbers to choose from: several observers should have different ones.
-const IDS: u64 = 100;
+/// The id is chosen at random from this many, so that several observers are unlikely to collide.
+const ID_RANGE: u64 = 100;
 
-/// How long to wait for the list of servers at the first start. Later ones work without it.
+/// How long the first start waits for the server list. Later starts can do without the list.
 const FIRST_CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// Exit code for a problem with the data directory, as of `roo server`.
-const DATA_DIRECTORY: Exit = Exit::NoConnection;
+/// The exit code for a problem with the data directory: 3, as for `roo server`. Client commands use
+/// the same number for `NoConnection`.
+const EXIT_DATA_DIRECTORY: Exit = Exit::NoConnection;
 
 /// Arguments of `roo observe`.
 #[derive(Args, Debug)]
@@ -73,17 +75,17 @@ pub(crate) struct ObserveArguments {
     connect: ConnectArguments,
 }
 
-/// Runs the observer until a signal stops it. `before` contains the options before the command's
-/// name.
+/// Runs the observer until a signal stops it. `global` has the connection options that precede the
+/// subcommand.
 pub(crate) fn run(
     mut arguments: ObserveArguments,
-    before: &ConnectArguments,
+    global: &ConnectArguments,
     json: bool,
 ) -> Result<(), Failure> {
     // If this fails, the server tries again and logs the warning.
     let _ = server::configure_allocator();
-    let connect = std::mem::take(&mut arguments.connect).or(before);
-    let file = prepare(&arguments, connect, json)?;
+    let connect = std::mem::take(&mut arguments.connect).merge(global);
+    let file = ensure_config_file(&arguments, connect, json)?;
     let port = arguments
         .client_port
         .map(|port| format!("clientPort={port}"));
@@ -92,31 +94,31 @@ pub(crate) fn run(
 }
 
 /// Returns the observer's configuration file, and writes it at the first start.
-fn prepare(
+fn ensure_config_file(
     arguments: &ObserveArguments,
     connect: ConnectArguments,
     json: bool,
 ) -> Result<PathBuf, Failure> {
-    let mut connect = for_clients(arguments.ensemble.as_deref(), connect)?;
+    let mut connect = with_ensemble_address(arguments.ensemble.as_deref(), connect)?;
     let dir =
-        absolute(&arguments.data_dir).map_err(|error| unusable(&arguments.data_dir, error))?;
+        absolute(&arguments.data_dir).map_err(|error| path_error(&arguments.data_dir, error))?;
     let file = dir.join("zoo.cfg");
     let observer = Observer::load(&dir, &file)?;
     if observer.is_none() {
         connect.connect_timeout.get_or_insert(FIRST_CONNECT_TIMEOUT);
     }
-    let asked = connect::block_on(members(&connect));
+    let fetched = connect::block_on(fetch_ensemble(&connect));
     match observer {
         None => {
-            let ensemble = asked?;
+            let ensemble = fetched?;
             let id = arguments.id.unwrap_or_else(|| free_id(&ensemble));
             check_id(id, &ensemble)?;
             let port = arguments.client_port.unwrap_or(DEFAULT_PORT);
-            create(&dir, &file, &configuration(&dir, port, id, &ensemble))?;
-            let numbers: Vec<_> = ensemble.members.keys().map(|id| id.0.to_string()).collect();
+            write_config_file(&dir, &file, &configuration(&dir, port, id, &ensemble))?;
+            let ids: Vec<_> = ensemble.members.keys().map(|id| id.0.to_string()).collect();
             let text = format!(
                 "Server {id} observes the ensemble of servers {}. Its configuration is in {}.",
-                numbers.join(", "),
+                ids.join(", "),
                 file.display()
             );
             let object = json!({ "id": id, "configuration": file.display().to_string() });
@@ -130,8 +132,8 @@ fn prepare(
                     observer.id.0
                 )));
             }
-            // If nobody answers, the observer waits until the ensemble is back.
-            if let Ok(ensemble) = asked {
+            // If the ensemble is unreachable, skip the check: the observer starts and waits for it.
+            if let Ok(ensemble) = fetched {
                 observer.check(&dir, &ensemble)?;
             }
         }
@@ -142,12 +144,14 @@ fn prepare(
 /// An observer that has been started before.
 struct Observer {
     id: ServerId,
-    /// The ensemble in its configuration, and the one in which it last served.
-    known: Vec<Ensemble>,
+    /// The configured ensemble from `zoo.cfg`, and the last active ensemble from the data
+    /// directory.
+    stored_ensembles: Vec<Ensemble>,
 }
 
 impl Observer {
-    /// Loads what is in the directory; `None` if it's new.
+    /// Loads the observer's id and ensembles from its directory; `None` if that is empty or
+    /// missing.
     fn load(dir: &Path, file: &Path) -> Result<Option<Self>, Failure> {
         let text = match fs::read_to_string(file) {
             Ok(text) => text,
@@ -155,32 +159,40 @@ impl Observer {
                 require_empty(dir)?;
                 return Ok(None);
             }
-            Err(error) => return Err(unusable(file, error)),
+            Err(error) => return Err(path_error(file, error)),
         };
         let id = text.lines().find_map(|line| line.strip_prefix("id="));
         let id = id.and_then(|id| id.trim().parse().ok());
         let (Some(id), true) = (id, text.starts_with(MARK)) else {
-            return Err(foreign(dir));
+            return Err(foreign_files_error(dir));
         };
         let disk: Arc<dyn Disk> = Arc::new(OsDisk);
-        let served = ensemble_file::load(disk.as_ref(), dir);
-        let served = served.map_err(|error| Failure::new(DATA_DIRECTORY, error.to_string()))?;
-        let known = [parse_list(&text), served.in_force];
+        let stored = ensemble_file::load(disk.as_ref(), dir);
+        let stored =
+            stored.map_err(|error| Failure::new(EXIT_DATA_DIRECTORY, error.to_string()))?;
+        let ensembles = [parse_list(&text), stored.active];
         Ok(Some(Self {
             id: ServerId(id),
-            known: known.into_iter().flatten().collect(),
+            stored_ensembles: ensembles.into_iter().flatten().collect(),
         }))
     }
 
-    /// Checks that the observer's data can be that of this ensemble.
+    /// Checks that the observer's data belongs to `ensemble`, and that no voter has taken its id.
     fn check(&self, dir: &Path, ensemble: &Ensemble) -> Result<(), Failure> {
-        if !self.known.iter().any(|known| share_server(known, ensemble)) {
+        if !self
+            .stored_ensembles
+            .iter()
+            .any(|stored| have_common_member(stored, ensemble))
+        {
             let text = format!(
                 "{} has the data of another ensemble ({}): use another directory",
                 dir.display(),
-                self.known.first().map(addresses).unwrap_or_default()
+                self.stored_ensembles
+                    .first()
+                    .map(addresses)
+                    .unwrap_or_default()
             );
-            return Err(Failure::new(DATA_DIRECTORY, text));
+            return Err(Failure::new(EXIT_DATA_DIRECTORY, text));
         }
         if ensemble.is_voter(self.id) {
             let text = format!(
@@ -189,23 +201,25 @@ impl Observer {
                 self.id.0,
                 dir.display()
             );
-            return Err(Failure::new(DATA_DIRECTORY, text));
+            return Err(Failure::new(EXIT_DATA_DIRECTORY, text));
         }
         Ok(())
     }
 }
 
-/// Whether a server with the same number and address is in both ensembles.
-fn share_server(one: &Ensemble, other: &Ensemble) -> bool {
-    let places = |member: &Member| -> Vec<(String, u16)> {
+/// Whether both ensembles contain a server with the same id and peer address.
+fn have_common_member(one: &Ensemble, other: &Ensemble) -> bool {
+    let endpoints = |member: &Member| -> Vec<(String, u16)> {
         let addresses = member.addresses.iter();
         addresses
-            .map(|at| (at.host.to_ascii_lowercase(), at.peer_port))
+            .map(|address| (address.host.to_ascii_lowercase(), address.peer_port))
             .collect()
     };
     one.members.iter().any(|(id, member)| {
-        let same = other.members.get(id).map(places).unwrap_or_default();
-        places(member).iter().any(|place| same.contains(place))
+        let other_endpoints = other.members.get(id).map(endpoints).unwrap_or_default();
+        endpoints(member)
+            .iter()
+            .any(|endpoint| other_endpoints.contains(endpoint))
     })
 }
 
@@ -213,13 +227,13 @@ fn share_server(one: &Ensemble, other: &Ensemble) -> bool {
 fn addresses(ensemble: &Ensemble) -> String {
     let members = ensemble.members.values();
     let addresses = members.filter_map(|member| member.addresses.first());
-    let addresses = addresses.map(|at| format!("{}:{}", at.host, at.peer_port));
+    let addresses = addresses.map(|address| format!("{}:{}", address.host, address.peer_port));
     addresses.collect::<Vec<_>>().join(", ")
 }
 
-/// Completes the options with the servers to ask. Users may copy addresses from `server.N` lines,
-/// which are those for other servers.
-fn for_clients(
+/// Puts the positional `HOST:PORT` argument into the connection options. Users may copy peer
+/// addresses from `server.N` lines, so these are converted to client addresses.
+fn with_ensemble_address(
     ensemble: Option<&str>,
     connect: ConnectArguments,
 ) -> Result<ConnectArguments, Failure> {
@@ -241,7 +255,8 @@ fn for_clients(
     })
 }
 
-/// The address for clients of `zk1:2888:3888`, `1=zk1:2888:3888;2181` and the like.
+/// Derives a client address from a `server.N` value such as `zk1:2888:3888` or
+/// `1=zk1:2888:3888;2181`. Any other text is returned unchanged.
 fn client_address(text: &str) -> String {
     let (_, line) = text.split_once('=').unwrap_or_default();
     let line = if line.is_empty() { text } else { line };
@@ -257,9 +272,9 @@ fn client_address(text: &str) -> String {
     host_and_port(&address.host, port)
 }
 
-/// Asks for the members of an ensemble.
-async fn members(connect: &ConnectArguments) -> Result<Ensemble, Failure> {
-    let (ensemble, server) = servers::configuration(connect).await?;
+/// Fetches the ensemble's configuration from one of its servers.
+async fn fetch_ensemble(connect: &ConnectArguments) -> Result<Ensemble, Failure> {
+    let (ensemble, server) = servers::read_ensemble_config(connect).await?;
     let name = server.map_or_else(|| connect.servers(), |server| server.address);
     let Some(mut ensemble) = ensemble else {
         let text = format!(
@@ -268,22 +283,23 @@ async fn members(connect: &ConnectArguments) -> Result<Ensemble, Failure> {
         );
         return Err(Failure::failed(text));
     };
-    complete(&mut ensemble, &name);
+    fill_missing_addresses(&mut ensemble, &name);
     Ok(ensemble)
 }
 
-/// Completes the list of a server with its own address for clients.
-fn complete(ensemble: &mut Ensemble, address: &str) {
+/// Fills in wildcard hosts and missing client ports from `address`, which is the client address of
+/// the server that returned the configuration.
+fn fill_missing_addresses(ensemble: &mut Ensemble, address: &str) {
     let (host, port) = address.rsplit_once(':').unwrap_or((address, ""));
     let host = host.trim_matches(['[', ']']);
     for member in ensemble.members.values_mut() {
         for address in &mut member.addresses {
-            // Servers in containers often list themselves like this.
+            // A server in a container often lists itself as 0.0.0.0.
             if is_wildcard(&address.host) {
                 host.clone_into(&mut address.host);
             }
         }
-        // Without a port in the list, servers usually have the same one. The observer's may differ.
+        // Assume that a member without a client port uses the same one as the queried server.
         if member.client_addresses().next().is_none()
             && let Ok(port) = port.parse()
         {
@@ -293,21 +309,21 @@ fn complete(ensemble: &mut Ensemble, address: &str) {
     }
 }
 
-/// A random number that no server has. It's larger than all others: an Apache server would connect
-/// back to a server with a smaller one, and the observer doesn't listen for others.
+/// A random id above those of all members. Apache ZooKeeper drops an election connection from a
+/// smaller id and connects back instead, but the observer doesn't accept peer connections.
 fn free_id(ensemble: &Ensemble) -> i64 {
-    let random = RandomState::new().hash_one(MARK) % IDS;
+    let random = RandomState::new().hash_one(MARK) % ID_RANGE;
     let random = i64::try_from(random).unwrap_or_default();
-    greatest(ensemble).saturating_add(1).max(FIRST_ID) + random
+    highest_member_id(ensemble).saturating_add(1).max(FIRST_ID) + random
 }
 
-fn greatest(ensemble: &Ensemble) -> i64 {
+fn highest_member_id(ensemble: &Ensemble) -> i64 {
     let last = ensemble.members.last_key_value();
     last.map_or(0, |(id, _)| id.0)
 }
 
 fn check_id(id: i64, ensemble: &Ensemble) -> Result<(), Failure> {
-    let greatest = greatest(ensemble);
+    let greatest = highest_member_id(ensemble);
     if id > greatest {
         return Ok(());
     }
@@ -336,46 +352,46 @@ fn configuration(dir: &Path, port: u16, id: i64, ensemble: &Ensemble) -> String 
     )
 }
 
-/// Other files would be those of another server.
+/// Fails unless the directory is empty or missing, because any files belong to something else.
 fn require_empty(dir: &Path) -> Result<(), Failure> {
     let mut entries = match fs::read_dir(dir) {
         Ok(entries) => entries,
         Err(error) if error.kind() == ErrorKind::NotFound => return Ok(()),
-        Err(error) => return Err(unusable(dir, error)),
+        Err(error) => return Err(path_error(dir, error)),
     };
-    let is_own = |name: &str| matches!(name, "lost+found" | "zoo.cfg.new");
+    let is_ignorable = |name: &str| matches!(name, "lost+found" | "zoo.cfg.new");
     let found = entries.find(|entry| {
         let name = entry.as_ref().map(|entry| entry.file_name());
-        !name.is_ok_and(|name| name.to_str().is_some_and(is_own))
+        !name.is_ok_and(|name| name.to_str().is_some_and(is_ignorable))
     });
     match found {
         None => Ok(()),
-        Some(Ok(_)) => Err(foreign(dir)),
-        Some(Err(error)) => Err(unusable(dir, error)),
+        Some(Ok(_)) => Err(foreign_files_error(dir)),
+        Some(Err(error)) => Err(path_error(dir, error)),
     }
 }
 
-fn foreign(dir: &Path) -> Failure {
+fn foreign_files_error(dir: &Path) -> Failure {
     let text = format!(
         "{} has files of another server or program: give the observer a directory of its own",
         dir.display()
     );
-    Failure::new(DATA_DIRECTORY, text)
+    Failure::new(EXIT_DATA_DIRECTORY, text)
 }
 
-fn unusable(path: &Path, error: impl std::fmt::Display) -> Failure {
-    Failure::new(DATA_DIRECTORY, format!("{}: {error}", path.display()))
+fn path_error(path: &Path, error: impl std::fmt::Display) -> Failure {
+    Failure::new(EXIT_DATA_DIRECTORY, format!("{}: {error}", path.display()))
 }
 
-/// Writes the configuration. An interrupted start must not leave half of it.
-fn create(dir: &Path, file: &Path, text: &str) -> Result<(), Failure> {
-    let new = file.with_extension("cfg.new");
+/// Creates the directory, and writes the configuration file atomically.
+fn write_config_file(dir: &Path, file: &Path, text: &str) -> Result<(), Failure> {
+    let temp_path = file.with_extension("cfg.new");
     let mut builder = DirBuilder::new();
     builder.recursive(true).mode(0o700);
     let written = builder.create(dir);
-    let written = written.and_then(|()| fs::write(&new, text));
-    let written = written.and_then(|()| fs::rename(&new, file));
-    written.map_err(|error| unusable(file, error))
+    let written = written.and_then(|()| fs::write(&temp_path, text));
+    let written = written.and_then(|()| fs::rename(&temp_path, file));
+    written.map_err(|error| path_error(file, error))
 }
 
 #[cfg(test)]
@@ -407,7 +423,7 @@ mod tests {
     #[test]
     fn a_list_without_ports_for_clients_gets_that_of_the_server() {
         let mut found = ensemble("server.1=0.0.0.0:2888:3888\nserver.2=b:2888:3888;2182");
-        complete(&mut found, "a:31001");
+        fill_missing_addresses(&mut found, "a:31001");
         let text = found.dynamic_file_text();
         assert!(
             text.contains("server.1=a:2888:3888:participant;0.0.0.0:31001"),
@@ -426,7 +442,7 @@ mod tests {
             let id = free_id(&ensemble);
             assert!(id >= FIRST_ID);
             check_id(id, &ensemble).unwrap();
-            check_id(greatest(&ensemble), &ensemble).unwrap_err();
+            check_id(highest_member_id(&ensemble), &ensemble).unwrap_err();
         }
     }
 
@@ -437,7 +453,7 @@ mod tests {
         let file = data.join("zoo.cfg");
         assert!(Observer::load(&data, &file).unwrap().is_none());
         let text = configuration(&data, 2191, 200, &ensemble(LINES));
-        create(&data, &file, &text).unwrap();
+        write_config_file(&data, &file, &text).unwrap();
         let observer = Observer::load(&data, &file).unwrap().unwrap();
         assert_eq!(observer.id, ServerId(200));
         // Its other servers may have changed.

@@ -1,4 +1,5 @@
-//! `roo recover`: lets a server go on with the data that it has left.
+//! `roo recover`: reports what a server with damaged files has lost. With `--accept-data-loss`, it
+//! creates a marker file that makes the server continue with its remaining data.
 
 use clap::Args;
 use roo_config::ServerConfig;
@@ -46,7 +47,7 @@ pub(crate) struct RecoverArguments {
 struct Outcome {
     text: String,
     loss: Option<DataLoss>,
-    /// Whether the server will accept the loss, by this command or an earlier one.
+    /// Whether the marker file exists now, created by this or an earlier `--accept-data-loss`.
     is_accepted: bool,
 }
 
@@ -57,39 +58,39 @@ pub(crate) fn run(arguments: RecoverArguments, json: bool) -> Result<(), Failure
         config.map_err(|error| Failure::new(Exit::Code(error.exit_code), error.to_string()))?;
     let outcome = recover(config, arguments.accept_data_loss).map_err(start_failure)?;
     let loss = outcome.loss.as_ref().map(|loss| {
-        let left = loss.left.map(|zxid| zxid.to_string());
-        json!({ "problems": loss.problems, "zxid_left": left, "zxid_before": loss.had.to_string() })
+        let left = loss.last_remaining_zxid.map(|zxid| zxid.to_string());
+        json!({ "problems": loss.problems, "zxid_left": left, "zxid_before": loss.highest_known_zxid.to_string() })
     });
     let object = json!({ "loss": loss, "accepted": outcome.is_accepted });
     Output::new(json).result(outcome.text.trim_end(), &object)?;
     exit_if_problems(loss.is_some() && !outcome.is_accepted)
 }
 
-fn recover(config: ServerConfig, is_accepted: bool) -> Result<Outcome, StartError> {
+fn recover(config: ServerConfig, accept_data_loss: bool) -> Result<Outcome, StartError> {
     let dir = config.data_dir.clone();
     let loss = examine(config)?;
-    let mark = dir.join(FORCE_FILE);
-    let cancel = format!("To cancel that, delete {}.", mark.display());
-    let pending = mark.exists().then(|| {
+    let marker_file = dir.join(FORCE_FILE);
+    let cancel_hint = format!("To cancel that, delete {}.", marker_file.display());
+    let pending = marker_file.exists().then(|| {
         format!(
             "An earlier --accept-data-loss is pending: at its next start, the server continues \
-             with the remaining data. {cancel}\n"
+             with the remaining data. {cancel_hint}\n"
         )
     });
-    let will_accept = pending.is_some() || (is_accepted && loss.is_some());
+    let will_accept = pending.is_some() || (accept_data_loss && loss.is_some());
     let text = match &loss {
         None => {
             let (dir, pending) = (dir.display(), pending.unwrap_or_default());
             format!("{dir}: there is nothing to recover; nothing was changed\n{pending}")
         }
-        Some(loss) if !is_accepted => {
+        Some(loss) if !accept_data_loss => {
             let next =
                 "Nothing was changed. To continue with the remaining data, add --accept-data-loss.";
             describe(loss) + pending.as_deref().unwrap_or(next)
         }
         Some(loss) => {
             create_force_mark(&dir)?;
-            describe(loss) + &next_step(loss, &cancel)
+            describe(loss) + &next_step(loss, &cancel_hint)
         }
     };
     Ok(Outcome {
@@ -99,7 +100,7 @@ fn recover(config: ServerConfig, is_accepted: bool) -> Result<Outcome, StartErro
     })
 }
 
-fn next_step(loss: &DataLoss, cancel: &str) -> String {
+fn next_step(loss: &DataLoss, cancel_hint: &str) -> String {
     if loss.is_running {
         "The server restarts within seconds, and continues with the remaining data. If it finds \
          a leader first, it repairs itself instead."
@@ -107,7 +108,7 @@ fn next_step(loss: &DataLoss, cancel: &str) -> String {
     } else {
         format!(
             "Start the server now: it continues with the remaining data, and keeps damaged files \
-             aside. {cancel}"
+             aside. {cancel_hint}"
         )
     }
 }
@@ -117,15 +118,15 @@ fn describe(loss: &DataLoss) -> String {
     let problems: String = problems
         .flat_map(|problem| ["Problem: ", problem, "\n"])
         .collect();
-    let left = match loss.left {
+    let left = match loss.last_remaining_zxid {
         Some(Zxid::ZERO) => "no data".to_owned(),
         Some(left) => format!("the changes up to {left}"),
         None => "unknown, because forceSync=no; the server's log has the last zxid".to_owned(),
     };
-    let missing = if loss.had > loss.left.unwrap_or_default() {
+    let missing = if loss.highest_known_zxid > loss.last_remaining_zxid.unwrap_or_default() {
         format!(
             "all later changes; this server had them at least up to {}",
-            loss.had
+            loss.highest_known_zxid
         )
     } else {
         "any later changes; it's unknown whether there were some".to_owned()

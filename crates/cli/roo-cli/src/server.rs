@@ -140,15 +140,16 @@ impl From<ConfigArguments> for ServerArguments {
 }
 
 impl ServerArguments {
-    /// Parses a valid command line that begins with `server`. This takes a fraction of the time that
-    /// the definitions of all commands need, which counts when tests start servers.
-    pub(crate) fn recognise(words: &[OsString]) -> Option<Self> {
-        words.first().filter(|word| *word == "server")?;
+    /// A fast path that parses `roo server ...` without building the definitions of all other
+    /// commands, which speeds up tests that start many servers. `None` for any other or invalid
+    /// command line.
+    pub(crate) fn try_parse_fast(args: &[OsString]) -> Option<Self> {
+        args.first().filter(|arg| *arg == "server")?;
         let command = Self::augment_args(clap::Command::new("server"));
-        Self::from_arg_matches(&command.try_get_matches_from(words).ok()?).ok()
+        Self::from_arg_matches(&command.try_get_matches_from(args).ok()?).ok()
     }
 
-    /// Whether the command asks a running server instead of starting one.
+    /// Whether the command queries a running server instead of starting one.
     const fn is_probe(&self) -> bool {
         self.status || self.alive
     }
@@ -183,12 +184,12 @@ pub(crate) fn run(arguments: &ServerArguments) -> Result<(), Failure> {
     result
 }
 
-/// Restarts the program with a server's allocator settings if necessary, so whatever the program has
-/// done before happens twice. Returns a warning if that fails.
+/// Re-executes the process with the environment variable that tunes the allocator, if necessary.
+/// Everything before this call then runs twice. Returns a warning if the re-execution fails.
 pub(crate) fn configure_allocator() -> Option<String> {
-    let (name, value) = roo_os::allocator::variable()?;
+    let (name, value) = roo_os::allocator::tunables_variable()?;
     let error = roo_os::process::restart(&[(name, value.clone())]);
-    // The attempt has reset SIGPIPE, but a closed pipe must not kill the server.
+    // The failed `exec` has reset SIGPIPE to its default, so a closed pipe would kill the server.
     let _ = signal_hook::flag::register(SIGPIPE, Arc::default());
     Some(format!(
         "cannot restart with the allocator's settings: {error}. The server will use more memory \
@@ -217,7 +218,7 @@ fn configure_and_run(mut settings: Settings, arguments: &ServerArguments) -> Res
     };
     if arguments.check {
         for warning in &settings.warnings {
-            terminal::complain(format_args!("warning: {warning}"));
+            terminal::print_stderr(format_args!("warning: {warning}"));
         }
         return check(config, arguments.json);
     }
@@ -229,12 +230,12 @@ fn configure_and_run(mut settings: Settings, arguments: &ServerArguments) -> Res
     for warning in &settings.warnings {
         tracing::warn!("{warning}");
     }
-    let configured = ConfigSource {
+    let config_source = ConfigSource {
         arguments,
         settings,
         log_level,
     };
-    serve(config, configured, problems)
+    serve(config, config_source, problems)
 }
 
 /// Checks the data of a server with this configuration.
@@ -258,12 +259,12 @@ fn check(config: ServerConfig, json: bool) -> Result<(), Failure> {
     Output::new(json).result(format!("the configuration is valid\n{text}"), &object)
 }
 
-/// The failure of a command that has found why a server couldn't start.
+/// Converts a server's start error into a command failure with the same exit code.
 pub(crate) fn start_failure(error: server::StartError) -> Failure {
     Failure::new(Exit::Code(error.exit_code()), error.to_string())
 }
 
-/// The configuration that a server would have, without its warnings.
+/// Loads the configuration as `roo server` would, and discards any warnings.
 pub(crate) fn read_config(arguments: ConfigArguments) -> Result<ServerConfig, ConfigError> {
     configure(&mut Settings::default(), &arguments.into())
 }
@@ -275,15 +276,15 @@ fn configure(
     let variables = || std::env::vars_os().filter(|_| !arguments.supervised);
     settings.java_variables(variables());
     if arguments.config.container {
-        Container::here(arguments.is_probe()).configure(settings)?;
+        Container::from_environment(arguments.is_probe()).configure(settings)?;
     }
     match arguments.config.what.as_slice() {
         [] => {}
-        [word] if let Some(problem) = not_a_file(word) => {
+        [word] if let Some(problem) = misused_argument_advice(word) => {
             return Err(ConfigError::at(word, problem));
         }
         [file] => settings.read_file(Path::new(file))?,
-        bare => settings.bare_arguments(bare)?,
+        positional => settings.bare_arguments(positional)?,
     }
     settings.environment(variables())?;
     for define in &arguments.config.define {
@@ -310,8 +311,9 @@ fn configure(
     Ok(config)
 }
 
-/// Advice for a word that isn't a configuration file but that the user meant for something else.
-fn not_a_file(word: &str) -> Option<String> {
+/// Returns advice if the positional argument isn't a configuration file, but a directory, a port or
+/// a command of `zkServer.sh`.
+fn misused_argument_advice(word: &str) -> Option<String> {
     let path = Path::new(word);
     if path.is_dir() {
         return Some(format!(
@@ -351,15 +353,15 @@ fn report_panics() {
             .location()
             .map(ToString::to_string)
             .unwrap_or_default();
-        let what = panic
+        let message = panic
             .payload_as_str()
             .unwrap_or("a panic without a message");
         if tracing::dispatcher::has_been_set() {
-            tracing::error!(%place, "this is a bug in RooKeeper, please report it: {what}");
+            tracing::error!(%place, "this is a bug in RooKeeper, please report it: {message}");
             logging::flush();
         } else {
-            terminal::complain(format_args!(
-                "roo: this is a bug in RooKeeper, please report it: {what} ({place})"
+            terminal::print_stderr(format_args!(
+                "roo: this is a bug in RooKeeper, please report it: {message} ({place})"
             ));
         }
     }));
@@ -367,7 +369,7 @@ fn report_panics() {
 
 fn serve(
     config: ServerConfig,
-    mut configured: ConfigSource<'_>,
+    mut config_source: ConfigSource<'_>,
     problems: Arc<RecentProblems>,
 ) -> Result<(), Failure> {
     if let Err(error) = raise_descriptor_limit() {
@@ -375,7 +377,7 @@ fn serve(
     }
     let data_dir = config.data_dir.clone();
     let format = config.log_format;
-    let is_exposed = configured.settings.is_exposed_implicitly(&config);
+    let is_exposed = config_source.settings.is_exposed_implicitly(&config);
     let mut signals = match signals::listen() {
         Ok(signals) => signals,
         Err(error) => {
@@ -400,7 +402,7 @@ fn serve(
         );
     }
     match format {
-        LogFormat::Text => banner(&running, &data_dir),
+        LogFormat::Text => print_banner(&running, &data_dir),
         LogFormat::Json => tracing::info!(
             version = env!("CARGO_PKG_VERSION"),
             listening = server.address().map(tracing::field::display),
@@ -412,9 +414,9 @@ fn serve(
     notify(NotifyState::Ready);
     signals
         .forever()
-        .find(|signal| signals::stops(*signal, server, &mut configured));
+        .find(|signal| signals::handle_signal(*signal, server, &mut config_source));
     notify(NotifyState::Stopping);
-    signals::exit_at_next_stop(signals);
+    signals::exit_on_second_signal(signals);
     running.stop();
     tracing::info!("stopped");
     Ok(())
@@ -427,11 +429,11 @@ fn notify(state: NotifyState<'_>) {
     }
 }
 
-fn banner(running: &ServerWithHttp, data_dir: &Path) {
+fn print_banner(running: &ServerWithHttp, data_dir: &Path) {
     let server = &running.server;
     let version = VERSION.split(',').next().unwrap_or_default();
-    let ours = env!("CARGO_PKG_VERSION");
-    let mut text = format!("RooKeeper {ours} (speaks ZooKeeper {version})\n");
+    let roo_version = env!("CARGO_PKG_VERSION");
+    let mut text = format!("RooKeeper {roo_version} (speaks ZooKeeper {version})\n");
     match server.address() {
         Some(address) => {
             let host = if address.ip().is_unspecified() {

@@ -1,5 +1,5 @@
-//! `roo client` and `roo session`: the connections and sessions of all servers, over the ports for
-//! clients.
+//! `roo client` and `roo session`: list and close the connections and sessions of an ensemble. They
+//! send admin commands to each server's client port.
 
 mod limits;
 pub(crate) mod link;
@@ -20,8 +20,8 @@ use serde_json::{Value, json};
 
 use link::{EnsembleLinks, ServerLink};
 
-/// What every command needs.
-const RIGHTS: &str = "Run this on the server's machine as the user who runs the server, or log in as a \
+/// The paragraph of the help text that says who may run these commands.
+const PERMISSIONS_HELP: &str = "Run this on the server's machine as the user who runs the server, or log in as a \
 superuser: set ROO_AUTH=digest:super:PASSWORD, for example. Other users of that machine may only do \
 this while no ACL protects any node from them.";
 
@@ -39,7 +39,7 @@ enum ClientCommand {
 packets per second since it connected, mean and maximum latency of its requests in ms, watched \
 paths, and its identities.
 
-{RIGHTS}
+{PERMISSIONS_HELP}
 
 Examples:
   roo client list -s zk1:2181
@@ -49,10 +49,10 @@ Examples:
     #[command(after_help = format!("Columns: requests, and how many of them had to wait; bytes; watches, \
 and how many were refused. Limits are in brackets; those for requests and bytes are per second.
 
-{RIGHTS}"))]
+{PERMISSIONS_HELP}"))]
     Limits(ListArguments),
     /// Close connections. Their clients can reconnect, and keep their sessions.
-    #[command(after_help = format!("{RIGHTS}
+    #[command(after_help = format!("{PERMISSIONS_HELP}
 
 Examples:
   roo client kill 10.1.2.3:48122
@@ -71,14 +71,14 @@ pub struct SessionArguments {
 #[derive(Debug, Subcommand)]
 enum SessionCommand {
     /// List all sessions, with the server and the address of their clients.
-    #[command(after_help = format!("{RIGHTS}
+    #[command(after_help = format!("{PERMISSIONS_HELP}
 
 Examples:
   roo session list -s zk1:2181
   roo session list --json | jq 'map(.ephemerals) | add'"))]
     List(ListArguments),
     /// End sessions, as if they had expired: their ephemeral nodes are deleted.
-    #[command(after_help = format!("{RIGHTS}
+    #[command(after_help = format!("{PERMISSIONS_HELP}
 
 Examples:
   roo session kill 0x1000051f0c90003"))]
@@ -103,51 +103,55 @@ struct KillArguments {
     connect: ConnectArguments,
 }
 
-/// Runs `roo client`. `before` contains the options before the command's name.
+/// Runs `roo client`. `global_options` contains the options before the command's name.
 pub fn clients(
     arguments: ClientArguments,
-    before: &ConnectArguments,
+    global_options: &ConnectArguments,
     json: bool,
 ) -> Result<(), Failure> {
     match arguments.command {
         ClientCommand::List(list) => {
-            connect::block_on(list_clients(list.connect.or(before), list.json))
+            connect::block_on(list_clients(list.connect.merge(global_options), list.json))
         }
         ClientCommand::Limits(list) => {
-            connect::block_on(limits::show(list.connect.or(before), list.json))
+            connect::block_on(limits::show(list.connect.merge(global_options), list.json))
         }
-        ClientCommand::Kill(kill) => {
-            connect::block_on(kill_clients(kill.connect.or(before), kill.targets, json))
-        }
+        ClientCommand::Kill(kill) => connect::block_on(kill_clients(
+            kill.connect.merge(global_options),
+            kill.targets,
+            json,
+        )),
     }
 }
 
 /// Runs `roo session`.
 pub fn sessions(
     arguments: SessionArguments,
-    before: &ConnectArguments,
+    global_options: &ConnectArguments,
     json: bool,
 ) -> Result<(), Failure> {
     match arguments.command {
         SessionCommand::List(list) => {
-            connect::block_on(list_sessions(list.connect.or(before), list.json))
+            connect::block_on(list_sessions(list.connect.merge(global_options), list.json))
         }
-        SessionCommand::Kill(kill) => {
-            connect::block_on(kill_sessions(kill.connect.or(before), kill.targets, json))
-        }
+        SessionCommand::Kill(kill) => connect::block_on(kill_sessions(
+            kill.connect.merge(global_options),
+            kill.targets,
+            json,
+        )),
     }
 }
 
-/// A client with its server, in JSON.
+/// A client connection and the name of its server: one entry of `roo client list`.
 #[derive(Serialize)]
-struct ClientOf<'a> {
+struct ClientRow<'a> {
     server: &'a str,
     #[serde(flatten)]
     client: Client,
 }
 
-/// The whole answer to a command that answers in pages. `split` returns what a page contains, and
-/// where the next one begins.
+/// Fetches all pages of a paginated admin command. `split` splits a page into its items and the
+/// cursor for the next page, if there is one.
 async fn all_pages<P: DeserializeOwned, T>(
     link: &ServerLink,
     command: &str,
@@ -156,7 +160,7 @@ async fn all_pages<P: DeserializeOwned, T>(
     let (mut all, mut after) = (Vec::new(), None::<String>);
     loop {
         let arguments = after.as_deref().map(|after| ("after", after));
-        let (page, next) = split(link.ask(command, arguments.as_slice()).await?);
+        let (page, next) = split(link.send_command(command, arguments.as_slice()).await?);
         all.extend(page);
         after = next;
         if after.is_none() {
@@ -165,32 +169,33 @@ async fn all_pages<P: DeserializeOwned, T>(
     }
 }
 
-/// All connections of all servers but this command's own, and why some servers don't show theirs.
+/// Returns the connections of all servers, except this command's own, and the errors of the servers
+/// that refused to list theirs.
 ///
 /// # Errors
 /// If all servers refuse.
 async fn all_clients(
     servers: &EnsembleLinks,
-) -> Result<(Vec<ClientOf<'_>>, Vec<Failure>), Failure> {
-    let asked = servers.links.iter().map(|link| {
+) -> Result<(Vec<ClientRow<'_>>, Vec<Failure>), Failure> {
+    let requests = servers.links.iter().map(|link| {
         let split = |page: Clients| (page.clients, page.next);
         all_pages(link, "client_list", split)
     });
-    let (answers, refused) = servers.partition(join_all(asked).await)?;
+    let (answers, refused) = servers.partition(join_all(requests).await)?;
     let all = answers.into_iter().flat_map(|(server, clients)| {
         let clients = clients.into_iter();
-        clients.map(move |client| ClientOf { server, client })
+        clients.map(move |client| ClientRow { server, client })
     });
-    let others = all.filter(|one| !servers.owns(one.client.session.as_deref()));
+    let others = all.filter(|entry| !servers.owns_session(entry.client.session.as_deref()));
     Ok((others.collect(), refused))
 }
 
 async fn list_clients(connect: ConnectArguments, json: bool) -> Result<(), Failure> {
     let servers = EnsembleLinks::open(&connect).await?;
     let (mut clients, refused) = all_clients(&servers).await?;
-    clients.sort_by_key(|one| one.client.address);
+    clients.sort_by_key(|entry| entry.client.address);
 
-    let head = [
+    let headers = [
         "address",
         "server",
         "session",
@@ -203,16 +208,16 @@ async fn list_clients(connect: ConnectArguments, json: bool) -> Result<(), Failu
         "watches",
         "user",
     ];
-    Output::new(json).table(head, clients.iter().map(row), &clients)?;
+    Output::new(json).table(headers, clients.iter().map(row), &clients)?;
     servers.close(refused).await
 }
 
-fn row(one: &ClientOf<'_>) -> [String; 11] {
-    let client = &one.client;
+fn row(entry: &ClientRow<'_>) -> [String; 11] {
+    let client = &entry.client;
     let rate = |packets: u64| (packets * 1000 / client.connected_ms.max(1000)).to_string();
     [
         client.address.to_string(),
-        one.server.to_owned(),
+        entry.server.to_owned(),
         client.session.clone().unwrap_or_else(|| "-".to_owned()),
         duration(client.connected_ms),
         duration(client.idle_ms),
@@ -242,13 +247,13 @@ async fn kill_clients(
             "address"
         };
         let argument = [(name, target.as_str())];
-        let asked = servers
+        let requests = servers
             .links
             .iter()
-            .map(|link| link.ask("client_kill", &argument));
+            .map(|link| link.send_command("client_kill", &argument));
         let mut killed = 0;
         refused.clear();
-        for answer in join_all(asked).await {
+        for answer in join_all(requests).await {
             match answer {
                 Ok(Killed { killed: more }) => killed += more,
                 Err(failure) => refused.push(failure),
@@ -267,7 +272,7 @@ async fn kill_clients(
 
 /// A session, and where its client is connected.
 #[derive(Serialize)]
-struct SessionAt {
+struct SessionRow {
     #[serde(flatten)]
     session: Session,
     server: Option<String>,
@@ -283,19 +288,19 @@ async fn list_sessions(connect: ConnectArguments, json: bool) -> Result<(), Fail
     let all = all_pages(first, "session_list", split).await?;
     let (clients, refused) = all_clients(&servers).await?;
     let clients = clients.into_iter();
-    let mut places: HashMap<String, (String, String)> = clients
-        .filter_map(|one| {
-            let place = (one.server.to_owned(), one.client.address.to_string());
-            Some((one.client.session?, place))
+    let mut connections: HashMap<String, (String, String)> = clients
+        .filter_map(|entry| {
+            let connection = (entry.server.to_owned(), entry.client.address.to_string());
+            Some((entry.client.session?, connection))
         })
         .collect();
     let others = all
         .into_iter()
-        .filter(|one| !servers.owns(Some(&one.session)));
-    let sessions: Vec<SessionAt> = others
+        .filter(|entry| !servers.owns_session(Some(&entry.session)));
+    let sessions: Vec<SessionRow> = others
         .map(|session| {
-            let (server, address) = places.remove(&session.session).unzip();
-            SessionAt {
+            let (server, address) = connections.remove(&session.session).unzip();
+            SessionRow {
                 session,
                 server,
                 address,
@@ -304,17 +309,17 @@ async fn list_sessions(connect: ConnectArguments, json: bool) -> Result<(), Fail
         .collect();
 
     let or_dash = |text: &Option<String>| text.clone().unwrap_or_else(|| "-".to_owned());
-    let rows = sessions.iter().map(|one| {
+    let rows = sessions.iter().map(|entry| {
         [
-            one.session.session.clone(),
-            duration(u64::try_from(one.session.timeout_ms).unwrap_or(0)),
-            one.session.ephemerals.to_string(),
-            or_dash(&one.server),
-            or_dash(&one.address),
+            entry.session.session.clone(),
+            duration(u64::try_from(entry.session.timeout_ms).unwrap_or(0)),
+            entry.session.ephemerals.to_string(),
+            or_dash(&entry.server),
+            or_dash(&entry.address),
         ]
     });
-    let head = ["session", "timeout", "ephemerals", "server", "client"];
-    Output::new(json).table(head, rows, &sessions)?;
+    let headers = ["session", "timeout", "ephemerals", "server", "client"];
+    Output::new(json).table(headers, rows, &sessions)?;
     servers.close(refused).await
 }
 
@@ -325,10 +330,13 @@ async fn kill_sessions(
 ) -> Result<(), Failure> {
     let client = connect.connect().await?;
     let address = client.server().map(|address| address.to_string());
-    let place = crate::servers::NamedServer::at(address.unwrap_or_else(|| connect.servers()));
-    let link = ServerLink { place, client };
+    let server =
+        crate::servers::NamedServer::from_address(address.unwrap_or_else(|| connect.servers()));
+    let link = ServerLink { server, client };
     for target in &targets {
-        let _: Value = link.ask("session_kill", &[("session", target)]).await?;
+        let _: Value = link
+            .send_command("session_kill", &[("session", target)])
+            .await?;
         Output::new(json).result(format_args!("{target}: ended"), &json!({ "ended": target }))?;
     }
     link.close().await;

@@ -1,7 +1,7 @@
 //! `roo backup`: checks backups, shows what is in them, and compares them.
 //!
-//! `crate::backup_source` reads a backup as it was at a moment, and `nodes` compares its nodes with
-//! those of another backup or of a running server.
+//! `crate::backup_source` reads a backup as of a point in time. `nodes` compares the znodes in it
+//! with those of another backup or a running server, and `save` downloads a new snapshot.
 
 pub(crate) mod nodes;
 mod save;
@@ -15,7 +15,7 @@ use jiff::Timestamp;
 use roo_backup::catalogue::Point;
 use roo_backup::error::BackupError;
 use roo_backup::moment::Moment;
-use roo_backup::object::{SAVED, show_history};
+use roo_backup::object::{MANUAL_CLUSTER_ID, short_cluster_id};
 use roo_client::acls;
 use roo_client::subtree::{Difference, Source};
 use roo_history::error::HistoryError;
@@ -37,7 +37,7 @@ use serde_json::{Value, json};
 use crate::backup_source::continuous::ContinuousBackup;
 use crate::backup_source::{BackupSource, MomentArguments, summary, summary_json};
 use crate::files::{self, json as as_json, text};
-use nodes::{BackupTree, is_clients, kind_text, view};
+use nodes::{BackupTree, is_user_node, kind_text, node_entry};
 
 /// Maximum number of nodes to list; `roo snapshot dump` prints all.
 const LISTED_MAX: usize = 20;
@@ -136,15 +136,15 @@ struct DiffArguments {
     connect: ConnectArguments,
 }
 
-/// Runs the command. `before` contains the options before the command's name.
+/// Runs the command. `global_options` contains the options before the command's name.
 pub fn run(
     arguments: BackupArguments,
-    before: &ConnectArguments,
+    global_options: &ConnectArguments,
     json: bool,
 ) -> Result<(), Failure> {
-    let done = match arguments.command {
-        Command::Save(arguments) => arguments.run(before, json),
-        Command::Check { source } => check(&source, json).map_err(classify),
+    let result = match arguments.command {
+        Command::Save(arguments) => arguments.run(global_options, json),
+        Command::Check { source } => check(&source, json).map_err(classify_check_error),
         Command::Show { source, path, when } => {
             let replay = source.read(when.moment())?;
             match path {
@@ -152,7 +152,7 @@ pub fn run(
                 Some(path) => show_node(&replay, &path, json),
             }
         }
-        Command::Diff(arguments) => diff(*arguments, before),
+        Command::Diff(arguments) => diff(*arguments, global_options),
         Command::Export {
             source,
             path,
@@ -161,11 +161,12 @@ pub fn run(
             overwrite,
         } => export(source.read(when.moment())?, &path, &target, overwrite, json),
     };
-    Ok(done?)
+    Ok(result?)
 }
 
-/// Distinguishes a backup that is damaged from one that couldn't be checked.
-fn classify(error: anyhow::Error) -> anyhow::Error {
+/// Gives the exit code `Exit::Problems` to errors which mean that the backup is damaged. Other
+/// errors, which mean that it couldn't be checked, are returned unchanged.
+fn classify_check_error(error: anyhow::Error) -> anyhow::Error {
     let is_damaged = |error: &StoreError| {
         matches!(
             error,
@@ -187,13 +188,13 @@ fn classify(error: anyhow::Error) -> anyhow::Error {
 
 fn check(source: &BackupSource, json: bool) -> Result<()> {
     let out = &mut Output::new(json);
-    if let Some(backup) = source.continuous()? {
+    if let Some(backup) = source.open_continuous()? {
         return check_continuous(source, &backup, out);
     }
     if !source.path.is_dir() {
         let replay = source.read(Moment::Latest)?;
         print_summary(out, source.path.display(), &replay)?;
-        replay.require_sound()?;
+        replay.require_matching_digests()?;
         return Ok(());
     }
     let (disk, (snapshots, logs)) = (source.keys.disk()?, source.dirs());
@@ -201,13 +202,13 @@ fn check(source: &BackupSource, json: bool) -> Result<()> {
     let history = source.history(&disk);
     let start = history.start()?;
     let replay = history.state_from(start.map_or(END, |start| start.zxid), END)?;
-    replay.require_sound()?;
+    replay.require_matching_digests()?;
     print_summary(out, "newest data", &replay)?;
     let (zxid, time) = (replay.state.last_zxid(), WallTime(replay.changed_ms()));
     let end = Point { zxid, time };
     let text = match start {
         None => format!("can be restored: the data at {zxid}"),
-        Some(start) => every_moment(start, end),
+        Some(start) => restorable_range_text(start, end),
     };
     Ok(out.result(text, &range_json(start.unwrap_or(end), end))?)
 }
@@ -217,7 +218,7 @@ fn print_summary(out: &mut Output, name: impl Display, replay: &Replay) -> Resul
     out.result(format_args!("{name}: {}", summary(replay)), &object)
 }
 
-fn every_moment(from: Point, to: Point) -> String {
+fn restorable_range_text(from: Point, to: Point) -> String {
     let [from, to] = [from, to].map(|it| format!("{}, {}", it.zxid, terminal::utc(it.time.0)));
     format!("can be restored: every moment from {from}, to {to}")
 }
@@ -235,26 +236,26 @@ fn check_continuous(
 ) -> Result<()> {
     let ensembles = backup.ensembles();
     if ensembles.is_empty() {
-        // The error says so.
+        // Reading an empty backup fails with an error that explains the problem to the user.
         source.read_from(backup, Moment::Latest)?;
     }
-    for (id, own) in &ensembles {
+    for (id, ensemble_backup) in &ensembles {
         if ensembles.len() > 1 {
             let title = match *id {
-                SAVED => "saved with `roo backup save`:".to_owned(),
-                id => format!("ensemble {}:", show_history(id)),
+                MANUAL_CLUSTER_ID => "saved with `roo backup save`:".to_owned(),
+                id => format!("ensemble {}:", short_cluster_id(id)),
             };
-            out.result(title, &json!({ "ensemble": show_history(*id) }))?;
+            out.result(title, &json!({ "ensemble": short_cluster_id(*id) }))?;
         }
-        let replay = source.read_from(own, Moment::Latest)?;
+        let replay = source.read_from(ensemble_backup, Moment::Latest)?;
         print_summary(out, "newest data", &replay)?;
-        replay.require_sound()?;
-        for span in own.catalogue.spans() {
+        replay.require_matching_digests()?;
+        for span in ensemble_backup.catalogue.spans() {
             let (zxid, time) = (span.from.zxid, terminal::utc(span.from.time.0));
             let text = if span.from.zxid == span.to.zxid {
                 format!("can be restored: the data at {zxid}, {time}")
             } else {
-                every_moment(span.from, span.to)
+                restorable_range_text(span.from, span.to)
             };
             out.result(text, &range_json(span.from, span.to))?;
         }
@@ -262,10 +263,10 @@ fn check_continuous(
     Ok(())
 }
 
-/// The number of nodes in a subtree and the size of their data.
-fn subtree(state: &State, top: NodeId) -> (usize, u64) {
+/// Returns the number of nodes in a subtree, and the total size of their data in bytes.
+fn subtree_size(state: &State, root: NodeId) -> (usize, u64) {
     let tree = &state.tree;
-    let nodes = std::iter::once(top).chain(tree.descendant_ids(top));
+    let nodes = std::iter::once(root).chain(tree.descendant_ids(root));
     nodes.fold((0, 0), |(count, bytes), node| {
         let data = tree.data(node).map_or(0, <[u8]>::len);
         (count + 1, bytes + data as u64)
@@ -275,21 +276,21 @@ fn subtree(state: &State, top: NodeId) -> (usize, u64) {
 fn show(replay: &Replay, as_json: bool) -> Result<()> {
     let state = &replay.state;
     let children = state.tree.child_ids(state.root());
-    let mut tops: Vec<(NodeId, usize, u64)> = children
+    let mut top_level: Vec<(NodeId, usize, u64)> = children
         .map(|node| {
-            let (nodes, bytes) = subtree(state, node);
+            let (nodes, bytes) = subtree_size(state, node);
             (node, nodes, bytes)
         })
         .collect();
-    tops.sort_by_key(|(node, nodes, _)| (Reverse(*nodes), state.tree.path_of(*node)));
+    top_level.sort_by_key(|(node, nodes, _)| (Reverse(*nodes), state.tree.path_of(*node)));
     if as_json {
-        let tops = tops.iter().map(|(node, nodes, bytes)| {
+        let top_level = top_level.iter().map(|(node, nodes, bytes)| {
             json!({ "path": state.tree.path_of(*node), "nodes": nodes, "bytes": bytes })
         });
         let mut object = summary_json(replay);
         object["snapshot"] = replay.origin.display().to_string().into();
         object["records"] = replay.records.into();
-        object["top"] = tops.collect();
+        object["top"] = top_level.collect();
         terminal::print_json(&object)?;
         return Ok(());
     }
@@ -301,14 +302,14 @@ fn show(replay: &Replay, as_json: bool) -> Result<()> {
             roo_units::count(records, "change")
         ),
     };
-    let mut text = format!("{}\nfrom {}\n", summary(replay), terminal::visible(&from));
-    for (node, nodes, bytes) in tops.iter().take(LISTED_MAX) {
+    let mut text = format!("{}\nfrom {}\n", summary(replay), terminal::escape(&from));
+    for (node, nodes, bytes) in top_level.iter().take(LISTED_MAX) {
         let path = state.tree.path_of(*node);
         let path = text::path(&path);
         text += &format!("{nodes:>9} nodes {:>10}  {path}\n", size(*bytes));
     }
-    if tops.len() > LISTED_MAX {
-        text += &format!("and {} more\n", tops.len() - LISTED_MAX);
+    if top_level.len() > LISTED_MAX {
+        text += &format!("and {} more\n", top_level.len() - LISTED_MAX);
     }
     terminal::print_text(&text)?;
     Ok(())
@@ -318,7 +319,7 @@ fn show_node(replay: &Replay, path: &str, as_json: bool) -> Result<()> {
     check_path(path)?;
     let state = &replay.state;
     let node = find(replay, path)?;
-    let (stat, found) = (state.tree.persisted(node), view(state, node));
+    let (stat, found) = (state.tree.persisted(node), node_entry(state, node));
     let mut names: Vec<&str> = state.tree.children(node).collect();
     names.sort_unstable();
     if as_json {
@@ -334,7 +335,7 @@ fn show_node(replay: &Replay, path: &str, as_json: bool) -> Result<()> {
         text::path(path),
         text::data(found.data),
         kind_text(&found),
-        terminal::visible(&acls::format(found.acl)),
+        terminal::escape(&acls::format(found.acl)),
         text::stat(&stat)
     );
     for name in names.iter().take(LISTED_MAX) {
@@ -355,16 +356,16 @@ fn find(replay: &Replay, path: &str) -> Result<NodeId> {
     })
 }
 
-fn diff(arguments: DiffArguments, before: &ConnectArguments) -> Result<()> {
-    let top = arguments.path.as_str();
-    check_path(top)?;
+fn diff(arguments: DiffArguments, global_options: &ConnectArguments) -> Result<()> {
+    let root = arguments.path.as_str();
+    check_path(root)?;
     let source = &arguments.source;
     let older = BackupTree(source.read(arguments.when.moment())?.state);
     let newer: Box<dyn Source> = match &arguments.other {
         Some(path) => {
             let mut other = source.clone();
             if *path != source.path {
-                // A second directory for logs and an ensemble belong to the first backup.
+                // `--logs` and `--ensemble` only apply to the first backup.
                 (other.logs, other.ensemble) = (None, None);
                 other.path.clone_from(path);
             }
@@ -372,32 +373,29 @@ fn diff(arguments: DiffArguments, before: &ConnectArguments) -> Result<()> {
             Box::new(BackupTree(other.read(moment)?.state))
         }
         None => {
-            let connect = arguments.connect.or(before);
-            Box::new(connect.run(async |client| nodes::read_live(client, top).await)?)
+            let connect = arguments.connect.merge(global_options);
+            Box::new(connect.run(async |client| nodes::read_live(client, root).await)?)
         }
     };
-    let mut found = roo_client::subtree::diff(&older, &*newer, top);
-    found.retain(|difference| is_clients(&difference.path));
+    let mut differences = roo_client::subtree::diff(&older, &*newer, root);
+    differences.retain(|difference| is_user_node(&difference.path));
     let mut out = Output::new(arguments.json);
-    for difference in &found {
+    for difference in &differences {
         let text = nodes::difference_text(difference);
-        out.result(
-            terminal::visible(&text),
-            &nodes::difference_json(difference),
-        )?;
+        out.result(terminal::escape(&text), &nodes::difference_json(difference))?;
     }
     if !arguments.json {
-        terminal::print(counts(&found))?;
+        terminal::print(diff_summary(&differences))?;
     }
-    Ok(exit_if_problems(!found.is_empty())?)
+    Ok(exit_if_problems(!differences.is_empty())?)
 }
 
-fn counts(found: &[Difference<'_>]) -> String {
+fn diff_summary(differences: &[Difference<'_>]) -> String {
     let count = |has_before, has_after| {
-        let is_one = |one: &&Difference<'_>| {
-            (one.before.is_some(), one.after.is_some()) == (has_before, has_after)
+        let is_match = |difference: &&Difference<'_>| {
+            (difference.before.is_some(), difference.after.is_some()) == (has_before, has_after)
         };
-        found.iter().filter(is_one).count()
+        differences.iter().filter(is_match).count()
     };
     format!(
         "{} added, {} removed, {} changed",
@@ -409,12 +407,12 @@ fn counts(found: &[Difference<'_>]) -> String {
 
 fn export(replay: Replay, path: &str, target: &str, overwrite: bool, json: bool) -> Result<()> {
     check_path(path)?;
-    replay.require_sound()?;
+    replay.require_matching_digests()?;
     find(&replay, path)?;
     let time = Timestamp::from_millisecond(replay.changed_ms()).unwrap_or_default();
     let nodes = BackupTree(replay.state);
     let mut paths = nodes.paths(path);
-    paths.retain(|path| is_clients(path));
+    paths.retain(|path| is_user_node(path));
     ensure!(
         !paths.is_empty(),
         "{path} belongs to the server and cannot be exported"
@@ -425,12 +423,12 @@ fn export(replay: Replay, path: &str, target: &str, overwrite: bool, json: bool)
             sink.put(path, node)?;
         }
     }
-    sink.end()?;
+    sink.finish()?;
     if json && target != "-" {
         let object = json!({ "path": path, "target": target, "nodes": paths.len() });
         return Ok(terminal::print_json(&object)?);
     }
-    terminal::complain(format_args!(
+    terminal::print_stderr(format_args!(
         "exported {} from {path} to {target}",
         roo_units::count(paths.len(), "node")
     ));

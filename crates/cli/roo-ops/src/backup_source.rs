@@ -1,5 +1,5 @@
-//! Reads backups: a snapshot under any name, or a directory with snapshots and logs, from which the
-//! data of any moment between them can be restored.
+//! Reads a backup as of a `Moment`: a time, a zxid, or the latest state. A backup is a single
+//! snapshot file, a directory with snapshots and logs, or a continuous backup.
 
 pub(crate) mod continuous;
 
@@ -64,7 +64,7 @@ pub(crate) struct BackupSource {
     pub(crate) keys: KeyArguments,
 }
 
-/// Describes the data of a moment in one sentence.
+/// Summarises a restored state in one sentence: its size, its zxid, and whether its digests match.
 pub(crate) fn summary(replay: &Replay) -> String {
     let state = &replay.state;
     let (nodes, sessions) = (state.tree.node_count(), state.sessions().len());
@@ -82,7 +82,7 @@ pub(crate) fn summary(replay: &Replay) -> String {
     )
 }
 
-/// The same for `--json`.
+/// Summarises a restored state as an object for `--json`.
 pub(crate) fn summary_json(replay: &Replay) -> serde_json::Value {
     let state = &replay.state;
     serde_json::json!({
@@ -94,8 +94,9 @@ pub(crate) fn summary_json(replay: &Replay) -> serde_json::Value {
 }
 
 impl BackupSource {
-    /// A trusted file or directory without encryption, or with the keys in the environment.
-    pub(crate) fn at(path: &Path) -> Self {
+    /// A backup at `path` that is accepted even if it's unencrypted. If it's encrypted, the keys
+    /// come from the environment variables.
+    pub(crate) fn trusted(path: &Path) -> Self {
         Self {
             path: path.to_owned(),
             logs: None,
@@ -105,8 +106,8 @@ impl BackupSource {
         }
     }
 
-    /// Opens a continuous backup; `None` if it's another one.
-    pub(crate) fn continuous(&self) -> Result<Option<ContinuousBackup>> {
+    /// Opens the source as a continuous backup; `None` if it's a snapshot file or a data directory.
+    pub(crate) fn open_continuous(&self) -> Result<Option<ContinuousBackup>> {
         let (credentials, ensemble) = (self.credentials.as_deref(), self.ensemble.as_deref());
         ContinuousBackup::open(&self.path, credentials, ensemble)
     }
@@ -123,18 +124,19 @@ impl BackupSource {
         History::open(disk, &snapshots, &logs, LoadSettings::for_tools())
     }
 
-    /// Passes the snapshots and logs of a range to `work`: of a continuous backup, one part after
-    /// the other, as [`roo_backup::catalogue::Catalogue::plan_range`] chooses them.
+    /// Calls `work` with the snapshots and logs that cover `range`. A data directory takes one
+    /// call. A continuous backup takes one for each part that
+    /// [`roo_backup::catalogue::Catalogue::plan_range`] selects for `range` and `zxid`.
     ///
     /// # Errors
-    /// If they can't be downloaded, or `work` fails.
-    pub(crate) fn histories(
+    /// If the files can't be downloaded, or `work` fails.
+    pub(crate) fn for_each_history(
         &self,
         range: Range,
         zxid: Option<Zxid>,
         work: &mut dyn FnMut(&History, Range) -> Result<()>,
     ) -> Result<()> {
-        let Some(backup) = self.continuous()? else {
+        let Some(backup) = self.open_continuous()? else {
             return work(&self.history(&self.keys.disk()?), range);
         };
         let disk = self.keys.disk()?;
@@ -144,39 +146,39 @@ impl BackupSource {
         Ok(())
     }
 
-    /// Reads the data of a moment.
+    /// Reconstructs the state as of `moment`.
     ///
     /// # Errors
     /// If the backup is damaged or doesn't contain the moment.
     pub(crate) fn read(&self, moment: Moment) -> Result<Replay> {
-        if let Some(backup) = self.continuous()? {
+        if let Some(backup) = self.open_continuous()? {
             return self.read_from(&backup, moment);
         }
         let disk = self.keys.disk()?;
-        let what = fs::metadata(&self.path)
+        let metadata = fs::metadata(&self.path)
             .with_context(|| format!("cannot read {}", self.path.display()))?;
-        if what.is_dir() {
+        if metadata.is_dir() {
             return Ok(self.history(&disk).state_at(moment)?);
         }
-        let read = read_file(disk.as_ref(), &self.path, what.len())?;
-        let zxid = read.state.last_zxid();
-        let is_there = match moment {
+        let snapshot = read_file(disk.as_ref(), &self.path, metadata.len())?;
+        let zxid = snapshot.state.last_zxid();
+        let contains_moment = match moment {
             Moment::Latest => true,
             Moment::Zxid(wanted) => wanted == zxid,
             Moment::Time(_) => false,
         };
         ensure!(
-            is_there,
+            contains_moment,
             "{} contains only the data at {zxid}; other moments need a directory with snapshots \
              and logs",
             self.path.display()
         );
-        let mut replay = Replay::new(read, &self.path);
+        let mut replay = Replay::new(snapshot, &self.path);
         replay.state.repair_after_load();
         Ok(replay)
     }
 
-    /// Reads the data of a moment from this continuous backup.
+    /// Reconstructs the state as of `moment` from a continuous backup that is already open.
     pub(crate) fn read_from(&self, backup: &ContinuousBackup, moment: Moment) -> Result<Replay> {
         let (disk, plan) = (self.keys.disk()?, backup.catalogue.plan(moment)?);
         let read = |history: &History| Ok(history.state_at(Moment::Latest)?);
@@ -184,7 +186,7 @@ impl BackupSource {
     }
 }
 
-/// Reads a snapshot under any name.
+/// Reads a snapshot file of `len` bytes, which needn't be named `snapshot.ZXID`.
 fn read_file(disk: &dyn Disk, path: &Path, len: u64) -> Result<LoadedSnapshot> {
     let mut magic = [0; 4];
     let read = fs::File::open(path).and_then(|mut file| file.read(&mut magic));
@@ -194,14 +196,17 @@ fn read_file(disk: &dyn Disk, path: &Path, len: u64) -> Result<LoadedSnapshot> {
         "{} is a log, which contains only changes; name a snapshot, or the directory with both",
         path.display()
     );
-    let is_called = |end: &str| path.extension().is_some_and(|extension| extension == end);
+    let has_extension = |suffix: &str| {
+        path.extension()
+            .is_some_and(|extension| extension == suffix)
+    };
     let compression = match magic {
         [0x1F, 0x8B, ..] => Compression::Gzip,
         [0x82, b'S', b'N', b'A'] => Compression::Snappy,
         // In an encrypted file, only the name says how it is compressed.
         _ if magic == *b"ZKSN" => Compression::Plain,
-        _ if is_called("gz") => Compression::Gzip,
-        _ if is_called("snappy") => Compression::Snappy,
+        _ if has_extension("gz") => Compression::Gzip,
+        _ if has_extension("snappy") => Compression::Snappy,
         _ => Compression::Plain,
     };
     let file = SnapshotFile {

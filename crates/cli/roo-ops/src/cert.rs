@@ -142,13 +142,13 @@ fn create_authority(dir: &Path, name: &str, validity: Validity, out: &mut Output
     for file in [&certificate, &key] {
         ensure!(
             !file.exists(),
-            exists(file, "another --dir is for another CA")
+            already_exists_error(file, "another --dir is for another CA")
         );
     }
     create_dir(dir)?;
-    let authority = Authority::create(name, validity).map_err(unissued)?;
-    create(&key, &authority.key(), PRIVATE)?;
-    create(&certificate, authority.certificate(), PUBLIC)?;
+    let authority = Authority::create(name, validity).map_err(issuance_error)?;
+    create_file(&key, &authority.key(), PRIVATE_MODE)?;
+    create_file(&certificate, authority.certificate(), PUBLIC_MODE)?;
     let text = format!(
         "{}: copy it to every server and client\n{}: keep it secret, and away from the servers\n\
          Next: roo cert server NAME ... for each server",
@@ -162,98 +162,107 @@ fn create_authority(dir: &Path, name: &str, validity: Validity, out: &mut Output
     Ok(())
 }
 
-/// The names of the files for `roo ensemble up --tls`.
+/// The names of the files for `roo ensemble up --tls`: the certificates of the CA, the servers and
+/// the client.
 pub(crate) const DEVELOPMENT_FILES: [&str; 3] =
     [CA, "server-localhost.pem", "client-developer.pem"];
 
 /// Creates an authority with certificates for servers on this machine and a client.
 pub(crate) fn create_for_development(dir: &Path) -> Result<()> {
     let validity = Validity::days(now(), 3650);
-    let authority = Authority::create("RooKeeper development", validity).map_err(unissued)?;
+    let authority = Authority::create("RooKeeper development", validity).map_err(issuance_error)?;
     let server = authority.server(&["localhost", "127.0.0.1", "::1"], validity);
     let client = authority.client("developer", validity);
     let [ca, server_file, client_file] = DEVELOPMENT_FILES.map(|name| dir.join(name));
     create_dir(dir)?;
     for (file, issued) in [(server_file, server), (client_file, client)] {
-        create(&file, &issued.map_err(unissued)?.key_store(), PRIVATE)?;
+        create_file(
+            &file,
+            &issued.map_err(issuance_error)?.key_store(),
+            PRIVATE_MODE,
+        )?;
     }
-    create(&dir.join(CA_KEY), &authority.key(), PRIVATE)?;
-    // The last one, since its existence means that the others are complete.
-    create(&ca, authority.certificate(), PUBLIC)
+    create_file(&dir.join(CA_KEY), &authority.key(), PRIVATE_MODE)?;
+    // Write the CA's certificate last: its existence signals that the other files are complete.
+    create_file(&ca, authority.certificate(), PUBLIC_MODE)
 }
 
 fn create_dir(dir: &Path) -> Result<()> {
-    let made = DirBuilder::new().recursive(true).mode(0o700).create(dir);
-    made.with_context(|| format!("cannot create {}", dir.display()))
+    let created = DirBuilder::new().recursive(true).mode(0o700).create(dir);
+    created.with_context(|| format!("cannot create {}", dir.display()))
 }
 
 fn issue_server(dir: &Path, names: &[String], validity: Validity, out: &mut Output) -> Result<()> {
     let names: Vec<&str> = names.iter().map(String::as_str).collect();
     let name = names.first().copied().unwrap_or_default();
-    let file = file_for(dir, "server", name)?;
-    let issued = authority(dir)?.server(&names, validity).map_err(unissued)?;
-    create(&file, &issued.key_store(), PRIVATE)?;
-    let shown = absolute(&file);
+    let file = new_certificate_path(dir, "server", name)?;
+    let issued = load_authority(dir)?
+        .server(&names, validity)
+        .map_err(issuance_error)?;
+    create_file(&file, &issued.key_store(), PRIVATE_MODE)?;
+    let display_path = absolute(&file);
     let ca = absolute(&dir.join(CA));
     let text = format!(
         "{}: valid until {}; copy it and {CA} to the server\n\n\
          For clients, add to zoo.cfg (with the paths on the server):\n\
          secureClientPort=2281\n\
-         ssl.keyStore.location={shown}\n\
+         ssl.keyStore.location={display_path}\n\
          ssl.trustStore.location={ca}\n\n\
          For the connections between servers (if they are running, set portUnification=true on\n\
          all of them before sslQuorum=true):\n\
          sslQuorum=true\n\
-         ssl.quorum.keyStore.location={shown}\n\
+         ssl.quorum.keyStore.location={display_path}\n\
          ssl.quorum.trustStore.location={ca}",
         file.display(),
         date(validity.to),
     );
     out.result(
         text,
-        &json!({ "file": shown, "ca": ca, "valid_to": instant(validity.to) }),
+        &json!({ "file": display_path, "ca": ca, "valid_to": rfc3339(validity.to) }),
     )?;
     Ok(())
 }
 
 fn issue_client(dir: &Path, name: &str, validity: Validity, out: &mut Output) -> Result<()> {
-    let common = name
+    let common_name = name
         .split(',')
         .find_map(|part| part.trim().strip_prefix("CN="));
-    let file = file_for(dir, "client", common.unwrap_or(name))?;
-    let issued = authority(dir)?.client(name, validity).map_err(unissued)?;
-    create(&file, &issued.key_store(), PRIVATE)?;
-    let shown = absolute(&file);
+    let file = new_certificate_path(dir, "client", common_name.unwrap_or(name))?;
+    let issued = load_authority(dir)?
+        .client(name, validity)
+        .map_err(issuance_error)?;
+    create_file(&file, &issued.key_store(), PRIVATE_MODE)?;
+    let display_path = absolute(&file);
     let ca = absolute(&dir.join(CA));
     let id = describe(&issued.certificates)?.subject;
     let text = format!(
         "{}: valid until {}; copy it and {CA} to the client\n\n\
          For roo:\n\
-         export ROO_CA={ca} ROO_CERT={shown}\n\n\
+         export ROO_CA={ca} ROO_CERT={display_path}\n\n\
          For Java clients:\n\
          zookeeper.client.secure=true\n\
          zookeeper.clientCnxnSocket=org.apache.zookeeper.ClientCnxnSocketNetty\n\
-         zookeeper.ssl.keyStore.location={shown}\n\
+         zookeeper.ssl.keyStore.location={display_path}\n\
          zookeeper.ssl.trustStore.location={ca}\n\n\
          In ACLs, the client is x509:{id}",
         file.display(),
         date(validity.to),
     );
     let object =
-        json!({ "file": shown, "ca": ca, "subject": id, "valid_to": instant(validity.to) });
+        json!({ "file": display_path, "ca": ca, "subject": id, "valid_to": rfc3339(validity.to) });
     out.result(text, &object)?;
     Ok(())
 }
 
 /// Replaces the file by one with a new key and certificate.
 fn renew(dir: &Path, file: &Path, validity: Validity, out: &mut Output) -> Result<()> {
-    let shown = file.display();
+    let display_path = file.display();
     let old = read(file)?;
-    let old = describe(&old).with_context(|| shown.to_string())?;
+    let old = describe(&old).with_context(|| display_path.to_string())?;
     ensure!(
         !old.is_authority,
         Failure::usage(format!(
-            "{shown} belongs to a CA; create a new one with roo cert ca and another --dir"
+            "{display_path} belongs to a CA; create a new one with roo cert ca and another --dir"
         ))
     );
     let names: Vec<&str> = old.names.iter().map(String::as_str).collect();
@@ -267,15 +276,17 @@ fn renew(dir: &Path, file: &Path, validity: Validity, out: &mut Output) -> Resul
         },
         validity,
     };
-    let issued = authority(dir)?.issue(&request).map_err(unissued)?;
+    let issued = load_authority(dir)?
+        .issue(&request)
+        .map_err(issuance_error)?;
     let new = file.with_extension("pem.new");
-    // A leftover of an interrupted renewal.
+    // An interrupted renewal may have left this file behind.
     let _ = fs::remove_file(&new);
-    create(&new, &issued.key_store(), PRIVATE)?;
-    fs::rename(&new, file).with_context(|| format!("cannot replace {shown}"))?;
-    let object = json!({ "file": absolute(file), "valid_to": instant(validity.to) });
+    create_file(&new, &issued.key_store(), PRIVATE_MODE)?;
+    fs::rename(&new, file).with_context(|| format!("cannot replace {display_path}"))?;
+    let object = json!({ "file": absolute(file), "valid_to": rfc3339(validity.to) });
     out.result(
-        format_args!("{shown}: valid until {}", date(validity.to)),
+        format_args!("{display_path}: valid until {}", date(validity.to)),
         &object,
     )?;
     Ok(())
@@ -292,7 +303,7 @@ fn show(file: &Path, out: &mut Output) -> Result<()> {
     } = found;
     let object = json!({
         "file": absolute(file), "subject": subject, "names": names, "issuer": issuer,
-        "valid_from": instant(valid.from), "valid_to": instant(valid.to),
+        "valid_from": rfc3339(valid.from), "valid_to": rfc3339(valid.to),
     });
     let names = match names.join(", ") {
         none if none.is_empty() => String::new(),
@@ -335,7 +346,7 @@ fn check(dir: &Path, arguments: &CheckArguments, json: bool) -> Result<()> {
         Failure::usage(format!("{error}{advice}"))
     })?;
     for warning in &verdict.warnings {
-        terminal::complain(format!("roo: {warning}"));
+        terminal::print_stderr(format!("roo: {warning}"));
     }
     if json {
         terminal::print_json(&json!({
@@ -345,17 +356,19 @@ fn check(dir: &Path, arguments: &CheckArguments, json: bool) -> Result<()> {
         }))?;
         return Ok(exit_if_problems(verdict.refusal.is_some())?);
     }
-    let shown = arguments.file.display();
+    let display_path = arguments.file.display();
     if let Some(reason) = verdict.refusal {
         bail!(Failure::new(
             Exit::Problems,
-            format!("{shown} would be refused: {reason}")
+            format!("{display_path} would be refused: {reason}")
         ));
     }
     match &arguments.host {
-        Some(host) => terminal::print(format_args!("{shown}: accepted as the server {host}"))?,
+        Some(host) => terminal::print(format_args!(
+            "{display_path}: accepted as the server {host}"
+        ))?,
         None => terminal::print(format_args!(
-            "{shown}: accepted as the client x509:{}",
+            "{display_path}: accepted as the client x509:{}",
             verdict.subject
         ))?,
     }
@@ -363,7 +376,7 @@ fn check(dir: &Path, arguments: &CheckArguments, json: bool) -> Result<()> {
 }
 
 /// Reads the authority that `roo cert ca` has created.
-fn authority(dir: &Path) -> Result<Authority> {
+fn load_authority(dir: &Path) -> Result<Authority> {
     let (certificate, key) = (dir.join(CA), dir.join(CA_KEY));
     if !certificate.exists() {
         bail!(Failure::usage(format!(
@@ -380,12 +393,13 @@ fn read(file: &Path) -> Result<String> {
     fs::read_to_string(file).with_context(|| format!("cannot read {}", file.display()))
 }
 
-fn unissued(error: impl ToString) -> Failure {
+fn issuance_error(error: impl ToString) -> Failure {
     Failure::usage(error.to_string())
 }
 
-/// The file for a certificate. A wildcard isn't welcome in a file's name.
-fn file_for(dir: &Path, kind: &str, name: &str) -> Result<PathBuf> {
+/// Returns the path `KIND-NAME.pem` for a new certificate, or an error if it exists. A leading `*.`
+/// is dropped from the name, and characters that are unsafe in file names become `_`.
+fn new_certificate_path(dir: &Path, kind: &str, name: &str) -> Result<PathBuf> {
     let is_plain = |c: char| c.is_alphanumeric() || "-._@+ ".contains(c);
     let name: String = name
         .trim_start_matches("*.")
@@ -394,19 +408,19 @@ fn file_for(dir: &Path, kind: &str, name: &str) -> Result<PathBuf> {
         .collect();
     let file = dir.join(format!("{kind}-{name}.pem"));
     let advice = format!("replace it with roo cert renew {}", file.display());
-    ensure!(!file.exists(), exists(&file, &advice));
+    ensure!(!file.exists(), already_exists_error(&file, &advice));
     Ok(file)
 }
 
-fn exists(file: &Path, advice: &str) -> Failure {
+fn already_exists_error(file: &Path, advice: &str) -> Failure {
     Failure::failed(format!("{} already exists; {advice}", file.display()))
 }
 
-const PRIVATE: u32 = 0o600;
-const PUBLIC: u32 = 0o644;
+const PRIVATE_MODE: u32 = 0o600;
+const PUBLIC_MODE: u32 = 0o644;
 
 /// Writes a new file; an existing one is never overwritten.
-fn create(file: &Path, text: &str, mode: u32) -> Result<()> {
+fn create_file(file: &Path, text: &str, mode: u32) -> Result<()> {
     let mut options = OpenOptions::new();
     let opened = options.write(true).create_new(true).mode(mode).open(file);
     let written = opened.and_then(|mut opened: File| {
@@ -435,7 +449,7 @@ pub(crate) fn now() -> SystemTime {
 }
 
 /// The time for JSON, as in RFC 3339.
-fn instant(time: SystemTime) -> Option<String> {
+fn rfc3339(time: SystemTime) -> Option<String> {
     Timestamp::try_from(time).ok().map(|time| time.to_string())
 }
 

@@ -1,6 +1,6 @@
-//! `roo doctor`: checks what people check when an ensemble misbehaves. The rules are in
-//! [`roo_status::health`]; `details` fetches what only operators may see, and `bundle` packs
-//! everything for others.
+//! `roo doctor`: diagnoses common problems of an ensemble. The rules are in [`roo_status::health`].
+//! `details` fetches the diagnostics that require admin rights, and `bundle` writes the results to
+//! a support archive.
 
 mod bundle;
 mod details;
@@ -40,9 +40,9 @@ pub struct DoctorArguments {
     connect: ConnectArguments,
 }
 
-/// Runs the command. `before` contains the options before the command's name.
-pub fn run(arguments: DoctorArguments, before: &ConnectArguments) -> Result<(), Failure> {
-    let connect = arguments.connect.clone().or(before);
+/// Runs the command. `global_options` contains the options before the command's name.
+pub fn run(arguments: DoctorArguments, global_options: &ConnectArguments) -> Result<(), Failure> {
+    let connect = arguments.connect.clone().merge(global_options);
     connect::block_on(diagnose(arguments, connect))
 }
 
@@ -52,16 +52,18 @@ async fn diagnose(arguments: DoctorArguments, connect: ConnectArguments) -> Resu
         bundle::write(path, &health)?;
     }
     if arguments.json {
-        let object = serde_json::json!({ "servers": names(&health), "findings": health.findings });
+        let object =
+            serde_json::json!({ "servers": checked_servers(&health), "findings": health.findings });
         terminal::print_json(&object)?;
     } else {
-        terminal::print_text(&text(&health))?;
+        terminal::print_text(&report_text(&health))?;
     }
-    conclude(&health, count_problems(&health) > 0)
+    exit_for_health(&health, count_problems(&health) > 0)
 }
 
-/// Ends a check of an ensemble. Unless it's known to serve, the exit code is that of `roo status`.
-pub(crate) fn conclude(health: &EnsembleHealth, has_problems: bool) -> Result<(), Failure> {
+/// Chooses the exit code after a check. If the ensemble is serving, it depends on `has_problems`;
+/// otherwise it's the code that `roo status` would return.
+pub(crate) fn exit_for_health(health: &EnsembleHealth, has_problems: bool) -> Result<(), Failure> {
     match health.verdict {
         Verdict::NotServing | Verdict::Unknown => exit_with(health.verdict.exit_code()),
         Verdict::Healthy | Verdict::Degraded => exit_if_problems(has_problems),
@@ -69,7 +71,7 @@ pub(crate) fn conclude(health: &EnsembleHealth, has_problems: bool) -> Result<()
 }
 
 /// The servers that were checked.
-fn names(health: &EnsembleHealth) -> Vec<&str> {
+fn checked_servers(health: &EnsembleHealth) -> Vec<&str> {
     let checked = health.servers.iter().filter(|it| it.address.is_some());
     checked.map(|server| server.name.as_str()).collect()
 }
@@ -79,8 +81,8 @@ fn count_problems(health: &EnsembleHealth) -> usize {
     groups.filter(|it| it.severity != Severity::Note).count()
 }
 
-/// The findings as text. Those that several servers share are explained once.
-pub(crate) fn listed(findings: &[Finding]) -> String {
+/// Formats findings as text. A finding that several servers share is explained only once.
+pub(crate) fn format_findings(findings: &[Finding]) -> String {
     let mut out = String::new();
     for finding in group(findings) {
         let severity = match finding.severity {
@@ -99,12 +101,15 @@ pub(crate) fn listed(findings: &[Finding]) -> String {
     out
 }
 
-fn text(health: &EnsembleHealth) -> String {
+fn report_text(health: &EnsembleHealth) -> String {
     let problems = match count_problems(health) {
         0 => "No problems".to_owned(),
         count => roo_units::count(count, "problem"),
     };
-    let (findings, names) = (listed(&health.findings), server_names(names(health)));
+    let (findings, names) = (
+        format_findings(&health.findings),
+        server_names(checked_servers(health)),
+    );
     format!("{findings}{problems} found on {names}.\n")
 }
 
@@ -125,7 +130,11 @@ mod tests {
         health.findings = [("1", "x"), ("2", "y"), ("3", "x")].map(finding).into();
         let expected = "WARNING: servers 1 and 3: x\nWARNING: server 2: y\n  Why it matters: b\n  \
                         What to do: c\n\n1 problem found";
-        assert!(text(&health).starts_with(expected), "{}", text(&health));
+        assert!(
+            report_text(&health).starts_with(expected),
+            "{}",
+            report_text(&health)
+        );
     }
 
     #[test]
@@ -133,10 +142,14 @@ mod tests {
         let mut health = check(Vec::new(), ProbeScope::All);
         health.findings.push(warning("a", "b", "c"));
         let expected = "WARNING: a\n  Why it matters: b\n  What to do: c\n\n1 problem found";
-        assert!(text(&health).starts_with(expected), "{}", text(&health));
+        assert!(
+            report_text(&health).starts_with(expected),
+            "{}",
+            report_text(&health)
+        );
         let json = r#"[{"severity":"warning","problem":"a","why":"b","advice":"c"}]"#;
         assert_eq!(serde_json::to_string(&health.findings).unwrap(), json);
         assert!(view::text(&health).ends_with("\n! a\n"));
-        assert_eq!(view::object(&health)["problems"][0], "a");
+        assert_eq!(view::to_json(&health)["problems"][0], "a");
     }
 }

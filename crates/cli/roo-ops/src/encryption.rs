@@ -1,5 +1,6 @@
-//! `roo encryption`: makes keys for encrypted logs and snapshots, shows which files use which, and
-//! encrypts existing files again. `KeyArguments` are those of every command that reads the files.
+//! `roo encryption`: generates keys for encrypted logs and snapshots, shows each file's key, and
+//! re-encrypts existing files. Also defines `KeyArguments`, the options shared by all commands that
+//! read encrypted files.
 
 use std::fs;
 use std::os::unix::fs::MetadataExt as _;
@@ -19,8 +20,9 @@ use roo_store::keys::{Keys, generate};
 use roo_store::rewriting::{rewrite, stored_files};
 use serde_json::json;
 
-/// The server's variables for the same settings.
+/// The environment variable used in place of `--key-file`. The server reads it, too.
 const FILE_VARIABLE: &str = "ROO_ENCRYPTION_KEY_FILE";
+/// The environment variable used in place of `--key-command`. The server reads it, too.
 const COMMAND_VARIABLE: &str = "ROO_ENCRYPTION_KEY_COMMAND";
 
 /// Where to find the keys for encrypted files.
@@ -38,7 +40,7 @@ pub(crate) struct KeyArguments {
 }
 
 impl KeyArguments {
-    /// The keys in the environment, for files that are trusted even without encryption.
+    /// Options that take the keys from the environment, and also accept unencrypted files.
     pub(crate) fn for_trusted_files() -> Self {
         Self {
             allow_unencrypted: true,
@@ -62,14 +64,17 @@ impl KeyArguments {
         Ok(keys.transpose()?)
     }
 
-    /// This machine's disk, with the keys if there are any.
+    /// Returns access to the local disk, which encrypts and decrypts files if keys are configured.
     pub(crate) fn disk(&self) -> Result<Arc<dyn Disk>> {
-        Ok(disk(self.keys()?.map(|keys| self.restrict(keys))))
+        Ok(disk(
+            self.keys()?.map(|keys| self.apply_plaintext_policy(keys)),
+        ))
     }
 
-    /// Only encryption proves that a file comes from a server. Without this, a command would turn a
-    /// forged file into an encrypted one.
-    fn restrict(&self, keys: Keys) -> Keys {
+    /// Makes `keys` reject unencrypted files, unless `--allow-unencrypted` is given. Only
+    /// encryption proves that a file comes from a server, so a command that accepted a forged
+    /// plaintext file could turn it into a trusted, encrypted one.
+    fn apply_plaintext_policy(&self, keys: Keys) -> Keys {
         if self.allow_unencrypted {
             return keys;
         }
@@ -156,11 +161,10 @@ fn show(dirs: &Directories, as_json: bool) -> Result<()> {
     for file in stored_files(&OsDisk, &dirs).map_err(Error::msg)? {
         let key = file.key.map(|key| key.to_string());
         let line = if as_json {
-            terminal::visible_json(&json!({ "file": file.path, "key": key }).to_string())
-                .to_string()
+            terminal::escape_json(&json!({ "file": file.path, "key": key }).to_string()).to_string()
         } else {
             let key = key.unwrap_or_else(|| "not encrypted".into());
-            terminal::visible(&format!("{key:16} {}", file.path.display())).to_string()
+            terminal::escape(&format!("{key:16} {}", file.path.display())).to_string()
         };
         text.push_str(&line);
         text.push('\n');
@@ -182,12 +186,12 @@ fn rewrite_files(
             "no keys: name the file with --key-file, or the command that prints them with --key-command"
         )
     );
-    refuse_other_users(&dirs.dir)?;
+    require_dir_owner(&dirs.dir)?;
     let keys = keys.map(|keys| {
         if decrypt {
             keys.only_for_reading()
         } else {
-            arguments.restrict(keys)
+            arguments.apply_plaintext_policy(keys)
         }
     });
     let disk = disk(keys);
@@ -199,15 +203,16 @@ fn rewrite_files(
     Ok(())
 }
 
-/// New files belong to the user who runs the command, and the server couldn't read them.
-fn refuse_other_users(dir: &Path) -> Result<()> {
+/// Fails unless the current user owns the data directory. Otherwise, the rewritten files would
+/// belong to the wrong user, and the server couldn't read them.
+fn require_dir_owner(dir: &Path) -> Result<()> {
     let files = dir.join(VERSION_DIR);
     let owner = fs::metadata(&files)
         .with_context(|| format!("cannot use {}", files.display()))?
         .uid();
-    let me = rustix::process::geteuid().as_raw();
+    let current_user = rustix::process::geteuid().as_raw();
     ensure!(
-        owner == me,
+        owner == current_user,
         "{} belongs to another user: run this command as the server's user, such as with `sudo -u \
          '#{owner}'`",
         files.display()

@@ -27,7 +27,7 @@ use serde_json::json;
 
 use options::{DEFAULT_SERVERS, ServerOptions};
 use report::StatusArguments;
-use state_file::{Folder, Server};
+use state_file::{EnsembleDir, Server};
 
 /// Arguments of `roo ensemble`.
 #[derive(Args, Debug)]
@@ -100,12 +100,12 @@ const START_STOP_TIMEOUT: Duration = Duration::from_secs(20);
 /// With a one-line message about what failed and what to do.
 pub fn run(
     arguments: EnsembleArguments,
-    before: &ConnectArguments,
+    global_options: &ConnectArguments,
     json: bool,
 ) -> Result<(), Failure> {
     let dir = arguments.dir.as_deref();
-    let folder = Folder::new(dir.unwrap_or(Path::new("ensemble")))?;
-    if before.is_given() && !matches!(arguments.command, Command::Status(_)) {
+    let folder = EnsembleDir::new(dir.unwrap_or(Path::new("ensemble")))?;
+    if global_options.is_given() && !matches!(arguments.command, Command::Status(_)) {
         let text = "--server and the like do not apply to the servers of roo ensemble up";
         return Err(Failure::usage(text));
     }
@@ -128,7 +128,7 @@ pub fn run(
             options,
             ..
         } => up::run(&folder, servers, tls, &options, json)?,
-        Command::Status(status) => report::run(dir, *status, before)?,
+        Command::Status(status) => report::run(dir, *status, global_options)?,
         Command::Secret => print_secret(json)?,
         Command::Stop => stop(&folder, json)?,
         Command::Kill { id } => kill(&folder, id, json)?,
@@ -144,20 +144,20 @@ fn print_secret(json: bool) -> Result<()> {
     Ok(())
 }
 
-fn stop(folder: &Folder, json: bool) -> Result<()> {
+fn stop(folder: &EnsembleDir, json: bool) -> Result<()> {
     let state = folder.load()?;
     let mut out = Output::new(json);
     if let Some(runner) = state.runner.filter(|runner| state_file::is_runner(*runner)) {
         state_file::signal(runner.pid, Signal::TERM)?;
-        wait("the servers did not stop in time", || {
+        wait_until("the servers did not stop in time", || {
             !state_file::is_runner(runner)
         })?;
         out.result("stopped", &json!({ "state": "stopped" }))?;
         return Ok(());
     }
     // `roo ensemble up` isn't running any more, so stop the servers directly.
-    let left = |server: &&Server| folder.is_running(server);
-    let orphans: Vec<Server> = state.servers.iter().filter(left).cloned().collect();
+    let is_running = |server: &&Server| folder.is_running(server);
+    let orphans: Vec<Server> = state.servers.iter().filter(is_running).cloned().collect();
     if orphans.is_empty() {
         out.result("no server is running", &json!({ "state": "stopped" }))?;
     }
@@ -167,7 +167,7 @@ fn stop(folder: &Folder, json: bool) -> Result<()> {
         }
     }
     for server in &orphans {
-        wait("a server did not stop in time", || {
+        wait_until("a server did not stop in time", || {
             !folder.is_running(server)
         })?;
         let object = json!({ "server": server.id, "state": "stopped" });
@@ -176,14 +176,14 @@ fn stop(folder: &Folder, json: bool) -> Result<()> {
     Ok(())
 }
 
-fn kill(folder: &Folder, id: u16, json: bool) -> Result<()> {
+fn kill(folder: &EnsembleDir, id: u16, json: bool) -> Result<()> {
     let state = folder.load()?;
     let server = state.server(id)?;
     let Some(process) = server.process.filter(|_| folder.is_running(server)) else {
         bail!("server {id} is not running");
     };
     state_file::signal(process.pid, Signal::KILL)?;
-    wait("the server did not end in time", || {
+    wait_until("the server did not end in time", || {
         !folder.is_running(server)
     })?;
     let text = format!("server {id} killed; restart it with roo ensemble start {id}");
@@ -192,7 +192,7 @@ fn kill(folder: &Folder, id: u16, json: bool) -> Result<()> {
 }
 
 /// Asks `roo ensemble up` to start the server, so that its log appears there with the others.
-fn start(folder: &Folder, id: u16, json: bool) -> Result<()> {
+fn start(folder: &EnsembleDir, id: u16, json: bool) -> Result<()> {
     let state = folder.load()?;
     ensure!(
         !folder.is_running(state.server(id)?),
@@ -204,7 +204,7 @@ fn start(folder: &Folder, id: u16, json: bool) -> Result<()> {
     )?;
     folder.ask_to_start(id)?;
     state_file::signal(runner.pid, Signal::USR1)?;
-    wait(
+    wait_until(
         "the server did not start in time; see the terminal of roo ensemble up",
         || {
             let state = folder.load();
@@ -220,12 +220,12 @@ fn start(folder: &Folder, id: u16, json: bool) -> Result<()> {
     Ok(())
 }
 
-/// Polls until `holds` returns true.
-fn wait(otherwise: &str, mut holds: impl FnMut() -> bool) -> Result<()> {
+/// Polls until `condition` returns true. Fails with `timeout_message` after `START_STOP_TIMEOUT`.
+fn wait_until(timeout_message: &str, mut condition: impl FnMut() -> bool) -> Result<()> {
     let began = Instant::now();
-    while !holds() {
-        ensure!(began.elapsed() < START_STOP_TIMEOUT, "{otherwise}");
-        // Another process sends no notifications.
+    while !condition() {
+        ensure!(began.elapsed() < START_STOP_TIMEOUT, "{timeout_message}");
+        // Polling is necessary because the process that we wait for isn't our child.
         thread::park_timeout(Duration::from_millis(20));
     }
     Ok(())

@@ -18,7 +18,7 @@ use std::sync::Arc;
 use anyhow::Result;
 use clap::{Args, Subcommand};
 use roo_shell::failure::{Failure, exit_if_problems};
-use roo_shell::terminal::{Stdout, visible, visible_json};
+use roo_shell::terminal::{Stdout, escape, escape_json};
 use roo_store::data_dir::VERSION_DIR;
 use roo_store::disk::Disk;
 use roo_store::error::StoreError;
@@ -93,16 +93,16 @@ struct FileArguments {
 }
 
 impl FileArguments {
-    /// The directory with the files: servers keep them in the subdirectory `version-2` of the
-    /// configured directory.
-    fn files(&self, prefix: &str) -> PathBuf {
-        let inner = self.path.join(VERSION_DIR);
-        let is_one = |entry: io::Result<DirEntry>| {
+    /// Returns the path to read. That's the subdirectory `version-2`, where servers keep their
+    /// files, if it exists and the given directory has no files that begin with `prefix`.
+    fn resolve_path(&self, prefix: &str) -> PathBuf {
+        let version_dir = self.path.join(VERSION_DIR);
+        let has_prefix = |entry: io::Result<DirEntry>| {
             entry.is_ok_and(|entry| entry.file_name().to_string_lossy().starts_with(prefix))
         };
-        let has_own = fs::read_dir(&self.path).is_ok_and(|mut entries| entries.any(is_one));
-        if inner.is_dir() && !has_own {
-            inner
+        let has_files = fs::read_dir(&self.path).is_ok_and(|mut entries| entries.any(has_prefix));
+        if version_dir.is_dir() && !has_files {
+            version_dir
         } else {
             self.path.clone()
         }
@@ -112,9 +112,11 @@ impl FileArguments {
 /// `roo log`: checks each file, and for a directory also whether records are missing between files.
 pub fn logs(arguments: &LogArguments) -> Result<(), Failure> {
     with_output(|out| match &arguments.action {
-        LogAction::Dump(target) => log::dump(&target.files("log."), &mut report(target, out)?),
+        LogAction::Dump(target) => {
+            log::dump(&target.resolve_path("log."), &mut report(target, out)?)
+        }
         LogAction::Check { target, snapshot } => {
-            let path = target.files("log.");
+            let path = target.resolve_path("log.");
             log::check(&path, snapshot.as_deref(), &mut report(target, out)?)
         }
         LogAction::Show(arguments) => arguments.run(out),
@@ -125,10 +127,10 @@ pub fn logs(arguments: &LogArguments) -> Result<(), Failure> {
 pub fn snapshots(arguments: &SnapshotArguments) -> Result<(), Failure> {
     with_output(|out| match &arguments.action {
         SnapshotAction::Dump(target) => {
-            snapshot::dump(&target.files("snapshot."), &mut report(target, out)?)
+            snapshot::dump(&target.resolve_path("snapshot."), &mut report(target, out)?)
         }
         SnapshotAction::Check(target) => {
-            snapshot::check(&target.files("snapshot."), &mut report(target, out)?)
+            snapshot::check(&target.resolve_path("snapshot."), &mut report(target, out)?)
         }
         SnapshotAction::State(arguments) => arguments.run(out),
     })
@@ -148,7 +150,7 @@ pub(crate) fn check_all(
         if !list_logs(disk.as_ref(), logs)?.is_empty() {
             log::check_without_digests(logs, &mut report)?;
         }
-        Ok(report.sound)
+        Ok(report.is_intact)
     })
 }
 
@@ -156,20 +158,22 @@ fn report<'o>(target: &FileArguments, out: &'o mut dyn Write) -> Result<Report<'
     Ok(Report::new(out, target.json, target.keys.disk()?))
 }
 
-/// Prints the report of `work`, which returns whether the files are sound.
+/// Runs `work` with a buffered stdout. `work` returns whether the files are intact, which
+/// determines the exit code.
 fn with_output(work: impl FnOnce(&mut dyn Write) -> Result<bool>) -> Result<(), Failure> {
     let mut out = BufWriter::new(Stdout);
-    let is_sound = work(&mut out)?;
+    let is_intact = work(&mut out)?;
     out.flush().map_err(anyhow::Error::from)?;
-    exit_if_problems(!is_sound)
+    exit_if_problems(!is_intact)
 }
 
 /// The output, as text or as JSON.
 struct Report<'o> {
     out: &'o mut dyn Write,
     json: bool,
-    sound: bool,
-    /// The disk with the files, and with their keys.
+    /// Whether no damage has been reported so far.
+    is_intact: bool,
+    /// Reads the files, and decrypts them if keys were given.
     disk: Arc<dyn Disk>,
 }
 
@@ -178,7 +182,7 @@ impl<'o> Report<'o> {
         Self {
             out,
             json,
-            sound: true,
+            is_intact: true,
             disk,
         }
     }
@@ -186,26 +190,27 @@ impl<'o> Report<'o> {
     /// Prints a line, and computes only the requested format.
     fn line(&mut self, text: impl FnOnce() -> String, json: impl FnOnce() -> Value) -> Result<()> {
         if self.json {
-            writeln!(self.out, "{}", visible_json(&json().to_string()))?;
+            writeln!(self.out, "{}", escape_json(&json().to_string()))?;
         } else {
-            writeln!(self.out, "{}", visible(&text()))?;
+            writeln!(self.out, "{}", escape(&text()))?;
         }
         Ok(())
     }
 
-    /// Reports a problem.
-    fn unsound(&mut self, path: &Path, what: &dyn std::fmt::Display) -> Result<()> {
-        self.sound = false;
-        let what = what.to_string();
+    /// Prints a problem with a file, and marks the check as failed.
+    fn record_damage(&mut self, path: &Path, problem: &dyn std::fmt::Display) -> Result<()> {
+        self.is_intact = false;
+        let problem = problem.to_string();
         self.line(
-            || format!("DAMAGED: {what}"),
-            || serde_json::json!({ "file": path, "error": what }),
+            || format!("DAMAGED: {problem}"),
+            || serde_json::json!({ "file": path, "error": problem }),
         )
     }
 }
 
-/// An error if the file is only unreadable without its key; otherwise the damage to report.
-fn damage(error: StoreError) -> Result<StoreError> {
+/// Returns `Err` if an encryption key is missing, which aborts the command. Any other error means
+/// that the file is damaged, and is returned as `Ok` for the caller to report.
+fn fail_on_missing_key(error: StoreError) -> Result<StoreError> {
     match error {
         StoreError::NoKey { .. } => Err(error.into()),
         damage => Ok(damage),

@@ -1,14 +1,15 @@
-//! The commands of `roo` for operators. They ask servers or read their files, but contain no server.
+//! The commands of `roo` for operators. They query running servers or read their files; the server
+//! itself isn't part of this crate.
 //!
 //! - [`servers`]: finds the servers of an ensemble, and asks them for their status.
-//! - [`ping`], [`top`]: one server now, and all servers over time.
+//! - [`ping`], [`top`]: check that a server responds, and show the live load of all servers.
 //! - [`pre_stop`]: delays the end of a pod in Kubernetes while the ensemble needs it.
 //! - [`administration`]: `roo client` and `roo session`.
 //! - [`quota`]: limits for applications.
 //! - [`cert`], [`encryption`]: certificates for TLS, and keys for files.
 //! - [`ensemble`]: `roo status`, `roo leader`, and servers for development and tests.
 //! - [`doctor`]: finds problems.
-//! - `backup_source`: reads a backup as it was at a moment.
+//! - `backup_source`: reads a backup as of a point in time.
 //! - [`files`]: `roo log` and `roo snapshot`.
 //! - [`backup`], [`restore`]: save and compare backups, and bring data back.
 //! - [`migrate`]: from Apache ZooKeeper to RooKeeper.

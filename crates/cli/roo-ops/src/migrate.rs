@@ -1,21 +1,21 @@
-//! `roo migrate`: leads operators through the replacement of Apache ZooKeeper's servers, one by one
-//! and without an outage. It doesn't change them: operators run the commands themselves.
+//! `roo migrate`: guides operators through replacing Apache ZooKeeper's servers, one by one and
+//! without an outage. It only inspects the servers; operators carry out the steps themselves.
 //!
-//! `check` examines the old configuration (`configuration`) and the running ensemble
-//! (`health`, `resources`, `defaults`). `plan` writes down the steps. `verify` compares all servers after each
-//! of them: their state (`health`), their progress and sessions (`agreement`), and their trees
-//! (`trees`). `server_stats` has what servers of both kinds tell about themselves.
+//! `check` examines the old configuration (module `configuration`) and the running ensemble
+//! (`health`, `resources`, `defaults`). `plan` prints the steps. After each step, `verify` compares
+//! all servers: their state (`health`), their progress and sessions (`agreement`), and their trees
+//! (`trees`). `server_stats` collects statistics from both Apache and RooKeeper servers.
 //!
-//! `copy` is for services that RooKeeper can't join, such as ClickHouse Keeper (`copy`).
+//! `copy` copies the nodes of a service that RooKeeper can't join, such as ClickHouse Keeper.
 
 mod agreement;
 mod configuration;
 mod copy;
 mod defaults;
 mod health;
+mod jvm_flags;
 mod plan;
 mod resources;
-mod running;
 mod server_stats;
 mod trees;
 
@@ -30,7 +30,7 @@ use roo_status::status::Product;
 use roo_units::{count, parse_duration};
 use tokio::time::sleep;
 
-use crate::doctor::{conclude, listed};
+use crate::doctor::{exit_for_health, format_findings};
 use crate::ensemble::{survey, view};
 use crate::servers::FourLetterClient;
 use configuration::OldFiles;
@@ -39,7 +39,7 @@ use plan::Platform;
 use server_stats::ServerStats;
 
 /// Time between two attempts with `--wait`.
-const INTERVAL: Duration = Duration::from_secs(1);
+const RETRY_INTERVAL: Duration = Duration::from_secs(1);
 
 const EXIT_CODES: &str = "Exit codes: 0 go, 1 not serving, 2 invalid arguments, 3 too few servers \
 answered, 6 serving, but no-go.";
@@ -122,67 +122,73 @@ Examples:
     },
 }
 
-/// Runs a subcommand. `before` contains the options before the command's name.
+/// Runs a subcommand. `global_options` contains the options before the command's name.
 pub fn run(
     arguments: MigrateArguments,
-    before: &ConnectArguments,
+    global_options: &ConnectArguments,
     json: bool,
 ) -> Result<(), Failure> {
     match arguments.command {
         Command::Check { files, connect } => {
-            connect::block_on(check(files, json, connect.or(before)))
+            connect::block_on(check(files, json, connect.merge(global_options)))
         }
         Command::Plan {
             files,
-            on,
+            on: platform,
             service,
             connect,
-        } => connect::block_on(print_plan(files, on, service, json, connect.or(before))),
+        } => connect::block_on(print_plan(
+            files,
+            platform,
+            service,
+            json,
+            connect.merge(global_options),
+        )),
         Command::Verify { wait, connect } => {
-            connect::block_on(verify(wait, json, connect.or(before)))
+            connect::block_on(verify(wait, json, connect.merge(global_options)))
         }
         Command::Copy { copy, connect } => {
-            connect::block_on(copy::run(copy, connect.or(before), json))
+            connect::block_on(copy::run(copy, connect.merge(global_options), json))
         }
     }
 }
 
 async fn check(files: OldFiles, is_json: bool, connect: ConnectArguments) -> Result<(), Failure> {
-    let configured = files.read()?;
-    let connect = configured.complete(connect)?;
-    let status = survey::of_servers(&connect).await?;
-    let facts = ServerStats::of_all(&FourLetterClient::new(&connect)?, &status.servers).await;
+    let old_config = files.read()?;
+    let connect = old_config.with_default_servers(connect)?;
+    let status = survey::query_ensemble(&connect).await?;
+    let stats = ServerStats::fetch_all(&FourLetterClient::new(&connect)?, &status.servers).await;
     let mut findings = health::findings(&status);
-    findings.extend(health::before(&status));
-    let config = configured.config.as_ref();
-    findings.extend(resources::findings(&status, &facts, config));
-    findings.extend(defaults::findings(&status, &facts, config));
-    findings.extend(configured.findings);
-    let go = if replaced(&status) == status.servers.len() {
+    findings.extend(health::preflight_findings(&status));
+    let config = old_config.config.as_ref();
+    findings.extend(resources::findings(&status, &stats, config));
+    findings.extend(defaults::findings(&status, &stats, config));
+    findings.extend(old_config.findings);
+    let success_text = if migrated_count(&status) == status.servers.len() {
         "Nothing to do: all servers run RooKeeper already."
     } else {
         "Go: the servers can be replaced one by one. `roo migrate plan` prints the steps."
     };
-    Report::new(status, findings, "No-go", go.to_owned()).print(is_json)
+    Report::new(status, findings, "No-go", success_text.to_owned()).print(is_json)
 }
 
 async fn print_plan(
     files: OldFiles,
-    on: Platform,
+    platform: Platform,
     service: String,
     is_json: bool,
     connect: ConnectArguments,
 ) -> Result<(), Failure> {
-    let configured = files.read()?;
-    let connect = configured.complete(connect)?;
-    let status = survey::of_servers(&connect).await?;
-    let facts = ServerStats::of_all(&FourLetterClient::new(&connect)?, &status.servers).await;
+    let old_config = files.read()?;
+    let connect = old_config.with_default_servers(connect)?;
+    let status = survey::query_ensemble(&connect).await?;
+    let stats = ServerStats::fetch_all(&FourLetterClient::new(&connect)?, &status.servers).await;
     let file = files.conf.as_deref();
-    let plan = plan::Plan::new(&status, &facts, configured.config.as_ref(), file)?;
+    let plan = plan::Plan::new(&status, &stats, old_config.config.as_ref(), file)?;
     if is_json {
-        return terminal::print_json(&plan.object(on, &service));
+        return terminal::print_json(&plan.to_json(platform, &service));
     }
-    terminal::print_text(&plan.text(on, &service))
+    terminal::print_text(&plan.text(platform, &service))
 }
 
 async fn verify(
@@ -191,39 +197,39 @@ async fn verify(
     connect: ConnectArguments,
 ) -> Result<(), Failure> {
     let began = Instant::now();
-    let mut told = None;
+    let mut last_reported = None;
     loop {
-        let report = compared(&connect).await?;
-        let obstacle = report.obstacle();
-        if obstacle.is_none() || began.elapsed() >= wait.unwrap_or_default() {
+        let report = compare_servers(&connect).await?;
+        let blocker = report.first_blocker();
+        if blocker.is_none() || began.elapsed() >= wait.unwrap_or_default() {
             return report.print(is_json);
         }
-        if told.as_deref() != obstacle {
-            told = obstacle.map(str::to_owned);
-            terminal::report_progress(format_args!("Waiting: {}", obstacle.unwrap_or_default()));
+        if last_reported.as_deref() != blocker {
+            last_reported = blocker.map(str::to_owned);
+            terminal::report_progress(format_args!("Waiting: {}", blocker.unwrap_or_default()));
         }
-        sleep(INTERVAL).await;
+        sleep(RETRY_INTERVAL).await;
     }
 }
 
 /// Compares all servers.
-async fn compared(connect: &ConnectArguments) -> Result<Report, Failure> {
-    let words = FourLetterClient::new(connect)?;
-    let status = survey::of_servers(connect).await?;
+async fn compare_servers(connect: &ConnectArguments) -> Result<Report, Failure> {
+    let four_letter = FourLetterClient::new(connect)?;
+    let status = survey::query_ensemble(connect).await?;
     let mut findings = health::findings(&status);
-    let mut equal = String::new();
+    let mut method = String::new();
     // Servers that are down or have no leader can't be compared.
     if !findings.iter().any(|it| it.severity == Severity::Error) {
-        findings.extend(agreement::behind(&words, &status.servers).await);
-        let (facts, counts) = agreement::counts(&words, &status.servers).await;
+        findings.extend(agreement::find_lagging(&four_letter, &status.servers).await);
+        let (stats, counts) = agreement::compare_counts(&four_letter, &status.servers).await;
         findings.extend(counts);
-        let trees = trees::compare(connect, &status.servers, &facts).await;
+        let trees = trees::compare(connect, &status.servers, &stats).await;
         findings.extend(trees.findings);
-        equal = trees.how;
+        method = trees.evidence;
     }
-    let progress = progress(replaced(&status), status.servers.len());
-    let go = format!("{progress} All have the same data{equal}.");
-    Ok(Report::new(status, findings, "Stop", go))
+    let progress = progress(migrated_count(&status), status.servers.len());
+    let success_text = format!("{progress} All have the same data{method}.");
+    Ok(Report::new(status, findings, "Stop", success_text))
 }
 
 fn progress(done: usize, all: usize) -> String {
@@ -236,30 +242,39 @@ fn progress(done: usize, all: usize) -> String {
 }
 
 /// How many servers run RooKeeper.
-fn replaced(status: &EnsembleHealth) -> usize {
+fn migrated_count(status: &EnsembleHealth) -> usize {
     let probed = status.servers.iter().filter_map(ServerReport::probed);
     let replaced = probed.filter(|probed| probed.status.product == Product::RooKeeper);
     replaced.count()
 }
 
-/// What a command has found out.
+/// The result of `roo migrate check` or `roo migrate verify`.
 struct Report {
-    /// The answer in one sentence.
+    /// One sentence that says whether the migration can proceed.
     summary: String,
     status: EnsembleHealth,
-    /// The worst come first.
+    /// The findings, most severe first.
     findings: Vec<Finding>,
 }
 
 impl Report {
-    /// The summary is `go` if nothing is wrong; otherwise it begins with `no_go`.
-    fn new(status: EnsembleHealth, mut findings: Vec<Finding>, no_go: &str, go: String) -> Self {
+    /// The summary is `success_text` if nothing is wrong; otherwise it begins with
+    /// `failure_prefix`.
+    fn new(
+        status: EnsembleHealth,
+        mut findings: Vec<Finding>,
+        failure_prefix: &str,
+        success_text: String,
+    ) -> Self {
         findings.sort_by_key(|finding| finding.severity);
         let errors = findings.iter();
         let errors = errors.filter(|finding| finding.severity == Severity::Error);
         let summary = match errors.count() {
-            0 => go,
-            errors => format!("{no_go}: solve {} first.", count(errors, "problem")),
+            0 => success_text,
+            errors => format!(
+                "{failure_prefix}: solve {} first.",
+                count(errors, "problem")
+            ),
         };
         Self {
             summary,
@@ -268,12 +283,12 @@ impl Report {
         }
     }
 
-    fn is_go(&self) -> bool {
-        self.obstacle().is_none()
+    fn can_proceed(&self) -> bool {
+        self.first_blocker().is_none()
     }
 
     /// The first problem that must be solved.
-    fn obstacle(&self) -> Option<&str> {
+    fn first_blocker(&self) -> Option<&str> {
         let mut findings = self.findings.iter();
         let error = findings.find(|finding| finding.severity == Severity::Error)?;
         Some(&error.problem)
@@ -282,20 +297,20 @@ impl Report {
     fn print(&self, is_json: bool) -> Result<(), Failure> {
         if is_json {
             let object = serde_json::json!({
-                "go": self.is_go(),
+                "go": self.can_proceed(),
                 "summary": self.summary,
                 "findings": self.findings,
-                "status": view::object(&self.status),
+                "status": view::to_json(&self.status),
             });
             terminal::print_json(&object)?;
         } else {
             terminal::print_text(&self.text())?;
         }
-        conclude(&self.status, !self.is_go())
+        exit_for_health(&self.status, !self.can_proceed())
     }
 
     fn text(&self) -> String {
-        let findings = listed(&self.findings);
+        let findings = format_findings(&self.findings);
         let table = view::table(&self.status);
         format!("{}\n\n{findings}{table}", self.summary)
     }
@@ -338,7 +353,7 @@ mod tests {
     }
 
     pub(super) fn status(servers: Vec<ServerReport>) -> EnsembleHealth {
-        roo_status::health::check(servers, ProbeScope::Listed(None))
+        roo_status::health::check(servers, ProbeScope::Discovered(None))
     }
 
     /// Starts a server on a free port.
@@ -377,11 +392,11 @@ mod tests {
     fn only_errors_stop_the_replacement() {
         let report = |findings| Report::new(status(apaches()), findings, "Stop", "Go on.".into());
         let go = report(vec![warning("a", "b", "c")]);
-        assert!(go.is_go() && go.text().starts_with("Go on.\n\nWARNING: a\n"));
+        assert!(go.can_proceed() && go.text().starts_with("Go on.\n\nWARNING: a\n"));
         let stop = report(vec![warning("a", "b", "c"), error("d", "e", "f")]);
         let text = stop.text();
         let expected = "Stop: solve 1 problem first.\n\nERROR: d\n";
-        assert!(!stop.is_go() && text.starts_with(expected), "{text}");
+        assert!(!stop.can_proceed() && text.starts_with(expected), "{text}");
         assert!(text.contains("3.9.5(Apache)"), "{text}");
     }
 }

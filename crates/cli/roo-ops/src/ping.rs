@@ -1,4 +1,5 @@
-//! `roo ping`: checks one server or several, for probes in images without other tools.
+//! `roo ping`: checks that servers are alive or ready. It's meant for health probes in container
+//! images, which have no other tools.
 
 use std::time::Duration;
 
@@ -36,14 +37,18 @@ pub struct PingArguments {
     connect: ConnectArguments,
 }
 
-/// Asks every given server, and stops at the first one that isn't well.
-pub fn run(arguments: PingArguments, before: &ConnectArguments, json: bool) -> Result<(), Failure> {
-    let (is_ready, timeout) = (arguments.ready, arguments.timeout);
-    let connect = arguments.connect.or(before);
+/// Pings each given server, and fails at the first one that isn't alive, or with `--ready`, ready.
+pub fn run(
+    arguments: PingArguments,
+    global_options: &ConnectArguments,
+    json: bool,
+) -> Result<(), Failure> {
+    let (requires_ready, timeout) = (arguments.ready, arguments.timeout);
+    let connect = arguments.connect.merge(global_options);
     connect::block_on(async move {
-        let words = FourLetterClient::new(&connect)?.with_timeout(timeout);
+        let four_letter = FourLetterClient::new(&connect)?.with_timeout(timeout);
         for address in connect.addresses()? {
-            ping(&address, &words, is_ready, json).await?;
+            ping(&address, &four_letter, requires_ready, json).await?;
         }
         Ok(())
     })
@@ -51,17 +56,17 @@ pub fn run(arguments: PingArguments, before: &ConnectArguments, json: bool) -> R
 
 async fn ping(
     address: &str,
-    words: &FourLetterClient,
-    is_ready: bool,
+    four_letter: &FourLetterClient,
+    requires_ready: bool,
     json: bool,
 ) -> Result<(), Failure> {
-    // The word `ruok` would suffice, but only `srvr` is always allowed.
-    let answer = words.ask(address, "srvr").await;
+    // Use the four-letter word `srvr` rather than `ruok`, because only `srvr` is always allowed.
+    let answer = four_letter.ask(address, "srvr").await;
     let status = answer.and_then(|answer| parse_srvr(&answer));
     let status =
         status.map_err(|why| Failure::new(Exit::NoConnection, format!("{address}: {why}")))?;
-    let serves = !matches!(status.role, Role::Looking | Role::ReadOnly);
-    let state = match (serves, is_ready) {
+    let is_serving = !matches!(status.role, Role::Looking | Role::ReadOnly);
+    let state = match (is_serving, requires_ready) {
         (true, true) => "ready",
         (_, false) => "alive",
         (false, true) => {
@@ -73,6 +78,6 @@ async fn ping(
         }
     };
     let role = status.role.to_string();
-    let object = json!({ "address": address, "ready": serves, "role": role });
+    let object = json!({ "address": address, "ready": is_serving, "role": role });
     Output::new(json).result(format_args!("{address}: {state} ({role})"), &object)
 }

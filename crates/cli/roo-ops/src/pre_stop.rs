@@ -1,8 +1,10 @@
-//! `roo pre-stop`: the Helm chart's hook that keeps a removed pod running while its server votes.
+//! `roo pre-stop`: the Helm chart's preStop hook. When the ensemble is scaled down, it keeps a pod
+//! running until its server is no longer a voter.
 //!
-//! When a StatefulSet shrinks, Kubernetes stops the surplus pods at once, and restarts the others
-//! with the shorter list at the same time. The ensemble needs the votes of the surplus servers
-//! until that list is in force. A pod can only tell a removal from a restart by asking Kubernetes.
+//! When a StatefulSet shrinks, Kubernetes stops the surplus pods at once, and at the same time
+//! restarts the others with a smaller configured ensemble. The quorum needs the surplus servers
+//! until that ensemble is active. A pod can only tell a removal from a restart by asking
+//! Kubernetes.
 
 use std::fs;
 use std::path::Path;
@@ -32,27 +34,33 @@ pub struct PreStopArguments {
 }
 
 /// Returns when this pod may stop.
-pub fn run(arguments: PreStopArguments, before: &ConnectArguments) -> Result<()> {
-    let connect = arguments.connect.or(before);
+pub fn run(arguments: PreStopArguments, global_options: &ConnectArguments) -> Result<()> {
+    let connect = arguments.connect.merge(global_options);
     let host = uname().nodename().to_string_lossy().into_owned();
     let (stateful_set, ordinal) = split_pod_name(&host)
         .ok_or_else(|| Failure::usage(format!("{host} isn't a pod of a StatefulSet")))?;
     let api = Api::of_this_pod()?;
-    let (words, address) = (FourLetterClient::new(&connect)?, connect.checked()?);
+    let (words, address) = (FourLetterClient::new(&connect)?, connect.checked_servers()?);
     let replicas = async || api.replicas(stateful_set).await;
-    let votes = async || {
+    let is_voter = async || {
         let probed = words.probe(&address).await.ok()?;
         let id = ServerId(probed.status.id?);
         Some(probed.ensemble?.is_voter(id))
     };
-    connect::block_on(await_turn(ordinal, replicas, votes, POLL_INTERVAL))
+    connect::block_on(wait_until_safe_to_stop(
+        ordinal,
+        replicas,
+        is_voter,
+        POLL_INTERVAL,
+    ))
 }
 
-/// Waits while the StatefulSet has shrunk to below this pod, and its server may still vote.
-async fn await_turn(
+/// Waits as long as this pod is being removed (its `ordinal` isn't below the number of replicas)
+/// and its server may still be a voter. `is_voter` returns `None` if that can't be determined.
+async fn wait_until_safe_to_stop(
     ordinal: u64,
     mut replicas: impl AsyncFnMut() -> Result<u64, ApiError>,
-    mut votes: impl AsyncFnMut() -> Option<bool>,
+    mut is_voter: impl AsyncFnMut() -> Option<bool>,
     interval: Duration,
 ) -> Result<()> {
     let (mut is_removed, mut attempts) = (false, 0);
@@ -69,7 +77,7 @@ async fn await_turn(
                 )));
             }
         }
-        if votes().await == Some(false) {
+        if is_voter().await == Some(false) {
             return Ok(());
         }
         tokio::time::sleep(interval).await;
@@ -135,8 +143,8 @@ impl Api {
     /// How many pods a StatefulSet should have.
     async fn replicas(&self, stateful_set: &str) -> Result<u64, ApiError> {
         let (address, namespace, token) = (&self.address, &self.namespace, &self.token);
-        // HTTP/1.0 works like a four-letter word: the response isn't chunked, and ends with the
-        // connection.
+        // With HTTP/1.0, the response isn't chunked and ends when the connection closes, so the
+        // client for four-letter words can send this request.
         let request = format!(
             "GET /apis/apps/v1/namespaces/{namespace}/statefulsets/{stateful_set}/scale HTTP/1.0\r\n\
              Host: {address}\r\nAuthorization: Bearer {token}\r\nAccept: application/json\r\n\r\n"
@@ -154,7 +162,7 @@ fn parse_scale(response: &str) -> Result<u64, ApiError> {
     let body: Value = serde_json::from_str(body).unwrap_or_default();
     let why = || body["message"].as_str().unwrap_or(status).to_owned();
     match status.split(' ').nth(1) {
-        // Kubernetes leaves out a zero.
+        // Kubernetes omits `spec.replicas` if it's 0.
         Some("200") if body["kind"] == "Scale" => {
             Ok(body["spec"]["replicas"].as_u64().unwrap_or(0))
         }
@@ -175,7 +183,7 @@ mod tests {
         let (mut asked, mut probed) = (rounds.iter(), rounds.iter());
         let replicas = async || asked.next().expect("it waits too long").0.clone();
         let votes = async || probed.next().unwrap().1;
-        let done = connect::block_on(await_turn(3, replicas, votes, Duration::ZERO));
+        let done = connect::block_on(wait_until_safe_to_stop(3, replicas, votes, Duration::ZERO));
         assert_eq!(asked.next(), None, "it ends too early");
         done.is_ok()
     }

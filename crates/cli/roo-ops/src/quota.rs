@@ -1,5 +1,5 @@
-//! `roo quota`: limits for the subtrees of applications. The shell has zkCli's commands for the limits
-//! that Apache ZooKeeper knows.
+//! `roo quota`: lists, sets and deletes the quotas of subtrees, including the limits that only
+//! RooKeeper has. zkCli's `setquota` and related commands are in the crate `roo-shell`.
 
 use clap::{Args, Subcommand};
 use roo_client::{Client, ErrorKind, Quota, QuotaStatus};
@@ -60,37 +60,38 @@ Examples:
     },
 }
 
-/// A number, or `none` to remove a limit.
+/// The value of a limit; `None` means unlimited.
 type Limit = Option<i64>;
 
 #[derive(Args, Debug)]
 #[group(required = true, multiple = true)]
 struct Limits {
     /// Nodes, including the top one
-    #[arg(long, value_name = "COUNT", value_parser = at_least::<0>)]
+    #[arg(long, value_name = "COUNT", value_parser = parse_limit::<0>)]
     nodes: Option<Change>,
     /// Bytes of data in all nodes, such as 500M
-    #[arg(long, value_name = "SIZE", value_parser = at_least::<0>)]
+    #[arg(long, value_name = "SIZE", value_parser = parse_limit::<0>)]
     size: Option<Change>,
     /// Ephemeral nodes
-    #[arg(long, value_name = "COUNT", value_parser = at_least::<0>)]
+    #[arg(long, value_name = "COUNT", value_parser = parse_limit::<0>)]
     ephemerals: Option<Change>,
     /// Requests per second, on each server
-    #[arg(long, value_name = "COUNT", value_parser = at_least::<1>)]
+    #[arg(long, value_name = "COUNT", value_parser = parse_limit::<1>)]
     requests_per_second: Option<Change>,
     /// Bytes of requests and replies per second, on each server
-    #[arg(long, value_name = "SIZE", value_parser = at_least::<1>)]
+    #[arg(long, value_name = "SIZE", value_parser = parse_limit::<1>)]
     bytes_per_second: Option<Change>,
     /// Watches per server
-    #[arg(long, value_name = "COUNT", value_parser = at_least::<0>)]
+    #[arg(long, value_name = "COUNT", value_parser = parse_limit::<0>)]
     watches: Option<Change>,
 }
 
-/// A new limit. clap would take a plain `Option` for a missing argument.
+/// The new value for a limit. It's a newtype because clap gives nested `Option`s a special meaning.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 struct Change(Limit);
 
-fn at_least<const LEAST: u64>(text: &str) -> Result<Change, String> {
+/// Parses a number or size of at least `LEAST`, or `none` to remove the limit.
+fn parse_limit<const LEAST: u64>(text: &str) -> Result<Change, String> {
     if text == "none" {
         return Ok(Change(None));
     }
@@ -121,16 +122,16 @@ impl Limits {
 }
 
 /// Runs a subcommand.
-pub fn run(arguments: QuotaArguments, before: &ConnectArguments) -> Result<(), Failure> {
+pub fn run(arguments: QuotaArguments, global_options: &ConnectArguments) -> Result<(), Failure> {
     match arguments.command {
         Command::List {
             path,
             json,
             connect,
-        } => connect.or(before).run(async |client| {
+        } => connect.merge(global_options).run(async |client| {
             let quotas = client.quotas(&path).await?;
-            let objects: Vec<_> = quotas.iter().map(object).collect();
-            let head = [
+            let objects: Vec<_> = quotas.iter().map(to_json).collect();
+            let headers = [
                 "path",
                 "nodes",
                 "size",
@@ -139,33 +140,32 @@ pub fn run(arguments: QuotaArguments, before: &ConnectArguments) -> Result<(), F
                 "bytes/s",
                 "watches",
             ];
-            Output::new(json).table(head, quotas.iter().map(row), &objects)
+            Output::new(json).table(headers, quotas.iter().map(row), &objects)
         }),
         Command::Set {
             path,
             limits,
             connect,
-        } => connect.or(before).run(async |client| {
+        } => connect.merge(global_options).run(async |client| {
             let old = client.quota(&path).await?.unwrap_or_default().limits;
             client.set_quota(&path, limits.applied_to(old)).await?;
-            note_if_ignored(client).await;
+            warn_if_not_enforced(client).await;
             Ok(())
         }),
-        Command::Delete { path, connect } => {
-            connect
-                .or(before)
-                .run(async |client| match client.delete_quota(&path).await {
-                    Err(error) if *error.kind() == ErrorKind::NoNode => {
-                        Err(Failure::failed(format!("{path} has no quota")))
-                    }
-                    done => Ok(done?),
-                })
-        }
+        Command::Delete { path, connect } => connect.merge(global_options).run(async |client| {
+            match client.delete_quota(&path).await {
+                Err(error) if *error.kind() == ErrorKind::NoNode => {
+                    Err(Failure::failed(format!("{path} has no quota")))
+                }
+                result => Ok(result?),
+            }
+        }),
     }
 }
 
-/// Says so if the server doesn't enforce quotas. Only some clients may ask it.
-async fn note_if_ignored(client: &Client) {
+/// Prints a warning if the server doesn't enforce quotas. The query needs admin rights; without
+/// them, nothing is printed.
+async fn warn_if_not_enforced(client: &Client) {
     let answer = client.admin("tenant_list", &[]).await;
     let tenants = answer.ok().map(|answer| serde_json::from_str(&answer.json));
     if let Some(Ok(Tenants {
@@ -173,15 +173,16 @@ async fn note_if_ignored(client: &Client) {
         ..
     })) = tenants
     {
-        terminal::complain(format_args!(
+        terminal::print_stderr(format_args!(
             "roo: the limit has no effect yet: set enforceQuota=true on every server"
         ));
     }
 }
 
+/// A node's path, and its quota with the current usage.
 type Entry = (String, QuotaStatus);
 
-fn object((path, status): &Entry) -> serde_json::Value {
+fn to_json((path, status): &Entry) -> serde_json::Value {
     let QuotaStatus {
         limits,
         nodes,
@@ -204,15 +205,15 @@ fn object((path, status): &Entry) -> serde_json::Value {
 
 fn row((path, status): &Entry) -> [String; 7] {
     let limits = &status.limits;
-    let of = |used: i64, limit: Limit| match limit {
+    let usage_cell = |used: i64, limit: Limit| match limit {
         Some(limit) => format!("{used} of {limit}"),
         None => used.to_string(),
     };
     let limit = |limit: Limit| limit.map_or_else(|| "-".to_owned(), |limit| limit.to_string());
     [
         path.clone(),
-        of(status.nodes, limits.hard_nodes),
-        of(status.bytes, limits.hard_bytes),
+        usage_cell(status.nodes, limits.hard_nodes),
+        usage_cell(status.bytes, limits.hard_bytes),
         limit(limits.ephemerals),
         limit(limits.requests_per_second),
         limit(limits.bytes_per_second),
@@ -226,9 +227,9 @@ mod tests {
 
     #[test]
     fn limits_have_units_and_can_be_removed() {
-        assert_eq!(at_least::<0>("10M"), Ok(Change(Some(10 << 20))));
-        assert_eq!(at_least::<1>("none"), Ok(Change(None)));
-        assert!(at_least::<1>("0").is_err() && at_least::<0>("-1").is_err());
-        assert!(at_least::<0>("99999999999999999999").is_err());
+        assert_eq!(parse_limit::<0>("10M"), Ok(Change(Some(10 << 20))));
+        assert_eq!(parse_limit::<1>("none"), Ok(Change(None)));
+        assert!(parse_limit::<1>("0").is_err() && parse_limit::<0>("-1").is_err());
+        assert!(parse_limit::<0>("99999999999999999999").is_err());
     }
 }

@@ -53,21 +53,23 @@ pub struct RestoreArguments {
     connect: ConnectArguments,
 }
 
-/// Runs the command. `before` contains the options before the command's name.
+/// Runs the command. `global_options` contains the options before the command's name.
 pub fn run(
     arguments: RestoreArguments,
-    before: &ConnectArguments,
+    global_options: &ConnectArguments,
     json: bool,
 ) -> Result<(), Failure> {
     let path = arguments.path.as_deref().unwrap_or("/");
     check_path(path)?;
-    let connect = arguments.connect.or(before);
+    let connect = arguments.connect.merge(global_options);
     let bootstrap = &arguments.bootstrap;
     if let Some(data_dir) = bootstrap.data_dir() {
         return bootstrap.run(data_dir, &arguments.source, &arguments.when, &connect, json);
     }
     let replay = arguments.source.read(arguments.when.moment())?;
-    replay.require_sound().map_err(anyhow::Error::from)?;
+    replay
+        .require_matching_digests()
+        .map_err(anyhow::Error::from)?;
     if let Some(target) = &arguments.new_ensemble {
         if connect.is_given() {
             let text = "--new-ensemble doesn't connect to a server; leave out these options";

@@ -13,7 +13,7 @@ use roo_shell::connect::ConnectArguments;
 use roo_shell::failure::Failure;
 use roo_status::health::ServerReport;
 use roo_status::probe::{
-    ProbeError, ProbeErrorKind, ProbedStatus, client_addresses, id, parse_list, probe,
+    ProbeError, ProbeErrorKind, ProbedStatus, client_addresses, parse_list, parse_server_id, probe,
     with_reported_ports,
 };
 use roo_tls::ClientTls;
@@ -32,13 +32,13 @@ pub struct NamedServer {
 
 impl NamedServer {
     /// A server whose id is unknown.
-    pub(crate) fn at(address: String) -> Self {
+    pub(crate) fn from_address(address: String) -> Self {
         let name = address.clone();
         Self { name, address }
     }
 
     /// The server of a report, if its address is known.
-    pub(crate) fn of(report: &ServerReport) -> Option<Self> {
+    pub(crate) fn from_report(report: &ServerReport) -> Option<Self> {
         let (name, address) = (report.name.clone(), report.address.clone()?);
         Some(Self { name, address })
     }
@@ -48,13 +48,13 @@ impl NamedServer {
 ///
 /// # Errors
 /// If the connection string is invalid.
-pub(crate) fn given(connect: &ConnectArguments) -> Result<Vec<NamedServer>, Failure> {
-    let hosts = hosts::parse(&connect.checked()?);
+pub(crate) fn from_options(connect: &ConnectArguments) -> Result<Vec<NamedServer>, Failure> {
+    let hosts = hosts::parse(&connect.checked_servers()?);
     let hosts = hosts.map_err(|error| Failure::usage(error.to_string()))?;
     Ok(match hosts.servers {
         Servers::Listed(list) => list
             .iter()
-            .map(|host| NamedServer::at(host.to_string()))
+            .map(|host| NamedServer::from_address(host.to_string()))
             .collect(),
         Servers::DnsSrv(_) => Vec::new(),
     })
@@ -65,7 +65,7 @@ pub(crate) fn given(connect: &ConnectArguments) -> Result<Vec<NamedServer>, Fail
 pub struct FourLetterClient(Options);
 
 impl FourLetterClient {
-    /// Sends words as the options say.
+    /// Creates a client with the TLS settings in the connection options.
     ///
     /// # Errors
     /// If an option is unusable.
@@ -119,27 +119,27 @@ impl FourLetterClient {
     }
 }
 
-/// The servers listed in `/zookeeper/config`. If it cannot be read, the given servers and the
-/// reason.
+/// Returns the servers in `/zookeeper/config`. Falls back to the `given` servers if that fails; the
+/// second result is then a note for the user that says why.
 ///
 /// # Errors
-/// If there are no given servers either.
-pub(crate) async fn ensemble(
+/// If the configuration can't be read and `given` is empty.
+pub(crate) async fn discover(
     connect: &ConnectArguments,
-    words: &FourLetterClient,
+    four_letter: &FourLetterClient,
     given: Vec<NamedServer>,
 ) -> Result<(Vec<NamedServer>, Option<String>), Failure> {
-    match configuration(connect).await {
+    match read_ensemble_config(connect).await {
         Ok((Some(ensemble), _)) => {
-            let ensemble = with_all_ports(ensemble, &given, words).await;
-            let places = members(&ensemble, &given, words);
+            let ensemble = with_all_ports(ensemble, &given, four_letter).await;
+            let servers = members(&ensemble, &given, four_letter);
             let named = |(id, address): &(ServerId, Option<String>)| {
                 let (name, address) = (id.0.to_string(), address.clone()?);
                 Some(NamedServer { name, address })
             };
-            match places.iter().map(named).collect() {
-                Some(places) => Ok((places, None)),
-                None if given.len() >= places.len() => Ok((given, None)),
+            match servers.iter().map(named).collect() {
+                Some(servers) => Ok((servers, None)),
+                None if given.len() >= servers.len() => Ok((given, None)),
                 None => {
                     let note = "only the given servers are shown: the client ports of the others \
                                 are unknown";
@@ -157,26 +157,31 @@ pub(crate) async fn ensemble(
     }
 }
 
-/// Asks the given servers for the client ports that the list lacks.
+/// Fills in the client ports that the ensemble's configuration lacks, by asking the given servers.
 async fn with_all_ports(
     ensemble: Ensemble,
     given: &[NamedServer],
-    words: &FourLetterClient,
+    four_letter: &FourLetterClient,
 ) -> Ensemble {
-    let is_listed = |member: &Member| match words.is_encrypted() {
+    let has_port = |member: &Member| match four_letter.is_encrypted() {
         true => member.secure_client.is_some(),
         false => member.client.is_some(),
     };
-    if ensemble.members.values().all(is_listed) {
+    if ensemble.members.values().all(has_port) {
         return ensemble;
     }
-    let probed = join_all(given.iter().map(|place| words.probe(&place.address))).await;
+    let probed = join_all(
+        given
+            .iter()
+            .map(|server| four_letter.probe(&server.address)),
+    )
+    .await;
     with_reported_ports(&ensemble, probed.iter().flatten().map(|it| &it.status))
 }
 
 /// Opens a session to read the ensemble's configuration, if there is one. Also returns the server
 /// that was used.
-pub async fn configuration(
+pub async fn read_ensemble_config(
     connect: &ConnectArguments,
 ) -> Result<(Option<Ensemble>, Option<NamedServer>), Failure> {
     let mut connect = connect.clone();
@@ -190,39 +195,45 @@ pub async fn configuration(
             Err(error) if *error.kind() == ErrorKind::NoNode => None,
             Err(error) => return Err(error.into()),
         };
-        let server = server.map(|address| NamedServer::at(address.to_string()));
+        let server = server.map(|address| NamedServer::from_address(address.to_string()));
         Ok((ensemble, server))
     };
     connect.with_client(read).await
 }
 
-/// The members with their addresses for clients, sorted by id. Those whose port isn't listed are assumed to use that of the first
-/// known server.
+/// Returns the members with their client addresses, sorted by id. A member without a configured
+/// client port is assumed to use the same port as the first server in `seeds`.
 pub(crate) fn members(
     ensemble: &Ensemble,
-    known: &[NamedServer],
-    words: &FourLetterClient,
+    seeds: &[NamedServer],
+    four_letter: &FourLetterClient,
 ) -> Vec<(ServerId, Option<String>)> {
     let port = |address: &str| address.rsplit_once(':')?.1.parse::<u16>().ok();
-    let usual = known.iter().find_map(|place| port(&place.address));
-    let usual = usual.unwrap_or(hosts::DEFAULT_PORT);
-    client_addresses(ensemble, usual, words.is_encrypted())
+    let default_port = seeds.iter().find_map(|server| port(&server.address));
+    let default_port = default_port.unwrap_or(hosts::DEFAULT_PORT);
+    client_addresses(ensemble, default_port, four_letter.is_encrypted())
 }
 
 /// Replaces the servers' names by their ids, where they report them.
-pub(crate) async fn by_id(
-    mut places: Vec<NamedServer>,
-    words: &FourLetterClient,
+pub(crate) async fn name_by_id(
+    mut servers: Vec<NamedServer>,
+    four_letter: &FourLetterClient,
 ) -> Vec<NamedServer> {
-    let unknown = |place: &&mut NamedServer| place.name == place.address;
-    let asked = places.iter_mut().filter(unknown).map(|place| async move {
-        let conf = words.ask(&place.address, "conf").await.unwrap_or_default();
-        if let Some(id) = id(&conf) {
-            place.name = id.to_owned();
-        }
-    });
-    join_all(asked).await;
-    places
+    let lacks_id = |server: &&mut NamedServer| server.name == server.address;
+    let queries = servers
+        .iter_mut()
+        .filter(lacks_id)
+        .map(|server| async move {
+            let conf = four_letter
+                .ask(&server.address, "conf")
+                .await
+                .unwrap_or_default();
+            if let Some(id) = parse_server_id(&conf) {
+                server.name = id.to_owned();
+            }
+        });
+    join_all(queries).await;
+    servers
 }
 
 #[cfg(test)]
@@ -231,10 +242,13 @@ mod tests {
 
     #[test]
     fn members_report_their_id() {
-        assert_eq!(id("clientPort=2181\nserverId=3\ninitLimit=10\n"), Some("3"));
-        assert_eq!(id("serverId=0\n"), None);
         assert_eq!(
-            id("conf is not executed because it is not in the whitelist."),
+            parse_server_id("clientPort=2181\nserverId=3\ninitLimit=10\n"),
+            Some("3")
+        );
+        assert_eq!(parse_server_id("serverId=0\n"), None);
+        assert_eq!(
+            parse_server_id("conf is not executed because it is not in the whitelist."),
             None
         );
     }
@@ -245,7 +259,7 @@ mod tests {
             server.2=[::1]:2888:3888:observer;2182\nserver.3=c:2888:3888;d:2183\n\
             server.4=e:2888:3888\nversion=0";
         let ensemble = parse_list(config).unwrap();
-        let known = [NamedServer::at("a:2191".to_owned())];
+        let known = [NamedServer::from_address("a:2191".to_owned())];
         let addresses = |ensemble: &Ensemble| -> Vec<String> {
             let members = members(ensemble, &known, &FourLetterClient::plain()).into_iter();
             members.map(|(_, it)| it.unwrap_or_default()).collect()

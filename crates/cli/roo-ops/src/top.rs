@@ -81,49 +81,52 @@ fn parse_interval(text: &str) -> Result<Duration, String> {
 #[derive(Clone, Debug)]
 struct Row {
     report: ServerReport,
-    /// Missing in the first update.
+    /// `None` until the server has answered twice in a row.
     rates: Option<Rates>,
 }
 
-/// Runs the command. `before` contains the options before the command's name.
-pub fn run(arguments: TopArguments, before: &ConnectArguments) -> Result<(), Failure> {
-    let connect = arguments.connect.clone().or(before);
+/// Runs the command. `global_options` contains the options before the command's name.
+pub fn run(arguments: TopArguments, global_options: &ConnectArguments) -> Result<(), Failure> {
+    let connect = arguments.connect.clone().merge(global_options);
     connect::block_on(watch(arguments, connect))
 }
 
 async fn watch(arguments: TopArguments, connect: ConnectArguments) -> Result<(), Failure> {
-    let words = FourLetterClient::new(&connect)?;
-    let given = servers::given(&connect)?;
-    let (places, note) = match arguments.only_given {
+    let four_letter = FourLetterClient::new(&connect)?;
+    let given = servers::from_options(&connect)?;
+    let (targets, note) = match arguments.only_given {
         true if given.is_empty() => {
             let text = "--only-given needs servers by name; dns-srv:// names none";
             return Err(Failure::usage(text));
         }
         true => (given, None),
-        false => servers::ensemble(&connect, &words, given).await?,
+        false => servers::discover(&connect, &four_letter, given).await?,
     };
-    let places = servers::by_id(places, &words).await;
-    let is_screen = io::stdout().is_terminal() && !arguments.once && !arguments.json;
+    let targets = servers::name_by_id(targets, &four_letter).await;
+    let is_interactive = io::stdout().is_terminal() && !arguments.once && !arguments.json;
     let mut signals = Signals::listen()?;
     let mut ticks = interval(arguments.interval);
     ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
-    let (places, words, note) = (&places, &words, note.as_deref());
+    let (targets, four_letter, note) = (&targets, &four_letter, note.as_deref());
     let updates = pin!(stream::unfold(
         (ticks, BTreeMap::new()),
-        |(mut ticks, mut last)| async move {
+        |(mut ticks, mut previous)| async move {
             ticks.tick().await;
-            Some((probe_all(places, words, &mut last).await, (ticks, last)))
+            Some((
+                probe_all(targets, four_letter, &mut previous).await,
+                (ticks, previous),
+            ))
         }
     ));
     let show = async {
-        if !is_screen {
+        if !is_interactive {
             return print(updates, note, &arguments).await;
         }
-        let done = screen::run(updates, note).await;
-        done.map_err(|error| terminal::unwritten(&error))
+        let result = screen::run(updates, note).await;
+        result.map_err(|error| terminal::output_failure(&error))
     };
     tokio::select! {
-        done = show => done,
+        result = show => result,
         // Signals are handled so that the terminal can be restored.
         signal = signals.next() => match signal {
             // Ctrl-C is the normal way to stop, so it isn't an error.
@@ -133,7 +136,7 @@ async fn watch(arguments: TopArguments, connect: ConnectArguments) -> Result<(),
     }
 }
 
-/// Prints one update after the other.
+/// Prints each update as a table or as JSON, when there is no interactive display.
 async fn print(
     mut updates: impl Stream<Item = Vec<Row>> + Unpin,
     note: Option<&str>,
@@ -141,7 +144,7 @@ async fn print(
 ) -> Result<(), Failure> {
     while let Some(rows) = updates.next().await {
         if arguments.json {
-            terminal::print_json(&show::object(&rows))?;
+            terminal::print_json(&show::to_json(&rows))?;
         } else {
             terminal::print_text(&show::table(&rows, note))?;
         }
@@ -189,29 +192,32 @@ impl Sort {
     }
 }
 
-/// Queries all servers concurrently.
+/// Queries all servers concurrently. `previous` holds each server's last status and its time, by
+/// address; it's used to compute rates, and then updated.
 async fn probe_all(
-    places: &[NamedServer],
-    words: &FourLetterClient,
-    last: &mut BTreeMap<String, (Instant, ProbedStatus)>,
+    targets: &[NamedServer],
+    four_letter: &FourLetterClient,
+    previous: &mut BTreeMap<String, (Instant, ProbedStatus)>,
 ) -> Vec<Row> {
-    let results = places.iter().map(|place| async move {
-        let result = words.probe(&place.address).await;
-        (place, Instant::now(), result)
+    let results = targets.iter().map(|server| async move {
+        let result = four_letter.probe(&server.address).await;
+        (server, Instant::now(), result)
     });
     let results = join_all(results).await;
-    let rows = results.into_iter().map(|(place, now, result)| {
-        let before = last.remove(&place.address);
+    let rows = results.into_iter().map(|(server, now, result)| {
+        let before = previous.remove(&server.address);
         let rates = match (&result, &before) {
-            (Ok(probed), Some((then, before))) => {
-                Rates::between(&before.status, &probed.status, now.duration_since(*then))
-            }
+            (Ok(probed), Some((sampled_at, before))) => Rates::between(
+                &before.status,
+                &probed.status,
+                now.duration_since(*sampled_at),
+            ),
             _ => None,
         };
         if let Ok(probed) = &result {
-            last.insert(place.address.clone(), (now, probed.clone()));
+            previous.insert(server.address.clone(), (now, probed.clone()));
         }
-        let report = ServerReport::new(place.name.clone(), Some(place.address.clone()), result);
+        let report = ServerReport::new(server.name.clone(), Some(server.address.clone()), result);
         Row { report, rates }
     });
     rows.collect()

@@ -45,15 +45,20 @@ pub struct ConnectArguments {
 }
 
 impl ConnectArguments {
-    /// These options, completed with those before the command's name.
-    pub fn or(self, before: &Self) -> Self {
+    /// Fills in unset options from `global_options`, those given before the subcommand's name.
+    pub fn merge(self, global_options: &Self) -> Self {
         Self {
-            server: self.server.or_else(|| before.server.clone()),
-            session_timeout: self.session_timeout.or(before.session_timeout),
-            connect_timeout: self.connect_timeout.or(before.connect_timeout),
-            auth: before.auth.iter().cloned().chain(self.auth).collect(),
-            read_only: self.read_only || before.read_only,
-            security: self.security.or(&before.security),
+            server: self.server.or_else(|| global_options.server.clone()),
+            session_timeout: self.session_timeout.or(global_options.session_timeout),
+            connect_timeout: self.connect_timeout.or(global_options.connect_timeout),
+            auth: global_options
+                .auth
+                .iter()
+                .cloned()
+                .chain(self.auth)
+                .collect(),
+            read_only: self.read_only || global_options.read_only,
+            security: self.security.merge(&global_options.security),
         }
     }
 
@@ -68,8 +73,8 @@ impl ConnectArguments {
     }
 
     /// Whether the command line or the environment specifies servers.
-    pub fn names_servers(&self) -> bool {
-        self.server.is_some() || variable("ROO_SERVERS").is_some()
+    pub fn specifies_servers(&self) -> bool {
+        self.server.is_some() || env_var("ROO_SERVERS").is_some()
     }
 
     /// The connection string: from the command line, the environment, or the default.
@@ -78,13 +83,13 @@ impl ConnectArguments {
         if let Some(given) = &self.server {
             return given.clone();
         }
-        variable("ROO_SERVERS").unwrap_or_else(|| DEFAULT_SERVERS.to_owned())
+        env_var("ROO_SERVERS").unwrap_or_else(|| DEFAULT_SERVERS.to_owned())
     }
 
-    /// The connection string, unless the user has set a similar but wrong environment variable:
-    /// otherwise the command might accidentally change data on the default server.
-    pub fn checked(&self) -> Result<String> {
-        if !self.names_servers() && std::env::var_os("ROO_SERVER").is_some() {
+    /// Returns the connection string. Fails if only the misspelt `ROO_SERVER` is set: otherwise the
+    /// command might accidentally change data on the default server.
+    pub fn checked_servers(&self) -> Result<String> {
+        if !self.specifies_servers() && std::env::var_os("ROO_SERVER").is_some() {
             let text = "ROO_SERVER has no effect; the variable is called ROO_SERVERS";
             return Err(Failure::usage(text));
         }
@@ -96,7 +101,7 @@ impl ConnectArguments {
     /// # Errors
     /// With [`Exit::Usage`] when the connection string is invalid or contains no addresses.
     pub fn addresses(&self) -> Result<Vec<String>> {
-        let text = self.checked()?;
+        let text = self.checked_servers()?;
         let hosts = hosts::parse(&text).map_err(|error| Failure::usage(error.to_string()))?;
         match hosts.servers {
             Servers::Listed(list) => Ok(list.iter().map(ToString::to_string).collect()),
@@ -129,7 +134,7 @@ impl ConnectArguments {
     /// With [`Exit::NoConnection`] when no server can be reached, with [`Exit::Usage`] when the
     /// connection string is invalid.
     pub async fn connect(&self) -> Result<Client> {
-        let servers = self.checked()?;
+        let servers = self.checked_servers()?;
         self.require_feature(&servers)?;
         let options = Options {
             name_server: name_server()?,
@@ -137,7 +142,7 @@ impl ConnectArguments {
         };
         Client::connect(&servers, options)
             .await
-            .map_err(|error| self.unconnected(&error, &servers))
+            .map_err(|error| self.connect_failure(&error, &servers))
     }
 
     /// Refuses `dns-srv://` in a build that can't look up such names.
@@ -161,39 +166,39 @@ impl ConnectArguments {
     /// Like [`Self::connect`], and if `work` fails.
     pub async fn with_client<T>(&self, work: impl AsyncFnOnce(&Client) -> Result<T>) -> Result<T> {
         let client = self.connect().await?;
-        let done = work(&client).await;
+        let result = work(&client).await;
         // The result doesn't depend on whether the session can be closed.
         let _ = client.close().await;
-        done
+        result
     }
 
-    /// Like [`Self::with_client`], for a command without a runtime.
+    /// Like [`Self::with_client`], but blocks, for callers that aren't async.
     pub fn run<T>(&self, work: impl AsyncFnOnce(&Client) -> Result<T>) -> Result<T> {
         block_on(self.with_client(work))
     }
 
-    /// Explains why there is no session and what to do.
-    fn unconnected(&self, error: &Error, servers: &str) -> Failure {
+    /// Turns a failure to connect into a message with advice, and an exit code.
+    fn connect_failure(&self, error: &Error, servers: &str) -> Failure {
         let exit = match error.kind() {
             ErrorKind::BadConnectString(_) | ErrorKind::BadArguments(_) => Exit::Usage,
             ErrorKind::AuthFailed | ErrorKind::LoginFailed(_) | ErrorKind::NoAuth => Exit::Failed,
             _ => Exit::NoConnection,
         };
         let text = match error.kind() {
-            ErrorKind::Rejected(what) => without_address(what, servers).to_owned(),
+            ErrorKind::Rejected(reason) => without_address(reason, servers).to_owned(),
             ErrorKind::LoginFailed(_) => error.reason().to_string(),
-            ErrorKind::Unreachable(what) => {
-                let what = without_address(what, servers);
-                if what.ends_with('?') {
-                    // It already says what to check.
-                    return Failure::new(exit, format!("cannot connect to {servers}: {what}"));
+            ErrorKind::Unreachable(reason) => {
+                let reason = without_address(reason, servers);
+                if reason.ends_with('?') {
+                    // A reason that ends with a question already suggests what to check.
+                    return Failure::new(exit, format!("cannot connect to {servers}: {reason}"));
                 }
-                let advice = if self.names_servers() {
+                let advice = if self.specifies_servers() {
                     "check the address, and whether the server is running"
                 } else {
                     "start a server with `roo server`, or name one with --server HOST:PORT"
                 };
-                format!("{what}; {advice}")
+                format!("{reason}; {advice}")
             }
             _ => error.to_string(),
         };
@@ -201,22 +206,23 @@ impl ConnectArguments {
     }
 }
 
-/// Removes the address in front of an error if it's the only one.
-fn without_address<'a>(what: &'a str, servers: &str) -> &'a str {
-    let alone = what.strip_prefix(servers);
-    alone
+/// Strips the prefix `ADDRESS: ` from `reason` if that address is the whole connection string,
+/// which the message names anyway.
+fn without_address<'a>(reason: &'a str, servers: &str) -> &'a str {
+    let stripped = reason.strip_prefix(servers);
+    stripped
         .and_then(|rest| rest.strip_prefix(": "))
-        .unwrap_or(what)
+        .unwrap_or(reason)
 }
 
-fn variable(name: &str) -> Option<String> {
-    let set = std::env::var(name).ok();
-    set.filter(|text| !text.trim().is_empty())
+fn env_var(name: &str) -> Option<String> {
+    let value = std::env::var(name).ok();
+    value.filter(|text| !text.trim().is_empty())
 }
 
 /// The name server for `dns-srv://NAME`: ROO_NAME_SERVER, or `None` for the system's.
 fn name_server() -> Result<Option<SocketAddr>> {
-    let Some(text) = variable("ROO_NAME_SERVER") else {
+    let Some(text) = env_var("ROO_NAME_SERVER") else {
         return Ok(None);
     };
     text.trim().parse().map(Some).map_err(|_| {
@@ -233,10 +239,10 @@ pub fn block_on<T>(work: impl Future<Output = Result<T>>) -> Result<T> {
         .enable_all()
         .build();
     let runtime = runtime.map_err(|error| Failure::failed(format!("cannot start: {error}")))?;
-    let done = runtime.block_on(work);
+    let result = runtime.block_on(work);
     // Don't wait for a thread that reads from the terminal.
     runtime.shutdown_background();
-    done
+    result
 }
 
 pub(crate) fn parse_auth(text: &str) -> Result<(String, Vec<u8>), String> {
@@ -274,9 +280,9 @@ mod tests {
             server: Some("b".to_owned()),
             ..ConnectArguments::default()
         };
-        let merged = after.or(&before);
+        let merged = after.merge(&before);
         assert_eq!(merged.servers(), "b");
         assert!(merged.read_only);
-        assert_eq!(ConnectArguments::default().or(&before).servers(), "a");
+        assert_eq!(ConnectArguments::default().merge(&before).servers(), "a");
     }
 }

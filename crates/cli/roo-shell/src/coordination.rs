@@ -1,6 +1,6 @@
-//! Locks, elections, counters, barriers and groups for scripts. The commands use the client's
-//! recipes and can run a program while they hold a lock, lead, or are a member; the recipes make
-//! all decisions.
+//! Locks, elections, counters, barriers and groups for scripts. The commands are thin wrappers
+//! around the recipes of `roo-client`, and can run a program while they hold a lock, lead, or are a
+//! member of a group.
 //!
 //! Reading order: `supervisor` runs the program while `session_deadline` watches the session,
 //! `program` starts and stops the program, `watchdog` stops it if `roo` is killed, [`crate::signals`]
@@ -28,7 +28,7 @@ use crate::connect::{self, ConnectArguments};
 use crate::failure::{Exit, Failure, Result};
 use crate::signals::Signals;
 
-/// How long to wait for a server to release something, or to close the session.
+/// How long to wait for the server when releasing a lock or other node, or closing the session.
 const CLOSE_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// The last part of the help of every command that runs a program.
@@ -142,22 +142,30 @@ reached, 4 session lost, 124 --timeout expired, 128+N ended by signal N.")]
 }
 
 /// Runs one of the commands.
-pub fn run(command: Coordination, before: &ConnectArguments) -> Result<()> {
+pub fn run(command: Coordination, global_options: &ConnectArguments) -> Result<()> {
     match command {
-        Coordination::Lock(it) => with_code(it.program.failure_code, lock::run(it, before)),
-        Coordination::Elect(it) => {
-            with_code(it.contender.program.failure_code, elect::run(it, before))
+        Coordination::Lock(args) => {
+            with_failure_code(args.program.failure_code, lock::run(args, global_options))
         }
-        Coordination::Barrier(it) => with_code(it.program.failure_code, barrier::run(it, before)),
-        Coordination::Member(it) => with_code(it.program.failure_code, member::run(it, before)),
-        Coordination::Counter(it) => connect::block_on(counter::run(it, before)),
-        Coordination::WaitFor(it) => connect::block_on(wait_for::run(it, before)),
+        Coordination::Elect(args) => with_failure_code(
+            args.contender.program.failure_code,
+            elect::run(args, global_options),
+        ),
+        Coordination::Barrier(args) => with_failure_code(
+            args.program.failure_code,
+            barrier::run(args, global_options),
+        ),
+        Coordination::Member(args) => {
+            with_failure_code(args.program.failure_code, member::run(args, global_options))
+        }
+        Coordination::Counter(args) => connect::block_on(counter::run(args, global_options)),
+        Coordination::WaitFor(args) => connect::block_on(wait_for::run(args, global_options)),
         Coordination::Watchdog => watchdog::run(),
     }
 }
 
 /// Runs a command whose own failures get the exit code of `--failure-code`.
-fn with_code(code: Option<u8>, command: impl Future<Output = Result<()>>) -> Result<()> {
+fn with_failure_code(code: Option<u8>, command: impl Future<Output = Result<()>>) -> Result<()> {
     connect::block_on(command).map_err(|mut failure| {
         if let Exit::Failed | Exit::NoConnection | Exit::Lost | Exit::TimedOut = failure.exit {
             failure.exit = code.map_or(failure.exit, Exit::Code);
@@ -166,14 +174,15 @@ fn with_code(code: Option<u8>, command: impl Future<Output = Result<()>>) -> Res
     })
 }
 
-/// Waits for `work` until the timeout or a signal.
-async fn wait<T, E: Into<Failure>>(
-    what: &str,
+/// Waits for `work` until the timeout or a signal. `label` names the operation in the error
+/// message.
+async fn wait_interruptibly<T, E: Into<Failure>>(
+    label: &str,
     timeout: Option<Duration>,
     signals: &mut Signals,
     work: impl Future<Output = Result<T, E>>,
 ) -> Result<T> {
-    let too_late = async {
+    let timer = async {
         match timeout {
             Some(timeout) => tokio::time::sleep(timeout).await,
             None => std::future::pending().await,
@@ -182,17 +191,17 @@ async fn wait<T, E: Into<Failure>>(
     tokio::select! {
         biased;
         signal = signals.next() => Err(Failure::new(Exit::Signal(signal.code()), "")),
-        done = work => done.map_err(Into::into),
-        () = too_late => {
+        result = work => result.map_err(Into::into),
+        () = timer => {
             let waited = timeout.unwrap_or_default();
-            Err(Failure::new(Exit::TimedOut, format!("{what}: timed out after {waited:?}")))
+            Err(Failure::new(Exit::TimedOut, format!("{label}: timed out after {waited:?}")))
         }
     }
 }
 
 /// Opens a session, unless a signal comes first.
-async fn session(arguments: &ConnectArguments, signals: &mut Signals) -> Result<Client> {
-    wait("connect", None, signals, arguments.connect()).await
+async fn open_session(arguments: &ConnectArguments, signals: &mut Signals) -> Result<Client> {
+    wait_interruptibly("connect", None, signals, arguments.connect()).await
 }
 
 /// Opens a session, runs `work` in it, and closes it.
@@ -201,10 +210,10 @@ async fn in_session<T>(
     work: impl AsyncFnOnce(&Client, &mut Signals) -> Result<T>,
 ) -> Result<T> {
     let mut signals = Signals::listen()?;
-    let client = session(arguments, &mut signals).await?;
-    let done = work(&client, &mut signals).await;
+    let client = open_session(arguments, &mut signals).await?;
+    let result = work(&client, &mut signals).await;
     close(&client).await;
-    done
+    result
 }
 
 /// Closes the session, which releases everything that it holds.

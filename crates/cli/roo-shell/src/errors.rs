@@ -9,7 +9,7 @@ use crate::failure::{Exit, Failure, Result, exit_of};
 use crate::terminal::and_more;
 
 /// The error for a failed operation on `path`.
-pub fn refused(error: &Error, path: &str) -> Failure {
+pub fn operation_failure(error: &Error, path: &str) -> Failure {
     let zkcli = match error.kind() {
         // zkCli has no messages for these.
         ErrorKind::TooLarge { .. }
@@ -20,33 +20,34 @@ pub fn refused(error: &Error, path: &str) -> Failure {
         | ErrorKind::Protocol(_)
         | ErrorKind::Closed
         | ErrorKind::TimedOut => error.to_string(),
-        kind => worded(kind.code(), path).unwrap_or_else(|| keeper(kind.code(), path)),
+        kind => zkcli_message(kind.code(), path)
+            .unwrap_or_else(|| keeper_exception_message(kind.code(), path)),
     };
     let exit = exit_of(error);
     let zkcli = match exit {
-        Exit::Lost => lost(error, zkcli),
+        Exit::Lost => with_connection_advice(error, zkcli),
         _ => zkcli,
     };
-    let text = plain(error, path).unwrap_or_else(|| error.reason().to_string());
-    Failure::new(exit, text).or_in_zkcli(zkcli)
+    let text = native_message(error, path).unwrap_or_else(|| error.reason().to_string());
+    Failure::new(exit, text).with_zkcli_message(zkcli)
 }
 
-/// Like [`refused`], for an error that has its path.
-pub fn refused_node(error: Error) -> Failure {
-    refused(&error, error.path().unwrap_or_default())
+/// Like [`operation_failure`], but takes the path from the error.
+pub fn node_failure(error: Error) -> Failure {
+    operation_failure(&error, error.path().unwrap_or_default())
 }
 
 /// The exit code for a failure after `done` changes have been made.
 pub const fn exit_after(done: usize, failure: &Failure) -> Exit {
     match failure.exit {
         Exit::Lost => Exit::Lost,
-        _ if done > 0 => Exit::HalfDone,
+        _ if done > 0 => Exit::PartiallyDone,
         exit => exit,
     }
 }
 
-/// Lists the nodes that the session may read, for commands that only read. The second result is an
-/// error if there are others: return it after printing the rest.
+/// Lists the nodes below `root`, down to `levels` deep, skipping those that the session may not
+/// read. The second result is an error if any were skipped: return it after printing the listing.
 pub async fn list_readable(
     client: &Client,
     root: &str,
@@ -54,7 +55,7 @@ pub async fn list_readable(
 ) -> Result<(Listing, Result<()>)> {
     check_path(root)?;
     let mut listing = Listing::read(client, root, levels).await;
-    let skipped = listing.skip_unreadable().map_err(refused_node)?;
+    let skipped = listing.skip_unreadable().map_err(node_failure)?;
     let completeness = skipped.split_first().map_or(Ok(()), |(first, others)| {
         let others = and_more(others.len());
         let text = format!("skipped nodes without read permission: {first}{others}");
@@ -63,8 +64,8 @@ pub async fn list_readable(
     Ok((listing, completeness))
 }
 
-/// Our message, if it can say more than the client's because it knows the path.
-fn plain(error: &Error, path: &str) -> Option<String> {
+/// RooKeeper's own message for an error at `path`; `None` if the client's generic message will do.
+fn native_message(error: &Error, path: &str) -> Option<String> {
     let parent = match path.rsplit_once('/') {
         Some(("", _)) | None => "/",
         Some((parent, _)) => parent,
@@ -125,8 +126,9 @@ fn plain(error: &Error, path: &str) -> Option<String> {
     })
 }
 
-/// Adds whether a change without a reply may have taken effect.
-fn lost(error: &Error, text: String) -> String {
+/// Appends advice to the message for a lost connection or session, such as that the change may have
+/// taken effect.
+fn with_connection_advice(error: &Error, text: String) -> String {
     if error.outcome_unknown() {
         return format!(
             "{text}: it is not known whether the change was made; check before retrying"
@@ -139,7 +141,8 @@ fn lost(error: &Error, text: String) -> String {
     }
 }
 
-fn worded(code: ErrorCode, path: &str) -> Option<String> {
+/// zkCli's message for an error code, if it has a specific one.
+fn zkcli_message(code: ErrorCode, path: &str) -> Option<String> {
     Some(match code {
         ErrorCode::NO_NODE => format!("Node does not exist: {path}"),
         ErrorCode::NO_CHILDREN_FOR_EPHEMERALS => {
@@ -166,7 +169,7 @@ fn worded(code: ErrorCode, path: &str) -> Option<String> {
 }
 
 /// The message of Java's `KeeperException`.
-pub(super) fn keeper(code: ErrorCode, path: &str) -> String {
+pub(super) fn keeper_exception_message(code: ErrorCode, path: &str) -> String {
     let what = match code {
         ErrorCode::SYSTEM_ERROR => "SystemError",
         ErrorCode::RUNTIME_INCONSISTENCY => "RuntimeInconsistency",
@@ -227,7 +230,7 @@ pub fn check_path(path: &str) -> Result<()> {
         _ => "it contains a character that is not allowed",
     };
     let text = format!("{path:?} is not a valid path: {why}");
-    Err(Failure::failed(text).or_in_zkcli(objection(path)))
+    Err(Failure::failed(text).with_zkcli_message(java_path_error(path)))
 }
 
 /// Like [`check_path`], for a path that gets a sequence number.
@@ -236,7 +239,7 @@ pub(super) fn check_sequential(prefix: &str) -> Result<()> {
 }
 
 /// Java's message for an invalid path.
-fn objection(path: &str) -> String {
+fn java_path_error(path: &str) -> String {
     if path.is_empty() {
         return "Path length must be > 0".to_owned();
     }
@@ -248,14 +251,14 @@ fn objection(path: &str) -> String {
     }
     // Java counts in units of UTF-16.
     let units: Vec<u16> = path.encode_utf16().collect();
-    let is = |at: usize, letter: u8| units.get(at) == Some(&letter.into());
+    let is_char = |at: usize, letter: u8| units.get(at) == Some(&letter.into());
     let found = (1..units.len()).find_map(|at| {
-        let ends = at + 1 == units.len() || is(at + 1, b'/');
-        let is_relative = is(at - 1, b'/') || (is(at - 1, b'.') && is(at - 2, b'/'));
+        let ends_name = at + 1 == units.len() || is_char(at + 1, b'/');
+        let is_relative = is_char(at - 1, b'/') || (is_char(at - 1, b'.') && is_char(at - 2, b'/'));
         let why = match units.get(at)? {
             0 => "null character not allowed",
-            _ if is(at, b'/') && is(at - 1, b'/') => "empty node name specified",
-            _ if is(at, b'.') && ends && is_relative => "relative paths not allowed",
+            _ if is_char(at, b'/') && is_char(at - 1, b'/') => "empty node name specified",
+            _ if is_char(at, b'.') && ends_name && is_relative => "relative paths not allowed",
             0x01..=0x1f | 0x7f..=0x9f | 0xd800..=0xf8ff | 0xfff0.. => "invalid character",
             _ => return None,
         };
@@ -285,7 +288,7 @@ mod tests {
         ];
         for (path, expected) in cases {
             let failure = check_path(path).unwrap_err();
-            let said = failure.zkcli();
+            let said = failure.zkcli_message();
             assert!(said.ends_with(expected), "{path:?}: {said}");
             assert!(failure.text.contains("is not a valid path: "), "{failure}");
         }

@@ -7,8 +7,8 @@ use roo_client::{Error, ErrorKind};
 /// The result of a command, or of a part of one.
 pub type Result<T, E = Failure> = std::result::Result<T, E>;
 
-/// How a command ended. All commands of `roo` use these exit codes, except that a server has
-/// those of Apache ZooKeeper's.
+/// How a command ended. All commands of `roo` use these exit codes, except `roo server`, which uses
+/// Apache ZooKeeper's.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Exit {
     /// The server refused the request, a file could not be read or written, or the ensemble isn't
@@ -22,14 +22,14 @@ pub enum Exit {
     /// unknown, the message says so.
     Lost,
     /// Only some of the changes were made; the message says which.
-    HalfDone,
+    PartiallyDone,
     /// A check ran to its end, and found problems or differences.
     Problems,
     /// Interrupted by ctrl-C.
     Interrupted,
-    /// Timed out; the same code as that of `timeout`.
+    /// Timed out; the same code as that of the Unix command `timeout`.
     TimedOut,
-    /// The program exists but cannot be run; the same code as that of `env`.
+    /// The program exists but cannot be run; the same code as in Unix shells.
     CannotRun,
     /// No such command in the shell (as in zkCli), or no such program.
     NoCommand,
@@ -37,7 +37,7 @@ pub enum Exit {
     Signal(u8),
     /// The code of a program that the command ran, or one that the command defines itself.
     Code(u8),
-    /// Not a failure: the reader of the output has gone.
+    /// Not a failure: stdout was closed by its reader, as in `roo tree | head`.
     BrokenPipe,
 }
 
@@ -50,7 +50,7 @@ impl Exit {
             Self::Usage => 2,
             Self::NoConnection => 3,
             Self::Lost => 4,
-            Self::HalfDone => 5,
+            Self::PartiallyDone => 5,
             Self::Problems => 6,
             Self::TimedOut => 124,
             Self::CannotRun => 126,
@@ -88,25 +88,25 @@ impl Failure {
     }
 
     /// Adds zkCli's message, for scripts that look for it.
-    pub(crate) fn or_in_zkcli(self, words: impl Into<Box<str>>) -> Self {
-        let zkcli = Some(words.into());
+    pub(crate) fn with_zkcli_message(self, message: impl Into<Box<str>>) -> Self {
+        let zkcli = Some(message.into());
         Self { zkcli, ..self }
     }
 
     /// Replaces the message.
-    pub fn reworded(self, text: impl Into<String>) -> Self {
+    pub fn with_message(self, text: impl Into<String>) -> Self {
         let text = text.into();
         Self { text, ..self }
     }
 
     /// zkCli's message, or ours if there is none.
-    pub(crate) fn zkcli(&self) -> &str {
+    pub(crate) fn zkcli_message(&self) -> &str {
         self.zkcli.as_deref().unwrap_or(&self.text)
     }
 
     /// Replaces our message by zkCli's.
-    pub(crate) fn in_zkcli(self) -> Self {
-        let text = self.zkcli().to_owned();
+    pub(crate) fn into_zkcli_wording(self) -> Self {
+        let text = self.zkcli_message().to_owned();
         Self::new(self.exit, text)
     }
 
@@ -135,7 +135,7 @@ impl From<Error> for Failure {
     }
 }
 
-/// Ends a command that has printed everything with this exit code.
+/// Ends a command with the exit code `code`, without printing a message.
 pub fn exit_with(code: u8) -> Result<()> {
     match code {
         0 => Ok(()),
@@ -143,7 +143,7 @@ pub fn exit_with(code: u8) -> Result<()> {
     }
 }
 
-/// Ends a check that has printed its results.
+/// Ends a check without printing a message: with [`Exit::Problems`] if it has found any.
 pub fn exit_if_problems(has_problems: bool) -> Result<()> {
     match has_problems {
         true => Err(Failure::new(Exit::Problems, "")),

@@ -1,12 +1,13 @@
-//! The commands of `roo` that work on nodes, and what all commands share. They are ordinary clients.
+//! The commands of `roo` that work on nodes as an ordinary client, and the code that all commands
+//! of `roo` share.
 //!
 //! - [`failure`]: the error type of commands, and the exit codes.
-//! - [`terminal`]: prints text, tables and JSON safely.
+//! - [`terminal`]: prints text, tables and JSON, with control characters escaped.
 //! - [`output`]: results as text or as JSON.
 //! - [`connect`]: the connection options.
 //! - [`errors`]: the messages for operations that a server refused.
 //! - [`signals`]: the signals that the process receives.
-//! - [`other_tools`]: what other tools call our commands.
+//! - [`other_tools`]: maps the command names of other tools to ours, for suggestions.
 //! - [`shell`]: the shell, zkCli's commands, and `tree`, `cp`, `export` and the like.
 //! - [`coordination`]: `lock`, `elect`, `barrier` and the other recipes.
 //! - [`mirror`]: keeps a directory and a subtree in sync.

@@ -1,11 +1,10 @@
 //! `roo mirror`: synchronises a directory with a subtree, once or continuously.
 //!
-//! `plan` compares both sides with their contents when they were last equal, which `state`
-//! stores. `remote` reads and writes the subtree.
-//! `local` reads and writes the directory's files, and `dir` keeps that inside of it;
-//! `sets` replaces all files of a directory at once.
-//! `step` makes one comparison and the resulting changes, `follow` repeats
-//! that after every change, and `report` prints the results.
+//! `plan` compares both sides with their contents at the last synchronisation, which `state`
+//! stores. `remote` reads and writes the subtree. `local` reads and writes the directory's files,
+//! and `dir` keeps symbolic links from escaping the directory. `sets` replaces all files of a
+//! directory at once. `step` makes one comparison and the resulting changes, `follow` repeats that
+//! after every change, and `report` prints the results.
 
 mod dir;
 mod follow;
@@ -153,7 +152,7 @@ struct PullArguments {
     connect: ConnectArguments,
 }
 
-/// A separate type, because clap takes a `Vec` for an option that can be repeated.
+/// The value of `--acl`. It's a newtype because clap treats a bare `Vec` as a repeatable option.
 #[derive(Clone, Debug)]
 struct AclList(Vec<Acl>);
 
@@ -171,7 +170,11 @@ fn parse_mode(text: &str) -> Result<u32, String> {
 /// Which side is changed.
 #[derive(Clone, Debug)]
 enum Direction {
+    /// From the directory to the subtree. `in_parts` allows several transactions (`--not-atomic`),
+    /// and `acl` is for new nodes.
     Push { in_parts: bool, acl: Vec<Acl> },
+    /// From the subtree to the directory. `is_plain` writes ordinary files instead of switching
+    /// symbolic links (`--plain`), and `mode` sets their permissions.
     Pull { is_plain: bool, mode: Option<u32> },
 }
 
@@ -185,8 +188,8 @@ struct Task {
     connect: ConnectArguments,
 }
 
-/// Runs the command. `before` contains the options before the command's name.
-pub fn run(arguments: MirrorArguments, before: &ConnectArguments) -> Result<()> {
+/// Runs the command. `global_options` contains the options before the command's name.
+pub fn run(arguments: MirrorArguments, global_options: &ConnectArguments) -> Result<()> {
     let task = match arguments.command {
         Command::Push(push) => Task {
             direction: Direction::Push {
@@ -196,7 +199,7 @@ pub fn run(arguments: MirrorArguments, before: &ConnectArguments) -> Result<()> 
             dir: push.dir,
             path: push.path,
             common: push.common,
-            connect: push.connect.or(before),
+            connect: push.connect.merge(global_options),
         },
         Command::Pull(pull) => Task {
             direction: Direction::Pull {
@@ -206,7 +209,7 @@ pub fn run(arguments: MirrorArguments, before: &ConnectArguments) -> Result<()> 
             dir: pull.dir,
             path: pull.path,
             common: pull.common,
-            connect: pull.connect.or(before),
+            connect: pull.connect.merge(global_options),
         },
     };
     connect::block_on(task.run())
@@ -246,8 +249,8 @@ impl Task {
             return Err(Failure::usage(format!("{path} is reserved for the server")));
         }
         if !is_push && !self.common.dry_run {
-            let made = std::fs::create_dir_all(&self.dir);
-            made.map_err(|error| local::failed("cannot create", &self.dir, &error))?;
+            let created = std::fs::create_dir_all(&self.dir);
+            created.map_err(|error| local::io_failure("cannot create", &self.dir, &error))?;
         }
         if !self.dir.is_dir() {
             let exit = if self.dir.exists() || is_push {

@@ -7,7 +7,7 @@ use std::io::{self, BufWriter, IsTerminal, Stdout, Write};
 use serde::Serialize;
 
 use crate::failure::{Failure, Result};
-use crate::terminal::{self, visible, visible_json, visible_lines};
+use crate::terminal::{self, escape, escape_json, escape_multiline};
 
 /// The output streams of a command and their settings.
 pub struct Output {
@@ -59,42 +59,42 @@ impl Output {
     /// Writes a list as a table or as a JSON array.
     pub fn table<const N: usize>(
         &mut self,
-        head: [&str; N],
+        headers: [&str; N],
         rows: impl Iterator<Item = [String; N]>,
         json: &impl Serialize,
     ) -> Result<()> {
         if self.json {
             return self.json(json);
         }
-        self.text(&terminal::table(head, rows, 0..0))
+        self.text(&terminal::table(headers, rows, 0..0))
     }
 
     /// Writes a line. On a terminal, control characters are escaped.
     pub(crate) fn line(&mut self, text: impl Display) -> Result<()> {
         if self.escapes {
-            return self.painted(visible_lines(&text.to_string()));
+            return self.escaped_line(escape_multiline(&text.to_string()));
         }
-        self.painted(text)
+        self.escaped_line(text)
     }
 
-    /// Writes a line in which [`Output::paint`] or [`Output::name`] has already escaped all
-    /// untrusted parts.
-    pub(crate) fn painted(&mut self, text: impl Display) -> Result<()> {
+    /// Writes a line whose untrusted parts have already been escaped, by [`Output::paint`] or
+    /// [`Output::escape_name`].
+    pub(crate) fn escaped_line(&mut self, text: impl Display) -> Result<()> {
         self.bytes(format!("{text}\n").as_bytes())
     }
 
     /// Writes text without a line break.
     pub(crate) fn text(&mut self, text: &str) -> Result<()> {
         if self.escapes {
-            return self.bytes(visible_lines(text).as_bytes());
+            return self.bytes(escape_multiline(text).as_bytes());
         }
         self.bytes(text.as_bytes())
     }
 
-    /// An untrusted name as part of a line: on a terminal it's escaped, so it cannot end the line.
-    pub(crate) fn name<'t>(&self, text: &'t str) -> Cow<'t, str> {
+    /// Escapes an untrusted name if the output is a terminal, so that it can't break the line.
+    pub(crate) fn escape_name<'t>(&self, text: &'t str) -> Cow<'t, str> {
         if self.escapes {
-            visible(text)
+            escape(text)
         } else {
             Cow::Borrowed(text)
         }
@@ -103,7 +103,7 @@ impl Output {
     /// Writes raw bytes.
     pub(crate) fn bytes(&mut self, bytes: &[u8]) -> Result<()> {
         let written = self.out.write_all(bytes);
-        written.map_err(|error| terminal::unwritten(&error))?;
+        written.map_err(|error| terminal::output_failure(&error))?;
         if self.flushes { self.flush() } else { Ok(()) }
     }
 
@@ -112,23 +112,23 @@ impl Output {
         let text = serde_json::to_string(value);
         let text = text.map_err(|error| Failure::failed(error.to_string()))?;
         if self.escapes {
-            return self.painted(visible_json(&text));
+            return self.escaped_line(escape_json(&text));
         }
-        self.painted(text)
+        self.escaped_line(text)
     }
 
     /// Flushes stdout and writes a line to stderr.
     pub(crate) fn note(&mut self, text: impl Display) {
         // If this fails, there's no way to report it.
         let _ = self.out.flush();
-        terminal::complain(text);
+        terminal::print_stderr(text);
     }
 
     /// Flushes stdout.
     pub(crate) fn flush(&mut self) -> Result<()> {
         self.out
             .flush()
-            .map_err(|error| terminal::unwritten(&error))
+            .map_err(|error| terminal::output_failure(&error))
     }
 
     /// Writes a node's data and a line break. For a terminal, control characters are escaped; other
@@ -143,7 +143,7 @@ impl Output {
 
     /// A name in a colour, if colours are enabled.
     pub(crate) fn paint(&self, colour: Colour, text: &str) -> String {
-        let text = self.name(text);
+        let text = self.escape_name(text);
         if !self.colours || text.is_empty() {
             return text.into_owned();
         }

@@ -12,9 +12,9 @@ mod extra;
 mod format;
 mod interactive;
 mod line;
-mod nearest;
 mod options;
 mod progress;
+mod suggest;
 mod table;
 mod zk;
 
@@ -31,7 +31,7 @@ use progress::RunningCommand;
 
 pub use entry::{Request, augment, recognise, run_extra};
 pub use extra::Extra;
-pub use extra::export::{Sink, appear, beside, is_folder};
+pub use extra::export::{Sink, commit_file, is_folder, temp_path};
 pub use format::{base64, kind_name, ttl_ms};
 pub use zk::quota::put as put_quota;
 
@@ -46,7 +46,7 @@ pub(super) struct Shell {
     client: Option<Client>,
     history: Vec<String>,
     print_watches: bool,
-    doing: RunningCommand,
+    running: RunningCommand,
     /// Whether to print zkCli's error messages.
     for_zkcli: bool,
     parsing: Parsing,
@@ -79,7 +79,7 @@ impl Shell {
             client: None,
             history: Vec::new(),
             print_watches: true,
-            doing: RunningCommand::default(),
+            running: RunningCommand::default(),
             for_zkcli: false,
             parsing: Parsing::Checked,
         }
@@ -95,7 +95,7 @@ impl Shell {
     /// Opens a session.
     async fn connect(&mut self) -> Result<()> {
         let client = self.arguments.connect().await?;
-        self.events.session(&client);
+        self.events.forward_session(&client);
         self.client = Some(client);
         Ok(())
     }
@@ -135,29 +135,28 @@ impl Shell {
     }
 
     /// Runs a line that the user has entered.
-    async fn line(&mut self, line: &str) -> Result<Flow> {
+    async fn run_line(&mut self, line: &str) -> Result<Flow> {
         self.history.push(line.to_owned());
-        let words = self.words(line)?;
+        let words = self.split_words(line)?;
         if words.first().is_some_and(|name| name == "redo") && words.len() > 1 {
             self.check_arguments("redo", words.get(1..).unwrap_or_default())?;
-            let number = words.get(1).and_then(|text| decode(text));
+            let number = words.get(1).and_then(|text| parse_java_int(text));
             // The last entry is the current line.
             let earlier = self.history.len() - 1;
             let number = number.filter(|number| *number < earlier);
-            let Some(again) = number.and_then(|number| self.history.get(number)).cloned() else {
+            let Some(repeated) = number.and_then(|number| self.history.get(number)).cloned() else {
                 return Err(
                     Failure::failed("there is no command with this number in the history")
-                        .or_in_zkcli("Command index out of range"),
+                        .with_zkcli_message("Command index out of range"),
                 );
             };
-            let words = self.words(&again)?;
+            let words = self.split_words(&repeated)?;
             if words.first().is_some_and(|name| name == "redo") {
-                return Err(
-                    Failure::failed("redo cannot repeat a redo").or_in_zkcli("No redoing redos")
-                );
+                return Err(Failure::failed("redo cannot repeat a redo")
+                    .with_zkcli_message("No redoing redos"));
             }
             if let Some(last) = self.history.last_mut() {
-                *last = again;
+                *last = repeated;
             }
             return self.command(&words).await;
         }
@@ -165,7 +164,7 @@ impl Shell {
     }
 
     /// Splits a line into words.
-    fn words(&mut self, line: &str) -> Result<Vec<String>> {
+    fn split_words(&mut self, line: &str) -> Result<Vec<String>> {
         let (words, unclosed) = line::split(line);
         if let Some(quote) = unclosed {
             self.on_ignored_input(Failure::usage(format!("the closing {quote} is missing")))?;
@@ -173,13 +172,14 @@ impl Shell {
         Ok(words)
     }
 
-    /// Checks that a command of zkCli uses all its arguments. The command reports other mistakes.
+    /// Checks that one of zkCli's commands has no surplus arguments. Other mistakes are left for
+    /// the command itself to report.
     fn check_arguments(&mut self, name: &str, rest: &[String]) -> Result<()> {
         let spec = table::find(if name == "exit" { "quit" } else { name });
-        let Some(Ok(given)) = spec.map(|spec| options::read(spec, rest)) else {
+        let Some(Ok(args)) = spec.map(|spec| options::read(spec, rest)) else {
             return Ok(());
         };
-        entry::check_surplus(&given).or_else(|failure| self.on_ignored_input(failure))
+        entry::check_surplus(&args).or_else(|failure| self.on_ignored_input(failure))
     }
 
     fn on_ignored_input(&mut self, failure: Failure) -> Result<()> {
@@ -199,13 +199,13 @@ impl Shell {
         let json = self.out.json;
         let is_known = table::find(name).is_some() || extra::is_command(name);
         self.out.json |= is_known && rest.iter().any(|word| word == "--json");
-        let done = self.named(name, rest, words).await;
-        let done = done.map_err(|failure| failure.formatted(self.out.json));
+        let result = self.dispatch(name, rest, words).await;
+        let result = result.map_err(|failure| failure.formatted(self.out.json));
         self.out.json = json;
-        done
+        result
     }
 
-    async fn named(&mut self, name: &str, rest: &[String], words: &[String]) -> Result<Flow> {
+    async fn dispatch(&mut self, name: &str, rest: &[String], words: &[String]) -> Result<Flow> {
         self.check_arguments(name, rest)?;
         if matches!(name, "quit" | "exit") {
             return Ok(Flow::Quit);
@@ -219,7 +219,7 @@ impl Shell {
             if self.for_zkcli {
                 self.out.note(table::overview().trim_end_matches('\n'));
             }
-            return Err(no_command(name));
+            return Err(unknown_command(name));
         }
         self.builtin(name, rest).await?;
         if !self.is_alive() {
@@ -234,15 +234,15 @@ impl Shell {
                 self.out.text(&help.to_string())?;
             }
             Some(spec) => {
-                let given = options::read(spec, rest)?;
-                zk::run(self, given).await?;
+                let args = options::read(spec, rest)?;
+                zk::run(self, args).await?;
             }
             None => extra::run_words(self, words).await?,
         }
         Ok(Flow::Continue)
     }
 
-    /// Scripts for zkCli get its error for `-h`.
+    /// Whether the arguments ask for help. In scripts for zkCli, `-h` doesn't: it's an error there.
     fn asks_for_help(&self, words: &[String]) -> bool {
         let mut options = words.iter().take_while(|word| *word != "--");
         options.any(|word| word == "--help" || (word == "-h" && !self.for_zkcli))
@@ -252,6 +252,7 @@ impl Shell {
     async fn builtin(&mut self, name: &str, rest: &[String]) -> Result<()> {
         match (name, rest.first()) {
             ("history", _) => {
+                // zkCli lists the last eleven commands.
                 let first = self.history.len().saturating_sub(11);
                 for (number, line) in self.history.iter().enumerate().skip(first) {
                     self.out.line(format!("{number} - {line}"))?;
@@ -281,7 +282,7 @@ impl Shell {
                 let help = command.render_long_help();
                 self.out.text(&help.to_string())
             }
-            (None, Some(name)) => Err(no_command(name)),
+            (None, Some(name)) => Err(unknown_command(name)),
             (None, None) => {
                 for (name, about) in entry::overview() {
                     self.out.line(format!("  {name:<22}{about}"))?;
@@ -299,7 +300,7 @@ impl Shell {
         for _ in 0..8 {
             tokio::task::yield_now().await;
         }
-        while let Some(text) = self.events.ready() {
+        while let Some(text) = self.events.try_next() {
             if self.print_watches {
                 self.out.line(text)?;
             }
@@ -309,22 +310,22 @@ impl Shell {
 }
 
 /// The error for an unknown command.
-fn no_command(name: &str) -> Failure {
+fn unknown_command(name: &str) -> Failure {
     let known = entry::overview();
     let known = known.iter().map(|(known, _)| known.as_str());
-    let same =
-        other_tools::equivalent(name).filter(|same| known.clone().any(|known| known == *same));
-    let near = same.or_else(|| nearest::nearest(name, known));
-    let advice = match near {
-        Some(near) => format!("did you mean {near}?"),
+    let equivalent = other_tools::equivalent(name)
+        .filter(|equivalent| known.clone().any(|known| known == *equivalent));
+    let suggestion = equivalent.or_else(|| suggest::nearest(name, known));
+    let advice = match suggestion {
+        Some(suggestion) => format!("did you mean {suggestion}?"),
         None => "help lists all commands".to_owned(),
     };
     Failure::new(Exit::NoCommand, format!("unknown command {name}; {advice}"))
-        .or_in_zkcli(format!("Command not found: Command not found {name}"))
+        .with_zkcli_message(format!("Command not found: Command not found {name}"))
 }
 
 /// Parses a number like Java's `Integer.decode`.
-fn decode(text: &str) -> Option<usize> {
+fn parse_java_int(text: &str) -> Option<usize> {
     if let Some(hex) = text.strip_prefix("0x").or_else(|| text.strip_prefix("0X")) {
         return usize::from_str_radix(hex, 16).ok();
     }
@@ -340,11 +341,11 @@ mod tests {
 
     #[test]
     fn line_numbers_are_parsed_like_javas() {
-        assert_eq!(decode("12"), Some(12));
-        assert_eq!(decode("0"), Some(0));
-        assert_eq!(decode("0x1f"), Some(31));
-        assert_eq!(decode("010"), Some(8));
-        assert_eq!(decode("-1"), None);
-        assert_eq!(decode("x"), None);
+        assert_eq!(parse_java_int("12"), Some(12));
+        assert_eq!(parse_java_int("0"), Some(0));
+        assert_eq!(parse_java_int("0x1f"), Some(31));
+        assert_eq!(parse_java_int("010"), Some(8));
+        assert_eq!(parse_java_int("-1"), None);
+        assert_eq!(parse_java_int("x"), None);
     }
 }

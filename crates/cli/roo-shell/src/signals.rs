@@ -57,7 +57,7 @@ impl Signals {
     /// Starts listening. Signals that are ignored at startup (`nohup`) stay ignored.
     pub fn listen() -> Result<Self> {
         let mut signals: Vec<Signal> = NAMES.iter().map(|(_, signal)| *signal).collect();
-        // All others are forwarded.
+        // KILL can't be caught, and ALRM isn't forwarded to programs, so neither needs a handler.
         signals.retain(|signal| !matches!(*signal, Signal::KILL | Signal::ALARM));
         let ignored = roo_os::process::ignored_signals(&signals);
         let mut streams = Vec::new();

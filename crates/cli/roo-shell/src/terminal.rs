@@ -1,5 +1,5 @@
-//! All terminal output goes through this module. It escapes control characters, because text from
-//! other sources may contain them, and ends a command quietly when its reader has gone (`| head`).
+//! All terminal output goes through this module. It escapes control characters, which untrusted
+//! text may contain, and ends a command quietly when stdout is a closed pipe, as with `| head`.
 
 use std::borrow::Cow;
 use std::fmt::{self, Display};
@@ -14,45 +14,45 @@ use crate::failure::{Exit, Failure, Result};
 
 /// Text from a server, a file or the network, safe to print in one line of a terminal or a table.
 /// Control characters, and those that reorder or hide text, are escaped as in `\u{1b}`.
-pub fn visible(text: &str) -> Cow<'_, str> {
-    escaped(text, is_unsafe)
+pub fn escape(text: &str) -> Cow<'_, str> {
+    escape_matching(text, is_unsafe)
 }
 
-/// Like [`visible`], but keeps line breaks and tabs.
-pub fn visible_lines(text: &str) -> Cow<'_, str> {
-    escaped(text, |c| is_unsafe(c) && !matches!(c, '\n' | '\t'))
+/// Like [`escape`], but keeps line breaks and tabs.
+pub fn escape_multiline(text: &str) -> Cow<'_, str> {
+    escape_matching(text, |c| is_unsafe(c) && !matches!(c, '\n' | '\t'))
 }
 
 /// Makes JSON safe for a terminal. Unsafe characters only occur in strings, where `\uXXXX` is
 /// equivalent.
-pub fn visible_json(json: &str) -> Cow<'_, str> {
+pub fn escape_json(json: &str) -> Cow<'_, str> {
     if !json.contains(is_unsafe) {
         return Cow::Borrowed(json);
     }
     let mut out = String::with_capacity(json.len());
-    for letter in json.chars() {
-        if is_unsafe(letter) {
+    for character in json.chars() {
+        if is_unsafe(character) {
             let mut units = [0; 2];
-            for unit in letter.encode_utf16(&mut units) {
+            for unit in character.encode_utf16(&mut units) {
                 out.push_str(&format!("\\u{unit:04x}"));
             }
         } else {
-            out.push(letter);
+            out.push(character);
         }
     }
     Cow::Owned(out)
 }
 
-fn escaped(text: &str, is_escaped: impl Fn(char) -> bool) -> Cow<'_, str> {
+fn escape_matching(text: &str, is_escaped: impl Fn(char) -> bool) -> Cow<'_, str> {
     if !text.contains(&is_escaped) {
         return Cow::Borrowed(text);
     }
     let mut out = String::with_capacity(text.len() + 8);
-    for letter in text.chars() {
-        if is_escaped(letter) {
-            out.extend(letter.escape_default());
+    for character in text.chars() {
+        if is_escaped(character) {
+            out.extend(character.escape_default());
         } else {
-            out.push(letter);
+            out.push(character);
         }
     }
     Cow::Owned(out)
@@ -60,9 +60,9 @@ fn escaped(text: &str, is_escaped: impl Fn(char) -> bool) -> Cow<'_, str> {
 
 /// Control characters (C0, DEL, C1), line and paragraph separators, characters that change the
 /// writing direction, and invisible characters.
-fn is_unsafe(letter: char) -> bool {
-    letter.is_control()
-        || matches!(letter,
+fn is_unsafe(character: char) -> bool {
+    character.is_control()
+        || matches!(character,
             '\u{61c}'
             | '\u{200e}'..='\u{200f}'
             | '\u{2028}'..='\u{202e}'
@@ -71,14 +71,14 @@ fn is_unsafe(letter: char) -> bool {
             | '\u{e0000}'..='\u{e007f}')
 }
 
-/// Aligns columns under their names. Those in `numbers` are aligned to the right.
+/// Formats a table with aligned columns. The columns whose index is in `numeric` are right-aligned.
 pub fn table<const N: usize>(
-    head: [&str; N],
+    headers: [&str; N],
     rows: impl Iterator<Item = [String; N]>,
-    numbers: Range<usize>,
+    numeric: Range<usize>,
 ) -> String {
-    let mut all = vec![head.map(str::to_owned)];
-    all.extend(rows.map(|row| row.map(|cell| visible(&cell).into_owned())));
+    let mut all = vec![headers.map(str::to_owned)];
+    all.extend(rows.map(|row| row.map(|cell| escape(&cell).into_owned())));
     let mut widths = [0; N];
     for row in &all {
         for (width, cell) in widths.iter_mut().zip(row) {
@@ -89,7 +89,7 @@ pub fn table<const N: usize>(
     for row in &all {
         let cells = row.iter().zip(widths).enumerate();
         let line: Vec<String> = cells
-            .map(|(at, (cell, width))| match numbers.contains(&at) {
+            .map(|(at, (cell, width))| match numeric.contains(&at) {
                 true => format!("{cell:>width$}"),
                 false => format!("{cell:<width$}"),
             })
@@ -108,7 +108,7 @@ pub fn utc(ms: i64) -> String {
     }
 }
 
-/// The end of a list of which only the beginning is shown.
+/// Returns " and N more" for a truncated list, or nothing if `count` is 0.
 pub(crate) fn and_more(count: usize) -> String {
     match count {
         0 => String::new(),
@@ -116,35 +116,35 @@ pub(crate) fn and_more(count: usize) -> String {
     }
 }
 
-/// Standard output. Writing fails with `ReaderGone` when the reader has gone.
+/// Standard output. A broken pipe is reported as `StdoutClosed`, to tell it from other I/O errors.
 #[derive(Debug)]
 pub struct Stdout;
 
 impl Write for Stdout {
     fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
-        io::stdout().write(bytes).map_err(named)
+        io::stdout().write(bytes).map_err(tag_broken_pipe)
     }
 
     fn flush(&mut self) -> io::Result<()> {
-        io::stdout().flush().map_err(named)
+        io::stdout().flush().map_err(tag_broken_pipe)
     }
 }
 
 /// The program that reads our standard output has ended.
 #[derive(Debug)]
-struct ReaderGone;
+struct StdoutClosed;
 
-impl Display for ReaderGone {
+impl Display for StdoutClosed {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str("standard output was closed")
     }
 }
 
-impl std::error::Error for ReaderGone {}
+impl std::error::Error for StdoutClosed {}
 
-fn named(error: io::Error) -> io::Error {
+fn tag_broken_pipe(error: io::Error) -> io::Error {
     match error.kind() {
-        ErrorKind::BrokenPipe => io::Error::new(ErrorKind::BrokenPipe, ReaderGone),
+        ErrorKind::BrokenPipe => io::Error::new(ErrorKind::BrokenPipe, StdoutClosed),
         _ => error,
     }
 }
@@ -158,24 +158,24 @@ pub fn print(line: impl Display) -> Result<()> {
 pub fn print_json(value: &impl Serialize) -> Result<()> {
     let text = serde_json::to_string(value);
     let text = text.map_err(|error| Failure::failed(error.to_string()))?;
-    print(visible_json(&text))
+    print(escape_json(&text))
 }
 
 /// Prints text and flushes it.
 pub fn print_text(text: &str) -> Result<()> {
-    draw(&visible_lines(text))
+    print_raw(&escape_multiline(text))
 }
 
 /// Like [`print_text`], but control sequences take effect. The caller must have escaped all text
 /// from other sources.
-pub fn draw(text: &str) -> Result<()> {
+pub fn print_raw(text: &str) -> Result<()> {
     let mut out = Stdout;
-    let done = out.write_all(text.as_bytes()).and_then(|()| out.flush());
-    done.map_err(|error| unwritten(&error))
+    let result = out.write_all(text.as_bytes()).and_then(|()| out.flush());
+    result.map_err(|error| output_failure(&error))
 }
 
-/// The failure when a command cannot write its output. If the reader has gone, it isn't an error.
-pub fn unwritten(error: &io::Error) -> Failure {
+/// Converts an error from writing to stdout. A broken pipe ends the command quietly, with success.
+pub fn output_failure(error: &io::Error) -> Failure {
     match error.kind() {
         ErrorKind::BrokenPipe => Failure::new(Exit::BrokenPipe, ""),
         _ => Failure::failed(format!("cannot write the output: {error}")),
@@ -183,15 +183,15 @@ pub fn unwritten(error: &io::Error) -> Failure {
 }
 
 /// Prints a message to stderr, ignoring errors.
-pub fn complain(message: impl Display) {
+pub fn print_stderr(message: impl Display) {
     let message = message.to_string();
-    let _ = writeln!(io::stderr(), "{}", visible_lines(&message));
+    let _ = writeln!(io::stderr(), "{}", escape_multiline(&message));
 }
 
-/// Tells somebody who waits at a terminal what takes so long.
+/// Prints a progress message to stderr, but only if that's a terminal.
 pub fn report_progress(message: impl Display) {
     if io::stderr().is_terminal() {
-        complain(message);
+        print_stderr(message);
     }
 }
 
@@ -200,8 +200,8 @@ impl Failure {
     pub fn report(&self, prefix: &str) -> ExitCode {
         match self.text.as_str() {
             "" => {}
-            object if self.is_json => complain(object),
-            _ => complain(format_args!("{prefix}{self}")),
+            object if self.is_json => print_stderr(object),
+            _ => print_stderr(format_args!("{prefix}{self}")),
         }
         ExitCode::from(self.exit.code())
     }
@@ -214,12 +214,13 @@ impl Failure {
         let object = serde_json::json!({ "error": self.text, "exit": self.exit.code() });
         Self {
             is_json: true,
-            ..Self::new(self.exit, visible_json(&object.to_string()))
+            ..Self::new(self.exit, escape_json(&object.to_string()))
         }
     }
 }
 
-/// Code that reads files collects the causes of an error with `anyhow`.
+/// Commands that read files use `anyhow`. This keeps a wrapped `Failure` as it is, and otherwise
+/// joins the error's causes into one message.
 impl From<anyhow::Error> for Failure {
     fn from(error: anyhow::Error) -> Self {
         if let Some(failure) = error.downcast_ref::<Self>() {
@@ -230,16 +231,16 @@ impl From<anyhow::Error> for Failure {
             .filter_map(|it| it.downcast_ref::<io::Error>());
         if io_errors
             .filter_map(io::Error::get_ref)
-            .any(|it| it.is::<ReaderGone>())
+            .any(|it| it.is::<StdoutClosed>())
         {
             return Self::new(Exit::BrokenPipe, "");
         }
-        Self::failed(reasons(&error))
+        Self::failed(error_chain_text(&error))
     }
 }
 
-/// An error and its causes. Some errors already contain their cause.
-fn reasons(error: &anyhow::Error) -> String {
+/// Joins an error and its causes with colons, skipping causes that the text already ends with.
+fn error_chain_text(error: &anyhow::Error) -> String {
     let mut text = String::new();
     for cause in error.chain().map(ToString::to_string) {
         if text.is_empty() {
@@ -259,30 +260,30 @@ mod tests {
     fn foreign_text_cannot_move_the_cursor_or_reorder_a_line() {
         let text = "a `b`\n\u{1b}[2J\t\u{9b}\u{7f}\u{202e}c\u{e9}";
         assert_eq!(
-            visible(text),
+            escape(text),
             "a `b`\\n\\u{1b}[2J\\t\\u{9b}\\u{7f}\\u{202e}c\u{e9}"
         );
         assert_eq!(
-            visible_lines(text),
+            escape_multiline(text),
             "a `b`\n\\u{1b}[2J\t\\u{9b}\\u{7f}\\u{202e}c\u{e9}"
         );
-        assert!(matches!(visible("plain"), Cow::Borrowed("plain")));
+        assert!(matches!(escape("plain"), Cow::Borrowed("plain")));
     }
 
     #[test]
     fn causes_are_not_repeated() {
         let missing = || anyhow::Error::from(io::Error::other("no such file"));
         let error = missing().context("list data: no such file");
-        assert_eq!(reasons(&error), "list data: no such file");
+        assert_eq!(error_chain_text(&error), "list data: no such file");
         let error = missing().context("list data");
-        assert_eq!(reasons(&error), "list data: no such file");
+        assert_eq!(error_chain_text(&error), "list data: no such file");
     }
 
     #[test]
     fn json_means_the_same_on_a_terminal() {
         let value = serde_json::json!({ "a": "\u{9b}2J\u{202e}\u{e0041}\u{1b}" });
         let text = value.to_string();
-        let shown = visible_json(&text);
+        let shown = escape_json(&text);
         assert!(shown.is_ascii(), "{shown}");
         assert_eq!(
             serde_json::from_str::<serde_json::Value>(&shown).unwrap(),
@@ -292,7 +293,7 @@ mod tests {
 
     #[test]
     fn a_closed_output_pipe_is_not_a_failure() {
-        let gone = named(io::Error::from(ErrorKind::BrokenPipe));
+        let gone = tag_broken_pipe(io::Error::from(ErrorKind::BrokenPipe));
         let error = anyhow::Error::from(gone).context("read");
         assert_eq!(Failure::from(error).exit.code(), 0);
         // A broken connection to a server is a real error.

@@ -81,14 +81,15 @@ pub fn ip(range: &str) -> Acl {
     Acl::new(PERM_ALL, "ip", range)
 }
 
-/// Whether the server has replaced the hash of a `digest` id, as it does for sessions that may not
-/// change the ACL. Such an ACL can't be copied.
+/// Whether the server has masked the password hash of a `digest` id with `x`, as it does for
+/// sessions without the admin permission. A masked ACL can't be copied to another node.
 #[must_use]
 pub fn is_hidden(acl: &[Acl]) -> bool {
     let is_hidden = |entry: &Acl| entry.id.scheme == "digest" && entry.id.id.ends_with(":x");
     acl.iter().any(is_hidden)
 }
 
+/// Each permission's letter in zkCli's notation, and its bit.
 const LETTERS: [(char, i32); 5] = [
     ('c', PERM_CREATE),
     ('d', PERM_DELETE),
@@ -104,13 +105,12 @@ pub fn letters(perms: i32) -> String {
     granted.map(|(letter, _)| letter).collect()
 }
 
-/// The permissions that letters of `cdrwa` stand for, as in `Acl::perms`; `None` if there is another
-/// letter.
+/// Converts letters from `cdrwa` to the bits of `Acl::perms`; `None` if any letter is unknown.
 #[must_use]
 pub fn bits(letters: &str) -> Option<i32> {
     letters.chars().try_fold(0, |perms, letter| {
-        let known = LETTERS.iter().find(|(known, _)| *known == letter);
-        known.map(|(_, bit)| perms | bit)
+        let entry = LETTERS.iter().find(|(candidate, _)| *candidate == letter);
+        entry.map(|(_, bit)| perms | bit)
     })
 }
 
@@ -120,25 +120,25 @@ pub fn bits(letters: &str) -> Option<i32> {
 /// # Errors
 /// [`ErrorKind::BadArguments`], with the invalid entry.
 pub fn parse(text: &str) -> Result<Vec<Acl>> {
-    let bad = |entry: &str, what: &str| {
-        let what = format!(
-            "{entry:?} {what}; expected scheme:id:permissions, for example world:anyone:cdrwa"
+    let invalid = |entry: &str, problem: &str| {
+        let problem = format!(
+            "{entry:?} {problem}; expected scheme:id:permissions, for example world:anyone:cdrwa"
         );
-        Err(Error::new(ErrorKind::BadArguments(what), "parse an ACL"))
+        Err(Error::new(ErrorKind::BadArguments(problem), "parse an ACL"))
     };
     let mut list = Vec::new();
     for entry in text.split(',') {
         let Some((scheme, rest)) = entry.split_once(':') else {
-            return bad(entry, "has no colon");
+            return invalid(entry, "has no colon");
         };
         let Some((id, letters)) = rest.rsplit_once(':') else {
-            return bad(entry, "has only one colon");
+            return invalid(entry, "has only one colon");
         };
         let mut perms = 0;
         for letter in letters.chars() {
-            match LETTERS.iter().find(|(known, _)| *known == letter) {
+            match LETTERS.iter().find(|(candidate, _)| *candidate == letter) {
                 Some((_, bit)) => perms |= bit,
-                None => return bad(entry, &format!("has an unknown permission {letter:?}")),
+                None => return invalid(entry, &format!("has an unknown permission {letter:?}")),
             }
         }
         list.push(Acl::new(perms, scheme.trim(), id));
@@ -146,7 +146,7 @@ pub fn parse(text: &str) -> Result<Vec<Acl>> {
     Ok(list)
 }
 
-/// Writes a list as [`parse`] reads it.
+/// Formats an ACL as the text that [`parse`] accepts.
 #[must_use]
 pub fn format(list: &[Acl]) -> String {
     let entries = list
@@ -163,14 +163,14 @@ mod tests {
     fn lists_round_trip() {
         let text = "world:anyone:r,digest:a:b=:cdrwa,ip:::1:cw";
         assert_eq!(format(&parse(text).unwrap()), text);
-        for bad in [
+        for invalid in [
             "",
             "world",
             "world:anyone",
             "world:anyone:x",
             "world:anyone:r,",
         ] {
-            assert!(parse(bad).is_err(), "{bad:?}");
+            assert!(parse(invalid).is_err(), "{invalid:?}");
         }
     }
 

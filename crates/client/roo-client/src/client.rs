@@ -1,5 +1,6 @@
-//! The client's public API. This file has what all calls share; the operations are in the
-//! submodules.
+//! [`Client`], the handle for a session. This file has what all calls share: connecting, converting
+//! paths, and passing requests to the driver (the task that does the session's I/O). The operations
+//! themselves are in the submodules.
 
 use std::borrow::Cow;
 use std::net::SocketAddr;
@@ -55,9 +56,10 @@ pub struct Client(Arc<Shared>, PathSource);
 /// Where the paths in a client's calls come from.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum PathSource {
-    /// They are validated.
+    /// The application supplied the paths, so the client validates them.
     Caller,
-    /// They are sent as they were listed: old servers allowed more characters, and such nodes remain.
+    /// The server listed the paths, so they are sent back without validation: old servers allowed
+    /// more characters, and nodes with those characters may still exist.
     Server,
 }
 
@@ -124,7 +126,7 @@ impl Client {
         open: impl Fn() -> std::io::Result<Box<dyn crate::Duplex>> + Send + Sync + 'static,
         options: Options,
     ) -> Result<Self> {
-        // Stands for the other end of all streams.
+        // A placeholder address: the session needs one, but `open` creates every connection.
         let hosts = Hosts {
             servers: crate::hosts::Servers::Listed(vec![crate::hosts::Host {
                 name: "0.0.0.0".into(),
@@ -144,7 +146,7 @@ impl Client {
     /// session's notices back to the hub. This needs no runtime.
     #[must_use]
     pub fn detached(hosts: &Hosts, options: &Options) -> (Self, Hub) {
-        let (shared, hub) = hub::pair(hosts, options);
+        let (shared, hub) = hub::create_pair(hosts, options);
         (Self(Arc::new(shared), PathSource::Caller), hub)
     }
 
@@ -154,8 +156,8 @@ impl Client {
     /// Like [`Client::connect`], if the session ends before the first connection.
     pub async fn connected(&self) -> Result<()> {
         let mut status = self.0.status.clone();
-        let seen = status.wait_for(|status| status.state != SessionState::Connecting);
-        let end = match seen.await {
+        let changed = status.wait_for(|status| status.state != SessionState::Connecting);
+        let end = match changed.await {
             Ok(status) if !status.state.is_final() => return Ok(()),
             Ok(status) => status.end.clone(),
             Err(_) => None,
@@ -236,17 +238,17 @@ impl Client {
     /// ephemeral nodes when the session times out.
     pub async fn close(&self) -> Result<()> {
         match self.submit_and_wait(|call| Event::Close { call }).await {
-            Some(Err(failure)) => Err(self.error(CallInfo::of("close"), failure)),
+            Some(Err(failure)) => Err(self.failure_error(CallInfo::of("close"), failure)),
             // If the driver has ended, it has already closed the session.
             Some(Ok(_)) | None => Ok(()),
         }
     }
 
-    /// Ends the client, but not the session: it lives until it times out, and another client can resume
-    /// it with [`Client::credentials`]. Calls in progress fail.
+    /// Ends the client, but not the session: it lives until it times out, and another client can
+    /// resume it with [`Client::credentials`]. Calls in progress fail.
     pub fn leave(&self) {
-        // If the driver has ended, there is nothing to leave.
-        let _ = self.tell(Event::Leave, None);
+        // If the driver has ended, the client has already stopped.
+        let _ = self.send_event(Event::Leave, None);
     }
 
     fn new_call(&self) -> CallId {
@@ -257,7 +259,8 @@ impl Client {
         WatcherId(self.0.state.next_id.fetch_add(1, Ordering::Relaxed))
     }
 
-    /// Waits for the outcome of an event's call; `None` if the session's driver has ended.
+    /// Builds an event with a new call id, sends it to the driver, and waits for the call's
+    /// outcome. Returns `None` if the driver has ended.
     async fn submit_and_wait(
         &self,
         event: impl FnOnce(Option<CallId>) -> Event,
@@ -265,91 +268,94 @@ impl Client {
         let (sender, receiver) = oneshot::channel();
         let watcher = None;
         let call = self.new_call();
-        self.tell(
+        self.send_event(
             event(Some(call)),
             Some((call, PendingCall { sender, watcher })),
         );
         receiver.await.ok()
     }
 
-    /// Returns whether the session's driver is still running.
-    fn tell(&self, event: Event, waiting: Option<(CallId, PendingCall)>) -> bool {
-        let command = Command::Tell(event, waiting);
+    /// Sends an event to the driver, with the receiver of its result if it starts a call. Returns
+    /// whether the driver is still running.
+    fn send_event(&self, event: Event, pending: Option<(CallId, PendingCall)>) -> bool {
+        let command = Command::Event(event, pending);
         self.0.commands.send(command).is_ok()
     }
 
-    /// Validates `root`, and returns a client for the paths that the server lists below it.
+    /// Validates `root`, and returns a handle that skips path validation, for use with the paths
+    /// that the server lists below `root`.
     pub(crate) fn for_descendants(&self, root: &str) -> Result<Self> {
-        self.at("children", root)?;
+        self.prepare_call("children", root)?;
         Ok(Self(Arc::clone(&self.0), PathSource::Server))
     }
 
     /// Converts a caller's path to the path on the server.
-    fn real<'a>(&self, given: &'a str) -> Result<Cow<'a, str>, ErrorKind> {
-        self.real_or_prefix(given, false)
+    fn to_server_path<'a>(&self, caller_path: &'a str) -> Result<Cow<'a, str>, ErrorKind> {
+        self.to_server_path_or_prefix(caller_path, false)
     }
 
     /// Converts a caller's path to the path on the server. `is_prefix` is for sequential nodes,
     /// whose path gets a counter appended.
-    fn real_or_prefix<'a>(
+    fn to_server_path_or_prefix<'a>(
         &self,
-        given: &'a str,
+        caller_path: &'a str,
         is_prefix: bool,
     ) -> Result<Cow<'a, str>, ErrorKind> {
         let is_valid = if is_prefix {
-            path::is_valid(&path::sequential(given, 0))
+            path::is_valid(&path::sequential(caller_path, 0))
         } else {
-            path::is_valid(given)
+            path::is_valid(caller_path)
         };
         if !is_valid && self.1 == PathSource::Caller {
-            let what = "a path must start with / and must not contain an empty part, . or .. as a \
+            let problem = "a path must start with / and must not contain an empty part, . or .. as a \
                         part, a / at its end, or control or private characters";
-            return Err(ErrorKind::BadArguments(what.into()));
+            return Err(ErrorKind::BadArguments(problem.into()));
         }
         let chroot = &self.0.chroot;
         Ok(if chroot.is_empty() {
-            Cow::Borrowed(given)
-        } else if given == "/" && !is_prefix {
+            Cow::Borrowed(caller_path)
+        } else if caller_path == "/" && !is_prefix {
             Cow::Owned(chroot.clone())
         } else {
-            Cow::Owned(format!("{chroot}{given}"))
+            Cow::Owned(format!("{chroot}{caller_path}"))
         })
     }
 
     /// Converts a path on the server to one relative to the chroot.
-    fn below(&self, real: &str) -> String {
-        hub::below(&self.0.chroot, real).to_owned()
+    fn to_client_path(&self, server_path: &str) -> String {
+        hub::strip_chroot(&self.0.chroot, server_path).to_owned()
     }
 
-    fn fail(&self, what: CallInfo<'_>, kind: ErrorKind) -> Error {
-        let error = Error::new(kind, what.operation).below(&self.0.chroot);
-        match what.path {
+    fn call_error(&self, call_info: CallInfo<'_>, kind: ErrorKind) -> Error {
+        let error = Error::new(kind, call_info.operation).with_chroot(&self.0.chroot);
+        match call_info.path {
             Some(path) => error.at(path),
             None => error,
         }
     }
 
-    fn error(&self, what: CallInfo<'_>, failure: Failure) -> Error {
-        self.fail(what, failure.why).sent(failure.sent)
+    fn failure_error(&self, call_info: CallInfo<'_>, failure: Failure) -> Error {
+        self.call_error(call_info, failure.why)
+            .with_sent(failure.sent)
     }
 
     /// The error for a call whose driver has ended.
-    fn gone(&self, what: CallInfo<'_>) -> Error {
+    fn driver_ended_error(&self, call_info: CallInfo<'_>) -> Error {
         let end = self.0.status.borrow().end.clone();
-        self.fail(what, end.unwrap_or(ErrorKind::Closed))
+        self.call_error(call_info, end.unwrap_or(ErrorKind::Closed))
     }
 
-    fn frame(&self, what: CallInfo<'_>, request: &Request<'_>) -> Result<Bytes> {
+    fn encode_request(&self, call_info: CallInfo<'_>, request: &Request<'_>) -> Result<Bytes> {
         let mut frame = Vec::with_capacity(FRAME_CAPACITY);
         request.encode_frame(&mut frame, 0);
-        self.check_size(what, frame)
+        self.check_size(call_info, frame)
     }
 
-    /// Returns a frame unless it's too large.
-    fn check_size(&self, what: CallInfo<'_>, frame: Vec<u8>) -> Result<Bytes> {
+    /// Returns the frame unchanged, or `TooLarge` if it exceeds `Options::max_packet_bytes`.
+    fn check_size(&self, call_info: CallInfo<'_>, frame: Vec<u8>) -> Result<Bytes> {
         let (bytes, limit) = (frame.len() - 4, self.0.packet_bytes_max);
         if bytes > limit {
-            return Err(self.fail(what, ErrorKind::TooLarge { bytes, limit }));
+            return Err(self.call_error(call_info, ErrorKind::TooLarge { bytes, limit }));
         }
         Ok(frame.into())
     }
@@ -357,69 +363,74 @@ impl Client {
     /// Sends a request and waits for its reply.
     async fn call(
         &self,
-        what: CallInfo<'_>,
+        call_info: CallInfo<'_>,
         on_loss: OnLoss,
         request: &Request<'_>,
     ) -> Result<Reply> {
-        self.call_with(what, on_loss, request, WatchEffects::default())
+        self.call_with_watches(call_info, on_loss, request, WatchEffects::default())
             .await
     }
 
-    async fn call_with(
+    async fn call_with_watches(
         &self,
-        what: CallInfo<'_>,
+        call_info: CallInfo<'_>,
         on_loss: OnLoss,
         request: &Request<'_>,
-        extras: WatchEffects,
+        watch_effects: WatchEffects,
     ) -> Result<Reply> {
-        let frame = self.frame(what, request)?;
-        self.call_framed(what, on_loss, frame, extras).await
+        let frame = self.encode_request(call_info, request)?;
+        self.call_framed(call_info, on_loss, frame, watch_effects)
+            .await
     }
 
     /// Sends an encoded request and waits for its reply.
     async fn call_framed(
         &self,
-        what: CallInfo<'_>,
+        call_info: CallInfo<'_>,
         on_loss: OnLoss,
         frame: Bytes,
-        extras: WatchEffects,
+        watch_effects: WatchEffects,
     ) -> Result<Reply> {
-        let outcome = self.outcome(what, on_loss, frame, extras).await?;
-        // The outcome only matters for writes that can't be repeated safely.
+        let outcome = self
+            .submit_call(call_info, on_loss, frame, watch_effects)
+            .await?;
+        // Report an unknown outcome only for writes that can't be repeated safely.
         outcome.map_err(|failure| {
             let sent = failure.sent && on_loss == OnLoss::Fail;
-            self.error(what, failure).sent(sent)
+            self.failure_error(call_info, failure).with_sent(sent)
         })
     }
 
-    async fn outcome(
+    /// Passes an encoded request to the driver, and waits for the session's result. Fails if the
+    /// driver has ended.
+    async fn submit_call(
         &self,
-        what: CallInfo<'_>,
+        call_info: CallInfo<'_>,
         on_loss: OnLoss,
-        // This is kept until the call is over, so that this thread frees the buffer that it has
-        // allocated. Allocators are slow when another thread does it.
+        // The frame is kept until the call is over, so that the thread that allocated the buffer
+        // also frees it. Allocators are slow when another thread frees it.
         frame: Bytes,
-        extras: WatchEffects,
+        watch_effects: WatchEffects,
     ) -> Result<Outcome> {
         let (sender, receiver) = oneshot::channel();
         let id = self.new_call();
-        let (watch, watcher) = extras.watch.unzip();
+        let (watch, watcher) = watch_effects.watch.unzip();
         let call = Call {
             id,
             frame: frame.clone(),
             was_sent: false,
             on_loss,
-            unwatch: extras.unwatch.map(Box::new),
+            unwatch: watch_effects.unwatch.map(Box::new),
             has_no_timeout: false,
             watch: watch.map(Box::new),
         };
         let watcher = call.watch.as_ref().map(|watch| watch.watcher).zip(watcher);
-        let waiting = PendingCall {
+        let pending = PendingCall {
             sender,
             watcher: watcher.map(Box::new),
         };
-        if !self.tell(Event::Submit(call), Some((id, waiting))) {
-            return Err(self.gone(what));
+        if !self.send_event(Event::Submit(call), Some((id, pending))) {
+            return Err(self.driver_ended_error(call_info));
         }
         let mut cancel = CancelOnDrop {
             id,
@@ -429,7 +440,10 @@ impl Client {
         let outcome = receiver.await;
         drop(frame);
         cancel.is_done = true;
-        outcome.map_err(|_| self.gone(what).sent(on_loss == OnLoss::Fail))
+        outcome.map_err(|_| {
+            self.driver_ended_error(call_info)
+                .with_sent(on_loss == OnLoss::Fail)
+        })
     }
 
     /// Runs `work` in the background for as long as the session lives, for example to clean up
@@ -446,13 +460,13 @@ impl Client {
     /// resume the same session get the same number with a probability of 2^-64.
     #[must_use]
     pub fn unique(&self) -> u128 {
-        let number = self.0.state.next_name.fetch_add(1, Ordering::Relaxed);
+        let number = self.0.state.next_unique.fetch_add(1, Ordering::Relaxed);
         let session = self.session_id().0.cast_unsigned();
         u128::from(session) << 64 | u128::from(number)
     }
 
     /// Sends a request without waiting for the reply.
-    fn detach(&self, request: &Request<'_>) {
+    fn send_detached(&self, request: &Request<'_>) {
         let mut frame = Vec::new();
         request.encode_frame(&mut frame, 0);
         let call = Call {
@@ -465,7 +479,7 @@ impl Client {
             has_no_timeout: true,
         };
         // If the session has ended, the request has no purpose.
-        let _ = self.tell(Event::Submit(call), None);
+        let _ = self.send_event(Event::Submit(call), None);
     }
 }
 
@@ -480,7 +494,7 @@ impl Drop for CancelOnDrop<'_> {
     fn drop(&mut self) {
         if !self.is_done {
             let cancel = Event::Cancel(self.id);
-            let _ = self.commands.send(Command::Tell(cancel, None));
+            let _ = self.commands.send(Command::Event(cancel, None));
         }
     }
 }
@@ -494,7 +508,13 @@ mod tests {
         let hosts = crate::hosts::parse("localhost").unwrap();
         let (client, _hub) = Client::detached(&hosts, &Options::default());
         let legacy = "/a/b\u{1}";
-        assert!(client.real(legacy).is_err() && client.for_descendants(legacy).is_err());
-        assert!(client.for_descendants("/a").unwrap().real(legacy).is_ok());
+        assert!(client.to_server_path(legacy).is_err() && client.for_descendants(legacy).is_err());
+        assert!(
+            client
+                .for_descendants("/a")
+                .unwrap()
+                .to_server_path(legacy)
+                .is_ok()
+        );
     }
 }

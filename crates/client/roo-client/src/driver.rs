@@ -28,28 +28,29 @@ use resolve::{Lookup, Resolution};
 
 mod dial;
 mod four_letter_word;
-mod layered;
 mod link;
 #[cfg(feature = "sasl")]
 mod login;
 mod resolve;
 #[cfg(feature = "dns-srv")]
 mod srv;
+mod stream;
 #[cfg(feature = "tls")]
 mod tls;
 
 pub use four_letter_word::four_letter_word;
-pub use layered::Duplex;
-pub(crate) use layered::Opener;
+pub use stream::Duplex;
+pub(crate) use stream::Opener;
 
-/// Size of an answer to `isro`.
+/// The most bytes to read of the reply to `isro`, the four-letter word that asks whether a server
+/// is read-only.
 const ISRO_BYTES_MAX: u64 = 16;
 
-/// Events taken from callers at once.
+/// The most events from callers to process in one batch.
 const EVENTS_MAX: usize = 1024;
 
 /// The result of a background task.
-enum Done {
+enum TaskResult {
     Event(Event),
     Resolved(Resolution),
     Opened(LinkId, Stream),
@@ -63,13 +64,14 @@ struct Driver {
     hub: Hub,
     session: Session,
     effects: Vec<Effect>,
-    origin: Instant,
-    tasks: JoinSet<Done>,
+    started_at: Instant,
+    tasks: JoinSet<TaskResult>,
+    /// The tasks of connection attempts and probes, so that they can be aborted.
     attempts: HashMap<LinkId, AbortHandle>,
     link: Option<Link>,
     lookup: Lookup,
     dialer: Dialer,
-    /// The names of the addresses found last.
+    /// The host name of each address from the latest lookup.
     names: HashMap<SocketAddr, Arc<str>>,
     #[cfg(feature = "sasl")]
     login: Option<Login>,
@@ -77,13 +79,14 @@ struct Driver {
     #[cfg(feature = "sasl")]
     exchange: Option<login::Exchange>,
     reply_bytes_max: usize,
-    /// Calls answered, minus the events received from callers since then.
-    answered: usize,
-    alarm: Alarm,
+    /// How many follow-up requests to expect soon: the number of completed calls, minus the events
+    /// received from callers since then.
+    expected_requests: usize,
+    timer: DeadlineTimer,
 }
 
-/// Starts a task that drives a session until it ends. With an opener, the hosts only stand for its
-/// connections.
+/// Starts a task that drives a session until it ends. If there is an `opener`, it creates all
+/// connections, and the addresses in `hosts` are only placeholders.
 pub(crate) fn spawn(hosts: Hosts, options: Options, hub: Hub, opener: Option<Opener>) {
     let seed = options.seed();
     let mut effects = Vec::new();
@@ -106,11 +109,11 @@ pub(crate) fn spawn(hosts: Hosts, options: Options, hub: Hub, opener: Option<Ope
         reply_bytes_max: options.max_reply_bytes,
         session: Session::new(options, seed, Time(0), &mut effects),
         effects,
-        origin: Instant::now(),
+        started_at: Instant::now(),
         tasks: JoinSet::new(),
         attempts: HashMap::new(),
-        answered: 0,
-        alarm: Alarm::new(),
+        expected_requests: 0,
+        timer: DeadlineTimer::new(),
         link: None,
     };
     // Nobody needs to join the task: clients see the session's state.
@@ -119,45 +122,45 @@ pub(crate) fn spawn(hosts: Hosts, options: Options, hub: Hub, opener: Option<Ope
 
 enum Wakeup {
     Link(io::Result<()>),
-    Task(Done),
+    Task(TaskResult),
     Caller(Event),
     Deadline,
 }
 
 impl Driver {
     async fn run(mut self) {
-        self.carry_out();
+        self.execute_effects();
         loop {
             self.write();
             if self.session.status().state.is_final() {
                 return;
             }
-            let woken = self.wait().await;
+            let wakeup = self.wait().await;
             let now = self.now();
-            match woken {
+            match wakeup {
                 Wakeup::Link(Ok(())) => {}
                 Wakeup::Link(Err(error)) => self.link_failed(&error),
-                Wakeup::Task(done) => self.on_done(done),
+                Wakeup::Task(done) => self.on_task_result(done),
                 Wakeup::Caller(event) => {
                     self.handle(now, event);
-                    self.gather().await;
+                    self.batch_requests().await;
                 }
                 Wakeup::Deadline => self.handle(now, Event::DeadlineReached),
             }
-            self.take_packets(now);
-            self.take_events();
+            self.process_packets(now);
+            self.process_caller_events();
         }
     }
 
     /// Waits for more requests, so that they go out in one write: callers whose replies arrived
     /// together tend to send their next requests together. Stops after as many events as there were
     /// replies, or when no more arrive.
-    async fn gather(&mut self) {
+    async fn batch_requests(&mut self) {
         // Read the counter only once: calls that fail immediately must not prolong the loop.
-        let mut expected = std::mem::take(&mut self.answered).saturating_sub(1);
+        let mut expected = std::mem::take(&mut self.expected_requests).saturating_sub(1);
         while expected > 0 {
             yield_now().await;
-            match self.take_events() {
+            match self.process_caller_events() {
                 0 => return,
                 received => expected = expected.saturating_sub(received),
             }
@@ -165,7 +168,7 @@ impl Driver {
     }
 
     /// Processes pending events from callers, and returns their number.
-    fn take_events(&mut self) -> usize {
+    fn process_caller_events(&mut self) -> usize {
         let now = self.now();
         let mut received = 0;
         while received < EVENTS_MAX
@@ -174,19 +177,19 @@ impl Driver {
             received += 1;
             self.handle(now, event);
         }
-        self.answered = self.answered.saturating_sub(received);
+        self.expected_requests = self.expected_requests.saturating_sub(received);
         received
     }
 
     /// Passes an event to the session and carries out the effects.
     fn handle(&mut self, now: Time, event: Event) {
         self.session.handle(now, event, &mut self.effects);
-        self.carry_out();
+        self.execute_effects();
     }
 
     /// Milliseconds since the driver started.
     fn now(&self) -> Time {
-        let elapsed = self.origin.elapsed().as_millis();
+        let elapsed = self.started_at.elapsed().as_millis();
         Time(u64::try_from(elapsed).unwrap_or(u64::MAX))
     }
 
@@ -194,12 +197,12 @@ impl Driver {
         let deadline = self.session.next_deadline();
         // `now` rounds down to milliseconds, so the deadline has passed for the session too when
         // this wakes.
-        let deadline = deadline.map(|at| self.origin + Duration::from_millis(at.0));
+        let deadline = deadline.map(|at| self.started_at + Duration::from_millis(at.0));
         let Self {
             hub,
             link,
             tasks,
-            alarm,
+            timer,
             ..
         } = self;
         tokio::select! {
@@ -207,18 +210,18 @@ impl Driver {
             done = progress(link.as_mut()) => Wakeup::Link(done),
             Some(done) = tasks.join_next(), if !tasks.is_empty() => {
                 // A task that was aborted or has panicked has no result.
-                Wakeup::Task(done.unwrap_or(Done::Nothing))
+                Wakeup::Task(done.unwrap_or(TaskResult::Nothing))
             }
             event = hub.next() => Wakeup::Caller(event),
-            () = alarm.reach(deadline) => Wakeup::Deadline,
+            () = timer.wait_until(deadline) => Wakeup::Deadline,
         }
     }
 
-    fn on_done(&mut self, done: Done) {
+    fn on_task_result(&mut self, done: TaskResult) {
         let now = self.now();
         match done {
-            Done::Event(event) => self.handle(now, event),
-            Done::Resolved((found, failures)) => {
+            TaskResult::Event(event) => self.handle(now, event),
+            TaskResult::Resolved((found, failures)) => {
                 // If several names have the same address, the first one in the connect string
                 // counts.
                 let names = found.iter().rev();
@@ -233,7 +236,7 @@ impl Driver {
                     },
                 );
             }
-            Done::Opened(id, stream) => {
+            TaskResult::Opened(id, stream) => {
                 if self.attempts.remove(&id).is_none() {
                     return;
                 }
@@ -241,17 +244,21 @@ impl Driver {
                 self.handle(now, Event::LinkOpened { link: id });
             }
             #[cfg(feature = "sasl")]
-            Done::LoginStepped(link, exchange, step) => {
-                if self.link.as_ref().is_some_and(|open| open.id() == link) {
+            TaskResult::LoginStepped(link, exchange, step) => {
+                if self
+                    .link
+                    .as_ref()
+                    .is_some_and(|open_link| open_link.id() == link)
+                {
                     self.exchange = exchange;
                     self.handle(now, Event::LoginStepped { link, step });
                 }
             }
-            Done::Nothing => {}
+            TaskResult::Nothing => {}
         }
     }
 
-    fn take_packets(&mut self, now: Time) {
+    fn process_packets(&mut self, now: Time) {
         while let Some(event) = self.link.as_mut().and_then(Link::next_event) {
             self.handle(now, event);
         }
@@ -259,15 +266,18 @@ impl Driver {
 
     fn link_failed(&mut self, error: &io::Error) {
         if let Some(link) = self.link.take() {
-            self.handle(self.now(), refused(link.id(), DialError::of(error)));
+            self.handle(
+                self.now(),
+                link_error_event(link.id(), DialError::from_io(error)),
+            );
         }
     }
 
-    fn carry_out(&mut self) {
+    fn execute_effects(&mut self) {
         // Reuse the list: a new one per event would cost an allocation per call.
         let mut effects = std::mem::take(&mut self.effects);
         for effect in effects.drain(..) {
-            self.carry_out_one(effect);
+            self.execute_effect(effect);
         }
         self.effects = effects;
     }
@@ -281,29 +291,33 @@ impl Driver {
         }
     }
 
-    fn carry_out_one(&mut self, effect: Effect) {
+    fn execute_effect(&mut self, effect: Effect) {
         match effect {
             Effect::Tell(notice) => {
-                self.answered += usize::from(matches!(notice, Notice::Completed { .. }));
+                self.expected_requests += usize::from(matches!(notice, Notice::Completed { .. }));
                 self.hub.tell(notice);
             }
             Effect::Send { link, frame } => {
-                if let Some(open) = self.link.as_mut().filter(|open| open.id() == link) {
-                    open.push(&frame);
+                if let Some(open_link) = self
+                    .link
+                    .as_mut()
+                    .filter(|open_link| open_link.id() == link)
+                {
+                    open_link.push(&frame);
                 }
             }
             Effect::Resolve => {
                 let (hosts, lookup) = (Arc::clone(&self.hosts), self.lookup);
                 self.tasks.spawn(async move {
-                    Done::Resolved(resolve::all(&hosts.servers, lookup).await)
+                    TaskResult::Resolved(resolve::resolve_servers(&hosts.servers, lookup).await)
                 });
             }
             Effect::OpenLink { link, address } => {
                 let (dialer, name) = (self.dialer.clone(), self.name(address));
                 let attempt = self.tasks.spawn(async move {
                     match dialer.dial(address, &name).await {
-                        Ok(stream) => Done::Opened(link, stream),
-                        Err(refusal) => Done::Event(refused(link, refusal)),
+                        Ok(stream) => TaskResult::Opened(link, stream),
+                        Err(error) => TaskResult::Event(link_error_event(link, error)),
                     }
                 });
                 self.attempts.insert(link, attempt);
@@ -312,9 +326,9 @@ impl Driver {
                 if let Some(attempt) = self.attempts.remove(&link) {
                     attempt.abort();
                 }
-                if let Some(mut open) = self.link.take_if(|open| open.id() == link) {
+                if let Some(mut open_link) = self.link.take_if(|open_link| open_link.id() == link) {
                     // Try to send what is still buffered.
-                    let _ = open.write();
+                    let _ = open_link.write();
                 }
             }
             Effect::Probe { probe, address } => {
@@ -323,11 +337,11 @@ impl Driver {
                 let attempt = self.tasks.spawn(async move {
                     let reply = dialer.send_command(address, &name, "isro", ISRO_BYTES_MAX);
                     match timeout(wait, reply).await {
-                        Ok(Ok(reply)) => Done::Event(Event::Probed {
+                        Ok(Ok(reply)) => TaskResult::Event(Event::Probed {
                             probe,
                             read_write: reply == b"rw",
                         }),
-                        _ => Done::Nothing,
+                        _ => TaskResult::Nothing,
                     }
                 });
                 self.attempts.insert(probe, attempt);
@@ -340,32 +354,32 @@ impl Driver {
         }
     }
 
-    /// The name that an address was found by.
+    /// The host name that resolved to `address`, or else its IP address as text.
     fn name(&self, address: SocketAddr) -> Arc<str> {
         let name = self.names.get(&address).cloned();
         name.unwrap_or_else(|| address.ip().to_string().into())
     }
 
-    /// Calculates the next message of the login on another thread, since that may take
-    /// milliseconds, and with Kerberos also other servers.
+    /// Computes the next SASL message on a blocking thread, since that may take milliseconds, and
+    /// Kerberos may have to contact its key distribution centre.
     #[cfg(feature = "sasl")]
     fn log_in(&mut self, link: LinkId, address: SocketAddr, challenge: Option<Bytes>) {
-        let going_on = self.exchange.take().filter(|_| challenge.is_some());
+        let in_progress = self.exchange.take().filter(|_| challenge.is_some());
         let (login, name) = (self.login.clone(), self.name(address));
         self.tasks.spawn_blocking(move || {
-            let new = || {
+            let start_exchange = || {
                 let login = login.as_ref();
                 login.map(|login| login::Exchange::new(login, &name))
             };
-            let exchange = going_on.map(Ok).or_else(new);
+            let exchange = in_progress.map(Ok).or_else(start_exchange);
             let challenge = challenge.unwrap_or_default();
             match exchange {
                 Some(Ok(mut exchange)) => {
                     let step = exchange.step(&challenge);
-                    Done::LoginStepped(link, Some(exchange), step)
+                    TaskResult::LoginStepped(link, Some(exchange), step)
                 }
-                Some(Err(why)) => Done::LoginStepped(link, None, LoginStep::Unavailable(why)),
-                None => Done::Nothing,
+                Some(Err(why)) => TaskResult::LoginStepped(link, None, LoginStep::Unavailable(why)),
+                None => TaskResult::Nothing,
             }
         });
     }
@@ -375,42 +389,43 @@ impl Driver {
     fn log_in(&self, _: LinkId, _: SocketAddr, _: Option<Bytes>) {}
 }
 
-fn refused(link: LinkId, refusal: DialError) -> Event {
-    match refusal {
+fn link_error_event(link: LinkId, error: DialError) -> Event {
+    match error {
         DialError::Failed(why) => Event::LinkClosed { link, why },
         DialError::Rejected(why) => Event::LinkRejected { link, why },
     }
 }
 
+/// Waits for I/O on the connection, or forever if there is no connection.
 async fn progress(link: Option<&mut Link>) -> io::Result<()> {
     match link {
-        Some(link) => link.progress().await,
+        Some(link) => link.wait_for_io().await,
         None => pending().await,
     }
 }
 
-/// A timer for a deadline that moves back with nearly every call. Resetting a tokio timer wakes the
-/// thread that polls the sockets, so it is only reset after it has fired, or if the new deadline is
-/// earlier. Sequential `get` calls take 50.4 us each, compared to 53.6 us with a new timer for each
-/// wait.
-struct Alarm(Pin<Box<Sleep>>);
+/// A timer for a deadline that is postponed by nearly every call. Resetting a tokio timer wakes the
+/// thread that polls the sockets, so the timer is only reset after it has fired, or if the new
+/// deadline is earlier. Sequential `get` calls take 50.4 us each, compared to 53.6 us with a new
+/// timer for each wait.
+struct DeadlineTimer(Pin<Box<Sleep>>);
 
-impl Alarm {
+impl DeadlineTimer {
     fn new() -> Self {
         Self(Box::pin(sleep_until(Instant::now())))
     }
 
-    /// This method is cancel-safe.
-    async fn reach(&mut self, deadline: Option<Instant>) {
+    /// Waits until the deadline, or forever if there is none. This method is cancel-safe.
+    async fn wait_until(&mut self, deadline: Option<Instant>) {
         let Some(deadline) = deadline else {
             return pending().await;
         };
-        let alarm = &mut self.0;
+        let timer = &mut self.0;
         while Instant::now() < deadline {
-            if alarm.is_elapsed() || deadline < alarm.deadline() {
-                alarm.as_mut().reset(deadline);
+            if timer.is_elapsed() || deadline < timer.deadline() {
+                timer.as_mut().reset(deadline);
             }
-            alarm.as_mut().await;
+            timer.as_mut().await;
         }
     }
 }

@@ -6,14 +6,14 @@ use roo_proto::error_code::ErrorCode;
 
 use crate::event::WatchEnd;
 
-/// The reason if the server has found invalid arguments.
+/// The text in [`ErrorKind::BadArguments`] when the server, not the client, rejected the arguments.
 const REJECTED: &str = "rejected by the server";
 
 /// The result of a call.
 pub type Result<T, E = Error> = std::result::Result<T, E>;
 
 /// Turns `NoNode` into `None`.
-pub(crate) fn found<T>(result: Result<T>) -> Result<Option<T>> {
+pub(crate) fn none_if_missing<T>(result: Result<T>) -> Result<Option<T>> {
     match result {
         Err(error) if *error.kind() == ErrorKind::NoNode => Ok(None),
         other => other.map(Some),
@@ -35,6 +35,7 @@ struct Inner {
     operation: &'static str,
     path: Option<String>,
     chroot: Option<String>,
+    /// Whether the request was sent to a server, so that it may have taken effect.
     sent: bool,
     failed_op: Option<usize>,
     op_codes: Vec<ErrorCode>,
@@ -50,7 +51,7 @@ pub enum ErrorKind {
     NodeExists,
     /// The node has children.
     NotEmpty,
-    /// The node has another version.
+    /// The node's version doesn't match the expected one.
     BadVersion,
     /// The session's identities don't have the required permission.
     NoAuth,
@@ -76,7 +77,7 @@ pub enum ErrorKind {
     Throttled,
     /// The server doesn't support the operation, or has it disabled.
     Unimplemented,
-    /// The server's history no longer reaches back to the position of a change feed.
+    /// The server has already discarded changes that a change feed hasn't read yet.
     HistoryGone,
     /// A subtree changes faster than it can be read from a server without a change feed.
     TooManyChanges,
@@ -88,7 +89,7 @@ pub enum ErrorKind {
     SessionExpired,
     /// Authentication failed, which ended the session.
     AuthFailed,
-    /// The login with SASL failed, which ended the session; has the reason.
+    /// The SASL login failed, which ended the session. Contains the reason.
     LoginFailed(String),
     /// The call took longer than `Options::request_timeout`.
     TimedOut,
@@ -98,13 +99,13 @@ pub enum ErrorKind {
     BadArguments(String),
     /// The connect string is invalid, for the given reason.
     BadConnectString(String),
-    /// No server could be reached; has the error for each address.
+    /// No server could be reached. Contains the error for each address.
     Unreachable(String),
-    /// The peer doesn't speak ZooKeeper's protocol; has what was received.
+    /// The peer doesn't speak ZooKeeper's protocol. Contains what the peer sent.
     NotZooKeeper(String),
-    /// No server is one that the client may use, and trying again doesn't help: its certificate
-    /// isn't trusted, for example, or it speaks TLS and the client doesn't. Has the reason and the
-    /// remedy.
+    /// The client can't use any of the servers, and retrying doesn't help: for example, their
+    /// certificates aren't trusted, or they require TLS and the client doesn't use it. Contains the
+    /// reason and the remedy.
     Rejected(String),
     /// A request or a reply exceeds its size limit.
     TooLarge {
@@ -217,12 +218,12 @@ impl Error {
         self
     }
 
-    pub(crate) fn below(mut self, chroot: &str) -> Self {
+    pub(crate) fn with_chroot(mut self, chroot: &str) -> Self {
         self.0.chroot = (!chroot.is_empty()).then(|| chroot.to_owned());
         self
     }
 
-    pub(crate) fn sent(mut self, sent: bool) -> Self {
+    pub(crate) fn with_sent(mut self, sent: bool) -> Self {
         self.0.sent = sent;
         self
     }
@@ -263,9 +264,9 @@ impl Error {
         self.0.operation
     }
 
-    /// Whether the same call may succeed if it is repeated, because the connection or the server caused
-    /// the error, not the call. If [`Error::outcome_unknown`] is true as well, the repeated call may
-    /// take effect twice.
+    /// Whether the same call may succeed if it is repeated, because the connection or the server
+    /// caused the error, not the call. If [`Error::outcome_unknown`] is true as well, the repeated
+    /// call may take effect twice.
     #[must_use]
     pub const fn is_retryable(&self) -> bool {
         matches!(
@@ -299,8 +300,8 @@ impl Error {
             )
     }
 
-    /// Whether a node isn't as the caller expected, usually because another client has changed it. If
-    /// so, read it again and decide again.
+    /// Whether a node isn't as the caller expected, usually because another client has changed it.
+    /// If so, read it again and decide again.
     #[must_use]
     pub const fn is_conflict(&self) -> bool {
         matches!(
@@ -334,7 +335,7 @@ impl Error {
         &self.0.op_codes
     }
 
-    fn what(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+    fn fmt_kind(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match &self.0.kind {
             ErrorKind::NoNode if self.0.operation.starts_with("create") => {
                 f.write_str("the parent node does not exist")
@@ -384,25 +385,25 @@ impl Error {
             ErrorKind::AuthFailed => f.write_str(
                 "authentication failed: the server rejects the credentials, or requires some",
             ),
-            ErrorKind::LoginFailed(what) => write!(f, "the login failed: {what}"),
+            ErrorKind::LoginFailed(detail) => write!(f, "the login failed: {detail}"),
             ErrorKind::TimedOut => f.write_str("no reply within the request timeout"),
             ErrorKind::Closed => f.write_str("the client is closed"),
-            ErrorKind::BadArguments(what) if what == REJECTED && self.0.operation == "delete" => {
+            ErrorKind::BadArguments(detail) if detail == REJECTED && self.0.operation == "delete" => {
                 f.write_str("the server needs this node itself")
             }
-            ErrorKind::BadArguments(what) => write!(f, "invalid arguments: {what}"),
-            ErrorKind::BadConnectString(what) => write!(f, "invalid connect string: {what}"),
-            ErrorKind::Unreachable(what) => write!(f, "no server could be reached: {what}"),
-            ErrorKind::NotZooKeeper(what) => {
-                write!(f, "this is not a ZooKeeper server: {what}; check host and port")
+            ErrorKind::BadArguments(detail) => write!(f, "invalid arguments: {detail}"),
+            ErrorKind::BadConnectString(detail) => write!(f, "invalid connect string: {detail}"),
+            ErrorKind::Unreachable(detail) => write!(f, "no server could be reached: {detail}"),
+            ErrorKind::NotZooKeeper(detail) => {
+                write!(f, "this is not a ZooKeeper server: {detail}; check host and port")
             }
-            ErrorKind::Rejected(what) => f.write_str(what),
+            ErrorKind::Rejected(detail) => f.write_str(detail),
             ErrorKind::TooLarge { bytes, limit } => write!(
                 f,
                 "a packet of {bytes} bytes exceeds the limit of {limit}; split the request, or \
                  raise the limit here and jute.maxbuffer on the servers"
             ),
-            ErrorKind::Protocol(what) => write!(f, "cannot decode the reply: {what}"),
+            ErrorKind::Protocol(detail) => write!(f, "cannot decode the reply: {detail}"),
         }
     }
 }
@@ -421,7 +422,7 @@ struct Reason<'e>(&'e Error);
 
 impl fmt::Display for Reason<'_> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        self.0.why(f)
+        self.0.fmt_reason(f)
     }
 }
 
@@ -433,11 +434,11 @@ impl Error {
         Reason(self)
     }
 
-    fn why(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        if let Some(at) = self.0.failed_op {
-            write!(f, "operation {at} failed, so nothing was changed: ")?;
+    fn fmt_reason(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        if let Some(index) = self.0.failed_op {
+            write!(f, "operation {index} failed, so nothing was changed: ")?;
         }
-        self.what(f)?;
+        self.fmt_kind(f)?;
         if let Some(chroot) = &self.0.chroot
             && self.0.kind == ErrorKind::NoNode
         {
@@ -463,7 +464,7 @@ impl fmt::Debug for Error {
 impl std::error::Error for Error {}
 
 impl From<WatchEnd> for Error {
-    /// The error for a program that can't go on without its watch.
+    /// Converts the end of a watch to an error, for callers that can't continue without the watch.
     fn from(end: WatchEnd) -> Self {
         let kind = match end {
             WatchEnd::Removed | WatchEnd::Lagged => ErrorKind::NoWatcher,
@@ -477,7 +478,8 @@ impl From<WatchEnd> for Error {
 
 #[cfg(feature = "tls")]
 impl From<roo_tls::TlsError> for Error {
-    /// [`ErrorKind::BadArguments`], with the setting or the file that is wrong.
+    /// Converts to [`ErrorKind::BadArguments`], with a message that names the invalid setting or
+    /// file.
     fn from(error: roo_tls::TlsError) -> Self {
         Self::new(ErrorKind::BadArguments(error.to_string()), "load TLS")
     }

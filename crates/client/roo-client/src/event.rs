@@ -35,7 +35,7 @@ pub enum WatchKind {
     PersistentRecursive,
 }
 
-/// What happened.
+/// The kind of change that a watch event reports.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 #[non_exhaustive]
 pub enum EventKind {
@@ -49,9 +49,10 @@ pub enum EventKind {
     ChildrenChanged,
     /// Only in a [feed](crate::feed): the node's ACL was set.
     AclChanged,
-    /// Streams only: the client has reconnected, and changes may be missing before this event. RooKeeper
-    /// replays those that are still in its history; other servers replay none. Read the data again, or use
-    /// a [feed](crate::feed), which knows. From here on, no event is missing.
+    /// Only in watch streams: the client has reconnected, and events from before this point may be
+    /// missing. RooKeeper replays the changes that are still in its change buffer; other servers
+    /// replay none. Read the data again, or use a [feed](crate::feed), which fails if it misses a
+    /// change. No event is missing after this one.
     Gap,
 }
 
@@ -74,7 +75,8 @@ pub struct Change {
     pub kind: EventKind,
     /// The path of the node, relative to the chroot.
     pub path: String,
-    /// The node right after the change. `None` if it was deleted, or if the session may not read it.
+    /// The node right after the change. `None` if it was deleted, or if the session may not read
+    /// it.
     pub node: Option<Node>,
     /// The parent's metadata after a creation or deletion, if it's in the subtree and readable.
     pub parent: Option<Stat>,
@@ -109,19 +111,19 @@ impl fmt::Display for WatchEnd {
 
 impl std::error::Error for WatchEnd {}
 
-/// Limits the memory for unread events, perhaps of several clients.
+/// A memory budget for unread watch events. Several clients can share one.
 #[derive(Clone)]
 pub struct EventMemory(Arc<dyn Fn(usize) -> Option<HeldEvent> + Send + Sync>);
 
-/// The memory of an event, until this is dropped.
+/// An event's reservation in an [`EventMemory`] budget. Dropping it releases the reservation.
 pub type HeldEvent = Box<dyn Any + Send>;
 
 impl EventMemory {
-    /// Calls `take` with the size of each event, in bytes. If it returns `None`, the event's watch ends with
-    /// [`WatchEnd::Lagged`].
+    /// Creates a budget that calls `reserve` with the size of each event in bytes. If `reserve`
+    /// returns `None`, the event's watch ends with [`WatchEnd::Lagged`].
     #[must_use]
-    pub fn new(take: impl Fn(usize) -> Option<HeldEvent> + Send + Sync + 'static) -> Self {
-        Self(Arc::new(take))
+    pub fn new(reserve: impl Fn(usize) -> Option<HeldEvent> + Send + Sync + 'static) -> Self {
+        Self(Arc::new(reserve))
     }
 }
 
@@ -131,27 +133,28 @@ impl fmt::Debug for EventMemory {
     }
 }
 
-/// An event, and its memory if that is limited.
+/// An event, and its memory reservation if there is a budget.
 pub(crate) type BufferedEvent = (WatchEvent, Option<HeldEvent>);
 
 /// The sender of a stream's events.
 #[derive(Debug)]
-pub(crate) struct Events {
+pub(crate) struct EventSender {
     pub(crate) sender: mpsc::Sender<BufferedEvent>,
     pub(crate) memory: Option<EventMemory>,
 }
 
-impl Events {
-    /// Returns false if there is no room for the event.
+impl EventSender {
+    /// Buffers an event for the stream. Returns `false` if the buffer or the memory budget is full.
     pub(crate) fn send(&self, event: WatchEvent) -> bool {
-        let held = match &self.memory {
+        let reservation = match &self.memory {
             None => None,
-            Some(EventMemory(take)) => match take(size_of::<WatchEvent>() + event.path.len()) {
+            Some(EventMemory(reserve)) => match reserve(size_of::<WatchEvent>() + event.path.len())
+            {
                 None => return false,
-                held => held,
+                reservation => reservation,
             },
         };
-        let sent = self.sender.try_send((event, held));
+        let sent = self.sender.try_send((event, reservation));
         !matches!(sent, Err(mpsc::error::TrySendError::Full(_)))
     }
 }
@@ -159,9 +162,11 @@ impl Events {
 /// Where the events of a watch go.
 #[derive(Debug)]
 pub(crate) enum Watcher {
+    /// A one-shot watch.
     One(oneshot::Sender<Result<WatchEvent, WatchEnd>>),
+    /// A persistent watch. `end` receives the reason when the watch ends.
     Stream {
-        events: Events,
+        events: EventSender,
         end: Arc<OnceLock<WatchEnd>>,
     },
 }
@@ -177,7 +182,7 @@ mod tests {
         let free = Arc::new(Semaphore::new(1));
         let take = move |_| Some(Box::new(Arc::clone(&free).try_acquire_owned().ok()?) as _);
         let (sender, mut unread) = mpsc::channel(2);
-        let events = Events {
+        let events = EventSender {
             sender,
             memory: Some(EventMemory::new(take)),
         };

@@ -13,8 +13,9 @@
 //! # }
 //! ```
 //!
-//! Only RooKeeper has the feed, and only with a history (`changeHistoryBytes`). For code that must work
-//! with every server, use [`crate::subtree::Follower`] or [`crate::subtree::Monitor`].
+//! Only RooKeeper has the feed, and only if it keeps a buffer of recent changes
+//! (`changeHistoryBytes`). For code that must work with every server, use
+//! [`crate::subtree::Follower`] or [`crate::subtree::Monitor`].
 
 use std::collections::VecDeque;
 use std::pin::pin;
@@ -31,10 +32,11 @@ use crate::watch::WatchStream;
 
 pub use crate::event::Change;
 
-/// Unread events of the watch that wakes a feed. It only needs one, so it sets a new watch after more.
+/// The buffer size, in events, of the watch that wakes a feed. One event is enough to wake it, so
+/// an overflow is harmless: the feed just sets a new watch.
 const WAKE_UPS_MAX: usize = 64;
 
-/// Tells an idle feed when to ask again.
+/// The timer that makes an idle feed poll the server.
 #[derive(Debug, Default)]
 struct RefreshTimer {
     #[cfg(feature = "driver")]
@@ -42,7 +44,8 @@ struct RefreshTimer {
 }
 
 impl RefreshTimer {
-    /// Ends a second after its first call, and never without tokio's timers.
+    /// Completes one second after it was first awaited. Without a tokio runtime, it never
+    /// completes.
     async fn elapsed(&mut self) {
         #[cfg(feature = "driver")]
         if tokio::runtime::Handle::try_current().is_ok() {
@@ -56,21 +59,23 @@ impl RefreshTimer {
 /// Changes that were made together: by one request, one multi, or the end of one session.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Transaction {
-    /// Where to continue after these changes.
+    /// The transaction's zxid. Pass it to [`Feed::since`] to resume after these changes.
     pub zxid: Zxid,
-    /// Those in the subtree, in order.
+    /// The transaction's changes within the subtree, in order.
     pub changes: Vec<Change>,
 }
 
-/// The changes in a subtree after a position. The feed survives reconnects. Its position doesn't belong
-/// to the session or the server: [`Feed::since`] continues with any other client of the ensemble.
+/// The changes in a subtree after a position, which is a zxid. The feed survives reconnects. Its
+/// position isn't tied to a session or a server, so any other client of the ensemble can resume
+/// from it with [`Feed::since`].
 ///
-/// It asks the server for more only when the caller does, so it never holds more than one reply and one
-/// transaction. A caller that falls behind the server's history gets [`ErrorKind::HistoryGone`].
+/// The feed fetches changes only on demand, so it never holds more than one reply and one
+/// transaction. A caller so slow that the server has discarded the next changes gets
+/// [`ErrorKind::HistoryGone`].
 ///
-/// While it waits, it asks once a second. That keeps its position within the history, and finds changes
-/// that trigger no watch. This needs the feature `driver` and a tokio runtime; without them, call
-/// [`Feed::refresh`] that often.
+/// While the feed waits, it polls the server once a second. Polling keeps its position within the
+/// server's change buffer, and finds changes that trigger no watch. It needs the feature `driver`
+/// and a tokio runtime; without them, call [`Feed::refresh`] once a second.
 ///
 /// All methods are cancel-safe.
 #[derive(Debug)]
@@ -78,32 +83,33 @@ pub struct Feed {
     client: Client,
     path: String,
     /// All changes up to this zxid have arrived.
-    received: Zxid,
+    received_upto: Zxid,
     /// Transactions that the caller hasn't taken yet, each with the position before it.
     unread: VecDeque<(Zxid, Transaction)>,
-    /// The changes of an incomplete transaction, and the server's token for the rest.
-    held: Vec<(Zxid, Change)>,
+    /// The changes received so far of a transaction that spans several replies.
+    partial_changes: Vec<(Zxid, Change)>,
+    /// The server's token for fetching the rest of a partial transaction; empty if there is none.
     resume: Bytes,
-    /// Whether the last reply had all changes, and no event has come since.
+    /// Whether the last reply had all changes, and no watch event has arrived since.
     is_current: bool,
-    wake_ups: Option<WatchStream>,
+    wake_up_watch: Option<WatchStream>,
     timer: RefreshTimer,
 }
 
 impl Feed {
-    /// A feed of the changes at and below `path` after the transaction `zxid`. It doesn't contact the
-    /// server. The node doesn't have to exist.
+    /// A feed of the changes at and below `path` after the transaction `zxid`. It doesn't contact
+    /// the server. The node doesn't have to exist.
     #[must_use]
     pub fn since(client: &Client, path: &str, zxid: Zxid) -> Self {
         Self {
             client: client.clone(),
             path: path.to_owned(),
-            received: zxid.max(Zxid::ZERO),
+            received_upto: zxid.max(Zxid::ZERO),
             unread: VecDeque::new(),
-            held: Vec::new(),
+            partial_changes: Vec::new(),
             resume: Bytes::new(),
             is_current: false,
-            wake_ups: None,
+            wake_up_watch: None,
             timer: RefreshTimer::default(),
         }
     }
@@ -121,7 +127,7 @@ impl Feed {
     #[must_use]
     pub fn position(&self) -> Zxid {
         let next = self.unread.front();
-        next.map_or(self.received, |(before, _)| *before)
+        next.map_or(self.received_upto, |(before, _)| *before)
     }
 
     /// Waits for the next transaction.
@@ -138,19 +144,23 @@ impl Feed {
         }
     }
 
-    /// Returns the next transactions, if any, without waiting for new ones. Afterwards, the feed holds
-    /// no changes, not even a part of a large transaction.
+    /// Returns the next transactions, if any, without waiting for new ones. Afterwards, the feed
+    /// holds no changes, not even a part of a large transaction.
     ///
     /// # Errors
     /// Like [`Feed::refresh`].
     pub async fn read(&mut self) -> Result<Vec<Transaction>> {
-        let before = self.received;
+        let before = self.received_upto;
         self.refresh().await?;
-        while self.unread.is_empty() && self.received == before && !self.resume.is_empty() {
+        while self.unread.is_empty() && self.received_upto == before && !self.resume.is_empty() {
             self.refresh().await?;
         }
-        (self.held, self.resume) = (Vec::new(), Bytes::new());
-        Ok(self.unread.drain(..).map(|(_, it)| it).collect())
+        (self.partial_changes, self.resume) = (Vec::new(), Bytes::new());
+        Ok(self
+            .unread
+            .drain(..)
+            .map(|(_, transaction)| transaction)
+            .collect())
     }
 
     /// Waits until [`Feed::read`] may find something, or should be called to advance the position.
@@ -158,15 +168,16 @@ impl Feed {
     /// # Errors
     /// If the session is lost.
     pub async fn wait(&mut self) -> Result<()> {
-        self.wake_up().await.map(drop)
+        self.wait_for_wake_up().await.map(drop)
     }
 
-    /// Like [`Feed::wait`], but advances the position itself.
+    /// Like [`Feed::wait`], but does the periodic polling itself, so it doesn't return while the
+    /// subtree is unchanged.
     pub(crate) async fn wait_for_changes(&mut self) -> Result<()> {
-        while self.wake_up().await? == WakeUp::Timer {
+        while self.wait_for_wake_up().await? == WakeUp::Timer {
             let is_idle = match self.refresh().await {
                 Ok(()) => self.is_current && self.unread.is_empty(),
-                // The caller's own read reports lasting errors.
+                // On a permanent error, stop waiting: the caller's next read reports it.
                 Err(error) => is_temporary(&error),
             };
             self.is_current = is_idle;
@@ -177,8 +188,8 @@ impl Feed {
         Ok(())
     }
 
-    async fn wake_up(&mut self) -> Result<WakeUp> {
-        while let Some(watch) = &mut self.wake_ups {
+    async fn wait_for_wake_up(&mut self) -> Result<WakeUp> {
+        while let Some(watch) = &mut self.wake_up_watch {
             if !self.is_current || !self.unread.is_empty() {
                 self.is_current = false;
                 return Ok(WakeUp::Changes);
@@ -192,7 +203,7 @@ impl Feed {
                 return Ok(cause);
             }
             match watch.end().unwrap_or(WatchEnd::Closed) {
-                WatchEnd::Lagged | WatchEnd::Removed => self.wake_ups = None,
+                WatchEnd::Lagged | WatchEnd::Removed => self.wake_up_watch = None,
                 end => return Err(Error::from(end).at(&self.path)),
             }
         }
@@ -200,61 +211,68 @@ impl Feed {
         self.is_current = false;
         let (mode, buffer) = (WatchMode::PersistentRecursive, Some(WAKE_UPS_MAX));
         let watch = self.client.watch_with_buffer(&self.path, mode, buffer);
-        self.wake_ups = Some(watch.await?);
+        self.wake_up_watch = Some(watch.await?);
         Ok(WakeUp::Changes)
     }
 
-    /// Asks the server for changes, unless some are unread. This also advances the position if only other
-    /// subtrees have changed.
+    /// Asks the server for changes, unless some are unread. This also advances the position if only
+    /// other subtrees have changed.
     ///
     /// # Errors
-    /// [`ErrorKind::HistoryGone`] if the server no longer has all changes after the position, or if the
-    /// ensemble has never reached it; [`ErrorKind::Unimplemented`] if the server has no feed; if the
-    /// session is lost. The position stays valid.
+    /// [`ErrorKind::HistoryGone`] if the server no longer has all changes after the position, or if
+    /// the ensemble has never reached it; [`ErrorKind::Unimplemented`] if the server has no feed;
+    /// if the session is lost. The position stays valid.
     pub async fn refresh(&mut self) -> Result<()> {
         if !self.unread.is_empty() {
             return Ok(());
         }
         (self.is_current, self.timer) = (false, RefreshTimer::default());
-        if let Some(watch) = &mut self.wake_ups {
+        if let Some(watch) = &mut self.wake_up_watch {
             while watch.try_next().is_some() {}
         }
         let (client, path) = (&self.client, self.path.as_str());
-        let mut page = client.feed_page(path, self.received, &self.resume).await?;
+        let mut page = client
+            .feed_page(path, self.received_upto, &self.resume)
+            .await?;
         if page.status == Status::Behind {
             // The position comes from another session, whose server was ahead of this one.
             client.sync(path).await?;
-            page = client.feed_page(path, self.received, &self.resume).await?;
+            page = client
+                .feed_page(path, self.received_upto, &self.resume)
+                .await?;
         }
         if matches!(page.status, Status::Gone | Status::Behind) {
             return Err(Error::new(ErrorKind::HistoryGone, "feed").at(path));
         }
         if !page.continues {
-            self.held.clear();
+            self.partial_changes.clear();
         }
-        self.held.extend(page.changes);
-        let complete = self.held.partition_point(|it| it.0 <= page.position);
-        for (zxid, change) in self.held.drain(..complete) {
+        self.partial_changes.extend(page.changes);
+        let complete = self
+            .partial_changes
+            .partition_point(|entry| entry.0 <= page.position);
+        for (zxid, change) in self.partial_changes.drain(..complete) {
             match self.unread.back_mut() {
                 Some((_, last)) if last.zxid == zxid => last.changes.push(change),
                 last => {
-                    let before = last.map_or(self.received, |(_, last)| last.zxid);
+                    let before = last.map_or(self.received_upto, |(_, last)| last.zxid);
                     let changes = vec![change];
                     self.unread
                         .push_back((before, Transaction { zxid, changes }));
                 }
             }
         }
-        self.held.shrink_to_fit();
+        self.partial_changes.shrink_to_fit();
         self.unread.shrink_to_fit();
-        (self.received, self.resume) = (page.position, page.resume);
+        (self.received_upto, self.resume) = (page.position, page.resume);
         self.is_current = page.status == Status::Current;
         Ok(())
     }
 
-    /// Whether the changes that were returned include everything that the session had seen at `zxid`.
+    /// Whether the feed has returned all changes up to `zxid`, which this session must already have
+    /// seen.
     pub(crate) fn has_reached(&self, zxid: Zxid) -> bool {
-        self.unread.is_empty() && (self.is_current || self.received >= zxid)
+        self.unread.is_empty() && (self.is_current || self.received_upto >= zxid)
     }
 }
 

@@ -50,15 +50,16 @@ impl fmt::Display for Host {
 /// # Errors
 /// [`ErrorKind::BadConnectString`], with the invalid part.
 pub fn parse(text: &str) -> Result<Hosts> {
-    read(text).map_err(|what| Error::new(ErrorKind::BadConnectString(what), "connect"))
+    parse_connect_string(text)
+        .map_err(|problem| Error::new(ErrorKind::BadConnectString(problem), "connect"))
 }
 
-fn read(text: &str) -> Result<Hosts, String> {
+fn parse_connect_string(text: &str) -> Result<Hosts, String> {
     const SRV: &str = "dns-srv://";
     let srv = text.strip_prefix(SRV);
     let rest = srv.unwrap_or(text);
     let (servers, chroot) = match rest.find('/') {
-        Some(at) => rest.split_at(at),
+        Some(slash) => rest.split_at(slash),
         None => (rest, ""),
     };
     let chroot = if chroot == "/" { "" } else { chroot };
@@ -74,7 +75,7 @@ fn read(text: &str) -> Result<Hosts, String> {
         let hosts = servers.split(',').map(str::trim);
         let hosts: Vec<Host> = hosts
             .filter(|text| !text.is_empty())
-            .map(host)
+            .map(parse_host)
             .collect::<Result<_, _>>()?;
         if hosts.is_empty() {
             return Err("a host is missing; expected HOST:PORT,HOST:PORT/CHROOT".into());
@@ -90,7 +91,7 @@ fn read(text: &str) -> Result<Hosts, String> {
     })
 }
 
-fn host(text: &str) -> Result<Host, String> {
+fn parse_host(text: &str) -> Result<Host, String> {
     let port = |digits: &str| {
         let port = digits.parse().ok().filter(|port| *port != 0);
         port.ok_or_else(|| format!("{text:?} has no valid port (1 to 65535)"))
@@ -112,10 +113,10 @@ fn host(text: &str) -> Result<Host, String> {
     } else {
         (text, DEFAULT_PORT)
     };
-    let is_bad =
+    let is_forbidden =
         |c: char| c.is_whitespace() || c.is_control() || matches!(c, '[' | ']' | '@' | '?');
     let is_ip = name.parse::<IpAddr>().is_ok();
-    if name.is_empty() || name.contains(is_bad) || (name.contains(':') && !is_ip) {
+    if name.is_empty() || name.contains(is_forbidden) || (name.contains(':') && !is_ip) {
         return Err(format!("{text:?} is not a valid host"));
     }
     Ok(Host {

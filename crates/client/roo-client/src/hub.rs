@@ -27,8 +27,9 @@ pub(crate) type Outcome = Result<Reply, Failure>;
 /// A command from a client to the hub.
 #[derive(Debug)]
 pub(crate) enum Command {
-    /// An event for the session, and who waits for the result of its call.
-    Tell(Event, Option<(CallId, PendingCall)>),
+    /// An event for the session. If the event starts a call, also the call's id and the receivers
+    /// of its result.
+    Event(Event, Option<(CallId, PendingCall)>),
     /// A future to run to completion.
     Background(Background),
 }
@@ -42,8 +43,8 @@ impl fmt::Debug for Background {
     }
 }
 
-/// The receivers of a call's result. Rarely used fields are boxed, since there's one of these for
-/// each pending call.
+/// Where to deliver a call's result, and the events of the watch that it sets. The watcher is boxed
+/// to keep the struct small, since few calls have one.
 #[derive(Debug)]
 pub(crate) struct PendingCall {
     pub(crate) sender: oneshot::Sender<Outcome>,
@@ -55,15 +56,15 @@ pub(crate) struct PendingCall {
 pub(crate) struct WeakCommands(mpsc::WeakUnboundedSender<Command>);
 
 impl WeakCommands {
-    pub(crate) fn tell(&self, event: Event) {
+    pub(crate) fn send_event(&self, event: Event) {
         if let Some(commands) = self.0.upgrade() {
             // If the hub is gone, the event has no purpose.
-            let _ = commands.send(Command::Tell(event, None));
+            let _ = commands.send(Command::Event(event, None));
         }
     }
 }
 
-/// The end of a hub that all clones of a client share.
+/// The client's side of the channels to the hub. All clones of a client share it.
 #[derive(Debug)]
 pub(crate) struct Shared {
     pub(crate) commands: mpsc::UnboundedSender<Command>,
@@ -72,7 +73,7 @@ pub(crate) struct Shared {
     pub(crate) state: Arc<SharedState>,
     pub(crate) chroot: String,
     pub(crate) packet_bytes_max: usize,
-    /// The most unread events of a watch, and the memory for those of all watches.
+    /// The maximum number of unread events per watch, and the memory budget that all watches share.
     pub(crate) watch_buffer: (usize, Option<EventMemory>),
 }
 
@@ -80,8 +81,8 @@ pub(crate) struct Shared {
 #[derive(Debug)]
 pub(crate) struct SharedState {
     pub(crate) next_id: AtomicU64,
-    /// Wraps around; see [`crate::Client::unique`].
-    pub(crate) next_name: AtomicU64,
+    /// The counter for [`crate::Client::unique`]. It starts at the seed, and wraps around.
+    pub(crate) next_unique: AtomicU64,
     pub(crate) last_zxid: AtomicI64,
     /// The zxid of the last reply. All watch events up to it have been delivered. The zxid of an
     /// event doesn't guarantee this, since its transaction may have more events.
@@ -103,7 +104,7 @@ impl fmt::Debug for BackgroundTasks {
 #[derive(Debug)]
 pub struct Hub {
     commands: mpsc::UnboundedReceiver<Command>,
-    waiting: HashMap<CallId, PendingCall, FixedState>,
+    pending: HashMap<CallId, PendingCall, FixedState>,
     watchers: HashMap<WatcherId, Watcher, FixedState>,
     /// Events to return before the next command is read.
     ready: VecDeque<Event>,
@@ -111,13 +112,13 @@ pub struct Hub {
     status: watch::Sender<Status>,
     state: Arc<SharedState>,
     chroot: String,
-    is_abandoned: bool,
+    are_clients_dropped: bool,
 }
 
-/// Creates a hub and its client's end.
-pub(crate) fn pair(hosts: &Hosts, options: &Options) -> (Shared, Hub) {
+/// Creates both connected sides: the client's, and the hub for the driver.
+pub(crate) fn create_pair(hosts: &Hosts, options: &Options) -> (Shared, Hub) {
     let (sender, commands) = mpsc::unbounded_channel();
-    let (status, seen) = watch::channel(Status {
+    let (status, status_receiver) = watch::channel(Status {
         state: SessionState::Connecting,
         session: SessionId(0),
         password: [0; PASSWORD_SIZE],
@@ -127,7 +128,7 @@ pub(crate) fn pair(hosts: &Hosts, options: &Options) -> (Shared, Hub) {
     });
     let state = Arc::new(SharedState {
         next_id: AtomicU64::new(1),
-        next_name: AtomicU64::new(options.seed()),
+        next_unique: AtomicU64::new(options.seed()),
         last_zxid: AtomicI64::new(0),
         last_reply_zxid: AtomicI64::new(0),
         subscribers: Mutex::default(),
@@ -135,7 +136,7 @@ pub(crate) fn pair(hosts: &Hosts, options: &Options) -> (Shared, Hub) {
     let shared = Shared {
         weak: WeakCommands(sender.downgrade()),
         commands: sender,
-        status: seen,
+        status: status_receiver,
         state: Arc::clone(&state),
         chroot: hosts.chroot.clone(),
         packet_bytes_max: options.max_packet_bytes,
@@ -143,14 +144,14 @@ pub(crate) fn pair(hosts: &Hosts, options: &Options) -> (Shared, Hub) {
     };
     let hub = Hub {
         commands,
-        waiting: HashMap::default(),
+        pending: HashMap::default(),
         watchers: HashMap::default(),
         ready: VecDeque::new(),
         background: BackgroundTasks::default(),
         status,
         state,
         chroot: hosts.chroot.clone(),
-        is_abandoned: false,
+        are_clients_dropped: false,
     };
     (shared, hub)
 }
@@ -168,14 +169,14 @@ impl Hub {
             if let Some(event) = self.ready.pop_front() {
                 return Poll::Ready(event);
             }
-            if self.is_abandoned {
+            if self.are_clients_dropped {
                 return Poll::Pending;
             }
             while let Poll::Ready(Some(())) = self.background.0.poll_next_unpin(cx) {}
             match self.commands.poll_recv(cx) {
                 Poll::Pending => return Poll::Pending,
-                Poll::Ready(Some(command)) => self.take(command),
-                Poll::Ready(None) => self.abandon(),
+                Poll::Ready(Some(command)) => self.on_command(command),
+                Poll::Ready(None) => self.on_clients_dropped(),
             }
         }
     }
@@ -189,26 +190,26 @@ impl Hub {
             let mut cx = Context::from_waker(Waker::noop());
             while let Poll::Ready(Some(())) = self.background.0.poll_next_unpin(&mut cx) {}
             match self.commands.try_recv() {
-                Ok(command) => self.take(command),
-                Err(mpsc::error::TryRecvError::Disconnected) if !self.is_abandoned => {
-                    self.abandon();
+                Ok(command) => self.on_command(command),
+                Err(mpsc::error::TryRecvError::Disconnected) if !self.are_clients_dropped => {
+                    self.on_clients_dropped();
                 }
                 Err(_) => return None,
             }
         }
     }
 
-    fn abandon(&mut self) {
-        self.is_abandoned = true;
+    fn on_clients_dropped(&mut self) {
+        self.are_clients_dropped = true;
         self.ready.push_back(Event::Close { call: None });
     }
 
-    fn take(&mut self, command: Command) {
+    fn on_command(&mut self, command: Command) {
         match command {
             Command::Background(work) => self.background.0.push(work.0),
-            Command::Tell(event, waiting) => {
-                if let Some((call, waiting)) = waiting {
-                    self.waiting.insert(call, waiting);
+            Command::Event(event, pending) => {
+                if let Some((call, pending)) = pending {
+                    self.pending.insert(call, pending);
                 }
                 if let Event::Unwatch(watcher) = &event {
                     self.watchers.remove(watcher);
@@ -236,7 +237,7 @@ impl Hub {
             } => {
                 let event = WatchEvent {
                     kind,
-                    path: below(&self.chroot, &path).to_owned(),
+                    path: strip_chroot(&self.chroot, &path).to_owned(),
                     zxid,
                 };
                 self.on_fired(watcher, event, is_last);
@@ -255,19 +256,20 @@ impl Hub {
     }
 
     fn on_completed(&mut self, call: CallId, result: Outcome, zxid: Zxid, is_watching: bool) {
-        // An error such as `NoNode` shows the state at its zxid, too.
+        // Record the zxid even if the call failed: an error such as `NoNode` also reveals the state
+        // at that zxid.
         let state = &self.state;
         state.last_zxid.fetch_max(zxid.0, Ordering::Relaxed);
         // `Release`, so that a client that reads this zxid also finds the events in their channels.
         state.last_reply_zxid.fetch_max(zxid.0, Ordering::Release);
-        let Some(waiting) = self.waiting.remove(&call) else {
+        let Some(pending) = self.pending.remove(&call) else {
             return;
         };
-        if is_watching && let Some(watcher) = waiting.watcher {
+        if is_watching && let Some(watcher) = pending.watcher {
             let (id, watcher) = *watcher;
             self.watchers.insert(id, watcher);
         }
-        let _ = waiting.sender.send(result);
+        let _ = pending.sender.send(result);
     }
 
     fn on_fired(&mut self, id: WatcherId, event: WatchEvent, is_last: bool) {
@@ -327,10 +329,10 @@ impl Drop for Hub {
 }
 
 /// Converts a path on the server to one relative to the chroot.
-pub(crate) fn below<'a>(chroot: &str, real: &'a str) -> &'a str {
-    match real.strip_prefix(chroot) {
+pub(crate) fn strip_chroot<'a>(chroot: &str, server_path: &'a str) -> &'a str {
+    match server_path.strip_prefix(chroot) {
         Some("") => "/",
         Some(rest) if rest.starts_with('/') => rest,
-        _ => real,
+        _ => server_path,
     }
 }

@@ -14,9 +14,9 @@
 //! assert_eq!(changed.await?.kind, EventKind::DataChanged);
 //!
 //! match client.set("/config/limits", "300", node.stat.version).await {
-//!     Err(error) if error.outcome_unknown() => println!("perhaps: {error}"),
-//!     Err(error) if error.is_retryable() => println!("again later: {error}"),
-//!     Err(error) => println!("no: {error}"),
+//!     Err(error) if error.outcome_unknown() => println!("outcome unknown: {error}"),
+//!     Err(error) if error.is_retryable() => println!("retry later: {error}"),
+//!     Err(error) => println!("failed: {error}"),
 //!     Ok(stat) => println!("version {}", stat.version),
 //! }
 //! client.close().await?;
@@ -35,7 +35,8 @@
 //!   lock at [`SessionState::Disconnected`], and must at [`SessionState::Expired`].
 //! - Watches are futures ([`OneWatch`]) and streams ([`WatchStream`]). Both survive reconnects. A
 //!   stream reports a reconnect as [`EventKind::Gap`], because only RooKeeper replays the changes
-//!   made in the meantime, and only recent ones. A [`feed`] reports every change exactly once, or fails.
+//!   made in the meantime, and only recent ones. A [`feed`] reports every change exactly once, or
+//!   fails.
 //! - Dropping a future, a watch or a stream is always safe. A call that was already sent still
 //!   takes effect.
 //! - [`Multi`] makes several changes atomically; [`acls`] has the usual ACLs.
@@ -64,7 +65,7 @@
 //!
 //! # Modules, in reading order
 //!
-//! Each uses only those before it.
+//! Each module uses only the modules listed before it.
 //!
 //! - `types`: parameters and results of operations
 //! - `event`: watch events

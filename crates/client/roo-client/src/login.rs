@@ -1,4 +1,4 @@
-//! The user for a login with SASL.
+//! Credentials for a SASL login: a user name and password, or Kerberos tickets.
 
 use std::fmt;
 use std::path::PathBuf;
@@ -13,8 +13,8 @@ impl fmt::Debug for Secret {
     }
 }
 
-/// The user for a login with SASL, see `Options::login`. Other than with `Options::auth`, the
-/// password isn't sent to the server, and the server proves its identity, too.
+/// Credentials for a SASL login; see `Options::login`. Unlike with `Options::auth`, the password
+/// isn't sent to the server, and the server proves its identity too.
 ///
 /// Its constructors need the feature `sasl`.
 #[derive(Clone, PartialEq, Eq)]
@@ -43,7 +43,7 @@ pub(crate) struct Kerberos {
 pub(crate) enum Tickets {
     /// From a credential cache; `None` is the default one.
     Cache(Option<PathBuf>),
-    KeyTab {
+    Keytab {
         file: PathBuf,
         principal: String,
     },
@@ -79,8 +79,8 @@ impl Login {
 
     /// Logs in with Kerberos, with the key of `principal` in a keytab.
     #[must_use]
-    pub fn kerberos_key_tab(file: impl Into<PathBuf>, principal: &str) -> Self {
-        Self::with_tickets(Tickets::KeyTab {
+    pub fn kerberos_keytab(file: impl Into<PathBuf>, principal: &str) -> Self {
+        Self::with_tickets(Tickets::Keytab {
             file: file.into(),
             principal: principal.to_owned(),
         })

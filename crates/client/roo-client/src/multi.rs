@@ -114,8 +114,8 @@ impl Multi {
     }
 
     /// The path of the operation at this index.
-    pub(crate) fn path(&self, at: usize) -> Option<&str> {
-        self.0.get(at).map(|op| match op {
+    pub(crate) fn path(&self, index: usize) -> Option<&str> {
+        self.0.get(index).map(|op| match op {
             Op::Create { path, .. }
             | Op::Set { path, .. }
             | Op::Delete { path, .. }
@@ -123,20 +123,22 @@ impl Multi {
         })
     }
 
-    /// Encodes the operations; `real` converts a caller's path to the path on the server.
+    /// Converts the operations to their protocol form. `to_server_path` converts a caller's path to
+    /// the path on the server; its second argument says whether the node is sequential. An error
+    /// contains the index of the invalid operation.
     pub(crate) fn wire(
         &self,
-        real: impl for<'p> Fn(&'p str, bool) -> Result<Cow<'p, str>, ErrorKind>,
+        to_server_path: impl for<'p> Fn(&'p str, bool) -> Result<Cow<'p, str>, ErrorKind>,
     ) -> Result<Vec<MultiOp<'_>>, (usize, ErrorKind)> {
         let ops = self.0.iter().enumerate();
-        ops.map(|(at, op)| {
+        ops.map(|(index, op)| {
             let sequential =
                 matches!(op, Op::Create { options, .. } if options.kind.is_sequential());
-            let path = self.path(at).unwrap_or_default();
-            let path = real(path, sequential).map_err(|kind| (at, kind))?;
+            let path = self.path(index).unwrap_or_default();
+            let path = to_server_path(path, sequential).map_err(|kind| (index, kind))?;
             Ok(match op {
                 Op::Create { data, options, .. } => {
-                    let create = create(path, data, options).map_err(|kind| (at, kind))?;
+                    let create = create(path, data, options).map_err(|kind| (index, kind))?;
                     MultiOp::Create(create)
                 }
                 Op::Set { data, version, .. } => MultiOp::SetData {
@@ -195,7 +197,7 @@ pub(crate) fn acl(list: &[Acl]) -> Vec<RequestAcl<'_>> {
 pub enum OpResult {
     /// The node was created.
     Created(Created),
-    /// The data was set; has the node's new metadata.
+    /// The data was set. Contains the node's new metadata.
     Set(Stat),
     /// The node was deleted.
     Deleted,
@@ -226,7 +228,7 @@ impl MultiRead {
         self
     }
 
-    /// Adds a list of a node's children, like [`crate::Client::children`].
+    /// Adds a read of a node's list of children, like [`crate::Client::children`].
     pub fn children(mut self, path: &str) -> Self {
         self.0.push(ReadOp::Children(path.to_owned()));
         self
@@ -245,21 +247,22 @@ impl MultiRead {
     }
 
     /// The path of the read at this index.
-    pub(crate) fn path(&self, at: usize) -> Option<&str> {
-        self.0.get(at).map(|op| match op {
+    pub(crate) fn path(&self, index: usize) -> Option<&str> {
+        self.0.get(index).map(|op| match op {
             ReadOp::Get(path) | ReadOp::Children(path) => path.as_str(),
         })
     }
 
-    /// Encodes the reads; `real` converts a caller's path to the path on the server.
+    /// Converts the reads to their protocol form. `to_server_path` converts a caller's path to the
+    /// path on the server. An error contains the index of the invalid read.
     pub(crate) fn wire(
         &self,
-        real: impl for<'p> Fn(&'p str) -> Result<Cow<'p, str>, ErrorKind>,
+        to_server_path: impl for<'p> Fn(&'p str) -> Result<Cow<'p, str>, ErrorKind>,
     ) -> Result<Vec<MultiReadOp<'_>>, (usize, ErrorKind)> {
         let ops = self.0.iter().enumerate();
-        ops.map(|(at, op)| {
-            let path = self.path(at).unwrap_or_default();
-            let path = Some(real(path).map_err(|kind| (at, kind))?);
+        ops.map(|(index, op)| {
+            let path = self.path(index).unwrap_or_default();
+            let path = Some(to_server_path(path).map_err(|kind| (index, kind))?);
             Ok(match op {
                 ReadOp::Get(_) => MultiReadOp::GetData { path },
                 ReadOp::Children(_) => MultiReadOp::GetChildren { path },

@@ -49,8 +49,8 @@ pub struct Options {
     /// How many unread events a [`crate::WatchStream`] buffers. If there are more, the stream ends
     /// with [`crate::WatchEnd::Lagged`]. Default 65 536.
     pub watch_buffer_max: usize,
-    /// Limits the memory for the unread events of all [`crate::WatchStream`]s together. Several clients can
-    /// share it. `None`, the default, means no limit.
+    /// Limits the memory for the unread events of all [`crate::WatchStream`]s together. Several
+    /// clients can share it. `None`, the default, means no limit.
     pub event_memory: Option<EventMemory>,
     /// The pauses between connection attempts.
     pub back_off: BackOff,
@@ -77,14 +77,14 @@ pub struct Options {
     /// ```
     #[cfg(feature = "tls")]
     pub tls: Option<std::sync::Arc<roo_tls::ClientTls>>,
-    /// The user to log in as on each connection, before any other request. Servers call this SASL.
-    /// `None`, the default, doesn't log in. Needs the feature `sasl`.
+    /// The credentials for a SASL login on each connection, before any other request. `None`, the
+    /// default, doesn't log in. Needs the feature `sasl`.
     pub login: Option<Login>,
     /// Authentication data to send on each connection: scheme and data, for example `digest` and
     /// `user:password`. The servers see the password, and without TLS so does the network.
     pub auth: Vec<(String, Vec<u8>)>,
-    /// The seed for the order of servers, the lengths of pauses and the start of unique names.
-    /// `None`, the default, uses a random one.
+    /// The random seed for the order in which servers are tried, the back-off jitter, and
+    /// [`crate::Client::unique`]. `None`, the default, uses a random seed.
     pub seed: Option<u64>,
     /// The name server that resolves `dns-srv://name`, for example Consul's at port 8600. `None`,
     /// the default, uses the system's name servers.
@@ -154,8 +154,8 @@ impl Options {
     }
 
     pub(crate) fn seed(&self) -> u64 {
-        let draw = || RandomState::new().build_hasher().finish();
-        self.seed.unwrap_or_else(draw)
+        let random_seed = || RandomState::new().build_hasher().finish();
+        self.seed.unwrap_or_else(random_seed)
     }
 }
 

@@ -52,7 +52,7 @@ pub use barrier::{Barrier, DoubleBarrier, Entered};
 pub use config_cache::{CacheLimits, Change, ChangeKind, ConfigCache, Tree};
 pub use config_watcher::ConfigWatcher;
 pub use counter::{Counter, Encoding};
-pub use election::{Candidate, InDoubt, Latch, Leadership, Reign};
+pub use election::{Candidate, InDoubt, Latch, Leadership, LeadershipOutcome};
 pub use ids::Ids;
 pub use lock::{Lock, LockGuard};
 pub use membership::{Group, Member, Membership};

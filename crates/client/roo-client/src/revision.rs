@@ -4,12 +4,13 @@ use std::fmt;
 
 use roo_proto::stat::Stat;
 
-/// One state of a node's data or of its ACL, for [`crate::Client::set_if`] and similar calls. Unlike
-/// a version, it doesn't repeat after the node is deleted and created again.
+/// One state of a node's data or of its ACL, for [`crate::Client::set_if`] and similar calls.
+/// Unlike a version, it doesn't repeat after the node is deleted and created again.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Revision {
     pub(crate) zxid: i64,
-    /// Zxids repeat if a server starts again without its data.
+    /// The timestamp of the transaction `zxid`, in ms. It distinguishes equal zxids, which occur if
+    /// a server restarts without its data.
     pub(crate) time: i64,
     pub(crate) version: i32,
 }
@@ -49,7 +50,8 @@ impl Revision {
         })
     }
 
-    /// What a `checkStat` must expect for this revision of the data; -1 matches anything.
+    /// The stat to pass to ClickHouse Keeper's `checkStat` operation, so that it matches only this
+    /// revision of the data. A field of -1 matches any value.
     pub(crate) const fn expected_stat(self) -> Stat {
         Stat {
             czxid: -1,

@@ -9,8 +9,9 @@
 //!        +---- AwaitBackOff <-----+---+------------------------+                          |
 //!        +--------------------------------------------------------------------------------+
 //! ```
-//! A client with a login is in `LoggingIn` between `AwaitHandshake` and `Connected`. Any state can change to `Ended`: when the session expires, authentication fails, the client is
-//! closed, or the first connection takes too long.
+//! A client with a login is in `LoggingIn` between `AwaitHandshake` and `Connected`. Any state can
+//! change to `Ended`: when the session expires, authentication fails, the client is closed, or the
+//! first connection takes too long.
 //!
 //! This module uses no clock, sockets, runtime or source of randomness: each event comes with the
 //! current time, and the caller provides a seed.
@@ -38,8 +39,8 @@ pub use crate::login::Secret;
 
 mod connecting;
 mod duplicates;
-mod ending;
 mod extensions;
+mod failures;
 mod login;
 mod replies;
 mod requests;
@@ -85,7 +86,7 @@ pub enum Event {
     Resolved {
         /// The servers' addresses, in any order.
         endpoints: Vec<Endpoint>,
-        /// What couldn't be resolved, one line each.
+        /// An error message for each name that couldn't be resolved.
         failures: Vec<String>,
     },
     /// A connection that [`Effect::OpenLink`] asked for is open.
@@ -100,8 +101,8 @@ pub enum Event {
         /// The reason, in a few words.
         why: String,
     },
-    /// The server of a connection is not the one that the client wants: it doesn't speak TLS, or
-    /// its certificate isn't trusted, for example. Trying again doesn't help.
+    /// The client can't use the server of a connection, and retrying doesn't help: for example, the
+    /// server doesn't speak TLS, or its certificate isn't trusted.
     LinkRejected {
         /// The connection.
         link: LinkId,
@@ -165,7 +166,7 @@ pub enum Event {
         /// The call to complete when the session has ended.
         call: Option<CallId>,
     },
-    /// End the machine without ending the session.
+    /// Stop this state machine, but leave the session open on the servers.
     Leave,
     /// The deadline from [`Session::next_deadline`] has been reached.
     DeadlineReached,
@@ -197,13 +198,13 @@ pub struct Call {
     pub id: CallId,
     /// The encoded frame, with xid 0 as a placeholder.
     pub frame: Bytes,
-    /// Whether it was sent on an earlier connection.
+    /// Whether the request was already sent on an earlier connection.
     pub was_sent: bool,
     /// What to do if the connection is lost before the reply arrives.
     pub on_loss: OnLoss,
     /// The watch that the call sets if it succeeds.
     pub watch: Option<Box<NewWatch>>,
-    /// The watches that the call removes if it succeeds.
+    /// The kind and the server path of the watches that the call removes if it succeeds.
     pub unwatch: Option<Box<(watches::Unwatching, String)>>,
     /// Whether the call is exempt from `Options::request_timeout`.
     pub has_no_timeout: bool,
@@ -248,14 +249,14 @@ pub enum Effect {
         /// The bytes.
         frame: Bytes,
     },
-    /// Close a connection, or cancel the attempt to open it. Try to send what is still buffered; no
-    /// more events are needed for it.
+    /// Close a connection, or cancel the attempt to open it. The driver should try to send what is
+    /// still buffered, and needn't report further events for the connection.
     CloseLink {
         /// The connection.
         link: LinkId,
     },
-    /// Send `isro` to a server, to find out whether it has a quorum. The result is
-    /// [`Event::Probed`]; none is needed on failure.
+    /// Send the four-letter word `isro` ("is read-only?") to a server, to find out whether it has a
+    /// quorum. The result is [`Event::Probed`]; the driver needn't report a failure.
     Probe {
         /// The id of the probe.
         probe: LinkId,
@@ -358,28 +359,33 @@ pub struct Session {
     status: Status,
     connecting: Connecting,
     /// Whether a server with a quorum has ever confirmed the session.
-    is_global: bool,
+    is_known_to_quorum: bool,
     next_link: u64,
     next_xid: i32,
     /// The highest zxid seen. It's sent in the handshake, so that no server with older data accepts
     /// the session.
     zxid_seen: Zxid,
-    /// All watch events up to this zxid have arrived. setWatches asks for later changes.
-    zxid_relative: Zxid,
-    /// The setWatches requests of this connection that have no reply yet.
+    /// All watch events up to this zxid have arrived. After a reconnect, the setWatches request
+    /// asks for the changes after it.
+    events_received_upto: Zxid,
+    /// The number of setWatches requests on this connection that have no reply yet.
     set_watches_pending: usize,
     last_events: LastEvents,
+    /// The calls that wait to be sent.
     queue: VecDeque<Call>,
+    /// The requests in flight, oldest first.
     sent: VecDeque<Sent>,
     auths: Vec<Auth>,
     /// Indexes into `auths` of the requests in flight, in order.
     auths_sent: VecDeque<usize>,
     watches: Watches,
+    /// When each call times out, earliest first.
     deadlines: VecDeque<(Time, CallId)>,
     /// Buffer for outgoing frames.
     frames: BytesMut,
     last_received: Time,
     last_sent: Time,
+    /// While connected to a read-only server: when to ask another server whether it has a quorum.
     next_probe: Option<Time>,
     probe: Option<(LinkId, SocketAddr)>,
     /// The message of the login that awaits its reply.
@@ -432,8 +438,8 @@ impl Session {
         let credentials = options.credentials;
         let status = Status {
             state: SessionState::Connecting,
-            session: credentials.map_or(SessionId(0), |known| known.session),
-            password: credentials.map_or([0; PASSWORD_SIZE], |known| known.password),
+            session: credentials.map_or(SessionId(0), |resumed| resumed.session),
+            password: credentials.map_or([0; PASSWORD_SIZE], |resumed| resumed.password),
             timeout: options.session_timeout,
             server: None,
             end: None,
@@ -444,7 +450,7 @@ impl Session {
         Self {
             auths: auths.collect(),
             connecting: Connecting::new(now.after(options.first_connection_wait)),
-            is_global: credentials.is_some(),
+            is_known_to_quorum: credentials.is_some(),
             options,
             rng: Rng(seed),
             phase: Phase::AwaitAddresses,
@@ -452,7 +458,7 @@ impl Session {
             next_link: 0,
             next_xid: 1,
             zxid_seen: Zxid::ZERO,
-            zxid_relative: Zxid::ZERO,
+            events_received_upto: Zxid::ZERO,
             set_watches_pending: 0,
             last_events: LastEvents::default(),
             queue: VecDeque::new(),
@@ -510,14 +516,14 @@ impl Session {
             Event::Leave => self.end(SessionState::Closed, ErrorKind::Closed, effects),
             Event::DeadlineReached => {}
         }
-        self.on_time(now, effects);
+        self.handle_deadlines(now, effects);
     }
 
     /// When to pass in [`Event::DeadlineReached`]; `None` if no deadline is pending.
     #[must_use]
     pub fn next_deadline(&self) -> Option<Time> {
         let mut next: Option<Time> = None;
-        let mut at = |time: Option<Time>| {
+        let mut consider = |time: Option<Time>| {
             next = match (next, time) {
                 (Some(a), Some(b)) => Some(a.min(b)),
                 (a, b) => a.or(b),
@@ -529,23 +535,23 @@ impl Session {
             Phase::AwaitBackOff { until }
             | Phase::AwaitLink { until, .. }
             | Phase::AwaitHandshake { until, .. }
-            | Phase::LoggingIn { until, .. } => at(Some(until)),
+            | Phase::LoggingIn { until, .. } => consider(Some(until)),
             Phase::Connected { .. } => {
-                at(Some(self.silence_deadline()));
-                at(Some(self.ping_deadline()));
-                at(self.next_probe);
+                consider(Some(self.read_deadline()));
+                consider(Some(self.ping_deadline()));
+                consider(self.next_probe);
             }
         }
         if !matches!(self.phase, Phase::Connected { .. }) {
-            at(self.expiry_deadline());
+            consider(self.expiry_deadline());
         }
-        at(self.deadlines.front().map(|(until, _)| *until));
-        at(self.closing.as_ref().map(|closing| closing.until));
+        consider(self.deadlines.front().map(|(until, _)| *until));
+        consider(self.closing.as_ref().map(|closing| closing.until));
         next
     }
 
     /// Handles everything that is due.
-    fn on_time(&mut self, now: Time, effects: &mut Vec<Effect>) {
+    fn handle_deadlines(&mut self, now: Time, effects: &mut Vec<Effect>) {
         self.expire_calls(now, effects);
         if self.closing.as_ref().is_some_and(|c| c.until <= now) {
             self.end(SessionState::Closed, ErrorKind::Closed, effects);
@@ -566,7 +572,7 @@ impl Session {
                 self.end_attempt(now, link, "the login took too long", effects);
             }
             Phase::Connected { link, .. } => {
-                if self.silence_deadline() <= now {
+                if self.read_deadline() <= now {
                     self.drop_connection(now, link, effects);
                 } else {
                     self.ping_if_idle(now, link, effects);
@@ -586,14 +592,14 @@ impl Session {
         LinkId(self.next_link)
     }
 
-    fn tell_status(&self, effects: &mut Vec<Effect>) {
+    fn publish_status(&self, effects: &mut Vec<Effect>) {
         effects.push(Effect::Tell(Notice::Changed(self.status.clone())));
     }
 
     fn change_state(&mut self, state: SessionState, effects: &mut Vec<Effect>) {
         if self.status.state != state {
             self.status.state = state;
-            self.tell_status(effects);
+            self.publish_status(effects);
         }
     }
 }
@@ -611,9 +617,9 @@ impl Rng {
         z ^ (z >> 31)
     }
 
-    /// Returns a number from 0 to `most`, inclusive.
-    const fn up_to(&mut self, most: u64) -> u64 {
-        match most.checked_add(1) {
+    /// Returns a number from 0 to `max`, inclusive.
+    const fn up_to(&mut self, max: u64) -> u64 {
+        match max.checked_add(1) {
             Some(n) => self.next() % n,
             None => self.next(),
         }

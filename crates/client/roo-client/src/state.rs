@@ -41,8 +41,8 @@ impl SessionState {
     }
 }
 
-/// How many state changes are buffered for a slow reader. Further ones are dropped;
-/// [`crate::Client::state`] is always current. It's never reached by a reader that keeps up.
+/// How many state changes are buffered for a slow reader of [`SessionEvents`]. Further changes are
+/// dropped, but [`crate::Client::state`] is always current.
 pub(crate) const STATES_MAX: usize = 256;
 
 /// A stream of a session's state changes, in order. It ends after a final state.

@@ -17,8 +17,9 @@
 //! # }
 //! ```
 //!
-//! Reading takes many requests, so its result isn't the state at one moment if others write
-//! meanwhile. [`snapshot`] guarantees that with the change feed, and a [`Follower`] with any server.
+//! Reading takes many requests, so the result may be inconsistent if other clients write in the
+//! meantime. For the state at a single zxid, use [`snapshot`], which needs RooKeeper's change feed,
+//! or a [`Follower`], which doesn't.
 
 mod delete;
 mod diff;
@@ -55,8 +56,8 @@ pub struct Entry {
     pub data: Option<Bytes>,
     /// The access control list; see [`crate::acls::is_hidden`].
     pub acl: Vec<Acl>,
-    /// `None` if the node isn't ephemeral and nothing else is known: servers don't reveal which nodes
-    /// are containers or have a time to live.
+    /// The kind of node, if known. `None` means that the node isn't ephemeral, but may be of any
+    /// other kind: servers don't reveal which nodes are containers or have a time to live.
     pub kind: Option<NodeKind>,
     /// The metadata.
     pub stat: Stat,
@@ -105,7 +106,7 @@ impl EntryRef<'_> {
         }
     }
 
-    /// The kind that a copy gets.
+    /// The kind of node, or `Persistent` if it is unknown.
     #[must_use]
     pub fn kind_or_persistent(&self) -> NodeKind {
         self.kind.unwrap_or(NodeKind::Persistent)
@@ -118,14 +119,15 @@ impl EntryRef<'_> {
     }
 }
 
-/// The number in the name of a node's next sequential child, which is how many children it has had.
-/// Clients only see the number of creations and deletions.
+/// The sequence number of a node's next sequential child, which equals the number of children ever
+/// created. `cversion` is creations plus deletions, and `num_children` is creations minus
+/// deletions, so their mean is the number of creations.
 #[must_use]
 pub fn next_sequence(stat: &Stat) -> i64 {
     i64::midpoint(stat.cversion.into(), stat.num_children.into())
 }
 
-/// The number of names in a path.
+/// The number of components in a path; 0 for the root.
 #[must_use]
 pub fn depth(path: &str) -> usize {
     path.trim_end_matches('/').matches('/').count()

@@ -34,8 +34,9 @@ impl NodeKind {
     /// containers and nodes with a time to live; clients see 0 for these. Java: `EphemeralType`.
     #[must_use]
     pub const fn of_owner(owner: i64) -> Self {
-        // A time to live has the highest 8 bits set and the next 16 clear. A session id can't look like
-        // this, since its highest byte is the server's id, which is at most 254.
+        // For a node with a time to live, the owner's highest 8 bits are set and the next 16 are
+        // clear. A session id can't look like this, since its highest byte is the server's id,
+        // which is at most 254.
         let bits = owner.cast_unsigned();
         match owner {
             0 => Self::Persistent,
@@ -190,16 +191,17 @@ pub struct ChildrenPage {
     pub names: Vec<String>,
     /// The metadata of the parent.
     pub stat: Stat,
-    /// Where the next page begins. It stays valid, also with another server, and after the last page,
-    /// when it leads to the children that are created later. 12 bytes, or none if there are no children.
+    /// The cursor for the next page, which is valid on every server of the ensemble. The cursor of
+    /// the last page returns the children that are created later. It has 12 bytes, or is empty if
+    /// there are no children.
     pub position: Bytes,
     /// Whether there are more children at the moment.
     pub has_more: bool,
 }
 
-/// Limits on a subtree. `None` means no limit; 0 is a limit. Soft limits are only for monitoring.
-/// Servers enforce the others if `zookeeper.enforceQuota` is on. Apache ZooKeeper ignores those after
-/// `hard_bytes`.
+/// Limits on a subtree. `None` means no limit, whereas `Some(0)` is a limit of zero. Soft limits
+/// are only for monitoring. Servers enforce the other limits if `zookeeper.enforceQuota` is on.
+/// Apache ZooKeeper ignores the limits on ephemeral nodes, rates and watches.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Quota {
     /// Soft limit on the number of nodes, including the subtree's root.
@@ -212,11 +214,12 @@ pub struct Quota {
     pub hard_bytes: Option<i64>,
     /// Limit on the number of ephemeral nodes.
     pub ephemerals: Option<i64>,
-    /// Requests per second that each server accepts from its clients; others wait.
+    /// Limit on the requests per second that each server accepts from its clients; excess requests
+    /// wait.
     pub requests_per_second: Option<i64>,
-    /// The same for bytes of requests, and of replies to reads.
+    /// Limit on the bytes per second of requests and of replies to reads, on each server.
     pub bytes_per_second: Option<i64>,
-    /// Watches that the clients of each server can have.
+    /// Limit on the number of watches that the clients of each server can have.
     pub watches: Option<i64>,
 }
 

@@ -8,7 +8,9 @@ use std::task::{Context, Poll};
 use futures_core::Stream;
 use tokio::sync::{mpsc, oneshot};
 
-use crate::event::{BufferedEvent, EventMemory, Events, HeldEvent, WatchEnd, WatchEvent, Watcher};
+use crate::event::{
+    BufferedEvent, EventMemory, EventSender, HeldEvent, WatchEnd, WatchEvent, Watcher,
+};
 use crate::hub::WeakCommands;
 use crate::session::{Event, WatcherId};
 
@@ -59,7 +61,7 @@ impl Drop for OneWatch {
                 Err(oneshot::error::TryRecvError::Empty)
             );
         if is_pending {
-            self.commands.tell(Event::Unwatch(self.id));
+            self.commands.send_event(Event::Unwatch(self.id));
         }
     }
 }
@@ -84,7 +86,7 @@ impl WatchStream {
         let (sender, events) = mpsc::channel(buffer_max.max(1));
         let end = Arc::new(OnceLock::new());
         let watcher = Watcher::Stream {
-            events: Events { sender, memory },
+            events: EventSender { sender, memory },
             end: Arc::clone(&end),
         };
         let stream = Self {
@@ -106,8 +108,8 @@ impl WatchStream {
         self.next_held().await.map(|(event, _)| event)
     }
 
-    /// Like [`WatchStream::next`], but also returns the event's part of [`crate::Options::event_memory`].
-    /// Keep it for as long as you keep the event.
+    /// Like [`WatchStream::next`], but also returns the event's reservation in the memory budget
+    /// [`crate::Options::event_memory`]. Keep the reservation for as long as you keep the event.
     pub async fn next_held(&mut self) -> Option<(WatchEvent, Option<HeldEvent>)> {
         self.events.recv().await
     }
@@ -140,7 +142,7 @@ impl Stream for WatchStream {
 impl Drop for WatchStream {
     fn drop(&mut self) {
         if self.end().is_none() {
-            self.commands.tell(Event::Unwatch(self.id));
+            self.commands.send_event(Event::Unwatch(self.id));
         }
     }
 }

@@ -2,8 +2,8 @@
 //! which servers are in sync, how many failures it tolerates, and what is wrong. `roo status`, `roo top`,
 //! `roo doctor`, `roo migrate` and the web console show it, in different detail.
 //!
-//! It must never be wrong. A client may reach only some of the servers, so a server that doesn't
-//! answer here may still serve others.
+//! The verdict must not claim more than the probes show. The probing client may reach only some of
+//! the servers, so a server that doesn't answer it may still be serving other clients.
 
 mod finding;
 mod group;
@@ -25,16 +25,16 @@ pub use report::{Details, NoDetails, ServerReport};
 pub use rules::{DifferingSettings, Rule, by_value, differing_settings, server_names};
 pub use verdict::verdict;
 
-/// The most important fact, which the exit code shows.
+/// The overall health of an ensemble, which also determines the exit code.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Verdict {
-    /// The ensemble serves, and every server does its part.
+    /// The ensemble serves, all voters are in sync, and no rule has found an error.
     Healthy,
     /// The ensemble serves, but something is wrong.
     Degraded,
     /// The ensemble doesn't accept writes.
     NotServing,
-    /// The servers that answer don't serve, but the others may.
+    /// None of the reachable servers is serving, but the unreachable ones may be.
     Unknown,
 }
 
@@ -61,8 +61,9 @@ impl Verdict {
 /// Which servers were probed.
 #[derive(Clone, Debug)]
 pub enum ProbeScope {
-    /// All servers of the ensemble, as far as they list them.
-    Listed(Option<Ensemble>),
+    /// The servers that were named or discovered, with the ensemble's configuration if it was
+    /// found. Without a configuration, more servers may exist.
+    Discovered(Option<Ensemble>),
     /// All servers that exist.
     All,
 }
@@ -108,10 +109,11 @@ pub struct EnsembleHealth {
     /// has answered.
     pub in_sync: Option<usize>,
     /// The number of voters in a majority.
-    pub needed: usize,
-    /// How many failures the ensemble tolerates, of any servers; `None` if unknown.
-    pub may_fail: Option<usize>,
-    /// Voters that don't answer here, but may be running.
+    pub majority: usize,
+    /// How many more voters can fail, whichever they are, without losing the quorum; `None` if
+    /// unknown.
+    pub tolerated_failures: Option<usize>,
+    /// Voters that didn't answer the probe, but may be running.
     pub unreachable: Vec<String>,
     /// What the rules have found, worst first.
     pub findings: Vec<Finding>,
@@ -119,30 +121,32 @@ pub struct EnsembleHealth {
 
 /// Derives an ensemble's health from the reports about its servers.
 pub fn check(servers: Vec<ServerReport>, scope: ProbeScope) -> EnsembleHealth {
-    let leading = leader(&servers);
-    let own = leading.and_then(|report| report.probed()?.ensemble.clone());
-    let (listed, knows_all) = match scope {
-        ProbeScope::Listed(listed) => (listed, false),
+    let leader_report = leader(&servers);
+    let leader_ensemble = leader_report.and_then(|report| report.probed()?.ensemble.clone());
+    let (discovered, probed_all) = match scope {
+        ProbeScope::Discovered(discovered) => (discovered, false),
         ProbeScope::All => (None, true),
     };
-    let ensemble = own.or(listed).or_else(|| newest(&servers));
+    let ensemble = leader_ensemble
+        .or(discovered)
+        .or_else(|| newest_ensemble(&servers));
     let view = View {
         servers: &servers,
         ensemble: ensemble.as_ref(),
-        leader: leading,
+        leader: leader_report,
     };
     let voters = view.voters();
-    let synced = leading.map(|report| view.in_sync(report));
-    let is_alone = servers.len() == 1 && servers[0].role() == Some(Role::Standalone);
-    let (is_serving, in_sync, may_fail) = match &synced {
-        None if is_alone && servers[0].is_stalled() => (false, Some(0), None),
-        None if is_alone => (true, Some(1), Some(0)),
-        None => (view.is_followed(), None, None),
+    let synced = leader_report.map(|report| view.in_sync(report));
+    let is_single = servers.len() == 1 && servers[0].role() == Some(Role::Standalone);
+    let (is_serving, in_sync, tolerated_failures) = match &synced {
+        None if is_single && servers[0].is_stalled() => (false, Some(0), None),
+        None if is_single => (true, Some(1), Some(0)),
+        None => (view.has_serving_learner(), None, None),
         Some(synced) => {
-            let (has_quorum, in_sync, may_fail) = view.quorum(synced, voters);
-            let is_current = leading.and_then(ServerReport::probed);
-            let is_current = is_current.is_some_and(ProbedStatus::is_serving);
-            (has_quorum && is_current, in_sync, may_fail)
+            let (has_quorum, in_sync, tolerated_failures) = view.quorum(synced, voters);
+            let leader_serves = leader_report.and_then(ServerReport::probed);
+            let leader_serves = leader_serves.is_some_and(ProbedStatus::is_serving);
+            (has_quorum && leader_serves, in_sync, tolerated_failures)
         }
     };
     let unreachable = view.unreachable();
@@ -151,21 +155,23 @@ pub fn check(servers: Vec<ServerReport>, scope: ProbeScope) -> EnsembleHealth {
         true if findings.iter().any(|it| it.severity == Severity::Error) => Verdict::Degraded,
         true if in_sync.is_none_or(|count| count < voters) => Verdict::Degraded,
         true => Verdict::Healthy,
-        false if view.may_serve_elsewhere(&unreachable, knows_all) => Verdict::Unknown,
+        false if view.may_serve_elsewhere(&unreachable, probed_all) => Verdict::Unknown,
         false => Verdict::NotServing,
     };
-    let follows = servers.iter().filter_map(ServerReport::probed);
-    let follows = follows.filter(|probed| probed.is_serving());
-    let follows = follows.filter_map(|probed| probed.member()?.leader).next();
+    let reported_leader = servers.iter().filter_map(ServerReport::probed);
+    let reported_leader = reported_leader.filter(|probed| probed.is_serving());
+    let reported_leader = reported_leader
+        .filter_map(|probed| probed.ensemble_status()?.leader)
+        .next();
     EnsembleHealth {
         verdict,
-        leader: leading
+        leader: leader_report
             .map(|report| report.name.clone())
-            .or_else(|| follows.map(|id| id.to_string())),
+            .or_else(|| reported_leader.map(|id| id.to_string())),
         voters,
         in_sync,
-        needed: voters / 2 + 1,
-        may_fail,
+        majority: voters / 2 + 1,
+        tolerated_failures,
         unreachable: unreachable
             .iter()
             .map(|report| report.name.clone())
@@ -194,7 +200,7 @@ impl EnsembleHealth {
         self.findings.iter().map(|it| it.problem.as_str())
     }
 
-    /// The voters in sync, including the leader; `None` if it doesn't list them.
+    /// The voters in sync, including the leader; `None` if no leader reports their ids.
     #[must_use]
     pub fn synced(&self) -> Option<BTreeSet<ServerId>> {
         let view = View {
@@ -225,22 +231,25 @@ impl EnsembleHealth {
     /// The name of a server's role for operators; `None` if the server doesn't answer, and nothing
     /// else is known about it.
     pub fn shown_role(&self, report: &ServerReport) -> Option<&'static str> {
-        // The observer of a migration isn't listed either, on purpose.
-        let is_outside =
+        // An unlisted observer, as used for migrations, is still shown as an observer.
+        let is_non_member =
             self.is_member(report) == Some(false) && report.role() != Some(Role::Observer);
         if self.was_removed(report) {
             Some("removed")
-        } else if is_outside || is_unlisted(self.ensemble.as_ref(), &self.servers, report) {
+        } else if is_non_member
+            || is_non_member_address(self.ensemble.as_ref(), &self.servers, report)
+        {
             Some("non-member")
         } else {
             Some(shown_role(&report.probed()?.status))
         }
     }
 
-    /// Whether a server has a vote, as far as is known. The list tells it even without a leader.
+    /// Whether a server is a voter. In the absence of other information, it's assumed to be one.
     fn is_voter(&self, report: &ServerReport) -> bool {
-        let listed = self.ensemble.as_ref().zip(report.id());
-        report.role() != Some(Role::Observer) && listed.is_none_or(|(list, id)| list.is_voter(id))
+        let membership = self.ensemble.as_ref().zip(report.id());
+        report.role() != Some(Role::Observer)
+            && membership.is_none_or(|(list, id)| list.is_voter(id))
     }
 
     /// Whether this is a single server without an ensemble.
@@ -252,12 +261,13 @@ impl EnsembleHealth {
     }
 }
 
-/// With a full disk, a standalone server only serves reads. Only the command `peer` tells it
-/// from a member.
+/// Whether a server is standalone. With a full disk, it reports the role `ReadOnly`, as a member of
+/// an ensemble can. Only the reply to `peer`, the only source of `role_ms`, distinguishes the two.
 fn is_standalone(probed: &ProbedStatus) -> bool {
     let ProbedStatus { status, .. } = probed;
-    let is_full =
-        status.role == Role::ReadOnly && status.role_ms.is_some() && probed.member().is_none();
+    let is_full = status.role == Role::ReadOnly
+        && status.role_ms.is_some()
+        && probed.ensemble_status().is_none();
     status.role == Role::Standalone || is_full
 }
 
@@ -275,15 +285,18 @@ fn leader(servers: &[ServerReport]) -> Option<&ServerReport> {
     })
 }
 
-/// Apache ZooKeeper reports the epoch only as part of the zxid.
+/// A server's epoch. Apache ZooKeeper reports it only as the upper half of the zxid.
 pub fn epoch(probed: &ProbedStatus) -> Option<u64> {
     let is_member = !matches!(probed.status.role, Role::Standalone | Role::Looking);
     let of_zxid = probed.zxid().filter(|_| is_member).map(|zxid| zxid >> 32);
-    probed.member().and_then(|member| member.epoch).or(of_zxid)
+    probed
+        .ensemble_status()
+        .and_then(|member| member.epoch)
+        .or(of_zxid)
 }
 
 /// The newest server list among the servers.
-fn newest(servers: &[ServerReport]) -> Option<Ensemble> {
+fn newest_ensemble(servers: &[ServerReport]) -> Option<Ensemble> {
     let lists = servers
         .iter()
         .filter_map(|report| report.probed()?.ensemble.as_ref());
@@ -294,14 +307,16 @@ fn is_member(ensemble: Option<&Ensemble>, report: &ServerReport) -> Option<bool>
     Some(ensemble?.members.contains_key(&report.id()?))
 }
 
-/// A server that doesn't answer has an id only if an earlier list had it.
+/// Whether a server was removed from the ensemble. An unreachable non-member counts as removed,
+/// because its id can only have come from an earlier configuration.
 fn was_removed(ensemble: Option<&Ensemble>, report: &ServerReport) -> bool {
-    let says_so = |probed: &ProbedStatus| probed.member().is_some_and(|it| it.was_removed);
-    is_member(ensemble, report) == Some(false) && report.probed().is_none_or(says_so)
+    let reports_removal =
+        |probed: &ProbedStatus| probed.ensemble_status().is_some_and(|it| it.was_removed);
+    is_member(ensemble, report) == Some(false) && report.probed().is_none_or(reports_removal)
 }
 
-/// Whether nothing answers at an address, although every member has answered at another one.
-fn is_unlisted(
+/// Whether an unreachable address belongs to no member, because all members answered at others.
+fn is_non_member_address(
     ensemble: Option<&Ensemble>,
     servers: &[ServerReport],
     report: &ServerReport,
@@ -320,7 +335,8 @@ enum InSync {
     Count(usize),
 }
 
-/// The servers, seen as an ensemble.
+/// The input of the health rules: all servers' reports, the ensemble's configuration and its
+/// leader.
 struct View<'a> {
     servers: &'a [ServerReport],
     ensemble: Option<&'a Ensemble>,
@@ -328,14 +344,14 @@ struct View<'a> {
 }
 
 impl<'a> View<'a> {
-    /// How many voters there are. Without a list, all servers count that aren't observers.
+    /// The number of voters. Without a configuration, every server except observers counts.
     fn voters(&self) -> usize {
         match self.ensemble {
             Some(ensemble) => ensemble.voters().count(),
             None => {
-                let others = self.servers.iter();
-                let others = others.filter(|report| report.role() != Some(Role::Observer));
-                others.count()
+                let reports = self.servers.iter();
+                let reports = reports.filter(|report| report.role() != Some(Role::Observer));
+                reports.count()
             }
         }
     }
@@ -344,22 +360,22 @@ impl<'a> View<'a> {
         let is_voter = |id: &ServerId| self.ensemble.is_none_or(|list| list.is_voter(*id));
         // The leader may not have noticed yet that a server's disk is stalled, or that the server has
         // restarted, and is recovering.
-        let is_unfit = |it: &&ServerReport| {
+        let cannot_commit = |it: &&ServerReport| {
             it.is_stalled() || it.probed().is_some_and(|it| is_recovering(&it.status))
         };
-        let unfit = self.servers.iter().filter(is_unfit);
-        let unfit: BTreeSet<ServerId> = unfit
+        let excluded = self.servers.iter().filter(cannot_commit);
+        let excluded: BTreeSet<ServerId> = excluded
             .filter_map(ServerReport::id)
             .filter(is_voter)
             .collect();
-        let member = leader.probed().and_then(ProbedStatus::member);
+        let member = leader.probed().and_then(ProbedStatus::ensemble_status);
         if let Some(learners) = member.and_then(|member| member.learners.as_ref()) {
             let synced = learners
                 .iter()
-                .filter(|it| self.follows(it) && !it.is_observer);
+                .filter(|it| self.is_learner_in_sync(it) && !it.is_observer);
             let synced = synced.map(|learner| ServerId(learner.id));
             let synced: BTreeSet<ServerId> = synced.chain(leader.id()).filter(is_voter).collect();
-            return InSync::Servers(&synced - &unfit);
+            return InSync::Servers(&synced - &excluded);
         }
         let count = member.and_then(|member| member.synced_followers);
         let count = match count {
@@ -371,69 +387,75 @@ impl<'a> View<'a> {
                 1 + followers.count()
             }
         };
-        InSync::Count(match unfit.len() {
+        InSync::Count(match excluded.len() {
             0 => count,
-            unfit => count.min(self.voters().saturating_sub(unfit)),
+            excluded => count.min(self.voters().saturating_sub(excluded)),
         })
     }
 
-    /// Whether the leader says that a server is in sync, even if it doesn't answer here.
+    /// Whether the leader reports a server as in sync, even if the server didn't answer the probe.
     fn is_synced(&self, report: &ServerReport) -> bool {
-        let member = self.leader.and_then(|leader| leader.probed()?.member());
+        let member = self
+            .leader
+            .and_then(|leader| leader.probed()?.ensemble_status());
         let mut learners = member
             .and_then(|member| member.learners.as_ref())
             .into_iter()
             .flatten();
-        learners.any(|learner| self.follows(learner) && report.id() == Some(ServerId(learner.id)))
+        learners.any(|learner| {
+            self.is_learner_in_sync(learner) && report.id() == Some(ServerId(learner.id))
+        })
     }
 
-    /// Whether a learner is in sync. One that answers neither its leader nor here is frozen or gone.
-    fn follows(&self, learner: &Learner) -> bool {
+    /// Whether a learner is in sync. One that answers neither the leader's heartbeats nor the probe
+    /// doesn't count, because it's frozen or down.
+    fn is_learner_in_sync(&self, learner: &Learner) -> bool {
         let answers =
             |it: &ServerReport| it.result.is_ok() && it.id() == Some(ServerId(learner.id));
         learner.is_synced && (!learner.is_silent || self.servers.iter().any(answers))
     }
 
-    /// Whether these voters are a quorum, their number, and how many of them may fail.
+    /// Returns `(has_quorum, voters_in_sync, tolerated_failures)`.
     fn quorum(&self, synced: &InSync, voters: usize) -> (bool, Option<usize>, Option<usize>) {
-        let spare = |count: usize| count.checked_sub(voters / 2 + 1);
+        let tolerance = |count: usize| count.checked_sub(voters / 2 + 1);
         match (synced, self.ensemble) {
             (InSync::Servers(ids), ensemble) => {
-                let spare = match ensemble {
+                let tolerance = match ensemble {
                     Some(ensemble) => ensemble.tolerated_failures(ids),
-                    None => spare(ids.len()),
+                    None => tolerance(ids.len()),
                 };
-                (spare.is_some(), Some(ids.len()), spare)
+                (tolerance.is_some(), Some(ids.len()), tolerance)
             }
-            // Only the leader knows which servers these are, but it wouldn't lead without a quorum.
+            // With groups or weights, a count doesn't show the fault tolerance. But the leader
+            // wouldn't be leading without a quorum.
             (InSync::Count(count), Some(ensemble)) if ensemble.voting != Voting::Majority => {
                 (true, Some(*count), None)
             }
-            (InSync::Count(count), _) => (true, Some(*count), spare(*count)),
+            (InSync::Count(count), _) => (true, Some(*count), tolerance(*count)),
         }
     }
 
-    /// Whether a server takes part in commits, so that its leader has a quorum. A follower needs a
-    /// moment to notice that its leader has ended.
-    fn is_followed(&self) -> bool {
+    /// Whether any follower or observer is serving, which implies a leader with a quorum. One whose
+    /// leader is known to have stopped doesn't count: it just hasn't noticed yet.
+    fn has_serving_learner(&self) -> bool {
         let mut probed = self.servers.iter().filter_map(ServerReport::probed);
         probed.any(|probed| {
             let follows = matches!(probed.status.role, Role::Follower | Role::Observer);
-            let leader = probed.member().and_then(|member| member.leader);
+            let leader = probed.ensemble_status().and_then(|member| member.leader);
             let mut stopped = self.servers.iter().filter(|it| self.is_stopped(it));
-            let has_lost_it = leader
+            let is_leader_stopped = leader
                 .is_some_and(|leader| stopped.any(|report| report.id() == Some(ServerId(leader))));
-            follows && probed.is_serving() && !has_lost_it
+            follows && probed.is_serving() && !is_leader_stopped
         })
     }
 
-    /// Whether a server certainly isn't running. The other servers may still be connected to it,
-    /// for example if only its client port is closed.
+    /// Whether a server is certainly down. A refused connection isn't enough if a peer still
+    /// reaches the server, because then only its client port is closed.
     fn is_stopped(&self, report: &ServerReport) -> bool {
         let id = report.id().map(|id| id.0);
         let members = self.servers.iter().filter_map(ServerReport::probed);
         let mut peers = members
-            .filter_map(ProbedStatus::member)
+            .filter_map(ProbedStatus::ensemble_status)
             .flat_map(|it| &it.peers);
         let is_reached = |it: &crate::status::Peer| {
             it.id.is_some() && it.id == id && it.is_reachable == Some(true)
@@ -454,20 +476,20 @@ impl<'a> View<'a> {
     }
 
     /// Whether the servers that don't answer could be a quorum without the others.
-    fn may_serve_elsewhere(&self, unreachable: &[&ServerReport], knows_all: bool) -> bool {
+    fn may_serve_elsewhere(&self, unreachable: &[&ServerReport], probed_all: bool) -> bool {
         match self.ensemble {
             Some(ensemble) => {
                 let ids: BTreeSet<ServerId> = unreachable.iter().filter_map(|it| it.id()).collect();
                 ensemble.tolerated_failures(&ids).is_some()
             }
-            None if knows_all => unreachable.len() > self.servers.len() / 2,
-            // A single server without a list says nothing about the others. If several were named,
-            // they count as the ensemble.
+            None if probed_all => unreachable.len() > self.servers.len() / 2,
+            // Without a configuration, one member's status says nothing about the others. If the
+            // user named several servers, assume that they are the whole ensemble.
             None => {
                 let mut probed = self.servers.iter().filter_map(ServerReport::probed);
-                let is_alone = self.servers.len() == 1 && !probed.any(is_standalone);
-                let is_stopped = self.servers.iter().all(|report| report.result.is_err());
-                is_alone || is_stopped || unreachable.len() > self.servers.len() / 2
+                let is_lone_member = self.servers.len() == 1 && !probed.any(is_standalone);
+                let none_answered = self.servers.iter().all(|report| report.result.is_err());
+                is_lone_member || none_answered || unreachable.len() > self.servers.len() / 2
             }
         }
     }

@@ -1,24 +1,25 @@
-//! Sessions, zxids and other 64-bit numbers in JSON, as text: JavaScript can't keep them as numbers.
+//! Serde helpers that write session ids, zxids and other 64-bit numbers as hexadecimal strings. As
+//! JSON numbers, they would lose precision in JavaScript.
 
 use roo_proto::ids::Zxid;
 use serde::de::Error;
 use serde::{Deserialize, Deserializer, Serializer};
 
-/// Writes a number with `0x`.
+/// Serialises a number as a hexadecimal string with the prefix `0x`.
 ///
 /// # Errors
-/// Those of the serializer.
+/// If the serializer fails.
 #[allow(clippy::trivially_copy_pass_by_ref)] // Serde requires this signature.
-pub fn serialize<S: Serializer>(number: &i64, to: S) -> Result<S::Ok, S::Error> {
-    to.collect_str(&format_args!("{number:#x}"))
+pub fn serialize<S: Serializer>(number: &i64, serializer: S) -> Result<S::Ok, S::Error> {
+    serializer.collect_str(&format_args!("{number:#x}"))
 }
 
-/// Reads a number like [`parse`].
+/// Deserialises a hexadecimal string, with or without the prefix `0x`.
 ///
 /// # Errors
 /// If it isn't hexadecimal.
-pub fn deserialize<'de, D: Deserializer<'de>>(from: D) -> Result<i64, D::Error> {
-    let text = String::deserialize(from)?;
+pub fn deserialize<'de, D: Deserializer<'de>>(deserializer: D) -> Result<i64, D::Error> {
+    let text = String::deserialize(deserializer)?;
     parse(&text).ok_or_else(|| D::Error::custom("not hexadecimal"))
 }
 
@@ -30,7 +31,7 @@ pub fn parse(text: &str) -> Option<i64> {
     Some(number.cast_signed())
 }
 
-/// Zxids as in logs: `0x` and hexadecimal digits.
+/// Serde helpers for an `Option<Zxid>` as a hexadecimal string with the prefix `0x`.
 pub(crate) mod zxid {
     use super::{Deserialize, Zxid};
 
@@ -53,7 +54,7 @@ pub(crate) mod zxid {
     }
 }
 
-/// A zxid as servers show it: hexadecimal, with or without `0x`.
+/// Parses a hexadecimal zxid, with or without the prefix `0x`.
 #[must_use]
 pub fn parse_zxid(text: &str) -> Option<Zxid> {
     parse(text).map(Zxid)

@@ -1,11 +1,13 @@
 //! What servers report about themselves, and what that means for their ensemble. The server, `roo`
 //! and the web console share these types.
 //!
-//! - [`status`][]: the status of one server, with [`recovery`] and [`waiting`]
+//! - [`status`][]: the status of one server
+//! - [`recovery`][]: the part of the status about damaged data
+//! - [`waiting`][]: explains an election that is blocked by recovering voters
 //! - [`probe`][]: gets a server's status with four-letter words
 //! - [`health`][]: the health of an ensemble, and the rules that find its problems
 //! - [`responses`][]: the responses to admin commands on the client port
-//! - [`hexadecimal`][]: notation
+//! - [`hexadecimal`][]: writes and parses session ids and zxids as hexadecimal strings
 
 pub mod health;
 pub mod hexadecimal;

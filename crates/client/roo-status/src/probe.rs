@@ -1,6 +1,6 @@
-//! Gets a server's status, for `roo` and the web console. RooKeeper's servers reply to the command
-//! `peer` with all of it. From others, Apache's for example, `srvr`, `mntr` and `conf` give a part,
-//! as far as they're allowed.
+//! Fetches a server's status with four-letter words, for `roo` and the web console. RooKeeper
+//! returns the complete status in reply to `peer`. For Apache ZooKeeper, a partial status is
+//! assembled from `srvr`, `mntr` and `conf`, as far as the server's whitelist allows them.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -24,7 +24,7 @@ where
     Reply: Future<Output = Result<String, ProbeError>>,
 {
     let srvr = send("srvr").await?;
-    // Apache ZooKeeper takes `peer` for an invalid packet and logs a warning.
+    // Only send `peer` to RooKeeper: Apache ZooKeeper would log it as an invalid packet.
     if srvr.contains("-rookeeper-")
         && let Ok(peer) = send("peer").await
         && let Ok(status) = serde_json::from_str::<ServerStatus>(&peer)
@@ -74,7 +74,7 @@ impl fmt::Display for ProbeError {
     }
 }
 
-/// The status of a server, and the servers that it lists.
+/// The status of a server, and the ensemble's configuration parsed from it.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct ProbedStatus {
     pub status: ServerStatus,
@@ -93,8 +93,7 @@ impl From<ServerStatus> for ProbedStatus {
 }
 
 impl ProbedStatus {
-    /// Whether the server takes part in an ensemble with a leader, or serves alone, according to
-    /// itself.
+    /// Whether the server reports that it's standalone, or in sync in an ensemble with a leader.
     #[must_use]
     pub fn is_serving(&self) -> bool {
         match self.status.role {
@@ -102,15 +101,17 @@ impl ProbedStatus {
             Role::Looking | Role::ReadOnly | Role::Unknown => false,
             // A server becomes a leader or a follower before it takes part in commits.
             Role::Leader | Role::Follower | Role::Observer => {
-                let state = self.member().and_then(|ensemble| ensemble.state.as_deref());
+                let state = self
+                    .ensemble_status()
+                    .and_then(|ensemble| ensemble.state.as_deref());
                 state.is_none_or(|state| state == "broadcast")
             }
         }
     }
 
-    /// How the server stands in its ensemble, if it has one.
+    /// The server's view of its ensemble; `None` for a standalone server.
     #[must_use]
-    pub const fn member(&self) -> Option<&EnsembleStatus> {
+    pub const fn ensemble_status(&self) -> Option<&EnsembleStatus> {
         self.status.ensemble.as_ref()
     }
 
@@ -121,17 +122,17 @@ impl ProbedStatus {
     }
 }
 
-/// Whether all servers that answer are without data and a leader.
+/// Whether the ensemble looks new: none of the responding servers has data or a leader.
 #[must_use]
 pub fn is_first_start<'s>(statuses: impl IntoIterator<Item = &'s ServerStatus>) -> bool {
     let mut statuses = statuses.into_iter().peekable();
-    statuses.peek().is_some() && statuses.all(is_blank)
+    statuses.peek().is_some() && statuses.all(has_no_data)
 }
 
-/// Whether a server is recovering because it has no data. Apache's servers don't
-/// report that, so their zxid and epoch must tell.
+/// Whether a server has no leader, and is recovering because it has no data. Apache ZooKeeper
+/// doesn't report that, so it's inferred from a zxid and epoch of zero.
 #[must_use]
-pub fn is_blank(status: &ServerStatus) -> bool {
+pub fn has_no_data(status: &ServerStatus) -> bool {
     let epoch = status.ensemble.as_ref().and_then(|member| member.epoch);
     let is_empty = match &status.health {
         Some(health) => health.cause() == Some(Cause::Empty),
@@ -145,7 +146,7 @@ pub fn is_blank(status: &ServerStatus) -> bool {
 pub fn is_recovering(status: &ServerStatus) -> bool {
     match &status.health {
         Some(health) => health.recovering.is_some(),
-        None => is_blank(status),
+        None => has_no_data(status),
     }
 }
 
@@ -156,17 +157,18 @@ pub fn is_stalled(status: &ServerStatus) -> bool {
     health.is_some_and(|health| health.stalled_ms.is_some())
 }
 
-/// Whether a server is recovering and has a vote, according to the list that it knows. Its vote
-/// then only counts together with those of all others.
+/// Whether a server is recovering, and is a voter in the configuration that it reports. The vote of
+/// a recovering server only counts if all voters take part in the election.
 #[must_use]
 pub fn is_recovering_voter(status: &ServerStatus) -> bool {
     let list = status.ensemble.as_ref();
     let list = list.and_then(|ensemble| parse_list(ensemble.servers.as_deref()?));
-    let listed = list.zip(status.id);
-    is_recovering(status) && listed.is_none_or(|(list, id)| list.is_voter(ServerId(id)))
+    let membership = list.zip(status.id);
+    is_recovering(status) && membership.is_none_or(|(list, id)| list.is_voter(ServerId(id)))
 }
 
-/// The name of a server's role for operators. New servers are empty, which needs no attention.
+/// The role to display for a server. One that is only recovering because it has no data isn't shown
+/// as "recovering", since that's normal for a new server.
 #[must_use]
 pub fn shown_role(status: &ServerStatus) -> &'static str {
     match status.health.as_ref().filter(|it| it.is_repairing()) {
@@ -175,9 +177,9 @@ pub fn shown_role(status: &ServerStatus) -> &'static str {
     }
 }
 
-/// What an ensemble without a leader waits for, according to the server that hears most voters.
+/// Why an ensemble can't elect a leader, according to the server in contact with the most voters.
 #[must_use]
-pub fn waiting<'s>(
+pub fn election_blocker<'s>(
     statuses: impl Iterator<Item = &'s ServerStatus> + Clone,
 ) -> Option<&'s Waiting> {
     let has_leader = statuses.clone().any(|status| status.role == Role::Leader);
@@ -191,7 +193,7 @@ pub fn waiting<'s>(
 /// Parses the reply to `srvr`, which is allowed by default.
 ///
 /// # Errors
-/// If it's something else.
+/// If `srvr` isn't allowed, or the reply isn't from a ZooKeeper server.
 pub fn parse_srvr(reply: &str) -> Result<ServerStatus, ProbeError> {
     let mut status = ServerStatus::default();
     if reply.contains("not currently serving") {
@@ -205,7 +207,7 @@ pub fn parse_srvr(reply: &str) -> Result<ServerStatus, ProbeError> {
         let value = value.trim();
         let number = value.parse().ok();
         match key {
-            "Zookeeper version" => (status.product, status.version) = version(value),
+            "Zookeeper version" => (status.product, status.version) = parse_version(value),
             "Latency min/avg/max" => {
                 let mut parts = value.split('/').skip(1).map(|part| part.parse().ok());
                 status.requests = Some(Latency {
@@ -234,17 +236,17 @@ pub fn parse_srvr(reply: &str) -> Result<ServerStatus, ProbeError> {
     Err(ProbeErrorKind::Rejected.error(why))
 }
 
-/// `3.9.5-rookeeper-1.2.3, built on ...` or `3.9.5-REVISION, built on ...`.
-fn version(text: &str) -> (Product, String) {
+/// Parses `3.9.5-rookeeper-1.2.3, built on ...` (RooKeeper) or `3.9.5-REVISION, built on ...`.
+fn parse_version(text: &str) -> (Product, String) {
     let (product, text) = match text.split_once("-rookeeper-") {
-        Some((_, own)) => (Product::RooKeeper, own),
+        Some((_, rest)) => (Product::RooKeeper, rest),
         None => (Product::Apache, text),
     };
     let end = text.find([',', '-', ' ']).unwrap_or(text.len());
     (product, text.get(..end).unwrap_or(text).to_owned())
 }
 
-/// The values that `mntr` shows, by their names without `zk_`.
+/// Parses a reply to `mntr` into values by name, without the prefix `zk_`.
 #[must_use]
 pub fn metrics(reply: &str) -> BTreeMap<&str, &str> {
     let lines = reply.lines().filter_map(|line| line.split_once('\t'));
@@ -253,7 +255,7 @@ pub fn metrics(reply: &str) -> BTreeMap<&str, &str> {
         .collect()
 }
 
-/// Adds what `mntr` shows.
+/// Adds the values from a reply to `mntr` to `status`.
 pub fn add_mntr(status: &mut ServerStatus, reply: &str) {
     let values = metrics(reply);
     if values.is_empty() {
@@ -281,13 +283,14 @@ pub fn add_mntr(status: &mut ServerStatus, reply: &str) {
     }
 }
 
-/// Apache's Prometheus provider shows percentiles under other names.
+/// Reads the latency metric `name` from `mntr`. Percentiles are named like `p99_NAME` or, with
+/// Apache ZooKeeper's Prometheus provider, like `NAME{quantile="0.99"}`.
 fn latency(values: &BTreeMap<&str, &str>, name: &str) -> Option<Latency> {
     let value = |key: String| values.get(key.as_str())?.parse::<f64>().ok();
     let quantile = |per_cent: &str, quantile: &str| {
-        let usual = value(format!("p{per_cent}_{name}"));
-        let other = || value(format!("{name}{{quantile=\"{quantile}\"}}"));
-        usual.or_else(other).filter(|value| !value.is_nan())
+        let standard = value(format!("p{per_cent}_{name}"));
+        let prometheus = || value(format!("{name}{{quantile=\"{quantile}\"}}"));
+        standard.or_else(prometheus).filter(|value| !value.is_nan())
     };
     let latency = Latency {
         count: values
@@ -301,9 +304,9 @@ fn latency(values: &BTreeMap<&str, &str>, name: &str) -> Option<Latency> {
     (latency != Latency::default()).then_some(latency)
 }
 
-/// Adds what `conf` shows.
+/// Adds the server id and the server list from a reply to `conf` to `status`.
 pub fn add_conf(status: &mut ServerStatus, reply: &str) {
-    status.id = id(reply).and_then(|id| id.parse().ok());
+    status.id = parse_server_id(reply).and_then(|id| id.parse().ok());
     if let Some((_, list)) = reply.split_once("membership: \n") {
         status.ensemble.get_or_insert_default().servers = Some(list.to_owned());
     }
@@ -329,8 +332,8 @@ pub fn with_reported_ports<'s>(
     ensemble: &Ensemble,
     statuses: impl Iterator<Item = &'s ServerStatus> + Clone,
 ) -> Ensemble {
-    let own = statuses.clone();
-    let own = own.map(|it| (it.id, it.client_port, it.secure_client_port));
+    let self_reported = statuses.clone();
+    let self_reported = self_reported.map(|it| (it.id, it.client_port, it.secure_client_port));
     let peers = statuses
         .flat_map(|it| &it.ensemble)
         .flat_map(|it| &it.peers);
@@ -340,9 +343,9 @@ pub fn with_reported_ports<'s>(
         port,
     };
     let mut ensemble = ensemble.clone();
-    for (id, plain, secure) in own.chain(peers) {
+    for (id, plain, secure) in self_reported.chain(peers) {
         if let Some(member) = id.and_then(|id| ensemble.members.get_mut(&ServerId(id))) {
-            // A port for TLS is usually on the same interface as the listed one without it.
+            // Assume that the TLS port is on the same interface as the plaintext port.
             let host = member.client.as_ref().map(|client| client.host.clone());
             let secure = secure.map(|port| ClientAddress {
                 host: host.unwrap_or_default(),
@@ -355,44 +358,52 @@ pub fn with_reported_ports<'s>(
     ensemble
 }
 
-/// Where clients reach the members, which are sorted by id, if that's known. Many configurations
-/// contain a client address only for the server that returns them. The other servers are then
-/// assumed to use the port `usual`, unless they're on the same host.
+/// Each member's client address, sorted by id; `None` if it can't be determined.
 ///
-/// With TLS, servers whose line has no port for it are assumed to use the same port, too,
-/// unless the list contains it because it's for both.
+/// Many configurations have a client address only for the server that returns them. The other
+/// members are then assumed to use `default_port`, unless several of them share a host.
+///
+/// With `is_encrypted`, a member without a secure client port is also assumed to use
+/// `default_port`. But if `default_port` appears among the ordinary client ports, those are taken
+/// to accept TLS too.
 #[must_use]
 pub fn client_addresses(
     ensemble: &Ensemble,
-    usual: u16,
+    default_port: u16,
     is_encrypted: bool,
 ) -> Vec<(ServerId, Option<String>)> {
     let clients = ensemble.members.values();
     let mut clients = clients.filter_map(|member| member.client.as_ref());
-    let is_other_port = is_encrypted && clients.all(|client| client.port != usual);
+    let has_separate_tls_port = is_encrypted && clients.all(|client| client.port != default_port);
     let host = |member: &ensemble::Member| {
         let address = member.addresses.first();
         address
             .map(|address| address.host.clone())
             .unwrap_or_default()
     };
-    let is_shared = |wanted: &str| {
-        let same = |member: &&ensemble::Member| host(member) == wanted;
-        ensemble.members.values().filter(same).count() > 1
+    let is_shared_host = |wanted: &str| {
+        let is_on_host = |member: &&ensemble::Member| host(member) == wanted;
+        ensemble.members.values().filter(is_on_host).count() > 1
     };
     let address = |member: &ensemble::Member| {
-        let peer = host(member);
+        let peer_host = host(member);
         let secure = member.secure_client.as_ref().filter(|_| is_encrypted);
-        let is_other_port = is_other_port && secure.is_none();
-        let listed = secure.or(member.client.as_ref());
-        let (host, port) = match listed {
-            _ if is_shared(&peer) && (listed.is_none() || is_other_port) => return None,
-            None => (peer, usual),
+        let has_separate_tls_port = has_separate_tls_port && secure.is_none();
+        let configured = secure.or(member.client.as_ref());
+        let (host, port) = match configured {
+            _ if is_shared_host(&peer_host) && (configured.is_none() || has_separate_tls_port) => {
+                return None;
+            }
+            None => (peer_host, default_port),
             Some(client) => {
-                let port = if is_other_port { usual } else { client.port };
+                let port = if has_separate_tls_port {
+                    default_port
+                } else {
+                    client.port
+                };
                 if client.host.is_empty() || ensemble::is_wildcard(&client.host) {
                     // The server listens on all addresses, so use the one that other servers use.
-                    (peer, port)
+                    (peer_host, port)
                 } else {
                     (client.host.clone(), port)
                 }
@@ -406,7 +417,7 @@ pub fn client_addresses(
 
 /// The id from a reply to `conf`; a standalone server has none.
 #[must_use]
-pub fn id(conf: &str) -> Option<&str> {
+pub fn parse_server_id(conf: &str) -> Option<&str> {
     let mut lines = conf.lines();
     let id = lines.find_map(|line| line.strip_prefix("serverId="))?;
     Some(id.trim()).filter(|id| *id != "0")
@@ -446,7 +457,7 @@ mod tests {
         assert_eq!((status.id, status.sessions), (Some(3), Some(7)));
         let probed = ProbedStatus::from(status);
         assert_eq!(probed.zxid(), Some(0x1_0000_002a));
-        assert_eq!(probed.member().unwrap().synced_followers, Some(2));
+        assert_eq!(probed.ensemble_status().unwrap().synced_followers, Some(2));
         assert_eq!(probed.ensemble.unwrap().members.len(), 1);
     }
 
@@ -506,7 +517,7 @@ mod tests {
                 .message
                 .contains("not a ZooKeeper server")
         );
-        let own = version("3.9.5-rookeeper-1.2.3, built on 2026-11-24 00:00 UTC");
+        let own = parse_version("3.9.5-rookeeper-1.2.3, built on 2026-11-24 00:00 UTC");
         assert_eq!(own, (Product::RooKeeper, "1.2.3".to_owned()));
     }
 }

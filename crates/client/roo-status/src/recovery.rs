@@ -3,26 +3,27 @@
 use roo_proto::recovery::Cause;
 use serde::{Deserialize, Serialize};
 
-/// A part of [`crate::status::ServerStatus`]. Anybody may ask for that, so files are named without
-/// the path of the data directory.
+/// The part of [`crate::status::ServerStatus`] about data integrity. The status needs no login, so
+/// file names omit the path of the data directory.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct HealthStatus {
     /// The [`Cause::name`], while the server is recovering.
     pub recovering: Option<String>,
-    /// The latest damage, oldest first.
+    /// The most recently found damage, oldest first.
     pub findings: Vec<Damage>,
     /// The directories to which files have been moved since the last finding.
     pub old_files: Vec<String>,
-    /// Whether damage keeps coming back.
+    /// Whether damage recurs so often that the disk is probably failing.
     pub is_failing: bool,
     /// How long the log has been waiting for the disk, if that counts as stalled.
     pub stalled_ms: Option<u64>,
-    /// How long ago `roo recover` made the server go on with the data that was left.
+    /// How long ago `roo recover` forced the server to continue with its remaining data.
     pub forced_ago_ms: Option<u64>,
     /// The directories with acknowledged writes that the ensemble has lost.
     pub lost_files: Vec<String>,
-    /// Whether its digest differs from another server's, and no majority has decided.
+    /// Whether the server's data digest differs from another server's, and no majority has decided
+    /// which is right.
     pub has_digest_mismatch: bool,
 }
 
@@ -33,14 +34,15 @@ pub struct Damage {
     /// In ms since 1970.
     pub at_ms: i64,
     pub ago_ms: u64,
+    /// A description of the damage.
     pub what: String,
 }
 
 impl HealthStatus {
-    /// Why the server is recovering; `None` also for a cause that only a later version knows.
+    /// Why the server is recovering; `None` if it isn't, or if this version doesn't know the cause.
     #[must_use]
     pub fn cause(&self) -> Option<Cause> {
-        Cause::named(self.recovering.as_deref()?)
+        Cause::from_name(self.recovering.as_deref()?)
     }
 
     /// Whether the server is recovering, and not just because it's empty, as new servers are.
@@ -50,7 +52,7 @@ impl HealthStatus {
     }
 }
 
-/// Why a server is recovering, in words.
+/// Describes a cause of recovery for operators.
 #[must_use]
 pub const fn explain(cause: Cause) -> &'static str {
     match cause {

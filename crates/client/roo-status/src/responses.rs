@@ -9,7 +9,7 @@ use serde::{Deserialize, Serialize};
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub struct Clients {
     pub clients: Vec<Client>,
-    /// If there are more: the argument `after` of the next request.
+    /// The cursor to pass as `after` for the next page; `None` on the last page.
     pub next: Option<String>,
 }
 
@@ -24,9 +24,9 @@ pub struct Client {
     pub users: Vec<String>,
     /// How long it has been connected.
     pub connected_ms: u64,
-    /// How long it has been silent.
+    /// The time since the client's last packet.
     pub idle_ms: u64,
-    /// Packets, pings included.
+    /// The number of packets received, including pings.
     pub received: u64,
     pub sent: u64,
     /// Requests in progress.
@@ -54,7 +54,7 @@ pub struct Killed {
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub struct Sessions {
     pub sessions: Vec<Session>,
-    /// If there are more: the argument `after` of the next request.
+    /// The cursor to pass as `after` for the next page; `None` on the last page.
     pub next: Option<String>,
 }
 
@@ -77,16 +77,17 @@ pub struct Transfer {
 /// The response to `snapshot_begin`.
 #[derive(Clone, Copy, Debug, Serialize, Deserialize)]
 pub struct SnapshotBegun {
-    /// The argument `id` of `snapshot_read`.
+    /// The id to pass to `snapshot_read`.
     pub id: u64,
 }
 
-/// The response to `snapshot_read`, with the bytes from `offset` on.
+/// The response to `snapshot_read`, which accompanies the snapshot's bytes from the requested
+/// offset.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct SnapshotPart {
     /// `None` while the snapshot is being written; ask again.
     pub snapshot: Option<SnapshotInfo>,
-    /// After the last part: the CRC-32 (IEEE) of all of them.
+    /// The CRC-32 (IEEE) of the whole snapshot; only set after the last part.
     pub crc32: Option<u32>,
 }
 
@@ -94,11 +95,11 @@ pub struct SnapshotPart {
 pub struct SnapshotInfo {
     /// The last transaction in the snapshot, in hexadecimal with `0x`.
     pub zxid: String,
-    /// The name that Apache's server gives such a file.
+    /// The file name that Apache ZooKeeper would give this snapshot.
     pub name: String,
     /// `gz`, `snappy`, or `None` for a plain snapshot.
     pub compression: Option<String>,
-    /// Its length in bytes.
+    /// The snapshot's length in bytes.
     pub bytes: u64,
 }
 
@@ -110,7 +111,7 @@ pub struct Tenants {
     pub tenants: Vec<Tenant>,
 }
 
-/// A subtree or an identity with limits for this server's clients.
+/// A subtree or a client identity with rate or watch limits, and its usage on this server.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct Tenant {
     /// The path, or the name in the configuration.
@@ -122,10 +123,10 @@ pub struct Tenant {
     pub max_watches: Option<u64>,
     pub requests: u64,
     pub bytes: u64,
-    /// Requests that had to wait, and for how long in total.
+    /// The number of requests that were throttled. `delay_ms` is their total waiting time.
     pub delayed: u64,
     pub delay_ms: u64,
-    /// 0 if no tenant has a limit for watches.
+    /// The tenant's watches. This is always 0 if no tenant has a limit on watches.
     pub watches: u64,
     pub watches_refused: u64,
 }
@@ -142,7 +143,7 @@ pub struct Diagnosis {
     /// Why the continuous backup fails.
     #[serde(default)]
     pub backup_failure: Option<String>,
-    /// Whether the password of a new session follows from its id.
+    /// Whether the password of a new session can be derived from its id.
     #[serde(default)]
     pub has_open_session_passwords: bool,
     pub open_files: u64,

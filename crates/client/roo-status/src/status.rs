@@ -1,8 +1,8 @@
-//! Everything about one server that `roo status`, `roo top`, `roo doctor` or a web console needs.
-//! The server replies to the command `peer` with it, with or without a leader; `roo` reads it back, and
-//! fills in what it can for Apache's servers.
+//! The status of one server, as shown by `roo status`, `roo top`, `roo doctor` and the web console.
+//! A server returns it as JSON for the four-letter word `peer`, even without a leader. For Apache
+//! ZooKeeper, [`crate::probe`] fills in as much as it can.
 //!
-//! Every field may be missing: older servers don't have the newer ones.
+//! Every field is optional in the JSON, so that different versions can read each other's status.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -21,7 +21,7 @@ pub struct ServerStatus {
     pub role: Role,
     /// How long the server has had this role.
     pub role_ms: Option<u64>,
-    /// The server's number; a standalone server has none.
+    /// The server's id; `None` for a standalone server.
     pub id: Option<i64>,
     pub product: Product,
     pub version: String,
@@ -44,7 +44,7 @@ pub struct ServerStatus {
     pub writes: Option<Latency>,
     /// How long the disk takes to make writes durable.
     pub syncs: Option<Latency>,
-    /// Writes below each top-level node. Empty if clients may not ask the server for `mntr`.
+    /// The number of writes below each top-level node. Empty unless `mntr` is allowed.
     pub written: BTreeMap<String, u64>,
     /// The disk with the logs.
     pub log_disk: Option<Disk>,
@@ -57,12 +57,13 @@ pub struct ServerStatus {
     /// Whether the server stays out of its ensemble until its disk has room.
     #[serde(rename = "awaits_room")]
     pub is_disk_full: bool,
-    /// How many days the disk with the logs lasts if it fills up as during the last day.
+    /// The days until the log disk is full, extrapolated from the last day's growth.
     pub disk_days: Option<u64>,
-    /// How long the certificates that clients and other servers see are still valid.
+    /// The remaining validity of the client port's certificate.
     pub client_certificate_ms: Option<u64>,
+    /// The remaining validity of the peer port's certificate.
     pub peer_certificate_ms: Option<u64>,
-    /// `None` for a server that saves nothing.
+    /// `None` if the server runs no continuous backup.
     pub backup: Option<BackupStatus>,
     /// `None` for Apache's servers.
     pub health: Option<HealthStatus>,
@@ -96,7 +97,7 @@ pub enum Role {
 }
 
 impl Role {
-    /// The role with the name that `srvr` shows.
+    /// Parses a role's name as `srvr` reports it.
     #[must_use]
     pub fn parse(name: &str) -> Self {
         let all = [
@@ -139,7 +140,7 @@ pub enum Product {
     Apache,
 }
 
-/// Since the server's start or the last reset.
+/// Latency statistics since the server's start or the last reset.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Latency {
@@ -157,26 +158,26 @@ pub struct Disk {
     pub total_bytes: u64,
 }
 
-/// The continuous backup. Only the server's log and `roo doctor` say why it fails, because anybody may
-/// ask for the status.
+/// The status of the continuous backup. It omits the reason for a failure, because the status needs
+/// no login.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct BackupStatus {
-    /// The age of the last complete backup, or the server's if there was none since its start.
+    /// The age of the last complete backup, or the uptime if there was none since the start.
     pub age_ms: u64,
     /// How long all attempts have failed; `None` if the last one didn't.
     pub failing_ms: Option<u64>,
 }
 
-/// How a server stands in its ensemble.
+/// A server's view of its ensemble, and its progress in the election and replication.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct EnsembleStatus {
     /// `ensemble.name`.
     pub name: Option<String>,
-    /// The current configuration, in the form of `/zookeeper/config`.
+    /// The active ensemble, in the format of `/zookeeper/config`.
     pub servers: Option<String>,
-    /// The servers in zoo.cfg, if they differ.
+    /// The configured ensemble from zoo.cfg, if it differs from the active one.
     pub configured: Option<String>,
     /// Whether a reconfiguration has removed this server since it started.
     pub was_removed: bool,
@@ -198,9 +199,9 @@ pub struct EnsembleStatus {
     #[serde(with = "zxid")]
     pub committed: Option<Zxid>,
     pub voters: Option<u64>,
-    /// Leader: the voters in sync besides itself.
+    /// Only on the leader: the number of other voters that are in sync.
     pub synced_followers: Option<u64>,
-    /// Leader: its learners. Apache's servers don't list them.
+    /// Only on the leader: its followers and observers. Apache ZooKeeper doesn't report them.
     pub learners: Option<Vec<Learner>>,
     /// The other servers, as far as this one has tried to reach them.
     pub peers: Vec<Peer>,
@@ -228,7 +229,7 @@ pub struct Peer {
     pub id: Option<i64>,
     /// `None` before the first attempt has ended.
     pub is_reachable: Option<bool>,
-    /// For how long.
+    /// How long `is_reachable` has had its current value.
     pub since_ms: Option<u64>,
     /// Its client ports without and with TLS, as it last reported them over the peer link.
     pub client_port: Option<u16>,
@@ -243,7 +244,7 @@ pub struct Refusal {
     pub reason: String,
     /// What is wrong and what to do.
     pub text: String,
-    /// How long ago.
+    /// How long ago the connection was refused.
     pub ago_ms: u64,
 }
 

@@ -1,5 +1,7 @@
-//! Why enough voters to form a quorum elect no leader: some of them are recovering. The log and
-//! `roo status` say it in the same words.
+//! Explains why no leader is elected although a quorum of voters is running: some of them are
+//! *recovering*, which means that they may have lost data and don't count towards a quorum.
+//!
+//! The server's log and `roo status` both print this explanation.
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
@@ -13,17 +15,17 @@ use serde::{Deserialize, Serialize};
 
 use crate::hexadecimal::zxid;
 
-/// What an ensemble waits for, as one of its servers sees it.
+/// Why an election is blocked, as seen by one server.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Waiting {
     /// The voters that don't take part in the election.
     pub missing: Vec<i64>,
-    /// The recovering voters; if none is missing, only those that had come furthest.
+    /// The recovering voters. If no voter is missing, only those with the highest known position.
     pub recovering: Vec<i64>,
-    /// The one to begin with: the recovering voter that has the most data left.
+    /// The voter on which to run `roo recover` first: the recovering one with the most data left.
     pub first: i64,
-    /// The last change that any of these is known to have had; `None` if they are all empty.
+    /// The highest zxid that any recovering voter is known to have had; `None` if all were empty.
     #[serde(with = "zxid")]
     pub had: Option<Zxid>,
 }
@@ -31,27 +33,27 @@ pub struct Waiting {
 /// What a server knows about the voters in an election, including itself.
 #[derive(Clone, Debug)]
 pub struct Voters {
-    /// Those that don't take part.
+    /// The voters that don't take part in the election.
     pub missing: BTreeSet<ServerId>,
-    /// Those that are recovering, and how far they had come.
+    /// The recovering voters, each with its highest known position from before it lost data.
     pub recovering: Vec<(ServerId, Position)>,
-    /// How far their histories go now.
+    /// The position at which each voter's history currently ends.
     pub positions: BTreeMap<ServerId, Position>,
-    /// The position of the server's candidate, if it has one.
-    pub offered: Option<Position>,
-    /// Whether `roo recover` has been run on any of them.
+    /// The position of the candidate that this server votes for, if any.
+    pub candidate_position: Option<Position>,
+    /// Whether `roo recover` has been run on any voter.
     pub is_forced: bool,
 }
 
 impl Waiting {
-    /// Returns `None` if `roo recover` wouldn't help.
+    /// Diagnoses a blocked election. Returns `None` if `roo recover` wouldn't help.
     #[must_use]
-    pub fn of(ensemble: &Ensemble, voters: Voters) -> Option<Self> {
+    pub fn diagnose(ensemble: &Ensemble, voters: Voters) -> Option<Self> {
         let Voters {
             missing,
             mut recovering,
             positions,
-            offered,
+            candidate_position,
             is_forced,
         } = voters;
         let present: BTreeSet<_> = ensemble
@@ -65,21 +67,25 @@ impl Waiting {
         let is_quorum = |ids| ensemble.tolerated_failures(ids).is_some();
         let (first, _) = *recovering
             .iter()
-            .max_by_key(|(id, had)| (positions.get(id), *had, Reverse(*id)))?;
-        // A forced server counts as intact, but doesn't vote for less than another voter has.
-        let is_awaited = is_forced
+            .max_by_key(|(id, highest_known)| (positions.get(id), *highest_known, Reverse(*id)))?;
+        // After `roo recover`, a server counts as intact, but it won't vote for a shorter history
+        // than another voter has. So a recovering voter with more data still blocks the election.
+        let is_blocked_despite_force = is_forced
             && intact
                 .iter()
                 .all(|id| positions.get(id) < positions.get(&first));
-        if !is_quorum(&present) || (is_quorum(&intact) && !is_awaited) {
+        if !is_quorum(&present) || (is_quorum(&intact) && !is_blocked_despite_force) {
             return None;
         }
-        let latest = recovering.iter().map(|(_, had)| *had).max()?;
+        let latest = recovering
+            .iter()
+            .map(|(_, highest_known)| *highest_known)
+            .max()?;
         if missing.is_empty() {
-            if latest <= offered.unwrap_or_default() {
+            if latest <= candidate_position.unwrap_or_default() {
                 return None;
             }
-            recovering.retain(|(_, had)| *had == latest);
+            recovering.retain(|(_, highest_known)| *highest_known == latest);
         }
         Some(Self {
             first: first.0,
@@ -102,7 +108,7 @@ impl fmt::Display for Waiting {
                 self.had.unwrap_or_default()
             )?;
         } else {
-            let is = if self.recovering.len() == 1 {
+            let verb = if self.recovering.len() == 1 {
                 "is"
             } else {
                 "are"
@@ -110,17 +116,17 @@ impl fmt::Display for Waiting {
             write!(
                 f,
                 "the ensemble waits for {missing}, which may have writes that the others lack, \
-                 because {recovering} {is} recovering. Start {missing}"
+                 because {recovering} {verb} recovering. Start {missing}"
             )?;
         }
-        let place = if self.missing.is_empty() || self.recovering.len() == 1 {
+        let target = if self.missing.is_empty() || self.recovering.len() == 1 {
             names(&[self.first])
         } else {
             format!("one server at a time, first on server {}", self.first)
         };
         write!(
             f,
-            ". If that is impossible, run `roo recover zoo.cfg` on {place}; with \
+            ". If that is impossible, run `roo recover zoo.cfg` on {target}; with \
              --accept-data-loss, that can lose acknowledged writes"
         )
     }
@@ -140,7 +146,7 @@ mod tests {
             positions: [1, 2, 3]
                 .map(|id: u32| (ServerId(id.into()), at(id)))
                 .into(),
-            offered: Some(at(offered)),
+            candidate_position: Some(at(offered)),
             is_forced: false,
         }
     }
@@ -150,7 +156,7 @@ mod tests {
     }
 
     fn waiting(missing: &[i64], recovering: &[(i64, u32)], offered: u32) -> Option<Waiting> {
-        Waiting::of(&ensemble(), voters(missing, recovering, offered))
+        Waiting::diagnose(&ensemble(), voters(missing, recovering, offered))
     }
 
     #[test]
@@ -163,7 +169,10 @@ mod tests {
             is_forced: true,
             ..voters(&[], &[(3, 9)], 0)
         };
-        assert_eq!(Waiting::of(&ensemble(), others_forced).unwrap().first, 3);
+        assert_eq!(
+            Waiting::diagnose(&ensemble(), others_forced).unwrap().first,
+            3
+        );
     }
 
     #[test]

@@ -17,7 +17,7 @@ use process::Process;
 /// The environment variable with the path of `roo`.
 const PROGRAM_VARIABLE: &str = "ROOKEEPER_BIN";
 
-/// Starts servers with other settings than the defaults for tests.
+/// Starts test servers with custom settings.
 ///
 /// ```no_run
 /// let builder = roo_test::Builder::new().setting("maxSessionTimeout", 4000);
@@ -49,7 +49,7 @@ impl Builder {
         self
     }
 
-    /// Gives the first server this port instead of a free one, and the others the following ones.
+    /// Uses consecutive client ports from `port` on, instead of arbitrary free ports.
     pub fn port(mut self, port: u16) -> Self {
         self.arguments.push(format!("--client-port={port}"));
         self
@@ -72,12 +72,15 @@ impl Builder {
             .map(TestCluster)
     }
 
-    fn start(&self, words: &[&str]) -> Result<Servers> {
+    fn start(&self, subcommand: &[&str]) -> Result<Servers> {
         let variable = std::env::var_os(PROGRAM_VARIABLE).filter(|path| !path.is_empty());
         let program = self.program.clone().or(variable.map(PathBuf::from));
         let program = program.unwrap_or_else(|| "roo".into());
         let mut command = Command::new(&program);
-        command.args(words).arg("--temporary").args(&self.arguments);
+        command
+            .args(subcommand)
+            .arg("--temporary")
+            .args(&self.arguments);
         let mut process = Process::spawn(command).map_err(|error| {
             let program = program.display();
             let advice = format!("put roo in PATH, or set {PROGRAM_VARIABLE} to its path");
@@ -87,22 +90,23 @@ impl Builder {
             )
         })?;
         let ready = process.read()?;
-        let connect_string = member(&ready, "connect", Value::as_str)?.to_owned();
+        let connect_string = json_field(&ready, "connect", Value::as_str)?.to_owned();
         let addresses = connect_string.split(',').map(str::parse);
         let addresses: std::result::Result<_, _> = addresses.collect();
         Ok(Servers {
             addresses: addresses.map_err(io::Error::other)?,
             connect_string,
-            dir: member(&ready, "dir", Value::as_str)?.into(),
+            dir: json_field(&ready, "dir", Value::as_str)?.into(),
             process: Mutex::new(process),
         })
     }
 }
 
-/// What [`TestServer`] and [`TestCluster`] have in common: their addresses, and the faults.
+/// What [`TestServer`] and [`TestCluster`] have in common: the servers' addresses, and methods that
+/// inject faults.
 ///
-/// A method that injects a fault blocks until that has taken effect. It fails if the session that it
-/// names doesn't exist, if it needs a leader and there is none, or after 60 seconds.
+/// A method that injects a fault blocks until the fault has taken effect. It fails if the given
+/// session doesn't exist, if it needs a leader and there is none, or after 60 seconds.
 #[derive(Debug)]
 pub struct Servers {
     connect_string: String,
@@ -124,7 +128,8 @@ impl Servers {
         &self.addresses
     }
 
-    /// The temporary directory, with the data of each server below its id.
+    /// The temporary directory. Each server's data is in a subdirectory named after the server's
+    /// id.
     #[must_use]
     pub fn dir(&self) -> &Path {
         &self.dir
@@ -161,7 +166,7 @@ impl Servers {
     /// How many replies were lost so far.
     pub fn lost_replies(&self) -> Result<u64> {
         let status = self.call(&json!({"command": "status"}))?;
-        member(&status, "lost_replies", Value::as_u64)
+        json_field(&status, "lost_replies", Value::as_u64)
     }
 
     fn control(&self, command: &str, server: u16) -> Result<()> {
@@ -178,7 +183,11 @@ impl Servers {
         if response["ok"] == true {
             return Ok(response);
         }
-        Err(io::Error::other(member(&response, "error", Value::as_str)?))
+        Err(io::Error::other(json_field(
+            &response,
+            "error",
+            Value::as_str,
+        )?))
     }
 }
 
@@ -221,8 +230,8 @@ impl Deref for TestServer {
 
 /// An ensemble, whose servers have ids from 1. Dropping it ends them and removes their data.
 ///
-/// After a server has ended or started, a method returns when the running servers serve again, if
-/// they are a majority.
+/// A method that stops or starts a server waits until the running servers serve clients again,
+/// provided that they are a majority.
 #[derive(Debug)]
 pub struct TestCluster(Servers);
 
@@ -243,7 +252,7 @@ impl TestCluster {
     /// Kills the leader, and returns its id.
     pub fn kill_leader(&self) -> Result<u16> {
         let response = self.call(&json!({"command": "kill_leader"}))?;
-        member(&response, "server", as_id)
+        json_field(&response, "server", as_id)
     }
 
     /// Kills a server, as a crash would. Its data remains.
@@ -274,8 +283,9 @@ fn as_id(value: &Value) -> Option<u16> {
     value.as_u64()?.try_into().ok()
 }
 
-/// Reads a member of a line from `roo`.
-fn member<'v, T>(line: &'v Value, name: &str, read: fn(&'v Value) -> Option<T>) -> Result<T> {
+/// Extracts the field `name` from a line of JSON that `roo` has printed, and converts it with
+/// `read`.
+fn json_field<'v, T>(line: &'v Value, name: &str, read: fn(&'v Value) -> Option<T>) -> Result<T> {
     let missing = || io::Error::other(format!("expected {name} in this line from roo: {line}"));
     read(&line[name]).ok_or_else(missing)
 }

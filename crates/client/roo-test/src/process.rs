@@ -1,4 +1,5 @@
-//! The child process `roo --temporary`, which answers each line of JSON with another.
+//! The child process `roo --temporary`, which runs the test servers. It reads commands from stdin
+//! and writes responses to stdout, each as one line of JSON.
 
 use std::collections::VecDeque;
 use std::io::{self, BufRead, BufReader, Result, Write};
@@ -14,7 +15,8 @@ const LOG_LINES: usize = 20;
 pub(crate) struct Process {
     child: Child,
     output: Option<BufReader<ChildStdout>>,
-    /// Returns the end of the log when all servers have ended.
+    /// The thread that forwards the servers' log. It returns the last lines when all servers have
+    /// exited.
     log: Option<JoinHandle<String>>,
 }
 
@@ -22,7 +24,8 @@ impl Process {
     pub(crate) fn spawn(mut command: Command) -> Result<Self> {
         command.stdin(Stdio::piped());
         command.stdout(Stdio::piped()).stderr(Stdio::piped());
-        // The host may catch ctrl-C. If it doesn't, `roo` ends with it.
+        // Use a separate process group, so that Ctrl-C doesn't reach `roo`: the test program may
+        // handle the signal and still need its servers. If the test program exits, `roo` exits too.
         #[cfg(unix)]
         std::os::unix::process::CommandExt::process_group(&mut command, 0);
         let mut child = command.spawn()?;
@@ -33,7 +36,7 @@ impl Process {
             log: None,
         };
         let thread = thread::Builder::new().name("roo-test-log".into());
-        process.log = Some(thread.spawn(|| log.map(forward).unwrap_or_default())?);
+        process.log = Some(thread.spawn(|| log.map(forward_log).unwrap_or_default())?);
         Ok(process)
     }
 
@@ -59,7 +62,8 @@ impl Process {
             return Err(io::Error::other(format!("roo has ended ({status})\n{log}")));
         }
         serde_json::from_str(&line).map_err(|_| {
-            // Another program wouldn't understand the command to shut down.
+            // The child probably isn't `roo`, and wouldn't understand the shutdown command, so kill
+            // it.
             let _ = self.child.kill();
             io::Error::other(format!("expected JSON from roo, but got: {line}"))
         })
@@ -74,16 +78,16 @@ impl Drop for Process {
     }
 }
 
-/// Prints the log with `eprintln!`, which the test harness captures, and returns its end.
-fn forward(log: ChildStderr) -> String {
-    let mut last = VecDeque::new();
+/// Prints the log with `eprintln!`, which the test harness captures, and returns its last lines.
+fn forward_log(log: ChildStderr) -> String {
+    let mut last_lines = VecDeque::new();
     for line in BufReader::new(log).split(b'\n').map_while(Result::ok) {
         let line = String::from_utf8_lossy(&line).into_owned();
         eprintln!("{line}");
-        if last.len() == LOG_LINES {
-            last.pop_front();
+        if last_lines.len() == LOG_LINES {
+            last_lines.pop_front();
         }
-        last.push_back(line);
+        last_lines.push_back(line);
     }
-    Vec::from(last).join("\n")
+    Vec::from(last_lines).join("\n")
 }

@@ -1,9 +1,10 @@
 //! Answers an Apache learner's writes and syncs in the order of its requests.
 //!
-//! An Apache learner compares each commit and each answer to a sync with its oldest open request
-//! only. If the commit of a later write arrived before the answer to a sync, the learner would never
-//! answer that write's client, nor any later write. The replica may send them in that order, because
-//! it answers syncs once their turn to be applied comes. So the commit has to wait here.
+//! An Apache learner compares each commit and each answer to a sync with its oldest pending request
+//! only. If the commit of a later write arrived before the answer to a sync, the learner would
+//! never answer that write's client, nor any later write. Our leader may emit them in that order,
+//! because it only answers a sync when it has applied the preceding writes. So the commit is held
+//! back here.
 
 use alloc::collections::VecDeque;
 
@@ -11,66 +12,69 @@ use roo_proto::ids::{SessionId, Zxid};
 use roo_zab::{Message, Proposal};
 
 /// What identifies a request: its session and cxid.
-pub(super) type Origin = (SessionId, i32);
+pub(super) type RequestId = (SessionId, i32);
 
-/// The open requests of a learner, and the commits that wait.
+/// A learner's pending requests, and the commits that are held back.
 #[derive(Clone, Debug, Default)]
 pub(super) struct ReplyOrder {
     /// The learner's writes that aren't committed, each with the number of syncs before it.
-    writes: VecDeque<(Origin, u64)>,
+    writes: VecDeque<(RequestId, u64)>,
+    /// How many syncs the learner has sent on this link.
     syncs: u64,
+    /// How many of the learner's syncs have been answered.
     answered_syncs: u64,
     /// The proposals that aren't committed.
-    proposals: VecDeque<(Zxid, Option<Origin>)>,
+    proposals: VecDeque<(Zxid, Option<RequestId>)>,
     /// The commits that haven't been sent.
-    commits: VecDeque<(Message, Option<Origin>)>,
+    commits: VecDeque<(Message, Option<RequestId>)>,
 }
 
 impl ReplyOrder {
     /// The learner has sent a sync.
-    pub(super) const fn sync(&mut self) {
+    pub(super) const fn on_sync_request(&mut self) {
         self.syncs += 1;
     }
 
     /// The learner has sent a write.
-    pub(super) fn write(&mut self, origin: Origin) {
-        self.writes.push_back((origin, self.syncs));
+    pub(super) fn on_write_request(&mut self, request: RequestId) {
+        self.writes.push_back((request, self.syncs));
     }
 
     /// A sync is being answered.
-    pub(super) const fn answer_sync(&mut self) {
+    pub(super) const fn on_sync_answered(&mut self) {
         self.answered_syncs += 1;
     }
 
     /// A proposal is being sent.
-    pub(super) fn propose(&mut self, proposal: &Proposal) {
-        let origin = origin_of(proposal);
-        self.proposals.push_back((proposal.zxid, origin));
+    pub(super) fn on_proposal(&mut self, proposal: &Proposal) {
+        let request = request_id_of(proposal);
+        self.proposals.push_back((proposal.zxid, request));
     }
 
-    /// Adds a commit, with or without its proposal. [`ReplyOrder::next_commit`] returns it when it
-    /// may be sent.
-    pub(super) fn commit(&mut self, message: Message) {
-        let origin = if let Message::Inform(proposal)
+    /// Queues a COMMIT, or an INFORM for an observer. [`ReplyOrder::next_commit`] returns it when
+    /// it may be sent.
+    pub(super) fn queue_commit(&mut self, message: Message) {
+        let request = if let Message::Inform(proposal)
         | Message::InformAndActivate { proposal, .. } = &message
         {
-            origin_of(proposal)
+            request_id_of(proposal)
         } else if let Message::Commit { zxid } | Message::CommitAndActivate { zxid, .. } = &message
         {
-            self.committed(*zxid)
+            self.take_committed(*zxid)
         } else {
             None
         };
-        self.commits.push_back((message, origin));
+        self.commits.push_back((message, request));
     }
 
-    fn committed(&mut self, zxid: Zxid) -> Option<Origin> {
-        while let Some((proposed, origin)) = self.proposals.front().copied()
+    /// Forgets the proposals up to `zxid`, and returns the request that caused the one at `zxid`.
+    fn take_committed(&mut self, zxid: Zxid) -> Option<RequestId> {
+        while let Some((proposed, request)) = self.proposals.front().copied()
             && proposed <= zxid
         {
             self.proposals.pop_front();
             if proposed == zxid {
-                return origin;
+                return request;
             }
         }
         None
@@ -78,9 +82,9 @@ impl ReplyOrder {
 
     /// The next commit, unless a sync must be answered before it.
     pub(super) fn next_commit(&mut self) -> Option<Message> {
-        let (_, origin) = self.commits.front()?;
+        let (_, request) = self.commits.front()?;
         if let Some((write, syncs)) = self.writes.front()
-            && *origin == Some(*write)
+            && *request == Some(*write)
         {
             if *syncs > self.answered_syncs {
                 return None;
@@ -91,8 +95,8 @@ impl ReplyOrder {
     }
 }
 
-/// A transaction begins with the session and the cxid of its request.
-fn origin_of(proposal: &Proposal) -> Option<Origin> {
+/// The request that caused a proposal. A transaction begins with that request's session and cxid.
+fn request_id_of(proposal: &Proposal) -> Option<RequestId> {
     let (session, rest) = proposal.txn.split_first_chunk()?;
     let cxid = rest.first_chunk()?;
     let session = SessionId(i64::from_be_bytes(*session));

@@ -12,10 +12,10 @@ use roo_proto::recovery::WitnessedZxids;
 use roo_replica::peer_message::{
     ForwardedRequest, PeerMessage, SnapshotPart, ToLeader, ToLearner, proposal_of,
 };
-use roo_zab::Standing;
+use roo_zab::RecoveryStatus;
 use roo_zab::{Message, PeerKind};
 
-use crate::{LeaderTranslator, LearnerTranslator, TranslationError, Translator, put};
+use crate::{LeaderTranslator, LearnerTranslator, TranslationError, Translator, encode_packet};
 
 const LIMIT: usize = 1 << 20;
 
@@ -101,19 +101,19 @@ fn a_learner_synchronises() {
         accepted_epoch: 1,
         config_version: -1,
         observer: false,
-        standing: Standing::MayHavePromised,
+        recovery_status: RecoveryStatus::MayHavePromised,
         kind: PeerKind::Apache,
         priority: 1,
-        listed: Some(ensemble()),
+        configured: Some(ensemble()),
     };
     let heard = Message::FollowerInfo {
         accepted_epoch: 1,
         config_version: 0,
         observer: false,
-        standing: Standing::Intact,
+        recovery_status: RecoveryStatus::Intact,
         kind: PeerKind::Apache,
         priority: 1,
-        listed: None,
+        configured: None,
     };
     assert_eq!(
         pair.tell_leader(PeerMessage::Zab(info)),
@@ -129,7 +129,7 @@ fn a_learner_synchronises() {
     pair.keeps([
         Message::LeaderInfo {
             epoch: 2,
-            in_force: None,
+            active: None,
             kind: PeerKind::Apache,
         },
         Message::Diff { upto: next },
@@ -173,7 +173,7 @@ fn the_epoch_is_acknowledged_before_proposals() {
     let mut leader = LeaderTranslator::new(LIMIT);
     let mut acknowledge = |zxid| {
         let mut bytes = Vec::new();
-        put(PacketKind::Ack, zxid, None, &mut bytes);
+        encode_packet(PacketKind::Ack, zxid, None, &mut bytes);
         leader.receive(&mut BytesMut::from(&bytes[..])).unwrap()
     };
     let ack = |zxid| PeerMessage::Zab(Message::Ack { zxid });
@@ -369,5 +369,5 @@ fn each_side_accepts_only_the_other_sides_packets() {
         leader: ServerId(2),
     });
     let sent = pair.leader.send(transfer, &mut bytes);
-    assert_eq!(sent, Err(TranslationError::Unknown));
+    assert_eq!(sent, Err(TranslationError::Untranslatable));
 }

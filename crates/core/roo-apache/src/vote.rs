@@ -1,4 +1,5 @@
-//! Converts between Apache's notifications and this server's.
+//! Converts leader election messages (notifications) between Apache ZooKeeper's format and
+//! `roo_zab`'s.
 
 use alloc::format;
 use alloc::string::String;
@@ -11,14 +12,15 @@ use roo_proto::quorum::election::{self, MAX_NOTIFICATION, ServerState};
 use roo_zab::Notification;
 use roo_zab::message::{NO_VOTE, PeerState, Vote};
 
-/// The zxid and epoch in notifications of observers.
-const NOTHING: i64 = i64::MIN;
+/// The placeholder that observers send as their zxid and epoch.
+const OBSERVER_PLACEHOLDER: i64 = i64::MIN;
 
-/// The round and epoch of a server whose leader was named by a reconfiguration instead of an
-/// election. It soon knows the epoch, but the round stays until the next election.
+/// The placeholder that an Apache server sends as its round and epoch if a reconfiguration named
+/// its leader, without an election. The real epoch soon replaces it; the round keeps it until the
+/// next election.
 const NOT_ELECTED: i64 = -1;
 
-/// Encodes a notification with its length.
+/// Encodes a notification as a length-prefixed frame.
 #[must_use]
 pub fn encode(notification: &Notification) -> Vec<u8> {
     let Vote {
@@ -26,7 +28,7 @@ pub fn encode(notification: &Notification) -> Vec<u8> {
         zxid,
         leader,
     } = notification.vote;
-    let is_observer = leader == NO_VOTE && zxid.0 == NOTHING;
+    let is_observer = leader == NO_VOTE && zxid.0 == OBSERVER_PLACEHOLDER;
     let mut message = election::Notification {
         state: match notification.state {
             PeerState::Looking => ServerState::Looking,
@@ -38,7 +40,7 @@ pub fn encode(notification: &Notification) -> Vec<u8> {
         zxid,
         round: i64::try_from(notification.round).unwrap_or(i64::MAX),
         peer_epoch: if is_observer {
-            NOTHING
+            OBSERVER_PLACEHOLDER
         } else {
             i64::from(peer_epoch)
         },
@@ -47,7 +49,7 @@ pub fn encode(notification: &Notification) -> Vec<u8> {
     let mut frame = Vec::new();
     message.encode_frame(&mut frame);
     if frame.len() > MAX_NOTIFICATION {
-        // Java's servers would close the connection. They can do without the ensemble.
+        // Apache's servers close the connection if a frame is too long. The ensemble is optional.
         message.config = None;
         frame.clear();
         message.encode_frame(&mut frame);
@@ -55,14 +57,14 @@ pub fn encode(notification: &Notification) -> Vec<u8> {
     frame
 }
 
-/// Converts a received notification. Uses the ensemble that this server knows if there is none in
-/// it, or an invalid one.
+/// Converts a received notification. If it contains no valid ensemble, `own_ensemble` supplies one.
 ///
 /// # Errors
-/// If it has an impossible round or epoch.
+///
+/// If the notification's round or epoch is out of range.
 pub fn to_zab(
     message: election::Notification,
-    own: impl FnOnce() -> Arc<Ensemble>,
+    own_ensemble: impl FnOnce() -> Arc<Ensemble>,
 ) -> Result<Notification, String> {
     let election::Notification {
         state,
@@ -72,20 +74,20 @@ pub fn to_zab(
         peer_epoch,
         config,
     } = message;
-    let known = match (peer_epoch, leader) {
-        (NOTHING, NO_VOTE) | (NOT_ELECTED, _) => Some(0),
+    let valid_epoch = match (peer_epoch, leader) {
+        (OBSERVER_PLACEHOLDER, NO_VOTE) | (NOT_ELECTED, _) => Some(0),
         _ => i32::try_from(peer_epoch)
             .ok()
             .and_then(|epoch| u32::try_from(epoch).ok()),
     };
-    // No server that looks for a leader is in round 0.
+    // Elections start at round 1, so round 0 can't be mistaken for a real one.
     let round = if round == NOT_ELECTED { 0 } else { round };
-    let (Some(peer_epoch), Ok(round)) = (known, u64::try_from(round)) else {
+    let (Some(peer_epoch), Ok(round)) = (valid_epoch, u64::try_from(round)) else {
         return Err(format!("it has epoch {peer_epoch} and round {round}"));
     };
     let ensemble = config.and_then(|text| Ensemble::parse(&text).ok());
     Ok(Notification {
-        had: None,
+        highest_known_position: None,
         witnessed: Zxid::ZERO,
         report: None,
         vote: Vote {
@@ -100,7 +102,7 @@ pub fn to_zab(
             ServerState::Leading => PeerState::Leading,
             ServerState::Observing => PeerState::Observing,
         },
-        ensemble: ensemble.map_or_else(own, Arc::new),
+        ensemble: ensemble.map_or_else(own_ensemble, Arc::new),
     })
 }
 
@@ -119,8 +121,8 @@ mod tests {
             peer_epoch,
             config: None,
         };
-        let own = || Arc::new(Ensemble::default());
-        let vote = to_zab(message, own)?;
+        let own_ensemble = || Arc::new(Ensemble::default());
+        let vote = to_zab(message, own_ensemble)?;
         Ok((vote.round, vote.vote.peer_epoch))
     }
 

@@ -1,6 +1,6 @@
 //! RooKeeper's extension of the client protocol: a client sends a command to the server that it's
-//! connected to, with [`op_code::ADMIN`]. So operators use the client port, with its TLS and logins,
-//! for everything that doesn't concern the tree.
+//! connected to, with [`op_code::ADMIN`]. This lets operators administer a server through the
+//! client port, with its TLS and authentication.
 //!
 //! The commands and their arguments are text, and the answer is JSON, so that old and new versions
 //! understand each other. Apache's server answers UNIMPLEMENTED.
@@ -16,7 +16,7 @@ use crate::{frame, op_code};
 pub struct AdminRequest<'a> {
     /// The command's name, for example `client_list`.
     pub command: Cow<'a, str>,
-    /// Names and values.
+    /// The command's arguments, as pairs of name and value.
     pub arguments: Vec<(Cow<'a, str>, Cow<'a, str>)>,
 }
 
@@ -53,7 +53,7 @@ impl<'a> AdminRequest<'a> {
 pub struct AdminResponse<'a> {
     /// A JSON object. If its member `error` isn't null, the command has failed for that reason.
     pub json: &'a str,
-    /// Bytes that don't fit into JSON, such as a part of a snapshot.
+    /// Binary data that accompanies the JSON, such as a part of a snapshot.
     pub data: &'a [u8],
 }
 
@@ -76,8 +76,8 @@ impl<'a> AdminResponse<'a> {
     }
 }
 
-/// Writes a string as it is. Java's clients, whose strings lose some characters, don't use this
-/// operation.
+/// Writes a string as plain UTF-8, unlike `jute::put_string`, which imitates Java's encoding of
+/// characters above U+FFFF. No Java client uses this operation.
 fn put_text(out: &mut Vec<u8>, text: &str) {
     put_buffer(out, Some(text.as_bytes()));
 }

@@ -22,7 +22,8 @@ pub struct ConnectRequest<'a> {
     pub session: SessionId,
     /// The session's password; ignored for a new session.
     pub password: Option<&'a [u8]>,
-    /// `None` if the client doesn't send this byte (3.3 and older, and some third-party clients).
+    /// Whether the client accepts a read-only server; `None` if it doesn't send this byte (3.3 and
+    /// older, and some third-party clients).
     pub read_only: Option<bool>,
 }
 
@@ -79,7 +80,7 @@ pub struct ConnectResponse {
     pub session: SessionId,
     /// The session's password; all zeros if refused.
     pub password: [u8; PASSWORD_SIZE],
-    /// Sent only if the client sent its own `read_only` byte.
+    /// Whether the server is read-only. Sent only if the client sent its own `read_only` byte.
     pub read_only: Option<bool>,
 }
 

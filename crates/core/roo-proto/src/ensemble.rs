@@ -2,8 +2,9 @@
 //! as text: `server.N` lines and dynamic configuration files. Java: `QuorumVerifier`,
 //! `QuorumServer`.
 //!
-//! In reading order: the types; `member` for the string of one server; `text` for the whole text
-//! and the files; [`reconfig`] for changes requested by clients. Nothing here resolves host names.
+//! In reading order: the types; `member` for the value of one `server.N` line; `text` for the whole
+//! text and the files; [`reconfig`] for changes requested by clients. Nothing here resolves host
+//! names.
 
 mod failures;
 mod member;
@@ -62,7 +63,7 @@ pub struct Member {
     /// The address for clients, if the text contains one.
     pub client: Option<ClientAddress>,
     /// The address for clients that use TLS, if the text contains one. Apache ZooKeeper before
-    /// 3.10 can't read such a text.
+    /// 3.10 can't parse a configuration with this address.
     pub secure_client: Option<ClientAddress>,
 }
 
@@ -82,7 +83,7 @@ pub enum Voting {
     },
 }
 
-/// The configured servers.
+/// An ensemble's configuration: its members, and the rule for quorums.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Ensemble {
     /// The zxid of the reconfiguration that created this version; 0 if there was none.
@@ -109,12 +110,15 @@ impl Ensemble {
     pub fn check(&self) -> Result<(), EnsembleError> {
         // Limit: check the size before building anything.
         text::check_size(&self.members)?;
-        let read = Self::parse(&self.next_file_text())?;
-        if read.version == self.version && read.members == self.members && self.votes_like(&read) {
+        let reparsed = Self::parse(&self.next_file_text())?;
+        if reparsed.version == self.version
+            && reparsed.members == self.members
+            && self.has_same_voting(&reparsed)
+        {
             return Ok(());
         }
         Err(EnsembleError {
-            fault: Fault::Form,
+            fault: Fault::Syntax,
             key: "server.N".into(),
             value: None,
             expected: "names and numbers that a configuration file can hold".into(),
@@ -137,7 +141,8 @@ impl Ensemble {
             .map(|(id, _)| *id)
     }
 
-    /// The hosts and peer ports at which the members can be reached, so without wildcard addresses.
+    /// The hosts and peer ports at which the members can be reached. Wildcard addresses are left
+    /// out.
     #[must_use]
     pub fn endpoints(&self) -> Endpoints {
         let addresses = self.members.values().flat_map(|member| &member.addresses);
@@ -158,22 +163,22 @@ impl Ensemble {
                 && pairs.all(|(a, b)| a.0 == b.0 && a.1.same_as(b.1))
         };
         discriminant(&self.voting) == discriminant(&other.voting)
-            && (self.version == other.version || (self.votes_like(other) && members()))
+            && (self.version == other.version || (self.has_same_voting(other) && members()))
     }
 
     /// Whether both have the same quorums: the same servers in the same roles, with the same groups
     /// and weights. Addresses and versions may differ.
     #[must_use]
-    pub fn counts_like(&self, other: &Self) -> bool {
+    pub fn has_same_quorums(&self, other: &Self) -> bool {
         let roles = |ensemble: &Self| -> Vec<(ServerId, MemberRole)> {
             let members = ensemble.members.iter();
             members.map(|(id, member)| (*id, member.role)).collect()
         };
-        self.votes_like(other) && roles(self) == roles(other)
+        self.has_same_voting(other) && roles(self) == roles(other)
     }
 
     /// Whether both have the same groups and weights, or none.
-    fn votes_like(&self, other: &Self) -> bool {
+    fn has_same_voting(&self, other: &Self) -> bool {
         match (&self.voting, &other.voting) {
             (Voting::Majority, Voting::Majority) => true,
             (Voting::Hierarchical { groups, .. }, Voting::Hierarchical { groups: others, .. }) => {
@@ -194,8 +199,8 @@ impl Ensemble {
     }
 }
 
-/// Whether a host is a wildcard address, such as `0.0.0.0`. A server listens there on all
-/// addresses, but others can't reach it there.
+/// Whether a host is a wildcard address, such as `0.0.0.0`, which a server can listen on but others
+/// can't connect to.
 #[must_use]
 pub fn is_wildcard(host: &str) -> bool {
     host.parse()
@@ -205,7 +210,7 @@ pub fn is_wildcard(host: &str) -> bool {
 impl Member {
     /// Whether one of the addresses is a wildcard address.
     #[must_use]
-    pub fn listens_everywhere(&self) -> bool {
+    pub fn has_wildcard_address(&self) -> bool {
         self.addresses.iter().any(|at| is_wildcard(&at.host))
     }
 
@@ -214,8 +219,8 @@ impl Member {
         self.client.iter().chain(&self.secure_client)
     }
 
-    /// Whether Java considers both servers equal: they have the same role, the same client addresses,
-    /// and the same sets of peer and election addresses. Host names are compared
+    /// Whether Java considers both servers equal: they have the same role, the same client
+    /// addresses, and the same sets of peer and election addresses. Host names are compared
     /// case-insensitively. Java: `QuorumServer.equals`.
     #[must_use]
     pub fn same_as(&self, other: &Self) -> bool {
@@ -239,12 +244,12 @@ impl Member {
     }
 }
 
-/// The Java exception that corresponds to an error; clients that reconfigure can see the
-/// difference.
+/// The kind of an [`EnsembleError`], by the exception that Java throws. It determines the error
+/// code for a client's reconfig request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Fault {
     /// The text has the wrong format. Java: `ConfigException`.
-    Form,
+    Syntax,
     /// A number is invalid or out of range, or the servers don't form a valid ensemble. Java:
     /// `IllegalArgumentException`.
     Value,
@@ -255,9 +260,9 @@ pub enum Fault {
 pub struct EnsembleError {
     /// The corresponding Java exception.
     pub fault: Fault,
-    /// The wrong key, such as `server.3`.
+    /// The key of the invalid line, such as `server.3`.
     pub key: String,
-    /// Its value, if it has one.
+    /// The key's value, if it has one.
     pub value: Option<String>,
     /// What was expected instead.
     pub expected: String,

@@ -1,10 +1,11 @@
-//! The error for an optional part of `roo` that a build doesn't have.
+//! The error for using an optional Cargo feature that this build of `roo` doesn't include.
 
 use core::fmt;
 
 /// A Cargo feature of `roo-cli` that is needed, but was off when the program was built.
 ///
-/// The message continues a sentence that begins with whatever needs the feature.
+/// It's displayed as "needs the feature ...", so the caller must put the subject in front, such as
+/// the name of a setting.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum MissingFeature {
     /// Backups in object storage.

@@ -1,19 +1,21 @@
 //! RooKeeper's extension for following a subtree: a client asks for the changes after a zxid, with
-//! their data, with [`op_code::FEED`]. Each reply says up to which zxid the client is complete, and any
-//! server can continue from there. So a client gets every change exactly once, at its own pace.
+//! their data, with [`op_code::FEED`]. Each reply says up to which zxid the client has all changes,
+//! and any server can continue from there. So a client gets every change exactly once, at its own
+//! pace.
 //!
-//! - **Detection.** Other servers close the connection of a client that sends this request, so clients
-//!   first read [`ANNOUNCEMENT`] on each connection.
-//! - **Waiting.** The server answers at once. A persistent recursive watch tells the client when to ask
-//!   again. Watches don't report changes of ACLs, so clients should also ask every few seconds.
-//! - **Listing.** Ask with [`NOW`], read the subtree with ordinary requests, and then apply the changes
-//!   from that first position on, until a reply has the status [`Status::Current`]. Every change has
-//!   the whole node, so the result is the subtree at the last position. While doing so, ignore a
-//!   parent's stat if the parent is missing.
+//! - **Detection.** Servers without this extension close the connection of a client that sends this
+//!   request, so clients first read [`ANNOUNCEMENT`] on each connection.
+//! - **Waiting.** The server answers at once. A persistent recursive watch tells the client when to
+//!   ask again. Watches don't report changes of ACLs, so clients should also ask every few seconds.
+//! - **Listing.** Ask with [`NOW`], read the subtree with ordinary requests, and then apply the
+//!   changes from that first position on, until a reply has the status [`Status::Current`]. Every
+//!   change has the whole node, so the result is the subtree at the last position. While doing so,
+//!   ignore a parent's stat if the parent is missing.
 //! - **ACLs.** Changes are reported if the client could read the node at the time. If it could only
-//!   read the parent, it gets creations and deletions without the node. Content is also withheld if the
-//!   node's latest ACL denies it. When a node becomes readable, its children aren't reported again.
-//! - **`/zookeeper`.** Servers update the counts of quotas, and at times the ensemble's node, without a
+//!   read the parent, it gets creations and deletions without the node. Content is also withheld if
+//!   the node's latest ACL denies it. When a node becomes readable, its children aren't reported
+//!   again.
+//! - **`/zookeeper`.** Servers update quota usage, and sometimes `/zookeeper/config`, without a
 //!   transaction. The feed doesn't have these changes.
 
 use alloc::borrow::Cow;
@@ -25,11 +27,11 @@ use crate::jute::{self, DecodeError, Reader, Result};
 use crate::stat::Stat;
 use crate::{frame, op_code};
 
-/// A node that clients can read if the server has the feed and keeps a history, although it isn't in
-/// the tree.
+/// A virtual node for detecting the feed. It isn't in the tree, but clients can read it if the
+/// server supports the feed and its change buffer is enabled.
 pub const ANNOUNCEMENT: &str = "/keeper/rookeeper/feed";
 
-/// As [`FeedRequest::after`], asks only for the server's current position.
+/// The value of [`FeedRequest::after`] that asks only for the server's current position.
 pub const NOW: Zxid = Zxid(-1);
 
 /// A request for the changes at and below a path.
@@ -41,7 +43,8 @@ pub struct FeedRequest<'a> {
     pub after: Zxid,
     /// [`FeedReply::resume`] of the previous reply; otherwise empty.
     pub resume: &'a [u8],
-    /// The size in bytes from which on the reply takes no more changes. The server allows 512 KiB.
+    /// The maximum size of the reply's changes in bytes, which the server caps at 512 KiB. A single
+    /// larger change is still returned.
     pub max_bytes: i32,
 }
 
@@ -75,9 +78,9 @@ impl<'a> FeedRequest<'a> {
 pub enum Status {
     /// The client has every change that the server has applied.
     Current = 0,
-    /// There may be more changes: ask again at once. The reply may have none.
+    /// There may be more changes: ask again at once. This reply can be empty.
     More = 1,
-    /// The server no longer has all changes after the requested zxid. The reply has none, and the
+    /// The server no longer has all changes after the requested zxid. The reply is empty, and the
     /// client must read the subtree again.
     Gone = 2,
     /// The server hasn't reached the requested zxid. The reply has no changes.
@@ -87,18 +90,18 @@ pub enum Status {
 /// What has happened to a node.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ChangeKind {
-    /// It was created.
+    /// The node was created.
     Created = 1,
-    /// It was deleted.
+    /// The node was deleted.
     Deleted = 2,
-    /// Its data was set.
+    /// The node's data was set.
     DataChanged = 3,
-    /// Its ACL was set.
+    /// The node's ACL was set.
     AclChanged = 4,
 }
 
-/// A node right after a change. Its stat tells whether it's ephemeral. As with other reads, containers
-/// and nodes with a time to live look like persistent ones.
+/// A node right after a change. Its stat tells whether it's ephemeral. As with other reads,
+/// containers and nodes with a time to live look like persistent ones.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct FeedNode<'a> {
     /// The data; null and empty data are different.
@@ -112,7 +115,7 @@ pub struct FeedNode<'a> {
 /// One change of one node.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct FeedChange<'a> {
-    /// The transaction. The changes of a multi, or of the end of a session, have the same one.
+    /// The transaction's zxid. All changes of a multi, or of the end of a session, share it.
     pub zxid: Zxid,
     /// What has happened.
     pub kind: ChangeKind,
@@ -120,25 +123,28 @@ pub struct FeedChange<'a> {
     pub path: Cow<'a, str>,
     /// `None` if the node was deleted, or if the client may not read it.
     pub node: Option<FeedNode<'a>>,
-    /// The parent's stat after a creation or deletion, if it's in the subtree and the client may read it.
+    /// The parent's stat after a creation or deletion, if it's in the subtree and the client may
+    /// read it.
     pub parent: Option<Stat>,
 }
 
-/// Some changes, oldest first.
+/// The reply to a [`FeedRequest`]: a batch of changes, oldest first.
 ///
 /// A transaction can be too large for one reply. Then the last changes have a higher zxid than
-/// `position`, and the client holds them back until a later reply completes the transaction. Servers
-/// delete the nodes of a session in different orders, so only the same server can continue within a
-/// transaction; others begin it again.
+/// `position`, and the client holds them back until a later reply completes the transaction.
+/// Servers delete the nodes of a session in different orders, so only the same server can continue
+/// within a transaction; other servers resend it from its start.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct FeedReply<'a> {
     /// The changes.
     pub changes: Vec<FeedChange<'a>>,
     /// How to continue.
     pub status: Status,
-    /// The next request's `after`. With [`Status::Gone`] and [`Status::Behind`], it's the requested one.
+    /// The `after` for the next request. It's unchanged with [`Status::Gone`] and
+    /// [`Status::Behind`].
     pub position: Zxid,
-    /// Whether the changes continue those that the client has held back. If not, it drops those.
+    /// Whether this reply continues the incomplete transaction of the previous reply. If not, the
+    /// client must drop the changes that it has held back.
     pub continues: bool,
     /// The next request's `resume`; empty unless the reply ends within a transaction.
     pub resume: &'a [u8],

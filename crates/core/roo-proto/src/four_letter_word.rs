@@ -83,14 +83,15 @@ words! {
     Wchs = b"wchs",
 }
 
-/// Bytes of `stmk` and its mask.
+/// The size of an `stmk` command in bytes: the word, and an 8-byte trace mask.
 const STMK_SIZE: usize = 12;
 
 impl FourLetterWord {
-    /// Whether more bytes must arrive before the word can be answered.
+    /// Whether more than `received_bytes` must arrive before the word can be answered. Only `stmk`
+    /// has an argument, which is awaited if setting the trace mask is allowed (`mask_settable`).
     #[must_use]
-    pub fn needs_more(self, have: usize, mask_settable: bool) -> bool {
-        self == Self::Stmk && mask_settable && have < STMK_SIZE
+    pub fn needs_more(self, received_bytes: usize, mask_settable: bool) -> bool {
+        self == Self::Stmk && mask_settable && received_bytes < STMK_SIZE
     }
 }
 

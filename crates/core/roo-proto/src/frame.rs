@@ -1,11 +1,11 @@
-//! The four-byte length before each packet.
+//! Framing: each packet is preceded by its length, as a four-byte big-endian integer.
 
 use alloc::vec::Vec;
 
 /// Size of the length field in bytes.
 pub const LENGTH_SIZE: usize = 4;
 
-/// What a byte stream begins with.
+/// The result of looking for a packet at the start of a buffer.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum FrameStatus<'a> {
     /// A complete packet, without its length field.

@@ -78,6 +78,6 @@ impl Time {
     }
 }
 
-/// Wall-clock time in milliseconds since 1970 UTC. Only the leader's `prepare` uses it.
+/// Wall-clock time in milliseconds since 1970 UTC, as used for transaction timestamps and TTLs.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct WallTime(pub i64);

@@ -1,8 +1,9 @@
 //! The requests that ClickHouse Keeper adds to the client protocol.
 //!
-//! Only clients that have learned from the server that it knows them may send them. Such clients also
-//! send [`op_code::MULTI`] and [`op_code::MULTI_READ`] in other forms, which have numbers of their own
-//! here.
+//! A client may only send them after it has detected that the server supports them. Keeper's
+//! clients also use their own variants of [`op_code::MULTI`] and [`op_code::MULTI_READ`], which the
+//! server maps to the internal opcodes [`op_code::KEEPER_MULTI`] and
+//! [`op_code::KEEPER_MULTI_READ`].
 
 use alloc::borrow::Cow;
 use alloc::vec::Vec;
@@ -42,7 +43,8 @@ pub enum KeeperOp<'a> {
         /// The expected fields; -1 means any.
         stat: Stat,
     },
-    /// Deletes a node, or does nothing if it doesn't exist, has children or another version.
+    /// Deletes a node. Does nothing if the node is missing, has children, or has a different
+    /// version.
     TryRemove {
         /// The node's path.
         path: Cow<'a, str>,
@@ -100,7 +102,7 @@ impl KeeperOp<'_> {
     }
 }
 
-/// A list of a node's children.
+/// A request to list a node's children, optionally filtered by kind.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct FilteredList<'a> {
     /// The parent's path.
@@ -116,20 +118,20 @@ pub struct FilteredList<'a> {
 /// Which children to list.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ListFilter {
-    /// All of them.
+    /// All children.
     All,
-    /// Those that don't belong to a session.
+    /// The children that aren't ephemeral.
     Persistent,
-    /// Those that belong to a session.
+    /// The ephemeral children.
     Ephemeral,
 }
 
 /// What a list contains for each child.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct ListDetails {
-    /// Its Stat.
+    /// Whether to include each child's stat.
     pub stat: bool,
-    /// Its data.
+    /// Whether to include each child's data.
     pub data: bool,
 }
 
@@ -159,7 +161,7 @@ impl FilteredList<'_> {
 }
 
 /// Whether `op` is a [`KeeperOp`].
-pub(crate) const fn is_single(op: i32) -> bool {
+pub(crate) const fn is_keeper_op(op: i32) -> bool {
     matches!(
         op,
         op_code::CHECK_NOT_EXISTS
@@ -170,7 +172,7 @@ pub(crate) const fn is_single(op: i32) -> bool {
     )
 }
 
-pub(crate) fn single<'a>(op: i32, r: &mut Reader<'a>) -> Result<KeeperOp<'a>, DecodeError> {
+pub(crate) fn decode_op<'a>(op: i32, r: &mut Reader<'a>) -> Result<KeeperOp<'a>, DecodeError> {
     if op == op_code::CREATE_IF_NOT_EXISTS {
         let create = request::create(op_code::CREATE, r)?;
         return Ok(KeeperOp::CreateIfNotExists(create));
@@ -198,11 +200,11 @@ pub(crate) fn single<'a>(op: i32, r: &mut Reader<'a>) -> Result<KeeperOp<'a>, De
     })
 }
 
-/// Decodes the body of a request with a number from [`op_code::FIRST_EXTENSION`] on.
+/// Decodes the body of a request whose opcode is at least [`op_code::FIRST_EXTENSION`].
 pub(crate) fn request<'a>(op: i32, r: &mut Reader<'a>) -> Result<Request<'a>, BadRequest> {
     Ok(match op {
         op_code::FILTERED_LIST | op_code::FILTERED_LIST_WITH_DATA => {
-            Request::FilteredList(list(op, r)?)
+            Request::FilteredList(decode_list(op, r)?)
         }
         op_code::LIST_RECURSIVE => Request::ListRecursive {
             path: r.required_string()?,
@@ -211,12 +213,12 @@ pub(crate) fn request<'a>(op: i32, r: &mut Reader<'a>) -> Result<Request<'a>, Ba
         op_code::KEEPER_MULTI => Request::Multi(request::multi(op, r)?),
         op_code::KEEPER_MULTI_READ => Request::KeeperMultiRead(multi_read(r)?),
         op_code::CHILDREN_PAGE => Request::ChildrenPage(PageRequest::decode(r)?),
-        _ if is_single(op) => Request::Keeper(single(op, r)?),
+        _ if is_keeper_op(op) => Request::Keeper(decode_op(op, r)?),
         _ => return Err(BadRequest::Unknown),
     })
 }
 
-fn list<'a>(op: i32, r: &mut Reader<'a>) -> Result<FilteredList<'a>, DecodeError> {
+fn decode_list<'a>(op: i32, r: &mut Reader<'a>) -> Result<FilteredList<'a>, DecodeError> {
     Ok(FilteredList {
         path: r.required_string()?,
         watch: r.bool()?,
@@ -255,7 +257,7 @@ fn multi_read<'a>(r: &mut Reader<'a>) -> Result<Vec<Request<'a>>, BadRequest> {
                 with_stat: op == op_code::GET_CHILDREN2,
             },
             op_code::FILTERED_LIST | op_code::FILTERED_LIST_WITH_DATA => {
-                Request::FilteredList(list(op, r)?)
+                Request::FilteredList(decode_list(op, r)?)
             }
             _ => return Err(BadRequest::Malformed),
         });
@@ -263,11 +265,11 @@ fn multi_read<'a>(r: &mut Reader<'a>) -> Result<Vec<Request<'a>>, BadRequest> {
     Ok(reads)
 }
 
-/// Says in a transaction what a [`KeeperOp`] has become.
+/// Records in a multi transaction which [`KeeperOp`] a group of changes came from.
 ///
-/// The leader turns each into changes that Apache's servers know, in a multi. Its last change is a
-/// check, which changes nothing, and whose version no server looks at: that's where this is. The
-/// server that holds the client's request needs it for the reply.
+/// The leader translates each Keeper operation into standard changes, followed by a check. Applying
+/// a check ignores its version, so the mark is stored there, as `-(changes * 1000 + op)`. The
+/// client's server reads the mark to build the reply.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Mark {
     /// The operation's number, one of [`crate::op_code`].
@@ -277,23 +279,27 @@ pub struct Mark {
 }
 
 impl Mark {
-    const OPS: i32 = 1000;
+    const OPCODE_RANGE: i32 = 1000;
 
-    /// The version of the check; `None` if there are too many changes.
+    /// Encodes the mark as the version of a check; `None` if there are too many changes.
     #[must_use]
     pub fn version(self) -> Option<i32> {
         let changes = i32::try_from(self.changes).ok()?;
-        Some(-changes.checked_mul(Self::OPS)?.checked_add(self.op)?)
+        Some(
+            -changes
+                .checked_mul(Self::OPCODE_RANGE)?
+                .checked_add(self.op)?,
+        )
     }
 
-    /// The mark in the version of a check; `None` if that's an ordinary one.
+    /// Decodes the mark from the version of a check; `None` for an ordinary check.
     #[must_use]
-    pub fn of(version: i32) -> Option<Self> {
+    pub fn from_version(version: i32) -> Option<Self> {
         let number = version.checked_neg().filter(|number| *number > 0)?;
-        let op = number % Self::OPS;
-        is_single(op).then_some(Self {
+        let op = number % Self::OPCODE_RANGE;
+        is_keeper_op(op).then_some(Self {
             op,
-            changes: usize::try_from(number / Self::OPS).ok()?,
+            changes: usize::try_from(number / Self::OPCODE_RANGE).ok()?,
         })
     }
 }

@@ -7,12 +7,12 @@
 //! - [`jute`][]: the encoding of records; [`frame`]: the length before each packet
 //! - [`connect`][]: the handshake
 //! - [`request`] and [`reply`]: what clients send and receive
-//! - [`keeper`][]: what ClickHouse Keeper adds to both
+//! - [`keeper`][]: ClickHouse Keeper's extensions of the protocol
 //! - [`pages`][]: RooKeeper's own request for a part of a node's children
 //! - [`feed`][]: RooKeeper's own request for the changes in a subtree
 //! - [`admin`][]: RooKeeper's own requests for operators
 //! - [`four_letter_word`][]: what operators send instead of a handshake
-//! - [`txn`][]: the changes decided by the leader
+//! - [`txn`][]: transactions, the changes that the leader proposes
 //! - [`path`][]: the rules for znode paths
 //! - [`quota`][]: the nodes that hold quotas, and their text
 //! - [`ensemble`][]: the servers of an ensemble
@@ -20,7 +20,7 @@
 //! - [`recovery`][]: the state of a server that can't trust its files
 //! - [`properties`][]: the syntax of configuration files
 //! - [`chunk_pool`][]: memory for short-lived buffers
-//! - [`feature`][]: the error for an optional part that a build doesn't have
+//! - [`feature`][]: the error for a Cargo feature that a build doesn't have
 
 #![warn(missing_docs)]
 #![no_std]

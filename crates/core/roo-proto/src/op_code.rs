@@ -31,8 +31,8 @@ pub const GET_ALL_CHILDREN_NUMBER: i32 = 104;
 pub const SET_WATCHES2: i32 = 105;
 pub const ADD_WATCH: i32 = 106;
 pub const WHO_AM_I: i32 = 107;
-/// All operations from here on are extensions of Apache's protocol. Whether a request is one must be
-/// cheap to find out, because most clients never send any.
+/// The lowest opcode that isn't part of Apache ZooKeeper's protocol. It lets a single comparison
+/// rule out all extensions, which most clients never use.
 pub const FIRST_EXTENSION: i32 = 500;
 pub const FILTERED_LIST: i32 = 500;
 pub const CHECK_NOT_EXISTS: i32 = 501;
@@ -42,16 +42,18 @@ pub const CHECK_STAT: i32 = 504;
 pub const TRY_REMOVE: i32 = 505;
 pub const FILTERED_LIST_WITH_DATA: i32 = 506;
 pub const LIST_RECURSIVE: i32 = 507;
-/// RooKeeper's own operation; see [`crate::admin`]. Apache's server and ClickHouse Keeper count their
-/// operations from 1 and from 500, so they won't get this far.
+/// RooKeeper's extension for admin commands; see [`crate::admin`]. RooKeeper's opcodes are far
+/// above Apache ZooKeeper's (from 1) and ClickHouse Keeper's (from 500), to avoid collisions.
 pub const ADMIN: i32 = 0x726F_6F01;
-/// How the server calls [`MULTI`] and [`MULTI_READ`] from a client of ClickHouse Keeper, which gives
-/// them other operations and other replies. No client may send these numbers. See [`crate::keeper`].
+/// The internal opcode for a [`MULTI`] from a ClickHouse Keeper client, which allows more
+/// operations. Clients must not send this number. See [`crate::keeper`].
 pub const KEEPER_MULTI: i32 = 0x726F_6F02;
+/// The internal opcode for a [`MULTI_READ`] from a ClickHouse Keeper client, which has different
+/// operations and replies. Clients must not send this number.
 pub const KEEPER_MULTI_READ: i32 = 0x726F_6F03;
-/// Also RooKeeper's own: a part of a list of children. See [`crate::pages`].
+/// RooKeeper's extension for listing children in pages; see [`crate::pages`].
 pub const CHILDREN_PAGE: i32 = 0x726F_6F04;
-/// Also RooKeeper's own: the changes in a subtree. See [`crate::feed`].
+/// RooKeeper's extension for reading the changes in a subtree; see [`crate::feed`].
 pub const FEED: i32 = 0x726F_6F05;
 pub const CREATE_SESSION: i32 = -10;
 pub const CLOSE_SESSION: i32 = -11;
@@ -126,7 +128,7 @@ pub const fn is_write(op: i32) -> bool {
 
 /// Whether only clients of ClickHouse Keeper may request this operation.
 #[must_use]
-pub const fn is_keepers(op: i32) -> bool {
+pub const fn is_keeper_extension(op: i32) -> bool {
     matches!(
         op,
         FILTERED_LIST
@@ -142,12 +144,12 @@ pub const fn is_keepers(op: i32) -> bool {
     )
 }
 
-/// Whether this operation returns data from the tree. A server that confirms its reads in rounds
-/// must not answer it on its own.
+/// Whether this operation reads the tree, or is a `sync`. With `readMode=leader` or `quorum`, these
+/// operations wait until the server is known to be up to date.
 #[must_use]
 pub const fn reads_tree(op: i32) -> bool {
     if op >= FIRST_EXTENSION {
-        return matches!(op, CHILDREN_PAGE | FEED) || (is_keepers(op) && !is_write(op));
+        return matches!(op, CHILDREN_PAGE | FEED) || (is_keeper_extension(op) && !is_write(op));
     }
     matches!(
         op,

@@ -1,13 +1,13 @@
-//! RooKeeper's extension for nodes with very many children: a client lists them in several parts, with
+//! RooKeeper's extension for nodes with very many children: a client lists them page by page, with
 //! [`op_code::CHILDREN_PAGE`](crate::op_code::CHILDREN_PAGE).
 //!
-//! Children are listed in the order of their creation. Each part ends with a position, from which the
-//! client continues, on any server. A child that exists all the time is listed exactly once, whatever
-//! happens to others. New children come last, so a client that keeps the last position can later ask
-//! for the children that were created since.
+//! Children are listed in the order of their creation. Each page ends with a position, from which
+//! the client continues, on any server. A child that exists throughout the listing is listed
+//! exactly once, whatever happens to others. New children come last, so a client that keeps the
+//! last position can later ask for the children that were created since.
 //!
-//! Other servers close the connection of a client that sends this request, so clients should first
-//! read [`ANNOUNCEMENT`].
+//! Servers without this extension close the connection of a client that sends this request, so
+//! clients should first read [`ANNOUNCEMENT`].
 
 use alloc::borrow::Cow;
 use alloc::string::String;
@@ -17,8 +17,8 @@ use crate::jute::{self, Reader, Result};
 use crate::reply::decode;
 use crate::stat::Stat;
 
-/// A node that clients can read if the server has RooKeeper's own extensions, although it isn't in the
-/// tree. Its data is a list of their names.
+/// A virtual node for detecting RooKeeper's extensions. It isn't in the tree, but clients can read
+/// it if the server supports them. Its data lists the extensions' names.
 pub const ANNOUNCEMENT: &str = "/keeper/rookeeper";
 
 /// The data of [`ANNOUNCEMENT`].
@@ -34,7 +34,7 @@ pub struct PageRequest<'a> {
     /// The position from the previous reply. Null and empty mean the beginning.
     pub after: Option<&'a [u8]>,
     /// How many children to return. The server may return fewer, or a few more.
-    pub most: i32,
+    pub limit: i32,
 }
 
 impl<'a> PageRequest<'a> {
@@ -43,7 +43,7 @@ impl<'a> PageRequest<'a> {
             path: r.required_string()?,
             watch: r.bool()?,
             after: r.buffer()?,
-            most: r.i32()?,
+            limit: r.i32()?,
         })
     }
 
@@ -51,7 +51,7 @@ impl<'a> PageRequest<'a> {
         jute::put_string(out, &self.path);
         jute::put_bool(out, self.watch);
         jute::put_buffer(out, self.after);
-        jute::put_i32(out, self.most);
+        jute::put_i32(out, self.limit);
     }
 }
 
@@ -60,7 +60,7 @@ impl<'a> PageRequest<'a> {
 pub struct PageReply<'a> {
     /// The children's names.
     pub names: Vec<String>,
-    /// Where the list continues.
+    /// The opaque position to send as `after` in the next request.
     pub position: &'a [u8],
     /// Whether there are more children after this position.
     pub has_more: bool,
@@ -93,7 +93,7 @@ mod tests {
             path: "/a".into(),
             watch: true,
             after: Some(b"position"),
-            most: 100,
+            limit: 100,
         });
         let mut body = Vec::new();
         request.encode_body(&mut body);

@@ -24,6 +24,7 @@ pub fn is_valid(path: &str) -> bool {
         return false;
     };
     // Check the bytes in a single pass: this runs for every write, and most paths are ASCII.
+    // A name is invalid if it's empty, "." or "..".
     let is_name = |length: usize, dots: usize| length > 2 || length > dots;
     let (mut length, mut dots, mut is_ascii) = (0, 0, true);
     for byte in rest.bytes() {
@@ -50,7 +51,8 @@ pub fn is_loadable(path: &str) -> bool {
     path.starts_with('/') && !path.ends_with('/') && !has_empty_name
 }
 
-/// Java checks UTF-16 code units, so the surrogates of characters above U+FFFF are forbidden too.
+/// Whether a character is forbidden in paths. Java checks UTF-16 code units and rejects surrogates,
+/// which excludes all characters above U+FFFF.
 const fn is_forbidden(c: char) -> bool {
     matches!(c,
         '\u{0}'..='\u{1F}' | '\u{7F}'..='\u{9F}' | '\u{E000}'..='\u{F8FF}'
@@ -65,7 +67,8 @@ pub fn split(path: &str) -> Option<(&str, &str)> {
     Some((if parent.is_empty() { "/" } else { parent }, name))
 }
 
-/// Like [`split`], but the root is the empty string.
+/// Splits a path at its last '/' into parent and name. Unlike in [`split`], the parent of `/a` is
+/// "".
 #[must_use]
 pub fn split_at_name(path: &str) -> Option<(&str, &str)> {
     let at = memchr::memrchr(b'/', path.as_bytes())?;

@@ -10,7 +10,7 @@ use core::iter::Peekable;
 /// A key and its value.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Property {
-    /// The line on which it begins, counted from 1.
+    /// The line on which the property begins, counted from 1.
     pub line: usize,
     /// The key.
     pub key: String,
@@ -31,22 +31,22 @@ pub fn parse(text: &str) -> Result<Vec<Property>, (usize, &'static str)> {
         if line.is_empty() || line.starts_with(['#', '!']) {
             continue;
         }
-        while continues(&line) {
+        while has_continuation(&line) {
             line.pop();
             let Some((_, next)) = lines.next() else { break };
             line.push_str(next.trim_start_matches([' ', '\t', '\u{c}']));
         }
-        properties.push(split(at + 1, &line)?);
+        properties.push(parse_line(at + 1, &line)?);
     }
     Ok(properties)
 }
 
 /// Whether the next line continues this one: it ends with an odd number of backslashes.
-fn continues(line: &str) -> bool {
+fn has_continuation(line: &str) -> bool {
     line.bytes().rev().take_while(|byte| *byte == b'\\').count() % 2 == 1
 }
 
-fn split(line: usize, text: &str) -> Result<Property, (usize, &'static str)> {
+fn parse_line(line: usize, text: &str) -> Result<Property, (usize, &'static str)> {
     let mut chars = text.chars().collect::<Vec<_>>().into_iter().peekable();
     let mut key = String::new();
     while let Some(c) = chars.peek().copied() {
@@ -54,7 +54,7 @@ fn split(line: usize, text: &str) -> Result<Property, (usize, &'static str)> {
             break;
         }
         chars.next();
-        push(&mut key, c, &mut chars).map_err(|what| (line, what))?;
+        push_unescaped(&mut key, c, &mut chars).map_err(|what| (line, what))?;
     }
     let mut separated = false;
     while let Some(c) = chars.peek().copied() {
@@ -67,7 +67,7 @@ fn split(line: usize, text: &str) -> Result<Property, (usize, &'static str)> {
     }
     let mut value = String::new();
     while let Some(c) = chars.next() {
-        push(&mut value, c, &mut chars).map_err(|what| (line, what))?;
+        push_unescaped(&mut value, c, &mut chars).map_err(|what| (line, what))?;
     }
     Ok(Property {
         line,
@@ -76,7 +76,7 @@ fn split(line: usize, text: &str) -> Result<Property, (usize, &'static str)> {
     })
 }
 
-fn push(
+fn push_unescaped(
     out: &mut String,
     c: char,
     rest: &mut Peekable<IntoIter<char>>,

@@ -1,13 +1,13 @@
-//! What the servers of an Apache ensemble send to each other, as bytes.
+//! The wire format of Apache ZooKeeper's server-to-server protocol.
 //!
 //! ```text
 //! election port, both directions:   Initial (from the server that connects)
 //!                                   [authentication]
-//!                                   notifications, each with its length
+//!                                   notifications, each with a length prefix
 //!
 //! quorum port, learner and leader:  [authentication]
-//!                                   packets without a length
-//!                                   after SNAP: a snapshot stream, also without a length
+//!                                   packets without a length prefix
+//!                                   after SNAP: a snapshot stream, also without a length prefix
 //! ```
 //!
 //! In reading order: [`election`], [`packet`], [`content`] for the data of packets,

@@ -1,5 +1,5 @@
-//! The nodes below `/zookeeper/quota` that hold a subtree's limits and usage, and their text. Java:
-//! `Quotas`, `StatsTrack`.
+//! The nodes below `/zookeeper/quota` that hold a subtree's limits and usage, and the format of
+//! their data, such as `count=10,bytes=1000`. Java: `Quotas`, `StatsTrack`.
 
 use alloc::collections::BTreeMap;
 use alloc::format;
@@ -32,11 +32,11 @@ pub struct StatsTrack {
 /// Limits that each server enforces for its own clients.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct ServiceLimits {
-    /// Requests of any kind.
+    /// The maximum rate of requests of any kind.
     pub requests_per_second: Option<u64>,
-    /// Bytes of requests, and of replies to reads.
+    /// The maximum rate of bytes in requests, and in replies to reads.
     pub bytes_per_second: Option<u64>,
-    /// Watches at the same time.
+    /// The maximum number of watches at any time.
     pub watches: Option<u64>,
 }
 
@@ -44,7 +44,7 @@ impl ServiceLimits {
     /// The names of the limits in a [`StatsTrack`].
     pub const NAMES: [&str; 3] = ["requestsPerSecond", "bytesPerSecond", "watches"];
 
-    /// Whether there is any limit.
+    /// Whether no limit is set.
     #[must_use]
     pub const fn is_empty(&self) -> bool {
         self.requests_per_second.is_none()
@@ -138,8 +138,8 @@ impl StatsTrack {
         }
     }
 
-    /// Formats the text. Old versions of Apache ZooKeeper stop parsing at the extra "=" before any
-    /// further keys.
+    /// Formats the node's data. If there are keys besides `count` and `bytes`, an extra "="
+    /// precedes them, which makes old versions of Apache ZooKeeper ignore them.
     #[must_use]
     pub fn text(&self) -> String {
         let mut text = format!("count={},bytes={}", self.count(), self.bytes());

@@ -1,12 +1,13 @@
-//! What the protocol and the store both know about a server that can't trust its files. See
-//! docs/internals/protocol.md.
+//! The types that describe a *recovering* server: one whose files may have lost data that it had
+//! acknowledged. `roo-zab` and `roo-store` both use them. See docs/internals/protocol.md.
 
 use alloc::collections::BTreeMap;
 use core::fmt;
 
 use crate::ids::{ServerId, Zxid};
 
-/// How far a history goes. Of two positions, the later one has everything committed in the other.
+/// How up to date a server's transaction history is, ordered by epoch and then by zxid. A history
+/// at a higher position contains every committed transaction of one at a lower position.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Position {
     /// The epoch whose initial history the server has adopted (`currentEpoch`).
@@ -39,23 +40,26 @@ impl fmt::Display for Position {
 pub struct Recovering {
     /// The most serious reason.
     pub cause: Cause,
-    /// The latest position that the server is known to have reached.
-    pub had: Position,
+    /// The highest position that the server is known to have reached.
+    pub highest_known_position: Position,
 }
 
 impl Recovering {
-    /// A server without a history, which may have lost one.
+    /// The state of a server without any data, which may be new or may have lost its files.
     pub const EMPTY: Self = Self {
         cause: Cause::Empty,
-        had: Position::of(Zxid::ZERO),
+        highest_known_position: Position::of(Zxid::ZERO),
     };
 
-    /// Adds this reason to an earlier one: the more serious cause and the later position count.
+    /// Merges this state with an earlier one, keeping the more serious cause and the higher
+    /// position.
     #[must_use]
-    pub fn after(self, earlier: Option<Self>) -> Self {
+    pub fn merged_with(self, earlier: Option<Self>) -> Self {
         earlier.map_or(self, |earlier| Self {
             cause: self.cause.max(earlier.cause),
-            had: self.had.max(earlier.had),
+            highest_known_position: self
+                .highest_known_position
+                .max(earlier.highest_known_position),
         })
     }
 }
@@ -63,24 +67,24 @@ impl Recovering {
 /// Why a server is recovering, from the least to the most serious cause.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum Cause {
-    /// It has no history, and isn't marked as new.
+    /// The server has no data, and isn't marked as new.
     Empty,
-    /// It has installed a snapshot that may lack a part of its own history; see
-    /// [`is_doubtful_snapshot`].
+    /// The server has installed a snapshot that may lack a part of its previous history; see
+    /// [`snapshot_may_lose_records`].
     OldSnapshot,
-    /// Another program has used the directory, or `roo.state` is an old copy.
+    /// Another program has used the data directory, or the file `roo.state` is an old copy.
     Outdated,
-    /// The directory is a copy, which may be old.
+    /// The data directory is a copy, which may be outdated.
     Copy,
-    /// At its start, the tree didn't match the digest in its files.
+    /// At startup, the tree didn't match the digest in the server's files.
     Mismatch,
-    /// Another voter has witnessed a later zxid at this server.
+    /// Another voter knows that this server once had a higher zxid on disk than it has now.
     Rollback,
     /// A file is damaged, unreadable, missing or old.
     Damage,
-    /// The history may have a gap, because the predecessors of its epochs are lost.
+    /// The log may have a gap: the record of which zxid precedes each epoch has been lost.
     Unverified,
-    /// A quorum has another tree.
+    /// The server's tree differs from the one that a quorum agrees on.
     Divergence,
 }
 
@@ -115,29 +119,32 @@ impl Cause {
 
     /// The cause with this [`Self::name`].
     #[must_use]
-    pub fn named(name: &str) -> Option<Self> {
+    pub fn from_name(name: &str) -> Option<Self> {
         Self::ALL.into_iter().find(|cause| cause.name() == name)
     }
 
-    /// Whether data is known to be lost or wrong. The other causes are only doubts.
+    /// Whether data is known to be lost or wrong. The other causes are only suspicions.
     #[must_use]
     pub const fn is_fault(self) -> bool {
         matches!(self, Self::Rollback | Self::Damage) || self.needs_snapshot()
     }
 
-    /// Whether the history may not be a prefix of a true one, so that it must be replaced.
+    /// Whether the server's data may be wrong rather than just outdated, so that a snapshot from
+    /// the leader must replace it.
     #[must_use]
     pub const fn needs_snapshot(self) -> bool {
         matches!(self, Self::Unverified | Self::Divergence)
     }
 }
 
-/// Whether a server that installs a snapshot at `zxid` is recovering until it adopts the leader's
-/// epoch. That is so if its history, which ends with `last`, is longer, or if it has logged the
-/// proposal of an ensemble with the version `proposed`: only the leader can tell whether the
+/// Whether installing a snapshot at `zxid` may discard records that the server has acknowledged. If
+/// so, the server is recovering until it adopts the leader's epoch.
+///
+/// That's the case if its log, which ends at `last`, goes beyond the snapshot, or if it has logged
+/// a pending reconfiguration, whose version is `proposed`: only the leader can tell whether the
 /// snapshot includes that record.
 #[must_use]
-pub fn is_doubtful_snapshot(zxid: Zxid, last: Zxid, proposed: Option<i64>) -> bool {
+pub fn snapshot_may_lose_records(zxid: Zxid, last: Zxid, proposed: Option<i64>) -> bool {
     zxid < last || proposed.is_some_and(|version| Zxid(version).counter() > 0)
 }
 

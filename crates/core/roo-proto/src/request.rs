@@ -1,8 +1,8 @@
 //! Client requests: one variant per operation, borrowed from the packet.
 //!
-//! Decoding distinguishes requests that can be refused at once (the body isn't a valid record) from
-//! those that must be refused in order with the writes (wire.md calls this "takes a zxid"). A null
-//! path is decoded where Apache leaves its check to a later stage.
+//! Invalid requests fail in the same way as in Apache ZooKeeper (see [`BadRequest`]): some are
+//! refused at once, while others become an error transaction, in order with the writes. For the
+//! same reason, a null path is accepted here wherever Apache ZooKeeper only rejects it later.
 
 use alloc::borrow::Cow;
 use alloc::vec::Vec;
@@ -68,7 +68,7 @@ impl RequestAcl<'_> {
 /// The arguments of create, create2, createContainer and createTTL.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Create<'a> {
-    /// The operation: one of the four.
+    /// The opcode: `CREATE`, `CREATE2`, `CREATE_CONTAINER` or `CREATE_TTL`.
     pub op: i32,
     /// The node's path; for a sequential node, without its number.
     pub path: NullableStr<'a>,
@@ -127,8 +127,8 @@ pub struct SetWatches<'a> {
     pub persistent: Vec<Cow<'a, str>>,
     /// Persistent recursive watches (setWatches2 only).
     pub persistent_recursive: Vec<Cow<'a, str>>,
-    /// Whether a list or path is null. The lists end before it: Java registers what comes first, and
-    /// then fails.
+    /// Whether the request contained a null list or path. The lists then hold only the paths before
+    /// the null, because Java registers those and then fails.
     pub has_null: bool,
 }
 
@@ -143,14 +143,14 @@ impl SetWatches<'_> {
     /// A copy that doesn't borrow from the packet.
     #[must_use]
     pub fn to_static(&self) -> SetWatches<'static> {
-        let own = |path: &Cow<'_, str>| Cow::Owned((**path).into());
+        let to_owned = |path: &Cow<'_, str>| Cow::Owned((**path).into());
         SetWatches {
             relative_zxid: self.relative_zxid,
-            data: self.data.iter().map(own).collect(),
-            exist: self.exist.iter().map(own).collect(),
-            child: self.child.iter().map(own).collect(),
-            persistent: self.persistent.iter().map(own).collect(),
-            persistent_recursive: self.persistent_recursive.iter().map(own).collect(),
+            data: self.data.iter().map(to_owned).collect(),
+            exist: self.exist.iter().map(to_owned).collect(),
+            child: self.child.iter().map(to_owned).collect(),
+            persistent: self.persistent.iter().map(to_owned).collect(),
+            persistent_recursive: self.persistent_recursive.iter().map(to_owned).collect(),
             has_null: self.has_null,
         }
     }
@@ -292,8 +292,8 @@ type RequestResult<T> = Result<T, BadRequest>;
 /// and buffer.
 ///
 /// Clients may only request the operations matched here, directly or through a learner. All others
-/// are internal and never read from a connection. Those of [`op_code::is_keepers`] are only for
-/// clients that know about them, which the caller must check.
+/// are internal and never read from a connection. The caller must check that only ClickHouse
+/// Keeper's clients use the operations of [`op_code::is_keeper_extension`].
 #[allow(clippy::too_many_lines)] // One arm per operation.
 pub fn decode(op: i32, body: &[u8], max_length: usize) -> RequestResult<Request<'_>> {
     let mut r = Reader::with_limit(body, max_length);
@@ -466,26 +466,30 @@ fn check_multi_create(create: &Create<'_>) -> RequestResult<()> {
 }
 
 /// Reads a path in a multi; sets `missing` if it is null.
-fn path_or_note<'a>(r: &mut Reader<'a>, missing: &mut bool) -> Result<Cow<'a, str>, DecodeError> {
+fn read_multi_path<'a>(
+    r: &mut Reader<'a>,
+    missing: &mut bool,
+) -> Result<Cow<'a, str>, DecodeError> {
     let path = r.string()?;
     *missing |= path.is_none();
     Ok(path.unwrap_or_default())
 }
 
-pub(crate) fn multi<'a>(form: i32, r: &mut Reader<'a>) -> RequestResult<Vec<MultiOp<'a>>> {
-    let ordered = |_: DecodeError| BadRequest::MalformedWrite;
+pub(crate) fn multi<'a>(multi_op: i32, r: &mut Reader<'a>) -> RequestResult<Vec<MultiOp<'a>>> {
+    let bad_write = |_: DecodeError| BadRequest::MalformedWrite;
     let mut ops = Vec::new();
     // Java reports a missing path only after reading all operations.
     let mut path_missing = false;
-    // Reads are refused as soon as a write follows, or at the end.
-    let mut reads = false;
-    while let Some(op) = multi_header(r).map_err(ordered)? {
+    // A multi must not contain reads. The error is returned at the first write after a read, or at
+    // the end.
+    let mut has_reads = false;
+    while let Some(op) = multi_header(r).map_err(bad_write)? {
         ops.push(match op {
             op_code::CREATE
             | op_code::CREATE2
             | op_code::CREATE_CONTAINER
             | op_code::CREATE_TTL => {
-                let create = create(op, r).map_err(ordered)?;
+                let create = create(op, r).map_err(bad_write)?;
                 if op != op_code::CREATE_TTL {
                     check_multi_create(&create)?;
                 }
@@ -493,34 +497,34 @@ pub(crate) fn multi<'a>(form: i32, r: &mut Reader<'a>) -> RequestResult<Vec<Mult
                 MultiOp::Create(create)
             }
             op_code::DELETE => MultiOp::Delete {
-                path: path_or_note(r, &mut path_missing).map_err(ordered)?,
-                version: r.i32().map_err(ordered)?,
+                path: read_multi_path(r, &mut path_missing).map_err(bad_write)?,
+                version: r.i32().map_err(bad_write)?,
             },
             op_code::SET_DATA => MultiOp::SetData {
-                path: path_or_note(r, &mut path_missing).map_err(ordered)?,
-                data: r.buffer().map_err(ordered)?,
-                version: r.i32().map_err(ordered)?,
+                path: read_multi_path(r, &mut path_missing).map_err(bad_write)?,
+                data: r.buffer().map_err(bad_write)?,
+                version: r.i32().map_err(bad_write)?,
             },
             op_code::CHECK => MultiOp::Check {
-                path: path_or_note(r, &mut path_missing).map_err(ordered)?,
-                version: r.i32().map_err(ordered)?,
+                path: read_multi_path(r, &mut path_missing).map_err(bad_write)?,
+                version: r.i32().map_err(bad_write)?,
             },
-            _ if form == op_code::KEEPER_MULTI && keeper::is_single(op) => {
-                MultiOp::Keeper(keeper::single(op, r).map_err(ordered)?)
+            _ if multi_op == op_code::KEEPER_MULTI && keeper::is_keeper_op(op) => {
+                MultiOp::Keeper(keeper::decode_op(op, r).map_err(bad_write)?)
             }
             op_code::GET_DATA | op_code::GET_CHILDREN if ops.is_empty() => {
-                r.string().map_err(ordered)?;
-                r.bool().map_err(ordered)?;
-                reads = true;
+                r.string().map_err(bad_write)?;
+                r.bool().map_err(bad_write)?;
+                has_reads = true;
                 continue;
             }
             _ => return Err(BadRequest::MalformedWrite),
         });
-        if reads {
+        if has_reads {
             return Err(BadRequest::MalformedWrite);
         }
     }
-    if path_missing || reads {
+    if path_missing || has_reads {
         Err(BadRequest::MalformedWrite)
     } else {
         Ok(ops)

@@ -1,4 +1,5 @@
-//! Transactions: idempotent changes decided by the leader, as stored in logs and sent to followers.
+//! Transactions: idempotent changes proposed by the leader, as stored in logs and sent to
+//! followers.
 
 use alloc::string::String;
 use alloc::sync::Arc;
@@ -48,7 +49,7 @@ impl TxnHeader {
 /// The digest of the tree after a transaction. Java: `TxnDigest`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct TxnDigest {
-    /// [`DIGEST_VERSION`], or the version of another writer.
+    /// The version of the digest algorithm. Only digests with [`DIGEST_VERSION`] can be compared.
     pub version: i32,
     /// The sum of all nodes' digests.
     pub tree_digest: i64,
@@ -74,7 +75,8 @@ pub enum Txn {
     CreateSession {
         timeout_ms: i32,
     },
-    /// `None` in logs of 3.5 and older, and of servers with `closeSessionTxn.enabled=false`.
+    /// Ends a session. `paths` lists its ephemeral nodes. It's `None` in logs of ZooKeeper 3.5 and
+    /// older, with `closeSessionTxn.enabled=false`, and if the list would be too long.
     CloseSession {
         paths: Option<Vec<String>>,
     },
@@ -120,12 +122,14 @@ pub enum Txn {
     Error(ErrorCode),
 }
 
-/// [`CreateTxn::parent_cversion`] for one more than before. Logs of ZooKeeper 3.3 and older always
-/// contain this. In later ones, it lets the number go on after `i32::MAX`, where Apache's servers stop.
+/// The value of [`CreateTxn::parent_cversion`] that means "increment the parent's cversion".
+///
+/// Creates in logs of ZooKeeper 3.3 and older always decode to this. RooKeeper writes it to make
+/// the counter wrap around after `i32::MAX`, where Apache ZooKeeper's stops.
 pub const NEXT_CVERSION: i32 = -1;
 
 impl Txn {
-    /// An upper bound for the numbers, lengths and types in an encoded transaction, in bytes.
+    /// An upper bound for the size of an encoded transaction's fixed-size fields, in bytes.
     pub const OVERHEAD: usize = 64;
 
     /// The type number that follows the header.
@@ -148,14 +152,15 @@ impl Txn {
         }
     }
 
-    /// Whether a counter of children overflows, in a way that Apache's servers don't know.
+    /// Whether the transaction contains a create with [`NEXT_CVERSION`], which RooKeeper uses to
+    /// wrap a parent's cversion around. Apache ZooKeeper doesn't support that wraparound.
     #[must_use]
-    pub fn overflows(&self) -> bool {
+    pub fn wraps_cversion(&self) -> bool {
         match self {
             Self::Create { node, .. }
             | Self::CreateContainer(node)
             | Self::CreateTtl { node, .. } => node.parent_cversion == NEXT_CVERSION,
-            Self::Multi(all) => all.iter().any(Self::overflows),
+            Self::Multi(all) => all.iter().any(Self::wraps_cversion),
             Self::CreateSession { .. }
             | Self::CloseSession { .. }
             | Self::Delete { .. }
@@ -216,16 +221,16 @@ impl Txn {
             Self::Create {
                 node, ephemeral, ..
             } => {
-                node.encode_front(out);
+                node.encode_common_fields(out);
                 jute::put_bool(out, *ephemeral);
                 jute::put_i32(out, node.parent_cversion);
             }
             Self::CreateContainer(node) => {
-                node.encode_front(out);
+                node.encode_common_fields(out);
                 jute::put_i32(out, node.parent_cversion);
             }
             Self::CreateTtl { node, ttl } => {
-                node.encode_front(out);
+                node.encode_common_fields(out);
                 jute::put_i32(out, node.parent_cversion);
                 jute::put_i64(out, *ttl);
             }
@@ -277,12 +282,12 @@ impl Txn {
             },
             op_code::CREATE | op_code::CREATE2 => create(op, r)?,
             op_code::CREATE_CONTAINER => {
-                let mut node = CreateTxn::decode_front(r)?;
+                let mut node = CreateTxn::decode_common_fields(r)?;
                 node.parent_cversion = r.i32()?;
                 Self::CreateContainer(node)
             }
             op_code::CREATE_TTL => {
-                let mut node = CreateTxn::decode_front(r)?;
+                let mut node = CreateTxn::decode_common_fields(r)?;
                 node.parent_cversion = r.i32()?;
                 Self::CreateTtl {
                     node,
@@ -318,13 +323,13 @@ impl Txn {
 }
 
 impl CreateTxn {
-    fn encode_front(&self, out: &mut Vec<u8>) {
+    fn encode_common_fields(&self, out: &mut Vec<u8>) {
         jute::put_string(out, &self.path);
         jute::put_buffer(out, self.data.as_deref());
         acl::encode_list(out, &self.acl);
     }
 
-    fn decode_front(r: &mut Reader<'_>) -> Result<Self> {
+    fn decode_common_fields(r: &mut Reader<'_>) -> Result<Self> {
         Ok(Self {
             path: path(r)?,
             data: data(r)?,
@@ -343,7 +348,7 @@ fn data(r: &mut Reader<'_>) -> Result<Option<Bytes>> {
 }
 
 fn create(op: i32, r: &mut Reader<'_>) -> Result<Txn> {
-    let mut node = CreateTxn::decode_front(r)?;
+    let mut node = CreateTxn::decode_common_fields(r)?;
     let ephemeral = r.bool()?;
     // Versions up to 3.3 didn't write the parentCVersion (CreateTxnV0).
     node.parent_cversion = if r.remaining().is_empty() {
@@ -359,8 +364,8 @@ fn create(op: i32, r: &mut Reader<'_>) -> Result<Txn> {
 }
 
 /// Reads the paths of a closeSession. If there are none, a digest may follow directly, which must
-/// not be mistaken for a list: it is exactly 12 bytes long and begins with its version, and no list
-/// of two valid paths is that short.
+/// not be mistaken for a list: it is exactly 12 bytes long and begins with its version, 2, which
+/// would be read as a count. No list of two valid paths is that short.
 fn close_session_paths(r: &mut Reader<'_>) -> Result<Option<Vec<String>>> {
     let rest = r.remaining();
     let digest_only = rest.len() == DIGEST_SIZE && rest.starts_with(&DIGEST_VERSION.to_be_bytes());

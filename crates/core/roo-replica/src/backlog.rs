@@ -1,7 +1,12 @@
-//! Back-pressure from a disk that is slower than the leader. While too much waits to be written, or
-//! the log is being replaced, this server keeps the permits of records. That uses up the link's
-//! receive budget, and the leader waits. A server's own transactions are limited by the requests
-//! that clients and learners may have in flight.
+//! Back-pressure on the leader when a learner's disk can't keep up.
+//!
+//! Each record received from the leader comes with a permit: a share of the link's receive budget,
+//! which is returned when the permit is dropped. While too many bytes wait to be written, or the
+//! log is being replaced, the learner holds on to the permits. The budget then runs out, and the
+//! leader has to wait.
+//!
+//! A server's own transactions need no permits: they are bounded by the number of requests that
+//! clients and learners may have in flight.
 
 use alloc::vec::Vec;
 
@@ -9,7 +14,7 @@ use roo_zab::message::Message;
 
 use crate::event::Event;
 
-/// Keeps the permits of records.
+/// Holds the flow-control permits (`P`) of received records while the storage queue is full.
 #[derive(Debug)]
 pub struct Backlog<P> {
     max_bytes: usize,
@@ -24,8 +29,9 @@ impl<P> Backlog<P> {
         Self { max_bytes, held }
     }
 
-    /// A record has arrived. Returns true if its permit is the first to be kept.
-    pub fn keep(&mut self, permit: P, queue: StorageQueue) -> bool {
+    /// Holds the permit of a received record if the queue is full, and drops it otherwise. Returns
+    /// true if back-pressure starts with this record.
+    pub fn hold_if_full(&mut self, permit: P, queue: StorageQueue) -> bool {
         if !self.is_full(queue) {
             return false;
         }
@@ -45,7 +51,7 @@ impl<P> Backlog<P> {
     }
 }
 
-/// What waits for the disk.
+/// The state of the queue of records that wait to be written to the log.
 #[derive(Clone, Copy, Debug)]
 pub struct StorageQueue {
     /// The size of the records that aren't durable yet.
@@ -56,7 +62,7 @@ pub struct StorageQueue {
 
 /// Whether an event contains a record for the log.
 #[must_use]
-pub fn brings_record(event: &Event) -> bool {
+pub fn contains_record(event: &Event) -> bool {
     matches!(
         event,
         Event::Zab(roo_zab::Event::Received {
@@ -81,10 +87,10 @@ mod tests {
             bytes,
             is_replacing,
         };
-        assert!(!backlog.keep(Rc::clone(&permit), queue(100, false)));
+        assert!(!backlog.hold_if_full(Rc::clone(&permit), queue(100, false)));
         assert_eq!(kept(), 0);
-        assert!(backlog.keep(Rc::clone(&permit), queue(101, false)));
-        assert!(!backlog.keep(Rc::clone(&permit), queue(102, false)));
+        assert!(backlog.hold_if_full(Rc::clone(&permit), queue(101, false)));
+        assert!(!backlog.hold_if_full(Rc::clone(&permit), queue(102, false)));
         backlog.release(queue(101, false));
         backlog.release(queue(0, true));
         assert_eq!(kept(), 2);

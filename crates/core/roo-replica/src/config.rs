@@ -8,15 +8,19 @@ use crate::session_keys::SessionKeys;
 /// The replica's settings. Times are in milliseconds.
 #[derive(Clone, Debug)]
 pub struct Config {
+    /// ZooKeeper's basic time unit (`tickTime`).
     pub tick_ms: u64,
     pub min_session_timeout_ms: i32,
     pub max_session_timeout_ms: i32,
+    /// The settings for validating writes and turning them into transactions.
     pub prepare: PrepareRules,
+    /// The settings for deleting unused containers and expired TTL nodes.
     pub reaper: ReaperRules,
+    /// A snapshot is due after at most this many log records (`snapCount`).
     pub snap_count: u64,
     /// Whether a large tree waits for more records than `snap_count` between two snapshots.
     pub scales_snap_count: bool,
-    /// If this is 0, only records count.
+    /// A snapshot is also due after at most this many bytes of log records; 0 disables this limit.
     pub snap_size_limit_bytes: u64,
     /// How long a request can wait in the queue before it's refused with THROTTLEDOP; 0 means no
     /// limit.
@@ -36,7 +40,7 @@ pub struct Config {
     /// How long a server looks for a leader before it serves reads without one
     /// (`readonlymode.enabled`). `None` means it never does.
     pub read_only_after_ms: Option<u64>,
-    /// The memory for a learner's unanswered requests at the leader, in bytes.
+    /// The most memory that one learner's unanswered requests may use at the leader, in bytes.
     pub learner_request_bytes: usize,
 }
 
@@ -59,7 +63,8 @@ pub enum ReadMode {
     /// Reads use the state of the client's server, like in Apache ZooKeeper.
     #[default]
     Local,
-    /// Reads are as recent as on the leader, if that hasn't been replaced in the meantime.
+    /// Reads see everything that the leader has committed. They can still be stale if the leader
+    /// has been replaced and doesn't know it yet.
     Leader,
     /// Reads are linearizable: a quorum confirms that the leader still leads.
     Quorum,

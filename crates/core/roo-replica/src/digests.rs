@@ -1,7 +1,9 @@
-//! Finds out which server has a wrong tree; see "Digests" in docs/internals/protocol.md.
+//! Detects which server's tree has diverged; see "Digests" in docs/internals/protocol.md.
 //!
-//! A record whose digest doesn't match only shows that this server or the leader is wrong. So the
-//! leader names a zxid, each server reports its digest at that zxid, and a quorum decides.
+//! A digest is a checksum of the whole tree, and log records carry the digest that the leader
+//! expects. A mismatch only shows that either this server or the leader is wrong. So the leader
+//! starts a *check*: it picks a zxid, each server reports its digest at that zxid, and the digest
+//! that a quorum shares is taken as correct.
 
 use alloc::collections::{BTreeMap, BTreeSet, VecDeque};
 use alloc::vec::Vec;
@@ -18,26 +20,30 @@ use crate::server::Server;
 
 /// Ticks between regular checks.
 pub(crate) const CHECK_INTERVAL_TICKS: u64 = 30;
-/// The number of checks that can be open. Each one includes all servers, so a later one makes up for
-/// one that is dropped.
+/// The maximum number of open checks. Dropping one is harmless, because every later check covers
+/// all servers again.
 const MAX_CHECKS: usize = 8;
 
-/// What a server knows about its tree, and the checks in progress.
+/// Whether this server's tree is suspected to be wrong, and the checks in progress.
 #[derive(Debug, Default)]
 pub(crate) struct Digests {
     /// `digest.enabled`, copied from the state's rules.
     pub(crate) is_enabled: bool,
-    /// The last record's digest minus the tree's. A digest is a sum, so this only changes with the
-    /// nodes that differ.
+    /// The digest in the last applied record minus the tree's digest. A digest is a sum over all
+    /// nodes, so the difference stays constant until a node that differs is changed.
     difference: Option<u64>,
     /// Set while the tree may be wrong: the zxid of the latest evidence.
     suspect_at: Option<Zxid>,
-    /// Whether the current leader, or else the last one, compares digests.
-    is_compared: bool,
-    /// The link on which a leader has last asked; `None` if this server has asked itself.
+    /// Whether the current leader (during an election, the previous one) compares digests.
+    leader_compares: bool,
+    /// The link on which the last digest request arrived; `None` if this server made the request
+    /// itself, as the leader.
     requester: Option<LinkId>,
     /// The zxids at which the digest is still to be reported.
+    ///
+    /// Invariant: has at most `MAX_CHECKS` entries.
     requests: VecDeque<Zxid>,
+    /// The zxid of the most recent digest request.
     last_request: Zxid,
     /// Whether this learner has reported a mismatch since the last request.
     has_reported: bool,
@@ -47,15 +53,23 @@ pub(crate) struct Digests {
 }
 
 impl Digests {
+    /// Checks the invariants.
+    pub(crate) fn check(&self) {
+        assert!(self.requests.len() <= MAX_CHECKS, "too many requests");
+        assert!(self.tally.checks.len() <= MAX_CHECKS, "too many checks");
+    }
+
     /// Whether there is a mismatch that no quorum has resolved.
     pub(crate) const fn has_mismatch(&self) -> bool {
         self.suspect_at.is_some() || self.tally.is_disputed
     }
 
-    /// Whether this server must refuse new clients. Without a leader that compares, nobody could
-    /// confirm its tree, and the digests of Apache's leaders are wrong at times.
+    /// Whether this server must refuse new clients because its tree may be wrong.
+    ///
+    /// This only applies under a leader that compares digests. No other leader could ever clear the
+    /// suspicion, and Apache ZooKeeper's leaders sometimes log wrong digests.
     pub(crate) const fn refuses_clients(&self) -> bool {
-        self.suspect_at.is_some() && self.is_compared
+        self.suspect_at.is_some() && self.leader_compares
     }
 
     /// Whether [`Server::compare_digests`] may have something to do.
@@ -67,15 +81,20 @@ impl Digests {
     pub(crate) fn suspect(&mut self, zxid: Zxid) {
         self.suspect_at = self.suspect_at.max(Some(zxid));
         self.has_changed = true;
-        // The next record that matches must be noticed.
+        // `on_record` skips an unchanged difference. Reset it, so that the next matching record
+        // clears the suspicion.
         self.difference.take_if(|difference| *difference == 0);
     }
 
+    /// Clears the suspicion, unless there is evidence from after `zxid`.
     fn confirm(&mut self, zxid: Zxid) {
         self.suspect_at.take_if(|at| *at <= zxid);
     }
 
-    /// Compares the tree with a record. A match proves nothing if this leader has made the record.
+    /// Handles the `difference` between an applied record's digest and the tree's.
+    ///
+    /// `is_own` means that this server proposed the record. A match then proves nothing, because
+    /// the record's digest was computed from the same tree.
     pub(crate) fn on_record(&mut self, zxid: Zxid, difference: u64, is_own: bool) {
         if self.difference.replace(difference) == Some(difference) {
             return;
@@ -95,14 +114,16 @@ impl Digests {
     /// The replica takes a new role.
     pub(crate) fn on_role(&mut self, role: Role) {
         self.difference = None;
-        self.is_compared = match role {
-            Role::Looking => self.is_compared,
+        self.leader_compares = match role {
+            Role::Looking => self.leader_compares,
             Role::Leading { .. } => self.is_enabled,
-            // Such a leader asks before UPTODATE.
+            // A leader that compares digests sends its first request before UPTODATE, so the
+            // request has arrived by now.
             Role::Learning { link, .. } => self.requester == Some(link),
         };
     }
 
+    /// Queues a request to report the digest once `zxid` has been applied.
     fn request(&mut self, requester: Option<LinkId>, zxid: Zxid) {
         if core::mem::replace(&mut self.requester, requester) != requester {
             self.requests.clear();
@@ -135,11 +156,12 @@ impl Digests {
 
     /// Notes that a server has seen a mismatch.
     pub(crate) const fn on_mismatch(&mut self) {
-        self.tally.is_wanted = true;
+        self.tally.is_check_requested = true;
         self.has_changed = true;
     }
 
-    /// Makes a leader look at the time, and at the learners that are still connected.
+    /// Schedules work if a check is due, or if a dispute may have ended because the learner that
+    /// disagreed has disconnected.
     pub(crate) fn on_deadline(&mut self, now: Time) {
         self.has_changed |= self.tally.is_disputed || self.tally.is_due(now);
     }
@@ -151,10 +173,10 @@ impl Server {
         let tally = &mut self.digests.tally;
         match role {
             Role::Leading { .. } => self.begin_check(),
-            Role::Learning { .. } => tally.copies.clear(),
+            Role::Learning { .. } => tally.snapshot_recipients.clear(),
             Role::Looking => {
                 *tally = Tally {
-                    copies: core::mem::take(&mut tally.copies),
+                    snapshot_recipients: core::mem::take(&mut tally.snapshot_recipients),
                     ..Tally::default()
                 };
             }
@@ -166,7 +188,7 @@ impl Server {
         if let Some(zab) = self.zab.as_deref().filter(|_| !state.is_untouched()) {
             let links = zab.status().links.into_iter();
             let peer = links.filter(|it| it.link == link).map(|it| it.peer);
-            self.digests.tally.copies.extend(peer);
+            self.digests.tally.snapshot_recipients.extend(peer);
         }
     }
 
@@ -180,11 +202,12 @@ impl Server {
             return;
         };
         let status = zab.status();
-        // Until the first record of an epoch, every state has the zxid with counter 0.
+        // Until the first record of an epoch is applied, all servers are at that epoch's zxid with
+        // counter 0.
         let zxid = status.last_proposed.max(Zxid::new(epoch, 0));
         let interval_ms = self.config.tick_ms.saturating_mul(CHECK_INTERVAL_TICKS);
         let tally = &mut self.digests.tally;
-        tally.regular_at = Some(Time(self.now.0.saturating_add(interval_ms)));
+        tally.next_periodic_check = Some(Time(self.now.0.saturating_add(interval_ms)));
         tally.open(zxid);
         self.digests.request(None, zxid);
         for learner in status.links {
@@ -195,7 +218,8 @@ impl Server {
         }
     }
 
-    /// Handles the leader's request. The first one comes before this server has its role.
+    /// Handles the leader's digest request. The first request arrives during synchronisation,
+    /// before this server has become a learner.
     pub(crate) fn on_digest_request(&mut self, link: LinkId, zxid: Zxid) {
         if self.zab.as_deref().and_then(Zab::dialled_link) == Some(link) {
             self.digests.request(Some(link), zxid);
@@ -213,14 +237,16 @@ impl Server {
             Verdict::Confirmed => self.digests.confirm(zxid),
             Verdict::Disputed => self.digests.suspect(zxid),
             Verdict::Diverged => {
-                // Clients can connect until the replica has left its role, too.
+                // The replica leaves its role later than Zab does. Refuse new clients in the
+                // meantime.
                 self.digests.suspect(zxid);
                 self.zab_event(roo_zab::Event::Diverged);
             }
         }
     }
 
-    /// Reports the digest if it was requested for the state's zxid. Call this whenever that changes.
+    /// Reports the digest if it was requested for the state's last zxid. Call this whenever the
+    /// last zxid changes.
     #[inline]
     pub(crate) fn report_digest(&mut self, state: &State) {
         let last = state.last_zxid();
@@ -233,7 +259,7 @@ impl Server {
                 let answer = ToLeader::Digest { zxid, digest };
                 self.send(link, PeerMessage::ToLeader(answer));
             } else if let Some(check) = self.digests.tally.find(zxid) {
-                check.own = digest;
+                check.leader_digest = digest;
                 self.digests.has_changed = true;
             }
         }
@@ -250,9 +276,9 @@ impl Server {
         match self.zab.as_deref().map(Zab::role) {
             Some(Role::Leading { .. }) => {
                 let tally = &mut digests.tally;
-                tally.is_wanted |= is_unchecked;
+                tally.is_check_requested |= is_unchecked;
                 if tally.is_due(self.now) {
-                    if core::mem::take(&mut tally.is_wanted) {
+                    if core::mem::take(&mut tally.is_check_requested) {
                         tally.not_before = Time(self.now.0.saturating_add(self.config.tick_ms));
                     }
                     self.begin_check();
@@ -275,12 +301,12 @@ impl Server {
         let Some(zab) = self.zab.as_deref() else {
             return;
         };
-        let Verdicts { learners, own } = self.digests.tally.judge(zab);
+        let Verdicts { learners, own } = self.digests.tally.compute_verdicts(zab);
         for (link, zxid, verdict) in learners {
             let message = ToLearner::DigestVerdict { zxid, verdict };
             self.send(link, PeerMessage::ToLearner(message));
         }
-        // Last, because this may close the links.
+        // The leader's own verdict comes last, because `Diverged` closes the links.
         if let Some((zxid, verdict)) = own {
             self.accept_verdict(zxid, verdict);
         }
@@ -290,18 +316,21 @@ impl Server {
 /// A leader's checks.
 #[derive(Debug, Default)]
 struct Tally {
-    /// Oldest first.
+    /// The open checks, oldest first.
+    ///
+    /// Invariant: there are at most `MAX_CHECKS`.
     checks: VecDeque<Check>,
-    /// The learners that have a snapshot from this server, and that no quorum has confirmed since.
-    /// They would repeat its mistake, so their digests don't count.
-    copies: BTreeSet<ServerId>,
-    /// Whether a connected learner has another digest than this leader.
+    /// The learners that got a snapshot from this server, and that no quorum has confirmed since.
+    /// Their digests don't count: otherwise a corrupt leader could outvote healthy servers with
+    /// copies of its own tree.
+    snapshot_recipients: BTreeSet<ServerId>,
+    /// Whether a connected learner's digest differs from this leader's.
     is_disputed: bool,
     /// When the next regular check begins.
-    regular_at: Option<Time>,
+    next_periodic_check: Option<Time>,
     /// Whether a mismatch calls for a check.
-    is_wanted: bool,
-    /// Mismatches cause at most one check per tick.
+    is_check_requested: bool,
+    /// The earliest time for the next check caused by a mismatch. Limits these to one per tick.
     not_before: Time,
 }
 
@@ -309,10 +338,10 @@ struct Tally {
 #[derive(Debug)]
 struct Check {
     zxid: Zxid,
-    /// The leader's, once it has applied that zxid.
-    own: Option<u64>,
+    /// The leader's digest, once the leader has applied `zxid`.
+    leader_digest: Option<u64>,
     answers: BTreeMap<ServerId, LearnerDigest>,
-    /// That of a quorum.
+    /// The digest that a quorum shares, once there is one. It never changes afterwards.
     agreed: Option<u64>,
 }
 
@@ -334,7 +363,8 @@ struct Verdicts {
 
 impl Tally {
     fn is_due(&self, now: Time) -> bool {
-        (self.is_wanted && self.not_before <= now) || self.regular_at.is_some_and(|at| at <= now)
+        (self.is_check_requested && self.not_before <= now)
+            || self.next_periodic_check.is_some_and(|at| at <= now)
     }
 
     fn find(&mut self, zxid: Zxid) -> Option<&mut Check> {
@@ -350,14 +380,14 @@ impl Tally {
         }
         self.checks.push_back(Check {
             zxid,
-            own: None,
+            leader_digest: None,
             answers: BTreeMap::new(),
             agreed: None,
         });
     }
 
-    /// Judges all answers so far. Nothing waits for the missing ones.
-    fn judge(&mut self, zab: &Zab) -> Verdicts {
+    /// Computes the verdicts from the answers received so far, without waiting for the rest.
+    fn compute_verdicts(&mut self, zab: &Zab) -> Verdicts {
         let status = zab.status();
         let mut verdicts = Verdicts::default();
         let Some(me) = status.leader else {
@@ -369,10 +399,12 @@ impl Tally {
             .all(|link| link.kind == PeerKind::RooKeeper);
         let mut differs = BTreeMap::new();
         for check in &mut self.checks {
-            let Some(own) = check.own else {
+            let Some(own) = check.leader_digest else {
                 continue;
             };
-            check.agreed = check.agreed.or_else(|| check.elect(me, &self.copies, zab));
+            check.agreed = check
+                .agreed
+                .or_else(|| check.quorum_digest(me, &self.snapshot_recipients, zab));
             let (zxid, agreed) = (check.zxid, check.agreed);
             let verdict_on = |digest| match agreed {
                 _ if digest == agreed.unwrap_or(own) => Verdict::Confirmed,
@@ -386,7 +418,7 @@ impl Tally {
                 };
                 differs.insert(*peer, digest != own);
                 if agreed == Some(digest) {
-                    self.copies.remove(peer);
+                    self.snapshot_recipients.remove(peer);
                 }
                 let verdict = verdict_on(digest);
                 if answer.verdict.replace(verdict) != Some(verdict) {
@@ -407,10 +439,15 @@ impl Tally {
 }
 
 impl Check {
-    /// The digest of a quorum without `copies`, or of all voters.
-    fn elect(&self, me: ServerId, copies: &BTreeSet<ServerId>, zab: &Zab) -> Option<u64> {
+    /// Returns the digest that all voters share, or a quorum that excludes `snapshot_recipients`.
+    fn quorum_digest(
+        &self,
+        me: ServerId,
+        snapshot_recipients: &BTreeSet<ServerId>,
+        zab: &Zab,
+    ) -> Option<u64> {
         let digest_of = |id| match self.answers.get(&id) {
-            _ if id == me => self.own,
+            _ if id == me => self.leader_digest,
             answer => answer?.digest,
         };
         let voters = || {
@@ -419,14 +456,16 @@ impl Check {
                 .chain(zab.last_seen_ensemble().voters())
         };
         voters().filter_map(digest_of).find(|digest| {
-            let has_it = |id| digest_of(id) == Some(*digest);
-            zab.is_quorum(|id| has_it(id) && !copies.contains(&id)) || voters().all(has_it)
+            let has_digest = |id| digest_of(id) == Some(*digest);
+            zab.is_quorum(|id| has_digest(id) && !snapshot_recipients.contains(&id))
+                || voters().all(has_digest)
         })
     }
 
-    /// Whether a quorum has the leader's digest, or none to compare it with.
+    /// Whether a quorum of servers either shares the leader's digest or reports no digests.
     fn is_uncontested(&self, me: ServerId, links: &[LinkStatus], zab: &Zab) -> bool {
-        let agrees = |answer: &LearnerDigest| answer.digest.is_none() || answer.digest == self.own;
+        let agrees =
+            |answer: &LearnerDigest| answer.digest.is_none() || answer.digest == self.leader_digest;
         zab.is_quorum(|id| {
             let abstains =
                 |it: &LinkStatus| it.peer == id && it.synced && it.kind == PeerKind::Apache;

@@ -1,36 +1,40 @@
 //! Decides when a snapshot may be published, that is, get its final name.
 //!
-//! A server applies what a quorum has logged, so its state can be ahead of its own log. If a snapshot
-//! of that state were published and the server crashed, it would continue after the snapshot, and
-//! its log would have a gap for good. So a snapshot waits until the log is durable up to its zxid.
-//! That zxid is fixed when the snapshot begins, so a log that always lags only delays it.
+//! A server applies what a quorum has logged, so its state can be ahead of its own log. If a
+//! snapshot of that state were published and the server crashed, it would continue after the
+//! snapshot, and its log would have a gap for good. So a snapshot waits until the log is durable up
+//! to its zxid. That zxid is fixed when the snapshot begins, so a log that always lags only delays
+//! it.
 //!
-//! The shell updates a [`DurableLog`] where it writes the files, rather than through the replica's
-//! events: the decision and the renaming must not be separated by a change of the history.
+//! The code that does the I/O updates a [`DurableLog`] where it writes the files, rather than
+//! through the replica's events: otherwise the log could be replaced between the decision and the
+//! renaming of the file.
 
 use roo_proto::ids::Zxid;
 
 /// How far the local log is durable.
 #[derive(Clone, Copy, Debug)]
 pub struct DurableLog {
+    /// The zxid up to which the log is durable.
     last: Zxid,
+    /// The durable value of the file `currentEpoch`. It never decreases.
     current_epoch: u32,
     generation: Generation,
 }
 
-/// Changes whenever the history is replaced, after which a zxid says nothing about an
-/// earlier state.
+/// Counts how often the server's log and state have been replaced. A snapshot that began in an
+/// earlier generation may contain discarded transactions, whatever its zxid.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Generation(u64);
 
 /// What to do with a snapshot that has been written under a temporary name.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Publication {
-    /// Give it its final name.
+    /// Rename the snapshot to its final name.
     Publish,
     /// Ask again when more of the log is durable.
     Wait,
-    /// Remove it: it may contain changes that are no longer in the history.
+    /// Delete the snapshot: it may contain changes that are no longer in the history.
     Discard,
 }
 
@@ -55,7 +59,8 @@ impl DurableLog {
         self.current_epoch = self.current_epoch.max(epoch);
     }
 
-    /// The log has been truncated to `last`. No state contains the removed records.
+    /// Notes that the log has been truncated to `last`. The removed records were never applied, so
+    /// snapshots in progress stay valid.
     pub fn on_truncated(&mut self, last: Zxid) {
         self.last = self.last.min(last);
     }
@@ -72,14 +77,15 @@ impl DurableLog {
         self.generation
     }
 
-    /// Decides about a snapshot of the state at `zxid`.
+    /// Decides what to do with a snapshot of the state at `zxid` that began in `generation`.
     #[must_use]
     pub fn publication(&self, generation: Generation, zxid: Zxid) -> Publication {
-        // No record has the first zxid of an epoch. It stands for the whole history before it.
-        let is_adopted = zxid.counter() == 0 && zxid.epoch() <= self.current_epoch;
+        // No record has a zxid with counter 0. Such a zxid means "everything before this epoch",
+        // which is durable once `currentEpoch` has reached the epoch.
+        let is_durable_epoch_start = zxid.counter() == 0 && zxid.epoch() <= self.current_epoch;
         if generation != self.generation {
             Publication::Discard
-        } else if zxid <= self.last || is_adopted {
+        } else if zxid <= self.last || is_durable_epoch_start {
             Publication::Publish
         } else {
             Publication::Wait

@@ -1,5 +1,6 @@
-//! Effects: the output of a replica. The shell can execute each one immediately, because an effect
-//! that depends on a write is emitted only after the event that reports the write as durable.
+//! Effects: the output of a replica. The caller (the server or the simulator) can execute each one
+//! immediately, because an effect that depends on a write is emitted only after the event that
+//! reports the write as durable.
 
 use alloc::vec::Vec;
 
@@ -18,6 +19,7 @@ use crate::event::ConnId;
 use crate::event::ReadIndexRequest;
 use crate::peer_message::PeerMessage;
 
+/// An action that the replica asks its caller to perform.
 #[derive(Clone, Debug)]
 pub enum Effect {
     /// Append a record to the log. [`crate::event::Event::LogDurable`] follows.
@@ -56,7 +58,8 @@ pub enum Effect {
 /// An effect on a client's connection, apart from the results of transactions.
 #[derive(Clone, Debug)]
 pub enum ClientEffect {
-    /// Answer a handshake that doesn't need a transaction. Without a session, close the connection.
+    /// Answer a handshake that doesn't need a transaction. If the response refuses the session,
+    /// close the connection afterwards.
     Connected {
         conn: ConnId,
         /// The reply to the handshake.
@@ -92,7 +95,7 @@ pub enum CloseReason {
     LeaseLapsed,
     /// The client doesn't read its replies fast enough.
     TooMuchToSend,
-    /// An operator has closed it.
+    /// An operator has closed the connection.
     Operator,
 }
 
@@ -122,7 +125,7 @@ pub trait Deliveries {
     /// Executes a read after all earlier requests.
     fn read(&mut self, state: &State, read: &OrderedRead<'_>);
     /// Whether to pause before applying more, so that other work isn't delayed.
-    fn must_rest(&self) -> bool {
+    fn should_yield(&self) -> bool {
         false
     }
     /// Answers a handshake after its session has been created.
@@ -141,8 +144,8 @@ pub trait Deliveries {
     );
     /// Closes all connections that have a session.
     fn close_all(&mut self);
-    /// Reports a new role. The state already belongs to it. `needs_read_index` tells whether the I/O
-    /// threads need a read index for their reads.
+    /// Reports a new role, after all transactions that precede it have been applied.
+    /// `needs_read_index` tells whether the I/O threads must get a read index before serving reads.
     fn role_changed(&mut self, role: Role, needs_read_index: bool);
     /// Reports a committed transaction that can't be decoded. This server must stop serving.
     fn undecodable(&mut self, zxid: Zxid, what: &'static str);
@@ -155,7 +158,7 @@ pub trait Deliveries {
 pub enum Role {
     /// There is no ensemble.
     Standalone,
-    /// There is no leader. New clients are refused, and the writes of the others wait.
+    /// There is no leader. New clients are refused, and the writes of connected clients wait.
     Looking,
     /// There has been no leader for a while, so the server only serves clients that accept a
     /// read-only server. Or there is no ensemble, and the server can't write.
@@ -179,13 +182,13 @@ pub enum Role {
 impl Role {
     /// Whether this server turns writes into transactions.
     #[must_use]
-    pub const fn decides(self) -> bool {
+    pub const fn is_proposer(self) -> bool {
         matches!(self, Self::Standalone | Self::Leading { .. })
     }
 
     /// Whether this server accepts clients.
     #[must_use]
-    pub const fn serves(self) -> bool {
+    pub const fn is_serving(self) -> bool {
         !matches!(self, Self::Looking)
     }
 }

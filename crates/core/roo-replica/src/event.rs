@@ -11,7 +11,7 @@ use roo_zab::message::LinkId;
 
 use crate::peer_message::{ToLeader, ToLearner};
 
-/// The id of a client's connection. The shell never reuses one.
+/// The id of a client's connection. Ids are never reused.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct ConnId(pub u64);
 
@@ -27,6 +27,7 @@ pub struct Connect {
     pub timeout_ms: i32,
     pub session: SessionId,
     pub password: Option<Box<[u8]>>,
+    /// Whether the client accepts a read-only server; `None` if it doesn't support this flag.
     pub read_only: Option<bool>,
 }
 
@@ -46,9 +47,11 @@ pub struct OrderedRequest {
     pub body: Bytes,
     /// The identities of the connection when the request arrived.
     pub ids: Arc<[Id]>,
+    /// When the server received the request.
     pub arrived: Time,
 }
 
+/// An input for [`crate::Replica::handle`].
 #[derive(Clone, Debug)]
 pub enum Event {
     /// A client wants to create or resume a session.
@@ -57,6 +60,7 @@ pub enum Event {
         /// The client's handshake.
         connect: Connect,
     },
+    /// A client has sent a request that must be processed in order.
     Requested(OrderedRequest),
     /// An I/O thread needs a read index for its reads.
     /// [`crate::effect::Effect::ReadIndexConfirmed`] follows when there is a leader.
@@ -82,11 +86,8 @@ pub enum Event {
         /// The connection's session, or 0 before the handshake.
         session: SessionId,
     },
-    /// A client has sent something.
-    Touched {
-        session: SessionId,
-        at: Time,
-    },
+    /// A client has sent a request or a ping, which extends its session.
+    Touched { session: SessionId, at: Time },
     /// The time from [`crate::Replica::next_deadline`] has come.
     DeadlineReached,
     /// All appended records up to `upto` are durable.
@@ -102,18 +103,13 @@ pub enum Event {
     /// An event for Zab, about links, elections or files.
     Zab(roo_zab::Event),
     /// A learner has sent a message to this leader.
-    FromLearner {
-        link: LinkId,
-        message: ToLeader,
-    },
+    FromLearner { link: LinkId, message: ToLeader },
     /// The leader has sent a message to this learner.
-    FromLeader {
-        link: LinkId,
-        message: ToLearner,
-    },
+    FromLeader { link: LinkId, message: ToLearner },
 }
 
-/// An I/O thread's request for a read index. It's confirmed when the state has reached the index.
+/// An I/O thread's request for a read index: the zxid that a linearizable read must see. The
+/// request is confirmed when the state has reached that zxid.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct ReadIndexRequest {
     pub thread: usize,

@@ -1,5 +1,8 @@
-//! Replies to writes of ClickHouse Keeper's clients. The leader has turned these writes into Apache's
-//! transactions, which say with a [`Mark`] what they were.
+//! Replies to writes that use ClickHouse Keeper's protocol extensions.
+//!
+//! The leader logs such a write as an ordinary multi transaction. In it, the changes of each Keeper
+//! operation are followed by a `Check` whose version encodes a [`Mark`]: the original opcode and
+//! the number of changes. This module uses the marks to build one result per original operation.
 
 use alloc::string::String;
 use alloc::vec::Vec;
@@ -13,14 +16,14 @@ use roo_proto::txn::Txn;
 
 use crate::server::Origin;
 
-/// What to answer for a change of a transaction.
+/// What one sub-transaction of a multi contributes to the reply.
 #[derive(Debug)]
 pub(crate) enum Part {
-    /// The same as to Apache's clients.
+    /// The standard ZooKeeper result.
     Ordinary,
-    /// Nothing: a later part answers for it.
+    /// No result: the change belongs to a Keeper operation, which a later `Done` part reports.
     Hidden,
-    /// That this operation is done. The path is only for one that may create a node.
+    /// The result of the Keeper operation `op`. Only `CREATE_IF_NOT_EXISTS` has a `path`.
     Done { op: i32, path: Option<String> },
 }
 
@@ -29,12 +32,13 @@ pub(crate) enum Part {
 pub(crate) struct KeeperReply(Vec<Part>);
 
 impl KeeperReply {
-    /// Reads the marks in a transaction; `None` if no such client of this server waits for it.
-    pub(crate) fn of(origin: &Origin, txn: &Txn) -> Option<Self> {
+    /// Reads the marks in a transaction. Returns `None` unless the transaction answers a Keeper
+    /// request from a client of this server.
+    pub(crate) fn from_txn(origin: &Origin, txn: &Txn) -> Option<Self> {
         let (Origin::Client(waiting), Txn::Multi(txns)) = (origin, txn) else {
             return None;
         };
-        if !op_code::is_keepers(waiting.op) {
+        if !op_code::is_keeper_extension(waiting.op) {
             return None;
         }
         let mut parts: Vec<Part> = Vec::with_capacity(txns.len());
@@ -43,7 +47,7 @@ impl KeeperReply {
                 parts.push(Part::Ordinary);
                 continue;
             };
-            let Some(mark) = Mark::of(*version) else {
+            let Some(mark) = Mark::from_version(*version) else {
                 parts.push(Part::Ordinary);
                 continue;
             };
@@ -121,7 +125,7 @@ mod tests {
             op,
         });
         let mut out = Vec::new();
-        let reply = KeeperReply::of(&origin, &Txn::Multi(txns)).unwrap();
+        let reply = KeeperReply::from_txn(&origin, &Txn::Multi(txns)).unwrap();
         reply.put(&mut out, op, results);
         out
     }

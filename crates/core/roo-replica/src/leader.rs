@@ -1,4 +1,5 @@
-//! The leader's side of the links to its learners.
+//! The replica's leader role: handles learners' forwarded writes, syncs and read-index requests,
+//! and grants leases (see [`crate::lease`]). Replication itself is in `roo_zab`.
 
 use alloc::collections::{BTreeMap, VecDeque};
 
@@ -16,25 +17,28 @@ use roo_zab::message::LinkId;
 
 use crate::config::LocalSessions;
 use crate::config::ReadMode;
-use crate::decider::{Decider, refusal};
 use crate::effect::Effect;
 use crate::lease::LeaseHolder;
-use crate::local_sessions::makes_ephemeral;
+use crate::local_sessions::creates_ephemeral;
 use crate::peer_message::{ForwardedRequest, PeerMessage, ToLeader, ToLearner, ensemble_of};
+use crate::proposer::{Proposer, refusal};
 use crate::requests::{UnansweredRequests, request_size};
 use crate::rounds::Requester;
 use crate::server::{InFlight, Origin, Server};
 use crate::sessions::{Owner, TrackedSession};
 
-/// How many requests for leases may wait. Servers ask again at each heartbeat.
+/// The maximum number of queued lease renewals. Further ones are dropped, which is harmless because
+/// servers ask again at each heartbeat.
 const MAX_RENEWALS: usize = 4096;
 
 /// A request for a lease, which waits until a quorum has answered a round of pings.
 #[derive(Debug)]
 struct Renewal {
+    /// The first round of pings that is sent after the request arrived.
     round: u64,
     /// The learner's link; `None` for the leader's own lease.
     link: Option<LinkId>,
+    /// When the lease was requested, by the requester's clock. The lease begins at this time.
     at: Time,
 }
 
@@ -42,31 +46,42 @@ struct Renewal {
 #[derive(Debug)]
 pub(crate) struct Leader {
     pub(crate) epoch: u32,
-    pub(crate) decider: Decider,
+    pub(crate) proposer: Proposer,
     /// The size of each learner's unanswered requests.
     unanswered: UnansweredRequests,
     /// Read-index requests that wait until a quorum confirms this leader, each with the last
     /// committed zxid when it arrived.
+    ///
+    /// Zab confirms them in order, one for each `ConfirmLeadership` event.
     read_indexes: VecDeque<(Requester, Zxid)>,
     /// Requests for leases, oldest first.
+    ///
+    /// Invariant: has at most `MAX_RENEWALS` entries.
     renewals: VecDeque<Renewal>,
-    /// The learners that have asked for leases, including those that have left since.
-    holders: BTreeMap<ServerId, LeaseHolder>,
-    /// Why it can't propose the ensemble that the servers' configurations list.
-    pub(crate) refused_lists: Option<ErrorCode>,
+    /// The learners that have asked for leases. Entries outlive their links, because a learner that
+    /// is cut off keeps serving its clients until its lease ends.
+    lease_holders: BTreeMap<ServerId, LeaseHolder>,
+    /// Why the last attempt to propose the servers' configured ensemble failed, if it did.
+    pub(crate) ensemble_change_error: Option<ErrorCode>,
 }
 
 impl Leader {
-    pub(crate) fn new(epoch: u32, decider: Decider) -> Self {
+    pub(crate) fn new(epoch: u32, proposer: Proposer) -> Self {
         Self {
             epoch,
             renewals: VecDeque::new(),
-            holders: BTreeMap::new(),
-            decider,
+            lease_holders: BTreeMap::new(),
+            proposer,
             unanswered: UnansweredRequests::default(),
             read_indexes: VecDeque::new(),
-            refused_lists: None,
+            ensemble_change_error: None,
         }
+    }
+
+    /// Checks the invariants.
+    pub(crate) fn check(&self) {
+        self.proposer.check();
+        assert!(self.renewals.len() <= MAX_RENEWALS, "too many renewals");
     }
 
     pub(crate) fn on_message(
@@ -83,14 +98,15 @@ impl Leader {
         match message {
             ToLeader::Request(request) => {
                 let (session, cxid) = (request.session, request.cxid);
-                // The learner may answer this write, and fail before its next report.
+                // The write counts as activity. Otherwise, if the learner replied and then crashed
+                // before reporting the activity, the session would expire too early.
                 server.sessions.touch(server.now, session);
-                let Some(header) = self.decider.header(session, cxid, server) else {
+                let Some(header) = self.proposer.next_header(session, cxid, server) else {
                     return;
                 };
                 let prepared = self.prepare(peer, &header, &request, state, server);
                 let origin = Origin::Learner { peer, bytes };
-                self.decider.propose(header, prepared, origin, server);
+                self.proposer.propose(header, prepared, origin, server);
             }
             ToLeader::Sync => {
                 let is_confirmed = is_confirmed_by(link, server);
@@ -99,7 +115,7 @@ impl Leader {
                 } else {
                     self.join_round(server)
                 };
-                let sync = InFlight::SyncOf { link, peer, round };
+                let sync = InFlight::LearnerSync { link, peer, round };
                 server.in_flight.push_back(sync);
             }
             ToLeader::Revalidate {
@@ -107,7 +123,7 @@ impl Leader {
                 timeout_ms,
             } => {
                 let (owner, origin) = (Owner::Learner(peer), Origin::Revalidation { link, peer });
-                self.decider
+                self.proposer
                     .resume_session((session, timeout_ms), owner, origin, state, server);
             }
             ToLeader::Renew { at } => self.on_renew(link, peer, at, server),
@@ -135,13 +151,14 @@ impl Leader {
             renewed_at: server.now,
             reported_until: pinged_at.unwrap_or(Time(0)),
         };
-        let before = self.holders.insert(peer, holder);
+        let previous = self.lease_holders.insert(peer, holder);
         if is_confirmed_by(link, server) {
             return server.send(link, PeerMessage::ToLearner(ToLearner::Renewed { at }));
         }
         self.queue_renewal(Some(link), at, server);
-        // After an election, the learner's lease has little time left.
-        if before.is_none_or(|it| it.link != link) {
+        // This is the first request on this link. After an election the learner's lease is nearly
+        // over, and waiting for the next heartbeat could make it drop its clients.
+        if previous.is_none_or(|it| it.link != link) {
             server.zab_event(roo_zab::Event::PingNow);
         }
     }
@@ -153,11 +170,17 @@ impl Leader {
             Some(Owner::Inherited) => true,
             Some(Owner::Connection(_)) | None => false,
         };
-        let owners = self.holders.iter().filter(|(peer, _)| may_own(**peer));
-        owners.filter_map(|(_, it)| it.relies_until(session)).max()
+        let owners = self
+            .lease_holders
+            .iter()
+            .filter(|(peer, _)| may_own(**peer));
+        owners
+            .filter_map(|(_, it)| it.protects_until(session))
+            .max()
     }
 
-    /// Asks for this server's own lease. Nobody can replace a leader that is a quorum alone.
+    /// Requests a renewal of this server's own lease. A leader that forms a quorum by itself can't
+    /// be replaced, so its lease never ends.
     pub(crate) fn renew_own_lease(&mut self, server: &mut Server) {
         let zab = server.zab.as_deref();
         if zab.is_some_and(|zab| zab.is_confirmed(u64::MAX)) {
@@ -169,7 +192,7 @@ impl Leader {
     }
 
     fn queue_renewal(&mut self, link: Option<LinkId>, at: Time, server: &Server) {
-        if let Some(round) = server.zab.as_deref().and_then(Zab::next_round)
+        if let Some(round) = server.zab.as_deref().and_then(Zab::next_ping_round)
             && self.renewals.len() < MAX_RENEWALS
         {
             self.renewals.push_back(Renewal { round, link, at });
@@ -189,12 +212,13 @@ impl Leader {
         }
     }
 
-    /// Returns the learner that sent a message, or `None` if it isn't synchronised or has sent too
-    /// many requests.
+    /// Charges a message of `bytes` to its learner's memory limit, and returns the learner's id.
+    /// Returns `None` if the learner isn't synchronised, or if it exceeds the limit, which also
+    /// closes its link.
     fn admit(&mut self, link: LinkId, bytes: usize, server: &mut Server) -> Option<ServerId> {
         let limit = server.config.learner_request_bytes;
         let learner = server.zab.as_ref()?.learner(link)?;
-        if bytes == 0 || self.unanswered.ask(learner, bytes, limit) {
+        if bytes == 0 || self.unanswered.try_reserve(learner, bytes, limit) {
             return Some(learner);
         }
         let why = CloseReason::TooManyRequests;
@@ -205,7 +229,8 @@ impl Leader {
         None
     }
 
-    pub(crate) fn has_answered(&mut self, learner: ServerId, bytes: usize) {
+    /// Releases the memory that an answered request was charged to its learner.
+    pub(crate) fn release_request_bytes(&mut self, learner: ServerId, bytes: usize) {
         self.unanswered.answered(learner, bytes);
     }
 
@@ -229,9 +254,9 @@ impl Leader {
             server
                 .sessions
                 .track(server.now, session, timeout_ms, owner);
-            return self.decider.prepare_session(timeout_ms, state);
+            return self.proposer.prepare_session(timeout_ms, state);
         }
-        let refused = refuse(peer, forwarded, server);
+        let refused = session_error(peer, forwarded, server);
         if op == op_code::CLOSE_SESSION {
             server.sessions.close(session);
         }
@@ -240,40 +265,41 @@ impl Leader {
             (Some(code), _) => refusal(code),
             (None, Ok(request)) => {
                 let ids = &forwarded.ids;
-                self.decider
+                self.proposer
                     .prepare(header, ids, body, &request, state, server)
             }
             (None, Err(_)) => refusal(ErrorCode::MARSHALLING_ERROR),
         }
     }
 
-    /// Proposes the ensemble that enough servers list in their configurations. This works like a
-    /// client's reconfig, so it's just as safe.
-    // Compat: C-100
+    /// Proposes the configured ensemble if it differs from the active one, and enough servers have
+    /// it in their configuration files. The change is an ordinary reconfig transaction.
+    // Compat: C-100 Apache's servers each use their configured ensemble without agreeing on it.
     pub(crate) fn change_ensemble(&mut self, state: &State, server: &mut Server) {
-        let Some(mut next) = server.zab.as_deref().and_then(Zab::demanded_ensemble) else {
+        let Some(mut next) = server.zab.as_deref().and_then(Zab::desired_ensemble) else {
             return;
         };
-        let Some(header) = self.decider.header(SessionId(0), 0, server) else {
+        let Some(header) = self.proposer.next_header(SessionId(0), 0, server) else {
             return;
         };
         next.version = header.zxid.0;
         let ids = [Id::new("super", "")];
         let prepared = self
-            .decider
+            .proposer
             .prepare_reconfig(&header, &ids, &next, state, server);
-        self.refused_lists = if let Txn::Error(code) = prepared.txn {
+        self.ensemble_change_error = if let Txn::Error(code) = prepared.txn {
             Some(code)
         } else {
             None
         };
         if ensemble_of(&prepared.txn).is_some() {
-            self.decider
+            self.proposer
                 .propose(header, prepared, Origin::Elsewhere, server);
         }
     }
 
-    /// Returns the round for a new read, and starts it unless an earlier one is still unanswered.
+    /// Adds a read to the next read-index round, and returns the round's number. Starts the round
+    /// unless an earlier one is still unanswered.
     pub(crate) fn join_round(&mut self, server: &mut Server) -> u64 {
         let (round, is_due) = server.rounds.join();
         if is_due {
@@ -291,11 +317,11 @@ impl Leader {
     /// Handles a request for the read index. If the request itself proves that a quorum still
     /// follows this leader, it's answered immediately.
     fn on_read_index(&mut self, requester: Requester, server: &mut Server) {
-        let index = self.decider.committed;
+        let index = self.proposer.committed;
         if let Requester::Learner { link, .. } = requester
             && (server.config.read_mode == ReadMode::Leader || is_confirmed_by(link, server))
         {
-            self.answer(requester, index, server);
+            self.answer_read_index(requester, index, server);
             return;
         }
         self.read_indexes.push_back((requester, index));
@@ -305,14 +331,14 @@ impl Leader {
     /// Answers the oldest read-index request, now that a quorum has confirmed this leader.
     pub(crate) fn on_confirmed(&mut self, server: &mut Server) {
         if let Some((requester, index)) = self.read_indexes.pop_front() {
-            self.answer(requester, index, server);
+            self.answer_read_index(requester, index, server);
         }
     }
 
-    fn answer(&mut self, requester: Requester, index: Zxid, server: &mut Server) {
+    fn answer_read_index(&mut self, requester: Requester, index: Zxid, server: &mut Server) {
         match requester {
             Requester::Learner { link, peer, id } => {
-                self.has_answered(peer, request_size(&ToLeader::ReadIndex { id }));
+                self.release_request_bytes(peer, request_size(&ToLeader::ReadIndex { id }));
                 let answer = ToLearner::ReadIndexed { id, zxid: index };
                 server.send(link, PeerMessage::ToLearner(answer));
             }
@@ -325,21 +351,25 @@ impl Leader {
     }
 }
 
-/// Returns the reason if a learner's request must be refused without decoding it. Closing a session
+/// Returns the error for a forwarded request whose session has expired or moved. Closing a session
 /// is always allowed. Java: `SessionTrackerImpl.checkSession`.
-fn refuse(peer: ServerId, forwarded: &ForwardedRequest, server: &Server) -> Option<ErrorCode> {
+fn session_error(
+    peer: ServerId,
+    forwarded: &ForwardedRequest,
+    server: &Server,
+) -> Option<ErrorCode> {
     let (session, op, body) = (forwarded.session, forwarded.op, &forwarded.body);
     if op == op_code::CLOSE_SESSION {
         return None;
     }
     let config = &server.config;
     match server.sessions.find(session) {
-        // This may be a local session of the learner. Sessions with ephemeral nodes are always
-        // known here, and so are those that ended recently, even if the learner doesn't know that
-        // yet.
+        // An unknown session may be a local session of the learner. That's ruled out if it's a
+        // global one that ended recently, or if the request creates an ephemeral node, which would
+        // never be deleted without a global session.
         None if config.local_sessions != LocalSessions::Off
             && !server.sessions.has_ended(session)
-            && !makes_ephemeral(op, body, config.max_field_bytes) =>
+            && !creates_ephemeral(op, body, config.max_field_bytes) =>
         {
             None
         }

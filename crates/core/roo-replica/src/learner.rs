@@ -1,4 +1,5 @@
-//! The learner's side of a link: requests to the leader, and the handling of its answers.
+//! The replica's learner role (follower or observer): forwards writes, syncs and session handshakes
+//! to the leader, and handles its answers.
 
 use alloc::collections::{BTreeMap, VecDeque};
 use alloc::sync::Arc;
@@ -10,10 +11,10 @@ use roo_proto::request;
 use roo_zab::Zab;
 use roo_zab::message::LinkId;
 
-use crate::decider::takes_no_zxid;
 use crate::effect::CloseReason;
 use crate::event::{ConnId, OrderedRequest};
 use crate::peer_message::{ForwardedRequest, PeerMessage, ToLeader, ToLearner};
+use crate::proposer::takes_no_zxid;
 use crate::requests::{OutgoingRequests, REQUEST_BYTES, request_size};
 use crate::server::Handshake;
 use crate::server::{InFlight, Origin, PendingRequest, Server};
@@ -34,9 +35,11 @@ pub(crate) struct Learner {
     /// Sessions whose clients sent something since the leader's last ping, with their timeouts.
     pub(crate) touched: BTreeMap<SessionId, i32>,
     pub(crate) revalidating: Revalidations,
-    /// When this server has last asked for a lease; `None` if its leader grants none.
-    renewed_at: Option<Time>,
-    /// Whether it waits until the leader has committed what an earlier link may have brought.
+    /// When this server last asked for a lease; `None` if its leader grants none.
+    lease_requested_at: Option<Time>,
+    /// Whether this learner has reconnected to the same leader, and waits for a `sync` to learn
+    /// which of the writes forwarded on the old link were committed. Resubmitting them any earlier
+    /// could execute them twice.
     pub(crate) awaits_outcomes: bool,
 }
 
@@ -60,13 +63,15 @@ impl Revalidations {
         Some(oldest)
     }
 
+    /// Notes that the transaction `zxid` has resumed or ended `session`.
     pub(crate) fn on_changed(&mut self, session: SessionId, zxid: Zxid) {
         if let Some((_, changed_at)) = self.0.get_mut(&session) {
             *changed_at = zxid;
         }
     }
 
-    /// The entry stays, because the leader answers these requests in order.
+    /// Marks the handshakes of a closed connection. They stay queued, because the leader's answers
+    /// are matched with handshakes by their order.
     pub(crate) fn on_disconnected(&mut self, conn: ConnId) {
         let all = self.0.values_mut().flat_map(|(waiting, _)| waiting);
         for handshake in all.filter(|it| it.conn == conn) {
@@ -91,13 +96,13 @@ impl Learner {
             syncs_done: 0,
             touched: BTreeMap::new(),
             revalidating: Revalidations::default(),
-            renewed_at: None,
+            lease_requested_at: None,
             awaits_outcomes: false,
         }
     }
 
-    /// Begins to ask for leases. Reports of its clients' activity may have been lost with an earlier
-    /// link, so they all count as active.
+    /// Starts requesting leases. First reports all connected sessions as active: reports may have
+    /// been lost with the previous link, and the leader would then expire live sessions.
     pub(crate) fn begin_leases(&mut self, server: &mut Server) {
         let connections = server.sessions.connections();
         self.touched
@@ -115,13 +120,14 @@ impl Learner {
                 PeerMessage::ToLeader(ToLeader::Touched { sessions }),
             );
         }
-        // Pings for reads can be very frequent.
+        // This runs at every ping, and quorum reads can cause many pings, so limit the rate of
+        // renewals.
         let interval_ms = server
             .zab
             .as_deref()
             .map_or(0, |zab| zab.config().heartbeat_ms / 2);
         if self
-            .renewed_at
+            .lease_requested_at
             .is_some_and(|at| server.now.millis_since(at) >= interval_ms)
         {
             self.renew(server);
@@ -130,7 +136,7 @@ impl Learner {
 
     fn renew(&mut self, server: &mut Server) {
         let at = server.now;
-        self.renewed_at = Some(at);
+        self.lease_requested_at = Some(at);
         server.send(self.link, PeerMessage::ToLeader(ToLeader::Renew { at }));
     }
 
@@ -182,8 +188,14 @@ impl Learner {
         self.forward(request, None, origin, server);
     }
 
-    /// Asks the leader to end any global session. The transaction is like that for an expired one.
-    pub(crate) fn forward_end(&mut self, session: SessionId, origin: Origin, server: &mut Server) {
+    /// Asks the leader to end a global session, which may belong to any server. The transaction is
+    /// the same as for an expired session.
+    pub(crate) fn forward_end_session(
+        &mut self,
+        session: SessionId,
+        origin: Origin,
+        server: &mut Server,
+    ) {
         let request = ForwardedRequest {
             session,
             cxid: 0,
@@ -213,22 +225,23 @@ impl Learner {
             bytes: request_size(&request),
             request: ordered,
         });
-        self.ask(request, server);
+        self.enqueue_request(request, server);
     }
 
-    /// Sends a request as soon as the leader has room for it.
-    pub(crate) fn ask(&mut self, request: ToLeader, server: &mut Server) {
+    /// Queues a request, and sends it as soon as it fits the leader's memory limit for this
+    /// learner.
+    pub(crate) fn enqueue_request(&mut self, request: ToLeader, server: &mut Server) {
         self.outgoing.push(request);
         self.send_requests(server);
     }
 
     /// Notes that the leader has answered a request of this size.
-    pub(crate) fn is_answered(&mut self, bytes: usize, server: &mut Server) {
+    pub(crate) fn on_answered(&mut self, bytes: usize, server: &mut Server) {
         self.outgoing.answered(bytes);
         self.send_requests(server);
     }
 
-    /// Sends the requests that the leader has room for.
+    /// Sends the queued requests that fit the leader's memory limit for this learner.
     fn send_requests(&mut self, server: &mut Server) {
         let limit = server.config.learner_request_bytes;
         while let Some(request) = self.outgoing.next(limit) {
@@ -236,7 +249,8 @@ impl Learner {
         }
     }
 
-    /// Returns the round for a new read, and starts it unless an earlier one is still unanswered.
+    /// Adds a read to the next read-index round, and returns the round's number. Starts the round
+    /// unless an earlier one is still unanswered.
     pub(crate) fn join_round(&self, server: &mut Server) -> u64 {
         let (round, is_due) = server.rounds.join();
         if is_due {
@@ -248,8 +262,8 @@ impl Learner {
     /// Asks the leader for the read index of the next round.
     fn begin_round(&self, server: &mut Server) {
         let id = server.rounds.begin();
-        // The request also tells the leader that this server follows it. So don't send it if Zab is
-        // already looking for another leader.
+        // The leader counts the request as proof that this server still follows it. If Zab has
+        // already left this leader, sending it could let a deposed leader confirm stale reads.
         if server.zab.as_deref().and_then(Zab::leader_link) == Some(self.link) {
             let request = ToLeader::ReadIndex { id };
             server.send(self.link, PeerMessage::ToLeader(request));
@@ -263,12 +277,14 @@ impl Learner {
         }
         match message {
             ToLearner::SyncDone if core::mem::take(&mut self.awaits_outcomes) => {
-                self.is_answered(REQUEST_BYTES, server);
+                self.on_answered(REQUEST_BYTES, server);
             }
             ToLearner::SyncDone => self.syncs_done += 1,
-            ToLearner::Renewed { at } if self.renewed_at.is_some() => server.renew_lease(at),
+            ToLearner::Renewed { at } if self.lease_requested_at.is_some() => {
+                server.renew_lease(at)
+            }
             ToLearner::Renewed { .. } => {}
-            // The replica handles these in any role.
+            // `Replica::on_leader_message` handles digest messages, whatever the role.
             ToLearner::DigestRequest { .. } | ToLearner::DigestVerdict { .. } => {}
             ToLearner::ReadIndexed { id, zxid } => {
                 if server.rounds.answer(id, zxid) {
@@ -283,12 +299,13 @@ impl Learner {
                 let Some((waiting, changed_at)) = self.revalidating.pop(session) else {
                     return;
                 };
-                self.is_answered(REQUEST_BYTES, server);
+                self.on_answered(REQUEST_BYTES, server);
                 if waiting.conn == ConnId::NONE {
                     return;
                 }
                 if valid && changed_at > after {
-                    // The commit of a later move, or of the session's end, has overtaken the answer.
+                    // The answer is stale: a later transaction has already moved or ended the
+                    // session. Accepting the client would give it a session that it no longer owns.
                     return server.close(waiting.conn, CloseReason::SessionMoved);
                 }
                 on_revalidated(waiting, valid, after, server);
@@ -297,13 +314,15 @@ impl Learner {
     }
 }
 
-fn on_revalidated(waiting: Handshake, valid: bool, after: Zxid, server: &mut Server) {
+/// Completes a handshake after the leader has said whether its session is `valid`. The session's
+/// transactions up to `after` belong to its earlier connections.
+fn on_revalidated(handshake: Handshake, valid: bool, after: Zxid, server: &mut Server) {
     let Handshake {
         session,
         conn,
         timeout_ms,
         ..
-    } = waiting;
+    } = handshake;
     if server.digests.refuses_clients() {
         return server.close(conn, CloseReason::NotServing);
     }
@@ -314,9 +333,11 @@ fn on_revalidated(waiting: Handshake, valid: bool, after: Zxid, server: &mut Ser
             server.close(older, CloseReason::SessionMoved);
         }
         let owner = Some(Owner::Connection(conn));
-        server.sessions.attend(session, timeout_ms, owner);
-        server.sessions.begin_after(session, after);
-        server.watch_lease(timeout_ms);
+        server
+            .sessions
+            .track_without_expiry(session, timeout_ms, owner);
+        server.sessions.set_since(session, after);
+        server.schedule_lease_check(timeout_ms);
     }
-    server.answer(waiting, valid);
+    server.answer_handshake(handshake, valid);
 }

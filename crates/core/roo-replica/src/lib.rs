@@ -1,10 +1,10 @@
 //! One server without its sockets and files: it orders requests, tracks sessions, and applies
 //! and answers writes once they're safe on disk.
 //!
-//! This crate has no access to clocks, files, sockets or threads. The shell passes
-//! [`event::Event`]s to [`Replica::handle`] and executes the resulting [`effect::Effect`]s
-//! immediately and in order. When there is something to apply, it calls [`Replica::commit`] with
-//! write access to the state.
+//! This crate has no access to clocks, files, sockets or threads. The caller (the server or the
+//! simulator) passes [`event::Event`]s to [`Replica::handle`] and executes the resulting
+//! [`effect::Effect`]s immediately and in order. When there is something to apply, it calls
+//! [`Replica::commit`] with write access to the state.
 //!
 //! Suggested reading order:
 //!
@@ -14,10 +14,11 @@
 //!   their transitions, `handshake` creates and resumes sessions, `write_path` and `commit` take a
 //!   write from the request to the log and on to the reply, and `read_path` handles reads that must
 //!   wait. `keeper_reply` answers writes of ClickHouse Keeper's clients.
-//! - `server`: the state that all roles share; `decider`: the state for deciding writes
+//! - `server`: the state that all roles share; `proposer`: turns writes into transactions
 //! - `leader` and `learner`: the two ends of a link; `requests`: limits for learners
-//! - [`lease`]: for how long a server may keep its clients; `replica::elections` keeps them
-//! - `digests`: finds out which server has a wrong tree
+//! - [`lease`]: how long a server may serve its clients without hearing from a leader;
+//!   `replica::elections`: keeps clients connected during an election
+//! - `digests`: detects which server's tree has diverged
 //! - [`read_index`]: linearizable reads on the I/O threads; `rounds`: combines their requests
 //! - [`sessions`]: session expiry; [`session_keys`]: session ids and passwords; `local_sessions`:
 //!   sessions that only one server knows
@@ -32,7 +33,6 @@ extern crate std;
 
 pub mod backlog;
 pub mod config;
-mod decider;
 mod digests;
 pub mod durable_log;
 pub mod effect;
@@ -43,6 +43,7 @@ mod learner;
 pub mod lease;
 mod local_sessions;
 pub mod peer_message;
+mod proposer;
 pub mod read_index;
 pub mod reaper;
 pub mod replica;

@@ -19,7 +19,7 @@ impl Server {
     /// requests.
     pub(crate) fn close_local_session(&mut self, ordered: &OrderedRequest) {
         self.sessions.remove(ordered.session);
-        self.in_flight.push_back(InFlight::Refused {
+        self.in_flight.push_back(InFlight::StatusReply {
             conn: ordered.conn,
             xid: ordered.xid,
             code: ErrorCode::OK,
@@ -36,7 +36,7 @@ impl Server {
 }
 
 /// Whether a request creates an ephemeral node, alone or in a multi.
-pub(crate) fn makes_ephemeral(op: i32, body: &[u8], max_field_bytes: usize) -> bool {
+pub(crate) fn creates_ephemeral(op: i32, body: &[u8], max_field_bytes: usize) -> bool {
     match request::decode(op, body, max_field_bytes) {
         Ok(Request::Create(create) | Request::Keeper(KeeperOp::CreateIfNotExists(create))) => {
             is_ephemeral(&create)
@@ -54,8 +54,8 @@ pub(crate) fn makes_ephemeral(op: i32, body: &[u8], max_field_bytes: usize) -> b
     }
 }
 
-/// Whether the flags mean an ephemeral node. They have another meaning for containers and TTL
-/// nodes.
+/// Whether a create has the mode ephemeral (1) or ephemeral sequential (3). The opcodes for
+/// containers and TTL nodes never create an ephemeral node.
 fn is_ephemeral(create: &Create<'_>) -> bool {
     matches!(create.op, op_code::CREATE | op_code::CREATE2) && matches!(create.flags, 1 | 3)
 }

@@ -45,7 +45,7 @@ pub enum SnapshotPart {
 /// A message from a learner to its leader.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum ToLeader {
-    /// A write to decide. Java: REQUEST.
+    /// A write for the leader to turn into a transaction. Java: REQUEST.
     Request(ForwardedRequest),
     /// A request for an answer when everything proposed so far is committed. Java: REQUEST of type
     /// sync.
@@ -59,10 +59,10 @@ pub enum ToLeader {
     /// The sessions whose clients have sent something since the last `Pong`, with their timeouts in
     /// ms. Sent before each `Pong`.
     Touched { sessions: Vec<(SessionId, i32)> },
-    /// A request to renew the learner's lease. Everything that its clients did until `at`, by its own
-    /// clock, is in earlier messages. Only for a leader that grants leases.
+    /// A request to renew the learner's lease from `at`, by the learner's clock. Earlier messages
+    /// have reported all client activity up to that time. Only sent to a leader that grants leases.
     Renew { at: Time },
-    /// A request for the read index.
+    /// A request for the read index: the zxid that a linearizable read must see.
     ReadIndex {
         /// The learner's number for the request.
         id: u64,
@@ -82,6 +82,7 @@ pub enum ToLeader {
 pub struct ForwardedRequest {
     /// The client's session.
     pub session: SessionId,
+    /// The xid that the client gave the request.
     pub cxid: i32,
     /// The operation code. `op_code::CREATE_SESSION` creates a session; its body is the timeout
     /// (i32, ms).
@@ -116,19 +117,20 @@ pub enum ToLearner {
     /// A request for the digest at this zxid. Only for a learner that runs RooKeeper, which gets
     /// the first one before UPTODATE.
     DigestRequest { zxid: Zxid },
-    /// The result for the learner's digest at this zxid. Another one follows if later answers change
-    /// it.
+    /// The verdict on the learner's digest at this zxid. The leader sends a new verdict if answers
+    /// from other servers change the result.
     DigestVerdict { zxid: Zxid, verdict: Verdict },
 }
 
 /// The result of comparing a server's digest with the others'.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Verdict {
-    /// It's that of a quorum or, as long as no quorum agrees, that of the leader.
+    /// The digest matches a quorum's or, as long as no quorum agrees, the leader's.
     Confirmed,
-    /// It differs, but no quorum agrees, or a server is connected that can't compare digests.
+    /// The digest differs, but the server keeps its data: either no quorum agrees on a digest, or a
+    /// connected server can't compare digests.
     Disputed,
-    /// A quorum has another one. The server must replace its data.
+    /// A quorum agrees on a different digest. The server must replace its data.
     Diverged,
 }
 

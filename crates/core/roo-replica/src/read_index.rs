@@ -1,9 +1,10 @@
 //! The read index is the zxid that a linearizable read must see. An I/O thread requests it from the
 //! leader for the reads that wait on its connections, and then serves these reads itself.
 //!
-//! A thread has only one open request at a time. The request covers the bytes that had arrived when
-//! it was made. A later read may follow a write that the leader's answer doesn't include, so it
-//! waits for the next request. `rounds` combines the requests of all threads.
+//! A thread has only one open request at a time. The request covers the reads that were in the
+//! connections' input buffers when it was made. A later read may follow a write that the leader's
+//! answer doesn't include, so it waits for the next request. The module `rounds` combines the
+//! requests of all threads.
 //!
 //! Source: Ongaro, "Consensus: Bridging Theory and Practice", section 6.4.
 
@@ -11,9 +12,11 @@ use alloc::vec::{Drain, Vec};
 
 use crate::event::{ConnId, ReadIndexRequest};
 
-/// Whether the next reads on a connection can be served.
+/// Whether the next reads on a connection can be served. Offsets refer to the connection's input
+/// buffer.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum ReadIndexState {
+    /// No read has asked for a read index.
     #[default]
     Idle,
     /// The reads wait for the next request.
@@ -27,7 +30,7 @@ pub enum ReadIndexState {
 impl ReadIndexState {
     /// Whether reads are waiting for the leader's answer.
     #[must_use]
-    pub const fn waits(self) -> bool {
+    pub const fn is_waiting(self) -> bool {
         matches!(self, Self::Waiting | Self::Requested { .. })
     }
 
@@ -67,6 +70,7 @@ pub struct ReadIndexRequests {
     thread: usize,
     /// The number of the last request.
     number: u64,
+    /// Whether the last request is still unanswered.
     is_open: bool,
     /// Connections for the next request.
     waiting: Vec<ConnId>,
@@ -87,7 +91,7 @@ impl ReadIndexRequests {
     }
 
     /// Adds a connection to the next request.
-    pub fn wait(&mut self, conn: ConnId) {
+    pub fn add_waiter(&mut self, conn: ConnId) {
         self.waiting.push(conn);
     }
 
@@ -112,7 +116,8 @@ impl ReadIndexRequests {
         })
     }
 
-    /// Returns the connections of a confirmed request, none if it isn't the open one.
+    /// Completes the request with this number, and returns its connections. Returns none if it
+    /// isn't the open request.
     pub fn confirmed(&mut self, number: u64) -> Drain<'_, ConnId> {
         if !self.is_open || number != self.number {
             return self.requested.drain(..0);
@@ -141,9 +146,9 @@ mod tests {
     fn reads_that_arrive_while_a_request_is_open_wait_for_the_next() {
         let mut requests = ReadIndexRequests::new(3);
         assert_eq!(next_request(&mut requests), None);
-        requests.wait(A);
+        requests.add_waiter(A);
         assert_eq!(next_request(&mut requests), Some((1, vec![A])));
-        requests.wait(B);
+        requests.add_waiter(B);
         assert_eq!(next_request(&mut requests), None);
         assert_eq!(requests.confirmed(1).collect::<Vec<_>>(), [A]);
         assert_eq!(next_request(&mut requests), Some((2, vec![B])));
@@ -152,12 +157,12 @@ mod tests {
     #[test]
     fn a_read_index_covers_only_requests_that_had_arrived_completely() {
         let mut state = ReadIndexState::default();
-        assert!(!state.waits() && !state.covers(0));
+        assert!(!state.is_waiting() && !state.covers(0));
         state = ReadIndexState::Waiting;
         state.confirm();
-        assert!(state.waits(), "there was no request");
+        assert!(state.is_waiting(), "there was no request");
         state.request(25);
-        assert!(state.waits() && !state.covers(10));
+        assert!(state.is_waiting() && !state.covers(10));
         state.confirm();
         assert!(state.covers(25) && !state.covers(26));
         state.consume(20);

@@ -26,6 +26,7 @@ impl Default for ReaperRules {
     }
 }
 
+/// Schedules the periodic scans for nodes to delete, and limits the rate of deletions.
 #[derive(Debug)]
 pub(crate) struct Reaper {
     rules: ReaperRules,
@@ -60,7 +61,7 @@ impl Reaper {
 
     /// How many nodes can be deleted now, and the node after which to continue. The number is 0
     /// unless a check is due.
-    pub(crate) fn quota(&mut self, now: Time) -> (usize, Option<NodeId>) {
+    pub(crate) fn take_budget(&mut self, now: Time) -> (usize, Option<NodeId>) {
         if now < self.next_check {
             return (0, None);
         }
@@ -98,19 +99,19 @@ mod tests {
             ..Default::default()
         };
         let mut reaper = Reaper::new(rules, Time(0));
-        assert_eq!(reaper.quota(Time(299)), (0, None));
-        assert_eq!(reaper.quota(Time(300)), (5, None));
+        assert_eq!(reaper.take_budget(Time(299)), (0, None));
+        assert_eq!(reaper.take_budget(Time(300)), (5, None));
         assert_eq!(reaper.next_deadline(), Time(600));
     }
 
     #[test]
     fn a_check_that_is_not_finished_continues_soon() {
         let mut reaper = Reaper::new(ReaperRules::default(), Time(0));
-        assert_eq!(reaper.quota(Time(60_000)), (10_000, None));
+        assert_eq!(reaper.take_budget(Time(60_000)), (10_000, None));
         let after = roo_state::tree::ROOT;
         reaper.continue_soon(Time(60_000), after, 7);
         assert_eq!(reaper.next_deadline(), Time(60_005));
-        assert_eq!(reaper.quota(Time(60_005)), (7, Some(after)));
-        assert_eq!(reaper.quota(Time(120_005)), (10_000, None));
+        assert_eq!(reaper.take_budget(Time(60_005)), (7, Some(after)));
+        assert_eq!(reaper.take_budget(Time(120_005)), (10_000, None));
     }
 }

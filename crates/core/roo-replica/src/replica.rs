@@ -1,8 +1,9 @@
 //! The interface of a replica. It passes each event to the server's role.
 
+mod check;
 mod commit;
 mod elections;
-mod ending;
+mod end_session;
 mod handshake;
 pub mod read_path;
 mod roles;
@@ -18,28 +19,37 @@ use roo_state::state::{Change, State};
 use roo_zab::message::LinkId;
 use roo_zab::{Message, Zab};
 
-use self::roles::{Machine, Ready};
+use self::roles::{Ready, RoleState};
 use crate::config::Config;
-use crate::decider::Decider;
 use crate::effect::{Effect, Role};
 use crate::event::Event;
 use crate::peer_message::ToLearner;
+use crate::proposer::Proposer;
 use crate::server::{InFlight, Server};
 use crate::sessions::Sessions;
 
-/// One server; see the crate.
+/// The deterministic state machine of one server: it takes events, and returns effects.
 #[derive(Debug)]
 pub struct Replica {
     pub(crate) server: Server,
-    pub(crate) machine: Machine,
-    /// Work for [`Replica::commit`], in Zab's order.
+    /// The current role and its state.
+    ///
+    /// Invariant: a leader or learner has a `server.zab`, and a standalone server has none.
+    pub(crate) role_state: RoleState,
+    /// Work for [`Replica::commit`], in the order in which Zab produced it.
+    ///
+    /// Invariant: empty without an ensemble.
     pub(crate) ready: VecDeque<Ready>,
     /// The length of `ready` when the last [`Replica::commit`] paused; `None` if it finished.
     left_at_pause: Option<usize>,
-    /// Learners that need a snapshot, and the zxid that it must include.
+    /// The links of learners that need a snapshot, each with the zxid that the snapshot must
+    /// include.
+    ///
+    /// Invariant: empty without an ensemble.
     pub(crate) snapshots: VecDeque<(LinkId, Zxid)>,
+    /// A reusable buffer for the changes of the transaction that is being applied.
     pub(crate) changes: Vec<Change>,
-    /// The epoch in which this server has last served.
+    /// The last epoch in which this server was a leader or a learner.
     epoch: u32,
 }
 
@@ -48,20 +58,22 @@ impl Replica {
     /// timeout from now.
     #[must_use]
     pub fn standalone(config: Config, state: &State, now: Time) -> Self {
-        let decider = Decider::new(now, state, config.reaper);
-        let mut this = Self::new(config, Machine::Standalone(decider), None, now);
+        let proposer = Proposer::new(now, state, config.reaper);
+        let mut this = Self::new(config, RoleState::Standalone(proposer), None, now);
         this.server.track_all(now, state);
         this
     }
 
     /// Creates a server without an ensemble that can't write. It serves reads to all clients, and
     /// its sessions don't expire.
-    // Compat: C-115
+    // Compat: C-115 Apache ZooKeeper crashes when its disk is full.
     #[must_use]
     pub fn read_only(config: Config, state: &State, now: Time) -> Self {
-        let mut this = Self::new(config, Machine::ReadOnly, None, now);
+        let mut this = Self::new(config, RoleState::ReadOnly, None, now);
         for (session, timeout_ms) in state.sessions() {
-            this.server.sessions.attend(*session, *timeout_ms, None);
+            this.server
+                .sessions
+                .track_without_expiry(*session, *timeout_ms, None);
         }
         this
     }
@@ -70,20 +82,20 @@ impl Replica {
     /// refuses clients.
     #[must_use]
     pub fn suspended(config: Config, now: Time) -> Self {
-        Self::new(config, Machine::Looking { since: now }, None, now)
+        Self::new(config, RoleState::Looking { since: now }, None, now)
     }
 
     /// Creates a server of an ensemble. It starts looking for a leader in [`Replica::start`].
     #[must_use]
     pub fn member(config: Config, zab: Zab, now: Time) -> Self {
-        let machine = Machine::Looking { since: now };
-        Self::new(config, machine, Some(Box::new(zab)), now)
+        let role_state = RoleState::Looking { since: now };
+        Self::new(config, role_state, Some(Box::new(zab)), now)
     }
 
-    fn new(config: Config, machine: Machine, zab: Option<Box<Zab>>, now: Time) -> Self {
+    fn new(config: Config, role_state: RoleState, zab: Option<Box<Zab>>, now: Time) -> Self {
         Self {
             server: Server::new(config, zab, now),
-            machine,
+            role_state,
             ready: VecDeque::new(),
             left_at_pause: None,
             snapshots: VecDeque::new(),
@@ -92,8 +104,8 @@ impl Replica {
         }
     }
 
-    /// Counts the records that the start has found after the newest snapshot towards the next one.
-    /// Otherwise a server that is restarted regularly might never take one.
+    /// Counts the log records that were replayed at startup towards the next snapshot. Otherwise a
+    /// server that is restarted regularly might never take one.
     pub const fn count_replayed(&mut self, records: u64, bytes: u64) {
         self.server.snapshotting.set_replayed(records, bytes);
     }
@@ -106,19 +118,22 @@ impl Replica {
         }
         self.execute_zab();
         core::mem::swap(&mut self.server.effects, effects);
+        if cfg!(debug_assertions) {
+            self.check();
+        }
     }
 
     /// The server's role for its clients. It changes in [`Replica::commit`].
     #[must_use]
     pub const fn role(&self) -> Role {
-        match &self.machine {
-            Machine::Standalone(_) => Role::Standalone,
-            Machine::Looking { .. } => Role::Looking,
-            Machine::ReadOnly => Role::ReadOnly,
-            Machine::Leading(leader) => Role::Leading {
+        match &self.role_state {
+            RoleState::Standalone(_) => Role::Standalone,
+            RoleState::Looking { .. } => Role::Looking,
+            RoleState::ReadOnly => Role::ReadOnly,
+            RoleState::Leading(leader) => Role::Leading {
                 epoch: leader.epoch,
             },
-            Machine::Learning(learner) => Role::Learning {
+            RoleState::Learning(learner) => Role::Learning {
                 leader: learner.leader,
                 link: learner.link,
                 epoch: learner.epoch,
@@ -130,7 +145,7 @@ impl Replica {
     /// Frees the memory that large batches have left in the queues. Nothing else changes.
     pub fn shrink_buffers(&mut self) {
         let server = &mut self.server;
-        // A long queue that is left without room would be copied again for its next item.
+        // Leave spare capacity, or the next push would reallocate and copy a long queue.
         self.ready.shrink_to(2 * self.ready.len());
         server.in_flight.shrink_to(2 * server.in_flight.len());
         self.changes.shrink_to_fit();
@@ -165,19 +180,19 @@ impl Replica {
         self.server.digests.suspect(Zxid::ZERO);
     }
 
-    /// Whether this server serves although digests differ: its own and the leader's, or on a leader
-    /// also a learner's. That lasts only if no quorum can decide.
+    /// Whether this server is serving although its digest differs from the leader's or, on a
+    /// leader, from a learner's. A mismatch only persists if no quorum can resolve it.
     #[must_use]
     pub const fn has_digest_mismatch(&self) -> bool {
-        self.role().serves() && self.server.digests.has_mismatch()
+        self.role().is_serving() && self.server.digests.has_mismatch()
     }
 
-    /// Why this leader can't propose the ensemble that enough servers list in their configurations.
-    /// It tries again at each deadline.
+    /// Why this leader failed to propose the ensemble that enough servers are configured with, if
+    /// it did. It retries at each deadline.
     #[must_use]
-    pub const fn refused_lists(&self) -> Option<ErrorCode> {
-        if let Machine::Leading(leader) = &self.machine {
-            leader.refused_lists
+    pub const fn ensemble_change_error(&self) -> Option<ErrorCode> {
+        if let RoleState::Leading(leader) = &self.role_state {
+            leader.ensemble_change_error
         } else {
             None
         }
@@ -201,7 +216,7 @@ impl Replica {
     #[must_use]
     pub fn pending_syncs(&self) -> usize {
         let is_sync =
-            |waits: &&InFlight| matches!(waits, InFlight::Sync(_) | InFlight::SyncOf { .. });
+            |entry: &&InFlight| matches!(entry, InFlight::Sync(_) | InFlight::LearnerSync { .. });
         self.server.in_flight.iter().filter(is_sync).count()
     }
 
@@ -209,15 +224,22 @@ impl Replica {
     #[must_use]
     pub fn next_deadline(&self) -> Option<Time> {
         let zab = self.zab().and_then(Zab::next_deadline);
-        let decider = self.machine.decider();
-        let reaper = decider.map(|decider| decider.reaper.next_deadline());
+        let proposer = self.role_state.proposer();
+        let reaper = proposer.map(|proposer| proposer.reaper.next_deadline());
         // On a learner, only local sessions have deadlines.
         let sessions = self.server.sessions.next_deadline();
         let read_only = self.read_only_at();
-        let hears = self.server.zab.is_some() || !self.server.sessions.is_empty();
-        let beat = hears.then(|| Time(self.server.now.0.saturating_add(self.beat_ms())));
+        let detects_pauses = self.server.zab.is_some() || !self.server.sessions.is_empty();
+        let pause_check = detects_pauses.then(|| {
+            Time(
+                self.server
+                    .now
+                    .0
+                    .saturating_add(self.pause_check_interval_ms()),
+            )
+        });
         let lease = Some(self.server.check_lease_at).filter(|at| *at < Time(u64::MAX));
-        let all = [zab, reaper, sessions, read_only, beat, lease];
+        let all = [zab, reaper, sessions, read_only, pause_check, lease];
         all.into_iter().flatten().min()
     }
 
@@ -227,7 +249,7 @@ impl Replica {
         self.head_is_ready() || !self.ready.is_empty() || !self.snapshots.is_empty()
     }
 
-    /// Handles an event. This doesn't change the state.
+    /// Handles an event. Only [`Replica::commit`] changes `state`.
     pub fn handle(
         &mut self,
         now: Time,
@@ -240,14 +262,19 @@ impl Replica {
         let passed_ms = now.millis_since(core::mem::replace(&mut self.server.now, now));
         self.server.wall = wall;
         self.server.digests.is_enabled = state.rules.digest;
-        if passed_ms > 2 * self.beat_ms() {
-            self.on_standstill(passed_ms);
+        if passed_ms > 2 * self.pause_check_interval_ms() {
+            self.on_process_pause(passed_ms);
         }
         self.dispatch(event, state);
         self.execute_zab();
         self.compare_digests(state);
-        self.server.rounds.show(state, &mut self.server.effects);
+        self.server
+            .rounds
+            .confirm_thread_requests(state, &mut self.server.effects);
         core::mem::swap(&mut self.server.effects, effects);
+        if cfg!(debug_assertions) {
+            self.check();
+        }
     }
 
     pub(crate) fn compare_digests(&mut self, state: &State) {
@@ -263,19 +290,21 @@ impl Replica {
             Event::Connecting { conn, connect } => self.on_connecting(conn, &connect, state),
             Event::Requested(ordered) => self.on_requested(ordered, state),
             Event::ReadIndexRequested(request) => self.on_read_index_requested(request),
-            Event::Refused { conn, xid, code } => server.in_flight.push_back(InFlight::Refused {
-                conn,
-                xid,
-                code,
-                close: false,
-            }),
+            Event::Refused { conn, xid, code } => {
+                server.in_flight.push_back(InFlight::StatusReply {
+                    conn,
+                    xid,
+                    code,
+                    close: false,
+                })
+            }
             Event::SessionEnded { session, conn, xid } => {
                 self.on_session_ended(session, conn, xid, state);
             }
             Event::Disconnected { conn, session } => self.on_disconnected(conn, session),
             Event::Touched { session, at } => {
                 server.sessions.touch(at, session);
-                if let Machine::Learning(learner) = &mut self.machine
+                if let RoleState::Learning(learner) = &mut self.role_state
                     && let Some(tracked) = server.sessions.find(session).filter(|t| !t.local)
                 {
                     learner.touched.insert(session, tracked.timeout_ms);
@@ -283,13 +312,13 @@ impl Replica {
             }
             Event::DeadlineReached => self.on_deadline(state),
             Event::LogDurable { upto } => {
-                if let Machine::Standalone(decider) = &mut self.machine {
-                    decider.on_log_durable(upto);
+                if let RoleState::Standalone(proposer) = &mut self.role_state {
+                    proposer.on_log_durable(upto);
                 }
                 server.zab_event(roo_zab::Event::LogDurable { upto });
             }
             Event::SnapshotEnded { is_written } => {
-                if server.snapshotting.ended(is_written) && self.role().serves() {
+                if server.snapshotting.on_ended(is_written) && self.role().is_serving() {
                     self.server.take_snapshot();
                 }
             }
@@ -306,13 +335,13 @@ impl Replica {
                     }
                 );
                 server.zab_event(event);
-                if is_pong && let Machine::Leading(leader) = &mut self.machine {
+                if is_pong && let RoleState::Leading(leader) = &mut self.role_state {
                     leader.grant_leases(server);
                 }
             }
             Event::FromLearner { link, message } => {
                 // If this server doesn't lead, Zab tells the learner so.
-                if let Machine::Leading(leader) = &mut self.machine {
+                if let RoleState::Leading(leader) = &mut self.role_state {
                     leader.on_message(link, message, state, server);
                 }
             }
@@ -322,16 +351,17 @@ impl Replica {
 
     fn on_leader_message(&mut self, link: LinkId, message: ToLearner) {
         let server = &mut self.server;
-        match (message, &mut self.machine) {
+        match (message, &mut self.role_state) {
             (ToLearner::DigestRequest { zxid }, _) => server.on_digest_request(link, zxid),
             (ToLearner::DigestVerdict { zxid, verdict }, _) => {
                 server.on_verdict(link, zxid, verdict);
             }
-            // What the leader has committed before must be applied first.
-            (ToLearner::SyncDone, Machine::Learning(_)) => {
+            // Queue the answer after the commits that preceded it. Otherwise a read after the
+            // `sync` could miss them.
+            (ToLearner::SyncDone, RoleState::Learning(_)) => {
                 self.ready.push_back(Ready::SyncDone { link });
             }
-            (_, Machine::Learning(learner)) => learner.on_message(link, message, server),
+            (_, RoleState::Learning(learner)) => learner.on_message(link, message, server),
             (_, _) => {}
         }
     }
@@ -340,44 +370,46 @@ impl Replica {
         self.server.check_lease();
         self.expire_sessions(state);
         let server = &mut self.server;
-        if let Some(decider) = self.machine.decider_mut() {
-            decider.collect_nodes(state, server);
+        if let Some(proposer) = self.role_state.proposer_mut() {
+            proposer.reap_nodes(state, server);
         }
-        if let Machine::Leading(leader) = &mut self.machine {
+        if let RoleState::Leading(leader) = &mut self.role_state {
             leader.change_ensemble(state, server);
             server.digests.on_deadline(server.now);
         }
-        self.serve_reads_at_last();
+        self.queue_read_only_if_due();
         let zab_deadline = self.zab().and_then(Zab::next_deadline);
         if zab_deadline.is_some_and(|at| at <= self.server.now) {
-            if let Machine::Leading(leader) = &mut self.machine {
+            if let RoleState::Leading(leader) = &mut self.role_state {
                 leader.renew_own_lease(&mut self.server);
             }
             self.server.zab_event(roo_zab::Event::DeadlineReached);
         }
     }
 
-    /// The longest normal time between two events in ms. If it's longer, the process was suspended.
-    const fn beat_ms(&self) -> u64 {
+    /// The interval in ms at which the replica wakes up to detect process pauses. A gap of more
+    /// than two intervals between events counts as a pause.
+    const fn pause_check_interval_ms(&self) -> u64 {
         self.server.config.tick_ms.div_ceil(4)
     }
 
     /// Handles a suspension of the process, for example because its VM was migrated or short of
     /// memory. Packets that arrived in the meantime are still unread, so clients and other servers
     /// only seem to be silent.
-    // Compat: C-142
-    fn on_standstill(&mut self, passed_ms: u64) {
+    // Compat: C-142 Apache ZooKeeper expires the sessions that were silent during the pause.
+    fn on_process_pause(&mut self, passed_ms: u64) {
         self.server.resumed_at = self.server.now;
         // Part of the pause still counts. Otherwise, sessions would never expire if pauses are
         // frequent.
-        let missed_ms = passed_ms - self.beat_ms();
+        let missed_ms = passed_ms - self.pause_check_interval_ms();
         let sessions = &mut self.server.sessions;
-        sessions.excuse_silence(missed_ms);
-        if let Machine::Learning(learner) = &mut self.machine {
-            // The leader decides when the sessions of this server's clients expire.
-            learner.touched.extend(sessions.speak_for_connected());
+        sessions.extend_deadlines(missed_ms);
+        if let RoleState::Learning(learner) = &mut self.role_state {
+            // The leader expires these sessions, so report them as active: their clients' pings may
+            // still be unread.
+            learner.touched.extend(sessions.presume_active());
         }
-        self.server.zab_event(roo_zab::Event::StoodStill);
+        self.server.zab_event(roo_zab::Event::ProcessPaused);
         self.execute_zab();
     }
 }

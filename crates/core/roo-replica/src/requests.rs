@@ -13,16 +13,16 @@ use roo_proto::ids::ServerId;
 
 use crate::peer_message::ToLeader;
 
-/// The memory for a request in bytes, without its body. It includes its place in the queue, its
-/// transaction and its records.
+/// The fixed memory charge for a request in bytes, excluding its body. It accounts for the queue
+/// entry, the transaction and the log records.
 pub(crate) const REQUEST_BYTES: usize = 256;
 
 /// The memory in bytes that a request takes at the leader until it's answered.
 pub(crate) fn request_size(message: &ToLeader) -> usize {
     match message {
         ToLeader::Request(request) => {
-            let text = |id: &Id| id.scheme.len() + id.id.len() + size_of::<Id>();
-            REQUEST_BYTES + request.body.len() + request.ids.iter().map(text).sum::<usize>()
+            let id_size = |id: &Id| id.scheme.len() + id.id.len() + size_of::<Id>();
+            REQUEST_BYTES + request.body.len() + request.ids.iter().map(id_size).sum::<usize>()
         }
         ToLeader::Sync | ToLeader::ReadIndex { .. } | ToLeader::Revalidate { .. } => REQUEST_BYTES,
         // The leader doesn't queue these, or has another limit for them.
@@ -34,8 +34,8 @@ pub(crate) fn request_size(message: &ToLeader) -> usize {
 }
 
 /// Whether there is room for a request. A single request always fits.
-const fn fits(taken: usize, bytes: usize, limit: usize) -> bool {
-    taken == 0 || taken.saturating_add(bytes) <= limit
+const fn fits(used: usize, bytes: usize, limit: usize) -> bool {
+    used == 0 || used.saturating_add(bytes) <= limit
 }
 
 /// A learner's requests to its leader.
@@ -43,8 +43,8 @@ const fn fits(taken: usize, bytes: usize, limit: usize) -> bool {
 pub(crate) struct OutgoingRequests {
     /// The size of the unanswered requests.
     bytes: usize,
-    /// Requests that haven't been sent yet, oldest first. All requests go through this queue, so a
-    /// session's writes stay ahead of its move to another connection.
+    /// Requests that haven't been sent yet, oldest first. All requests go through this queue, so
+    /// that a request to resume a session can't overtake that session's earlier writes.
     queued: VecDeque<ToLeader>,
 }
 
@@ -70,13 +70,14 @@ impl OutgoingRequests {
     }
 }
 
-/// The size of each learner's unanswered requests. Reconnecting doesn't reset it.
+/// The total size in bytes of each learner's unanswered requests, as tracked by the leader. It's
+/// kept per server rather than per link, so that reconnecting doesn't bypass the limit.
 #[derive(Debug, Default)]
 pub(crate) struct UnansweredRequests(BTreeMap<ServerId, usize>);
 
 impl UnansweredRequests {
     /// Adds a request. Returns false if there is no room for it.
-    pub(crate) fn ask(&mut self, learner: ServerId, bytes: usize, limit: usize) -> bool {
+    pub(crate) fn try_reserve(&mut self, learner: ServerId, bytes: usize, limit: usize) -> bool {
         let unanswered = self.0.entry(learner).or_insert(0);
         let fits = fits(*unanswered, bytes, limit);
         if fits {

@@ -1,4 +1,8 @@
-//! Rounds: groups of reads that share a read index.
+//! Batches linearizable reads into numbered rounds that share one read-index request.
+//!
+//! The read index is the leader's last committed zxid; a read is served once the local state has
+//! reached it. One round is open at a time. Reads that arrive meanwhile join the next round,
+//! because the open one's index may miss a write that completed before they arrived.
 
 use alloc::collections::VecDeque;
 use alloc::vec::Vec;
@@ -10,8 +14,8 @@ use roo_zab::message::LinkId;
 use crate::effect::Effect;
 use crate::event::ReadIndexRequest;
 
-/// The round of reads that wait for a leader.
-pub(crate) const NEVER: u64 = u64::MAX;
+/// A round number that is never answered, for reads that wait until there is a leader.
+pub(crate) const NO_LEADER_ROUND: u64 = u64::MAX;
 
 /// The origin of a read-index request.
 #[derive(Clone, Copy, Debug)]
@@ -30,33 +34,40 @@ pub(crate) enum Requester {
 #[derive(Debug)]
 pub(crate) struct Rounds {
     /// The last round for which a read index was requested. New reads belong to the next one.
-    pub(crate) asked: u64,
+    pub(crate) requested: u64,
     /// The last round for which the leader has returned a read index.
+    ///
+    /// Invariant: equals `requested`, or is one less. On a learner this depends on the leader's
+    /// messages, so it's only asserted on a leader.
     pub(crate) answered: u64,
+    /// The highest read index that the leader has returned.
     index: Zxid,
     /// Whether reads are waiting for the next round.
     pub(crate) waiting: bool,
     /// Read-index requests from I/O threads, each with its round.
-    pub(crate) of_threads: VecDeque<(u64, ReadIndexRequest)>,
+    pub(crate) thread_requests: VecDeque<(u64, ReadIndexRequest)>,
 }
 
 impl Rounds {
     pub(crate) const fn new() -> Self {
         Self {
-            asked: 0,
+            requested: 0,
             answered: 0,
             index: Zxid::ZERO,
             waiting: false,
-            of_threads: VecDeque::new(),
+            thread_requests: VecDeque::new(),
         }
     }
 
-    /// The leader is gone. The requests of the I/O threads wait for the next one.
+    /// Resets the rounds when the leader is lost. The I/O threads' requests wait for the next
+    /// leader.
     pub(crate) fn suspend(&mut self) {
-        let mut of_threads = core::mem::take(&mut self.of_threads);
-        of_threads.iter_mut().for_each(|(round, _)| *round = NEVER);
+        let mut thread_requests = core::mem::take(&mut self.thread_requests);
+        thread_requests
+            .iter_mut()
+            .for_each(|(round, _)| *round = NO_LEADER_ROUND);
         *self = Self {
-            of_threads,
+            thread_requests,
             ..Self::new()
         };
     }
@@ -64,14 +75,14 @@ impl Rounds {
     /// Returns the round for a new read, and whether to begin it now.
     pub(crate) const fn join(&mut self) -> (u64, bool) {
         self.waiting = true;
-        (self.asked + 1, self.asked == self.answered)
+        (self.requested + 1, self.requested == self.answered)
     }
 
     /// Starts the next round with all waiting reads, and returns its number.
     pub(crate) const fn begin(&mut self) -> u64 {
-        self.asked += 1;
+        self.requested += 1;
         self.waiting = false;
-        self.asked
+        self.requested
     }
 
     /// Stores the leader's answer. Returns whether reads are waiting for the next round.
@@ -87,19 +98,20 @@ impl Rounds {
     }
 
     /// Whether the state has reached the read index.
-    pub(crate) fn is_visible(&self, state: &State) -> bool {
+    pub(crate) fn is_index_applied(&self, state: &State) -> bool {
         self.index <= state.last_zxid()
     }
 
-    /// Tells the I/O threads which of their requests are confirmed. Their reads bypass the queue.
-    /// So even a leader must first apply everything that was committed when they sent the request.
-    pub(crate) fn show(&mut self, state: &State, effects: &mut Vec<Effect>) {
-        if self.of_threads.is_empty() || !self.is_visible(state) {
+    /// Tells the I/O threads which of their requests are confirmed. Their reads aren't ordered by
+    /// the replica's request queue, so even a leader must first apply everything that was committed
+    /// when they sent the request.
+    pub(crate) fn confirm_thread_requests(&mut self, state: &State, effects: &mut Vec<Effect>) {
+        if self.thread_requests.is_empty() || !self.is_index_applied(state) {
             return;
         }
         let answered = self.answered;
         while let Some((_, request)) = self
-            .of_threads
+            .thread_requests
             .pop_front_if(|(round, _)| *round <= answered)
         {
             effects.push(Effect::ReadIndexConfirmed(request));

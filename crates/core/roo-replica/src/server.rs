@@ -1,4 +1,5 @@
-//! The state that all roles share, and operations on it.
+//! The part of a replica's state that exists in every role: sessions, the queue of pending
+//! requests, the lease, Zab, and the effects produced so far.
 
 use alloc::boxed::Box;
 use alloc::collections::VecDeque;
@@ -70,46 +71,48 @@ pub(crate) enum InFlight {
         txn: Txn,
         digest: Option<TxnDigest>,
         origin: Origin,
-        /// A client's write, in case the next leader doesn't have the transaction.
+        /// The client's write, kept for resubmission if the next leader lacks the transaction.
         request: Option<OrderedRequest>,
     },
     /// A request forwarded to the leader. The answer is a transaction with this session and cxid.
     Forwarded {
         session: SessionId,
         cxid: i32,
-        /// Transactions up to this one can't be the answer, because the session may have sent the
-        /// requests for them through another server.
+        /// Transactions up to this zxid can't be the answer, even if their cxid matches: the
+        /// session may have requested them through another server.
         since: Zxid,
         origin: Origin,
         /// The memory that the request takes at the leader.
         bytes: usize,
-        /// A client's write, in case the next leader doesn't have its transaction.
+        /// The client's write, kept for resubmission if the next leader lacks its transaction.
         request: Option<OrderedRequest>,
     },
     /// A request that waits for a leader.
     Held(OrderedRequest),
-    /// A read that waits for the read index of its round.
+    /// A read that waits for earlier entries and, unless `round` is 0, for that round's read index.
     Read { ordered: OrderedRequest, round: u64 },
     /// A `sync` forwarded to the leader.
     Sync(OrderedRequest),
     /// A learner's `sync`. It's answered when all earlier entries are committed, and a quorum has
-    /// confirmed this leader in that round of reads.
-    SyncOf {
+    /// confirmed this leader in the read-index round `round` (0 if no confirmation is needed).
+    LearnerSync {
         link: LinkId,
         peer: ServerId,
         round: u64,
     },
-    /// A refused request. The reply gets the state's zxid when it's sent.
-    Refused {
+    /// A request that is answered with only a result code, usually an error. The reply gets the
+    /// state's zxid when it's sent.
+    StatusReply {
         conn: ConnId,
         xid: i32,
         code: ErrorCode,
+        /// Whether to close the connection after the reply.
         close: bool,
     },
 }
 
 impl InFlight {
-    /// Who waits for the transaction of a write.
+    /// The origin of a proposed or forwarded write; `None` for other entries.
     pub(crate) const fn origin(&self) -> Option<Origin> {
         if let Self::Txn { origin, .. } | Self::Forwarded { origin, .. } = self {
             Some(*origin)
@@ -119,7 +122,7 @@ impl InFlight {
     }
 }
 
-/// The shared state; see the module.
+/// The state that a replica keeps across role changes.
 #[derive(Debug)]
 pub(crate) struct Server {
     pub(crate) config: Config,
@@ -128,21 +131,31 @@ pub(crate) struct Server {
     /// The wall-clock time of the last event.
     pub(crate) wall: WallTime,
     pub(crate) sessions: Sessions,
+    /// The pending requests, oldest first. They are answered in this order.
+    ///
+    /// Invariants: `Txn` entries only exist while this server is a proposer, and are in zxid order
+    /// up to its last proposal. `LearnerSync` only exists on a leader, `Sync` only on a learner,
+    /// and `Forwarded` only on a learner or during an election.
     pub(crate) in_flight: VecDeque<InFlight>,
     pub(crate) snapshotting: SnapshotSchedule,
     /// The rounds of linearizable reads, which wait for the leader's answers.
     pub(crate) rounds: Rounds,
     pub(crate) digests: Digests,
+    /// Limits how long clients are served without hearing from a leader.
+    ///
+    /// Invariant: unlimited without an ensemble.
     pub(crate) lease: Lease,
     /// When the last pause of the process ended.
     pub(crate) resumed_at: Time,
-    /// No connection has to be closed for the lease before then.
+    /// When to next look for connections whose lease has lapsed. None lapses before this time.
     pub(crate) check_lease_at: Time,
-    /// `None` without an ensemble.
+    /// The consensus state machine; `None` without an ensemble.
     pub(crate) zab: Option<Box<Zab>>,
-    /// Effects for the shell.
+    /// The effects to return to the replica's caller.
     pub(crate) effects: Vec<Effect>,
     /// Zab's effects that haven't been executed yet.
+    ///
+    /// Invariant: empty between events.
     pub(crate) zab_effects: Vec<roo_zab::Effect>,
 }
 
@@ -185,8 +198,8 @@ impl Server {
         is_due && self.snapshotting.is_worthwhile()
     }
 
-    /// Writes down the epoch that a server without an ensemble has reached. Otherwise, it couldn't join
-    /// one later.
+    /// Persists the epoch that a standalone server's zxids have reached. Otherwise the server
+    /// couldn't join an ensemble later.
     pub(crate) fn raise_epochs(&mut self, epoch: u32) {
         for which in [EpochKind::Accepted, EpochKind::Current] {
             let effect = FileEffect::PersistEpoch { which, epoch };
@@ -201,9 +214,10 @@ impl Server {
         }
     }
 
-    /// Starts a snapshot with everything applied so far, if need be after the current one.
+    /// Starts a snapshot of everything applied so far. If a snapshot is being written, the new one
+    /// starts when that one ends.
     pub(crate) fn take_current_snapshot(&mut self) {
-        if self.snapshotting.start_or_repeat() {
+        if self.snapshotting.start_or_queue() {
             self.effects.push(Effect::TakeSnapshot);
         }
     }
@@ -214,8 +228,9 @@ impl Server {
         self.effects.push(Effect::Client(close));
     }
 
-    /// Notes that a session no longer belongs to its connection to this server, if it has one.
-    pub(crate) fn leave_connection(&mut self, session: SessionId) {
+    /// Detaches a session that has moved from its connection to this server, if it has one. That
+    /// connection stays open, but one left over from an earlier move is closed.
+    pub(crate) fn on_session_moved(&mut self, session: SessionId) {
         if let Some(older) = self.sessions.move_away(session) {
             self.close(older, CloseReason::SessionMoved);
         }
@@ -226,7 +241,8 @@ impl Server {
         self.effects.push(Effect::Send { link, message });
     }
 
-    /// Starts tracking all sessions in the state. Those of this server's clients stay theirs.
+    /// Starts tracking the expiry of all sessions in the state. Sessions that are connected to this
+    /// server keep their owner.
     pub(crate) fn track_all(&mut self, now: Time, state: &State) {
         for (session, timeout_ms) in state.sessions() {
             let owner = self.sessions.find(*session).and_then(|it| it.owner);
@@ -247,7 +263,7 @@ impl Server {
     }
 
     /// Answers a handshake that doesn't need a transaction.
-    pub(crate) fn answer(&mut self, handshake: Handshake, valid: bool) {
+    pub(crate) fn answer_handshake(&mut self, handshake: Handshake, valid: bool) {
         let connected = ClientEffect::Connected {
             conn: handshake.conn,
             response: self.handshake_response(handshake, valid),
@@ -268,8 +284,8 @@ impl Server {
     }
 
     /// Queues a refusal, so that it's sent after the replies to earlier requests.
-    pub(crate) fn refuse_in_turn(&mut self, ordered: &OrderedRequest, code: ErrorCode) {
-        self.in_flight.push_back(InFlight::Refused {
+    pub(crate) fn queue_refusal(&mut self, ordered: &OrderedRequest, code: ErrorCode) {
+        self.in_flight.push_back(InFlight::StatusReply {
             conn: ordered.conn,
             xid: ordered.xid,
             code,

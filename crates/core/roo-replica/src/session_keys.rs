@@ -1,5 +1,5 @@
-//! Session ids and passwords. Anyone who knows both can take over the session. Without a secret, the
-//! password is computed from the id, as in Apache ZooKeeper, so the ids are random.
+//! Session ids and passwords. Anyone who knows both can take over the session. Without a secret,
+//! the password is computed from the id, as in Apache ZooKeeper, so the ids are random.
 //!
 //! ```text
 //! id:  | server, 8 bits | kind, 2 bits | random, 54 bits |
@@ -11,7 +11,7 @@
 //! |---|---|
 //! | 01 | like Apache ZooKeeper |
 //! | 11 | based on the ensemble's secret |
-//! | 00, 10 | like Apache ZooKeeper, which counts these ids up |
+//! | 00, 10 | like Apache ZooKeeper, whose sequential ids have these kinds |
 
 use alloc::vec::Vec;
 use core::fmt;
@@ -24,13 +24,18 @@ use sha2::Sha256;
 
 const KIND_SHIFT: u32 = 54;
 const KIND_MASK: u64 = 3 << KIND_SHIFT;
-const OPEN: u64 = 1 << KIND_SHIFT;
-const SECRET: u64 = 3 << KIND_SHIFT;
+/// The kind of session whose password is computed from its id alone.
+const KIND_PLAIN: u64 = 1 << KIND_SHIFT;
+/// The kind of session whose password is derived from the ensemble's secret.
+const KIND_SECRET: u64 = 3 << KIND_SHIFT;
 
+/// Generates session ids, and computes and verifies their passwords.
 #[derive(Clone)]
 pub struct SessionKeys {
+    /// This server's id, shifted into the top byte.
     server: u64,
     seed: [u8; 32],
+    /// The number of ids generated so far.
     issued: u64,
     /// The secrets of the ensemble. Passwords for new sessions use the first one, but all are
     /// accepted.
@@ -49,7 +54,7 @@ impl SessionKeys {
             seed,
             issued: 0,
             secrets: Vec::new(),
-            kind: OPEN,
+            kind: KIND_PLAIN,
         }
     }
 
@@ -58,14 +63,14 @@ impl SessionKeys {
     #[must_use]
     pub fn with_secret(mut self, secret: &[u8], for_new: bool) -> Self {
         self.secrets.push(hash(secret, &[b"roo session passwords"]));
-        self.kind = if for_new { SECRET } else { OPEN };
+        self.kind = if for_new { KIND_SECRET } else { KIND_PLAIN };
         self
     }
 
     /// Lets new sessions use the first secret, if there is one.
     pub(crate) fn use_secret(&mut self) {
         if !self.secrets.is_empty() {
-            self.kind = SECRET;
+            self.kind = KIND_SECRET;
         }
     }
 
@@ -74,7 +79,7 @@ impl SessionKeys {
     pub(crate) fn next_id(&mut self) -> SessionId {
         self.issued += 1;
         let [a, b, c, d, e, f, g, h, ..] = hash(&self.seed, &[&self.issued.to_be_bytes()]);
-        let random = u64::from_be_bytes([a, b, c, d, e, f, g, h]) & (OPEN - 1);
+        let random = u64::from_be_bytes([a, b, c, d, e, f, g, h]) & (KIND_PLAIN - 1);
         SessionId((self.server | self.kind | random).cast_signed())
     }
 
@@ -87,25 +92,25 @@ impl SessionKeys {
     /// All passwords that are valid for a session. There is one for each secret if the password is
     /// based on one.
     fn passwords(&self, session: SessionId) -> impl Iterator<Item = [u8; PASSWORD_SIZE]> {
-        let is_open = session.0.cast_unsigned() & KIND_MASK != SECRET;
-        let open = is_open.then(|| session_password(session));
-        let secrets = if is_open { &[][..] } else { &self.secrets };
+        let is_plain = session.0.cast_unsigned() & KIND_MASK != KIND_SECRET;
+        let plain = is_plain.then(|| session_password(session));
+        let secrets = if is_plain { &[][..] } else { &self.secrets };
         let secret = secrets.iter().filter_map(move |secret| {
-            let whole = hash(secret, &[&session.0.to_be_bytes()]);
-            whole.first_chunk().copied()
+            let mac = hash(secret, &[&session.0.to_be_bytes()]);
+            mac.first_chunk().copied()
         });
-        open.into_iter().chain(secret)
+        plain.into_iter().chain(secret)
     }
 
     /// Whether this password is valid for the session. The comparison takes the same time for right
     /// and wrong passwords.
-    pub(crate) fn admits(&self, session: SessionId, given: Option<&[u8]>) -> bool {
+    pub(crate) fn is_valid_password(&self, session: SessionId, given: Option<&[u8]>) -> bool {
         let Some(given) = given else {
             return false;
         };
         let passwords = self.passwords(session);
-        passwords.fold(false, |admits, password| {
-            password.as_slice().ct_eq(given).to_bool() | admits
+        passwords.fold(false, |is_valid, password| {
+            password.as_slice().ct_eq(given).to_bool() | is_valid
         })
     }
 }

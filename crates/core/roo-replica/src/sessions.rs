@@ -20,8 +20,9 @@ pub enum Owner {
     Connection(ConnId),
     /// The learner that the client is connected to.
     Learner(ServerId),
-    /// The learner that had the session under an earlier leader, if any. Each move is in the history,
-    /// so only one server sends requests for it.
+    /// The owner is unknown, because the session predates this leader. Any learner may send its
+    /// requests. That's safe because each move of a session is a transaction, so its previous
+    /// servers know that they no longer own it.
     Inherited,
 }
 
@@ -30,15 +31,16 @@ pub enum Owner {
 pub struct TrackedSession {
     /// The negotiated timeout in ms.
     pub timeout_ms: i32,
-    /// When the session expires unless its client sends something: the end of a bucket.
+    /// When the session expires unless its client sends something. `Time(u64::MAX)` if this server
+    /// doesn't track its expiry.
     pub expires_at: Time,
     /// The bucket that the session is in. Entries in other buckets are outdated.
     bucket: Time,
     /// The session's owner; `None` while the client is disconnected.
     pub owner: Option<Owner>,
-    /// A connection to this server from which the session has moved to another one. As in Apache
-    /// ZooKeeper, it stays open until its next write.
-    left_behind: Option<ConnId>,
+    /// The session's previous connection to this server, after the session has moved away. As in
+    /// Apache ZooKeeper, the connection stays open until its next write.
+    stale_connection: Option<ConnId>,
     /// Whether the end of the session has been proposed or requested.
     pub closing: bool,
     /// Transactions up to this zxid belong to requests that the session sent through another
@@ -46,29 +48,36 @@ pub struct TrackedSession {
     pub since: Zxid,
     /// Whether the session is local: only this server knows it, and it needs no transactions.
     pub local: bool,
-    /// Whether [`Sessions::speak_for_connected`] has returned the session since its client last sent
+    /// Whether [`Sessions::presume_active`] has returned the session since its client last sent
     /// something.
-    spoken_for: bool,
+    is_presumed_active: bool,
 }
 
-/// How many ended sessions to remember. It must be more than can end while a learner's request is
-/// in transit.
-const ENDED_REMEMBERED: usize = 10_000;
+/// How many ended sessions to remember. This must exceed the number of sessions that can end while
+/// a learner's request is in transit.
+const MAX_ENDED_SESSIONS: usize = 10_000;
 
+/// The sessions that this server tracks, and their expiry times.
 #[derive(Debug)]
 pub struct Sessions {
     tick_ms: u64,
     live: HashMap<SessionId, TrackedSession>,
-    /// The global sessions that have ended recently.
+    /// The global sessions that have ended recently. Without them, a leader would mistake a late
+    /// request of an ended session for one of a learner's local session, and execute it.
     ended: HashSet<SessionId>,
+    /// The eviction order for `ended`, oldest first.
+    ///
+    /// Invariant: has the same sessions as `ended`, and at most `MAX_ENDED_SESSIONS`.
     ended_in_order: VecDeque<SessionId>,
+    /// The sessions to check for expiry at each time. An entry is only valid if its key equals the
+    /// session's `bucket`.
     buckets: BTreeMap<Time, Vec<SessionId>>,
 }
 
 impl TrackedSession {
     /// The connections to this server that have the session.
     pub(crate) fn connections(&self) -> impl Iterator<Item = ConnId> + use<> {
-        self.connection().into_iter().chain(self.left_behind)
+        self.connection().into_iter().chain(self.stale_connection)
     }
 
     /// The connection to this server that owns the session.
@@ -85,11 +94,11 @@ impl TrackedSession {
             expires_at,
             bucket: expires_at,
             owner,
-            left_behind: None,
+            stale_connection: None,
             closing: false,
             since: Zxid::ZERO,
             local: false,
-            spoken_for: false,
+            is_presumed_active: false,
         }
     }
 }
@@ -110,6 +119,13 @@ impl Sessions {
             ended_in_order: VecDeque::new(),
             buckets: BTreeMap::new(),
         }
+    }
+
+    /// Checks the invariants that take constant time.
+    pub(crate) fn check(&self) {
+        let count = self.ended.len();
+        assert_eq!(count, self.ended_in_order.len(), "ended sessions differ");
+        assert!(count <= MAX_ENDED_SESSIONS, "too many ended sessions");
     }
 
     /// Starts tracking a session, with its full timeout from now.
@@ -140,12 +156,12 @@ impl Sessions {
         }
     }
 
-    /// Turns a local session into a global one. `attended` tells whether another server decides
-    /// from now on when it expires.
-    pub(crate) fn make_global(&mut self, session: SessionId, attended: bool) {
+    /// Turns a local session into a global one. With `leader_tracks_expiry`, this server stops
+    /// tracking when it expires.
+    pub(crate) fn make_global(&mut self, session: SessionId, leader_tracks_expiry: bool) {
         if let Some(tracked) = self.live.get_mut(&session) {
             tracked.local = false;
-            if attended {
+            if leader_tracks_expiry {
                 tracked.expires_at = Time(u64::MAX);
             }
         }
@@ -171,30 +187,31 @@ impl Sessions {
         })
     }
 
-    /// Forgets the global sessions of other servers' clients, and what the last leader had decided
-    /// about the rest. Returns the connections from which a session has moved.
+    /// Prepares for a new leader: drops the global sessions that aren't connected to this server,
+    /// and resets the expiry time and `closing` flag of the other global ones. Returns the stale
+    /// connections of moved sessions, which the caller must close.
     pub(crate) fn keep_connected(&mut self) -> Vec<ConnId> {
         let mut moved = Vec::new();
         self.live.retain(|_, tracked| {
-            moved.extend(tracked.left_behind.take());
+            moved.extend(tracked.stale_connection.take());
             if !tracked.local {
                 (tracked.expires_at, tracked.bucket) = (Time(u64::MAX), Time(u64::MAX));
                 tracked.closing = false;
             }
             tracked.local || tracked.connection().is_some()
         });
-        // The table's order isn't deterministic.
+        // Sort, because the hash map's iteration order isn't deterministic.
         moved.sort_unstable();
         moved
     }
 
-    /// The session is moving to another server. Returns a connection that must be closed, because
-    /// only one is remembered.
+    /// Marks the connection of a session that is moving away as stale. Only one stale connection is
+    /// kept per session, so this returns the previous one, which the caller must close.
     pub(crate) fn move_away(&mut self, session: SessionId) -> Option<ConnId> {
         let tracked = self.live.get_mut(&session)?;
         let conn = tracked.connection()?;
         tracked.owner = None;
-        tracked.left_behind.replace(conn)
+        tracked.stale_connection.replace(conn)
     }
 
     /// The number of local sessions.
@@ -203,17 +220,22 @@ impl Sessions {
         self.live.values().filter(|tracked| tracked.local).count()
     }
 
-    /// Adds the session of one of this server's clients, when another server decides when it
-    /// expires.
-    pub(crate) fn attend(&mut self, session: SessionId, timeout_ms: i32, owner: Option<Owner>) {
+    /// Adds a session without an expiry time. Used on a learner, whose leader expires sessions, and
+    /// on a server that can't write.
+    pub(crate) fn track_without_expiry(
+        &mut self,
+        session: SessionId,
+        timeout_ms: i32,
+        owner: Option<Owner>,
+    ) {
         let mut tracked = TrackedSession::new(timeout_ms, Time(u64::MAX), owner);
-        tracked.left_behind = self.find(session).and_then(|it| it.left_behind);
+        tracked.stale_connection = self.find(session).and_then(|it| it.stale_connection);
         self.live.insert(session, tracked);
     }
 
     /// Sets the zxid up to which the session's transactions belong to requests that it sent through
     /// another server.
-    pub(crate) fn begin_after(&mut self, session: SessionId, since: Zxid) {
+    pub(crate) fn set_since(&mut self, session: SessionId, since: Zxid) {
         if let Some(tracked) = self.live.get_mut(&session) {
             tracked.since = since;
         }
@@ -253,25 +275,26 @@ impl Sessions {
         if let Some(tracked) = self.live.get_mut(&session) {
             let expires_at = bucket(self.tick_ms, at, tracked.timeout_ms);
             tracked.expires_at = tracked.expires_at.max(expires_at);
-            tracked.spoken_for = false;
+            tracked.is_presumed_active = false;
         }
     }
 
     /// Extends all sessions by a time in which this server couldn't receive anything.
-    pub(crate) fn excuse_silence(&mut self, missed_ms: u64) {
+    pub(crate) fn extend_deadlines(&mut self, missed_ms: u64) {
         for tracked in self.live.values_mut() {
             // The session moves to its new bucket when the old one is due.
             tracked.expires_at = Time(tracked.expires_at.0.saturating_add(missed_ms));
         }
     }
 
-    /// Returns the sessions of this server's clients that another server expires, with their
-    /// timeouts. Each one is returned only once until its client sends something. Otherwise, the
-    /// session of a dead client would never expire on a server that is paused often.
-    pub(crate) fn speak_for_connected(&mut self) -> impl Iterator<Item = (SessionId, i32)> + '_ {
+    /// Returns the connected global sessions and their timeouts, which a learner reports as active
+    /// after a process pause. Each session is returned only once until its client sends something.
+    /// Otherwise the session of a dead client would never expire on a server that is paused often.
+    pub(crate) fn presume_active(&mut self) -> impl Iterator<Item = (SessionId, i32)> + '_ {
         self.live.iter_mut().filter_map(|(session, tracked)| {
-            let is_here = !tracked.local && tracked.connection().is_some();
-            let is_new = is_here && !core::mem::replace(&mut tracked.spoken_for, is_here);
+            let is_connected = !tracked.local && tracked.connection().is_some();
+            let is_new =
+                is_connected && !core::mem::replace(&mut tracked.is_presumed_active, is_connected);
             is_new.then_some((*session, tracked.timeout_ms))
         })
     }
@@ -282,7 +305,7 @@ impl Sessions {
             tracked
                 .owner
                 .take_if(|owner| *owner == Owner::Connection(conn));
-            tracked.left_behind.take_if(|left| *left == conn);
+            tracked.stale_connection.take_if(|left| *left == conn);
         }
     }
 
@@ -298,7 +321,7 @@ impl Sessions {
         let tracked = self.live.remove(&session)?;
         if !tracked.local && self.ended.insert(session) {
             self.ended_in_order.push_back(session);
-            if self.ended_in_order.len() > ENDED_REMEMBERED
+            if self.ended_in_order.len() > MAX_ENDED_SESSIONS
                 && let Some(oldest) = self.ended_in_order.pop_front()
             {
                 self.ended.remove(&oldest);
@@ -328,10 +351,10 @@ impl Sessions {
         while let Some(entry) = self.buckets.first_entry()
             && *entry.key() <= now
         {
-            let (come_up, held) = entry.remove_entry();
-            for session in held {
+            let (due_at, sessions) = entry.remove_entry();
+            for session in sessions {
                 let tracked = self.live.get_mut(&session);
-                let Some(tracked) = tracked.filter(|tracked| tracked.bucket == come_up) else {
+                let Some(tracked) = tracked.filter(|tracked| tracked.bucket == due_at) else {
                     continue;
                 };
                 if tracked.expires_at > now {
@@ -341,7 +364,8 @@ impl Sessions {
                         self.buckets.entry(bucket).or_default().push(session);
                     }
                 } else if let Some(until) = leased_until(tracked).filter(|until| *until > now) {
-                    // A late report may release the session sooner.
+                    // Check again within a tick: a late activity report from the learner may show
+                    // that its lease no longer protects the session.
                     tracked.bucket = until.min(bucket(self.tick_ms, now, 0));
                     self.buckets
                         .entry(tracked.bucket)
@@ -368,8 +392,8 @@ impl Sessions {
         self.live.is_empty()
     }
 
-    /// The sessions for which `wanted` returns true, by the time at which they expire. Used for
-    /// `dump`.
+    /// The sessions for which `wanted` returns true, by the time at which they expire. Used for the
+    /// admin command `dump`.
     #[must_use]
     pub fn by_expiry(
         &self,
@@ -457,7 +481,7 @@ mod tests {
             sessions.remove(id);
             assert!(sessions.has_ended(id));
         }
-        assert_eq!(sessions.ended.len(), ENDED_REMEMBERED);
+        assert_eq!(sessions.ended.len(), MAX_ENDED_SESSIONS);
     }
 
     #[test]

@@ -2,31 +2,41 @@
 //! random, so that the servers of an ensemble don't all take their snapshots at the same time.
 //! Java: `SyncRequestProcessor.shouldSnapshot`.
 
-/// Replaying a record takes as long as loading a few znodes, so with this many znodes for each record
-/// of the log, a start takes up to half as long again.
+/// A large tree may log one record per this many znodes between snapshots. Replaying a record takes
+/// as long as loading a few znodes, so the replay adds at most about 50 % to the startup time.
 const ZNODES_PER_RECORD: u64 = 10;
 
+/// Counts appended records, and decides when to roll the log and take a snapshot.
 #[derive(Debug)]
 pub(crate) struct SnapshotSchedule {
     count_limit: u64,
     bytes_limit: u64,
+    /// The state of the random number generator.
     random: u64,
+    /// The number of records since the log was last rolled.
     count: u64,
+    /// The number of bytes since the log was last rolled.
     bytes: u64,
+    /// The log is rolled when `count` exceeds this random threshold.
     count_due: u64,
+    /// The log is rolled when `bytes` exceeds this random threshold.
     bytes_due: u64,
-    /// The size of the tree, if it counts.
+    /// The number of znodes; 0 unless the snapshot interval scales with the size of the tree.
     znodes: u64,
     /// The records and bytes in finished log files since the last complete snapshot began.
     logged: (u64, u64),
     /// The part of `logged` that the running snapshot contains.
+    ///
+    /// Invariant: neither number exceeds its counterpart in `logged`.
     covered: (u64, u64),
-    /// The records and bytes that the start has replayed, until they are counted.
+    /// The records and bytes replayed at startup, until `on_serving` counts them.
     replayed: (u64, u64),
-    /// The random part of the number of records for a large tree.
-    phase: u64,
-    under_way: bool,
-    /// Another snapshot must follow the running one.
+    /// A random number that varies the snapshot interval of a large tree.
+    jitter: u64,
+    is_running: bool,
+    /// Whether another snapshot must follow the running one.
+    ///
+    /// Invariant: only set while a snapshot is running.
     is_outdated: bool,
 }
 
@@ -45,23 +55,36 @@ impl SnapshotSchedule {
             logged: (0, 0),
             covered: (0, 0),
             replayed: (0, 0),
-            phase: seed,
-            under_way: false,
+            jitter: seed,
+            is_running: false,
             is_outdated: false,
         };
-        this.draw();
+        this.start_interval();
         this
     }
 
-    fn draw(&mut self) {
+    /// Checks the invariants.
+    pub(crate) fn check(&self) {
+        assert!(
+            self.covered.0 <= self.logged.0 && self.covered.1 <= self.logged.1,
+            "the snapshot covers more than was logged"
+        );
+        assert!(
+            self.is_running || !self.is_outdated,
+            "a snapshot is queued, but none is running"
+        );
+    }
+
+    /// Resets the counters, and picks new thresholds between half of each limit and the limit.
+    fn start_interval(&mut self) {
         self.count = 0;
         self.bytes = 0;
-        self.count_due = self.count_limit / 2 + self.below(self.count_limit / 2);
-        self.bytes_due = self.bytes_limit / 2 + self.below(self.bytes_limit / 2);
+        self.count_due = self.count_limit / 2 + self.random_below(self.count_limit / 2);
+        self.bytes_due = self.bytes_limit / 2 + self.random_below(self.bytes_limit / 2);
     }
 
     /// A random number below `n` (0 if `n` is 0), from xorshift64.
-    fn below(&mut self, n: u64) -> u64 {
+    fn random_below(&mut self, n: u64) -> u64 {
         self.random ^= self.random << 13;
         self.random ^= self.random >> 7;
         self.random ^= self.random << 17;
@@ -76,18 +99,18 @@ impl SnapshotSchedule {
             self.count > self.count_due || (self.bytes_limit > 0 && self.bytes > self.bytes_due);
         if due {
             self.logged = (self.logged.0 + self.count, self.logged.1 + self.bytes);
-            self.draw();
+            self.start_interval();
         }
         due
     }
 
-    /// Notes what the start has found after the newest snapshot.
+    /// Stores how many records and bytes were replayed from the log at startup.
     pub(crate) const fn set_replayed(&mut self, records: u64, bytes: u64) {
         self.replayed = (records, bytes);
     }
 
-    /// Counts the replayed records. Before the server serves, it couldn't take the snapshot that they
-    /// make due.
+    /// Adds the replayed records to the counters. This waits until the server is serving, because a
+    /// snapshot that became due earlier would be skipped.
     pub(crate) fn on_serving(&mut self) {
         let (count, bytes) = core::mem::take(&mut self.replayed);
         self.count += count;
@@ -106,37 +129,37 @@ impl SnapshotSchedule {
 
     /// Whether the log has grown enough to write the whole tree again. Otherwise the snapshots of a
     /// large tree would follow each other without a break.
-    // Compat: C-349
+    // Compat: C-349 Apache ZooKeeper's interval doesn't depend on the size of the tree.
     pub(crate) const fn is_worthwhile(&self) -> bool {
         let (limit, (count, bytes)) = (self.znodes / ZNODES_PER_RECORD, self.logged);
         limit <= self.count_limit
-            || count > limit / 2 + limit / 2 * (self.phase % 100) / 100
+            || count > limit / 2 + limit / 2 * (self.jitter % 100) / 100
             || (self.bytes_limit > 0 && bytes > self.bytes_limit / 2)
     }
 
     /// Returns whether a snapshot can start now, and marks it as running.
     pub(crate) fn try_start(&mut self) -> bool {
-        if !self.under_way {
+        if !self.is_running {
             self.covered = self.logged;
         }
-        !core::mem::replace(&mut self.under_way, true)
+        !core::mem::replace(&mut self.is_running, true)
     }
 
-    /// Like [`Self::try_start`], for a snapshot that must contain the latest changes: if an earlier one
-    /// is still being written, another one follows it.
-    pub(crate) fn start_or_repeat(&mut self) -> bool {
-        self.is_outdated = self.under_way;
+    /// Like [`Self::try_start`], for a snapshot that must contain the latest changes: if an earlier
+    /// one is still being written, another one follows it.
+    pub(crate) fn start_or_queue(&mut self) -> bool {
+        self.is_outdated = self.is_running;
         self.try_start()
     }
 
     /// Marks the running snapshot as finished. Returns whether another one must follow.
-    pub(crate) fn ended(&mut self, is_written: bool) -> bool {
+    pub(crate) fn on_ended(&mut self, is_written: bool) -> bool {
         let (count, bytes) = core::mem::take(&mut self.covered);
         if is_written {
             self.logged = (self.logged.0 - count, self.logged.1 - bytes);
-            self.phase = self.random;
+            self.jitter = self.random;
         }
-        self.under_way = false;
+        self.is_running = false;
         core::mem::take(&mut self.is_outdated)
     }
 }
@@ -197,9 +220,9 @@ mod tests {
     fn a_failed_snapshot_is_repeated_with_the_next_log_file() {
         let mut schedule = of_a_large_tree();
         assert!(records_until_snapshot(&mut schedule) > 5_000);
-        schedule.ended(false);
+        schedule.on_ended(false);
         assert!(records_until_snapshot(&mut schedule) <= 101);
-        schedule.ended(true);
+        schedule.on_ended(true);
         assert!(records_until_snapshot(&mut schedule) > 5_000);
     }
 
@@ -208,12 +231,12 @@ mod tests {
         let mut snapshotting = SnapshotSchedule::new(2, 0, 1);
         assert!(snapshotting.try_start());
         assert!(!snapshotting.try_start());
-        assert!(!snapshotting.ended(true));
+        assert!(!snapshotting.on_ended(true));
         assert!(snapshotting.try_start());
-        assert!(!snapshotting.start_or_repeat());
-        assert!(snapshotting.ended(true));
-        assert!(snapshotting.start_or_repeat());
-        assert!(!snapshotting.ended(true));
+        assert!(!snapshotting.start_or_queue());
+        assert!(snapshotting.on_ended(true));
+        assert!(snapshotting.start_or_queue());
+        assert!(!snapshotting.on_ended(true));
     }
 
     #[test]
@@ -223,7 +246,7 @@ mod tests {
             schedule.set_znodes(znodes);
             let mut takes = || {
                 let is_due = schedule.on_append(record_bytes) && schedule.is_worthwhile();
-                is_due && schedule.try_start() && !schedule.ended(true)
+                is_due && schedule.try_start() && !schedule.on_ended(true)
             };
             (0..100_000).filter(|_| takes()).count()
         };

@@ -3,13 +3,13 @@
 mod catching_up;
 mod digests;
 mod elections;
-mod ending;
+mod end_session;
 mod leader;
 mod learner;
 mod leases;
 mod local_sessions;
+mod process_pause;
 mod read_index;
-mod standstill;
 mod taking_over;
 
 use alloc::sync::Arc;
@@ -30,8 +30,8 @@ use roo_proto::txn::{self, Txn, TxnDigest, TxnHeader};
 use roo_state::prepare::PrepareRules;
 use roo_state::rules::Rules;
 use roo_state::state::{Change, State};
-use roo_zab::Standing;
-use roo_zab::config::{Config as ZabConfig, ListedEnsemble, RecoveredState};
+use roo_zab::RecoveryStatus;
+use roo_zab::config::{Config as ZabConfig, ConfiguredEnsemble, RecoveredState};
 use roo_zab::effect::{FileEffect, LinkEffect};
 use roo_zab::message::{LinkId, PeerKind, PeerState, Vote};
 use roo_zab::{Message, Notification, Proposal, Zab};
@@ -117,7 +117,7 @@ fn zab(me: ServerId, listed: Option<Arc<Ensemble>>) -> Zab {
         force_snapshot_sync: false,
         reconfig_enabled: false,
         last_counter: u32::MAX,
-        is_guest: false,
+        is_unlisted_observer: false,
     };
     let recovered = RecoveredState {
         accepted_epoch: 0,
@@ -130,7 +130,7 @@ fn zab(me: ServerId, listed: Option<Arc<Ensemble>>) -> Zab {
         recovering: None,
         is_forced: false,
         witnessed: WitnessedZxids::new(),
-        listed: listed.map(|ensemble| ListedEnsemble {
+        configured: listed.map(|ensemble| ConfiguredEnsemble {
             ensemble,
             has_served: true,
         }),
@@ -186,7 +186,7 @@ impl Deliveries for Clients {
         self.applied += 1;
     }
 
-    fn must_rest(&self) -> bool {
+    fn should_yield(&self) -> bool {
         self.pause_after.is_some_and(|count| self.applied >= count)
     }
 
@@ -257,7 +257,7 @@ impl Server {
                 round: 1,
                 state,
                 ensemble: ensemble(),
-                had: None,
+                highest_known_position: None,
                 witnessed: Zxid::ZERO,
                 report: None,
             };
@@ -266,7 +266,7 @@ impl Server {
         self.zab(roo_zab::Event::LinkOpened { link: self.link });
         self.receive(Message::LeaderInfo {
             epoch,
-            in_force: None,
+            active: None,
             kind,
         });
     }
@@ -312,7 +312,7 @@ impl Server {
             round: 1,
             state: PeerState::Looking,
             ensemble: ensemble(),
-            had: None,
+            highest_known_position: None,
             witnessed: Zxid::ZERO,
             report: None,
         };
@@ -324,10 +324,10 @@ impl Server {
             accepted_epoch: 0,
             config_version: 0,
             observer: false,
-            standing: Standing::Intact,
+            recovery_status: RecoveryStatus::Intact,
             kind: PeerKind::RooKeeper,
             priority: 1,
-            listed,
+            configured: listed,
         });
         this.receive(Message::AckEpoch {
             current_epoch: Some(0),
@@ -428,7 +428,10 @@ impl Server {
                     self.zab(roo_zab::Event::EpochDurable { which, epoch });
                 }
                 Effect::InstallSnapshot { .. } => {
-                    assert!(!self.replica.role().serves(), "clients see half a state");
+                    assert!(
+                        !self.replica.role().is_serving(),
+                        "clients see half a state"
+                    );
                 }
                 Effect::SendSnapshot { link } => snapshots.push(link),
                 Effect::Link(LinkEffect::Close { link, why }) => self.cut.push((link, why)),

@@ -35,21 +35,21 @@ impl Default for Providers {
 }
 
 pub(crate) const SASL: &str = "sasl";
-/// The user with all permissions that ACLs give to users of the scheme `sasl`.
+/// The SASL user that matches every ACL entry of the scheme `sasl`.
 pub(crate) const SASL_SUPER: &str = "super";
 
-/// Like [`State::permits`](crate::state::State::permits), for a list without an index. An
-/// empty list permits everything.
+/// Whether `acl` grants any of `perms` to any of `ids`, by a linear scan. An empty ACL permits
+/// everything.
 #[must_use]
 pub fn permits(acl: &[Acl], perms: i32, ids: &[Id]) -> bool {
     acl.is_empty()
         || ids.iter().any(|id| id.scheme == "super")
         || acl
             .iter()
-            .any(|entry| entry.perms & perms != 0 && names_one_of(&entry.id, ids))
+            .any(|entry| entry.perms & perms != 0 && matches_any_id(&entry.id, ids))
 }
 
-fn names_one_of(expected: &Id, ids: &[Id]) -> bool {
+fn matches_any_id(expected: &Id, ids: &[Id]) -> bool {
     if expected.scheme == "world" {
         return expected.id == "anyone";
     }
@@ -109,21 +109,21 @@ fn parse_v6(text: &str) -> Option<IpAddr> {
     if halves.next().is_some() {
         return None;
     }
-    let given = head.clone().count() + tail.clone().map_or(0, Iterator::count);
-    if (tail.is_some() && given >= 8) || (tail.is_none() && given != 8) {
+    let group_count = head.clone().count() + tail.clone().map_or(0, Iterator::count);
+    if (tail.is_some() && group_count >= 8) || (tail.is_none() && group_count != 8) {
         return None;
     }
     let mut address = [0u16; 8];
     let (from, to) = address.split_at_mut_checked(head.clone().count())?;
-    let skipped = 8 - given;
-    let places = from.iter_mut().chain(to.iter_mut().skip(skipped));
-    for (place, segment) in places.zip(head.chain(tail.into_iter().flatten())) {
+    let skipped = 8 - group_count;
+    let groups = from.iter_mut().chain(to.iter_mut().skip(skipped));
+    for (group, segment) in groups.zip(head.chain(tail.into_iter().flatten())) {
         if segment.encode_utf16().count() > 4 {
             return None;
         }
         let value = i32::from_str_radix(segment, 16).ok()?;
         // For a negative number, only the lower 16 bits count.
-        *place = u16::try_from(value & 0xFFFF).ok()?;
+        *group = u16::try_from(value & 0xFFFF).ok()?;
     }
     Some(IpAddr::from(address))
 }
@@ -144,7 +144,7 @@ pub fn address_matches(address: &str, network: &str) -> bool {
     network.is_ipv4() == address.is_ipv4() && prefix(network, bits) == prefix(address, bits)
 }
 
-/// The first bits of an address.
+/// The first `bits` bits of an address.
 pub(crate) fn prefix(address: IpAddr, bits: u32) -> u128 {
     let (address, width) = match address {
         IpAddr::V4(address) => (u128::from(address.to_bits()), 32),
@@ -188,13 +188,13 @@ fn is_authenticated(scheme: &str, providers: Providers) -> bool {
 
 /// The entries without duplicates. Long lists use a hash set instead of comparing all pairs.
 fn distinct<'a, 'r>(
-    asked: &'a [RequestAcl<'r>],
+    requested: &'a [RequestAcl<'r>],
 ) -> impl Iterator<Item = &'a RequestAcl<'r>> + use<'a, 'r> {
-    const FEW: usize = 8;
+    const MAX_LINEAR_SEARCH: usize = 8;
     let mut seen = HashSet::new();
-    asked.iter().enumerate().filter_map(move |(at, entry)| {
-        let is_new = if asked.len() <= FEW {
-            !asked.iter().take(at).any(|earlier| earlier == entry)
+    requested.iter().enumerate().filter_map(move |(at, entry)| {
+        let is_new = if requested.len() <= MAX_LINEAR_SEARCH {
+            !requested.iter().take(at).any(|earlier| earlier == entry)
         } else {
             seen.insert(entry)
         };
@@ -214,46 +214,47 @@ fn entry_bytes(id: &Id) -> usize {
 /// INVALID_ACL; MARSHALLING_ERROR if a required id is null; BAD_ARGUMENTS if the list becomes too
 /// long.
 pub fn resolve(
-    asked: Option<&[RequestAcl<'_>]>,
+    requested: Option<&[RequestAcl<'_>]>,
     ids: &[Id],
     providers: Providers,
     max_bytes: usize,
 ) -> Result<Vec<Acl>, ErrorCode> {
-    let asked = asked.unwrap_or_default();
-    if asked.is_empty() {
+    let requested = requested.unwrap_or_default();
+    if requested.is_empty() {
         return Err(ErrorCode::INVALID_ACL);
     }
-    let own = || {
+    let client_ids = || {
         ids.iter()
             .filter(|id| is_authenticated(&id.scheme, providers))
     };
-    let mut own_bytes = None;
+    let mut client_ids_bytes = None;
     let mut budget = max_bytes;
-    let mut list = Vec::with_capacity(asked.len());
-    for entry in distinct(asked) {
+    let mut list = Vec::with_capacity(requested.len());
+    for entry in distinct(requested) {
         let scheme = entry.scheme.as_deref().ok_or(ErrorCode::INVALID_ACL)?;
         if scheme == "auth" {
             // Limit: each `auth` entry adds all of the client's identities, so the size is checked
             // before the list grows.
-            let bytes = *own_bytes.get_or_insert_with(|| own().map(entry_bytes).sum());
+            let bytes =
+                *client_ids_bytes.get_or_insert_with(|| client_ids().map(entry_bytes).sum());
             if bytes == 0 {
                 return Err(ErrorCode::INVALID_ACL);
             }
             budget = budget.checked_sub(bytes).ok_or(ErrorCode::BAD_ARGUMENTS)?;
-            list.extend(own().map(|id| Acl {
+            list.extend(client_ids().map(|id| Acl {
                 perms: entry.perms,
                 id: id.clone(),
             }));
             continue;
         }
         let id = entry.id.as_deref();
-        let known = match scheme {
+        let requires_id = match scheme {
             "world" | "ip" => true,
             "digest" => providers.digest,
             SASL => providers.sasl,
             _ => false,
         };
-        if known && id.is_none() {
+        if requires_id && id.is_none() {
             return Err(ErrorCode::MARSHALLING_ERROR);
         }
         let id = id.unwrap_or_default();
@@ -473,8 +474,9 @@ mod tests {
         let mut state = State::new(crate::rules::Rules::default(), 0);
         let acl = [Acl::new(PERM_READ, "sasl", "any")];
         let (bob, eve) = ([Id::new("sasl", "bob")], [Id::new("digest", "any")]);
-        let admits =
-            |state: &State, ids: &[Id]| state.admits(ids, |ids| permits(&acl, PERM_READ, ids));
+        let admits = |state: &State, ids: &[Id]| {
+            state.check_with_rules(ids, |ids| permits(&acl, PERM_READ, ids))
+        };
         assert!(!admits(&state, &bob));
         state.rules.any_sasl_user = Some(Id::new("sasl", "any"));
         assert!(admits(&state, &bob));
@@ -487,7 +489,7 @@ mod tests {
         let (stranger, owner) = ([Id::new("ip", "::1")], [Id::new("digest", "u:h")]);
         let root = [Id::new("super", "")];
         let may = |state: &State, ids: &[Id]| {
-            (state.permits_everything(ids), state.shows_everything(ids))
+            (state.permits_everything(ids), state.may_read_snapshot(ids))
         };
         assert_eq!(may(&state, &stranger), (true, true));
         let mut add = |path: &str, acl: &[Acl]| {

@@ -11,28 +11,30 @@ use roo_proto::acl::{Acl, Id};
 use crate::access::{SASL_SUPER, parse_address, parse_network, prefix};
 
 /// Lists up to this length are compared entry by entry.
-const SHORT: usize = 16;
+const MAX_UNINDEXED_LEN: usize = 16;
 
 /// An index over a long ACL. The list itself is stored elsewhere and passed to each check.
 #[derive(Debug)]
 pub(crate) struct AclIndex {
     /// Permissions of `world:anyone`.
     world: i32,
-    /// Permissions of all identities of the scheme `sasl`.
+    /// The union of the permissions of all `sasl` entries, which the SASL super user gets.
     sasl: i32,
     hasher: DefaultHashBuilder,
-    /// Position of an identity's first entry, and the permissions of all its entries.
+    /// For each identity that is matched exactly: the index of its first entry in the list, and the
+    /// union of the permissions of its entries.
     exact: HashTable<(u32, i32)>,
-    networks: BTreeMap<Width, HashMap<u128, i32>>,
+    /// The permissions of `ip` entries, by prefix length and network prefix.
+    networks: BTreeMap<PrefixLength, HashMap<u128, i32>>,
 }
 
-/// Address family (IPv4 or not) and prefix length of a network.
-type Width = (bool, u32);
+/// Whether a network is IPv4, and its prefix length in bits.
+type PrefixLength = (bool, u32);
 
 impl AclIndex {
     /// The index of a list; `None` if the list is short.
-    pub(crate) fn of(list: &[Acl]) -> Option<Self> {
-        if list.len() <= SHORT {
+    pub(crate) fn build(list: &[Acl]) -> Option<Self> {
+        if list.len() <= MAX_UNINDEXED_LEN {
             return None;
         }
         let mut this = Self {
@@ -69,7 +71,7 @@ impl AclIndex {
         let hash = hasher.hash_one(&entry.id);
         let found = self
             .exact
-            .find_mut(hash, |(known, _)| is_at(list, *known, &entry.id));
+            .find_mut(hash, |(position, _)| has_id_at(list, *position, &entry.id));
         if let Some((_, perms)) = found {
             *perms |= entry.perms;
             return;
@@ -91,8 +93,8 @@ impl AclIndex {
                 "sasl" if id.id == SASL_SUPER => self.sasl & perms != 0,
                 _ => {
                     let hash = self.hasher.hash_one(id);
-                    let found = self.exact.find(hash, |(at, _)| is_at(list, *at, id));
-                    found.is_some_and(|(_, given)| given & perms != 0)
+                    let found = self.exact.find(hash, |(at, _)| has_id_at(list, *at, id));
+                    found.is_some_and(|(_, granted)| granted & perms != 0)
                 }
             })
     }
@@ -101,17 +103,17 @@ impl AclIndex {
         let Some(address) = parse_address(address) else {
             return 0;
         };
-        let of_family = self
+        let same_family = self
             .networks
             .iter()
             .filter(|((is_v4, _), _)| *is_v4 == address.is_ipv4());
-        of_family.fold(0, |perms, ((_, bits), networks)| {
+        same_family.fold(0, |perms, ((_, bits), networks)| {
             perms | networks.get(&prefix(address, *bits)).copied().unwrap_or(0)
         })
     }
 }
 
-fn is_at(list: &[Acl], at: u32, id: &Id) -> bool {
+fn has_id_at(list: &[Acl], at: u32, id: &Id) -> bool {
     list.get(at as usize).is_some_and(|entry| entry.id == *id)
 }
 
@@ -127,7 +129,7 @@ mod tests {
         let mut list: Vec<Acl> = (0..40)
             .map(|n| Acl::new(1 << (n % 5), "digest", &format!("user{}:x", n % 30)))
             .collect();
-        assert!(AclIndex::of(&list[..SHORT]).is_none());
+        assert!(AclIndex::build(&list[..MAX_UNINDEXED_LEN]).is_none());
         for (perms, network) in [
             (1, "10.0.0.0/8"),
             (2, "10.1.2.3"),
@@ -139,7 +141,7 @@ mod tests {
         }
         list.push(Acl::new(2, "sasl", "bob"));
         list.push(Acl::new(8, "sasl", "eve"));
-        let index = AclIndex::of(&list).unwrap();
+        let index = AclIndex::build(&list).unwrap();
         let ids = [
             Id::new("sasl", "bob"),
             Id::new("sasl", "super"),
@@ -161,7 +163,7 @@ mod tests {
             }
         }
         list.push(Acl::new(4, "world", "anyone"));
-        let index = AclIndex::of(&list).unwrap();
+        let index = AclIndex::build(&list).unwrap();
         assert!(index.permits(&list, 4, &[]) && !index.permits(&list, 8, &[]));
     }
 }

@@ -15,8 +15,8 @@ use crate::acl_index::AclIndex;
 pub struct AclId(u32);
 
 impl AclId {
-    /// The ACL with key -1 in files, which permits everything to everyone. Only system nodes have
-    /// it. If a client uses the same list, that becomes an ordinary ACL.
+    /// The ACL with key -1 in snapshots, which permits everything to everyone. Only system nodes
+    /// have this id. An identical list from a client is interned like any other ACL.
     pub const OPEN: Self = Self(0);
 }
 
@@ -37,12 +37,14 @@ struct Entry {
     bytes: u64,
 }
 
+/// A reference-counted set of distinct ACLs, indexed by [`AclId`].
 #[derive(Debug)]
 pub struct AclTable {
     entries: Vec<Option<Entry>>,
     free: Vec<u32>,
     by_list: HashMap<Arc<[Acl]>, AclId>,
-    /// The copies of other tables' ACLs, which aren't in `by_list`.
+    /// The ACLs that were copied from another table, by the memory address of their shared list.
+    /// They aren't in `by_list`.
     by_address: HashMap<usize, AclId>,
     open: Arc<[Acl]>,
     /// ACLs without references. They can still be looked up until [`AclTable::sweep`].
@@ -54,9 +56,9 @@ pub struct AclTable {
 
 /// The approximate memory for a list in bytes.
 fn bytes_of(list: &[Acl]) -> u64 {
-    /// The size of an entry without its strings, including its place in an index.
-    const ENTRY: usize = 120;
-    let entry = |acl: &Acl| ENTRY + acl.id.scheme.len() + acl.id.id.len();
+    /// The size of an entry without its strings, including its share of an `AclIndex`.
+    const ENTRY_BYTES: usize = 120;
+    let entry = |acl: &Acl| ENTRY_BYTES + acl.id.scheme.len() + acl.id.id.len();
     list.iter().map(entry).sum::<usize>() as u64
 }
 
@@ -87,7 +89,7 @@ impl Entry {
                 .filter(anyone)
                 .fold(0, |perms, acl| perms | acl.perms)
         };
-        let index = AclIndex::of(&list).map(Arc::new);
+        let index = AclIndex::build(&list).map(Arc::new);
         Self {
             bytes: bytes_of(&list),
             list,
@@ -98,7 +100,7 @@ impl Entry {
         }
     }
 
-    /// Identifies the list for as long as this entry keeps it alive.
+    /// The memory address of the list, which is unique while this entry keeps the list alive.
     fn address(&self) -> usize {
         Arc::as_ptr(&self.list).addr()
     }
@@ -170,7 +172,7 @@ impl AclTable {
     }
 
     /// Whether only one node has this ACL.
-    pub(crate) fn is_of_one_node(&self, id: AclId) -> bool {
+    pub(crate) fn has_single_reference(&self, id: AclId) -> bool {
         self.entry(id).is_some_and(|entry| entry.references == 1)
     }
 
@@ -187,15 +189,15 @@ impl AclTable {
         id
     }
 
-    /// Like [`AclTable::acquire`], for an ACL of another table. It shares that table's list and index,
-    /// so it takes no longer for a long list.
+    /// Copies the ACL `id` from the table `from`, and adds a reference to the copy. The list and
+    /// its index are shared, so this takes constant time.
     pub(crate) fn acquire_copy(&mut self, from: &Self, id: AclId) -> AclId {
         let Some(original) = from.entry(id).filter(|_| id != AclId::OPEN) else {
             return AclId::OPEN;
         };
-        let known = self.by_address.get(&original.address()).copied();
-        let copy = known.unwrap_or_else(|| {
-            let copy = self.place(Entry {
+        let existing = self.by_address.get(&original.address()).copied();
+        let copy = existing.unwrap_or_else(|| {
+            let copy = self.insert_entry(Entry {
                 references: 0,
                 ..original.clone()
             });
@@ -216,13 +218,13 @@ impl AclTable {
     /// Inserts a list from a file with its key, but without a reference.
     pub(crate) fn insert(&mut self, list: Arc<[Acl]>, key: i64) -> AclId {
         self.next_key = self.next_key.max(key.saturating_add(1));
-        let id = self.place(Entry::new(Arc::clone(&list), key));
+        let id = self.insert_entry(Entry::new(Arc::clone(&list), key));
         self.by_list.insert(list, id);
         id
     }
 
     /// Puts an entry into a free slot.
-    fn place(&mut self, entry: Entry) -> AclId {
+    fn insert_entry(&mut self, entry: Entry) -> AclId {
         self.bytes += entry.bytes;
         let id = match self.free.pop() {
             Some(slot) => AclId(slot),

@@ -20,7 +20,7 @@ use roo_proto::reply::WriteResult;
 use roo_proto::stat::StatPersisted;
 use roo_proto::txn::{CreateTxn, NEXT_CVERSION, Txn, TxnHeader};
 
-use crate::history::Applied;
+use crate::change_buffer::AppliedChange;
 use crate::quota::QuotaOp;
 use crate::state::{AppliedTxn, Change, Outcome, State};
 use crate::tree::{MAX_NAME, NewNode, NodeId, NodeKind, ROOT, kind_of};
@@ -31,9 +31,10 @@ type ApplyResult = Result<WriteResult, ErrorCode>;
 pub type ChangeSink<'a> = dyn FnMut(&State, Change) + 'a;
 
 impl State {
-    /// Applies a transaction, and adds the changes that clients may watch to `changes`. The paths of a
-    /// session's ephemeral nodes can be far larger than the tree, so use [`State::apply_with`] for
-    /// the transactions of clients.
+    /// Applies a transaction, and appends the changes that clients may watch to `changes`.
+    ///
+    /// When a session ends, the full paths of its ephemeral nodes can take far more memory than the
+    /// tree. Use [`State::apply_with`], which doesn't collect them, for transactions from clients.
     pub fn apply(&mut self, header: &TxnHeader, txn: Txn, changes: &mut Vec<Change>) -> AppliedTxn {
         self.apply_with(header, txn, &mut |_, change| changes.push(change))
     }
@@ -100,8 +101,10 @@ impl State {
         let is_refused = matches!(txn, Txn::Error(_));
         let result = self.execute(header, txn, on_change);
         if result.is_err() && !is_refused {
-            // The state comes from a snapshot that already contains this change, or later ones.
-            self.history.forget(header.zxid);
+            // A valid transaction only fails if the state came from a snapshot that already
+            // contains it, or later changes. The change can't be recorded then, so the change
+            // buffer has a gap.
+            self.change_buffer.invalidate_upto(header.zxid);
         }
         result
     }
@@ -144,7 +147,7 @@ impl State {
                 data,
                 version,
             } => {
-                let data = data.map(for_clients);
+                let data = data.map(client_config_text);
                 let done = self.set_data(header, path, data.as_deref(), version, on_change)?;
                 Ok(match done {
                     WriteResult::Changed { stat, .. } => WriteResult::Reconfigured {
@@ -167,13 +170,13 @@ impl State {
 
     fn set_acl(&mut self, zxid: Zxid, path: &str, acl: &Arc<[Acl]>, version: i32) -> ApplyResult {
         let node = self.tree.find(path).ok_or(ErrorCode::NO_NODE)?;
-        let applied = Applied {
+        let applied = AppliedChange {
             old_acl: Some(self.tree.acl_id(node)),
-            ..Applied::of(zxid, ChangeKind::AclChanged, path, Some(node))
+            ..AppliedChange::new(zxid, ChangeKind::AclChanged, path, Some(node))
         };
         self.tree.set_acl(node, acl);
         self.tree.change_stat(node, |stat| stat.aversion = version);
-        self.history.record(&self.tree, applied);
+        self.change_buffer.record(&self.tree, applied);
         Ok(WriteResult::Changed {
             op: op_code::SET_ACL,
             stat: self.tree.stat(node),
@@ -197,8 +200,8 @@ impl State {
         let (parent_path, name) = path::split(&path).ok_or(ErrorCode::NO_NODE)?;
         let parent = self.tree.find(parent_path).ok_or(ErrorCode::NO_NODE)?;
         if name.len() > MAX_NAME || (path != "/" && !path::is_loadable(&path)) {
-            // No server writes such a transaction. A snapshot couldn't contain the node, and a
-            // second path to the same node would change its digest.
+            // Only a damaged log contains such a path. Reject it: a snapshot with the node couldn't
+            // be loaded, and a second spelling of a path would change the node's digest.
             return Err(ErrorCode::BAD_ARGUMENTS);
         }
         if let Some(node) = self.tree.find(&path) {
@@ -228,22 +231,23 @@ impl State {
         };
         let node = self.tree.insert(parent, &new);
         // Return the stat before the quota's counts are written, which may change this node.
-        let made = self.tree.stat(node);
+        let created_stat = self.tree.stat(node);
         let bytes = data.as_ref().map_or(0, Bytes::len);
         self.on_created_for_quota(&path);
         let ephemeral = self.is_ephemeral(owner);
-        let more = QuotaOp::Create { bytes, ephemeral }.usage();
-        self.count_for_quota(&path, more);
+        let delta = QuotaOp::Create { bytes, ephemeral }.usage();
+        self.count_for_quota(&path, delta);
         let result = if op == op_code::CREATE {
             WriteResult::Created { path: path.clone() }
         } else {
             WriteResult::CreatedStat {
                 path: path.clone(),
-                stat: made,
+                stat: created_stat,
             }
         };
-        let applied = Applied::of(header.zxid, ChangeKind::Created, &path, Some(node));
-        self.history.record(&self.tree, applied.below(parent));
+        let applied = AppliedChange::new(header.zxid, ChangeKind::Created, &path, Some(node));
+        self.change_buffer
+            .record(&self.tree, applied.with_parent(parent));
         let parent_acl = self.tree.acl_id(parent);
         on_change(
             self,
@@ -258,11 +262,11 @@ impl State {
         Ok(result)
     }
 
-    /// Raises the number of children ever created. Until it overflows, it never decreases, so applying
-    /// an old transaction again can't lead to duplicate sequence numbers.
+    /// Raises a parent's `cversion`, the number of children ever created. It only decreases when it
+    /// wraps around, so replaying an old transaction can't lead to duplicate sequence numbers.
     fn raise_cversion(&mut self, parent: NodeId, cversion: i32, zxid: Zxid) {
         let current = self.tree.persisted(parent).cversion;
-        // Compat: C-224
+        // Compat: C-224 the counter wraps around, where Apache ZooKeeper's stays at `i32::MAX`.
         let overflows = cversion == NEXT_CVERSION && current == i32::MAX;
         let cversion = if cversion == NEXT_CVERSION {
             current.wrapping_add(1)
@@ -314,11 +318,12 @@ impl State {
         self.tree.remove(node);
         self.on_deleted_for_quota(&path);
         self.count_for_quota(&path, created.usage().negated());
-        let applied = Applied {
+        let applied = AppliedChange {
             old_acl: Some(acl),
-            ..Applied::of(zxid, ChangeKind::Deleted, &path, None)
+            ..AppliedChange::new(zxid, ChangeKind::Deleted, &path, None)
         };
-        self.history.record(&self.tree, applied.below(parent));
+        self.change_buffer
+            .record(&self.tree, applied.with_parent(parent));
         on_change(
             self,
             Change::Deleted {
@@ -354,8 +359,8 @@ impl State {
         });
         self.on_changed_for_quota(&path);
         self.count_for_quota(&path, op.usage());
-        let applied = Applied::of(header.zxid, ChangeKind::DataChanged, &path, Some(node));
-        self.history.record(&self.tree, applied);
+        let applied = AppliedChange::new(header.zxid, ChangeKind::DataChanged, &path, Some(node));
+        self.change_buffer.record(&self.tree, applied);
         on_change(
             self,
             Change::DataChanged {
@@ -374,10 +379,10 @@ impl State {
         &mut self,
         session: SessionId,
         zxid: Zxid,
-        listed: Vec<String>,
+        ephemeral_paths: Vec<String>,
         on_change: &mut ChangeSink<'_>,
     ) {
-        for path in listed {
+        for path in ephemeral_paths {
             // If the node doesn't exist, an earlier transaction has already deleted it.
             let _ = self.delete(path, zxid, op_code::DELETE, on_change);
         }
@@ -398,11 +403,12 @@ impl State {
     }
 }
 
-/// The text of an ensemble in a transaction, as clients see it. Apache's servers read the
-/// transaction, so it can't have the ports that only clients need.
-fn for_clients(text: Bytes) -> Bytes {
-    let read = str::from_utf8(&text).ok();
-    match read.and_then(|text| Ensemble::parse(text).ok()) {
+/// Converts the ensemble text in a reconfig transaction to the form in /zookeeper/config, which has
+/// the placeholder election ports that Java clients need. The transaction omits those, because
+/// Apache ZooKeeper's servers read it.
+fn client_config_text(text: Bytes) -> Bytes {
+    let utf8 = str::from_utf8(&text).ok();
+    match utf8.and_then(|text| Ensemble::parse(text).ok()) {
         Some(ensemble) => ensemble.client_text().into(),
         None => text,
     }

@@ -26,7 +26,7 @@ pub(crate) fn node_digest(content_crc: u32, stat: &StatPersisted) -> u32 {
 /// The digest of a node with this path, data and stat. The root's path is "".
 pub(crate) fn of_node(path: &str, data: Option<&[u8]>, stat: &StatPersisted) -> u32 {
     // The CRC of a few hundred bytes in one piece takes half as long as that of its parts.
-    let mut whole = [0; 384];
+    let mut buffer = [0; 384];
     let words = words(stat);
     let parts = [
         path.as_bytes(),
@@ -35,13 +35,13 @@ pub(crate) fn of_node(path: &str, data: Option<&[u8]>, stat: &StatPersisted) -> 
     ];
     let mut len = 0;
     for part in parts {
-        let Some(place) = whole.get_mut(len..len + part.len()) else {
+        let Some(target) = buffer.get_mut(len..len + part.len()) else {
             return node_digest(content_crc(path, data), stat);
         };
-        place.copy_from_slice(part);
+        target.copy_from_slice(part);
         len += part.len();
     }
-    crc32fast::hash(whole.get(..len).unwrap_or_default())
+    crc32fast::hash(buffer.get(..len).unwrap_or_default())
 }
 
 /// The digest of a node after only its stat has changed from `old` to `new`. `before` is its old
@@ -49,23 +49,23 @@ pub(crate) fn of_node(path: &str, data: Option<&[u8]>, stat: &StatPersisted) -> 
 ///
 /// A CRC is linear: the CRCs of two inputs with the same length differ by the CRC of their
 /// difference, whatever comes before them. So path and data needn't be hashed again, which saves
-/// half of the work for a parent.
-pub(crate) fn restated(before: u32, old: &StatPersisted, new: &StatPersisted) -> u32 {
-    // Leading zeros don't affect the CRC of a difference, and 64 bytes are processed in larger
-    // steps.
+/// half of the work of updating a parent when a child is created or deleted.
+pub(crate) fn after_stat_change(before: u32, old: &StatPersisted, new: &StatPersisted) -> u32 {
+    // Pad the 60 bytes of a stat to 64, which are faster to hash. Leading zeros don't affect the
+    // result.
     let mut difference = [[0; 4]; WORDS + 1];
     let (old, new) = (words(old), words(new));
     for (word, (old, new)) in difference.iter_mut().skip(1).zip(old.iter().zip(&new)) {
         *word = (u32::from_ne_bytes(*old) ^ u32::from_ne_bytes(*new)).to_ne_bytes();
     }
-    before ^ crc32fast::hash(difference.as_flattened()) ^ NO_DIFFERENCE
+    before ^ crc32fast::hash(difference.as_flattened()) ^ CRC_OF_ZEROS
 }
 
 /// The number of 4-byte words in a stat.
 const WORDS: usize = 15;
 
 /// The CRC of 64 zero bytes.
-const NO_DIFFERENCE: u32 = 0x758d_6336;
+const CRC_OF_ZEROS: u32 = 0x758d_6336;
 
 /// The words of a stat, as they are hashed. Filling an array of a fixed size without a loop is
 /// faster: hashing byte by byte took a fifth of all instructions of a setData.
@@ -101,7 +101,7 @@ const fn halves(number: i64) -> [[u8; 4]; 2] {
 }
 
 /// Whether a node is part of the digest. Nodes below `/zookeeper` aren't.
-pub(crate) fn counts(path: &str) -> bool {
+pub(crate) fn includes_path(path: &str) -> bool {
     path == path::ZOOKEEPER || !path::is_under(path, path::ZOOKEEPER)
 }
 
@@ -140,7 +140,7 @@ mod tests {
                 let mut new = old;
                 change(&mut new);
                 let expected = node_digest(content, &new);
-                let restated = restated(node_digest(content, &old), &old, &new);
+                let restated = after_stat_change(node_digest(content, &old), &old, &new);
                 assert_eq!(restated, expected, "change {number}");
             }
         }
@@ -148,7 +148,7 @@ mod tests {
 
     #[test]
     fn nodes_below_zookeeper_do_not_count() {
-        assert!(counts("/") && counts("/zookeeper") && counts("/zookeepers"));
-        assert!(!counts("/zookeeper/quota") && !counts("/zookeeper/config"));
+        assert!(includes_path("/") && includes_path("/zookeeper") && includes_path("/zookeepers"));
+        assert!(!includes_path("/zookeeper/quota") && !includes_path("/zookeeper/config"));
     }
 }

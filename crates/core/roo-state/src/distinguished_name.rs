@@ -1,7 +1,7 @@
-//! Recognises the names in ids of the scheme `x509`, such as `CN=alice,O=Example`. Java:
-//! `X500Principal(String)`.
+//! Validates the X.500 distinguished names in ACL ids of the scheme `x509`, such as
+//! `CN=alice,O=Example`. Java: `X500Principal(String)`.
 
-/// The attributes that Java knows by name, besides numbers such as `1.2.840.113549.1.9.1`.
+/// The attribute keywords that Java accepts, in addition to OIDs such as `1.2.840.113549.1.9.1`.
 const KEYWORDS: [&str; 21] = [
     "CN",
     "C",
@@ -29,13 +29,13 @@ const KEYWORDS: [&str; 21] = [
 /// Whether Java accepts this text as a distinguished name. An empty one is fine.
 pub(crate) fn is_valid(name: &str) -> bool {
     let (mut in_quotes, mut after_backslash) = (false, false);
-    let separates = |c: char| {
-        let is_plain = !after_backslash;
-        in_quotes ^= c == '"' && is_plain;
-        after_backslash = c == '\\' && is_plain;
-        is_plain && !in_quotes && matches!(c, ',' | ';' | '+')
+    let is_separator = |c: char| {
+        let is_unescaped = !after_backslash;
+        in_quotes ^= c == '"' && is_unescaped;
+        after_backslash = c == '\\' && is_unescaped;
+        is_unescaped && !in_quotes && matches!(c, ',' | ';' | '+')
     };
-    name.is_empty() || name.split(separates).all(is_attribute)
+    name.is_empty() || name.split(is_separator).all(is_attribute)
 }
 
 fn is_attribute(part: &str) -> bool {
@@ -46,20 +46,20 @@ fn is_attribute(part: &str) -> bool {
 }
 
 fn is_keyword(keyword: &str) -> bool {
-    let mut known = KEYWORDS.iter();
-    if known.any(|known| known.eq_ignore_ascii_case(keyword)) {
+    let mut names = KEYWORDS.iter();
+    if names.any(|name| name.eq_ignore_ascii_case(keyword)) {
         return true;
     }
-    let number = match keyword.split_at_checked(4) {
+    let oid = match keyword.split_at_checked(4) {
         Some((prefix, rest)) if prefix.eq_ignore_ascii_case("OID.") => rest,
         _ => keyword,
     };
     let is_number = |text: &str| !text.is_empty() && text.bytes().all(|b| b.is_ascii_digit());
-    let mut numbers = number.split('.');
-    let root = numbers
+    let mut numbers = oid.split('.');
+    let has_valid_root = numbers
         .next()
         .is_some_and(|it| ["0", "1", "2"].contains(&it));
-    root && number.contains('.') && numbers.all(is_number)
+    has_valid_root && oid.contains('.') && numbers.all(is_number)
 }
 
 fn is_value(value: &str) -> bool {

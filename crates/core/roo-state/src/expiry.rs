@@ -16,11 +16,11 @@ pub struct ExpiryRules {
     pub max_never_used_ms: i64,
 }
 
-/// How many containers and TTL nodes to check at a time. No writes are possible in the meantime.
-const MOST_VISITED: usize = 20_000;
+/// The maximum number of nodes that one search examines. Writes are blocked while it runs.
+const MAX_VISITED: usize = 20_000;
 
 /// A search pauses once the paths that it has found are this long in total.
-const MOST_PATH_BYTES: usize = 1024 * 1024;
+const MAX_PATH_BYTES: usize = 1024 * 1024;
 
 /// The result of [`candidates`].
 #[derive(Debug, PartialEq, Eq)]
@@ -43,17 +43,17 @@ pub fn candidates(
 ) -> ExpiredNodes {
     let mut paths = Vec::new();
     let (mut visited, mut bytes) = (0, 0);
-    for id in state.tree.collectable(after) {
+    for id in state.tree.expirable_nodes(after) {
         if paths.len() == limit {
             break;
         }
         visited += 1;
-        if is_due(state, id, now, rules) {
+        if is_expired(state, id, now, rules) {
             let path = state.tree.path_of(id);
             bytes += path.len();
             paths.push(path);
         }
-        if visited == MOST_VISITED || bytes >= MOST_PATH_BYTES {
+        if visited == MAX_VISITED || bytes >= MAX_PATH_BYTES {
             let next = Some(id);
             return ExpiredNodes { paths, next };
         }
@@ -61,7 +61,7 @@ pub fn candidates(
     ExpiredNodes { paths, next: None }
 }
 
-fn is_due(state: &State, id: NodeId, now: WallTime, rules: &ExpiryRules) -> bool {
+fn is_expired(state: &State, id: NodeId, now: WallTime, rules: &ExpiryRules) -> bool {
     if state.tree.num_children(id) > 0 {
         return false;
     }
@@ -183,7 +183,7 @@ mod tests {
     #[test]
     fn long_searches_are_done_in_steps() {
         let mut state = fresh();
-        let count = MOST_VISITED + 5;
+        let count = MAX_VISITED + 5;
         for number in 0..count {
             let path = alloc::format!("/{number}");
             apply(&mut state, Txn::CreateContainer(node(&path, -1)), 0);
@@ -193,7 +193,7 @@ mod tests {
         };
         let search = |after| candidates(&state, WallTime(9), &rules, usize::MAX, after);
         let first = search(None);
-        assert_eq!(first.paths.len(), MOST_VISITED);
+        assert_eq!(first.paths.len(), MAX_VISITED);
         let second = search(first.next);
         assert_eq!((second.paths.len(), second.next), (5, None));
     }
@@ -201,7 +201,7 @@ mod tests {
     #[test]
     fn nodes_below_a_long_name_are_found_a_few_at_a_time() {
         let mut state = fresh();
-        let top = alloc::format!("/{}", "n".repeat(MOST_PATH_BYTES / 2));
+        let top = alloc::format!("/{}", "n".repeat(MAX_PATH_BYTES / 2));
         testing::create(&mut state, testing::node(&top), 0);
         for child in 0..3 {
             let node = testing::node(&alloc::format!("{top}/{child}"));

@@ -12,7 +12,7 @@
 //! - [`quota`] and [`expiry`]: quotas, containers and TTL nodes
 //! - [`read`] and [`listing`]: read requests
 //! - [`watch`][]: watches
-//! - [`history`][]: the latest changes, for clients that have missed them
+//! - [`change_buffer`][]: the latest changes, for clients that have missed them
 //! - `digest` and [`snapshot`]: checksums and snapshot files
 #![no_std]
 #![forbid(unsafe_code)]
@@ -24,10 +24,10 @@ pub mod access;
 mod acl_index;
 pub mod acl_table;
 pub mod apply;
+pub mod change_buffer;
 mod digest;
 mod distinguished_name;
 pub mod expiry;
-pub mod history;
 pub mod listing;
 pub mod pending;
 mod permissions;

@@ -12,11 +12,12 @@ use crate::read::put_count_at;
 use crate::state::State;
 use crate::tree::NodeId;
 
+/// Collects the names of a node's children in several steps.
 #[derive(Debug)]
 pub struct Listing {
     node: NodeId,
     /// The zxids of the node's creation and of the last change to its children.
-    stamp: (i64, i64),
+    children_version: (i64, i64),
     next: Option<NodeId>,
     names: Vec<u8>,
     /// How often collecting has started again.
@@ -31,23 +32,23 @@ impl Listing {
         jute::put_count(&mut names, state.tree.num_children(node) as usize);
         Self {
             node,
-            stamp: stamp(state, node),
+            children_version: children_version(state, node),
             next: state.tree.child_ids(node).next(),
             names,
             restarts: 0,
         }
     }
 
-    /// Collects up to `most` more names of this node's children. Returns whether there are more.
-    pub fn collect(&mut self, state: &State, node: NodeId, most: usize) -> bool {
-        if (self.node, self.stamp) != (node, stamp(state, node)) {
+    /// Collects up to `limit` more names of this node's children. Returns whether there are more.
+    pub fn collect(&mut self, state: &State, node: NodeId, limit: usize) -> bool {
+        if (self.node, self.children_version) != (node, children_version(state, node)) {
             let restarts = self.restarts + 1;
             *self = Self {
                 restarts,
                 ..Self::new(state, node)
             };
         }
-        for _ in 0..most {
+        for _ in 0..limit {
             let Some(child) = self.next else {
                 return false;
             };
@@ -75,7 +76,9 @@ impl Listing {
 #[derive(Debug)]
 pub struct EphemeralSearch {
     session: SessionId,
+    /// The number of ephemeral nodes that the session had when the search started.
     owned: usize,
+    /// The last node that has been checked.
     after: Option<NodeId>,
     found: usize,
     paths: Vec<u8>,
@@ -98,17 +101,18 @@ impl EphemeralSearch {
         }
     }
 
-    /// Checks up to `most` more ephemeral nodes. Returns whether there are more.
-    pub fn collect(&mut self, state: &State, prefix: Option<&str>, most: usize) -> bool {
+    /// Checks up to `limit` more ephemeral nodes. Returns whether there are more.
+    pub fn collect(&mut self, state: &State, prefix: Option<&str>, limit: usize) -> bool {
         if self.owned != state.tree.count_ephemerals_of(self.session) {
             *self = Self::new(state, self.session);
         }
         let prefix = prefix.unwrap_or_default();
         // Java's `trim` removes all ASCII control characters and spaces, but no other whitespace.
-        let all = matches!(prefix.trim_matches(|letter| letter <= ' '), "" | "/");
-        let prefix = if all { "" } else { prefix };
+        let matches_all = matches!(prefix.trim_matches(|letter| letter <= ' '), "" | "/");
+        let prefix = if matches_all { "" } else { prefix };
         let add = |path: &[u8]| {
-            // Compat: C-132 the paths below a long name can be far larger than the tree.
+            // Compat: C-132 the reply's size is limited. Each path repeats its ancestors' names, so
+            // the list can be far larger than the tree.
             self.is_too_long |=
                 self.paths.len() + path.len() > state.rules.reads.max_response_bytes;
             if !self.is_too_long {
@@ -117,7 +121,7 @@ impl EphemeralSearch {
             }
         };
         let (tree, after) = (&state.tree, self.after);
-        self.after = tree.each_ephemeral(self.session, prefix.as_bytes(), after, most, add);
+        self.after = tree.each_ephemeral(self.session, prefix.as_bytes(), after, limit, add);
         put_count_at(&mut self.paths, 0, self.found);
         self.after.is_some() && !self.is_too_long
     }
@@ -134,7 +138,7 @@ impl EphemeralSearch {
     }
 }
 
-fn stamp(state: &State, node: NodeId) -> (i64, i64) {
+fn children_version(state: &State, node: NodeId) -> (i64, i64) {
     let stat = state.tree.persisted(node);
     (stat.czxid, stat.pzxid)
 }

@@ -35,7 +35,7 @@ pub(crate) enum PendingAcl {
 
 impl PendingAcl {
     pub(crate) fn new(list: &Arc<[Acl]>) -> Self {
-        Self::New(Arc::clone(list), AclIndex::of(list).map(Arc::new))
+        Self::New(Arc::clone(list), AclIndex::build(list).map(Arc::new))
     }
 }
 
@@ -76,7 +76,7 @@ impl PendingNode {
     pub(crate) fn permits(&self, state: &State, perms: i32, ids: &[Id]) -> bool {
         match &self.acl {
             PendingAcl::Stored(acl) => state.permits(*acl, perms, ids),
-            PendingAcl::New(list, index) => state.admits(ids, |ids| match index {
+            PendingAcl::New(list, index) => state.check_with_rules(ids, |ids| match index {
                 Some(index) => index.permits(list, perms, ids),
                 None => access::permits(list, perms, ids),
             }),
@@ -84,6 +84,7 @@ impl PendingNode {
     }
 }
 
+/// The latest pending change of one node.
 #[derive(Debug)]
 struct Record {
     zxid: Zxid,
@@ -94,7 +95,7 @@ struct Record {
 }
 
 impl Record {
-    /// The owner stored with the node: a session, a mark for the node's type, or 0.
+    /// The node's `ephemeral_owner`: a session id, the encoding of a container or TTL node, or 0.
     fn owner(&self) -> i64 {
         self.node
             .as_ref()
@@ -103,7 +104,7 @@ impl Record {
 }
 
 /// Updates the number of pending nodes that a session owns, after removing a record.
-fn disown(owners: &mut HashMap<i64, u32>, record: &Record) {
+fn decrement_owner_count(owners: &mut HashMap<i64, u32>, record: &Record) {
     if record.owner() != 0
         && let Entry::Occupied(mut owned) = owners.entry(record.owner())
     {
@@ -127,11 +128,11 @@ impl<'a> PreviousNode<'a> {
         state: &'a State,
         ended: &VecDeque<(Zxid, SessionId)>,
         parents: &'a BTreeMap<NodeId, Record>,
-        place: &'a Entry<'_, Arc<str>, Record, DefaultHashBuilder>,
+        entry: &'a Entry<'_, Arc<str>, Record, DefaultHashBuilder>,
         node: Option<&PendingNode>,
     ) -> Self {
-        let vacant = match place {
-            Entry::Occupied(known) => return Self::Pending(known.get()),
+        let vacant = match entry {
+            Entry::Occupied(occupied) => return Self::Pending(occupied.get()),
             Entry::Vacant(vacant) => vacant,
         };
         let applied = match node.map_or(AppliedNode::Unknown, |node| node.applied) {
@@ -153,7 +154,7 @@ impl<'a> PreviousNode<'a> {
     }
 
     /// The node's contribution to the tree's digest.
-    fn share(&self) -> u64 {
+    fn digest_contribution(&self) -> u64 {
         match self {
             Self::Pending(record) => record.digest,
             Self::Applied(state, id) => state.tree.digest_of(*id),
@@ -162,7 +163,7 @@ impl<'a> PreviousNode<'a> {
     }
 
     /// The node's digest after the change.
-    fn digest_of(&self, node: &PendingNode) -> u32 {
+    fn digest_after(&self, node: &PendingNode) -> u32 {
         if let Some(crc) = node.content_crc {
             return digest::node_digest(crc, &node.stat);
         }
@@ -171,11 +172,11 @@ impl<'a> PreviousNode<'a> {
             Self::Applied(state, id) => Some(state.tree.persisted(*id)),
             Self::Absent => None,
         };
-        // The contribution is a CRC, so it fits. A new node always has a `content_crc`, so it never
-        // gets here.
+        // The contribution is a CRC-32, so the cast loses nothing. `stat` is never `None` here,
+        // because a new node always has a `content_crc`.
         #[allow(clippy::cast_possible_truncation)]
         stat.map_or(0, |stat| {
-            digest::restated(self.share() as u32, &stat, &node.stat)
+            digest::after_stat_change(self.digest_contribution() as u32, &stat, &node.stat)
         })
     }
 }
@@ -192,10 +193,10 @@ struct StagedChanges {
 
 impl StagedChanges {
     /// Up to this many changes, a linear search is used.
-    const FEW: usize = 8;
+    const MAX_LINEAR_SEARCH: usize = 8;
 
     fn position(&self, path: &str) -> Option<usize> {
-        if self.changes.len() > Self::FEW {
+        if self.changes.len() > Self::MAX_LINEAR_SEARCH {
             return self.index.get(path).copied();
         }
         self.changes.iter().position(|(at, _)| **at == *path)
@@ -207,15 +208,15 @@ impl StagedChanges {
     }
 
     fn put(&mut self, path: &str, node: Option<PendingNode>) {
-        let place = self.position(path).and_then(|at| self.changes.get_mut(at));
-        if let Some((_, place)) = place {
-            *place = node;
+        let existing = self.position(path).and_then(|at| self.changes.get_mut(at));
+        if let Some((_, existing)) = existing {
+            *existing = node;
             return;
         }
         self.changes.push((path.into(), node));
-        if self.changes.len() > Self::FEW {
-            let known = self.index.len();
-            for (at, (path, _)) in self.changes.iter().enumerate().skip(known) {
+        if self.changes.len() > Self::MAX_LINEAR_SEARCH {
+            let indexed = self.index.len();
+            for (at, (path, _)) in self.changes.iter().enumerate().skip(indexed) {
                 self.index.insert(Arc::clone(path), at);
             }
         }
@@ -227,6 +228,7 @@ impl StagedChanges {
     }
 }
 
+/// The changes of all transactions that are prepared but not yet applied.
 #[derive(Debug, Default)]
 pub struct Overlay {
     nodes: HashMap<Arc<str>, Record>,
@@ -238,21 +240,27 @@ pub struct Overlay {
     /// Sessions whose end is pending. Their ephemeral nodes in the applied tree count as deleted,
     /// unless they have records of their own.
     ended: VecDeque<(Zxid, SessionId)>,
-    /// The session that the current request ends, and the sum of the digests of these nodes.
+    /// The session that the current request ends, and the sum of the digests of its ephemeral nodes
+    /// that have no records.
     ending: Option<(SessionId, u64)>,
-    /// The records of applied nodes whose only pending change is that ending sessions delete their
-    /// children. No request has named these nodes, so nothing limits the total length of their paths.
-    /// A record in `nodes` is always newer, so an id can't be reused while it's in here.
+    /// The records of applied nodes whose only pending change is the loss of ephemeral children at
+    /// the end of a session. They are keyed by id, because no request size limits the total length
+    /// of their paths.
+    ///
+    /// A record of the same node in `nodes` is always newer. So the node's deletion is applied, and
+    /// its id reused, only after its record here has been removed.
     parents: BTreeMap<NodeId, Record>,
     /// The keys of `parents` for each transaction, to remove their records once it's applied.
     parent_order: VecDeque<(Zxid, NodeId)>,
-    /// What the current request adds to `parents`, and whether each node counts for the digest.
+    /// The current request's additions to `parents`, each with whether the node is part of the
+    /// digest.
     staged_parents: Vec<(NodeId, PendingNode, bool)>,
     /// The tree's digest after all pending changes.
     digest: u64,
-    /// Whether the numbers of sequential nodes go on after `i32::MAX`. All servers must know that.
+    /// Whether sequence numbers wrap around after `i32::MAX`. Only set this if all servers support
+    /// it.
     pub may_overflow: bool,
-    /// What the changes add to the counts of quotas.
+    /// The quota usage of the pending changes.
     pub(crate) usage: PendingUsage,
 }
 
@@ -263,7 +271,7 @@ impl Overlay {
     }
 
     /// Removes all changes up to `zxid`, which has been applied.
-    pub fn applied(&mut self, zxid: Zxid) {
+    pub fn on_applied(&mut self, zxid: Zxid) {
         while self.ended.pop_front_if(|(at, _)| *at <= zxid).is_some() {}
         while let Some((at, id)) = self.parent_order.pop_front_if(|(at, _)| *at <= zxid) {
             if self
@@ -274,7 +282,7 @@ impl Overlay {
                 self.parents.remove(&id);
             }
         }
-        self.usage.applied(zxid);
+        self.usage.on_applied(zxid);
         while let Some((at, _)) = self.order.front()
             && *at <= zxid
             && let Some((at, path)) = self.order.pop_front()
@@ -283,7 +291,7 @@ impl Overlay {
             if let Entry::Occupied(record) = self.nodes.entry(path)
                 && record.get().zxid == at
             {
-                disown(&mut self.owners, &record.remove());
+                decrement_owner_count(&mut self.owners, &record.remove());
             }
         }
     }
@@ -324,7 +332,8 @@ impl Overlay {
         }
     }
 
-    /// The nodes below `top` that exist only in changes that haven't been applied, by their parents.
+    /// The nodes below `top` that exist only in changes that haven't been applied, by their
+    /// parents.
     pub(crate) fn created_below<'a>(
         &'a self,
         state: &State,
@@ -359,7 +368,8 @@ impl Overlay {
         if self.has_staged(path) || self.nodes.contains_key(path) {
             self.stage(path, Some(node));
         } else {
-            self.staged_parents.push((id, node, digest::counts(path)));
+            self.staged_parents
+                .push((id, node, digest::includes_path(path)));
         }
     }
 
@@ -374,26 +384,28 @@ impl Overlay {
     /// Turns the staged changes into pending changes of the transaction `zxid`.
     pub(crate) fn commit_stage(&mut self, state: &State, zxid: Zxid) {
         for (path, node) in self.staged.changes.drain(..) {
-            let counts = state.rules.digest && digest::counts(&path);
-            let place = self.nodes.entry(path);
-            let before = PreviousNode::of(state, &self.ended, &self.parents, &place, node.as_ref());
+            let is_in_digest = state.rules.digest && digest::includes_path(&path);
+            let entry = self.nodes.entry(path);
+            let before = PreviousNode::of(state, &self.ended, &self.parents, &entry, node.as_ref());
             let digest = match &node {
-                Some(node) if counts => u64::from(before.digest_of(node)),
+                Some(node) if is_in_digest => u64::from(before.digest_after(node)),
                 _ => 0,
             };
             self.digest = self
                 .digest
-                .wrapping_sub(before.share())
+                .wrapping_sub(before.digest_contribution())
                 .wrapping_add(digest);
-            self.order.push_back((zxid, Arc::clone(place.key())));
+            self.order.push_back((zxid, Arc::clone(entry.key())));
             let record = Record { zxid, node, digest };
             if record.owner() != 0 {
                 *self.owners.entry(record.owner()).or_default() += 1;
             }
-            match place {
-                Entry::Occupied(mut place) => disown(&mut self.owners, &place.insert(record)),
-                Entry::Vacant(place) => {
-                    place.insert(record);
+            match entry {
+                Entry::Occupied(mut entry) => {
+                    decrement_owner_count(&mut self.owners, &entry.insert(record))
+                }
+                Entry::Vacant(entry) => {
+                    entry.insert(record);
                 }
             }
         }
@@ -407,16 +419,16 @@ impl Overlay {
     }
 
     fn commit_parents(&mut self, state: &State, zxid: Zxid) {
-        for (id, node, counts) in core::mem::take(&mut self.staged_parents) {
+        for (id, node, is_in_digest) in core::mem::take(&mut self.staged_parents) {
             let before = PreviousNode::by_id(state, &self.parents, id);
-            let digest = if state.rules.digest && counts {
-                u64::from(before.digest_of(&node))
+            let digest = if state.rules.digest && is_in_digest {
+                u64::from(before.digest_after(&node))
             } else {
                 0
             };
             self.digest = self
                 .digest
-                .wrapping_sub(before.share())
+                .wrapping_sub(before.digest_contribution())
                 .wrapping_add(digest);
             let node = Some(node);
             self.parents.insert(id, Record { zxid, node, digest });
@@ -425,7 +437,7 @@ impl Overlay {
     }
 
     /// A session's ephemeral nodes that have pending changes.
-    pub(crate) fn ephemerals_in_flight(&self, session: SessionId) -> Vec<Arc<str>> {
+    pub(crate) fn pending_ephemerals(&self, session: SessionId) -> Vec<Arc<str>> {
         if !self.owners.contains_key(&session.0) {
             return Vec::new();
         }
@@ -434,14 +446,14 @@ impl Overlay {
         owned.map(|(path, _)| Arc::clone(path)).collect()
     }
 
-    /// A session's other ephemeral nodes, which have no pending changes. There are none if the
-    /// session's end is already pending, because a client has asked for it twice.
-    pub(crate) fn ephemerals_at_rest(&self, state: &State, session: SessionId) -> Vec<NodeId> {
+    /// A session's ephemeral nodes that have no pending changes. Empty if the session's end is
+    /// already pending, which happens when a client closes it twice.
+    pub(crate) fn unchanged_ephemerals(&self, state: &State, session: SessionId) -> Vec<NodeId> {
         if self.ended.iter().any(|(_, ended)| *ended == session) {
             return Vec::new();
         }
         let mut path = Vec::new();
-        let mut is_at_rest = |id: &NodeId| {
+        let mut is_unchanged = |id: &NodeId| {
             path.clear();
             state.tree.put_path(*id, &mut path);
             let path = core::str::from_utf8(&path).unwrap_or_default();
@@ -451,7 +463,7 @@ impl Overlay {
         if self.nodes.is_empty() {
             return owned.collect();
         }
-        owned.filter(|id| is_at_rest(id)).collect()
+        owned.filter(|id| is_unchanged(id)).collect()
     }
 
     /// Stages the end of a session. Its ephemeral nodes without pending changes are deleted without

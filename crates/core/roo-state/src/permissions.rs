@@ -1,4 +1,4 @@
-//! What identities may do with the nodes of a state.
+//! Permission checks against the ACLs in a [`State`], for one node or for the whole tree.
 
 use roo_proto::acl::{Id, PERM_ADMIN, PERM_CREATE, PERM_DELETE, PERM_READ, PERM_WRITE};
 use roo_proto::path;
@@ -13,13 +13,14 @@ impl State {
     #[must_use]
     pub fn permits(&self, acl: AclId, perms: i32, ids: &[Id]) -> bool {
         self.tree.acls.world_perms(acl) & perms != 0
-            || self.admits(ids, |ids| self.tree.acls.permits(acl, perms, ids))
+            || self.check_with_rules(ids, |ids| self.tree.acls.permits(acl, perms, ids))
     }
 
-    /// Like [`State::permits`], for an ACL of the history.
-    pub(crate) fn permitted(&self, acl: AclId, perms: i32, ids: &[Id]) -> bool {
-        let acls = &self.history.acls;
-        acls.world_perms(acl) & perms != 0 || self.admits(ids, |ids| acls.permits(acl, perms, ids))
+    /// Like [`State::permits`], but `acl` refers to the change buffer's ACL table.
+    pub(crate) fn permits_buffered(&self, acl: AclId, perms: i32, ids: &[Id]) -> bool {
+        let acls = &self.change_buffer.acls;
+        acls.world_perms(acl) & perms != 0
+            || self.check_with_rules(ids, |ids| acls.permits(acl, perms, ids))
     }
 
     /// Whether these identities have all permissions on every node. Then no ACL protects anything
@@ -31,18 +32,19 @@ impl State {
             .tree
             .find(path::CONFIG)
             .map(|node| self.tree.acl_id(node));
-        // Clients change this node with reconfig, for which they don't need its permissions.
-        let is_config = |acl| config == Some(acl) && self.tree.acls.is_of_one_node(acl);
+        // Ignore the ACL of /zookeeper/config, which is read-only by default, unless other nodes
+        // share it.
+        let is_config = |acl| config == Some(acl) && self.tree.acls.has_single_reference(acl);
         self.tree
             .acls
             .in_use()
             .all(|acl| has_all(acl) || is_config(acl))
     }
 
-    /// Whether these identities may see a whole snapshot: they need all permissions on the root, READ
-    /// on every node, and ADMIN where an ACL contains hashes of passwords.
+    /// Whether these identities may see a whole snapshot: they need all permissions on the root,
+    /// READ on every node, and ADMIN where an ACL contains hashes of passwords.
     #[must_use]
-    pub fn shows_everything(&self, ids: &[Id]) -> bool {
+    pub fn may_read_snapshot(&self, ids: &[Id]) -> bool {
         let (acls, root) = (&self.tree.acls, self.tree.acl_id(self.root()));
         let has_digest = |acl| {
             acls.list(acl)
@@ -56,13 +58,19 @@ impl State {
         ALL_PERMS.iter().all(|perm| self.permits(root, *perm, ids)) && acls.in_use().all(may_see)
     }
 
-    /// Whether an ACL permits a request. `check` checks it for a list of identities.
-    pub(crate) fn admits(&self, ids: &[Id], check: impl Fn(&[Id]) -> bool) -> bool {
-        let stands_for =
-            |any: &Id| ids.iter().any(|id| id.scheme == SASL) && check(core::slice::from_ref(any));
+    /// Runs `check`, which tests an ACL against a list of identities, while honouring the settings
+    /// `skip_acl` and `any_sasl_user`.
+    pub(crate) fn check_with_rules(&self, ids: &[Id], check: impl Fn(&[Id]) -> bool) -> bool {
+        let permits_any_sasl_user = |wildcard: &Id| {
+            ids.iter().any(|id| id.scheme == SASL) && check(core::slice::from_ref(wildcard))
+        };
         self.rules.skip_acl
             || check(ids)
-            || self.rules.any_sasl_user.as_ref().is_some_and(stands_for)
+            || self
+                .rules
+                .any_sasl_user
+                .as_ref()
+                .is_some_and(permits_any_sasl_user)
     }
 }
 

@@ -37,8 +37,8 @@ pub struct PrepareRules {
     pub reconfig_enabled: bool,
     /// Whether the transaction that ends a session lists the deleted nodes.
     pub close_session_lists_paths: bool,
-    /// Limit for that list in bytes. A longer list is omitted, because the record would be too long
-    /// to read back.
+    /// The maximum size in bytes of the list of deleted paths in the transaction that ends a
+    /// session. A longer list is omitted, because the record would be too long to read back.
     pub max_listed_bytes: usize,
     /// Limit for a transaction in bytes. A longer one is refused, because its record would be too
     /// long to read back.
@@ -110,22 +110,21 @@ pub fn prepare_reconfig(
 fn check(p: &mut Preparer<'_>, request: &Request<'_>) -> CheckResult<Txn> {
     match request {
         Request::Create(create) => p.create(create, false),
-        Request::Delete { path, version } => {
-            nullable(path, ErrorCode::MARSHALLING_ERROR).and_then(|path| p.delete(path, *version))
-        }
+        Request::Delete { path, version } => require_path(path, ErrorCode::MARSHALLING_ERROR)
+            .and_then(|path| p.delete(path, *version)),
         Request::DeleteContainer { path } => p.delete_container(path),
         Request::SetData {
             path,
             data,
             version,
-        } => nullable(path, ErrorCode::BAD_ARGUMENTS)
+        } => require_path(path, ErrorCode::BAD_ARGUMENTS)
             .and_then(|path| p.set_data(path, *data, *version)),
-        Request::SetAcl { path, acl, version } => nullable(path, ErrorCode::BAD_ARGUMENTS)
+        Request::SetAcl { path, acl, version } => require_path(path, ErrorCode::BAD_ARGUMENTS)
             .and_then(|path| p.set_acl(path, acl.as_deref(), *version)),
         Request::Multi(ops) => p.multi(ops),
         Request::Reconfig(_) if !p.rules.reconfig_enabled => Err(ErrorCode::RECONFIG_DISABLED),
         Request::CloseSession => Ok(p.close_session()),
-        Request::Keeper(op) => p.keeper(op).map(|(mut txns, mark)| {
+        Request::Keeper(op) => p.keeper_op(op).map(|(mut txns, mark)| {
             txns.push(mark);
             Txn::Multi(txns)
         }),
@@ -172,7 +171,7 @@ fn prepare_checked(
         header,
         ids,
         body,
-        examinable: EXAMINABLE,
+        scan_budget: MAX_SCANNED_NODES,
     };
     // Compat: C-81 a transaction that is too long is refused before it reaches any log.
     let checked = check(&mut preparer).and_then(|txn| {
@@ -220,7 +219,7 @@ fn tree_digest(state: &State, overlay: &Overlay) -> Option<TxnDigest> {
     })
 }
 
-fn nullable<'a>(path: &'a NullableStr<'_>, error: ErrorCode) -> CheckResult<&'a str> {
+fn require_path<'a>(path: &'a NullableStr<'_>, error: ErrorCode) -> CheckResult<&'a str> {
     path.as_deref().ok_or(error)
 }
 
@@ -240,16 +239,16 @@ struct Preparer<'a> {
     header: &'a TxnHeader,
     ids: &'a [Id],
     body: &'a Bytes,
-    /// How many nodes this request may still examine while it looks for those below another one.
-    examinable: usize,
+    /// How many more nodes this request may examine for recursive deletions.
+    scan_budget: usize,
 }
 
-/// Limit for [`Preparer::examinable`]. No transaction could delete this many nodes.
-const EXAMINABLE: usize = 200_000;
+/// The initial [`Preparer::scan_budget`]. It's more than any transaction could delete.
+const MAX_SCANNED_NODES: usize = 200_000;
 
 impl Preparer<'_> {
     /// Returns request data as `Bytes`, without copying it if it's part of the request's body.
-    fn keep(&self, data: &[u8]) -> Bytes {
+    fn share_bytes(&self, data: &[u8]) -> Bytes {
         let (body, part) = (self.body.as_ptr_range(), data.as_ptr_range());
         if body.start <= part.start && part.end <= body.end {
             self.body.slice_ref(data)
@@ -264,7 +263,7 @@ impl Preparer<'_> {
             .ok_or(ErrorCode::NO_NODE)
     }
 
-    fn demand(&self, node: &PendingNode, perms: i32) -> CheckResult<()> {
+    fn check_permission(&self, node: &PendingNode, perms: i32) -> CheckResult<()> {
         if node.permits(self.state, perms, self.ids) {
             Ok(())
         } else {
@@ -274,8 +273,8 @@ impl Preparer<'_> {
 
     /// Refuses to make the tree larger if it already takes too much memory. Requests that make it
     /// smaller still work.
-    fn demand_memory(&self) -> CheckResult<()> {
-        // Compat: C-134
+    fn check_memory_limit(&self) -> CheckResult<()> {
+        // Compat: C-134 Apache ZooKeeper grows until it runs out of memory.
         if self.state.tree.memory() > self.rules.max_tree_bytes {
             return Err(ErrorCode::THROTTLED_OP);
         }
@@ -283,16 +282,19 @@ impl Preparer<'_> {
     }
 
     /// The type of node to create, and whether its name gets a sequence number.
-    fn making(&self, create: &Create<'_>, in_multi: bool) -> CheckResult<(NodeKind, bool)> {
+    ///
+    /// The flags are Java's `CreateMode`: 0 persistent, 1 ephemeral, 2 persistent sequential, 3
+    /// ephemeral sequential, 4 container, 5 TTL, 6 sequential TTL.
+    fn create_mode(&self, create: &Create<'_>, in_multi: bool) -> CheckResult<(NodeKind, bool)> {
         let ttl_allowed = self.state.rules.extended_types;
         let sequential = matches!(create.flags, 2 | 3 | 6);
-        let making = match create.flags {
+        let kind = match create.flags {
             5 | 6 if !ttl_allowed => return Err(ErrorCode::UNIMPLEMENTED),
             5 | 6 if (1..=TTL_MAX).contains(&create.ttl) => NodeKind::Ttl(create.ttl),
             0 | 2 => NodeKind::Persistent,
             1 | 3 => NodeKind::Ephemeral(SessionId(self.header.client_id)),
-            // These flags create a container only in createContainer and in a multi. aiozk uses
-            // them in ordinary creates, and relies on the nodes being persistent.
+            // These flags create a container only in createContainer and in a multi. The Python
+            // client aiozk uses them in ordinary creates, and relies on the nodes being persistent.
             4 if !in_multi && matches!(create.op, op_code::CREATE | op_code::CREATE2) => {
                 NodeKind::Persistent
             }
@@ -300,35 +302,35 @@ impl Preparer<'_> {
             _ => return Err(ErrorCode::BAD_ARGUMENTS),
         };
         // Compat: C-04 a createTTL with another mode and a negative TTL crashes a Java server.
-        let is_ttl = matches!(making, NodeKind::Ttl(_));
+        let is_ttl = matches!(kind, NodeKind::Ttl(_));
         if create.op == op_code::CREATE_TTL && !is_ttl && !in_multi {
             return Err(ErrorCode::BAD_ARGUMENTS);
         }
         if create.op == op_code::CREATE_CONTAINER {
             return Ok((NodeKind::Container, sequential));
         }
-        Ok((making, sequential))
+        Ok((kind, sequential))
     }
 
     fn create(&mut self, create: &Create<'_>, in_multi: bool) -> CheckResult<Txn> {
-        let (making, sequential) = self.making(create, in_multi)?;
-        let asked = nullable(&create.path, ErrorCode::MARSHALLING_ERROR)?;
-        if asked.contains('\0') {
+        let (kind, sequential) = self.create_mode(create, in_multi)?;
+        let requested = require_path(&create.path, ErrorCode::MARSHALLING_ERROR)?;
+        if requested.contains('\0') {
             return Err(ErrorCode::BAD_ARGUMENTS);
         }
-        let parent_path = parent_of(asked).ok_or(ErrorCode::BAD_ARGUMENTS)?;
+        let parent_path = parent_of(requested).ok_or(ErrorCode::BAD_ARGUMENTS)?;
         let acl = self.resolve_acl(create.acl.as_deref())?;
         let mut parent = self.node(parent_path)?;
-        self.demand(&parent, PERM_CREATE)?;
-        let full = if sequential {
-            path::sequential(asked, parent.stat.cversion)
+        self.check_permission(&parent, PERM_CREATE)?;
+        let full_path = if sequential {
+            path::sequential(requested, parent.stat.cversion)
         } else {
-            asked.to_string()
+            requested.to_string()
         };
-        if !path::is_valid(&full) {
+        if !path::is_valid(&full_path) {
             return Err(ErrorCode::BAD_ARGUMENTS);
         }
-        if self.overlay.node(self.state, &full).is_some() {
+        if self.overlay.node(self.state, &full_path).is_some() {
             return Err(ErrorCode::NODE_EXISTS);
         }
         let parent_kind = kind_of(parent.stat.ephemeral_owner, &self.state.rules);
@@ -336,12 +338,12 @@ impl Preparer<'_> {
             return Err(ErrorCode::NO_CHILDREN_FOR_EPHEMERALS);
         }
         let bytes = create.data.map_or(0, <[u8]>::len);
-        let ephemeral = matches!(making, NodeKind::Ephemeral(_));
+        let ephemeral = matches!(kind, NodeKind::Ephemeral(_));
         let op = QuotaOp::Create { bytes, ephemeral };
-        quota::check_text(&full, create.data)?;
-        quota::check(self.state, &self.overlay.usage, &full, op)?;
-        self.demand_memory()?;
-        // Compat: C-224
+        quota::check_text(&full_path, create.data)?;
+        quota::check(self.state, &self.overlay.usage, &full_path, op)?;
+        self.check_memory_limit()?;
+        // Compat: C-224 the counter wraps around, where Apache ZooKeeper's stays at `i32::MAX`.
         let next = parent.stat.cversion.wrapping_add(1);
         let overflows = next == i32::MIN && self.overlay.may_overflow;
         if next > parent.stat.cversion || overflows {
@@ -351,15 +353,15 @@ impl Preparer<'_> {
         let parent_cversion = if overflows { NEXT_CVERSION } else { next };
         parent.children += 1;
         self.overlay.stage(parent_path, Some(parent));
-        self.stage_usage(&full, op.usage());
-        self.stage_new(&full, create.data, &acl, making);
+        self.stage_usage(&full_path, op.usage());
+        self.stage_new(&full_path, create.data, &acl, kind);
         let node = CreateTxn {
-            path: full,
-            data: create.data.map(|data| self.keep(data)),
+            path: full_path,
+            data: create.data.map(|data| self.share_bytes(data)),
             acl,
             parent_cversion,
         };
-        Ok(match making {
+        Ok(match kind {
             NodeKind::Container => Txn::CreateContainer(node),
             NodeKind::Ttl(ttl) => Txn::CreateTtl { node, ttl },
             NodeKind::Persistent | NodeKind::Ephemeral(_) => Txn::Create {
@@ -376,9 +378,9 @@ impl Preparer<'_> {
 
     fn resolve_acl(
         &self,
-        asked: Option<&[RequestAcl<'_>]>,
+        requested: Option<&[RequestAcl<'_>]>,
     ) -> CheckResult<Arc<[roo_proto::acl::Acl]>> {
-        if let Some([only]) = asked
+        if let Some([only]) = requested
             && only.is_open()
         {
             // Nearly all nodes have this ACL, so share it instead of building it each time.
@@ -389,7 +391,7 @@ impl Preparer<'_> {
             max_txn_bytes,
             ..
         } = *self.rules;
-        access::resolve(asked, self.ids, providers, max_txn_bytes).map(Arc::from)
+        access::resolve(requested, self.ids, providers, max_txn_bytes).map(Arc::from)
     }
 
     fn stage_new(
@@ -397,7 +399,7 @@ impl Preparer<'_> {
         path: &str,
         data: Option<&[u8]>,
         acl: &Arc<[roo_proto::acl::Acl]>,
-        making: NodeKind,
+        kind: NodeKind,
     ) {
         let (zxid, time) = (self.header.zxid.0, self.header.time);
         let stat = StatPersisted {
@@ -405,7 +407,7 @@ impl Preparer<'_> {
             mzxid: zxid,
             ctime: time,
             mtime: time,
-            ephemeral_owner: making.owner(),
+            ephemeral_owner: kind.owner(),
             pzxid: zxid,
             ..StatPersisted::default()
         };
@@ -426,9 +428,9 @@ impl Preparer<'_> {
     }
 
     fn delete(&mut self, path: &str, version: i32) -> CheckResult<Txn> {
-        let parent_path = deletable(path)?;
+        let parent_path = parent_if_deletable(path)?;
         let parent = self.node(parent_path)?;
-        self.demand(&parent, PERM_DELETE)?;
+        self.check_permission(&parent, PERM_DELETE)?;
         let node = self.node(path)?;
         next_version(node.stat.version, version)?;
         if node.children > 0 {
@@ -441,7 +443,7 @@ impl Preparer<'_> {
     }
 
     fn delete_container(&mut self, path: &str) -> CheckResult<Txn> {
-        let parent_path = deletable(path)?;
+        let parent_path = parent_if_deletable(path)?;
         let node = self.node(path)?;
         if node.children > 0 {
             return Err(ErrorCode::NOT_EMPTY);
@@ -476,16 +478,16 @@ impl Preparer<'_> {
     }
 
     /// Records what a change adds to the counts of its quota.
-    fn stage_usage(&mut self, path: &str, more: Usage) {
+    fn stage_usage(&mut self, path: &str, delta: Usage) {
         if let Some(quota) = self.state.enforced_quota(path) {
-            self.overlay.usage.stage(quota, more);
+            self.overlay.usage.stage(quota, delta);
         }
     }
 
     fn set_data(&mut self, path: &str, data: Option<&[u8]>, version: i32) -> CheckResult<Txn> {
         validate(path)?;
         let node = self.node(path)?;
-        self.demand(&node, PERM_WRITE)?;
+        self.check_permission(&node, PERM_WRITE)?;
         let new_bytes = data.map_or(0, <[u8]>::len);
         let op = QuotaOp::SetData {
             old_bytes: node.data_length,
@@ -495,13 +497,13 @@ impl Preparer<'_> {
         quota::check(self.state, &self.overlay.usage, path, op)?;
         let version = next_version(node.stat.version, version)?;
         if new_bytes > node.data_length {
-            self.demand_memory()?;
+            self.check_memory_limit()?;
         }
         self.stage_usage(path, op.usage());
         self.stage_data(path, node, data, version);
         Ok(Txn::SetData {
             path: path.to_string(),
-            data: data.map(|data| self.keep(data)),
+            data: data.map(|data| self.share_bytes(data)),
             version,
         })
     }
@@ -521,7 +523,7 @@ impl Preparer<'_> {
         // The version isn't checked. Java: `pRequest2Txn`, case reconfig.
         let version = -1;
         let node = self.node(path::CONFIG)?;
-        self.demand(&node, PERM_WRITE)?;
+        self.check_permission(&node, PERM_WRITE)?;
         self.stage_data(path::CONFIG, node, Some(text.as_bytes()), version);
         Ok(Txn::Reconfig {
             path: path::CONFIG.to_string(),
@@ -533,13 +535,13 @@ impl Preparer<'_> {
     fn set_acl(
         &mut self,
         path: &str,
-        asked: Option<&[RequestAcl<'_>]>,
+        requested: Option<&[RequestAcl<'_>]>,
         version: i32,
     ) -> CheckResult<Txn> {
         validate(path)?;
-        let acl = self.resolve_acl(asked)?;
+        let acl = self.resolve_acl(requested)?;
         let mut node = self.node(path)?;
-        self.demand(&node, PERM_ADMIN)?;
+        self.check_permission(&node, PERM_ADMIN)?;
         let version = next_version(node.stat.aversion, version)?;
         node.stat.aversion = version;
         node.acl = PendingAcl::new(&acl);
@@ -554,12 +556,13 @@ impl Preparer<'_> {
     fn check(&self, path: &str, version: i32) -> CheckResult<Txn> {
         validate(path)?;
         let node = self.node(path)?;
-        self.demand(&node, PERM_READ)?;
+        self.check_permission(&node, PERM_READ)?;
         let version = next_version(node.stat.version, version)?;
         Ok(Txn::Check {
             path: path.to_string(),
-            // No server looks at it, but after 2^31 changes it could be taken for a mark.
-            version: if Mark::of(version).is_some() {
+            // The version is ignored when a check is applied, but one that has wrapped around could
+            // be mistaken for the `Mark` of a ClickHouse Keeper operation.
+            version: if Mark::from_version(version).is_some() {
                 0
             } else {
                 version
@@ -590,7 +593,7 @@ impl Preparer<'_> {
                     version,
                 } => self.set_data(path, *data, *version),
                 MultiOp::Check { path, version } => self.check(path, *version),
-                MultiOp::Keeper(op) => match self.keeper(op) {
+                MultiOp::Keeper(op) => match self.keeper_op(op) {
                     Ok((changes, mark)) => {
                         let bytes = changes.iter().map(Txn::size_bound).sum();
                         budget = budget.checked_sub(bytes).ok_or(ErrorCode::BAD_ARGUMENTS)?;
@@ -622,9 +625,9 @@ impl Preparer<'_> {
 
     fn close_session(&mut self) -> Txn {
         let session = SessionId(self.header.client_id);
-        let in_flight = self.overlay.ephemerals_in_flight(session);
-        let at_rest = self.overlay.ephemerals_at_rest(self.state, session);
-        for path in &in_flight {
+        let pending = self.overlay.pending_ephemerals(session);
+        let unchanged = self.overlay.unchanged_ephemerals(self.state, session);
+        for path in &pending {
             let Some(parent_path) = parent_of(path) else {
                 continue;
             };
@@ -632,15 +635,15 @@ impl Preparer<'_> {
                 self.stage_deletion(path, parent_path, parent);
             }
         }
-        self.stage_deletions_at_rest(session, &at_rest);
+        self.stage_bulk_deletion(session, &unchanged);
         Txn::CloseSession {
-            paths: self.listed(&in_flight, &at_rest),
+            paths: self.deleted_paths(&pending, &unchanged),
         }
     }
 
-    /// Deletes ephemeral nodes without a separate record for each, since there may be hundreds of
-    /// thousands.
-    fn stage_deletions_at_rest(&mut self, session: SessionId, nodes: &[NodeId]) {
+    /// Stages the deletion of a session's ephemeral nodes that have no pending changes. They get no
+    /// overlay records of their own, since there may be hundreds of thousands.
+    fn stage_bulk_deletion(&mut self, session: SessionId, nodes: &[NodeId]) {
         if nodes.is_empty() {
             return;
         }
@@ -666,16 +669,16 @@ impl Preparer<'_> {
 
     /// The paths of the nodes that are deleted when a session ends, sorted. `None` if the list is
     /// disabled or too long.
-    fn listed(&self, in_flight: &[Arc<str>], at_rest: &[NodeId]) -> Option<Vec<String>> {
+    fn deleted_paths(&self, pending: &[Arc<str>], unchanged: &[NodeId]) -> Option<Vec<String>> {
         if !self.rules.close_session_lists_paths {
             return None;
         }
-        // Compat: C-79 without the list, the same nodes are deleted.
+        // Compat: C-79 Apache ZooKeeper always lists the paths. The nodes are deleted either way.
         let mut budget = self.rules.max_listed_bytes;
         let mut paths = Vec::new();
-        let in_flight = in_flight.iter().map(|path| path.to_string());
-        let at_rest = at_rest.iter().map(|id| self.state.tree.path_of(*id));
-        for path in in_flight.chain(at_rest) {
+        let pending = pending.iter().map(|path| path.to_string());
+        let unchanged = unchanged.iter().map(|id| self.state.tree.path_of(*id));
+        for path in pending.chain(unchanged) {
             budget = budget.checked_sub(4 + path.len())?;
             paths.push(path);
         }
@@ -693,7 +696,7 @@ fn validate(path: &str) -> CheckResult<()> {
 }
 
 /// The parent of a path, if a node there can be deleted. The rest of the path isn't validated.
-fn deletable(path: &str) -> CheckResult<&str> {
+fn parent_if_deletable(path: &str) -> CheckResult<&str> {
     let special = matches!(path, "/" | path::ZOOKEEPER | path::QUOTA | path::CONFIG);
     if special || path.contains('\0') {
         return Err(ErrorCode::BAD_ARGUMENTS);

@@ -28,7 +28,7 @@ pub(crate) enum QuotaOp {
 }
 
 impl QuotaOp {
-    /// What the write adds to the counts.
+    /// The change in quota usage that the write causes.
     pub(crate) fn usage(self) -> Usage {
         match self {
             Self::Create { bytes, ephemeral } => Usage {
@@ -55,7 +55,7 @@ fn length(bytes: usize) -> i64 {
 #[derive(Debug, Default)]
 pub struct Quotas {
     prefixes: BTreeSet<Arc<str>>,
-    /// The limits of those that have any for requests or watches.
+    /// The request and watch limits, for the quotas that have any.
     service_limits: BTreeMap<Arc<str>, ServiceLimits>,
     changes: u64,
 }
@@ -67,13 +67,13 @@ impl Quotas {
             return None;
         }
         if path.contains("/ ") {
-            self.longest(&in_trie(path)?)
+            self.longest_prefix(&normalise_path(path)?)
         } else {
-            self.longest(path)
+            self.longest_prefix(path)
         }
     }
 
-    fn longest(&self, path: &str) -> Option<&Arc<str>> {
+    fn longest_prefix(&self, path: &str) -> Option<&Arc<str>> {
         let mut at = path;
         while at != "/" {
             if let Some(prefix) = self.prefixes.get(at) {
@@ -84,55 +84,56 @@ impl Quotas {
         None
     }
 
-    /// Counts the changes of enforced [`ServiceLimits`], so that others notice them. A loaded state
-    /// begins at any number.
+    /// A counter that changes whenever the enforced [`ServiceLimits`] do, so that callers can
+    /// refresh their copies. Values from different states aren't comparable.
     #[must_use]
     pub const fn changes(&self) -> u64 {
         self.changes
     }
 }
 
-/// The path under which Apache ZooKeeper finds the quota of `subject`: without blank components,
+/// The path under which Apache ZooKeeper finds the quota of `target`: without blank components,
 /// and always with a leading slash. `None` for the root. Java: `PathTrie.split`.
-fn in_trie(subject: &str) -> Option<String> {
-    let mut known = String::with_capacity(subject.len() + 1);
-    for component in subject.split('/') {
+fn normalise_path(target: &str) -> Option<String> {
+    let mut normalised = String::with_capacity(target.len() + 1);
+    for component in target.split('/') {
         if component.chars().any(|letter| letter > ' ') {
-            known.push('/');
-            known.push_str(component);
+            normalised.push('/');
+            normalised.push_str(component);
         }
     }
-    (!known.is_empty()).then_some(known)
+    (!normalised.is_empty()).then_some(normalised)
 }
 
 /// The longest limits or stats text that a client can write, in bytes. The texts that Apache
 /// ZooKeeper writes have less than 150.
 const MAX_TEXT: usize = 1024;
 
-/// The path that a quota node is about: `path` without `/zookeeper/quota` and `name`.
-fn subject<'p>(path: &'p str, name: &str) -> Option<&'p str> {
+/// The path that a quota node applies to: `/a` for `/zookeeper/quota/a/<name>`. `None` for other
+/// nodes.
+fn quota_target<'p>(path: &'p str, name: &str) -> Option<&'p str> {
     path.strip_prefix(path::QUOTA)?
         .strip_suffix(name)?
         .strip_suffix('/')
 }
 
-/// Checks the new data of a node, if it contains limits or counts. Only the leader does that, because
-/// all servers must apply the same text in the same way. Java: `validateQuotaData`.
+/// Validates the new data of a quota's limits or stats node. This happens on the leader, before the
+/// write is proposed, because applying it must not fail. Java: `validateQuotaData`.
 ///
 /// # Errors
 /// BAD_ARGUMENTS if the data is malformed or too long, or if no quota can be at this path.
 pub(crate) fn check_text(path: &str, data: Option<&[u8]>) -> Result<(), ErrorCode> {
-    let limited = subject(path, path::QUOTA_LIMITS);
-    let Some(subject) = limited.or_else(|| subject(path, path::QUOTA_STATS)) else {
+    let limits_target = quota_target(path, path::QUOTA_LIMITS);
+    let Some(subject) = limits_target.or_else(|| quota_target(path, path::QUOTA_STATS)) else {
         return Ok(());
     };
     let is_valid = match data {
         // Limit: the counts are parsed and written again with each change below the quota.
-        // Compat: C-131
+        // Compat: C-131 Apache ZooKeeper accepts any length.
         Some(text) if text.len() > MAX_TEXT => false,
         _ if subject.is_empty() => false,
         // Compat: C-260 limits in /zookeeper/quotaX would apply to /X.
-        _ if !subject.starts_with('/') => limited.is_none(),
+        _ if !subject.starts_with('/') => limits_target.is_none(),
         Some(text) => StatsTrack::parse(text).is_some_and(|it| !it.values.contains_key("")),
         None => false,
     };
@@ -145,7 +146,7 @@ pub(crate) fn check_text(path: &str, data: Option<&[u8]>) -> Result<(), ErrorCod
 ///
 /// # Errors
 /// QUOTA_EXCEEDED; MARSHALLING_ERROR if the limits or counts are malformed.
-// Compat: C-225
+// Compat: C-225 Apache ZooKeeper only counts the applied changes.
 pub(crate) fn check(
     state: &State,
     pending: &PendingUsage,
@@ -155,35 +156,35 @@ pub(crate) fn check(
     let Some(prefix) = state.enforced_quota(path) else {
         return Ok(());
     };
-    let more = op.usage();
+    let delta = op.usage();
     let Some(limits) = state.tree.find(&limits_path(prefix)) else {
         return Ok(());
     };
     // Compat: C-261 "/ /a" counts towards the quota of "/a", whose ACL doesn't protect it.
-    if !path::is_under(path, prefix) && (more.nodes > 0 || more.bytes > 0) {
+    if !path::is_under(path, prefix) && (delta.nodes > 0 || delta.bytes > 0) {
         return Err(ErrorCode::QUOTA_EXCEEDED);
     }
     // Malformed limits refuse the write even if there are no counts.
     let limits = state.tree.data(limits).and_then(StatsTrack::parse);
     let limits = limits.ok_or(ErrorCode::MARSHALLING_ERROR)?;
-    let pending = pending.of(prefix);
-    let over = |limit: i64, now: i64, pending: i64, more: i64| {
-        let sum = now.saturating_add(pending).saturating_add(more);
-        limit >= 0 && more != 0 && sum > limit
+    let pending = pending.for_quota(prefix);
+    let exceeds = |limit: i64, current: i64, pending: i64, delta: i64| {
+        let sum = current.saturating_add(pending).saturating_add(delta);
+        limit >= 0 && delta != 0 && sum > limit
     };
     let ephemerals = state.ephemerals_in(prefix);
-    if over(
+    if exceeds(
         limits.ephemerals(),
         ephemerals,
         pending.ephemerals,
-        more.ephemerals,
+        delta.ephemerals,
     ) {
         return Err(ErrorCode::QUOTA_EXCEEDED);
     }
-    let limited = |more: i64, soft: i64, hard: i64| more != 0 && (soft > -1 || hard > -1);
+    let is_limited = |delta: i64, soft: i64, hard: i64| delta != 0 && (soft > -1 || hard > -1);
     let (max_nodes, max_bytes) = (limits.count_hard_limit(), limits.bytes_hard_limit());
-    if !limited(more.nodes, limits.count(), max_nodes)
-        && !limited(more.bytes, limits.bytes(), max_bytes)
+    if !is_limited(delta.nodes, limits.count(), max_nodes)
+        && !is_limited(delta.bytes, limits.bytes(), max_bytes)
     {
         return Ok(());
     }
@@ -192,8 +193,8 @@ pub(crate) fn check(
     };
     let stats = state.tree.data(stats).and_then(StatsTrack::parse);
     let stats = stats.ok_or(ErrorCode::MARSHALLING_ERROR)?;
-    if over(max_nodes, stats.count(), pending.nodes, more.nodes)
-        || over(max_bytes, stats.bytes(), pending.bytes, more.bytes)
+    if exceeds(max_nodes, stats.count(), pending.nodes, delta.nodes)
+        || exceeds(max_bytes, stats.bytes(), pending.bytes, delta.bytes)
     {
         return Err(ErrorCode::QUOTA_EXCEEDED);
     }
@@ -210,9 +211,10 @@ impl State {
         self.quotas.prefix_of(path)
     }
 
-    /// Whether an operation on `path` counts towards the [`ServiceLimits`] of the subtree `top`: the
-    /// client must have some permission on the top, or on one of the nodes that decide about the
-    /// operation. Otherwise, strangers could use up the limits with requests that are refused.
+    /// Whether an operation on `path` counts towards the [`ServiceLimits`] of the subtree `top`.
+    /// The client must have some permission on `top`, on the deepest existing node along `path`, or
+    /// on that node's parent. Otherwise unauthorised clients could use up the limits with refused
+    /// requests.
     #[must_use]
     pub fn may_use_subtree(&self, top: &str, path: &str, ids: &[Id]) -> bool {
         let tree = &self.tree;
@@ -223,7 +225,8 @@ impl State {
         if !path::is_under(path, top) {
             return false;
         }
-        // A binary search, because a path can have 500,000 components.
+        // Find the deepest existing node by binary search, because a path can have 500,000
+        // components.
         let slashes = path.match_indices('/').map(|(at, _)| at);
         let ends: Vec<usize> = slashes
             .chain([path.len()])
@@ -239,40 +242,40 @@ impl State {
         if !path.starts_with(path::QUOTA) {
             return;
         }
-        if let Some(prefix) = subject(path, path::QUOTA_LIMITS) {
+        if let Some(prefix) = quota_target(path, path::QUOTA_LIMITS) {
             self.add_quota(prefix);
-        } else if let Some(prefix) = subject(path, path::QUOTA_STATS) {
+        } else if let Some(prefix) = quota_target(path, path::QUOTA_STATS) {
             self.recount(prefix);
         }
     }
 
     pub(crate) fn on_deleted_for_quota(&mut self, path: &str) {
-        if let Some(prefix) = subject(path, path::QUOTA_LIMITS).and_then(in_trie) {
+        if let Some(prefix) = quota_target(path, path::QUOTA_LIMITS).and_then(normalise_path) {
             self.quotas.prefixes.remove(prefix.as_str());
             self.read_service_limits(&prefix);
         }
     }
 
     pub(crate) fn on_changed_for_quota(&mut self, path: &str) {
-        if let Some(prefix) = subject(path, path::QUOTA_LIMITS).and_then(in_trie) {
+        if let Some(prefix) = quota_target(path, path::QUOTA_LIMITS).and_then(normalise_path) {
             self.read_service_limits(&prefix);
         }
     }
 
     fn add_quota(&mut self, subject: &str) {
         // Compat: C-60 limits on the root have no effect; they crash a Java server.
-        if let Some(prefix) = in_trie(subject) {
+        if let Some(prefix) = normalise_path(subject) {
             self.quotas.prefixes.insert(prefix.as_str().into());
             self.read_service_limits(&prefix);
         }
     }
 
-    /// Updates the [`ServiceLimits`] of one quota. A change makes the server count all its watches
-    /// again, so other changes of quotas must not look like one.
+    /// Reloads the [`ServiceLimits`] of one quota. The change counter only advances if they differ,
+    /// because that makes the server recount all its watches.
     fn read_service_limits(&mut self, prefix: &str) {
-        let limits = self.quotas.prefixes.get(prefix).and_then(|known| {
-            let limits = self.track(&limits_path(prefix))?.service_limits();
-            (!limits.is_empty()).then(|| (Arc::clone(known), limits))
+        let limits = self.quotas.prefixes.get(prefix).and_then(|key| {
+            let limits = self.read_quota_node(&limits_path(prefix))?.service_limits();
+            (!limits.is_empty()).then(|| (Arc::clone(key), limits))
         });
         let all = &mut self.quotas.service_limits;
         let is_changed = match limits {
@@ -296,7 +299,7 @@ impl State {
     }
 
     /// Adds a change at `path` to the counts of its quota.
-    pub(crate) fn count_for_quota(&mut self, path: &str, more: Usage) {
+    pub(crate) fn count_for_quota(&mut self, path: &str, delta: Usage) {
         let Some(prefix) = self.quotas.prefix_of(path) else {
             return;
         };
@@ -305,15 +308,15 @@ impl State {
             return;
         };
         // Compat: C-05 malformed counts are reset to zero; they crash a Java server.
-        let mut track = self
+        let mut counts = self
             .tree
             .data(node)
             .and_then(StatsTrack::parse)
             .unwrap_or_else(|| StatsTrack::usage(0, 0));
-        track.set(COUNT, track.count().saturating_add(more.nodes));
-        track.set(BYTES, track.bytes().saturating_add(more.bytes));
+        counts.set(COUNT, counts.count().saturating_add(delta.nodes));
+        counts.set(BYTES, counts.bytes().saturating_add(delta.bytes));
         self.tree
-            .set_data(node, &stats, Some(track.text().as_bytes()));
+            .set_data(node, &stats, Some(counts.text().as_bytes()));
     }
 
     /// Counts a subtree and writes the result to its stats node.
@@ -322,15 +325,15 @@ impl State {
         let Some(node) = self.tree.find(&stats) else {
             return;
         };
-        let mut track = StatsTrack::usage(0, 0);
+        let mut counts = StatsTrack::usage(0, 0);
         if let Some(top) = self.tree.find(prefix) {
-            let (nodes, bytes) = self.tree.below(top);
-            let own = self.tree.data(top).map_or(0, <[u8]>::len) as u64;
+            let (nodes, bytes) = self.tree.descendant_totals(top);
+            let own_bytes = self.tree.data(top).map_or(0, <[u8]>::len) as u64;
             let count = i64::try_from(nodes + 1).unwrap_or(i64::MAX);
-            track = StatsTrack::usage(count, i64::try_from(bytes + own).unwrap_or(i64::MAX));
+            counts = StatsTrack::usage(count, i64::try_from(bytes + own_bytes).unwrap_or(i64::MAX));
         }
         self.tree
-            .set_data(node, &stats, Some(track.text().as_bytes()));
+            .set_data(node, &stats, Some(counts.text().as_bytes()));
     }
 
     /// Finds all quotas and updates their counts, after loading a snapshot.
@@ -348,7 +351,7 @@ impl State {
             .collect();
         let subjects = || {
             let limits = limits.iter();
-            limits.filter_map(|path| subject(path, path::QUOTA_LIMITS))
+            limits.filter_map(|path| quota_target(path, path::QUOTA_LIMITS))
         };
         quotas.changes = quotas.changes.wrapping_add(1);
         for prefix in subjects() {
@@ -357,7 +360,7 @@ impl State {
         }
     }
 
-    fn track(&self, path: &str) -> Option<StatsTrack> {
+    fn read_quota_node(&self, path: &str) -> Option<StatsTrack> {
         StatsTrack::parse(self.tree.data(self.tree.find(path)?)?)
     }
 
@@ -366,8 +369,8 @@ impl State {
         self.quotas.prefixes.iter().filter_map(move |prefix| {
             Some((
                 &**prefix,
-                self.track(&limits_path(prefix))?,
-                self.track(&stats_path(prefix))?,
+                self.read_quota_node(&limits_path(prefix))?,
+                self.read_quota_node(&stats_path(prefix))?,
             ))
         })
     }
@@ -385,7 +388,7 @@ impl State {
             .map(|(path, limits)| (path, *limits))
     }
 
-    /// The quotas, for those who keep something that depends on them.
+    /// The paths that have a quota.
     #[must_use]
     pub const fn quotas(&self) -> &Quotas {
         &self.quotas

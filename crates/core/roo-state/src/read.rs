@@ -24,8 +24,8 @@ mod feed;
 mod keeper;
 mod pages;
 mod registration;
-pub use feed::{Served, serve_feed};
-pub(crate) use keeper::is_expected;
+pub use feed::{FeedOutcome, serve_feed};
+pub(crate) use keeper::stat_matches;
 pub use registration::{PendingWatches, Registration};
 
 /// The connection that a read comes from.
@@ -38,25 +38,30 @@ pub struct Reader<'a> {
     pub watcher: WatcherId,
 }
 
-/// Executes a whole setWatches, and appends the missed events and the reply to `out`. `seen` is the
-/// highest zxid in the connection's handshake and replies.
+/// Executes a whole setWatches, and appends the missed events and the reply to `out`. `client_zxid`
+/// is the highest zxid in the connection's handshake and replies.
 pub fn serve_set_watches(
     state: &State,
     watches: &mut WatchTable,
     reader: Reader<'_>,
     xid: i32,
-    again: &SetWatches<'_>,
-    seen: Zxid,
+    request: &SetWatches<'_>,
+    client_zxid: Zxid,
     out: &mut Vec<u8>,
 ) -> ErrorCode {
     let mut registration = Registration::new(usize::MAX);
     let code = loop {
-        match registration.advance(state, watches, reader, again, out) {
+        match registration.advance(state, watches, reader, request, out) {
             Ok(true) => {}
             done => break done.err().unwrap_or(ErrorCode::OK),
         }
     };
-    reply::header_only(out, xid, Registration::reply_zxid(state, again, seen), code);
+    reply::header_only(
+        out,
+        xid,
+        Registration::reply_zxid(state, request, client_zxid),
+        code,
+    );
     code
 }
 
@@ -70,10 +75,10 @@ pub fn serve(
     request: &Request<'_>,
     out: &mut Vec<u8>,
 ) -> ErrorCode {
-    if let Request::SetWatches(again) = request {
+    if let Request::SetWatches(watch_lists) = request {
         // Earlier replies may have had any zxid up to the state's.
-        let seen = state.last_zxid();
-        return serve_set_watches(state, watches, reader, xid, again, seen, out);
+        let client_zxid = state.last_zxid();
+        return serve_set_watches(state, watches, reader, xid, watch_lists, client_zxid, out);
     }
     let xid = if matches!(request, Request::Ping) {
         reply::XID_PING
@@ -85,12 +90,12 @@ pub fn serve(
         state,
         watches,
         reader,
-        examinable: state.rules.reads.max_examined,
+        scan_budget: state.rules.reads.max_examined,
     })
     .answer(request, out)
     {
         Ok(()) => ErrorCode::OK,
-        Err(Refusal::Bare(code)) => {
+        Err(Refusal::HeaderOnly(code)) => {
             reply::discard_body(out, mark);
             code
         }
@@ -100,14 +105,15 @@ pub fn serve(
     code
 }
 
+/// The error of a failed read, and whether its reply keeps the body written so far.
 enum Refusal {
-    Bare(ErrorCode),
+    HeaderOnly(ErrorCode),
     WithBody(ErrorCode),
 }
 
 impl From<ErrorCode> for Refusal {
     fn from(code: ErrorCode) -> Self {
-        Self::Bare(code)
+        Self::HeaderOnly(code)
     }
 }
 
@@ -116,7 +122,7 @@ struct ReadContext<'a> {
     watches: &'a mut WatchTable,
     reader: Reader<'a>,
     /// How many nodes the request may still examine without returning them.
-    examinable: usize,
+    scan_budget: usize,
 }
 
 impl ReadContext<'_> {
@@ -133,7 +139,7 @@ impl ReadContext<'_> {
             } => self.get_children(path, *watch, *with_stat, out)?,
             Request::GetAcl { path } => self.get_acl(path, out)?,
             Request::GetAllChildrenNumber { path } => {
-                self.readable(path)?;
+                self.find_readable(path)?;
                 let count = tree.descendants(path);
                 jute::put_i32(out, i32::try_from(count).unwrap_or(i32::MAX));
             }
@@ -169,14 +175,14 @@ impl ReadContext<'_> {
                     1 => Modes::RECURSIVE,
                     _ => return Err(ErrorCode::MARSHALLING_ERROR.into()),
                 };
-                self.watch(watched(path), true, modes)?;
+                self.watch(watch_path(path), true, modes)?;
                 jute::put_i32(out, 0);
             }
             Request::CheckWatches { path, kind } => {
                 let modes = Modes::of_watcher_type(*kind).ok_or(ErrorCode::MARSHALLING_ERROR)?;
                 if !self
                     .watches
-                    .contains(self.reader.watcher, watched(path), modes)
+                    .contains(self.reader.watcher, watch_path(path), modes)
                 {
                     return Err(ErrorCode::NO_WATCHER.into());
                 }
@@ -185,7 +191,7 @@ impl ReadContext<'_> {
                 let modes = Modes::of_watcher_type(*kind).ok_or(ErrorCode::MARSHALLING_ERROR)?;
                 if !self
                     .watches
-                    .remove(self.reader.watcher, watched(path), modes)
+                    .remove(self.reader.watcher, watch_path(path), modes)
                 {
                     return Err(ErrorCode::NO_WATCHER.into());
                 }
@@ -214,13 +220,13 @@ impl ReadContext<'_> {
         Ok(())
     }
 
-    fn readable(&self, path: &str) -> Result<NodeId, ErrorCode> {
+    fn find_readable(&self, path: &str) -> Result<NodeId, ErrorCode> {
         let node = self.state.tree.find(path).ok_or(ErrorCode::NO_NODE)?;
-        self.demand_read(node)?;
+        self.check_read_permission(node)?;
         Ok(node)
     }
 
-    fn demand_read(&self, node: NodeId) -> Result<(), ErrorCode> {
+    fn check_read_permission(&self, node: NodeId) -> Result<(), ErrorCode> {
         let acl = self.state.tree.acl_id(node);
         if self.state.permits(acl, PERM_READ, self.reader.ids) {
             Ok(())
@@ -231,7 +237,7 @@ impl ReadContext<'_> {
 
     #[inline]
     fn get_data(&mut self, path: &str, watch: bool, out: &mut Vec<u8>) -> Result<(), ErrorCode> {
-        let node = self.readable(path)?;
+        let node = self.find_readable(path)?;
         jute::put_buffer(out, self.state.tree.data(node));
         self.state.tree.stat(node).encode(out);
         self.watch(path, watch, Modes::DATA)
@@ -245,7 +251,7 @@ impl ReadContext<'_> {
         with_stat: bool,
         out: &mut Vec<u8>,
     ) -> Result<(), ErrorCode> {
-        let node = self.readable(path)?;
+        let node = self.find_readable(path)?;
         put_children(&self.state.tree, node, out);
         if with_stat {
             self.state.tree.stat(node).encode(out);
@@ -262,7 +268,7 @@ impl ReadContext<'_> {
         }
         let node = self.state.tree.find(path);
         if let Some(node) = node {
-            self.demand_read(node)?;
+            self.check_read_permission(node)?;
         }
         self.watch(path, watch, Modes::DATA)?;
         self.state
@@ -297,7 +303,7 @@ impl ReadContext<'_> {
             Ok(())
         };
         for op in ops {
-            let (path, number) = match op {
+            let (path, opcode) = match op {
                 MultiReadOp::GetData { path } => (path, op_code::GET_DATA),
                 MultiReadOp::GetChildren { path } => (path, op_code::GET_CHILDREN),
             };
@@ -305,17 +311,17 @@ impl ReadContext<'_> {
                 reply::multi_end(out);
                 return Err(Refusal::WithBody(ErrorCode::MARSHALLING_ERROR));
             };
-            match self.readable(path) {
+            match self.find_readable(path) {
                 Err(code) => reply::multi_error(out, code),
                 Ok(node) => {
-                    reply::multi_header(out, number, ErrorCode::OK);
-                    if number == op_code::GET_DATA {
+                    reply::multi_header(out, opcode, ErrorCode::OK);
+                    if opcode == op_code::GET_DATA {
                         let data = self.state.tree.data(node);
                         spend(data.map_or(0, <[u8]>::len))?;
                         jute::put_buffer(out, data);
                         self.state.tree.stat(node).encode(out);
                     } else {
-                        // As in Java, the number before the names doesn't count.
+                        // As in Java, the list's length prefix doesn't count towards the limit.
                         let names = out.len() + size_of::<i32>();
                         put_children(&self.state.tree, node, out);
                         spend(out.len() - names)?;
@@ -330,7 +336,7 @@ impl ReadContext<'_> {
 
 /// The path to watch. Java accepts a null path, keeps it apart from all others, and shows it as
 /// "null". No node can have that path.
-fn watched<'a>(path: &'a NullableStr<'_>) -> &'a str {
+fn watch_path<'a>(path: &'a NullableStr<'_>) -> &'a str {
     path.as_deref().unwrap_or("null")
 }
 
@@ -377,14 +383,14 @@ pub struct ListRequest<'a> {
 /// The children to return for a getChildren.
 #[derive(Clone, Copy, Debug)]
 pub struct Children<'a> {
-    /// The parent node, from [`listable`].
-    pub of: NodeId,
+    /// The parent node, from [`find_listable`].
+    pub parent: NodeId,
     /// The encoded names, if they were collected in several steps.
     pub collected: Option<&'a [u8]>,
 }
 
 /// Appends the reply to a getChildren whose node has already been looked up.
-pub fn serve_listed(
+pub fn serve_children(
     state: &State,
     watches: &mut WatchTable,
     reader: Reader<'_>,
@@ -397,10 +403,10 @@ pub fn serve_listed(
     let mut code = ErrorCode::OK;
     match children.collected {
         Some(names) => out.extend_from_slice(names),
-        None => put_children(&state.tree, children.of, out),
+        None => put_children(&state.tree, children.parent, out),
     }
     if request.with_stat {
-        state.tree.stat(children.of).encode(out);
+        state.tree.stat(children.parent).encode(out);
     }
     if request.watch && !watches.add(reader.watcher, request.path, Modes::CHILD) {
         reply::discard_body(out, mark);
@@ -413,8 +419,8 @@ pub fn serve_listed(
 /// Fills in the number of items in a vector that begins at `at`.
 pub(crate) fn put_count_at(out: &mut [u8], at: usize, count: usize) {
     let count = i32::try_from(count).unwrap_or(i32::MAX);
-    if let Some(place) = out.get_mut(at..at + 4) {
-        place.copy_from_slice(&count.to_be_bytes());
+    if let Some(target) = out.get_mut(at..at + 4) {
+        target.copy_from_slice(&count.to_be_bytes());
     }
 }
 
@@ -427,25 +433,26 @@ fn put_children(tree: &Tree, node: NodeId, out: &mut Vec<u8>) {
 
 /// The node at `path` if the client may list its children.
 #[must_use]
-pub fn listable(state: &State, ids: &[Id], path: &str) -> Option<NodeId> {
+pub fn find_listable(state: &State, ids: &[Id], path: &str) -> Option<NodeId> {
     let node = state.tree.find(path)?;
     let acl = state.tree.acl_id(node);
     state.permits(acl, PERM_READ, ids).then_some(node)
 }
 
 /// Registers a client's watches again after it has reconnected, and appends the events that it has
-/// missed on nodes that it may read or that don't exist. To split up the work for a long list, only the watches in `part` are processed. Returns
-/// whether there are more. The client has already dropped the watches in `triggered`.
+/// missed on nodes that it may read or that don't exist. To split up the work for a long list, only
+/// the watches in `range` are processed. Returns whether there are more. The client has already
+/// dropped the watches in `triggered`.
 fn set_watches(
     state: &State,
     watches: &mut WatchTable,
     reader: Reader<'_>,
-    again: &SetWatches<'_>,
-    part: Range<usize>,
+    request: &SetWatches<'_>,
+    range: Range<usize>,
     triggered: &registration::Triggered,
     out: &mut Vec<u8>,
 ) -> Result<bool, ErrorCode> {
-    let relative = again.relative_zxid;
+    let relative = request.relative_zxid;
     let tree = &state.tree;
     let data_changed = |node: Option<NodeId>| match node {
         None => Some(EventType::NodeDeleted),
@@ -459,19 +466,19 @@ fn set_watches(
         Some(_) => None,
     };
     let lists: [(_, _, &MissedEvent<'_>); 5] = [
-        (&again.data, Modes::DATA, &data_changed),
-        (&again.exist, Modes::DATA, &created),
-        (&again.child, Modes::CHILD, &children_changed),
-        (&again.persistent, Modes::PERSISTENT, &|_| None),
-        (&again.persistent_recursive, Modes::RECURSIVE, &|_| None),
+        (&request.data, Modes::DATA, &data_changed),
+        (&request.exist, Modes::DATA, &created),
+        (&request.child, Modes::CHILD, &children_changed),
+        (&request.persistent, Modes::PERSISTENT, &|_| None),
+        (&request.persistent_recursive, Modes::RECURSIVE, &|_| None),
     ];
     let mut before = 0;
     for (paths, modes, missed) in lists {
-        let from = part.start.saturating_sub(before);
-        let upto = part.end.saturating_sub(before).min(paths.len());
+        let from = range.start.saturating_sub(before);
+        let upto = range.end.saturating_sub(before).min(paths.len());
         before += paths.len();
         for path in paths.get(from..upto).unwrap_or_default() {
-            if triggered.contains(again, path, modes) {
+            if triggered.contains(request, path, modes) {
                 continue;
             }
             let node = tree.find(path);
@@ -485,8 +492,8 @@ fn set_watches(
             }
         }
     }
-    let has_more = before > part.end;
-    if again.has_null && !has_more {
+    let has_more = before > range.end;
+    if request.has_null && !has_more {
         return Err(ErrorCode::MARSHALLING_ERROR);
     }
     Ok(has_more)

@@ -2,7 +2,7 @@
 
 use roo_proto::acl::Id;
 
-/// Settings that affect the state. Except for `reads` and `history_bytes`,
+/// Settings that affect the state. Except for `reads` and `change_buffer_bytes`,
 /// they must be the same on all servers.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Rules {
@@ -20,8 +20,8 @@ pub struct Rules {
     pub any_sasl_user: Option<Id>,
     /// The limits for a single read request.
     pub reads: ReadLimits,
-    /// The memory for the history of changes in bytes; 0 turns it off.
-    pub history_bytes: usize,
+    /// The memory for the buffer of recent changes in bytes; 0 disables the buffer.
+    pub change_buffer_bytes: usize,
 }
 
 impl Default for Rules {
@@ -34,25 +34,28 @@ impl Default for Rules {
             skip_acl: false,
             any_sasl_user: None,
             reads: ReadLimits::DEFAULT,
-            history_bytes: 0,
+            change_buffer_bytes: 0,
         }
     }
 }
 
-/// Limits that keep a small request from producing a reply of several gigabytes, or from keeping
-/// the state for minutes.
+/// Limits that keep a small request from producing a reply of several gigabytes, or from holding
+/// the lock on the state for minutes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct ReadLimits {
-    /// Operations in a multiRead, unless it has the form of ClickHouse Keeper.
+    /// The maximum number of operations in a multiRead. Doesn't apply to ClickHouse Keeper's
+    /// variant.
     pub max_ops: usize,
-    /// Bytes of data and names in the reply to a multiRead, or to a read of ClickHouse Keeper.
+    /// The maximum bytes of data and names in the reply to a multiRead, a getEphemerals, or one of
+    /// ClickHouse Keeper's extended reads.
     pub max_response_bytes: usize,
-    /// Nodes that a read of ClickHouse Keeper examines, most of which may not be in its reply.
+    /// The maximum number of nodes that one of ClickHouse Keeper's extended reads may examine,
+    /// whether or not it returns them.
     pub max_examined: usize,
 }
 
 impl ReadLimits {
-    /// The first two are the defaults of Apache ZooKeeper 3.10.
+    /// The default limits. `max_ops` and `max_response_bytes` are as in Apache ZooKeeper 3.10.
     pub const DEFAULT: Self = Self {
         max_ops: 1000,
         max_response_bytes: 64 * 1024 * 1024,

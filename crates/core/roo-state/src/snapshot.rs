@@ -1,12 +1,13 @@
 //! The body of a snapshot file: sessions, ACLs and nodes. It's written in slices while the server
 //! keeps serving. Java: `SerializeUtils`, `DataTree.serialize`.
 //!
-//! Java's snapshots also contain some of the changes made while they are written. These snapshots
-//! contain exactly the state at their start: before a node changes, its old record is written, and
-//! new nodes are left out. Writes don't wait for the snapshot, and only nodes that change are
-//! copied.
+//! Java's snapshots also contain some of the changes made while they are written. RooKeeper's
+//! snapshots contain exactly the state at their start: before a node changes, its old record is
+//! written, and new nodes are left out. Writes don't wait for the snapshot, and only nodes that
+//! change are copied.
 //!
-//! Nodes are written in the order of the arena, but always after their ancestors.
+//! Nodes are written in the order of their slots in the tree's arena, but always after their
+//! ancestors.
 
 use alloc::vec::Vec;
 
@@ -19,8 +20,8 @@ use crate::tree::SnapshotCursor;
 
 mod load;
 pub use load::{
-    Builder, Decoder, LoadError, Nodes, SavedNode, Source, SourceError, begin_loading, examine,
-    load,
+    Builder, Decoder, LoadError, Nodes, SavedNode, Source, SourceError, begin_loading, load,
+    scan_nodes,
 };
 
 /// The path that marks the end of the nodes.
@@ -33,6 +34,7 @@ pub struct SnapshotMeta {
     pub zxid: Zxid,
     /// The tree's digest; `None` if digests are disabled.
     pub digest: Option<u64>,
+    /// The number of sessions in the snapshot.
     pub sessions: usize,
 }
 
@@ -58,12 +60,13 @@ impl State {
         }
     }
 
-    /// Writes the records of nodes that have changed, then up to `max_nodes` others, or until `out`
-    /// has `enough_bytes`. Returns true if the snapshot is complete.
+    /// Appends the next slice of the snapshot to `out`: the records that were saved because their
+    /// nodes changed, and then up to `max_nodes` more. Stops early once `out` has `target_bytes`.
+    /// Returns true if the snapshot is complete.
     pub fn snapshot_slice(
         &mut self,
         max_nodes: usize,
-        enough_bytes: usize,
+        target_bytes: usize,
         out: &mut Vec<u8>,
     ) -> bool {
         let Some(mut cursor) = self.tree.snapshot.take() else {
@@ -74,7 +77,7 @@ impl State {
                 break;
             }
             cursor.advance(&self.tree);
-            if out.len() + cursor.out.len() >= enough_bytes {
+            if out.len() + cursor.out.len() >= target_bytes {
                 break;
             }
         }

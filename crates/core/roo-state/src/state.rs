@@ -13,7 +13,7 @@ use roo_proto::reply::WriteResult;
 use roo_proto::stat::StatPersisted;
 
 use crate::acl_table::AclId;
-use crate::history::History;
+use crate::change_buffer::ChangeBuffer;
 use crate::quota::Quotas;
 use crate::rules::Rules;
 use crate::tree::{NewNode, ROOT, Tree};
@@ -86,6 +86,7 @@ const DIGEST_INTERVAL: i64 = 128;
 /// The number of digests to keep. Java: `DIGEST_LOG_LIMIT`.
 const DIGEST_LIMIT: usize = 1024;
 
+/// The result of applying all transactions up to [`State::last_zxid`].
 #[derive(Debug)]
 pub struct State {
     /// The settings.
@@ -94,7 +95,7 @@ pub struct State {
     pub tree: Tree,
     pub(crate) sessions: BTreeMap<SessionId, i32>,
     pub(crate) quotas: Quotas,
-    pub(crate) history: History,
+    pub(crate) change_buffer: ChangeBuffer,
     last_zxid: Zxid,
     digests: VecDeque<(Zxid, u64)>,
 }
@@ -115,7 +116,7 @@ impl State {
             rules,
             sessions: BTreeMap::new(),
             quotas: Quotas::default(),
-            history: History::default(),
+            change_buffer: ChangeBuffer::default(),
             last_zxid: Zxid::ZERO,
             digests: VecDeque::new(),
         }
@@ -159,19 +160,25 @@ impl State {
         self.last_zxid = zxid;
     }
 
-    /// Records changes from now on, if the rules allow it. Transactions up to `after` are left out,
-    /// because a snapshot may already contain them. `id` should be random.
-    pub fn begin_history(&mut self, after: Zxid, id: u64) {
-        self.history = History::new(self.rules.history_bytes, after.max(self.last_zxid), id);
+    /// Starts recording changes in the change buffer, if the rules enable it. Transactions up to
+    /// `after` are left out, because a snapshot may already contain them. `id` identifies the
+    /// buffer in clients' resume tokens, and should be random.
+    pub fn start_change_buffer(&mut self, after: Zxid, id: u64) {
+        self.change_buffer = ChangeBuffer::new(
+            self.rules.change_buffer_bytes,
+            after.max(self.last_zxid),
+            id,
+        );
     }
 
     /// The latest changes.
     #[must_use]
-    pub const fn history(&self) -> &History {
-        &self.history
+    pub const fn change_buffer(&self) -> &ChangeBuffer {
+        &self.change_buffer
     }
 
-    /// Updates the zxid after applying a transaction, and keeps the digest if it's time.
+    /// Updates the zxid after applying a transaction, and saves the digest every `DIGEST_INTERVAL`
+    /// zxids.
     pub(crate) fn advance(&mut self, zxid: Zxid) {
         self.last_zxid = self.last_zxid.max(zxid);
         if self.rules.digest && zxid.0 % DIGEST_INTERVAL == 0 {
@@ -227,7 +234,7 @@ impl State {
     }
 
     /// The digests kept for comparison, oldest first.
-    pub fn digest_ring(&self) -> impl Iterator<Item = (Zxid, u64)> {
+    pub fn recent_digests(&self) -> impl Iterator<Item = (Zxid, u64)> {
         self.digests.iter().copied()
     }
 
@@ -241,8 +248,8 @@ impl State {
             .collect();
         for session in &orphans {
             for node in self.tree.take_ephemerals_of(*session) {
-                // A damaged file can contain nested ephemeral nodes: the lower ones are deleted with
-                // the upper ones.
+                // A damaged file can contain nested ephemeral nodes, so this node may already have
+                // been removed with an ancestor.
                 if self.tree.is_live(node.0) {
                     // The parent keeps its pzxid: servers load at different zxids, and must end up
                     // with the same digest.
@@ -251,7 +258,7 @@ impl State {
             }
         }
         if !orphans.is_empty() {
-            self.history.forget(self.last_zxid);
+            self.change_buffer.invalidate_upto(self.last_zxid);
         }
         // After deleting ephemeral nodes, because in a damaged file a system node can be one.
         self.make_system_nodes();
@@ -260,7 +267,7 @@ impl State {
         orphans
     }
 
-    /// Writes the ensemble in force to /zookeeper/config. This isn't a transaction, since each
+    /// Writes the active ensemble to /zookeeper/config. This isn't a transaction, since each
     /// server does it on its own. Returns `None` if the node is up to date. Java:
     /// `DataTree.addConfigNode`, `QuorumZooKeeperServer.setZKDatabase`.
     pub fn set_config(&mut self, ensemble: &Ensemble) -> Option<Change> {

@@ -1,4 +1,4 @@
-//! What the tests of several modules need.
+//! Helpers shared by this crate's unit tests.
 
 use alloc::vec::Vec;
 

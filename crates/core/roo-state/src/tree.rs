@@ -31,14 +31,14 @@ mod node;
 mod order;
 mod snapshot_cursor;
 use blobs::{Blob, Blobs};
-use extras::{Extras, Family};
+use extras::{Extras, ParentInfo};
 use index::Index;
 pub(crate) use index::{PathHasher, spread};
 pub(crate) use kind::visible_stat;
 pub use kind::{NodeKind, kind_of};
 pub(crate) use loading::UnindexedNodes;
 pub(crate) use node::MAX_NAME;
-use node::{LIVE, NONE, NULL_DATA, Node, Slab, UNCOUNTED};
+use node::{LIVE, NONE, NOT_IN_DIGEST, NULL_DATA, Node, Slab};
 pub(crate) use order::Position;
 pub(crate) use snapshot_cursor::SnapshotCursor;
 
@@ -53,6 +53,7 @@ pub struct Tree {
     nodes: Slab<Node>,
     extras: Extras,
     blobs: Blobs,
+    /// The number of nodes, including the root.
     live: usize,
     pub(crate) hasher: PathHasher,
     index: Index,
@@ -65,9 +66,9 @@ pub struct Tree {
     ephemerals: BTreeMap<SessionId, BTreeSet<NodeId>>,
     ephemeral_count: usize,
     /// Containers and TTL nodes.
-    collectable: BTreeSet<NodeId>,
-    /// The children of large nodes in the order of their creation, by their parent's slot.
-    orders: BTreeMap<u32, order::Order>,
+    expirable: BTreeSet<NodeId>,
+    /// For nodes with many children: the children in creation order, by the parent's slot.
+    child_orders: BTreeMap<u32, order::Order>,
     pub(crate) snapshot: Option<SnapshotCursor>,
     /// How often a node was read, so that tests can count work.
     #[cfg(test)]
@@ -83,14 +84,14 @@ pub(crate) struct NewNode<'a> {
     pub(crate) stat: StatPersisted,
 }
 
-/// What is computed from a new node's path and content.
+/// A new node's path hash (for the index) and digest.
 #[derive(Clone, Copy, Debug, Default)]
-pub(crate) struct Sums {
+pub(crate) struct NodeHashes {
     hash: u32,
     digest: u32,
 }
 
-impl Sums {
+impl NodeHashes {
     pub(crate) fn of(new: &NewNode<'_>, hasher: &PathHasher, rules: &Rules) -> Self {
         Self {
             hash: hasher.hash(new.path),
@@ -111,7 +112,7 @@ impl Tree {
         root.digest = digest::node_digest(digest::content_crc("/", Some(&[])), &stat);
         let digest = u64::from(root.digest);
         let mut nodes = Slab::new();
-        nodes.place(root);
+        nodes.insert(root);
         Self {
             nodes,
             extras: Extras::new(),
@@ -125,8 +126,8 @@ impl Tree {
             bytes: 1,
             ephemerals: BTreeMap::new(),
             ephemeral_count: 0,
-            collectable: BTreeSet::new(),
-            orders: BTreeMap::new(),
+            expirable: BTreeSet::new(),
+            child_orders: BTreeMap::new(),
             snapshot: None,
             #[cfg(test)]
             visits: core::cell::Cell::new(0),
@@ -143,18 +144,18 @@ impl Tree {
         self.nodes.at_mut(id.0)
     }
 
-    fn family(&self, id: NodeId) -> Option<&Family> {
-        self.extras.family(self.at(id))
+    fn parent_info(&self, id: NodeId) -> Option<&ParentInfo> {
+        self.extras.parent_info(self.at(id))
     }
 
-    fn family_mut(&mut self, id: NodeId) -> &mut Family {
-        self.extras.family_mut(self.nodes.at_mut(id.0))
+    fn parent_info_mut(&mut self, id: NodeId) -> &mut ParentInfo {
+        self.extras.parent_info_mut(self.nodes.at_mut(id.0))
     }
 
     /// The node's contribution to the tree's digest.
     pub(crate) fn digest_of(&self, id: NodeId) -> u64 {
         let node = self.at(id);
-        if !self.rules.digest || node.has(UNCOUNTED) {
+        if !self.rules.digest || node.has(NOT_IN_DIGEST) {
             return 0;
         }
         u64::from(node.digest)
@@ -180,12 +181,12 @@ impl Tree {
     }
 
     fn find_hashed(&self, path: &str, hash: u32) -> Option<NodeId> {
-        let is_wanted = |slot| self.is_at(NodeId(slot), hash, path);
+        let is_wanted = |slot| self.has_path(NodeId(slot), hash, path);
         self.index.find(hash, is_wanted).map(NodeId)
     }
 
     /// Whether a node is at `path`. Compares the components from the last to the first.
-    fn is_at(&self, id: NodeId, hash: u32, path: &str) -> bool {
+    fn has_path(&self, id: NodeId, hash: u32, path: &str) -> bool {
         let mut node = self.at(id);
         if node.hash != hash {
             return false;
@@ -245,10 +246,10 @@ impl Tree {
     /// The number of children.
     #[must_use]
     pub fn num_children(&self, id: NodeId) -> u32 {
-        self.family(id).map_or(0, |f| f.num_children)
+        self.parent_info(id).map_or(0, |f| f.num_children)
     }
 
-    /// The owner stored with the node: a session, or a mark for the node's type.
+    /// The stored `ephemeral_owner`: a session id, the encoding of a container or TTL node, or 0.
     #[must_use]
     pub fn owner(&self, id: NodeId) -> i64 {
         self.persisted(id).ephemeral_owner
@@ -271,7 +272,7 @@ impl Tree {
 
     /// The children, in no particular order.
     pub fn child_ids(&self, id: NodeId) -> impl Iterator<Item = NodeId> {
-        let first = self.family(id).map_or(NONE, |f| f.first_child);
+        let first = self.parent_info(id).map_or(NONE, |f| f.first_child);
         let first = (first != NONE).then_some(NodeId(first));
         core::iter::successors(first, |child| self.next_sibling(*child))
     }
@@ -314,8 +315,8 @@ impl Tree {
         while at != ROOT {
             let node = self.at(at);
             let name = self.name_of(node);
-            if let Some(place) = out.get_mut(end - name.len()..end) {
-                place.copy_from_slice(name);
+            if let Some(target) = out.get_mut(end - name.len()..end) {
+                target.copy_from_slice(name);
             }
             end -= name.len() + 1;
             at = NodeId(node.parent);
@@ -346,33 +347,33 @@ impl Tree {
         match path {
             "" => self.live,
             "/" => self.live - 1,
-            _ => self.find(path).map_or(0, |id| self.below(id).0),
+            _ => self.find(path).map_or(0, |id| self.descendant_totals(id).0),
         }
     }
 
     /// The number of nodes below a node, at any depth, and the total size of their data.
     #[must_use]
-    pub fn below(&self, id: NodeId) -> (usize, u64) {
-        self.family(id)
-            .map_or((0, 0), |f| (f.below as usize, f.bytes_below))
+    pub fn descendant_totals(&self, id: NodeId) -> (usize, u64) {
+        self.parent_info(id)
+            .map_or((0, 0), |f| (f.descendants as usize, f.bytes_below))
     }
 
     /// The number of ephemeral nodes at or below a node.
     #[must_use]
     pub fn ephemerals_in(&self, id: NodeId) -> u32 {
-        u32::from(self.is_ephemeral(id)) + self.family(id).map_or(0, |f| f.ephemerals_below)
+        u32::from(self.is_ephemeral(id)) + self.parent_info(id).map_or(0, |f| f.ephemerals_below)
     }
 
     fn is_ephemeral(&self, id: NodeId) -> bool {
         matches!(kind_of(self.owner(id), &self.rules), NodeKind::Ephemeral(_))
     }
 
-    /// Changes the counts of all nodes from `top` up to the root.
-    fn count_below(&mut self, top: NodeId, change: impl Fn(&mut Family)) {
+    /// Applies `change` to the descendant counts of `top` and all its ancestors.
+    fn update_ancestors(&mut self, top: NodeId, change: impl Fn(&mut ParentInfo)) {
         let mut at = top.0;
         while at != NONE {
             let node = self.nodes.at_mut(at);
-            change(self.extras.family_mut(node));
+            change(self.extras.parent_info_mut(node));
             at = node.parent;
         }
     }
@@ -388,7 +389,7 @@ impl Tree {
     }
 
     /// Calls `f` with the path of each of a session's ephemeral nodes whose path starts with
-    /// `prefix`. Checks at most `most` nodes after `after`, and returns the last one if there may
+    /// `prefix`. Checks at most `limit` nodes after `after`, and returns the last one if there may
     /// be more. A session can own hundreds of thousands of nodes, usually in a few directories, so
     /// the path of each directory is built only once.
     pub(crate) fn each_ephemeral(
@@ -396,20 +397,21 @@ impl Tree {
         session: SessionId,
         prefix: &[u8],
         after: Option<NodeId>,
-        most: usize,
+        limit: usize,
         mut f: impl FnMut(&[u8]),
     ) -> Option<NodeId> {
         let mut path = Vec::new();
+        // The current parent's slot, the length of its path, and whether its children can match.
         let mut directory = (NONE, 0, false);
-        let mut after_last = None;
+        let mut last_checked = None;
         let from = after.map_or(Bound::Unbounded, Bound::Excluded);
         let owned = self.ephemerals.get(&session)?;
         for (number, id) in (1..).zip(owned.range((from, Bound::Unbounded))) {
             let id = *id;
-            if number > most {
-                return after_last;
+            if number > limit {
+                return last_checked;
             }
-            after_last = Some(id);
+            last_checked = Some(id);
             let node = self.at(id);
             if directory.0 != node.parent {
                 path.clear();
@@ -417,11 +419,11 @@ impl Tree {
                     self.put_path(NodeId(node.parent), &mut path);
                 }
                 path.push(b'/');
-                let may_fit = path.iter().zip(prefix).all(|(a, b)| a == b);
-                directory = (node.parent, path.len(), may_fit);
+                let may_match = path.iter().zip(prefix).all(|(a, b)| a == b);
+                directory = (node.parent, path.len(), may_match);
             }
-            let (_, length, may_fit) = directory;
-            if !may_fit {
+            let (_, length, may_match) = directory;
+            if !may_match {
                 continue;
             }
             path.truncate(length);
@@ -459,66 +461,67 @@ impl Tree {
     }
 
     /// The containers and TTL nodes after `after`, in a fixed order.
-    pub(crate) fn collectable(&self, after: Option<NodeId>) -> impl Iterator<Item = NodeId> {
+    pub(crate) fn expirable_nodes(&self, after: Option<NodeId>) -> impl Iterator<Item = NodeId> {
         let from = after.map_or(Bound::Unbounded, Bound::Excluded);
-        self.collectable.range((from, Bound::Unbounded)).copied()
+        self.expirable.range((from, Bound::Unbounded)).copied()
     }
 
     /// Inserts a node below `parent`, which must be its parent according to the path. The node
     /// takes over the reference to its ACL.
     pub(crate) fn insert(&mut self, parent: NodeId, new: &NewNode<'_>) -> NodeId {
-        let sums = Sums::of(new, &self.hasher, &self.rules);
-        let id = self.store(parent, new, sums);
+        let hashes = NodeHashes::of(new, &self.hasher, &self.rules);
+        let id = self.store(parent, new, hashes);
         self.link(id);
-        self.index.insert(sums.hash, id.0, &self.nodes);
+        self.index.insert(hashes.hash, id.0, &self.nodes);
         let bytes = new.data.map_or(0, <[u8]>::len) as u64;
         let ephemerals = u32::from(self.is_ephemeral(id));
-        self.count_below(parent, |family| {
-            family.below += 1;
-            family.ephemerals_below += ephemerals;
-            family.bytes_below += bytes;
+        self.update_ancestors(parent, |parent_info| {
+            parent_info.descendants += 1;
+            parent_info.ephemerals_below += ephemerals;
+            parent_info.bytes_below += bytes;
         });
-        self.put_in_order(parent, id);
+        self.add_to_order(parent, id);
         if let Some(cursor) = &mut self.snapshot {
             cursor.on_insert(id);
         }
         id
     }
 
-    /// Stores a node that nothing refers to yet.
-    fn store(&mut self, parent: NodeId, new: &NewNode<'_>, sums: Sums) -> NodeId {
-        let name = name_in(new.path);
-        let is_counted = digest::counts(new.path);
-        let flags = LIVE | if is_counted { 0 } else { UNCOUNTED };
-        let blob = self.blobs.place(name, new.data.unwrap_or_default());
+    /// Stores a node without linking it to its siblings or adding it to the index.
+    fn store(&mut self, parent: NodeId, new: &NewNode<'_>, hashes: NodeHashes) -> NodeId {
+        let name = last_component(new.path);
+        let is_counted = digest::includes_path(new.path);
+        let flags = LIVE | if is_counted { 0 } else { NOT_IN_DIGEST };
+        let blob = self.blobs.insert(name, new.data.unwrap_or_default());
         let mut node = Node::new(name.len(), blob, &new.stat, flags);
         node.mark_null(new.data.is_none());
         node.parent = parent.0;
-        node.hash = sums.hash;
-        node.digest = sums.digest;
+        node.hash = hashes.hash;
+        node.digest = hashes.digest;
         node.acl = new.acl;
         self.extras.set_stat(&mut node, &new.stat);
         self.bytes += (new.path.len() + node.data_len()) as u64;
-        let id = NodeId(self.nodes.place(node));
+        let id = NodeId(self.nodes.insert(node));
         self.live += 1;
         self.digest = self.digest.wrapping_add(self.digest_of(id));
-        self.classify(id, new.stat.ephemeral_owner);
+        self.register_kind(id, new.stat.ephemeral_owner);
         id
     }
 
     /// Makes a node the first child of its parent.
     fn link(&mut self, id: NodeId) {
         let parent = self.at(id).parent;
-        let family = self.family_mut(NodeId(parent));
-        let next = core::mem::replace(&mut family.first_child, id.0);
-        family.num_children += 1;
+        let parent_info = self.parent_info_mut(NodeId(parent));
+        let next = core::mem::replace(&mut parent_info.first_child, id.0);
+        parent_info.num_children += 1;
         self.at_mut(id).next = next;
         if next != NONE {
             self.at_mut(NodeId(next)).prev = id.0;
         }
     }
 
-    fn classify(&mut self, id: NodeId, owner: i64) {
+    /// Adds a node to the set of ephemeral or expirable nodes, if it's of such a kind.
+    fn register_kind(&mut self, id: NodeId, owner: i64) {
         match kind_of(owner, &self.rules) {
             NodeKind::Persistent => {}
             NodeKind::Ephemeral(session) => {
@@ -526,12 +529,12 @@ impl Tree {
                 self.ephemeral_count += 1;
             }
             NodeKind::Container | NodeKind::Ttl(_) => {
-                self.collectable.insert(id);
+                self.expirable.insert(id);
             }
         }
     }
 
-    fn declassify(&mut self, id: NodeId, owner: i64) {
+    fn unregister_kind(&mut self, id: NodeId, owner: i64) {
         match kind_of(owner, &self.rules) {
             NodeKind::Persistent => {}
             NodeKind::Ephemeral(session) => {
@@ -543,7 +546,7 @@ impl Tree {
                 }
             }
             NodeKind::Container | NodeKind::Ttl(_) => {
-                self.collectable.remove(&id);
+                self.expirable.remove(&id);
             }
         }
     }
@@ -553,14 +556,14 @@ impl Tree {
         if id == ROOT {
             return;
         }
-        let mut doomed: Vec<NodeId> = self.descendant_ids(id).collect();
+        let mut descendants: Vec<NodeId> = self.descendant_ids(id).collect();
         // A running snapshot needs all these records unchanged, so save them before removing the
         // first one.
-        for node in doomed.iter().chain([&id]) {
+        for node in descendants.iter().chain([&id]) {
             self.before_change(*node);
         }
-        while let Some(below) = doomed.pop() {
-            self.remove_leaf(below);
+        while let Some(descendant) = descendants.pop() {
+            self.remove_leaf(descendant);
         }
         self.remove_leaf(id);
     }
@@ -575,17 +578,17 @@ impl Tree {
         if prev != NONE {
             self.at_mut(NodeId(prev)).next = next;
         }
-        self.take_from_order(parent, id);
-        let above = self.family_mut(parent);
+        self.remove_from_order(parent, id);
+        let parent_info = self.parent_info_mut(parent);
         if prev == NONE {
-            above.first_child = next;
+            parent_info.first_child = next;
         }
-        above.num_children -= 1;
+        parent_info.num_children -= 1;
         let ephemerals = u32::from(self.is_ephemeral(id));
-        self.count_below(parent, |family| {
-            family.below -= 1;
-            family.ephemerals_below -= ephemerals;
-            family.bytes_below -= bytes;
+        self.update_ancestors(parent, |parent_info| {
+            parent_info.descendants -= 1;
+            parent_info.ephemerals_below -= ephemerals;
+            parent_info.bytes_below -= bytes;
         });
         self.index.remove(hash, id.0);
         self.clear(id);
@@ -595,7 +598,7 @@ impl Tree {
     /// Frees everything that belongs to a node, except its slot.
     fn clear(&mut self, id: NodeId) {
         self.digest = self.digest.wrapping_sub(self.digest_of(id));
-        self.declassify(id, self.owner(id));
+        self.unregister_kind(id, self.owner(id));
         self.bytes -= (self.path_len(id) + self.at(id).data_len()) as u64;
         let node = self.nodes.at_mut(id.0);
         self.acls.release(node.acl);
@@ -638,8 +641,8 @@ impl Tree {
         if old_len != new_len
             && let Some(parent) = self.parent(id)
         {
-            self.count_below(parent, |family| {
-                family.bytes_below = family.bytes_below - old_len + new_len;
+            self.update_ancestors(parent, |parent_info| {
+                parent_info.bytes_below = parent_info.bytes_below - old_len + new_len;
             });
         }
         self.replace(id, path, data, change);
@@ -657,7 +660,7 @@ impl Tree {
         self.bytes = self.bytes - old_len + data.map_or(0, <[u8]>::len) as u64;
         let replace = |node: &mut Node, blobs: &mut Blobs| {
             let bytes = data.unwrap_or_default();
-            node.blob = blobs.replace(node.blob, name_in(path), bytes);
+            node.blob = blobs.replace(node.blob, last_component(path), bytes);
             node.mark_null(data.is_none());
             Some((path, data))
         };
@@ -683,7 +686,7 @@ impl Tree {
         if self.rules.digest {
             node.digest = match content {
                 Some((path, data)) => digest::node_digest(digest::content_crc(path, data), &stat),
-                None => digest::restated(node.digest, &old, &stat),
+                None => digest::after_stat_change(node.digest, &old, &stat),
             };
         }
         if stat != old {
@@ -709,7 +712,7 @@ impl Tree {
 }
 
 /// The last component of a path; empty for the root.
-fn name_in(path: &str) -> &[u8] {
+fn last_component(path: &str) -> &[u8] {
     path::split(path).map_or("", |(_, name)| name).as_bytes()
 }
 

@@ -59,7 +59,7 @@ impl Modes {
         Self(self.0 & !other.0)
     }
 
-    pub(crate) const fn meets(self, other: Self) -> bool {
+    pub(crate) const fn intersects(self, other: Self) -> bool {
         self.0 & other.0 != 0
     }
 
@@ -88,7 +88,7 @@ enum Watchers {
 }
 
 /// Paths with more watchers than this use a hash map.
-const MANY: usize = 32;
+const MAX_LINEAR_SEARCH: usize = 32;
 
 impl Watchers {
     fn modes(&self, watcher: WatcherId) -> Modes {
@@ -112,7 +112,7 @@ impl Watchers {
             Self::Few(list) => {
                 if let Some(entry) = list.iter_mut().find(|(w, _)| *w == watcher) {
                     entry.1 = modes;
-                } else if list.len() < MANY {
+                } else if list.len() < MAX_LINEAR_SEARCH {
                     list.push((watcher, modes));
                 } else {
                     let mut map: HashMap<_, _> = list.drain(..).collect();
@@ -183,14 +183,16 @@ pub struct WatchTable {
     by_watcher: HashMap<WatcherId, WatchedPaths>,
     /// The limit for each watcher's memory in bytes, if any.
     max_bytes: Option<usize>,
-    /// The last watcher that this limit has refused, and how many watches of all watchers.
+    /// The last watcher that exceeded `max_bytes`, and the total number of watches refused since
+    /// [`WatchTable::take_refused`].
     refused: Option<(WatcherId, usize)>,
     /// The approximate memory for all watches in bytes.
     bytes: usize,
+    /// The number of recursive watches.
     recursive: usize,
     node_watches: usize,
     child_watches: usize,
-    /// `None` if no limit needs them.
+    /// The watch counters for quotas; `None` if no limit on watches is set.
     meters: Option<Meters>,
     scratch: Vec<(WatcherId, Modes)>,
 }
@@ -220,7 +222,9 @@ impl WatchTable {
     /// The approximate memory for a watcher's watches in bytes.
     #[must_use]
     pub fn bytes_of(&self, watcher: WatcherId) -> usize {
-        self.by_watcher.get(&watcher).map_or(0, |own| own.bytes)
+        self.by_watcher
+            .get(&watcher)
+            .map_or(0, |watches| watches.bytes)
     }
 
     /// The number of paths that a watcher watches.
@@ -228,23 +232,26 @@ impl WatchTable {
     pub fn count_of(&self, watcher: WatcherId) -> usize {
         self.by_watcher
             .get(&watcher)
-            .map_or(0, |own| own.paths.len())
+            .map_or(0, |watches| watches.paths.len())
     }
 
-    /// Counts watches with other meters from now on. Watchers have to be assigned to theirs again.
-    /// `admits` tells whether the subtree that contains a path admits a watcher.
+    /// Replaces the watch counters, and recounts the existing watches. Call
+    /// [`WatchTable::assign_meters`] again for each watcher afterwards.
+    ///
+    /// `is_authorised` tells whether a watcher's watch on a path counts towards the limit of the
+    /// enclosing subtree.
     pub fn set_meters(
         &mut self,
         mut meters: Option<Meters>,
-        admits: impl Fn(WatcherId, &str) -> bool,
+        is_authorised: impl Fn(WatcherId, &str) -> bool,
     ) {
         if let Some(meters) = &mut meters {
             for watched in self.slots.iter().flatten() {
                 let path = &watched.path;
-                let subtree = meters.of_path(path);
+                let subtree = meters.meter_for_path(path);
                 watched.watchers.for_each(|watcher, _| {
                     meters.count(watcher, path, 1);
-                    if let Some(meter) = subtree.filter(|_| admits(watcher, path)) {
+                    if let Some(meter) = subtree.filter(|_| is_authorised(watcher, path)) {
                         meters.admit(watcher, meter);
                     }
                 });
@@ -253,16 +260,16 @@ impl WatchTable {
         self.meters = meters;
     }
 
-    /// The meters, if there are any.
+    /// The watch counters for quotas, if there are any.
     pub const fn meters(&mut self) -> Option<&mut Meters> {
         self.meters.as_mut()
     }
 
     /// Sets the meters that count all watches of a watcher.
-    pub fn assign_meters(&mut self, watcher: WatcherId, own: Arc<[usize]>) {
+    pub fn assign_meters(&mut self, watcher: WatcherId, meter_indexes: Arc<[usize]>) {
         let watches = self.count_of(watcher);
         if let Some(meters) = &mut self.meters {
-            meters.assign(watcher, own, watches);
+            meters.assign(watcher, meter_indexes, watches);
         }
     }
 
@@ -308,8 +315,8 @@ impl WatchTable {
                     self.slots.push(None);
                     (self.slots.len() - 1) as u32
                 });
-                if let Some(place) = self.slots.get_mut(slot as usize) {
-                    *place = Some(WatchedPath {
+                if let Some(entry) = self.slots.get_mut(slot as usize) {
+                    *entry = Some(WatchedPath {
                         path: path.into(),
                         watchers: Watchers::One(watcher, Modes::NONE),
                     });
@@ -336,7 +343,7 @@ impl WatchTable {
         if old == new {
             return;
         }
-        let count = |table: Modes, modes: Modes| usize::from(modes.meets(table));
+        let count = |table: Modes, modes: Modes| usize::from(modes.intersects(table));
         self.node_watches += count(Modes::NODE_TABLE, new);
         self.node_watches -= count(Modes::NODE_TABLE, old);
         self.child_watches += count(Modes::CHILD_TABLE, new);
@@ -350,9 +357,9 @@ impl WatchTable {
         let is_empty = watched.watchers.is_empty();
         let bytes = watched.path.len() + WATCH_BYTES;
         if old == Modes::NONE {
-            let own = self.by_watcher.entry(watcher).or_default();
-            own.paths.insert(slot);
-            own.bytes += bytes;
+            let watches = self.by_watcher.entry(watcher).or_default();
+            watches.paths.insert(slot);
+            watches.bytes += bytes;
             self.bytes += bytes;
             if let Some(meters) = &mut self.meters {
                 meters.count(watcher, &watched.path, 1);
@@ -362,11 +369,11 @@ impl WatchTable {
             if let Some(meters) = &mut self.meters {
                 meters.count(watcher, &watched.path, -1);
             }
-            if let Entry::Occupied(mut own) = self.by_watcher.entry(watcher) {
-                own.get_mut().paths.remove(&slot);
-                own.get_mut().bytes -= bytes;
-                if own.get().paths.is_empty() {
-                    own.remove();
+            if let Entry::Occupied(mut watches) = self.by_watcher.entry(watcher) {
+                watches.get_mut().paths.remove(&slot);
+                watches.get_mut().bytes -= bytes;
+                if watches.get().paths.is_empty() {
+                    watches.remove();
                 }
             }
         }
@@ -396,7 +403,7 @@ impl WatchTable {
     #[must_use]
     pub fn contains(&self, watcher: WatcherId, path: &str, modes: Modes) -> bool {
         self.slot_of(path)
-            .is_some_and(|slot| self.modes(slot, watcher).meets(modes))
+            .is_some_and(|slot| self.modes(slot, watcher).intersects(modes))
     }
 
     /// Whether the watcher watches the path in any mode.
@@ -412,18 +419,18 @@ impl WatchTable {
         };
         let old = self.modes(slot, watcher);
         self.change(slot, watcher, old, old.without(modes));
-        old.meets(modes)
+        old.intersects(modes)
     }
 
     /// Removes all watches of a watcher.
     pub fn remove_watcher(&mut self, watcher: WatcherId) {
-        let own = self.by_watcher.remove(&watcher).unwrap_or_default();
-        for slot in own.paths {
+        let watches = self.by_watcher.remove(&watcher).unwrap_or_default();
+        for slot in watches.paths {
             let old = self.modes(slot, watcher);
             self.change(slot, watcher, old, Modes::NONE);
         }
         if let Some(meters) = &mut self.meters {
-            meters.forget(watcher);
+            meters.remove_watcher(watcher);
         }
     }
 
@@ -461,8 +468,8 @@ impl WatchTable {
                 parent_acl,
                 ..
             } => {
-                let tables = Modes::NODE_TABLE.or(Modes::CHILD_TABLE);
-                self.trigger(path, tables, EventType::NodeDeleted, *acl, deliver);
+                let modes = Modes::NODE_TABLE.or(Modes::CHILD_TABLE);
+                self.trigger(path, modes, EventType::NodeDeleted, *acl, deliver);
                 self.trigger_parent(path, *parent_acl, deliver);
             }
             Change::DataChanged { path, acl, .. } => {
@@ -488,36 +495,36 @@ impl WatchTable {
     fn trigger(
         &mut self,
         path: &str,
-        tables: Modes,
+        trigger_modes: Modes,
         event: EventType,
         acl: AclId,
         deliver: &mut EventSink<'_>,
     ) {
-        let mut hit = core::mem::take(&mut self.scratch);
+        let mut triggered = core::mem::take(&mut self.scratch);
         if let Some(slot) = self.slot_of(path) {
             if let Some(watched) = self.watched(slot) {
                 watched.watchers.for_each(|watcher, modes| {
-                    if modes.meets(tables) {
-                        hit.push((watcher, modes));
+                    if modes.intersects(trigger_modes) {
+                        triggered.push((watcher, modes));
                     }
                 });
             }
-            let consumed = tables.and(Modes::DATA.or(Modes::CHILD));
-            for (watcher, modes) in &hit {
+            let consumed = trigger_modes.and(Modes::DATA.or(Modes::CHILD));
+            for (watcher, modes) in &triggered {
                 self.change(slot, *watcher, *modes, modes.without(consumed));
             }
         }
-        if self.recursive > 0 && tables.meets(Modes::RECURSIVE) {
-            self.add_recursive_of_ancestors(path, &mut hit);
+        if self.recursive > 0 && trigger_modes.intersects(Modes::RECURSIVE) {
+            self.add_recursive_of_ancestors(path, &mut triggered);
         }
-        for (watcher, _) in hit.drain(..) {
+        for (watcher, _) in triggered.drain(..) {
             deliver(watcher, event, path, acl);
         }
-        self.scratch = hit;
+        self.scratch = triggered;
     }
 
-    fn add_recursive_of_ancestors(&self, path: &str, hit: &mut Vec<(WatcherId, Modes)>) {
-        let at_path = hit.len();
+    fn add_recursive_of_ancestors(&self, path: &str, triggered: &mut Vec<(WatcherId, Modes)>) {
+        let direct_count = triggered.len();
         let mut ancestor = path;
         while ancestor != "/"
             && let Some((parent, _)) = path::split(ancestor)
@@ -527,14 +534,14 @@ impl WatchTable {
                 continue;
             };
             watched.watchers.for_each(|watcher, modes| {
-                if modes.meets(Modes::RECURSIVE) {
-                    hit.push((watcher, modes));
+                if modes.intersects(Modes::RECURSIVE) {
+                    triggered.push((watcher, modes));
                 }
             });
         }
-        if hit.len() > at_path {
-            hit.sort_unstable_by_key(|(watcher, _)| *watcher);
-            hit.dedup_by_key(|(watcher, _)| *watcher);
+        if triggered.len() > direct_count {
+            triggered.sort_unstable_by_key(|(watcher, _)| *watcher);
+            triggered.dedup_by_key(|(watcher, _)| *watcher);
         }
     }
 
@@ -555,16 +562,16 @@ impl WatchTable {
     pub fn for_each_node_watch(&self, mut f: impl FnMut(&str, WatcherId)) {
         for watched in self.slots.iter().flatten() {
             watched.watchers.for_each(|watcher, modes| {
-                if modes.meets(Modes::NODE_TABLE) {
+                if modes.intersects(Modes::NODE_TABLE) {
                     f(&watched.path, watcher);
                 }
             });
         }
     }
 
-    /// Calls `f` with the path and watcher of about `max` watches, beginning at position `from`, which
-    /// is 0 at first. Returns where to continue, unless these were the last ones. The table may change
-    /// between two calls.
+    /// Calls `f` with the path and watcher of about `max` watches, beginning at position `from`,
+    /// which is 0 at first. Returns where to continue, unless these were the last ones. The table
+    /// may change between two calls.
     pub fn visit(
         &self,
         from: usize,
@@ -598,8 +605,8 @@ impl WatchTable {
     /// The paths that a watcher watches.
     #[cfg(test)]
     pub(crate) fn paths_of(&self, watcher: WatcherId) -> Vec<&str> {
-        let own = self.by_watcher.get(&watcher).into_iter();
-        let slots = own.flat_map(|own| &own.paths);
+        let watches = self.by_watcher.get(&watcher).into_iter();
+        let slots = watches.flat_map(|watches| &watches.paths);
         let watched = slots.filter_map(|slot| self.watched(*slot));
         let mut paths: Vec<&str> = watched.map(|watched| &*watched.path).collect();
         paths.sort_unstable();

@@ -1,8 +1,8 @@
-//! Durations, sizes, counts and lists, as people write and read them. Formats that copy Apache
-//! ZooKeeper's aren't here.
+//! Parses and formats durations, sizes, counts and lists for people. Output that must match Apache
+//! ZooKeeper's is formatted elsewhere.
 //!
-//! The parsers aren't those of `jiff` and `bytesize`: the first rejects a number without a unit, and
-//! the second reads `1K` as 1000.
+//! The parsers are hand-written because `jiff` rejects a number without a unit, and `bytesize`
+//! reads `1K` as 1000.
 
 #![warn(missing_docs)]
 
@@ -17,7 +17,7 @@ pub const HOUR_MS: u64 = 3_600_000;
 /// A day in ms.
 pub const DAY_MS: u64 = 24 * HOUR_MS;
 
-/// The units of durations in ms, from the smallest.
+/// The suffix of each time unit and its length in ms, in ascending order.
 pub const TIME_UNITS: [(&str, u64); 5] = [
     ("ms", 1),
     ("s", 1000),
@@ -29,7 +29,7 @@ pub const TIME_UNITS: [(&str, u64); 5] = [
 const SIZE_UNITS: [(&str, u64); 5] = [("B", 1), ("k", KIB), ("K", KIB), ("M", MIB), ("G", GIB)];
 
 /// Parses a whole number, and multiplies it by the factor of its unit. A number without a unit has
-/// the factor `default`, and is invalid if there is none.
+/// the factor `default`, and is invalid if `default` is `None`.
 #[must_use]
 pub fn parse_scaled(text: &str, units: &[(&str, u64)], default: Option<u64>) -> Option<i128> {
     let digits = text.trim_end_matches(|c: char| c.is_ascii_alphabetic());
@@ -83,14 +83,14 @@ pub fn size(bytes: u64) -> String {
     ByteSize(bytes).display().iec().to_string()
 }
 
-/// `1 node` or `2 nodes`, for a noun whose plural adds an s.
+/// Formats a count with a noun that has a regular plural: `1 node` or `2 nodes`.
 #[must_use]
 pub fn count<N: Display + PartialEq + From<u8>>(number: N, noun: &str) -> String {
     let plural = if number == N::from(1) { "" } else { "s" };
     format!("{number} {noun}{plural}")
 }
 
-/// `a`, `a and b`, or `a, b and c`, if the conjunction is `and`.
+/// Joins items with commas and a final conjunction: `a`, `a and b`, or `a, b and c`.
 pub fn list(items: &[impl Borrow<str>], conjunction: &str) -> String {
     match items {
         [rest @ .., last] if !rest.is_empty() => {
@@ -100,7 +100,7 @@ pub fn list(items: &[impl Borrow<str>], conjunction: &str) -> String {
     }
 }
 
-/// `server 2`, or `servers 2, 3 and 4`.
+/// Formats a list of servers: `server 2`, or `servers 2, 3 and 4`.
 pub fn server_list(names: &[impl Borrow<str>]) -> String {
     let noun = if names.len() > 1 { "servers" } else { "server" };
     format!("{noun} {}", list(names, "and"))

@@ -22,8 +22,8 @@ pub struct Config {
     pub sync_limit: u64,
     /// Time between the leader's pings (`peer.heartbeatIntervalMs`); at least 1.
     pub heartbeat_ms: u64,
-    /// Silence after which a server counts as failed, without what is added for the round-trip time
-    /// (`peer.heartbeatTimeoutMs`). It doesn't apply to Apache's servers.
+    /// Silence after which a server counts as failed (`peer.heartbeatTimeoutMs`). Each link adds an
+    /// allowance for its round-trip time. This timeout doesn't apply to Apache's servers.
     pub heartbeat_timeout_ms: u64,
     /// A leader hands over to a follower with a higher number (`leaderPriority`).
     pub priority: u32,
@@ -39,21 +39,20 @@ pub struct Config {
     pub connect_retry_ms: u64,
     /// Committed proposals kept in memory for learners that reconnect (`commitLogCount`).
     pub commit_log_count: usize,
-    /// Limit on the total size of these proposals in bytes.
+    /// Limit on the total size of the committed proposals in memory, in bytes.
     pub commit_log_bytes: usize,
     /// Whether every learner gets a snapshot (`forceSnapshotSync`).
     pub force_snapshot_sync: bool,
     /// Whether clients can change the ensemble at run time (`reconfigEnabled`).
     pub reconfig_enabled: bool,
-    /// The highest counter of a zxid, after which a new epoch must begin. Lower than `u32::MAX` only
-    /// in tests.
+    /// The highest counter of a zxid, after which a new epoch must begin. Lower than `u32::MAX`
+    /// only in tests.
     pub last_counter: u32,
-    /// Whether this server is a guest: it observes an ensemble that doesn't list it, and never
-    /// votes.
-    pub is_guest: bool,
+    /// Whether this server observes an ensemble of which it isn't a member. It never votes.
+    pub is_unlisted_observer: bool,
 }
 
-/// The priority of a server that doesn't name one.
+/// The default of `leaderPriority`.
 pub const DEFAULT_PRIORITY: u32 = 1;
 
 impl Config {
@@ -64,28 +63,30 @@ impl Config {
     }
 
     /// How many bytes of records a learner that is behind gets from memory at a time.
-    pub(crate) const fn part_bytes(&self) -> usize {
+    pub(crate) const fn sync_batch_bytes(&self) -> usize {
         self.commit_log_bytes / 64
     }
 
-    /// How many bytes of records stay in memory for such a learner. It gets older ones from the log.
-    pub(crate) const fn pinned_bytes(&self) -> usize {
+    /// How many bytes of records may stay in memory for a learner that is catching up. It gets
+    /// older records from the log.
+    pub(crate) const fn max_pinned_bytes(&self) -> usize {
         self.commit_log_bytes.saturating_mul(2)
     }
 
     /// The heartbeat timeout for a peer whose answers take `delay_ms`.
-    pub(crate) fn timeout_with(&self, delay_ms: u64) -> u64 {
+    pub(crate) fn timeout_for_delay_ms(&self, delay_ms: u64) -> u64 {
         let extra_ms = delay_ms.saturating_mul(2).min(self.sync_timeout_ms());
         self.heartbeat_timeout_ms.saturating_add(extra_ms)
     }
 
-    /// How much longer than a link's timeout to wait for a silent peer, in ms. It may only be paused,
-    /// and waiting for as long as the election would take at most doubles the outage if it isn't.
+    /// How much longer than a link's timeout to wait for a silent peer, in ms, if an election would
+    /// take `election_ms`. The peer may only be paused, and then waiting saves the election. If it
+    /// has failed, waiting at most doubles the outage.
     pub(crate) fn grace_ms(&self, election_ms: u64) -> u64 {
         election_ms.min(self.sync_timeout_ms() / 2)
     }
 
-    /// The length of some heartbeats in ms.
+    /// Converts a number of heartbeat intervals to ms.
     pub(crate) const fn heartbeats_ms(&self, count: u64) -> u64 {
         self.heartbeat_ms.saturating_mul(count)
     }
@@ -104,30 +105,32 @@ pub struct RecoveredState {
     pub unapplied: Vec<Proposal>,
     /// The history is known to be committed up to here; at most `applied`.
     pub commit_mark: Zxid,
-    /// The ensemble in force.
+    /// The active ensemble.
     pub ensemble: Arc<Ensemble>,
     /// An ensemble that was proposed and may not have been activated (`.dynamic.next`).
     pub next_ensemble: Option<Arc<Ensemble>>,
     /// Set if the files can't be trusted.
     pub recovering: Option<Recovering>,
-    /// Whether an operator has ended a recovery, and accepted that writes may be lost. Until it
-    /// adopts an epoch, the server ignores what others have witnessed.
+    /// Whether an operator has ended a recovery with `roo recover`, and accepted that writes may be
+    /// lost. Until it adopts an epoch, the server ignores other voters' evidence that it once had
+    /// more.
     pub is_forced: bool,
-    /// What this server has witnessed of the other voters.
+    /// For each other voter, a committed zxid that it's known to have had on disk. This lets a
+    /// voter detect that its disk was rolled back.
     pub witnessed: WitnessedZxids,
     /// The server list in the operator's configuration, unless clients can change the ensemble
     /// (`reconfigEnabled`).
-    pub listed: Option<ListedEnsemble>,
+    pub configured: Option<ConfiguredEnsemble>,
 }
 
-/// The server list in the operator's configuration. Until enough servers list a different ensemble,
-/// the one in which this server last served stays in force.
+/// The server list in zoo.cfg. The ensemble in which this server last served stays active until
+/// enough servers are configured with the same new one.
 #[derive(Clone, Debug)]
-pub struct ListedEnsemble {
-    /// The list.
+pub struct ConfiguredEnsemble {
+    /// The servers in zoo.cfg.
     pub ensemble: Arc<Ensemble>,
-    /// Whether [`RecoveredState::ensemble`] is the ensemble in which this server last served. If not,
-    /// the server has never served or has lost that information, and `RecoveredState::ensemble` is this
-    /// list.
+    /// Whether [`RecoveredState::ensemble`] is the ensemble in which this server last served. If
+    /// not, the server has never served or has lost that information, and starts with the
+    /// configured one.
     pub has_served: bool,
 }

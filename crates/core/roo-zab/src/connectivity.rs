@@ -1,6 +1,11 @@
-//! Which servers this one can connect to, and whether a quorum can connect to it. Elections use that
-//! to find a leader that a quorum can follow; see "D: elect a server that can be reached" in
+//! Which servers this one can connect to, and whether a quorum can connect to it. Elections use
+//! that to find a leader that a quorum can follow; see "D: elect a server that can be reached" in
 //! docs/internals/protocol.md.
+//!
+//! Each of our election notifications carries a [`Report`], which says whether its sender can
+//! connect to the receiver. A server is *cut off* if no quorum has reported that for a timeout.
+//! Without this, a server with the latest history behind a one-way partition would win every
+//! election, and never get a follower.
 
 use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::vec::Vec;
@@ -20,17 +25,18 @@ pub(crate) struct Connectivity {
     unreachable: BTreeSet<ServerId>,
     /// How long the last two connections to each server took to open, in ms.
     connect_ms: BTreeMap<ServerId, [u64; 2]>,
-    /// The voters whose notifications have reports.
+    /// The voters whose notifications carry reports, which means that they run RooKeeper.
     reporting: BTreeSet<ServerId>,
     /// The voters that have sent a notification since this server last served, with their last
     /// reports and when those arrived.
     reports: BTreeMap<ServerId, (Option<Report>, Time)>,
-    /// When this election began.
-    began: Option<Time>,
+    /// When the current election began; `None` between elections.
+    election_started_at: Option<Time>,
     /// The voters that would have sent a report by now, if their processes and disks worked.
     silent: BTreeSet<ServerId>,
     /// When this server counts as cut off, unless a quorum reaches it by then.
     cut_off_at: Option<Time>,
+    /// Whether no quorum can connect to this server, so that it shouldn't be elected.
     is_cut_off: bool,
 }
 
@@ -49,7 +55,11 @@ impl Connectivity {
 
     /// Treats a peer as unreachable until a new connection to it succeeds. Keeps its report, or
     /// [`Self::on_report`] would treat the peer as new and clear `is_cut_off`.
-    pub(crate) fn suspect(&mut self, peer: ServerId, effects: &mut Vec<Effect>) {
+    pub(crate) fn mark_unreachable_and_redial(
+        &mut self,
+        peer: ServerId,
+        effects: &mut Vec<Effect>,
+    ) {
         self.unreachable.insert(peer);
         effects.push(Effect::Link(LinkEffect::Redial { peer }));
     }
@@ -59,21 +69,21 @@ impl Connectivity {
         if has_report {
             self.reporting.insert(from);
         } else {
-            // Such a server can't give way to another candidate, so its notification has to do as
-            // evidence.
+            // An Apache server never gives up its candidacy, so refusing to vote for it could block
+            // the election. Its notification counts as evidence that it's reachable.
             self.reporting.remove(&from);
             self.unreachable.remove(&from);
         }
     }
 
-    /// Stops the timers, because the election has ended. Its findings stay: if the winner fails, the
-    /// next election must not repeat the same mistake.
+    /// Stops the timers, because the election has ended. The reports and `is_cut_off` are kept: if
+    /// the winner fails, the next election must not choose an unreachable server again.
     pub(crate) fn on_elected(&mut self) {
         self.silent.clear();
-        (self.began, self.cut_off_at) = (None, None);
+        (self.election_started_at, self.cut_off_at) = (None, None);
     }
 
-    /// Forgets the findings of earlier elections, because this server has a working leader.
+    /// Forgets the reports from earlier elections, because this server has a working leader.
     pub(crate) fn reset(&mut self) {
         self.reports.clear();
         self.is_cut_off = false;
@@ -93,12 +103,15 @@ impl Connectivity {
         }
     }
 
-    /// Decides which voters are silent, and whether this server is cut off: no quorum has reached it
-    /// for a timeout.
+    /// Decides which voters are silent, and whether this server is cut off: no quorum has reached
+    /// it for a timeout.
     pub(crate) fn update(&mut self, now: Time, membership: &Membership, config: &Config) {
-        let began = *self.began.get_or_insert(now);
+        let election_started_at = *self.election_started_at.get_or_insert(now);
         let is_silent = |id: &ServerId| {
-            let last = self.reports.get(id).map_or(began, |(_, at)| began.max(*at));
+            let last = self
+                .reports
+                .get(id)
+                .map_or(election_started_at, |(_, at)| election_started_at.max(*at));
             membership.is_voter(*id) && now.millis_since(last) >= self.timeout_ms(*id, config)
         };
         self.silent = self.reporting.iter().copied().filter(is_silent).collect();
@@ -130,7 +143,7 @@ impl Connectivity {
     pub(crate) fn timeout_ms(&self, peer: ServerId, config: &Config) -> u64 {
         let samples = self.connect_ms.get(&peer);
         let connect_ms = samples.map_or(0, |[older, newer]| *older.min(newer));
-        config.timeout_with(connect_ms)
+        config.timeout_for_delay_ms(connect_ms)
     }
 
     /// The longest time between two notifications, in ms. Reports count only while they are recent.
@@ -153,7 +166,8 @@ impl Connectivity {
         self.unreachable.contains(&peer)
     }
 
-    /// Whether it's pointless to wait for a peer's vote.
+    /// Whether a peer is unreachable and has no stored notification, so that it's pointless to wait
+    /// for its vote.
     pub(crate) fn is_absent(&self, peer: ServerId) -> bool {
         self.is_unreachable(peer) && !self.reports.contains_key(&peer)
     }
@@ -162,7 +176,7 @@ impl Connectivity {
         self.is_cut_off
     }
 
-    /// Whether this server could connect to another one, and a quorum could, too.
+    /// Whether a peer is a usable candidate: it's reachable, not silent, and not cut off.
     pub(crate) fn is_eligible(&self, peer: ServerId) -> bool {
         let report = self.reports.get(&peer).and_then(|(report, _)| *report);
         !self.is_unreachable(peer)
@@ -176,13 +190,14 @@ impl Connectivity {
         reports.filter_map(|(id, (report, _))| Some((*id, report.as_ref()?.position)))
     }
 
-    /// Whether a voter has sent a notification since this server last served, and hasn't gone since.
+    /// Whether a voter has sent a notification since this server last served, and hasn't become
+    /// both unreachable and silent since.
     pub(crate) fn is_present(&self, peer: ServerId) -> bool {
         let is_gone = self.is_unreachable(peer) && self.silent.contains(&peer);
         self.reports.contains_key(&peer) && !is_gone
     }
 
-    /// The voters that report a forced recovery.
+    /// The voters on which an operator has forced the end of a recovery, with `roo recover`.
     pub(crate) fn forced_voters(&self) -> impl Iterator<Item = ServerId> {
         let reports = self.reports.iter();
         reports.filter_map(|(id, (report, _))| report.as_ref()?.is_forced.then_some(*id))

@@ -10,46 +10,61 @@ use alloc::vec::Vec;
 
 use roo_proto::ensemble::Ensemble;
 use roo_proto::ids::Zxid;
-use roo_proto::recovery::{Cause, Position, Recovering, is_doubtful_snapshot};
+use roo_proto::recovery::{Cause, Position, Recovering, snapshot_may_lose_records};
 
 use crate::config::{Config, RecoveredState};
 use crate::effect::{Effect, FileEffect};
 use crate::event::EpochKind;
 use crate::history::Window;
+use crate::injected_bugs::{Bug, InjectedBugs};
 use crate::message::{LinkId, Proposal};
-use crate::rebreak::{Bug, Rebreak};
 
-/// The distance between two marks in the log, in bytes of records.
-const MARK_BYTES: usize = 8 << 20;
-/// How many of these marks a leader's commits may be ahead of its own disk.
-const MAX_UNSYNCED_MARKS: usize = 8;
+/// The backlog of unsynced records is measured in chunks of this many bytes.
+const CHUNK_BYTES: usize = 8 << 20;
+/// How many chunks a leader's commits may be ahead of its own disk.
+const MAX_UNSYNCED_CHUNKS: usize = 8;
 
 /// This server's history and epochs.
 #[derive(Clone, Debug)]
 pub(crate) struct Log {
+    /// The newest records, in memory. It always contains all records after `delivered`.
     pub(crate) window: Window,
-    /// The last durable record.
+    /// The last durable record; at most [`Self::last`]. Nothing later may be acknowledged.
     pub(crate) durable: Zxid,
-    /// The last record that is known to be committed, or that was in the recovered state.
+    /// The last record that is known to be committed, or that was loaded as part of the state; at
+    /// most [`Self::last`]. It can be ahead of `durable`, because a quorum needn't include this
+    /// server.
     pub(crate) committed: Zxid,
-    /// The same without records that were only in the recovered state or in a leader's snapshot.
+    /// The highest zxid that a quorum is known to have committed. Unlike `committed`, it ignores
+    /// records that were merely loaded from disk or from a snapshot.
+    ///
+    /// A TRUNC below this zxid proves that acknowledged writes were lost.
     pub(crate) commit_mark: Zxid,
-    /// The last record delivered to the state.
+    /// The last record delivered to the state; at most `committed`. Deliveries can't be undone, so
+    /// the log is never truncated below it.
     pub(crate) delivered: Zxid,
-    /// The durable epochs.
+    /// The durable `acceptedEpoch`: this server has promised to acknowledge nothing in an earlier
+    /// epoch. It never decreases.
     pub(crate) accepted_epoch: u32,
+    /// The durable `currentEpoch`: this server has that epoch's initial history. It never
+    /// decreases.
     pub(crate) current_epoch: u32,
+    /// Set while this server may have lost records or promises. Only adopting an epoch clears it.
     pub(crate) recovering: Option<Recovering>,
     /// Whether the current epoch that is being written ends `recovering`.
-    is_adopting: bool,
+    is_adopting_epoch: bool,
     /// See [`RecoveredState::is_forced`].
     pub(crate) is_forced: bool,
-    epochs_on_their_way: BTreeSet<(EpochKind, u32)>,
+    /// The writes of epochs that aren't durable yet.
+    pending_epoch_writes: BTreeSet<(EpochKind, u32)>,
+    /// While the log is being truncated: the last zxid to keep.
     truncating: Option<Zxid>,
+    /// While a snapshot is being installed: the link on which it arrives.
     installing: Option<LinkId>,
-    /// The marks that aren't durable yet, and the bytes appended since the last one.
-    marks: VecDeque<Zxid>,
-    unmarked_bytes: usize,
+    /// The last zxid of each complete chunk of [`CHUNK_BYTES`] that isn't durable yet.
+    unsynced_chunk_ends: VecDeque<Zxid>,
+    /// The bytes appended since the last complete chunk.
+    partial_chunk_bytes: usize,
 }
 
 impl Log {
@@ -65,15 +80,15 @@ impl Log {
             commit_mark: recovered.commit_mark,
             delivered: recovered.applied,
             recovering: recovered.recovering,
-            is_adopting: false,
+            is_adopting_epoch: false,
             is_forced: recovered.is_forced,
             accepted_epoch: recovered.accepted_epoch,
             current_epoch: recovered.current_epoch,
-            epochs_on_their_way: BTreeSet::new(),
+            pending_epoch_writes: BTreeSet::new(),
             truncating: None,
             installing: None,
-            marks: VecDeque::new(),
-            unmarked_bytes: 0,
+            unsynced_chunk_ends: VecDeque::new(),
+            partial_chunk_bytes: 0,
         }
     }
 
@@ -94,29 +109,35 @@ impl Log {
         self.recovering.is_some_and(|it| it.cause.needs_snapshot())
     }
 
-    /// Whether another voter's word that this server had `witnessed` is new evidence of a loss.
+    /// Whether this server has lost more records than it knew, given that another voter saw it with
+    /// `witnessed` on disk. A forced server ignores that, or it would undo the operator's decision.
     pub(crate) fn is_rolled_back(&self, witnessed: Zxid) -> bool {
-        let known = self.recovering.map(|it| it.had).unwrap_or_default();
-        !self.is_forced && self.position().max(known) < Position::of(witnessed)
+        let highest_known = self
+            .recovering
+            .map(|it| it.highest_known_position)
+            .unwrap_or_default();
+        !self.is_forced && self.position().max(highest_known) < Position::of(witnessed)
     }
 
-    /// Stops vouching for the history until this server adopts an epoch.
+    /// Marks this server as recovering, in memory and on disk, until it adopts an epoch.
     pub(crate) fn begin_recovery(&mut self, recovering: Recovering, effects: &mut Vec<Effect>) {
-        self.distrust(recovering);
+        self.enter_recovery(recovering);
         effects.push(Effect::File(FileEffect::BeginRecovery(recovering)));
     }
 
-    fn distrust(&mut self, recovering: Recovering) {
-        self.recovering = Some(recovering.after(self.recovering));
-        self.is_adopting = false;
+    /// Marks this server as recovering, in memory only.
+    fn enter_recovery(&mut self, recovering: Recovering) {
+        self.recovering = Some(recovering.merged_with(self.recovering));
+        // An epoch that is already being written predates this evidence, and must not clear it.
+        self.is_adopting_epoch = false;
     }
 
     /// Whether all writes are durable.
-    pub(crate) fn is_settled(&self, rebreak: Rebreak) -> bool {
-        let appended = self.durable == self.last() || rebreak.has(Bug::Zk4712);
-        let truncated = self.truncating.is_none() || rebreak.has(Bug::Zk5094);
+    pub(crate) fn is_drained(&self, injected_bugs: InjectedBugs) -> bool {
+        let appended = self.durable == self.last() || injected_bugs.has(Bug::Zk4712);
+        let truncated = self.truncating.is_none() || injected_bugs.has(Bug::Zk5094);
         let installed = self.installing.is_none();
-        appended && truncated && installed && self.epochs_on_their_way.is_empty()
+        appended && truncated && installed && self.pending_epoch_writes.is_empty()
     }
 
     /// Whether the log is being truncated, or replaced by the leader's snapshot.
@@ -131,24 +152,27 @@ impl Log {
             proposal.zxid,
             self.last()
         );
-        self.unmarked_bytes += proposal.txn.len();
-        if self.unmarked_bytes >= MARK_BYTES {
-            self.unmarked_bytes = 0;
-            self.marks.push_back(proposal.zxid);
+        self.partial_chunk_bytes += proposal.txn.len();
+        if self.partial_chunk_bytes >= CHUNK_BYTES {
+            self.partial_chunk_bytes = 0;
+            self.unsynced_chunk_ends.push_back(proposal.zxid);
         }
         self.window.push(proposal.clone());
         effects.push(Effect::Append { proposal });
     }
 
-    /// Whether so much waits for the disk that a leader must stop committing without it.
+    /// Whether so many records are unsynced that a leader must wait for its own disk before it
+    /// commits more.
     pub(crate) fn is_backlogged(&self) -> bool {
-        self.marks.len() >= MAX_UNSYNCED_MARKS
+        self.unsynced_chunk_ends.len() >= MAX_UNSYNCED_CHUNKS
     }
 
     /// The zxid at which the records that wait for the disk reach half of the limit of
     /// [`Self::is_backlogged`]; `None` if there are fewer.
-    pub(crate) fn half_backlog(&self) -> Option<Zxid> {
-        self.marks.get(MAX_UNSYNCED_MARKS / 2 - 1).copied()
+    pub(crate) fn half_backlog_zxid(&self) -> Option<Zxid> {
+        self.unsynced_chunk_ends
+            .get(MAX_UNSYNCED_CHUNKS / 2 - 1)
+            .copied()
     }
 
     /// The ensemble in a record, if that record is in memory.
@@ -161,7 +185,11 @@ impl Log {
     pub(crate) fn on_durable(&mut self, upto: Zxid) {
         let upto = upto.min(self.last());
         self.durable = self.durable.max(upto);
-        while self.marks.pop_front_if(|mark| *mark <= upto).is_some() {}
+        while self
+            .unsynced_chunk_ends
+            .pop_front_if(|end| *end <= upto)
+            .is_some()
+        {}
     }
 
     /// Marks everything up to `upto` as committed.
@@ -200,10 +228,10 @@ impl Log {
             .trim(config.commit_log_count, config.commit_log_bytes, keep);
     }
 
-    /// After which zxid the records stay in memory for a learner that needs those after `pin`. If
-    /// they are too many, it gets the durable ones from the log.
-    pub(crate) fn kept_after(&self, pin: Zxid, config: &Config) -> Zxid {
-        if pin >= self.window.base() && self.window.bytes() <= config.pinned_bytes() {
+    /// The zxid after which records must stay in memory for a learner that needs those after `pin`.
+    /// If that would take too much memory, the learner gets the durable ones from the log instead.
+    pub(crate) fn retention_point(&self, pin: Zxid, config: &Config) -> Zxid {
+        if pin >= self.window.base() && self.window.bytes() <= config.max_pinned_bytes() {
             pin
         } else {
             pin.max(self.durable)
@@ -213,7 +241,7 @@ impl Log {
     /// Where the history ends if a leader demands that it end with `to`. `None` if the state
     /// includes later records, or the history doesn't contain `to`.
     pub(crate) fn truncation_point(&self, to: Zxid) -> Option<Zxid> {
-        // No record has the first zxid of an epoch. It stands for the history before that epoch,
+        // No record has a zxid with counter 0. It stands for the history before its epoch,
         // which every later leader has.
         if to < self.delivered {
             return (self.delivered.counter() == 0).then_some(self.delivered);
@@ -249,16 +277,18 @@ impl Log {
     /// The snapshot has replaced log and state. `proposed` is the version of the proposed ensemble.
     pub(crate) fn on_installed(&mut self, zxid: Zxid, proposed: Option<i64>) {
         self.installing = None;
-        if is_doubtful_snapshot(zxid, self.last(), proposed) {
-            self.distrust(Recovering {
+        // The snapshot may lack records that this server has acknowledged. If the leader fails
+        // before it sends them again, this server must not vote as if it had never had them.
+        if snapshot_may_lose_records(zxid, self.last(), proposed) {
+            self.enter_recovery(Recovering {
                 cause: Cause::OldSnapshot,
-                had: self.position(),
+                highest_known_position: self.position(),
             });
         }
         self.restart_at(zxid);
     }
 
-    /// Continues after a snapshot. Before that is installed, only bugs and tests call this.
+    /// Resets the history to that of a snapshot at `zxid`.
     pub(crate) fn restart_at(&mut self, zxid: Zxid) {
         self.window = Window::new(zxid);
         self.durable = zxid;
@@ -271,19 +301,24 @@ impl Log {
         self.installing = None;
     }
 
-    pub(crate) fn persist(&mut self, which: EpochKind, epoch: u32, effects: &mut Vec<Effect>) {
-        self.epochs_on_their_way.insert((which, epoch));
-        self.is_adopting |= which == EpochKind::Current;
+    pub(crate) fn persist_epoch(
+        &mut self,
+        which: EpochKind,
+        epoch: u32,
+        effects: &mut Vec<Effect>,
+    ) {
+        self.pending_epoch_writes.insert((which, epoch));
+        self.is_adopting_epoch |= which == EpochKind::Current;
         effects.push(Effect::File(FileEffect::PersistEpoch { which, epoch }));
     }
 
     pub(crate) fn on_epoch_durable(&mut self, which: EpochKind, epoch: u32) {
-        self.epochs_on_their_way.remove(&(which, epoch));
+        self.pending_epoch_writes.remove(&(which, epoch));
         match which {
             EpochKind::Accepted => self.accepted_epoch = self.accepted_epoch.max(epoch),
             EpochKind::Current => {
                 self.current_epoch = self.current_epoch.max(epoch);
-                if core::mem::take(&mut self.is_adopting) {
+                if core::mem::take(&mut self.is_adopting_epoch) {
                     self.recovering = None;
                     self.is_forced = false;
                 }

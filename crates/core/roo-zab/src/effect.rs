@@ -1,4 +1,4 @@
-//! Effects: the output of the Zab state machine. The shell executes them immediately and in order.
+//! Effects: the output of the Zab state machine. The caller executes them immediately and in order.
 
 use alloc::sync::Arc;
 use core::fmt;
@@ -22,7 +22,7 @@ pub enum Role {
         leader: ServerId,
         link: LinkId,
         epoch: u32,
-        /// Whether it learns without a vote.
+        /// Whether the server is an observer, which doesn't acknowledge proposals.
         observer: bool,
     },
 }
@@ -46,13 +46,14 @@ pub enum CloseReason {
     StaleEpoch,
     /// The learner has accepted a later epoch than the leader's.
     EpochAhead,
-    /// The learner has a newer ensemble in force than the leader.
+    /// The learner's active ensemble is newer than the leader's.
     ConfigAhead,
     /// At least one proposal is missing.
     Gap,
     /// The learner can't truncate its log as the leader demands, and reconnects for a snapshot.
     NeedsSnapshot,
-    /// The same, because the leader lacks committed records: acknowledged writes have been lost.
+    /// The leader demands a truncation of committed records, so acknowledged writes have been lost.
+    /// The learner reconnects for a snapshot.
     LostCommits,
     /// The same peer has opened a newer link.
     Replaced,
@@ -110,6 +111,7 @@ impl fmt::Display for CloseReason {
     }
 }
 
+/// An action that the caller of [`crate::Zab::handle`] must execute.
 #[derive(Clone, Debug)]
 pub enum Effect {
     /// Change the links to other servers.
@@ -123,15 +125,15 @@ pub enum Effect {
     },
     /// Change a file, in order with the records of the log.
     File(FileEffect),
-    /// Receive the slices that follow `Snap`. Once they are complete and durable, replace log and
-    /// state; if the snapshot is behind the log, first write down that this server is recovering.
-    /// [`crate::Event::SnapshotInstalled`] or [`crate::Event::SnapshotFailed`] follows.
+    /// Receive the snapshot that follows `Snap`. Once it's complete and durable, replace log and
+    /// state. If the snapshot is older than the end of the log, first persist that this server is
+    /// recovering. [`crate::Event::SnapshotInstalled`] or [`crate::Event::SnapshotFailed`] follows.
     InstallSnapshot {
         link: LinkId,
         /// The zxid in the `Snap` packet.
         zxid: Zxid,
     },
-    /// Send the `Snap` packet and the slices of the applied state, which must include everything
+    /// Send the `Snap` packet and a snapshot of the applied state, which must include everything
     /// delivered so far. [`crate::Event::SnapshotSent`] follows.
     SendSnapshot { link: LinkId },
     /// Read records from the log for a learner. One or more [`crate::Event::HistoryRead`] follow.
@@ -172,11 +174,11 @@ pub enum LinkEffect {
     },
     /// Close a link. [`crate::Event::LinkClosed`] may or may not follow.
     Close { link: LinkId, why: CloseReason },
-    /// Replace the connection to a peer's election port. [`crate::Event::Reachable`] follows as soon
-    /// as a new one is open.
+    /// Replace the connection to a peer's election port. [`crate::Event::Reachable`] follows as
+    /// soon as a new one is open.
     Redial { peer: ServerId },
-    /// Connect to the members of an ensemble that is known only from votes, and change nothing
-    /// else. [`FileEffect::Activate`] follows if a leader confirms the ensemble.
+    /// Connect to the members of an ensemble that is known only from election messages, and change
+    /// nothing else. [`FileEffect::Activate`] follows if a leader confirms the ensemble.
     Connect { ensemble: Arc<Ensemble> },
 }
 
@@ -196,13 +198,14 @@ pub enum FileEffect {
         /// The new value of the file.
         epoch: u32,
     },
-    /// Write down that this server is recovering.
+    /// Persist that this server is recovering: it may have lost data, and counts towards no quorum.
     BeginRecovery(Recovering),
-    /// Write down how far the ensemble has come, without a sync. Earlier records must be durable
-    /// first.
+    /// Write the commit mark and the other voters' progress, without a sync. Earlier records must
+    /// be durable first.
     RecordProgress {
         /// This server's history is committed up to here.
         commit_mark: Zxid,
+        /// For each other voter, a committed zxid that it's known to have had on disk.
         witnessed: WitnessedZxids,
     },
     /// Write a proposed ensemble to `.dynamic.next`. This must be durable before the ensemble's
@@ -235,8 +238,11 @@ pub struct HistoryJob {
 pub enum HistoryPurpose {
     /// The learner has received nothing yet, so it can still get a snapshot instead.
     Begin,
-    /// The learner has a snapshot or earlier records, and needs these, however many they are.
+    /// The learner has already received a snapshot or earlier records, so the requested records
+    /// must be read even if a snapshot would be cheaper.
     Continue,
-    /// The next records are in memory. Any single answer says that the link has room for them.
+    /// Flow control only: the leader has the next records in memory, and waits for room in the
+    /// link's queue. One [`crate::Event::HistoryRead`], with any content, signals that there is
+    /// room.
     AwaitSpace,
 }

@@ -1,49 +1,38 @@
 //! Fast leader election: servers exchange votes until a quorum agrees on a leader.
 //!
+//! A server without a leader is *looking*. It votes for itself, sends that vote to the other voters
+//! in a [`Notification`], and switches to any better vote that it receives. Votes belong to a
+//! numbered round, and a server that sees a later round moves to it. Servers that already have a
+//! leader answer with that leader, so that a latecomer can join them.
+//!
+//! Our notifications also carry a *report* ([`crate::message::Report`]), from which a server learns
+//! whether it's *cut off*: no quorum can connect to it. Apache's servers send no reports.
+//!
 //! The election doesn't decide what is committed. That's up to discovery, which rejects a leader
 //! whose history is behind a learner's. So if this module acts early on a hint, the worst result is
-//! a delay. Java: `FastLeaderElection`.
+//! a delay. The exception is the vote of a server that may have lost data; see `recovery`. Java:
+//! `FastLeaderElection`.
 
+mod ensembles;
 mod recovery;
+mod tally;
 
 use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::sync::Arc;
 use alloc::vec::Vec;
 
-use roo_proto::ensemble::Ensemble;
 use roo_proto::ids::{ServerId, Time, Zxid};
-use roo_proto::recovery::Position;
 
 use crate::effect::{Effect, LinkEffect};
+use crate::injected_bugs::Bug;
 use crate::message::{NO_VOTE, Notification, PeerState, Vote};
 use crate::quorum::is_quorum;
-use crate::rebreak::Bug;
 use crate::server::{MAX_ROUND, Server};
+use tally::{Ballot, Tally};
 
-/// How many servers outside the ensemble can have a stored notification, or get an answer, at a
-/// time.
-const MAX_STRANGERS: usize = 64;
-
-/// A vote that another server sent.
-#[derive(Clone, Copy, Debug)]
-struct Ballot {
-    vote: Vote,
-    round: u64,
-    state: PeerState,
-}
-
-impl Ballot {
-    /// Whether both votes are for the same leader. While either server is looking, the whole vote
-    /// and the round must match. Two servers that have a leader may have voted before and after the
-    /// election, so their zxids and rounds can differ.
-    fn agrees(&self, other: &Self) -> bool {
-        if self.state == PeerState::Looking || other.state == PeerState::Looking {
-            self.vote == other.vote && self.round == other.round
-        } else {
-            self.vote.leader == other.vote.leader && self.vote.peer_epoch == other.vote.peer_epoch
-        }
-    }
-}
+/// The most entries for non-members in each of the election's collections. A sender can claim any
+/// server id, so without a limit it could fill this server's memory.
+const MAX_NON_MEMBERS: usize = 64;
 
 /// The result of an election.
 #[derive(Clone, Copy, Debug)]
@@ -56,55 +45,45 @@ pub(crate) struct ElectionResult {
 /// looking for a leader.
 #[derive(Clone, Debug)]
 pub(crate) struct Election {
-    /// Java: `logicalclock`.
+    /// The current round; at most [`MAX_ROUND`]. Java: `logicalclock`.
     pub(crate) round: u64,
-    /// The vote of this server.
-    pub(crate) proposal: Vote,
-    /// Votes of the current round.
-    received: BTreeMap<ServerId, Ballot>,
-    /// Votes of servers that already have a leader. Java: `outofelection`.
-    outside: BTreeMap<ServerId, Ballot>,
-    /// The ensemble in force at each leader.
-    leaders: BTreeMap<ServerId, Arc<Ensemble>>,
-    /// The ensembles that known servers have named.
-    announced: BTreeMap<ServerId, Arc<Ensemble>>,
-    /// Notifications that arrived from looking servers while this server wasn't looking. They are
-    /// kept because their senders won't repeat them soon.
-    asked: BTreeMap<ServerId, Notification>,
-    /// The last vote of each voter that is looking for a leader, in any round of this election,
-    /// and its [`Notification::had`].
-    heard: BTreeMap<ServerId, (Vote, Option<Position>)>,
-    /// The latest position of each former voter that is looking for a leader. These servers vote in
-    /// the ensemble in this server's files, but not in the one that it has adopted from a vote.
-    former_voters: BTreeMap<ServerId, Position>,
-    /// Non-voters that were answered since the last broadcast of votes.
-    answered: BTreeSet<ServerId>,
+    /// The vote that this server currently casts. A vote for another server is only withdrawn by
+    /// starting a new round, because the others may have adopted it.
+    pub(crate) vote: Vote,
+    /// What the other servers have sent since [`Self::start`], which replaces it.
+    tally: Tally,
+    /// The last notification from each server that arrived while this server wasn't looking.
+    /// [`Self::start`] replays them, because their senders won't repeat them soon. Never has an
+    /// entry for this server.
+    deferred_notifications: BTreeMap<ServerId, Notification>,
+    /// The non-voters that were answered or asked since the last broadcast, which clears the set.
+    notified_non_voters: BTreeSet<ServerId>,
     /// Whether the last broadcast of votes said that this server is cut off.
     was_cut_off: bool,
+    /// The time between broadcasts. It doubles with each repetition, up to the configured maximum.
     interval_ms: u64,
+    /// When to broadcast the vote again. Always set while this server is looking.
     resend_at: Option<Time>,
+    /// When `vote` wins, unless a better one arrives first. Set when a quorum agrees with `vote`,
+    /// and cleared when `vote` changes or the election ends.
     finish_at: Option<Time>,
-    /// When [`Self::on_overdue`] is called, in whichever round.
+    /// When [`Self::on_overdue`] is called. Set exactly while this server is looking. A new round
+    /// doesn't postpone it, or an election that keeps restarting would never be overdue.
     overdue_at: Option<Time>,
 }
 
 impl Election {
-    pub(crate) const fn new() -> Self {
+    pub(crate) fn new() -> Self {
         Self {
             round: 0,
-            proposal: Vote {
+            vote: Vote {
                 peer_epoch: 0,
                 zxid: Zxid::ZERO,
                 leader: NO_VOTE,
             },
-            received: BTreeMap::new(),
-            outside: BTreeMap::new(),
-            leaders: BTreeMap::new(),
-            announced: BTreeMap::new(),
-            asked: BTreeMap::new(),
-            heard: BTreeMap::new(),
-            former_voters: BTreeMap::new(),
-            answered: BTreeSet::new(),
+            tally: Tally::default(),
+            deferred_notifications: BTreeMap::new(),
+            notified_non_voters: BTreeSet::new(),
             was_cut_off: false,
             interval_ms: 0,
             resend_at: None,
@@ -123,35 +102,50 @@ impl Election {
         all.into_iter().flatten().min()
     }
 
-    /// Starts a new round.
+    /// Starts a new round with an empty tally, and replays the deferred notifications. Like the
+    /// other handlers, it returns the result if the election is over.
     pub(crate) fn start(
         &mut self,
         server: &mut Server,
         effects: &mut Vec<Effect>,
     ) -> Option<ElectionResult> {
-        server.membership.doubt(server.now, effects);
+        server.membership.expire_unconfirmed(server.now, effects);
         self.round = self.round.saturating_add(1).min(MAX_ROUND);
-        self.heard.clear();
-        self.former_voters.clear();
-        self.proposal = self.initial_vote(server);
-        self.received.clear();
-        self.outside.clear();
-        self.leaders.clear();
-        self.announced.clear();
+        self.tally = Tally::default();
+        self.vote = self.initial_vote(server);
         self.interval_ms = server.config.min_notification_ms;
         self.finish_at = None;
         self.overdue_at.get_or_insert(next_overdue(server));
         server.update_connectivity();
-        self.send_all(server, effects);
-        let mut elected = self.conclude(server);
-        for (from, notification) in core::mem::take(&mut self.asked) {
+        self.broadcast_vote(server, effects);
+        let mut elected = self.try_finish(server);
+        for (from, notification) in core::mem::take(&mut self.deferred_notifications) {
             if elected.is_none() {
                 elected = self.on_notification(from, notification, server, effects);
             } else {
-                self.asked.insert(from, notification);
+                self.deferred_notifications.insert(from, notification);
             }
         }
         elected
+    }
+
+    /// Checks the invariants. `is_looking` says whether an election is in progress.
+    pub(crate) fn check(&self, server: &Server, is_looking: bool) {
+        assert!(self.round <= MAX_ROUND, "round {} is too high", self.round);
+        assert!(
+            !self.deferred_notifications.contains_key(&server.me()),
+            "a notification from this server itself"
+        );
+        assert_eq!(self.overdue_at.is_some(), is_looking, "the overdue timer");
+        if is_looking {
+            assert!(self.resend_at.is_some(), "the vote is never repeated");
+            self.tally.check(server.me(), self.round);
+        } else {
+            assert_eq!(
+                self.finish_at, None,
+                "a result is pending without an election"
+            );
+        }
     }
 
     /// Stops the timers of the election.
@@ -174,11 +168,15 @@ impl Election {
                 .connectivity
                 .on_report(from, notification.report, server.now);
         }
-        if self.note_history(from, &notification, server) && server.recovering().is_some() {
+        if self.record_position(from, &notification, server) && server.recovering().is_some() {
+            // A recovering server withholds its vote, so the others may be about to elect a leader
+            // without it. It only learns of that leader when it asks again.
             self.resend_soon(server);
         }
-        let has_other_voters = self.adopt_ensemble(from, &notification, server, effects);
-        if (has_other_voters || self.must_withdraw(server))
+        // If the voters change, the votes counted so far prove no quorum, so a new round must
+        // begin.
+        let voters_changed = self.adopt_ensemble(from, &notification, server, effects);
+        if (voters_changed || self.must_withdraw(server))
             && let Some(elected) = self.start(server, effects)
         {
             return Some(elected);
@@ -188,39 +186,45 @@ impl Election {
             round: notification.round.min(MAX_ROUND),
             state: notification.state,
         };
-        if server.membership.listed.is_some() {
-            if notification.state == PeerState::Leading && server.membership.knows(from) {
+        // While an operator edits the configurations one by one, the leader and its followers may
+        // not be voters in this server's ensemble. Counting only voters would never find them.
+        if server.membership.configured.is_some() {
+            if notification.state == PeerState::Leading && server.membership.knows_address(from) {
                 let ensemble = Arc::clone(&notification.ensemble);
-                self.leaders.insert(from, ensemble);
+                self.tally.leader_ensembles.insert(from, ensemble);
                 self.ask_followers(&notification.ensemble, server, effects);
             }
-            if let Some(elected) = self.join(from, ballot, server) {
+            if let Some(elected) = self.try_join_leader(from, ballot, server) {
                 return Some(elected);
             }
             self.ask_leader(ballot, server, effects);
         }
         if !server.membership.is_voter(from) {
             // Two servers that don't know each other must not answer each other's answers forever.
-            let is_known = self.answered.contains(&from) || self.answered.len() >= MAX_STRANGERS;
-            if !is_known {
-                self.answered.insert(from);
+            let skips_answer = self.notified_non_voters.contains(&from)
+                || self.notified_non_voters.len() >= MAX_NON_MEMBERS;
+            if !skips_answer {
+                self.notified_non_voters.insert(from);
                 self.send(from, PeerState::Looking, server, effects);
             }
             return None;
         }
         self.improve_vote(server, effects);
         match notification.state {
-            PeerState::Leading if self.trusts(from, &notification, server) => {
+            PeerState::Leading if self.may_follow_directly(from, &notification, server) => {
                 self.round = ballot.round;
-                Some(decided(ballot))
+                Some(result_of(ballot))
             }
             PeerState::Looking => self.on_looking(from, ballot, server, effects),
-            // Votes for this server from before its restart may still be going round.
-            PeerState::Following if self.is_unwanted(ballot, server) => {
+            // Votes for this server from before its restart may still circulate, and claim records
+            // that it has lost since. A later round makes the voters abandon them.
+            PeerState::Following if self.is_elected_while_unfit(ballot, server) => {
                 self.round = self.round.max(ballot.round);
                 self.start(server, effects)
             }
-            PeerState::Following | PeerState::Leading => self.on_decided(from, ballot, server),
+            PeerState::Following | PeerState::Leading => {
+                self.on_vote_with_leader(from, ballot, server)
+            }
             PeerState::Observing => None,
         }
     }
@@ -235,29 +239,38 @@ impl Election {
         effects: &mut Vec<Effect>,
     ) {
         if notification.state != PeerState::Looking {
-            self.asked.remove(&from);
+            self.deferred_notifications.remove(&from);
             return;
         }
-        self.remember(from, notification, server);
+        self.store_deferred(from, notification, server);
         self.send(from, state, server, effects);
     }
 
     /// Stores a notification for the next election; this server can't answer before its log is
     /// durable.
     pub(crate) fn defer(&mut self, from: ServerId, notification: Notification, server: &Server) {
-        self.remember(from, notification, server);
+        self.store_deferred(from, notification, server);
     }
 
-    /// Stores a notification for the next election. The limit on unknown servers bounds the memory.
-    fn remember(&mut self, from: ServerId, notification: Notification, server: &Server) {
-        let is_member = |id| server.membership.current.members.contains_key(id);
-        let strangers = || self.asked.keys().filter(|id| !is_member(id)).count();
-        if is_member(&from) || self.asked.contains_key(&from) || strangers() < MAX_STRANGERS {
-            self.asked.insert(from, notification);
+    /// Stores a notification for the next election, unless too many non-members have one stored.
+    fn store_deferred(&mut self, from: ServerId, notification: Notification, server: &Server) {
+        let is_member = |id| server.membership.active.members.contains_key(id);
+        let non_members = || {
+            self.deferred_notifications
+                .keys()
+                .filter(|id| !is_member(id))
+                .count()
+        };
+        if is_member(&from)
+            || self.deferred_notifications.contains_key(&from)
+            || non_members() < MAX_NON_MEMBERS
+        {
+            self.deferred_notifications.insert(from, notification);
         }
     }
 
-    /// The connection to a peer's election port has opened.
+    /// Sends this server's vote to a peer whose election port has become reachable, if that peer
+    /// needs it. Otherwise the peer would have to wait for the next repetition.
     pub(crate) fn on_reachable(
         &mut self,
         peer: ServerId,
@@ -265,8 +278,8 @@ impl Election {
         server: &Server,
         effects: &mut Vec<Effect>,
     ) {
-        let looks = state == PeerState::Looking && server.membership.is_voter(peer);
-        if looks || self.asked.contains_key(&peer) {
+        let needs_vote = state == PeerState::Looking && server.membership.is_voter(peer);
+        if needs_vote || self.deferred_notifications.contains_key(&peer) {
             self.send(peer, state, server, effects);
         }
     }
@@ -278,14 +291,16 @@ impl Election {
             && self.may_cast(vote, server)
     }
 
-    /// Whether this server's candidate has turned out to be out of reach, or to lose more than a
-    /// forced recovery must. Within a round, votes for others only rise, so taking one back needs a
-    /// new round.
+    /// Whether this server must withdraw its vote, which takes a new round.
+    ///
+    /// A candidate that has become unreachable would win an election and then get no followers. And
+    /// after an operator has forced this server's recovery, a candidate that is behind another
+    /// voter would lose more writes than necessary.
     fn must_withdraw(&self, server: &Server) -> bool {
-        let candidate = self.proposal.leader;
+        let candidate = self.vote.leader;
         let is_forced = server.log.is_forced && candidate != NO_VOTE;
         (candidate != server.me() && !is_eligible(candidate, server))
-            || (is_forced && !recovery::is_best(self.proposal, server))
+            || (is_forced && !recovery::has_latest_history(self.vote, server))
     }
 
     /// Votes again after a change of who can reach whom.
@@ -298,44 +313,54 @@ impl Election {
             return self.start(server, effects);
         }
         self.improve_vote(server, effects);
-        self.conclude(server)
+        self.try_finish(server)
     }
 
-    /// Adopts the best vote of this round that this server may support by now, and tells the others
-    /// if that or its report has changed.
+    /// Adopts the best vote of this round that this server may support. A vote that it had to
+    /// ignore on arrival may have become acceptable since. Notifies the others if the vote has
+    /// changed, or whether this server is cut off.
     fn improve_vote(&mut self, server: &mut Server, effects: &mut Vec<Effect>) {
         server.update_connectivity();
         let votes = self.looking_votes().chain([own_vote(server)]);
         let best = votes.filter(|vote| self.is_better(*vote, server)).max();
         if let Some(best) = best {
-            self.propose(best);
+            self.set_vote(best);
         }
         if best.is_some() || self.was_cut_off != server.connectivity.is_cut_off() {
-            self.send_all(server, effects);
+            self.broadcast_vote(server, effects);
         }
     }
 
-    /// Whether to follow a leader without knowing that a quorum does. A server that is cut off can't
-    /// know that, so it follows any leader that it can reach. One that has voted for it needn't know.
-    fn trusts(&self, from: ServerId, notification: &Notification, server: &Server) -> bool {
-        let (theirs, ours) = (&notification.ensemble, &server.membership.current);
-        let is_awaited = (notification.vote, notification.round) == (self.proposal, self.round);
-        let is_peer = notification.report.is_some()
+    /// Whether to follow a server that says that it leads, without counting its followers.
+    ///
+    /// A server that is cut off never receives a quorum of votes, and would stay without a leader
+    /// although it can reach one. And a server whose own candidate has won has nothing to wait for.
+    /// Following is safe, because the leader still needs a quorum in discovery.
+    fn may_follow_directly(
+        &self,
+        from: ServerId,
+        notification: &Notification,
+        server: &Server,
+    ) -> bool {
+        let (theirs, ours) = (&notification.ensemble, &server.membership.active);
+        let is_own_candidate = (notification.vote, notification.round) == (self.vote, self.round);
+        let has_same_ensemble = notification.report.is_some()
             && theirs.version == ours.version
-            && theirs.counts_like(ours);
+            && theirs.has_same_quorums(ours);
         let connectivity = &server.connectivity;
         let is_needed =
-            is_awaited || (connectivity.is_cut_off() && !connectivity.is_unreachable(from));
+            is_own_candidate || (connectivity.is_cut_off() && !connectivity.is_unreachable(from));
         notification.vote.leader == from
-            && ((is_awaited && self.finish_at.is_some()) || (is_peer && is_needed))
+            && ((is_own_candidate && self.finish_at.is_some()) || (has_same_ensemble && is_needed))
     }
 
     /// The votes of this round from servers that are looking for a leader.
     fn looking_votes(&self) -> impl Iterator<Item = Vote> {
-        let looks = |ballot: &&Ballot| ballot.state == PeerState::Looking;
-        self.received
+        let is_looking = |ballot: &&Ballot| ballot.state == PeerState::Looking;
+        self.tally
+            .round_votes
             .values()
-            .filter(looks)
+            .filter(is_looking)
             .map(|ballot| ballot.vote)
     }
 
@@ -345,9 +370,11 @@ impl Election {
         effects: &mut Vec<Effect>,
     ) -> Option<ElectionResult> {
         if self.finish_at.is_some_and(|at| at <= server.now) {
-            return Some(self.elected());
+            return Some(self.result());
         }
-        if server.membership.doubt(server.now, effects) {
+        // No leader has confirmed the ensemble from a notification. It may be forged or obsolete,
+        // and its quorum may never form.
+        if server.membership.expire_unconfirmed(server.now, effects) {
             return self.start(server, effects);
         }
         if self.overdue_at.is_some_and(|at| at <= server.now) {
@@ -363,56 +390,59 @@ impl Election {
         if self.resend_at.is_some_and(|at| at <= server.now) {
             let doubled = self.interval_ms.saturating_mul(2);
             self.interval_ms = doubled.min(server.config.max_notification_ms).max(1);
-            self.send_all(server, effects);
+            self.broadcast_vote(server, effects);
             return self.reconsider(server, effects);
         }
         None
     }
 
-    /// Handles an election that takes too long, because what a server knows may be out of date. An
-    /// observer may have become a voter. And a server without reports never takes back its vote for a
-    /// candidate that is gone, unless a new round makes it.
+    /// Handles an election that has taken longer than `initLimit`, by ruling out two deadlocks.
     fn on_overdue(
         &mut self,
         server: &mut Server,
         effects: &mut Vec<Effect>,
     ) -> Option<ElectionResult> {
         self.overdue_at = Some(next_overdue(server));
+        // This server may have missed a change that made an observer a voter, or even the leader.
         for to in server.membership.observers() {
             self.send(to, PeerState::Looking, server, effects);
         }
+        // Apache's servers never withdraw a vote for a candidate that is gone, and ours won't adopt
+        // it. Only a new round makes them vote again.
         let is_stale = |(from, ballot): (&ServerId, &Ballot)| {
             !server.connectivity.sends_reports(*from) && !is_eligible(ballot.vote.leader, server)
         };
-        if self.finish_at.is_none() && self.received.iter().any(is_stale) {
+        if self.finish_at.is_none() && self.tally.round_votes.iter().any(is_stale) {
             return self.start(server, effects);
         }
         None
     }
 
-    /// Ends the election if a quorum agrees with this server's vote.
-    pub(crate) fn conclude(&mut self, server: &Server) -> Option<ElectionResult> {
+    /// Ends the election if a quorum agrees with this server's vote. If a voter that may be running
+    /// disagrees or hasn't voted, this only sets `finish_at`: that voter may have a later history.
+    pub(crate) fn try_finish(&mut self, server: &Server) -> Option<ElectionResult> {
         let own = Ballot {
-            vote: self.proposal,
+            vote: self.vote,
             round: self.round,
             state: PeerState::Looking,
         };
         let agrees = |id| {
             id == server.me()
                 || self
-                    .received
+                    .tally
+                    .round_votes
                     .get(&id)
                     .is_some_and(|ballot| ballot.agrees(&own))
         };
-        let is_candidate = server.membership.may_lead(self.proposal.leader)
-            && server.membership.is_covered_by(self.proposal.zxid);
+        let is_candidate = server.membership.may_lead(self.vote.leader)
+            && server.membership.history_includes_ensemble(self.vote.zxid);
         if !is_candidate || !server.membership.has_quorum(agrees) {
             self.finish_at = None;
             return None;
         }
         let mut others = server.membership.other_voters().into_iter();
         if others.all(|id| agrees(id) || server.connectivity.is_absent(id)) {
-            return Some(self.elected());
+            return Some(self.result());
         }
         if self.finish_at.is_none() {
             self.finish_at = Some(server.in_ms(server.config.finalize_wait_ms));
@@ -420,13 +450,14 @@ impl Election {
         None
     }
 
-    const fn elected(&self) -> ElectionResult {
+    const fn result(&self) -> ElectionResult {
         ElectionResult {
-            vote: self.proposal,
+            vote: self.vote,
             round: self.round,
         }
     }
 
+    /// Handles the vote of a voter that is looking for a leader, too.
     fn on_looking(
         &mut self,
         from: ServerId,
@@ -434,37 +465,38 @@ impl Election {
         server: &Server,
         effects: &mut Vec<Effect>,
     ) -> Option<ElectionResult> {
+        // A vote from an earlier round may have been withdrawn. The answer moves its sender to this
+        // round.
         if ballot.round < self.round {
             self.send(from, PeerState::Looking, server, effects);
-            return self.conclude(server);
+            return self.try_finish(server);
         }
         // A server that can't lead and doesn't know a candidate yet has no vote, but its round
         // still counts.
-        let is_for_someone =
+        let has_candidate =
             server.membership.is_voter(ballot.vote.leader) && ballot.vote.zxid >= Zxid::ZERO;
-        let is_later = ballot.round > self.round;
-        if is_later {
+        let is_later_round = ballot.round > self.round;
+        if is_later_round {
             self.round = ballot.round;
-            self.received.clear();
-            self.propose(self.initial_vote(server));
+            self.tally.round_votes.clear();
+            self.set_vote(self.initial_vote(server));
         }
-        let is_better = is_for_someone && self.is_better(ballot.vote, server);
+        let is_better = has_candidate && self.is_better(ballot.vote, server);
         if is_better {
-            self.propose(ballot.vote);
+            self.set_vote(ballot.vote);
         }
-        if is_later || is_better {
-            self.send_all(server, effects);
+        if is_later_round || is_better {
+            self.broadcast_vote(server, effects);
         }
-        if is_for_someone {
-            self.received.insert(from, ballot);
+        if has_candidate {
+            self.tally.round_votes.insert(from, ballot);
         } else {
-            self.received.remove(&from);
+            self.tally.round_votes.remove(&from);
         }
-        self.conclude(server)
+        self.try_finish(server)
     }
 
-    /// The others may be about to elect a leader without this server's vote. It only learns of that
-    /// when it asks again.
+    /// Resets the interval between broadcasts to its minimum, and brings the next one forward.
     fn resend_soon(&mut self, server: &Server) {
         self.interval_ms = server.config.min_notification_ms;
         let soon = server.in_ms(self.interval_ms);
@@ -478,30 +510,36 @@ impl Election {
         if self.may_cast(own, server) {
             own
         } else {
-            NOBODY
+            ABSTENTION
         }
     }
 
-    /// Whether a vote is better than this server's own. A vote for a server that can't lead never
-    /// is. A server that is cut off gives way to any candidate that could fetch its records.
+    /// Whether this server should switch to `vote`.
+    ///
+    /// A server that is cut off gives up its own candidacy even for a lower vote, or the others
+    /// might lack a quorum. That candidate must run RooKeeper, so that it can fetch the missing
+    /// records.
     fn is_better(&self, vote: Vote, server: &Server) -> bool {
-        let gives_way = self.proposal.leader == server.me()
+        let yields_candidacy = self.vote.leader == server.me()
             && server.connectivity.is_cut_off()
             && server.connectivity.sends_reports(vote.leader);
         self.may_support(vote, server)
-            && (vote > self.proposal
-                || gives_way
-                || !server.membership.may_lead(self.proposal.leader))
+            && (vote > self.vote
+                || yields_candidacy
+                || !server.membership.may_lead(self.vote.leader))
     }
 
-    fn propose(&mut self, vote: Vote) {
-        self.proposal = vote;
+    fn set_vote(&mut self, vote: Vote) {
+        self.vote = vote;
         self.finish_at = None;
     }
 
     /// Handles the vote of a server that already has a leader. This server joins that leader if a
     /// quorum follows it and the leader itself confirms that it leads.
-    fn on_decided(
+    ///
+    /// Without that confirmation, followers that haven't noticed their leader's crash would keep
+    /// sending this server to a dead leader.
+    fn on_vote_with_leader(
         &mut self,
         from: ServerId,
         ballot: Ballot,
@@ -512,158 +550,51 @@ impl Election {
             return None;
         }
         if ballot.round == self.round {
-            self.received.insert(from, ballot);
-            if self.is_decided(&self.received, ballot, server) {
-                return Some(decided(ballot));
+            self.tally.round_votes.insert(from, ballot);
+            if self.has_confirmed_leader(&self.tally.round_votes, ballot, server) {
+                return Some(result_of(ballot));
             }
         }
-        self.outside.insert(from, ballot);
-        if self.is_decided(&self.outside, ballot, server) {
+        self.tally.out_of_election.insert(from, ballot);
+        if self.has_confirmed_leader(&self.tally.out_of_election, ballot, server) {
             self.round = ballot.round;
-            return Some(decided(ballot));
+            return Some(result_of(ballot));
         }
-        self.conclude(server)
+        self.try_finish(server)
     }
 
-    /// Joins a leader that has a quorum of its own ensemble, even if this server knows a different
-    /// ensemble. Following the leader is safe, and it shows which ensemble is in force. But this
-    /// server must already know the leader: otherwise anyone could announce an ensemble with their
-    /// own address and replace the history of the servers that follow.
-    fn join(&mut self, from: ServerId, ballot: Ballot, server: &Server) -> Option<ElectionResult> {
-        let leader = ballot.vote.leader;
-        let has_elected = matches!(ballot.state, PeerState::Following | PeerState::Leading);
-        if !has_elected || leader == server.me() || !server.membership.knows(leader) {
-            return None;
-        }
-        let strangers = || {
-            let is_stranger = |id: &&ServerId| !server.membership.knows(**id);
-            self.outside.keys().filter(is_stranger).count()
-        };
-        let is_welcome = server.membership.knows(from)
-            || self.outside.contains_key(&from)
-            || strangers() < MAX_STRANGERS;
-        if is_welcome {
-            self.outside.insert(from, ballot);
-        }
-        let follows = |id| {
-            let said = self.outside.get(&id);
-            said.is_some_and(|said| said.agrees(&ballot))
-        };
-        if !is_quorum(self.leaders.get(&leader)?, follows) {
-            return None;
-        }
-        self.round = ballot.round;
-        Some(decided(ballot))
-    }
-
-    /// Asks a leader for the ensemble in force. This is needed if a server follows a leader that
-    /// isn't a voter in the ensemble known here.
-    fn ask_leader(&mut self, ballot: Ballot, server: &Server, effects: &mut Vec<Effect>) {
-        let leader = ballot.vote.leader;
-        let is_followed = ballot.state == PeerState::Following;
-        let is_asked = self.leaders.contains_key(&leader) || server.membership.is_voter(leader);
-        if is_followed
-            && !is_asked
-            && server.membership.knows(leader)
-            && self.answered.insert(leader)
-        {
-            self.send(leader, PeerState::Looking, server, effects);
-        }
-    }
-
-    /// Asks the voters of a leader's ensemble whom they follow, if neither the ensemble known here
-    /// nor this server's own list names them as voters.
-    fn ask_followers(&mut self, ensemble: &Ensemble, server: &Server, effects: &mut Vec<Effect>) {
-        let asked = server.membership.other_voters_and_listed();
-        for id in ensemble.voters() {
-            if !asked.contains(&id) && server.membership.knows(id) && self.answered.insert(id) {
-                self.send(id, PeerState::Looking, server, effects);
-            }
-        }
-    }
-
-    fn is_decided(
+    /// Whether a quorum of `ballots` agrees with `ballot`, and its leader confirms that it leads.
+    fn has_confirmed_leader(
         &self,
         ballots: &BTreeMap<ServerId, Ballot>,
         ballot: Ballot,
         server: &Server,
     ) -> bool {
-        let leads = |said: &Ballot| said.state == PeerState::Leading;
+        let leads = |other: &Ballot| other.state == PeerState::Leading;
         let leader = ballot.vote.leader;
         let confirmed = if leader == server.me() {
-            self.round == ballot.round && !self.is_unwanted(ballot, server)
+            // Followers from another round refer to a leadership that this server no longer has.
+            self.round == ballot.round && !self.is_elected_while_unfit(ballot, server)
         } else {
             ballots.get(&leader).is_some_and(leads)
         };
-        // Only the ensemble in force counts here. In a proposed ensemble, the missing vote may be
-        // this server's own.
+        // Only the active ensemble counts here. A quorum of a proposed ensemble may need this very
+        // server, which would then never join.
         confirmed
-            && is_quorum(&server.membership.current, |id| {
-                ballots.get(&id).is_some_and(|said| said.agrees(&ballot))
+            && is_quorum(&server.membership.active, |id| {
+                ballots.get(&id).is_some_and(|other| other.agrees(&ballot))
             })
     }
 
-    /// Adopts a newer ensemble from a notification, or the first one that leads a new server to its
-    /// leader. Returns whether the election must restart because the voters differ.
-    fn adopt_ensemble(
-        &mut self,
-        from: ServerId,
-        notification: &Notification,
-        server: &mut Server,
-        effects: &mut Vec<Effect>,
-    ) -> bool {
-        let ensemble = &notification.ensemble;
-        let current = Arc::clone(&server.membership.current);
-        let is_trusted = server.config.reconfig_enabled || server.membership.expects(ensemble);
-        let is_newer = is_trusted && ensemble.version > current.version;
-        let is_first = server.membership.may_have_begun(ensemble);
-        if !is_newer && !is_first && !self.introduces(from, notification, server) {
-            return false;
-        }
-        let until = server.in_ticks(server.config.init_limit);
-        server.membership.hear(ensemble, until, effects);
-        ensemble.members != current.members || ensemble.voting != current.voting
-    }
-
-    /// Whether this server must learn from a notification who the voters are. Neither the last
-    /// ensemble that it knows nor its own list may name them, if the former lacks a change and the
-    /// latter is already the next one.
-    ///
-    /// A false leader could replace this server's data. So if it has any, a quorum of the servers
-    /// that it knows must name the same ensemble.
-    fn introduces(&mut self, from: ServerId, notification: &Notification, server: &Server) -> bool {
-        let ensemble = &notification.ensemble;
-        let membership = &server.membership;
-        let Some(listed) = &membership.listed else {
-            return false;
-        };
-        if !membership.knows(from) {
-            return false;
-        }
-        self.announced.insert(from, Arc::clone(ensemble));
-        let is_newer = ensemble.version > membership.current.version;
-        if !membership.has_served && !server.has_history() {
-            // Servers that know different ensembles must not make this one switch back and forth.
-            return notification.state != PeerState::Looking
-                && ensemble.voters().any(|id| !membership.knows(id))
-                && (is_newer || membership.unconfirmed.is_none());
-        }
-        let names_it = |id| {
-            let named = self.announced.get(&id).filter(|_| id != server.me());
-            named.is_some_and(|it| it.version == ensemble.version && it.counts_like(ensemble))
-        };
-        let known = [membership.written(), listed];
-        is_newer && known.into_iter().any(|known| is_quorum(known, names_it))
-    }
-
-    pub(crate) fn send_all(&mut self, server: &Server, effects: &mut Vec<Effect>) {
-        self.answered.clear();
+    /// Sends this server's vote to all other voters, and schedules the next repetition.
+    pub(crate) fn broadcast_vote(&mut self, server: &Server, effects: &mut Vec<Effect>) {
+        self.notified_non_voters.clear();
         self.was_cut_off = server.connectivity.is_cut_off();
-        for to in server.membership.other_voters_and_listed() {
+        for to in server.membership.notification_recipients() {
             self.send(to, PeerState::Looking, server, effects);
         }
-        let most_ms = server.connectivity.max_interval_ms(&server.config);
-        self.resend_at = Some(server.in_ms(self.interval_ms.min(most_ms).max(1)));
+        let max_interval_ms = server.connectivity.max_interval_ms(&server.config);
+        self.resend_at = Some(server.in_ms(self.interval_ms.min(max_interval_ms).max(1)));
     }
 
     /// Sends this server's vote, or the result of the last election if it isn't looking.
@@ -678,7 +609,7 @@ impl Election {
             return;
         }
         let (vote, round) = if state == PeerState::Looking {
-            (self.proposal, self.round)
+            (self.vote, self.round)
         } else if server.membership.is_voter(to) {
             (server.vote, server.vote_round)
         } else {
@@ -690,8 +621,8 @@ impl Election {
                 vote,
                 round,
                 state,
-                ensemble: Arc::clone(server.membership.named(state)),
-                had: server.recovering().map(|it| it.had),
+                ensemble: Arc::clone(server.membership.ensemble_to_announce(state)),
+                highest_known_position: server.recovering().map(|it| it.highest_known_position),
                 witnessed: server.witnessed.get(&to).copied().unwrap_or_default(),
                 report: Some(server.connectivity.report_to(to, &server.log)),
             },
@@ -705,7 +636,7 @@ fn is_eligible(candidate: ServerId, server: &Server) -> bool {
     if candidate == server.me() {
         !connectivity.is_cut_off()
     } else {
-        connectivity.is_eligible(candidate) || server.rebreak.has(Bug::UnreachableCandidate)
+        connectivity.is_eligible(candidate) || server.injected_bugs.has(Bug::UnreachableCandidate)
     }
 }
 
@@ -714,7 +645,7 @@ fn next_overdue(server: &Server) -> Time {
     Time(limit.0.saturating_add(server.config.finalize_wait_ms))
 }
 
-const fn decided(ballot: Ballot) -> ElectionResult {
+const fn result_of(ballot: Ballot) -> ElectionResult {
     ElectionResult {
         vote: ballot.vote,
         round: ballot.round,
@@ -722,20 +653,22 @@ const fn decided(ballot: Ballot) -> ElectionResult {
 }
 
 /// The vote of a server that has no candidate.
-const NOBODY: Vote = Vote {
+const ABSTENTION: Vote = Vote {
     peer_epoch: 0,
     zxid: Zxid(i64::MIN),
     leader: NO_VOTE,
 };
 
+/// This server's vote for itself. It names no leader unless the server votes in the active
+/// ensemble.
 fn own_vote(server: &Server) -> Vote {
     if server.membership.is_observer() {
-        return NOBODY;
+        return ABSTENTION;
     }
     Vote {
         peer_epoch: server.log.current_epoch,
         zxid: server.log.last(),
-        leader: if server.membership.current.is_voter(server.me()) {
+        leader: if server.membership.active.is_voter(server.me()) {
             server.me()
         } else {
             NO_VOTE

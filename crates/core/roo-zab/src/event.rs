@@ -22,13 +22,14 @@ pub enum History {
     /// whether the learner's history is a prefix.
     Records {
         records: Vec<Proposal>,
-        /// Whether these are the last records, up to the `upto` of the effect.
+        /// Whether the records reach [`crate::effect::HistoryJob::upto`], so that no more follow.
         end: bool,
     },
     /// The log may lack some of the records, or a snapshot would be cheaper.
     Unavailable,
 }
 
+/// Something that has happened, for [`crate::Zab::handle`].
 #[derive(Clone, Debug)]
 pub enum Event {
     /// The connection to a peer's election port is open, so the peer will receive notifications.
@@ -37,8 +38,8 @@ pub enum Event {
         /// How long it took to open, in ms.
         connect_ms: u64,
     },
-    /// The connection to a peer's election port is closed, and retrying hasn't worked yet. The peer
-    /// gets no vote until it's reachable again.
+    /// The connection to a peer's election port is closed, and retrying hasn't worked yet. This
+    /// server won't vote for the peer until it's reachable again.
     Unreachable { peer: ServerId },
     /// An election message has arrived.
     Notified {
@@ -62,7 +63,8 @@ pub enum Event {
     /// A packet has arrived.
     Received { link: LinkId, message: Message },
     /// Bytes of a message have arrived, so the peer isn't silent. The message may be incomplete, or
-    /// not for Zab. The transport's own traffic must not cause this: it goes on while a server hangs.
+    /// not for Zab. The transport's keep-alives must not cause this event, because they continue
+    /// while the peer hangs.
     Receiving { link: LinkId },
     /// The leader's replica proposes a transaction, with the zxid from [`crate::Zab::next_zxid`].
     Propose { proposal: Proposal },
@@ -71,14 +73,14 @@ pub enum Event {
     /// The leader should begin a round of pings before its next heartbeat.
     PingNow,
     /// An operator wants another server to lead, for example before this one is restarted. Ignored
-    /// unless this server leads and `to` is a synchronised voter that could be elected. Dropped if that
-    /// server doesn't answer within the heartbeat timeout.
+    /// unless this server leads and `to` is a synchronised voter that could be elected. Dropped if
+    /// that server doesn't answer within the heartbeat timeout.
     TransferLeadership { to: ServerId },
     /// The time from [`crate::Zab::next_deadline`] has come.
     DeadlineReached,
     /// This server was suspended, for example by a stopped process or a VM migration. Messages that
     /// arrived in the meantime are still unread, so no peer counts as silent for the next tick.
-    StoodStill,
+    ProcessPaused,
     /// All appended records up to `upto` are durable.
     LogDurable {
         /// The last durable record.
@@ -95,10 +97,11 @@ pub enum Event {
         /// The last zxid in the log.
         last: Zxid,
     },
-    /// A quorum has another tree than this server, whose data must be replaced.
+    /// A comparison of digests has shown that this server's tree differs from a quorum's, so its
+    /// data must be replaced.
     Diverged,
-    /// A peer's history began independently of this server's, so equal zxids name different records.
-    /// It's reported before each link to that peer opens.
+    /// A peer's history began independently of this server's, so equal zxids name different
+    /// records. It's reported before each link to that peer opens.
     UnrelatedHistory { peer: ServerId },
     /// [`crate::Effect::InstallSnapshot`] is done and durable: the snapshot has replaced log and
     /// state.
@@ -109,14 +112,15 @@ pub enum Event {
     },
     /// [`crate::Effect::InstallSnapshot`] has failed; log and state are unchanged.
     SnapshotFailed { link: LinkId },
-    /// [`crate::Effect::SendSnapshot`] is done: `Snap` and all slices are in the link's queue.
+    /// [`crate::Effect::SendSnapshot`] is done: the `Snap` packet and the whole snapshot are in the
+    /// link's queue.
     SnapshotSent {
         link: LinkId,
         /// The zxid of the state that was sent.
         zxid: Zxid,
     },
-    /// Some of the records for [`crate::Effect::ReadHistory`]. The shell sends more when the link's
-    /// queue has room again.
+    /// Some of the records for [`crate::Effect::ReadHistory`]. The caller sends more when the
+    /// link's queue has room again.
     HistoryRead {
         link: LinkId,
         /// The records, if the log has them.

@@ -21,8 +21,10 @@ pub(crate) fn follows(last: Zxid, next: Zxid) -> bool {
 pub(crate) struct Window {
     base: Zxid,
     records: VecDeque<Proposal>,
+    /// The total size of the transactions in `records`.
     bytes: usize,
-    /// The first record that has been in the window. It was logged, and so were all later ones.
+    /// The first record that was ever added. It and all later ones were written to this server's
+    /// log, whereas earlier ones may have arrived in a snapshot.
     first: Option<Zxid>,
 }
 
@@ -47,9 +49,10 @@ impl Window {
         self.bytes
     }
 
-    /// Where to begin reading the log for the records after `zxid`, which have left the window. The
-    /// log may have nothing before them.
-    pub(crate) fn logged_from(&self, zxid: Zxid) -> Zxid {
+    /// The zxid at which to start reading the log on disk to get the records after `zxid`. It
+    /// avoids asking for `zxid` itself where possible, because that record may exist only in a
+    /// snapshot.
+    pub(crate) fn log_read_start(&self, zxid: Zxid) -> Zxid {
         if zxid.epoch() == self.base.epoch() {
             return zxid.next();
         }
@@ -96,8 +99,9 @@ impl Window {
         }
     }
 
-    /// With `Bug::Zk4925`, remove records, but not the last one.
-    pub(crate) fn punch(&mut self, holes: &[Zxid]) {
+    /// Removes the records in `holes`, except the newest record. Only the injected bug
+    /// `Bug::Zk4925` passes any.
+    pub(crate) fn remove_records(&mut self, holes: &[Zxid]) {
         let last = self.last();
         self.records
             .retain(|record| record.zxid == last || !holes.contains(&record.zxid));
@@ -169,10 +173,11 @@ pub(crate) fn plan(
     }
 }
 
-/// Decides for a learner, given the last zxid of the leader's history, which ends with `end`, that
-/// isn't after the learner's last one.
+/// Chooses between DIFF, TRUNC and a snapshot. `common` is the leader's last zxid that isn't after
+/// the learner's last one, and `end` is the end of the leader's committed history.
 pub(crate) fn from_common_point(learner: LearnerHistory, common: Zxid, end: Zxid) -> Plan {
-    // The first zxid of an epoch stands for the whole history before that epoch.
+    // No record has counter 0. Such a zxid stands for the whole history before its epoch, which
+    // every later leader has.
     if common == learner.last || learner.last.counter() == 0 {
         Plan::Diff {
             after: learner.last,

@@ -6,14 +6,19 @@
 //!                  -> AwaitSyncQuorum -> Broadcasting [-> Retiring]
 //! ```
 //!
+//! Until a quorum has adopted its epoch, the elected server is only a *candidate*. A learner's
+//! ACKEPOCH is its *promise* to acknowledge nothing in an earlier epoch. A *recovering* server may
+//! have lost records or promises; any other is *intact*.
+//!
 //! Java: `Leader`, `LearnerHandler`.
 
 mod admission;
 mod broadcast;
+mod configured_ensembles;
 mod discovery;
 mod fetch;
 mod heartbeats;
-mod lists;
+mod learner_link;
 mod synchronisation;
 mod transfer;
 
@@ -26,206 +31,83 @@ use roo_proto::ids::{ServerId, Time, Zxid};
 
 use crate::effect::{CloseReason, Effect, LinkEffect, Role};
 use crate::event::EpochKind;
-use crate::history::LearnerHistory;
-use crate::message::{LinkId, Message, Notification, PeerKind, PeerState, Standing};
+use crate::message::{LinkId, Message, Notification, PeerKind, PeerState, RecoveryStatus};
 use crate::quorum::is_quorum;
 use crate::server::{NextRole, Server};
 use crate::status::LinkStatus;
-use heartbeats::Detector;
+use learner_link::{LearnerLink, LearnerStep, LogProgress};
 use transfer::{DiskLag, Transfer};
 
-/// The shortest time for which a candidate waits after its voters have left it.
-const MIN_DESERTED_MS: u64 = 100;
+/// The shortest time that a candidate keeps waiting after too many voters have chosen another
+/// server.
+const MIN_GIVE_UP_DELAY_MS: u64 = 100;
 
-/// What the leader waits for.
+/// The leader's progress. It only moves forward, in the order of the variants.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum LeaderStage {
-    /// A quorum to report its accepted epochs (FOLLOWERINFO).
+    /// Waiting for a quorum to report its accepted epochs (FOLLOWERINFO).
     AwaitEpochQuorum,
-    /// Its own accepted epoch to be durable.
+    /// Waiting for this server's accepted epoch to be durable.
     AwaitAcceptedEpoch,
-    /// A quorum to accept the new epoch (ACKEPOCH).
+    /// Waiting for a quorum to accept the new epoch (ACKEPOCH).
     AwaitAckEpochQuorum,
-    /// Its own current epoch to be durable, if no learner may adopt the epoch before that.
+    /// Waiting for this server's current epoch to be durable before any learner adopts it. This
+    /// stage is skipped unless the server is recovering or has a proposed ensemble.
     AwaitCurrentEpoch,
-    /// A quorum to adopt its history and epoch (the ACK of NEWLEADER), and its own current epoch to
-    /// be durable.
+    /// Waiting for a quorum to adopt the history and the epoch (the ACK of NEWLEADER), and for this
+    /// server's current epoch to be durable.
     AwaitSyncQuorum,
-    /// Nothing: the leader is established.
+    /// The epoch is established, and the leader accepts proposals.
     Broadcasting,
-    /// Its learners to leave, after a reconfiguration or an operator made another server the
-    /// leader.
+    /// Waiting for the learners to leave, after a reconfiguration or a transfer made `successor`
+    /// the leader.
     Retiring { successor: ServerId },
-}
-
-/// What the leader waits for from a learner.
-#[derive(Clone, Debug)]
-enum LearnerStep {
-    /// FOLLOWERINFO or OBSERVERINFO.
-    AwaitInfo,
-    /// Nothing: the leader hasn't chosen the epoch yet.
-    AwaitEpoch,
-    AwaitAckEpoch,
-    /// Nothing: the leader still waits for a quorum of ACKEPOCH packets. `counts` is false if the
-    /// learner had already accepted this epoch earlier.
-    Promised {
-        counts: bool,
-    },
-    /// Its records, because it is ahead.
-    Fetching,
-    /// The other voters to answer this round of pings, because the learner is recovering.
-    AwaitAdmission {
-        round: u64,
-    },
-    ReadingLog(LogProgress),
-    /// The end of a snapshot transfer.
-    SendingSnapshot,
-    /// Room in the link for the records after `sent`, which are too many to send at once.
-    AwaitSpace {
-        sent: Zxid,
-    },
-    /// The ACK of NEWLEADER.
-    AwaitNewLeaderAck,
-    /// Nothing: the learner is synchronised.
-    Live,
-}
-
-/// The progress of reading the log for a learner.
-#[derive(Clone, Copy, Debug)]
-struct LogProgress {
-    /// The zxid of the last record read that isn't newer than the learner's last zxid.
-    anchor: Option<Zxid>,
-    /// Whether DIFF, TRUNC or SNAP has been sent.
-    opened: bool,
-    /// The learner already has the records up to this one.
-    known: Zxid,
-}
-
-#[derive(Clone, Debug)]
-struct LearnerLink {
-    peer: ServerId,
-    observer: bool,
-    standing: Standing,
-    /// Whether it had connected, like all other voters, before this leader chose its epoch.
-    is_early: bool,
-    /// The ensemble in the learner's configuration.
-    listed: Option<Arc<Ensemble>>,
-    /// The version of the ensemble that was in force when it was sent LEADERINFO.
-    told_version: Option<i64>,
-    step: LearnerStep,
-    /// See [`crate::Config::priority`].
-    priority: u32,
-    /// Since when it has followed without a failed transfer.
-    steady_since: Time,
-    detector: Detector,
-    current_epoch: u32,
-    accepted_epoch: u32,
-    /// The learner's history when it connected.
-    history: LearnerHistory,
-    /// The learner will need the records after this zxid; see [`crate::durable::Log::kept_after`].
-    pin: Option<Zxid>,
-    /// The last zxid that the learner's ACK of NEWLEADER covers.
-    synced_to: Zxid,
-    /// The last zxid that the learner has acknowledged, and when.
-    acked: Zxid,
-    acked_at: Time,
-    /// The oldest proposal that the learner hasn't acknowledged, and when the wait for it began.
-    owed: Option<(Zxid, Time)>,
-    /// The longest recent time from a proposal to its acknowledgement, in ms.
-    ack_latency_ms: u64,
-    /// The last ping round that the learner answered.
-    pong: u64,
-    heard: Time,
-}
-
-impl LearnerLink {
-    fn new(peer: ServerId, now: Time) -> Self {
-        Self {
-            peer,
-            observer: false,
-            standing: Standing::Intact,
-            is_early: false,
-            listed: None,
-            told_version: None,
-            step: LearnerStep::AwaitInfo,
-            priority: 0,
-            steady_since: now,
-            detector: Detector::default(),
-            current_epoch: 0,
-            accepted_epoch: 0,
-            history: LearnerHistory {
-                last: Zxid::ZERO,
-                kind: PeerKind::Apache,
-                has_reconnected: false,
-            },
-            pin: None,
-            synced_to: Zxid::ZERO,
-            acked: Zxid::ZERO,
-            acked_at: now,
-            owed: None,
-            ack_latency_ms: 0,
-            pong: 0,
-            heard: now,
-        }
-    }
-
-    /// What the learner runs. It counts as Apache ZooKeeper until its FOLLOWERINFO arrives.
-    const fn kind(&self) -> PeerKind {
-        self.history.kind
-    }
-
-    const fn is_live(&self) -> bool {
-        matches!(self.step, LearnerStep::Live)
-    }
-
-    /// Whether the learner is synchronised and acknowledges proposals.
-    const fn follows(&self) -> bool {
-        self.is_live() && !self.observer
-    }
-
-    /// Whether the learner receives new proposals, commits and pings.
-    const fn is_forwarding(&self) -> bool {
-        matches!(
-            self.step,
-            LearnerStep::AwaitNewLeaderAck | LearnerStep::Live
-        )
-    }
 }
 
 /// Pending requests to confirm that this server still leads.
 #[derive(Clone, Debug, Default)]
 struct Confirmation {
-    /// Requests that came after the current ping round began.
-    waiting: usize,
+    /// The number of requests that arrived after the round in `in_flight` began, and so need the
+    /// next one. Zero if no round is in flight.
+    queued: usize,
     /// The current ping round, and how many requests it answers.
-    asking: Option<(u64, usize)>,
+    in_flight: Option<(u64, usize)>,
 }
 
+/// The state of a server from winning an election until it stops leading.
 #[derive(Clone, Debug)]
 pub(crate) struct Leader {
+    /// The server's role is [`Role::Leading`] exactly in [`LeaderStage::Broadcasting`].
     pub(crate) stage: LeaderStage,
-    /// The new epoch; 0 until a quorum of learners has connected.
+    /// The new epoch; 0 exactly in [`LeaderStage::AwaitEpochQuorum`], and constant afterwards. It's
+    /// durable as the accepted epoch before any learner is told, so that a restart can't choose it
+    /// again, and as the current epoch before anything is proposed.
     pub(crate) epoch: u32,
+    /// The connected learners, with at most one link per server.
     learners: BTreeMap<LinkId, LearnerLink>,
     /// Voters that have voted for another server since this one was elected.
-    deserters: BTreeSet<ServerId>,
-    /// When this server starts a new election, unless a quorum has accepted its epoch: because of
-    /// them, or because it couldn't fetch what it lacks.
+    lost_voters: BTreeSet<ServerId>,
+    /// An earlier deadline for discovery. Set if too many voters have chosen another server, or if
+    /// a learner was lost while its records were being fetched.
     gives_up_at: Option<Time>,
-    /// Voters that claim to have accepted a later epoch: the times of the first and the last claim.
-    insisting: BTreeMap<ServerId, (Time, Time)>,
+    /// The servers that claim to have accepted a later epoch than `epoch`, each with the times of
+    /// its first and its latest claim.
+    later_epoch_claims: BTreeMap<ServerId, (Time, Time)>,
     /// When this server stops leading unless the current stage is complete.
     deadline: Time,
     elected_at: Time,
+    /// When the next heartbeat is due.
     ping_at: Time,
+    /// The number of the last round of pings. Rounds start at 1.
     ping_round: u64,
     confirmation: Confirmation,
-    /// The previous ensemble, and the last proposal made while it was in force. Proposals up to
-    /// that one also need a quorum of the previous ensemble.
-    outgoing: Option<(Arc<Ensemble>, Zxid)>,
+    /// The previous ensemble, and the last proposal made while it was active. Proposals up to that
+    /// one also need a quorum of the previous ensemble. Cleared when that proposal is committed.
+    previous_ensemble: Option<(Arc<Ensemble>, Zxid)>,
     /// The epoch whose initial history this server has: its current one, or that of a learner whose
     /// records it has fetched.
     history_epoch: u32,
+    /// The latest attempt to transfer the leadership, which may have timed out.
     transfer: Option<Transfer>,
     disk_lag: DiskLag,
 }
@@ -237,20 +119,20 @@ impl Leader {
             stage: LeaderStage::AwaitEpochQuorum,
             epoch: 0,
             learners: BTreeMap::new(),
-            deserters: BTreeSet::new(),
+            lost_voters: BTreeSet::new(),
             gives_up_at: None,
-            insisting: BTreeMap::new(),
+            later_epoch_claims: BTreeMap::new(),
             deadline: server.in_ticks(server.config.init_limit),
             elected_at: server.now,
             ping_at: server.in_ms(server.config.heartbeat_ms),
             ping_round: 0,
             confirmation: Confirmation::default(),
-            outgoing: None,
+            previous_ensemble: None,
             history_epoch: server.log.current_epoch,
             transfer: None,
             disk_lag: DiskLag::default(),
         };
-        leader.settle_epoch(server, effects);
+        leader.try_choose_epoch(server, effects);
         leader
     }
 
@@ -282,9 +164,9 @@ impl Leader {
             .learners
             .iter()
             .find(|(_, learner)| learner.peer == peer);
-        let lately = server.config.heartbeats_ms(2);
+        let recent_ms = server.config.heartbeats_ms(2);
         if older.is_some_and(|(_, learner)| {
-            learner.is_live() && server.now.millis_since(learner.heard) <= lately
+            learner.is_synced() && server.now.millis_since(learner.last_activity_at) <= recent_ms
         }) {
             // Anyone can connect and claim to be this follower, so a new link replaces a live one
             // only after that one is closed or silent. The real follower will retry soon.
@@ -308,7 +190,7 @@ impl Leader {
         effects: &mut Vec<Effect>,
     ) -> NextRole {
         match self.learners.remove(&link) {
-            Some(lost) => self.after_loss(&lost, server, effects),
+            Some(lost) => self.on_learner_lost(&lost, server, effects),
             None => NextRole::Stay,
         }
     }
@@ -323,15 +205,15 @@ impl Leader {
         let Some(learner) = self.learners.get_mut(&link) else {
             return NextRole::Stay;
         };
-        (learner.heard, learner.detector.missed) = (server.now, 0);
+        (learner.last_activity_at, learner.detector.missed_heartbeats) = (server.now, 0);
         match (message, &learner.step) {
             (
                 Message::FollowerInfo {
                     accepted_epoch,
                     config_version,
                     observer,
-                    standing,
-                    listed,
+                    recovery_status,
+                    configured,
                     kind,
                     priority,
                 },
@@ -339,11 +221,11 @@ impl Leader {
             ) => {
                 learner.priority = priority;
                 learner.observer = observer;
-                learner.standing = standing;
+                learner.recovery_status = recovery_status;
                 learner.history.kind = kind;
-                learner.listed = listed;
+                learner.configured = configured;
                 learner.accepted_epoch = accepted_epoch;
-                self.on_info(link, config_version, server, effects)
+                self.on_follower_info(link, config_version, server, effects)
             }
             (
                 Message::AckEpoch {
@@ -361,19 +243,24 @@ impl Leader {
             (Message::Ack { zxid }, LearnerStep::AwaitNewLeaderAck) => {
                 self.on_new_leader_ack(link, zxid, server, effects)
             }
-            (Message::Ack { zxid }, LearnerStep::Live) => self.on_ack(link, zxid, server, effects),
-            (Message::Pong { round }, LearnerStep::Live) => {
+            (Message::Ack { zxid }, LearnerStep::Synced) => {
+                self.on_ack(link, zxid, server, effects)
+            }
+            (Message::Pong { round }, LearnerStep::Synced) => {
                 self.on_pong(link, round, server, effects)
             }
             (
                 Message::Pong { .. },
                 LearnerStep::SendingSnapshot
-                | LearnerStep::ReadingLog(LogProgress { opened: true, .. })
+                | LearnerStep::ReadingLog(LogProgress {
+                    has_sent_sync_header: true,
+                    ..
+                })
                 | LearnerStep::AwaitSpace { .. }
                 | LearnerStep::AwaitNewLeaderAck,
             ) => {
-                let connected = learner.steady_since;
-                self.on_sync_progress(connected, server);
+                let connected_at = learner.stable_since;
+                self.on_sync_progress(connected_at, server);
                 NextRole::Stay
             }
             (_, _) => self.drop_learner(link, CloseReason::UnexpectedPacket, server, effects),
@@ -392,13 +279,15 @@ impl Leader {
         }
         match (which, self.stage) {
             (EpochKind::Accepted, LeaderStage::AwaitAcceptedEpoch) => {
-                self.on_promise_durable(server, effects)
+                self.on_accepted_epoch_durable(server, effects)
             }
             (EpochKind::Current, LeaderStage::AwaitCurrentEpoch) => {
                 self.begin_sync_stage(server, effects);
-                self.settle_sync(server, effects)
+                self.try_establish_epoch(server, effects)
             }
-            (EpochKind::Current, LeaderStage::AwaitSyncQuorum) => self.settle_sync(server, effects),
+            (EpochKind::Current, LeaderStage::AwaitSyncQuorum) => {
+                self.try_establish_epoch(server, effects)
+            }
             _ => NextRole::Stay,
         }
     }
@@ -408,17 +297,9 @@ impl Leader {
         server: &mut Server,
         effects: &mut Vec<Effect>,
     ) -> NextRole {
-        let is_sending = |it: &LearnerLink| {
-            matches!(
-                it.step,
-                LearnerStep::SendingSnapshot
-                    | LearnerStep::ReadingLog(_)
-                    | LearnerStep::AwaitSpace { .. }
-            )
-        };
-        let sending = self.learners.values().filter(|it| is_sending(it));
-        if let Some(connected) = sending.map(|it| it.steady_since).min() {
-            self.on_sync_progress(connected, server);
+        let sending = self.learners.values().filter(|it| it.is_catching_up());
+        if let Some(connected_at) = sending.map(|it| it.stable_since).min() {
+            self.on_sync_progress(connected_at, server);
         }
         if self.stage != LeaderStage::Broadcasting && self.stage_deadline() <= server.now {
             return if let LeaderStage::Retiring { successor } = self.stage {
@@ -433,12 +314,15 @@ impl Leader {
         self.on_heartbeat(server, effects)
     }
 
-    /// A synchronisation may take as long as data flows, while the connected voters are a quorum. A
-    /// link on which nothing flows is closed.
-    /// Only early links count: learners that keep connecting again must not prolong the wait for ever.
-    fn on_sync_progress(&mut self, connected: Time, server: &Server) {
+    /// Extends the deadline for synchronisation, because data is flowing to a learner that
+    /// connected at `connected_at`. Otherwise a snapshot that takes longer than `initLimit` would
+    /// fail every election.
+    ///
+    /// Only links from the first `initLimit` count, and only while the connected voters are a
+    /// quorum. Otherwise learners that keep reconnecting could prolong a hopeless wait forever.
+    fn on_sync_progress(&mut self, connected_at: Time, server: &Server) {
         let init_ms = server.ticks_ms(server.config.init_limit);
-        let is_early = connected.millis_since(self.elected_at) <= init_ms;
+        let is_early = connected_at.millis_since(self.elected_at) <= init_ms;
         let may_succeed = || self.has_quorum(server, |_| true);
         if self.stage == LeaderStage::AwaitSyncQuorum && is_early && may_succeed() {
             self.deadline = server.in_ticks(server.config.init_limit);
@@ -451,14 +335,14 @@ impl Leader {
         effects: &mut Vec<Effect>,
     ) -> NextRole {
         if self.stage == LeaderStage::AwaitAckEpochQuorum {
-            self.settle_promises(server, effects);
+            self.try_finish_discovery(server, effects);
         }
         self.advance(server, effects)
     }
 
     /// While a new leader waits for its first quorum, it watches the votes of the others. If too
-    /// many vote for another server or are down, it starts a new election instead of waiting for the
-    /// timeout. Java: `leader.maxTimeToWaitForEpoch`.
+    /// many vote for another server or are down, it starts a new election instead of waiting for
+    /// the timeout. Java: `leader.maxTimeToWaitForEpoch`.
     pub(crate) fn on_notification(
         &mut self,
         from: ServerId,
@@ -469,21 +353,22 @@ impl Leader {
             return;
         }
         let is_for_me = notification.vote.leader == server.me();
-        let looks_on =
+        let is_in_later_round =
             notification.state == PeerState::Looking && notification.round > server.vote_round;
-        if is_for_me && !looks_on {
-            self.deserters.remove(&from);
+        if is_for_me && !is_in_later_round {
+            self.lost_voters.remove(&from);
         } else if server.membership.is_voter(from) {
-            self.deserters.insert(from);
+            self.lost_voters.insert(from);
         }
-        let is_gone = |id| self.deserters.contains(&id) || server.connectivity.is_absent(id);
-        let may_come = |id| !is_gone(id) || self.has_learner(id, |_| true);
-        if !server.membership.has_quorum(may_come) {
-            // A server with another list can win every round, with the first vote of a server that
-            // can't lead. Each new round restarts the others' election, so they need time to finish.
+        let is_gone = |id| self.lost_voters.contains(&id) || server.connectivity.is_absent(id);
+        let may_connect = |id| !is_gone(id) || self.has_learner(id, |_| true);
+        if !server.membership.has_quorum(may_connect) {
+            // Don't give up at once. If this server's ensemble differs from the others', it can win
+            // every round with the first vote of a server that can't lead. Each new round restarts
+            // the others' election, so they would never finish.
             let wait_ms = server.config.finalize_wait_ms.saturating_mul(2);
             self.gives_up_at
-                .get_or_insert(server.in_ms(wait_ms.max(MIN_DESERTED_MS)));
+                .get_or_insert(server.in_ms(wait_ms.max(MIN_GIVE_UP_DELAY_MS)));
         }
     }
 
@@ -502,8 +387,8 @@ impl Leader {
             link: *link,
             peer: learner.peer,
             observer: learner.observer,
-            synced: learner.is_live(),
-            silent: learner.is_live() && !learner.is_responsive(server),
+            synced: learner.is_synced(),
+            silent: learner.is_synced() && !learner.is_responsive(server),
             acked: learner.acked,
             kind: learner.kind(),
             priority: learner.priority,
@@ -521,7 +406,7 @@ impl Leader {
     /// The learner at the other end of a link; `None` until it is synchronised.
     pub(crate) fn learner(&self, link: LinkId) -> Option<ServerId> {
         let learner = self.learners.get(&link)?;
-        learner.is_live().then_some(learner.peer)
+        learner.is_synced().then_some(learner.peer)
     }
 
     fn drop_learner(
@@ -538,7 +423,7 @@ impl Leader {
     }
 
     /// Handles the loss of a learner. A leader that has lost its quorum must stop serving.
-    fn after_loss(
+    fn on_learner_lost(
         &mut self,
         lost: &LearnerLink,
         server: &mut Server,
@@ -548,18 +433,20 @@ impl Leader {
         match self.stage {
             LeaderStage::Broadcasting if !self.has_synced_quorum(server) => NextRole::Look,
             LeaderStage::Broadcasting => {
-                self.conclude_confirmation(server, effects);
+                self.try_finish_confirmation(server, effects);
                 NextRole::Stay
             }
+            // The fetch has failed, and would probably fail again. Unless the other promises
+            // suffice, start a new election soon instead of waiting for `initLimit`.
             LeaderStage::AwaitAckEpochQuorum if matches!(lost.step, LearnerStep::Fetching) => {
                 self.gives_up_at = Some(
                     server.in_ms(
                         server
                             .config
-                            .timeout_with(server.config.heartbeat_timeout_ms),
+                            .timeout_for_delay_ms(server.config.heartbeat_timeout_ms),
                     ),
                 );
-                self.settle_promises(server, effects);
+                self.try_finish_discovery(server, effects);
                 NextRole::Stay
             }
             LeaderStage::Retiring { successor } if self.learners.is_empty() => {
@@ -578,24 +465,24 @@ impl Leader {
     /// that need a quorum of the previous ensemble too, that quorum is also required: without it,
     /// they can't be committed until the next epoch.
     fn has_synced_quorum(&self, server: &Server) -> bool {
-        let outgoing = self.outgoing.as_ref();
-        outgoing.is_none_or(|(ensemble, _)| {
+        let previous_ensemble = self.previous_ensemble.as_ref();
+        previous_ensemble.is_none_or(|(ensemble, _)| {
             is_quorum(ensemble, |id| {
-                id == server.me() || self.has_learner(id, LearnerLink::follows)
+                id == server.me() || self.has_learner(id, LearnerLink::is_synced_follower)
             })
-        }) && self.has_quorum(server, LearnerLink::is_live)
+        }) && self.has_quorum(server, LearnerLink::is_synced)
     }
 
-    /// Whether a server is a learner that fulfils a condition.
-    fn has_learner(&self, id: ServerId, fulfils: impl Fn(&LearnerLink) -> bool) -> bool {
+    /// Whether server `id` is connected as a learner, and satisfies `predicate`.
+    fn has_learner(&self, id: ServerId, predicate: impl Fn(&LearnerLink) -> bool) -> bool {
         let mut learners = self.learners.values();
-        learners.any(|learner| learner.peer == id && fulfils(learner))
+        learners.any(|learner| learner.peer == id && predicate(learner))
     }
 
-    /// The links whose learners are at these steps.
-    fn links_at(&self, is_there: impl Fn(&LearnerStep) -> bool) -> Vec<LinkId> {
+    /// The links of the learners whose step satisfies `predicate`.
+    fn links_in_step(&self, predicate: impl Fn(&LearnerStep) -> bool) -> Vec<LinkId> {
         let learners = self.learners.iter();
-        let found = learners.filter(|(_, learner)| is_there(&learner.step));
+        let found = learners.filter(|(_, learner)| predicate(&learner.step));
         found.map(|(link, _)| *link).collect()
     }
 
@@ -603,56 +490,100 @@ impl Leader {
     /// that have just become observers don't count: they are about to reconnect, and won't
     /// acknowledge proposals then. Java: `Leader.isQuorumSynced`.
     pub(crate) fn is_quorum_synced(&self, ensemble: &Ensemble, server: &Server) -> bool {
-        let current = &server.membership.current;
+        let active = &server.membership.active;
         is_quorum(ensemble, |id| {
-            let is_to_vote = |learner: &LearnerLink| {
-                let listed = learner.listed.as_ref();
-                listed.is_some_and(|listed| listed.is_voter(id))
+            let is_configured_voter = |learner: &LearnerLink| {
+                let configured = learner.configured.as_ref();
+                configured.is_some_and(|it| it.is_voter(id))
             };
-            let stays = current.is_voter(id)
-                || !current.members.contains_key(&id)
-                || self.has_learner(id, is_to_vote);
-            id == server.me() || (stays && self.has_learner(id, LearnerLink::follows))
+            let keeps_following = active.is_voter(id)
+                || !active.members.contains_key(&id)
+                || self.has_learner(id, is_configured_voter);
+            id == server.me()
+                || (keeps_following && self.has_learner(id, LearnerLink::is_synced_follower))
         })
     }
 
-    /// Whether this server and the voters whose links fulfil a condition form a quorum. Observers
+    /// Whether this server and the voters whose links satisfy `predicate` form a quorum. Observers
     /// count if they vote in a proposed ensemble: they may not know that yet, but they log what
     /// they adopt.
-    fn has_quorum(&self, server: &Server, fulfils: impl Fn(&LearnerLink) -> bool) -> bool {
+    fn has_quorum(&self, server: &Server, predicate: impl Fn(&LearnerLink) -> bool) -> bool {
         let membership = &server.membership;
-        membership.has_quorum(|id| id == server.me() || self.has_learner(id, &fulfils))
+        membership.has_quorum(|id| id == server.me() || self.has_learner(id, &predicate))
     }
 
-    /// Whether enough voters fulfil a condition to establish an epoch: a quorum of intact servers,
-    /// or all voters. A recovering server may have acknowledged writes that this leader doesn't
-    /// have, or accepted another leader's epoch, and lost both. So may this one.
-    fn may_settle(&self, server: &Server, fulfils: impl Fn(&LearnerLink) -> bool) -> bool {
-        let is_intact =
-            |learner: &LearnerLink| learner.standing == Standing::Intact && fulfils(learner);
+    /// Whether enough voters satisfy `predicate` to begin an epoch: a quorum of intact servers that
+    /// includes this one, or else all voters.
+    ///
+    /// A recovering server may have forgotten an acknowledged write or a promise. If two quorums
+    /// overlapped only in that server, the write could be lost, or one epoch could get two leaders.
+    fn has_discovery_quorum(
+        &self,
+        server: &Server,
+        predicate: impl Fn(&LearnerLink) -> bool,
+    ) -> bool {
+        let is_intact = |learner: &LearnerLink| {
+            learner.recovery_status == RecoveryStatus::Intact && predicate(learner)
+        };
         (server.recovering().is_none() && self.has_quorum(server, is_intact))
-            || self.has_all_voters(server, fulfils)
+            || self.has_all_voters(server, predicate)
     }
 
-    /// Whether all other voters are learners that fulfil a condition.
-    fn has_all_voters(&self, server: &Server, fulfils: impl Fn(&LearnerLink) -> bool) -> bool {
-        let mut others = server.membership.deciding_others();
-        others.all(|id| self.has_learner(id, &fulfils))
+    /// Whether all other voters are learners that satisfy `predicate`.
+    fn has_all_voters(&self, server: &Server, predicate: impl Fn(&LearnerLink) -> bool) -> bool {
+        let mut others = server.membership.other_weighted_voters();
+        others.all(|id| self.has_learner(id, &predicate))
     }
 
     /// Drops records that no learner needs any more.
     fn trim(&self, server: &mut Server) {
-        let pin = self
+        let pinned_after = self
             .learners
             .values()
-            .filter_map(|learner| learner.pin)
-            .map(|pin| server.log.kept_after(pin, &server.config))
+            .filter_map(|learner| learner.pinned_after)
+            .map(|pinned_after| server.log.retention_point(pinned_after, &server.config))
             .min();
         let Server { log, config, .. } = server;
-        log.trim(config, pin);
+        log.trim(config, pinned_after);
     }
 
-    fn announce(&self, server: &mut Server, effects: &mut Vec<Effect>) {
-        server.announce(Role::Leading { epoch: self.epoch }, effects);
+    fn announce_role(&self, server: &mut Server, effects: &mut Vec<Effect>) {
+        server.announce_role(Role::Leading { epoch: self.epoch }, effects);
+    }
+
+    /// Checks the invariants.
+    pub(crate) fn check(&self, server: &Server) {
+        let (log, stage, epoch) = (&server.log, self.stage, self.epoch);
+        assert_eq!(
+            epoch == 0,
+            stage == LeaderStage::AwaitEpochQuorum,
+            "epoch {epoch} in {stage:?}"
+        );
+        if stage == LeaderStage::Broadcasting {
+            assert_eq!(server.role, Role::Leading { epoch });
+            assert_eq!(log.accepted_epoch, epoch, "leading against a promise");
+            assert!(log.current_epoch >= epoch, "epoch {epoch} isn't durable");
+        } else {
+            assert_eq!(server.role, Role::Looking, "serving in {stage:?}");
+        }
+        if let Some((_, upto)) = self.previous_ensemble {
+            assert!(
+                log.committed < upto && upto <= log.last(),
+                "the previous ensemble is kept for {upto}, which isn't outstanding"
+            );
+        }
+        assert!(
+            self.confirmation.queued == 0 || self.confirmation.in_flight.is_some(),
+            "requests for confirmation wait without a round of pings"
+        );
+        for (link, learner) in &self.learners {
+            learner.check(self, server);
+            let mut earlier = self.learners.range(..link);
+            assert!(
+                earlier.all(|(_, other)| other.peer != learner.peer),
+                "two links to {:?}",
+                learner.peer
+            );
+        }
     }
 }

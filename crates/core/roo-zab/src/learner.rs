@@ -20,90 +20,105 @@ use alloc::vec::Vec;
 use roo_proto::ensemble::Ensemble;
 use roo_proto::ids::{ServerId, Time, Zxid};
 
-use crate::effect::{CloseReason, Effect, LinkEffect};
+use crate::effect::{CloseReason, Effect, LinkEffect, Role};
 use crate::event::EpochKind;
+use crate::injected_bugs::Bug;
 use crate::message::{LinkId, Message, PeerKind, Proposal};
-use crate::rebreak::Bug;
 use crate::server::{NextRole, Server};
 
-/// How many timeouts a dial may take if the leader is suspected already. A server only joins such a
-/// leader if a quorum follows it, so giving up early would just start the same dial again.
-const SUSPECTED_DIAL_TIMEOUTS: u64 = 4;
+/// How many connection timeouts a dial may take if the leader already counts as unreachable. A
+/// server only joins such a leader if a quorum follows it, so giving up early would just start the
+/// same dial again.
+const UNREACHABLE_DIAL_TIMEOUTS: u64 = 4;
 
-/// What the learner waits for.
+/// How far the learner has come in joining its leader.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum LearnerStage {
-    /// The link to open, or the next attempt to dial.
+    /// Waiting for the link to open, or for the next attempt to dial.
     Dialling,
+    /// Waiting for the leader's epoch (LEADERINFO).
     AwaitLeaderInfo,
-    /// Its accepted epoch to be durable.
+    /// Waiting for the accepted epoch to be durable.
     AwaitAcceptedEpoch,
-    /// DIFF, TRUNC or SNAP.
+    /// Waiting for DIFF, TRUNC or SNAP.
     AwaitSync,
-    /// The log to be truncated.
+    /// Waiting for the log to be truncated.
     AwaitTruncated,
-    /// The snapshot to be installed.
+    /// Waiting for the snapshot to be installed.
     AwaitSnapshot,
-    /// Proposals, then NEWLEADER.
+    /// Receiving the missing records, until NEWLEADER arrives.
     Syncing,
-    /// The history before NEWLEADER to be durable.
-    AwaitHistory {
-        end: Zxid,
-    },
-    /// Its current epoch to be durable.
+    /// Waiting for the history up to `end`, the last record before NEWLEADER, to be durable.
+    AwaitHistory { end: Zxid },
+    /// Waiting for the current epoch to be durable.
     AwaitCurrentEpoch,
+    /// NEWLEADER has been acknowledged; waiting for UPTODATE.
     AwaitUpToDate,
-    /// Nothing: it is synchronised.
+    /// The learner is synchronised, and serves clients.
     Following,
 }
 
+/// The state of a follower or observer, from the election until it leaves its leader.
 #[derive(Clone, Debug)]
 pub(crate) struct Learner {
+    /// The elected leader; never this server.
     pub(crate) leader: ServerId,
     /// Whether this server joined as an observer.
     pub(crate) observer: bool,
-    pub(crate) step: LearnerStage,
+    /// The server's role is [`Role::Learning`] exactly in [`LearnerStage::Following`].
+    pub(crate) stage: LearnerStage,
+    /// The latest link to the leader. Events for earlier links are ignored.
     pub(crate) link: LinkId,
-    /// The leader's epoch.
+    /// The leader's epoch; 0 until LEADERINFO arrives.
+    ///
+    /// From ACKEPOCH on, it's the durable accepted epoch; only an observer may have accepted a
+    /// later one. From the ACK of NEWLEADER on, it's also durable as the current epoch.
     pub(crate) epoch: u32,
-    /// What the leader runs. It counts as Apache ZooKeeper until its LEADERINFO arrives.
+    /// Which software the leader runs. It counts as Apache ZooKeeper until its LEADERINFO arrives.
     pub(crate) leader_kind: PeerKind,
-    /// When to dial again. If this is set, there is no link.
+    /// When to dial again. If this is set, there is no link: the stage is `Dialling`, or the role
+    /// is ending.
     retry_at: Option<Time>,
     /// When to stop trying to reach the leader.
     deadline: Time,
-    /// Since when this server has been trying to open a link, or will be after a pause.
+    /// When the attempts to open a link began. It's in the future while the first retry is delayed.
     dialling_since: Time,
-    /// How many timeouts opening a link may take.
+    /// How many connection timeouts opening a link may take.
     dial_timeouts: u64,
-    heard: Time,
-    /// When this server's next heartbeat is due, and how many have passed since the leader's last
-    /// packet.
+    /// The time from which the leader's silence is measured: its last bytes, or the end of local
+    /// work during which this server wasn't reading.
+    last_activity_at: Time,
+    /// When this server's next heartbeat is due.
     heartbeat_at: Time,
-    missed: u64,
+    /// How many of this server's heartbeats have passed since the leader's last bytes.
+    missed_heartbeats: u64,
     /// The earliest time for the next report of a synchronisation's progress.
     report_progress_at: Time,
     /// When this server last sent a pong.
-    ponged_at: Time,
+    last_pong_at: Time,
     /// The timeout in the leader's last ping.
     timeout_ms: Option<u64>,
-    /// See [`crate::Zab::is_dispensable`].
+    /// Whether the leader had a quorum without this server at its last heartbeat.
     pub(crate) is_dispensable: bool,
-    /// Packets that arrived while the log was being truncated or the snapshot installed.
-    held: VecDeque<Message>,
-    /// Proposals that aren't logged yet because of a bug (`Bug::Zk3911`).
+    /// Packets that arrived while the log was being truncated or the snapshot installed. Empty in
+    /// all other stages.
+    deferred_packets: VecDeque<Message>,
+    /// Proposals that aren't logged yet. Empty without the injected bug `Bug::Zk3911`.
     unlogged: Vec<Proposal>,
-    /// Records that are missing in memory because of a bug (`Bug::Zk4925`).
-    unseen: Vec<Zxid>,
-    /// The highest zxid that the leader has marked as committed, by a commit or at synchronisation.
-    noted: Zxid,
+    /// Records to remove from memory at UPTODATE. Empty without the injected bug `Bug::Zk4925`.
+    records_to_drop: Vec<Zxid>,
+    /// The highest zxid that the leader has marked as committed during synchronisation. It's
+    /// delivered at UPTODATE, and is never beyond the end of the log.
+    pending_commit: Zxid,
     /// The zxid in DIFF, TRUNC or SNAP.
     sync_point: Zxid,
     /// Whether this server can't truncate its history as the leader has demanded.
     cannot_truncate: bool,
-    /// Whether this server has records of another history than the leader's.
-    pub(crate) is_unrelated: bool,
-    /// The last zxid that this server has acknowledged.
+    /// Whether this server's history began independently of the leader's, so that equal zxids name
+    /// different records.
+    pub(crate) has_unrelated_history: bool,
+    /// The last zxid that this server's acknowledgements cover. From the ACK of NEWLEADER on, it's
+    /// never beyond the durable end of the log.
     acked: Zxid,
     /// The ensemble in NEWLEADER.
     ensemble: Option<Arc<Ensemble>>,
@@ -114,8 +129,8 @@ impl Learner {
     pub(crate) fn new(leader: ServerId, server: &mut Server, effects: &mut Vec<Effect>) -> Self {
         let mut learner = Self {
             leader,
-            observer: server.membership.learns_only(),
-            step: LearnerStage::Dialling,
+            observer: server.membership.joins_as_observer(),
+            stage: LearnerStage::Dialling,
             link: LinkId(0),
             epoch: 0,
             leader_kind: PeerKind::Apache,
@@ -123,24 +138,24 @@ impl Learner {
             deadline: server.in_ticks(server.config.init_limit),
             dialling_since: server.now,
             dial_timeouts: if server.connectivity.is_unreachable(leader) {
-                SUSPECTED_DIAL_TIMEOUTS
+                UNREACHABLE_DIAL_TIMEOUTS
             } else {
                 1
             },
-            heard: server.now,
+            last_activity_at: server.now,
             heartbeat_at: server.now,
-            missed: 0,
+            missed_heartbeats: 0,
             report_progress_at: server.in_ticks(1),
-            ponged_at: server.now,
+            last_pong_at: server.now,
             timeout_ms: None,
             is_dispensable: false,
-            held: VecDeque::new(),
+            deferred_packets: VecDeque::new(),
             unlogged: Vec::new(),
-            unseen: Vec::new(),
-            noted: Zxid::ZERO,
+            records_to_drop: Vec::new(),
+            pending_commit: Zxid::ZERO,
             sync_point: Zxid::ZERO,
             cannot_truncate: false,
-            is_unrelated: false,
+            has_unrelated_history: false,
             acked: Zxid::ZERO,
             ensemble: None,
         };
@@ -156,18 +171,19 @@ impl Learner {
             .min()
     }
 
-    /// Whether the leader must hear from this server even if its pings don't get through, because a
-    /// snapshot or records for a slow disk are ahead of them.
+    /// Whether this server runs a heartbeat timer. It then sends pongs unprompted, because the
+    /// leader's pings may be queued after a snapshot or many records, and the leader would consider
+    /// it failed.
     const fn sends_heartbeats(&self) -> bool {
         matches!(self.leader_kind, PeerKind::RooKeeper)
             && matches!(
-                self.step,
+                self.stage,
                 LearnerStage::AwaitSnapshot | LearnerStage::Following
             )
     }
 
     fn stage_deadline(&self, server: &Server) -> Option<Time> {
-        match self.step {
+        match self.stage {
             LearnerStage::Dialling => {
                 let gives_up_at = self.gives_up_at(server);
                 Some(self.retry_at.map_or(gives_up_at, |at| at.min(gives_up_at)))
@@ -186,8 +202,8 @@ impl Learner {
         }
     }
 
-    /// When to stop dialling. Apache's servers only listen while they lead, so a leader that has
-    /// sent no report gets all of `initLimit`.
+    /// When to stop dialling. Apache's servers only listen while they lead, so a leader that isn't
+    /// known to run RooKeeper gets all of `initLimit`.
     fn gives_up_at(&self, server: &Server) -> Time {
         let connectivity = &server.connectivity;
         if !connectivity.sends_reports(self.leader) {
@@ -200,7 +216,7 @@ impl Learner {
 
     /// When the leader counts as silent for too long.
     fn silent_at(&self, server: &Server) -> Time {
-        let ticks = match self.step {
+        let ticks = match self.stage {
             LearnerStage::AwaitUpToDate | LearnerStage::Following => server.config.sync_limit,
             LearnerStage::Dialling
             | LearnerStage::AwaitLeaderInfo
@@ -212,13 +228,17 @@ impl Learner {
             | LearnerStage::AwaitHistory { .. }
             | LearnerStage::AwaitCurrentEpoch => server.config.init_limit,
         };
-        Time(self.heard.0.saturating_add(server.ticks_ms(ticks)))
+        Time(
+            self.last_activity_at
+                .0
+                .saturating_add(server.ticks_ms(ticks)),
+        )
     }
 
     /// Gives the leader at least one more tick before it counts as silent.
-    pub(crate) fn excuse_silence(&mut self, server: &Server) {
+    pub(crate) fn extend_deadlines(&mut self, server: &Server) {
         let missing_ms = server.in_ticks(1).millis_since(self.silent_at(server));
-        self.heard = Time(self.heard.0.saturating_add(missing_ms));
+        self.last_activity_at = Time(self.last_activity_at.0.saturating_add(missing_ms));
     }
 
     pub(crate) fn on_deadline(
@@ -229,7 +249,7 @@ impl Learner {
         if self.stage_deadline(server).is_none_or(|at| at > server.now) {
             return self.on_heartbeat(server, effects);
         }
-        if self.step == LearnerStage::Dialling && self.gives_up_at(server) > server.now {
+        if self.stage == LearnerStage::Dialling && self.gives_up_at(server) > server.now {
             self.dial(server, effects);
             return NextRole::Stay;
         }
@@ -242,26 +262,31 @@ impl Learner {
             return NextRole::Stay;
         }
         self.heartbeat_at = server.in_ms(server.config.heartbeat_ms);
-        // A server whose disk is behind stops reading from its link.
+        // A server whose disk lags stops reading from its link, so the silence may not be the
+        // leader's.
         let is_reading = server.log.durable == server.log.last();
-        let is_silent = server.now.millis_since(self.heard) > server.config.heartbeat_ms;
-        self.missed += u64::from(is_reading);
+        let is_silent = server.now.millis_since(self.last_activity_at) > server.config.heartbeat_ms;
+        self.missed_heartbeats += u64::from(is_reading);
         server.sync_time.on_heartbeat(&server.log);
         let config = &server.config;
         let grace_ms = config.grace_ms(server.sync_time.election_ms(config));
-        let silent_ms = config.heartbeats_ms(self.missed).saturating_sub(grace_ms);
+        let silent_ms = config
+            .heartbeats_ms(self.missed_heartbeats)
+            .saturating_sub(grace_ms);
         if is_silent && self.timeout_ms.is_some_and(|ms| silent_ms >= ms) {
-            server.connectivity.suspect(self.leader, effects);
+            server
+                .connectivity
+                .mark_unreachable_and_redial(self.leader, effects);
             return self.leave(CloseReason::Silent, effects);
         }
-        if is_silent || self.step == LearnerStage::AwaitSnapshot {
-            self.pong(0, server, effects);
+        if is_silent || self.stage == LearnerStage::AwaitSnapshot {
+            self.send_pong(0, server, effects);
         }
         NextRole::Stay
     }
 
-    /// Notes that the leader is sending. Its pings may be behind much data, so this server answers
-    /// without them.
+    /// Notes that the leader is sending. Its pings may be queued after a lot of data, so this
+    /// server sends pongs without waiting for them.
     pub(crate) fn on_receiving(
         &mut self,
         link: LinkId,
@@ -271,24 +296,25 @@ impl Learner {
         if link != self.link {
             return;
         }
-        (self.heard, self.missed) = (server.now, 0);
+        (self.last_activity_at, self.missed_heartbeats) = (server.now, 0);
         let is_discovering = matches!(
-            self.step,
+            self.stage,
             LearnerStage::Dialling
                 | LearnerStage::AwaitLeaderInfo
                 | LearnerStage::AwaitAcceptedEpoch
                 | LearnerStage::AwaitSync
         );
         // A little more than a heartbeat, because these bytes may be the next ping.
-        let is_due = server.now.millis_since(self.ponged_at) > server.config.heartbeats_ms(3) / 2;
+        let is_due =
+            server.now.millis_since(self.last_pong_at) > server.config.heartbeats_ms(3) / 2;
         if is_due && !is_discovering && self.leader_kind == PeerKind::RooKeeper {
-            self.pong(0, server, effects);
+            self.send_pong(0, server, effects);
         }
     }
 
     /// Answers a round of pings. Round 0 is only a sign of life.
-    fn pong(&mut self, round: u64, server: &Server, effects: &mut Vec<Effect>) {
-        self.ponged_at = server.now;
+    fn send_pong(&mut self, round: u64, server: &Server, effects: &mut Vec<Effect>) {
+        self.last_pong_at = server.now;
         let (link, message) = (self.link, Message::Pong { round });
         effects.push(Effect::Send { link, message });
     }
@@ -300,25 +326,25 @@ impl Learner {
         server: &mut Server,
         effects: &mut Vec<Effect>,
     ) -> NextRole {
-        if link != self.link || self.step == LearnerStage::Dialling {
+        if link != self.link || self.stage == LearnerStage::Dialling {
             return NextRole::Stay;
         }
-        (self.heard, self.missed) = (server.now, 0);
-        match self.step {
+        (self.last_activity_at, self.missed_heartbeats) = (server.now, 0);
+        match self.stage {
             LearnerStage::Dialling | LearnerStage::AwaitLeaderInfo => {
                 self.on_leader_info(&message, server, effects)
             }
             LearnerStage::AwaitAcceptedEpoch => self.leave(CloseReason::UnexpectedPacket, effects),
             LearnerStage::AwaitSync => self.on_first_packet(&message, server, effects),
             LearnerStage::AwaitTruncated | LearnerStage::AwaitSnapshot => {
-                self.held.push_back(message);
+                self.deferred_packets.push_back(message);
                 NextRole::Stay
             }
             LearnerStage::Syncing
             | LearnerStage::AwaitHistory { .. }
             | LearnerStage::AwaitCurrentEpoch
             | LearnerStage::AwaitUpToDate => self.on_sync_packet(message, server, effects),
-            LearnerStage::Following => self.on_live_packet(message, server, effects),
+            LearnerStage::Following => self.on_broadcast_packet(message, server, effects),
         }
     }
 
@@ -327,23 +353,23 @@ impl Learner {
         if link != self.link || self.retry_at.is_some() {
             return NextRole::Stay;
         }
-        if server.rebreak.has(Bug::Zk2355)
-            && self.step == LearnerStage::Syncing
+        if server.injected_bugs.has(Bug::Zk2355)
+            && self.stage == LearnerStage::Syncing
             && self.sync_point > server.log.last()
         {
             server.log.restart_at(self.sync_point);
         }
         let may_retry = matches!(
-            self.step,
+            self.stage,
             LearnerStage::Dialling | LearnerStage::AwaitLeaderInfo
         );
-        let is_dead = server.connectivity.is_unreachable(self.leader);
-        if may_retry && !is_dead && self.deadline > server.now {
-            if self.step == LearnerStage::AwaitLeaderInfo {
+        let is_unreachable = server.connectivity.is_unreachable(self.leader);
+        if may_retry && !is_unreachable && self.deadline > server.now {
+            if self.stage == LearnerStage::AwaitLeaderInfo {
                 self.dialling_since = server.in_ms(server.config.connect_retry_ms);
             }
             // The leader may not have finished its own election yet.
-            self.step = LearnerStage::Dialling;
+            self.stage = LearnerStage::Dialling;
             self.retry_at = Some(server.in_ms(server.config.connect_retry_ms));
             return NextRole::Stay;
         }
@@ -358,11 +384,11 @@ impl Learner {
         server: &mut Server,
         effects: &mut Vec<Effect>,
     ) -> NextRole {
-        match (which, self.step) {
+        match (which, self.stage) {
             _ if epoch != self.epoch => {}
             (EpochKind::Accepted, LearnerStage::AwaitAcceptedEpoch) => {
-                self.heard = server.now;
-                self.promise(Some(server.log.current_epoch), server, effects);
+                self.last_activity_at = server.now;
+                self.send_ack_epoch(Some(server.log.current_epoch), server, effects);
             }
             (EpochKind::Current, LearnerStage::AwaitCurrentEpoch) => {
                 self.acknowledge_epoch(server, effects);
@@ -374,7 +400,7 @@ impl Learner {
 
     pub(crate) fn on_log_durable(&mut self, server: &mut Server, effects: &mut Vec<Effect>) {
         self.report_sync_progress(server, effects);
-        match self.step {
+        match self.stage {
             LearnerStage::AwaitHistory { end } if server.log.durable >= end => {
                 self.adopt_epoch(server, effects);
             }
@@ -396,22 +422,22 @@ impl Learner {
     /// then wait for another `initLimit`.
     fn report_sync_progress(&mut self, server: &Server, effects: &mut Vec<Effect>) {
         if !matches!(
-            self.step,
+            self.stage,
             LearnerStage::Syncing | LearnerStage::AwaitHistory { .. }
         ) {
             return;
         }
         // A server whose disk is behind stops reading from its link.
-        self.heard = server.now;
+        self.last_activity_at = server.now;
         if self.leader_kind == PeerKind::RooKeeper && self.report_progress_at <= server.now {
             self.report_progress_at = server.in_ticks(1);
-            self.pong(0, server, effects);
+            self.send_pong(0, server, effects);
         }
     }
 
     /// Whether only a snapshot can bring this server up to date.
     fn needs_snapshot(&self, server: &Server) -> bool {
-        self.cannot_truncate || self.is_unrelated || server.log.needs_snapshot()
+        self.cannot_truncate || self.has_unrelated_history || server.log.needs_snapshot()
     }
 
     /// Whether there is a link, open or being opened.
@@ -419,13 +445,16 @@ impl Learner {
         self.retry_at.is_none()
     }
 
-    /// Ends this role. Whatever the reason, a leader that this server was still dialling must prove
-    /// that it can be reached before it gets this server's vote again.
+    /// Ends this role. A leader that this server was still dialling counts as unreachable until a
+    /// new connection succeeds. Otherwise the next election would choose it again, and fail in the
+    /// same way.
     pub(crate) fn end(&mut self, server: &mut Server, effects: &mut Vec<Effect>) {
-        let is_unproven =
-            self.step == LearnerStage::Dialling && server.connectivity.sends_reports(self.leader);
-        if is_unproven && !server.connectivity.is_unreachable(self.leader) {
-            server.connectivity.suspect(self.leader, effects);
+        let never_connected =
+            self.stage == LearnerStage::Dialling && server.connectivity.sends_reports(self.leader);
+        if never_connected && !server.connectivity.is_unreachable(self.leader) {
+            server
+                .connectivity
+                .mark_unreachable_and_redial(self.leader, effects);
         }
         self.close(CloseReason::RoleChanged, effects);
     }
@@ -445,5 +474,56 @@ impl Learner {
     fn leave(&mut self, why: CloseReason, effects: &mut Vec<Effect>) -> NextRole {
         self.close(why, effects);
         NextRole::Look
+    }
+
+    /// Checks the invariants.
+    pub(crate) fn check(&self, server: &Server) {
+        let (log, stage, epoch) = (&server.log, self.stage, self.epoch);
+        assert_ne!(self.leader, server.me(), "following itself");
+        assert_eq!(
+            matches!(server.role, Role::Learning { .. }),
+            stage == LearnerStage::Following,
+            "role {:?} in {stage:?}",
+            server.role
+        );
+        assert!(
+            self.has_link() || stage == LearnerStage::Dialling,
+            "no link in {stage:?}"
+        );
+        let defers_packets = matches!(
+            stage,
+            LearnerStage::AwaitTruncated | LearnerStage::AwaitSnapshot
+        );
+        assert!(
+            defers_packets || self.deferred_packets.is_empty(),
+            "unprocessed packets in {stage:?}"
+        );
+        assert!(
+            self.pending_commit <= log.last(),
+            "commit {} is beyond the end of the log",
+            self.pending_commit
+        );
+        let has_sent_ack_epoch = !matches!(
+            stage,
+            LearnerStage::Dialling
+                | LearnerStage::AwaitLeaderInfo
+                | LearnerStage::AwaitAcceptedEpoch
+        );
+        if has_sent_ack_epoch {
+            let accepted = log.accepted_epoch;
+            assert!(
+                accepted == epoch || (self.observer && accepted > epoch),
+                "following epoch {epoch} with accepted epoch {accepted}"
+            );
+        }
+        if matches!(stage, LearnerStage::AwaitUpToDate | LearnerStage::Following) {
+            assert!(log.current_epoch >= epoch, "epoch {epoch} isn't durable");
+            assert_eq!(log.recovering, None, "acknowledging while recovering");
+            assert!(
+                self.acked <= log.durable,
+                "{} is acknowledged, but not durable",
+                self.acked
+            );
+        }
     }
 }

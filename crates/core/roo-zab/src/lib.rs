@@ -1,7 +1,7 @@
 //! One server's side of Zab 1.0: leader election, discovery, synchronisation and broadcast.
 //!
 //! This crate has no access to clocks, files, sockets or threads, and a transaction is just opaque
-//! bytes with a zxid. The shell passes [`Event`]s to [`Zab::handle`] and executes the resulting
+//! bytes with a zxid. The caller passes [`Event`]s to [`Zab::handle`] and executes the resulting
 //! [`Effect`]s immediately and in order. An effect that depends on a write is emitted only after
 //! the event that reports the write as durable.
 //!
@@ -12,13 +12,13 @@
 //! - `server`, `durable` and `membership`: the state that all roles share
 //! - `election`, `leader` and `learner`: the roles
 //! - `connectivity`: which candidates can be reached
-//! - `sync_time`: what an election would cost
+//! - `sync_time`: how long disk syncs take, and so how long an election would take
 //! - `history`: how to bring a learner up to date
 //! - `quorum`: the definition of a quorum
 //! - `reconfig_view`: what a leader checks before it proposes another ensemble
 //! - [`status`][]: monitoring
 //! - [`trace`][]: steps that are checked against the specification
-//! - [`rebreak`][]: known bugs, for tests
+//! - [`injected_bugs`][]: known bugs, for tests
 #![no_std]
 #![forbid(unsafe_code)]
 #![deny(clippy::wildcard_enum_match_arm)]
@@ -33,12 +33,12 @@ pub mod effect;
 mod election;
 pub mod event;
 mod history;
+pub mod injected_bugs;
 mod leader;
 mod learner;
 mod membership;
 pub mod message;
 mod quorum;
-pub mod rebreak;
 mod reconfig_view;
 mod server;
 pub mod status;
@@ -46,10 +46,10 @@ mod sync_time;
 pub mod trace;
 pub mod zab;
 
-pub use config::{Config, ListedEnsemble, RecoveredState};
+pub use config::{Config, ConfiguredEnsemble, RecoveredState};
 pub use effect::{Effect, Role};
 pub use event::Event;
-pub use message::{Message, Notification, PeerKind, Proposal, Standing};
+pub use message::{Message, Notification, PeerKind, Proposal, RecoveryStatus};
 pub use quorum::weight;
 pub use status::Status;
 pub use zab::Zab;

@@ -18,7 +18,7 @@ pub struct Proposal {
     pub zxid: Zxid,
     /// Header, body and digest in the format of the log.
     pub txn: Bytes,
-    /// The new ensemble if this transaction is a reconfiguration. It comes into force when the
+    /// The new ensemble if this transaction is a reconfiguration. It becomes active when the
     /// transaction commits.
     pub ensemble: Option<Arc<Ensemble>>,
 }
@@ -30,7 +30,7 @@ pub enum PeerState {
     Looking,
     Following,
     Leading,
-    /// The server learns without a vote.
+    /// The server receives committed transactions, but doesn't vote.
     Observing,
 }
 
@@ -68,13 +68,15 @@ pub struct Notification {
     pub round: u64,
     /// The sender's state.
     pub state: PeerState,
-    /// The ensemble in force at the sender.
+    /// The active ensemble at the sender.
     pub ensemble: Arc<Ensemble>,
-    /// If the sender is recovering, the latest position that it's known to have reached.
-    pub had: Option<Position>,
-    /// A committed zxid that the receiver is known to have had on disk, or zero.
+    /// Set if the sender is recovering from a possible loss of data: the highest position that it's
+    /// known to have reached before.
+    pub highest_known_position: Option<Position>,
+    /// A committed zxid that the receiver is known to have had on disk, or zero. A receiver whose
+    /// history ends earlier learns from this that its disk was rolled back.
     pub witnessed: Zxid,
-    /// `None` from Apache's servers.
+    /// The sender's own position and connectivity; `None` from Apache's servers.
     pub report: Option<Report>,
 }
 
@@ -83,52 +85,54 @@ pub struct Notification {
 pub enum PeerKind {
     /// Apache ZooKeeper, or any server on a link with Apache's protocol.
     Apache,
-    /// Unlike Apache ZooKeeper, it applies only committed records and so can truncate any others.
-    /// It also compares digests, sends heartbeats, grants leases, answers [`Message::Fetch`], and
-    /// continues the numbers of sequential nodes after an overflow.
+    /// RooKeeper. Unlike Apache ZooKeeper, it applies only committed records and so can truncate
+    /// any others. It also compares digests, sends heartbeats, grants leases, answers
+    /// [`Message::Fetch`], and continues the numbers of sequential nodes after an overflow.
     RooKeeper,
 }
 
 /// What a server says about itself in a notification.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Report {
-    /// Its own position. Its vote may be for a server that is behind it.
+    /// The sender's current epoch and last zxid. Its vote may be for a server with an older
+    /// history.
     pub position: Position,
-    /// Whether it can connect to the receiver.
+    /// Whether the sender can connect to the receiver.
     pub reaches_receiver: bool,
-    /// Whether no quorum can connect to it, so that nobody should vote for it.
+    /// Whether no quorum can connect to the sender, so that nobody should vote for it.
     pub is_cut_off: bool,
-    /// Whether an operator has accepted there that writes are lost; see
-    /// [`crate::RecoveredState::is_forced`].
+    /// Whether an operator has run `roo recover` on the sender, accepting that writes may be lost.
     pub is_forced: bool,
 }
 
-/// Whether a leader can count on a learner.
+/// Whether a learner may have lost data, which decides whether it counts towards a quorum.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
-pub enum Standing {
-    /// It has everything that it has acknowledged and promised.
+pub enum RecoveryStatus {
+    /// The learner has every record that it has acknowledged, and remembers every epoch that it has
+    /// accepted.
     Intact,
-    /// It may not have.
+    /// The learner may have lost acknowledged records, or forgotten that it accepted an epoch.
     Recovering,
-    /// The same, and it has started so recently that a candidate may still count a promise that
-    /// it has forgotten.
+    /// The learner is recovering, and started so recently that another candidate may still count an
+    /// ACKEPOCH that the learner sent before it lost its data.
     MayHavePromised,
 }
 
-/// A packet between a learner and its leader. The names are Java's.
+/// A packet between a learner and its leader. The names are Java's, and each description begins
+/// with the sender.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Message {
     /// Learner: the first packet.
     FollowerInfo {
         accepted_epoch: u32,
-        /// The version of the ensemble in force at the learner.
+        /// The version of the active ensemble at the learner.
         config_version: i64,
         /// Whether this is OBSERVERINFO rather than FOLLOWERINFO.
         observer: bool,
-        standing: Standing,
+        recovery_status: RecoveryStatus,
         /// The server list in the learner's configuration, unless clients can change the ensemble.
-        listed: Option<Arc<Ensemble>>,
-        /// What the learner runs.
+        configured: Option<Arc<Ensemble>>,
+        /// Which software the learner runs.
         kind: PeerKind,
         /// See [`crate::Config::priority`].
         priority: u32,
@@ -136,9 +140,9 @@ pub enum Message {
     /// Leader: its epoch.
     LeaderInfo {
         epoch: u32,
-        /// The ensemble in force at the leader. A new server needs it before it receives any data.
-        in_force: Option<Arc<Ensemble>>,
-        /// What the leader runs.
+        /// The active ensemble at the leader. A new server needs it before it receives any data.
+        active: Option<Arc<Ensemble>>,
+        /// Which software the leader runs.
         kind: PeerKind,
     },
     /// Learner: it has accepted the leader's epoch.
@@ -207,7 +211,8 @@ pub enum Message {
         round: u64,
         /// The last proposed zxid.
         zxid: Zxid,
-        /// What each synchronised voter has on disk. Empty except in the regular pings.
+        /// The last committed zxid that each synchronised voter has on disk. Only the pings at
+        /// heartbeats carry this; it's empty in the others.
         witnessed: WitnessedZxids,
         /// After how many ms of silence the learner should look for another leader; `None` for
         /// `syncLimit`.

@@ -5,17 +5,17 @@ use alloc::collections::{BTreeMap, BTreeSet};
 use roo_proto::ensemble::{Ensemble, Voting};
 use roo_proto::ids::ServerId;
 
-/// Whether the servers for which `has` returns true form a quorum of the ensemble. Servers without
-/// a vote never count. Java: `QuorumVerifier.containsQuorum`.
-pub(crate) fn is_quorum(ensemble: &Ensemble, has: impl Fn(ServerId) -> bool) -> bool {
+/// Whether the servers for which `is_included` returns true form a quorum of the ensemble. Servers
+/// without a vote never count. Java: `QuorumVerifier.containsQuorum`.
+pub(crate) fn is_quorum(ensemble: &Ensemble, is_included: impl Fn(ServerId) -> bool) -> bool {
     match &ensemble.voting {
         Voting::Majority => {
             let voters = ensemble.voters().count();
-            let supporters = ensemble.voters().filter(|id| has(*id)).count();
+            let supporters = ensemble.voters().filter(|id| is_included(*id)).count();
             supporters > voters / 2
         }
         Voting::Hierarchical { groups, weights } => {
-            is_hierarchical_quorum(ensemble, groups, weights, has)
+            is_hierarchical_quorum(ensemble, groups, weights, is_included)
         }
     }
 }
@@ -38,24 +38,24 @@ fn is_hierarchical_quorum(
     ensemble: &Ensemble,
     groups: &BTreeMap<i64, BTreeSet<ServerId>>,
     weights: &BTreeMap<ServerId, u64>,
-    has: impl Fn(ServerId) -> bool,
+    is_included: impl Fn(ServerId) -> bool,
 ) -> bool {
-    let (mut heavy, mut won) = (0_usize, 0_usize);
+    let (mut weighted_groups, mut groups_won) = (0_usize, 0_usize);
     for members in groups.values() {
-        let (mut total, mut gained) = (0_u64, 0_u64);
+        let (mut total, mut supporting) = (0_u64, 0_u64);
         for id in members.iter().filter(|id| ensemble.is_voter(**id)) {
             let weight = weights.get(id).copied().unwrap_or(1);
             total = total.saturating_add(weight);
-            if has(*id) {
-                gained = gained.saturating_add(weight);
+            if is_included(*id) {
+                supporting = supporting.saturating_add(weight);
             }
         }
         if total > 0 {
-            heavy += 1;
-            won += usize::from(gained > total / 2);
+            weighted_groups += 1;
+            groups_won += usize::from(supporting > total / 2);
         }
     }
-    won > heavy / 2
+    groups_won > weighted_groups / 2
 }
 
 #[cfg(test)]

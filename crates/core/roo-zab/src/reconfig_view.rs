@@ -5,38 +5,38 @@ use roo_proto::ensemble::Ensemble;
 use crate::zab::Zab;
 
 impl Zab {
-    /// The ensemble in force.
+    /// The active ensemble.
     #[must_use]
     pub fn ensemble(&self) -> &Ensemble {
-        &self.server.membership.current
+        &self.server.membership.active
     }
 
-    /// The ensemble in force according to this server's own files. Unlike [`Self::ensemble`], it is
-    /// never one that is known only from votes.
+    /// The active ensemble according to this server's own files. Unlike [`Self::ensemble`], it is
+    /// never one that is known only from other servers' election messages.
     #[must_use]
     pub fn recorded_ensemble(&self) -> &Ensemble {
-        self.server.membership.written()
+        self.server.membership.persisted()
     }
 
-    /// The last proposed ensemble, or the one in force if no reconfiguration is in progress.
+    /// The last proposed ensemble, or the active one if no reconfiguration is in progress.
     #[must_use]
     pub fn last_seen_ensemble(&self) -> &Ensemble {
         self.server.membership.latest()
     }
 
-    /// The ensemble that this leader must propose because enough servers list it in their
-    /// configurations: a quorum of the ensemble in force and a quorum of the new one, which is also
-    /// synchronised. The caller sets the version.
+    /// The ensemble that this leader must propose because enough servers have it in their zoo.cfg:
+    /// a quorum of the active ensemble, and a synchronised quorum of the new one. The caller sets
+    /// the version.
     #[must_use]
-    pub fn demanded_ensemble(&self) -> Option<Ensemble> {
-        self.leader()?.demanded(&self.server)
+    pub fn desired_ensemble(&self) -> Option<Ensemble> {
+        self.leader()?.desired_ensemble(&self.server)
     }
 
     /// Whether this server leads and would have a quorum of `ensemble` with its synchronised
     /// followers, not counting those that are about to leave. Without such a quorum, a
     /// reconfiguration could block all commits. Java: `Leader.isQuorumSynced`.
     #[must_use]
-    pub fn is_in_step(&self, ensemble: &Ensemble) -> bool {
+    pub fn is_quorum_synced(&self, ensemble: &Ensemble) -> bool {
         self.leader()
             .is_some_and(|leader| leader.is_quorum_synced(ensemble, &self.server))
     }

@@ -1,4 +1,5 @@
-//! The state that all roles share.
+//! The state that outlives a role: the election, the leader and the learner all work on one
+//! [`Server`], which holds the log, the membership, the settings and the current time.
 
 use alloc::vec::Vec;
 use core::time::Duration;
@@ -10,9 +11,9 @@ use crate::config::Config;
 use crate::connectivity::Connectivity;
 use crate::durable::Log;
 use crate::effect::{Effect, FileEffect, Role};
+use crate::injected_bugs::{Bug, InjectedBugs};
 use crate::membership::Membership;
-use crate::message::{LinkId, Proposal, Standing, Vote};
-use crate::rebreak::{Bug, Rebreak};
+use crate::message::{LinkId, Proposal, RecoveryStatus, Vote};
 use crate::sync_time::SyncTime;
 
 /// The highest epoch that a leader may start. Zxids and epoch files use signed numbers.
@@ -21,40 +22,45 @@ pub(crate) const MAX_EPOCH: u32 = i32::MAX.unsigned_abs() - 1;
 /// honest server's accepted epoch by one. The limit prevents a false claim from using up all
 /// epochs.
 pub(crate) const MAX_EPOCH_LEAD: u32 = 1 << 20;
-/// How many epochs a forced recovery leaves out.
-const FORCED_EPOCHS: u32 = 1_000;
+/// How many epochs are skipped after an operator has forced a recovery with `roo recover`.
+const FORCED_RECOVERY_EPOCH_GAP: u32 = 1_000;
 
 /// The highest election round. Java uses a signed number.
 pub(crate) const MAX_ROUND: u64 = i64::MAX.unsigned_abs();
 
-/// The shared state; see the module.
+/// The state that all roles of one server share.
 #[derive(Clone, Debug)]
 pub(crate) struct Server {
     pub(crate) config: Config,
+    /// The time of the event that is being handled.
     pub(crate) now: Time,
     pub(crate) membership: Membership,
     pub(crate) log: Log,
-    /// The result of the last election, and its round. When the leader is established, the vote
-    /// gets its epoch, so that servers that join later receive equal votes from everyone.
+    /// The result of the last election. When the leader is established, the vote gets its epoch, so
+    /// that servers that join later receive equal votes from everyone.
     pub(crate) vote: Vote,
+    /// The election round in which `vote` won.
     pub(crate) vote_round: u64,
     /// When this server started.
-    pub(crate) started: Time,
-    /// See [`crate::RecoveredState::witnessed`].
+    pub(crate) started_at: Time,
+    /// For each other voter, a committed zxid that it's known to have had on disk. Notifications
+    /// repeat it to that voter, which can then detect that its disk was rolled back.
     pub(crate) witnessed: WitnessedZxids,
     /// The commit mark in the last [`FileEffect::RecordProgress`], and when that was.
-    pub(crate) recorded: (Zxid, Time),
+    pub(crate) last_recorded_progress: (Zxid, Time),
     /// The role in the last [`Effect::RoleChanged`].
     pub(crate) role: Role,
-    pub(crate) rebreak: Rebreak,
+    pub(crate) injected_bugs: InjectedBugs,
     /// The id of the last link that this server dialled.
     pub(crate) last_link: u64,
-    /// The epoch of the recovered ensemble. It's later than the accepted one if the data was deleted,
-    /// but not the file with the ensemble. A forced recovery raises it.
-    pub(crate) recovered_epoch: u32,
+    /// A new epoch must be higher than this, whatever the accepted epoch is. It starts as the epoch
+    /// of the persisted ensemble, which survives if the data is deleted. A forced recovery raises
+    /// it.
+    pub(crate) epoch_floor: u32,
     /// The highest accepted epoch that a voter claimed while this server led an older epoch.
     pub(crate) claimed_epoch: u32,
-    /// Whether a candidate has withdrawn, as one with a slow disk does, since this server last served.
+    /// Whether a candidate has withdrawn, as one with a slow disk does, since this server last
+    /// served.
     pub(crate) has_seen_withdrawal: bool,
     /// The epoch in which this process last served as a learner.
     pub(crate) followed_epoch: Option<u32>,
@@ -76,8 +82,12 @@ pub(crate) enum NextRole {
 
 impl NextRole {
     /// Runs the next step unless the role has ended.
-    pub(crate) fn then(self, what: impl FnOnce() -> Self) -> Self {
-        if self == Self::Stay { what() } else { self }
+    pub(crate) fn then(self, next_step: impl FnOnce() -> Self) -> Self {
+        if self == Self::Stay {
+            next_step()
+        } else {
+            self
+        }
     }
 }
 
@@ -86,29 +96,34 @@ impl Server {
         self.config.me
     }
 
-    // Compat: C-102
-    /// Set while this server may lack records that it has acknowledged, or promises that it has made.
+    // Compat: C-102 Apache ZooKeeper has no such state: a server that has lost data votes at once.
+    /// Set while this server may lack records that it has acknowledged, or promises that it has
+    /// made.
     pub(crate) fn recovering(&self) -> Option<Recovering> {
         self.log
             .recovering
-            .filter(|_| !self.rebreak.has(Bug::BlankVotes))
+            .filter(|_| !self.injected_bugs.has(Bug::VotesAfterDataLoss))
     }
 
-    /// What this server tells a leader about itself. A candidate collects promises for `initLimit`,
-    /// by a clock that may run half as fast as this one.
-    pub(crate) fn standing(&self) -> Standing {
-        let expired_ms = self.ticks_ms(self.config.init_limit).saturating_mul(2);
+    /// What this server tells a leader about its recovery.
+    ///
+    /// Before it lost data, it may have accepted another candidate's epoch. That candidate counts
+    /// such a promise for `initLimit`, on a clock that may run half as fast as this server's. So
+    /// the promise has only expired for certain after twice `initLimit`.
+    pub(crate) fn recovery_status(&self) -> RecoveryStatus {
+        let promise_lifetime_ms = self.ticks_ms(self.config.init_limit).saturating_mul(2);
         match self.recovering() {
-            None => Standing::Intact,
-            Some(_) if self.now.millis_since(self.started) < expired_ms => {
-                Standing::MayHavePromised
+            None => RecoveryStatus::Intact,
+            Some(_) if self.now.millis_since(self.started_at) < promise_lifetime_ms => {
+                RecoveryStatus::MayHavePromised
             }
-            Some(_) => Standing::Recovering,
+            Some(_) => RecoveryStatus::Recovering,
         }
     }
 
-    /// Writes down the commit mark and what the voters are known to have, if that has changed.
-    /// Pings for reads can be very frequent, so the mark alone is written at intervals.
+    /// Persists the commit mark and the voters' zxids in `witnessed`, if they have changed. Pings
+    /// for reads can be very frequent, so a change of the mark alone is written at most four times
+    /// a tick.
     pub(crate) fn record_progress(
         &mut self,
         witnessed: &WitnessedZxids,
@@ -116,18 +131,18 @@ impl Server {
     ) {
         let mut has_changed = false;
         for (voter, zxid) in witnessed {
-            // The first zxid of an epoch isn't a record.
+            // A zxid with counter 0 isn't a record.
             if zxid.counter() > 0 && *voter != self.me() && self.membership.is_voter(*voter) {
                 has_changed |= self.witnessed.insert(*voter, *zxid) != Some(*zxid);
             }
         }
         let commit_mark = self.log.commit_mark;
-        let (mark, at) = self.recorded;
+        let (mark, at) = self.last_recorded_progress;
         let is_due = self.now.millis_since(at) >= self.config.tick_ms / 4;
         if has_changed || (is_due && mark != commit_mark) {
             self.witnessed
                 .retain(|voter, _| self.membership.is_voter(*voter));
-            self.recorded = (commit_mark, self.now);
+            self.last_recorded_progress = (commit_mark, self.now);
             let witnessed = self.witnessed.clone();
             effects.push(Effect::File(FileEffect::RecordProgress {
                 commit_mark,
@@ -144,17 +159,17 @@ impl Server {
         log.current_epoch > 0 || has_own
     }
 
-    /// The latest epoch that this server has accepted, or from which it has an ensemble.
+    /// The highest epoch that a new leader must treat as used, according to this server.
     pub(crate) fn latest_epoch(&self) -> u32 {
-        self.log.accepted_epoch.max(self.recovered_epoch)
+        self.log.accepted_epoch.max(self.epoch_floor)
     }
 
     /// Makes the next epoch much later than `epoch`. After a forced recovery, absent servers may
     /// know epochs that nobody else remembers, and using one again would give two records one zxid.
     pub(crate) fn skip_epochs_after(&mut self, epoch: u32) {
-        self.recovered_epoch = self
-            .recovered_epoch
-            .max(epoch.saturating_add(FORCED_EPOCHS));
+        self.epoch_floor = self
+            .epoch_floor
+            .max(epoch.saturating_add(FORCED_RECOVERY_EPOCH_GAP));
     }
 
     /// The time `ticks` ticks from now.
@@ -162,7 +177,7 @@ impl Server {
         self.in_ms(self.ticks_ms(ticks))
     }
 
-    /// The length of some ticks in milliseconds.
+    /// Converts ticks to milliseconds.
     pub(crate) const fn ticks_ms(&self, ticks: u64) -> u64 {
         self.config.tick_ms.saturating_mul(ticks)
     }
@@ -172,20 +187,20 @@ impl Server {
         self.now.after(Duration::from_millis(ms))
     }
 
-    /// Decides whether this server is cut off.
+    /// Re-evaluates which voters are silent, and whether a quorum can connect to this server.
     pub(crate) fn update_connectivity(&mut self) {
         self.connectivity
             .update(self.now, &self.membership, &self.config);
     }
 
-    /// A new id for a link to dial.
+    /// A new id for a link to dial. Dialled links have even ids, and accepted links have odd ones.
     pub(crate) const fn new_link(&mut self) -> LinkId {
         self.last_link += 2;
         LinkId(self.last_link)
     }
 
     /// Reports the role if it has changed.
-    pub(crate) fn announce(&mut self, role: Role, effects: &mut Vec<Effect>) {
+    pub(crate) fn announce_role(&mut self, role: Role, effects: &mut Vec<Effect>) {
         if self.role != role {
             self.role = role;
             if role != Role::Looking {
@@ -196,11 +211,13 @@ impl Server {
         }
     }
 
-    /// Forgets a proposed ensemble whose record isn't in the log. A recovering server keeps it until
-    /// it adopts an epoch: it may have lost the record, and the ensemble may be in force elsewhere.
+    /// Forgets a proposed ensemble whose record isn't in the log. A recovering server keeps it
+    /// until it adopts an epoch: it may have lost the record, and the ensemble may be active
+    /// elsewhere.
     pub(crate) fn forget_unlogged_ensemble(&mut self, effects: &mut Vec<Effect>) {
         if self.log.recovering.is_none() {
-            self.membership.forget_beyond(self.log.last(), effects);
+            self.membership
+                .forget_proposed_after(self.log.last(), effects);
         }
     }
 

@@ -9,45 +9,46 @@ use crate::leader::{Leader, LeaderStage};
 use crate::learner::{Learner, LearnerStage};
 use crate::message::{LinkId, PeerKind, PeerState, Vote};
 
-/// What a server is waiting for.
+/// The step of the protocol that a server is in.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum Phase {
-    /// The previous role's writes to be durable.
+    /// The server waits for its previous role's writes to be durable.
     AwaitDurable,
+    /// The server takes part in an election.
     AwaitVotes,
-    /// Leader: a quorum to report its accepted epochs.
+    /// The leader waits for a quorum to report its accepted epochs.
     AwaitEpochQuorum,
-    /// Leader: its own accepted epoch to be durable.
+    /// The leader waits for its own accepted epoch to be durable.
     AwaitAcceptedEpoch,
-    /// Leader: a quorum to accept the new epoch.
+    /// The leader waits for a quorum to accept the new epoch.
     AwaitAckEpochQuorum,
-    /// Leader or learner: its own current epoch to be durable.
+    /// The leader or learner waits for its own current epoch to be durable.
     AwaitCurrentEpoch,
-    /// Leader: a quorum to adopt its history.
+    /// The leader waits for a quorum to adopt its history.
     AwaitSyncQuorum,
-    /// Leader: nothing, it is established.
+    /// The leader is established, and accepts proposals.
     Broadcasting,
-    /// Leader: its learners to leave for the next leader.
+    /// The leader waits for its learners to leave for the next leader.
     Retiring,
-    /// Learner: the link to the leader.
+    /// The learner waits for the link to the leader.
     Dialling,
-    /// Learner: LEADERINFO.
+    /// The learner waits for LEADERINFO.
     AwaitLeaderInfo,
-    /// Learner: its accepted epoch to be durable.
+    /// The learner waits for its accepted epoch to be durable.
     AwaitPromise,
-    /// Learner: DIFF, TRUNC or SNAP.
+    /// The learner waits for DIFF, TRUNC or SNAP.
     AwaitSync,
-    /// Learner: its log to be truncated.
+    /// The learner waits for its log to be truncated.
     AwaitTruncated,
-    /// Learner: the snapshot to be installed.
+    /// The learner waits for the snapshot to be installed.
     AwaitSnapshot,
-    /// Learner: the rest of the history, up to NEWLEADER.
+    /// The learner waits for the rest of the history, up to NEWLEADER.
     Syncing,
-    /// Learner: the history to be durable.
+    /// The learner waits for the history to be durable.
     AwaitHistory,
-    /// Learner: UPTODATE.
+    /// The learner waits for UPTODATE.
     AwaitUpToDate,
-    /// Learner: nothing, it is synchronised.
+    /// The learner is synchronised.
     Following,
 }
 
@@ -61,16 +62,17 @@ pub struct LinkStatus {
     pub observer: bool,
     /// Whether the learner has adopted the epoch.
     pub synced: bool,
-    /// Whether it's synchronised, but has sent nothing for the heartbeat timeout.
+    /// Whether the learner is synchronised, but has sent nothing for the heartbeat timeout.
     pub silent: bool,
     /// The last zxid that the learner has acknowledged.
     pub acked: Zxid,
-    /// What the learner runs.
+    /// Which software the learner runs.
     pub kind: PeerKind,
     /// See [`crate::Config::priority`].
     pub priority: u32,
 }
 
+/// A server's role and progress at one moment.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Status {
     /// The server's state: `Leading` even before the leader is established.
@@ -85,17 +87,17 @@ pub struct Status {
     pub round: u64,
     /// The server's vote, or the result of the last election.
     pub vote: Vote,
-    /// Leader: its learners.
+    /// The links to the learners; empty unless the server leads.
     pub links: Vec<LinkStatus>,
-    /// Leader: synchronised followers, including non-voting ones. Java: `synced_followers`.
+    /// The number of this leader's synchronised followers, including non-voting ones.
     pub synced_followers: usize,
-    /// Leader: synchronised observers. Java: `synced_observers`.
+    /// The number of this leader's synchronised observers.
     pub synced_observers: usize,
-    /// Leader: learners that aren't synchronised yet.
+    /// The number of this leader's learners that aren't synchronised yet.
     pub syncing: usize,
-    /// Leader: whether a transfer of the leadership is waiting for its target.
+    /// Whether this leader is waiting for the target of a leadership transfer.
     pub transferring: bool,
-    /// Number of voters in the ensemble in force. Java: `quorum_size`.
+    /// Number of voters in the active ensemble. Java: `quorum_size`.
     pub quorum_size: usize,
     /// Whether a reconfiguration is in progress, so that no other can be proposed.
     pub reconfiguring: bool,
@@ -103,11 +105,13 @@ pub struct Status {
     pub recovering: Option<Recovering>,
     /// During an election: the voters that haven't taken part yet.
     pub missing_voters: Vec<ServerId>,
-    /// During an election: the other voters that are recovering, and how far they had come.
+    /// During an election: the other voters that are recovering, each with the highest position
+    /// that it's known to have reached.
     pub recovering_voters: Vec<(ServerId, Position)>,
-    /// During an election: how far the histories of this server and the other voters go.
+    /// During an election: the current epoch and last zxid of this server and the other voters.
     pub positions: Vec<(ServerId, Position)>,
-    /// During an election: whether an operator has forced the recovery of any of them.
+    /// During an election: whether an operator has run `roo recover` on this server or another
+    /// voter.
     pub is_forced: bool,
     /// The last zxid in the log.
     pub last_proposed: Zxid,
@@ -132,7 +136,7 @@ pub(crate) const fn leader_phase(leader: &Leader) -> Phase {
 }
 
 pub(crate) const fn learner_phase(learner: &Learner) -> Phase {
-    match learner.step {
+    match learner.stage {
         LearnerStage::Dialling => Phase::Dialling,
         LearnerStage::AwaitLeaderInfo => Phase::AwaitLeaderInfo,
         LearnerStage::AwaitAcceptedEpoch => Phase::AwaitPromise,

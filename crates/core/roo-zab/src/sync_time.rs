@@ -1,33 +1,38 @@
-//! Estimates how long this server's syncs take, and so what an election would cost (ADR 0051).
+//! Estimates how long this server's disk syncs take, and from that, how long an election would
+//! block writes. With slow disks, servers wait longer before they replace a leader (ADR 0051).
 
 use roo_proto::ids::Zxid;
 
 use crate::config::Config;
 use crate::durable::Log;
 
-/// The syncs in a row for which an election stops writes: its own three, and one in progress.
+/// How many consecutive syncs an election takes: three of its own, and one already in progress.
 pub(crate) const ELECTION_SYNCS: u64 = 4;
 
-/// Times are in whole heartbeats, so that neither a fast disk nor a pause of the process counts.
+/// An estimate of the duration of a sync. It's counted in whole heartbeats, so it's zero for a fast
+/// disk, and a pause of the process doesn't raise it.
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct SyncTime {
     /// The durable zxid at the last heartbeat.
     durable: Zxid,
     /// How many heartbeats have found the current sync in progress.
-    pending: u64,
-    /// The longest recent sync. It halves with each faster one.
-    estimate: u64,
+    pending_heartbeats: u64,
+    /// The duration of the longest recent sync. It decays by half with each faster sync.
+    estimated_heartbeats: u64,
 }
 
 impl SyncTime {
     pub(crate) fn on_heartbeat(&mut self, log: &Log) {
         if log.durable != self.durable {
             // Even the fastest sync can be in progress at one heartbeat.
-            self.estimate = self.pending.saturating_sub(1).max(self.estimate / 2);
-            (self.durable, self.pending) = (log.durable, 0);
+            self.estimated_heartbeats = self
+                .pending_heartbeats
+                .saturating_sub(1)
+                .max(self.estimated_heartbeats / 2);
+            (self.durable, self.pending_heartbeats) = (log.durable, 0);
         }
-        self.pending = if log.durable < log.last() {
-            self.pending + 1
+        self.pending_heartbeats = if log.durable < log.last() {
+            self.pending_heartbeats + 1
         } else {
             0
         };
@@ -35,11 +40,11 @@ impl SyncTime {
 
     /// Notes that writing an epoch has taken at least this many heartbeats.
     pub(crate) fn on_slow_epoch(&mut self, heartbeats: u64) {
-        self.estimate = self.estimate.max(heartbeats);
+        self.estimated_heartbeats = self.estimated_heartbeats.max(heartbeats);
     }
 
     /// How long an election would take if all disks were like this one, in ms.
     pub(crate) const fn election_ms(self, config: &Config) -> u64 {
-        config.heartbeats_ms(self.estimate.saturating_mul(ELECTION_SYNCS))
+        config.heartbeats_ms(self.estimated_heartbeats.saturating_mul(ELECTION_SYNCS))
     }
 }

@@ -1,8 +1,9 @@
-//! What a server does, as steps of the specification in `spec/`, which checks such traces.
+//! Records what a server does as a trace of steps, which TLC checks against the TLA+ specification
+//! in `spec/`.
 //!
-//! The steps are derived from what [`Zab::handle`] receives, changes and emits, so the roles know
-//! nothing about them. Only voters have steps, and their ensemble must not change. See
-//! docs/internals/specification.md.
+//! The steps are derived from what [`Zab::handle`] receives, changes and emits, so the election,
+//! the leader and the learner contain no tracing code. Only voters are traced, and their ensemble
+//! must not change. See docs/internals/specification.md.
 
 use alloc::vec::Vec;
 use core::fmt;
@@ -12,7 +13,7 @@ use roo_proto::recovery::{Position, Recovering};
 
 use crate::effect::{Effect, FileEffect, Role};
 use crate::event::{EpochKind, Event};
-use crate::message::{Message, PeerState, Standing};
+use crate::message::{Message, PeerState, RecoveryStatus};
 use crate::status::Phase;
 use crate::zab::Zab;
 
@@ -23,36 +24,51 @@ pub struct Step {
     action: Action,
 }
 
-/// `spec/Trace.tla` says what each action requires.
+/// An action of the specification; `spec/Trace.tla` has the preconditions. Each `u32` is an epoch.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Action {
-    Start(Disk),
-    Recover(Disk, Position),
+    /// The server starts with intact files.
+    Start(DurableState),
+    /// The server may have lost data. The position is the highest that it's known to have reached.
+    Recover(DurableState, Position),
+    /// A candidate has durably accepted its own new epoch.
     Nominate(u32),
+    /// A learner has durably accepted the epoch of the given leader.
     Promise(ServerId, u32),
+    /// A candidate has completed discovery, and begins to write its current epoch.
     Lead(u32),
-    Connect { has_waited: bool },
+    /// A recovering learner sends FOLLOWERINFO. `has_waited` is true if it has run for so long that
+    /// no candidate still counts an ACKEPOCH from before its start.
+    Connect {
+        has_waited: bool,
+    },
+    /// The server sends a message that shows that this is still its accepted epoch.
     Confirm(u32),
+    /// A leader begins to synchronise this recovering server.
     Admit,
+    /// The durable history now ends at this zxid.
     Log(Zxid),
+    /// The server has installed a snapshot that is older than the end of its log.
     OldSnapshot(Zxid),
+    /// The server's new current epoch is durable.
     Adopt(u32),
     Propose(Zxid),
     Ack(Zxid),
     Deliver(Zxid),
+    /// The server begins to serve clients.
     Serve(u32),
 }
 
 /// What is durable at a server.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-struct Disk {
+struct DurableState {
     accepted: u32,
     current: u32,
     last: Zxid,
     recovering: Option<Recovering>,
 }
 
-impl Disk {
+impl DurableState {
     const fn of(zab: &Zab) -> Self {
         let log = &zab.server.log;
         Self {
@@ -66,7 +82,7 @@ impl Disk {
 
 /// A server before it handles an event.
 pub(crate) struct PriorState {
-    disk: Disk,
+    disk: DurableState,
     state: PeerState,
     leader: Option<ServerId>,
     /// Whether the event may be the first packet of a synchronisation.
@@ -77,7 +93,7 @@ pub(crate) struct PriorState {
 impl PriorState {
     pub(crate) fn new(zab: &Zab, event: &Event) -> Self {
         let status = zab.status();
-        let is_first = matches!(
+        let starts_sync = matches!(
             event,
             Event::Received {
                 message: Message::Diff { .. } | Message::Trunc { .. } | Message::Snap { .. },
@@ -85,16 +101,16 @@ impl PriorState {
             }
         );
         Self {
-            disk: Disk::of(zab),
+            disk: DurableState::of(zab),
             state: status.state,
             leader: status.leader,
-            may_sync: is_first && status.phase == Phase::AwaitSync,
+            may_sync: starts_sync && status.phase == Phase::AwaitSync,
             is_snapshot: matches!(event, Event::SnapshotInstalled { .. }),
         }
     }
 }
 
-/// The steps that the shell hasn't taken yet.
+/// The recorded steps that [`Zab::take_steps`] hasn't returned yet.
 #[derive(Clone, Debug)]
 pub(crate) struct Trace {
     server: ServerId,
@@ -112,9 +128,9 @@ impl Trace {
             is_admitted: false,
             steps: Vec::new(),
         };
-        let disk = Disk::of(zab);
+        let disk = DurableState::of(zab);
         this.push(match disk.recovering {
-            Some(recovering) => Action::Recover(disk, recovering.had),
+            Some(recovering) => Action::Recover(disk, recovering.highest_known_position),
             None => Action::Start(disk),
         });
         this
@@ -122,7 +138,7 @@ impl Trace {
 
     /// Adds the steps of an event that has caused these effects.
     pub(crate) fn record(&mut self, before: &PriorState, zab: &Zab, effects: &[Effect]) {
-        let disk = Disk::of(zab);
+        let disk = DurableState::of(zab);
         if before.may_sync && disk.recovering.is_some() && zab.status().phase != Phase::AwaitSync {
             self.is_admitted = true;
             self.push(Action::Admit);
@@ -135,7 +151,7 @@ impl Trace {
         }
     }
 
-    fn record_writes(&mut self, before: &PriorState, disk: Disk) {
+    fn record_writes(&mut self, before: &PriorState, disk: DurableState) {
         let old = before.disk;
         if disk.accepted != old.accepted {
             self.push(if before.state == PeerState::Leading {
@@ -148,7 +164,7 @@ impl Trace {
         let is_left_over = old.recovering.is_some() && !self.is_admitted;
         match disk.recovering {
             Some(recovering) if is_left_over && has_changed => {
-                self.push(Action::Recover(disk, recovering.had));
+                self.push(Action::Recover(disk, recovering.highest_known_position));
             }
             _ if before.is_snapshot && disk.last < old.last => {
                 self.push(Action::OldSnapshot(disk.last));
@@ -167,7 +183,8 @@ impl Trace {
         } else if matches!(action, Action::Recover(..) | Action::Connect { .. }) {
             self.is_admitted = false;
         }
-        // A step implies the same one before it, and the deliveries before it.
+        // Keep the trace short: merge repeated steps, and keep only the last of consecutive
+        // deliveries.
         self.steps.pop_if(|last| {
             last.action == action
                 || matches!(
@@ -183,7 +200,7 @@ impl Trace {
 }
 
 #[allow(clippy::wildcard_enum_match_arm)] // The specification doesn't have the other effects.
-fn action_of(effect: &Effect, zab: &Zab, disk: Disk) -> Option<Action> {
+fn action_of(effect: &Effect, zab: &Zab, disk: DurableState) -> Option<Action> {
     let leads = zab.state() == PeerState::Leading;
     let is_fetching = zab.status().phase == Phase::AwaitAckEpochQuorum;
     Some(match effect {
@@ -191,18 +208,20 @@ fn action_of(effect: &Effect, zab: &Zab, disk: Disk) -> Option<Action> {
             which: EpochKind::Current,
             epoch,
         }) if leads => Action::Lead(*epoch),
-        Effect::File(FileEffect::BeginRecovery(_)) => Action::Recover(disk, disk.recovering?.had),
+        Effect::File(FileEffect::BeginRecovery(_)) => {
+            Action::Recover(disk, disk.recovering?.highest_known_position)
+        }
         Effect::Append { proposal } if leads && !is_fetching => Action::Propose(proposal.zxid),
         Effect::Deliver { proposal } => Action::Deliver(proposal.zxid),
         Effect::RoleChanged {
             role: Role::Leading { epoch } | Role::Learning { epoch, .. },
         } => Action::Serve(*epoch),
         Effect::Send { message, .. } => match message {
-            Message::FollowerInfo { standing, .. } if *standing != Standing::Intact => {
-                Action::Connect {
-                    has_waited: *standing == Standing::Recovering,
-                }
-            }
+            Message::FollowerInfo {
+                recovery_status, ..
+            } if *recovery_status != RecoveryStatus::Intact => Action::Connect {
+                has_waited: *recovery_status == RecoveryStatus::Recovering,
+            },
             Message::AckEpoch { .. } | Message::Ping { .. } | Message::Pong { round: 1.. } => {
                 Action::Confirm(disk.accepted)
             }
@@ -218,8 +237,13 @@ impl fmt::Display for Step {
         write!(f, "{} ", self.server.0)?;
         match self.action {
             Action::Start(disk) => write!(f, "start {disk}"),
-            Action::Recover(disk, had) => {
-                write!(f, "recover {disk} {} {}", had.epoch, Numbers(had.zxid))
+            Action::Recover(disk, highest) => {
+                write!(
+                    f,
+                    "recover {disk} {} {}",
+                    highest.epoch,
+                    EpochAndCounter(highest.zxid)
+                )
             }
             Action::Nominate(epoch) => write!(f, "nominate {epoch}"),
             Action::Promise(leader, epoch) => write!(f, "promise {} {epoch}", leader.0),
@@ -227,28 +251,28 @@ impl fmt::Display for Step {
             Action::Connect { has_waited } => write!(f, "connect {}", u8::from(has_waited)),
             Action::Confirm(epoch) => write!(f, "confirm {epoch}"),
             Action::Admit => f.write_str("admit"),
-            Action::Log(zxid) => write!(f, "log {}", Numbers(zxid)),
-            Action::OldSnapshot(zxid) => write!(f, "oldsnapshot {}", Numbers(zxid)),
+            Action::Log(zxid) => write!(f, "log {}", EpochAndCounter(zxid)),
+            Action::OldSnapshot(zxid) => write!(f, "oldsnapshot {}", EpochAndCounter(zxid)),
             Action::Adopt(epoch) => write!(f, "adopt {epoch}"),
-            Action::Propose(zxid) => write!(f, "propose {}", Numbers(zxid)),
-            Action::Ack(zxid) => write!(f, "ack {}", Numbers(zxid)),
-            Action::Deliver(zxid) => write!(f, "deliver {}", Numbers(zxid)),
+            Action::Propose(zxid) => write!(f, "propose {}", EpochAndCounter(zxid)),
+            Action::Ack(zxid) => write!(f, "ack {}", EpochAndCounter(zxid)),
+            Action::Deliver(zxid) => write!(f, "deliver {}", EpochAndCounter(zxid)),
             Action::Serve(epoch) => write!(f, "serve {epoch}"),
         }
     }
 }
 
-impl fmt::Display for Disk {
+impl fmt::Display for DurableState {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let last = Numbers(self.last);
+        let last = EpochAndCounter(self.last);
         write!(f, "{} {} {last}", self.accepted, self.current)
     }
 }
 
 /// Shows a zxid as its epoch and its counter.
-struct Numbers(Zxid);
+struct EpochAndCounter(Zxid);
 
-impl fmt::Display for Numbers {
+impl fmt::Display for EpochAndCounter {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{} {}", self.0.epoch(), self.0.counter())
     }

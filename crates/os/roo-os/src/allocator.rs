@@ -1,5 +1,5 @@
-//! Settings for glibc's allocator in a server (ADR 0050). glibc only reads them from the environment
-//! when a program starts, so the server has to [restart](crate::process::restart).
+//! Settings for glibc's allocator in a server (ADR 0050). glibc only reads them from the
+//! environment when a program starts, so the server has to [restart](crate::process::restart).
 
 use std::num::NonZero;
 use std::ops::Range;
@@ -9,15 +9,16 @@ use crate::process::RESTARTED_AS;
 
 const TUNABLES: &str = "GLIBC_TUNABLES";
 
-/// The largest block that each thread caches. With the default of 1,032, the caches grow for hours.
+/// The largest allocation that glibc keeps in its per-thread cache (tcache). With the default of
+/// 1,032 bytes, these caches keep growing for hours.
 const MAX_CACHED_BYTES: usize = 128;
 
 /// The environment variable with which a server should restart. `None` if it has already done so,
 /// if the operator has configured the allocator, without glibc, or if a restart might not work.
 #[must_use]
-pub fn variable() -> Option<(&'static str, String)> {
-    // glibc may remove TUNABLES from the environment of a privileged program, which mustn't cause a
-    // loop.
+pub fn tunables_variable() -> Option<(&'static str, String)> {
+    // Check RESTARTED_AS too: glibc may remove TUNABLES from the environment of a privileged
+    // program, which would otherwise restart forever.
     let is_configured = [RESTARTED_AS, TUNABLES, "MALLOC_ARENA_MAX"]
         .iter()
         .any(|name| env::var_os(name).is_some());
@@ -31,8 +32,8 @@ pub fn variable() -> Option<(&'static str, String)> {
     Some((TUNABLES, tunables))
 }
 
-/// False if another program, such as `ld.so`, Valgrind or QEMU, has loaded this one. A restart would
-/// lose that program or its arguments.
+/// False if another program, such as `ld.so`, Valgrind or QEMU, has loaded this one. A restart
+/// would lose that program or its arguments.
 fn is_loaded_by_kernel() -> bool {
     // QEMU emulates /proc/self/stat, but not this file.
     let stat = fs::read_to_string("/proc/thread-self/stat").unwrap_or_default();

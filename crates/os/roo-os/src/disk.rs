@@ -1,7 +1,7 @@
 //! What file systems offer beyond POSIX: direct I/O, holes, control of the page cache, and ids.
 //!
-//! Syncing a file needs nothing here. On macOS, `fsync` leaves the data in the drive's cache, but
-//! `File::sync_all` and `File::sync_data` use `F_FULLFSYNC`, which doesn't.
+//! Syncing a file needs no platform-specific code: on macOS, where `fsync` leaves the data in the
+//! drive's cache, `File::sync_all` and `File::sync_data` already use `F_FULLFSYNC`.
 
 #[cfg(target_os = "linux")]
 mod linux;
@@ -28,25 +28,25 @@ pub fn open_direct(options: &OpenOptions, path: &Path) -> Option<File> {
     system::open_direct(options, path)
 }
 
-/// The id of a file system, which differs between a volume and its snapshot on ZFS and btrfs. XFS and
-/// macOS only have the device's number, which may change at boot, so the result is 0 there.
+/// The id of a file system, which differs between a volume and its snapshot on ZFS and btrfs. XFS
+/// and macOS only have the device's number, which may change at boot, so the result is 0 there.
 #[must_use]
 pub fn file_system_id(path: &Path) -> u64 {
     system::file_system_id(path)
 }
 
-/// The first offset at or after `offset` that may hold data rather than a hole; the file's length if
-/// there is none.
+/// The first offset at or after `offset` that may hold data rather than a hole; the file's length
+/// if there is none.
 ///
 /// # Errors
 /// If the file's length is unknown.
-pub fn data_from(file: &File, offset: u64) -> io::Result<u64> {
-    system::data_from(file, offset)
+pub fn next_data_offset(file: &File, offset: u64) -> io::Result<u64> {
+    system::next_data_offset(file, offset)
 }
 
 /// Hints that this part of a file will be read soon.
-pub fn will_read(file: &File, offset: u64, len: u64) {
-    system::will_read(file, offset, len);
+pub fn prefetch(file: &File, offset: u64, len: u64) {
+    system::prefetch(file, offset, len);
 }
 
 /// Asks the system to drop a file from the page cache. macOS has no such call.
@@ -63,15 +63,16 @@ pub fn sync_tree(dir: &Path) -> io::Result<()> {
     system::sync_tree(dir)
 }
 
-/// Whether a file, whose path has no links, is a mount point itself, as in containers.
+/// Whether a file is itself a mount point, like a file that is bind-mounted into a container.
+/// `path` must not contain symbolic links.
 #[must_use]
 pub fn is_mounted_file(path: &Path) -> bool {
     system::is_mounted_file(path)
 }
 
-/// Whether an error means that the device or the file system has found damage.
+/// Whether an error means that the device or the file system has detected corruption.
 #[must_use]
-pub fn is_damage(error: &io::Error) -> bool {
+pub fn is_corruption(error: &io::Error) -> bool {
     let errno = rustix::io::Errno::from_io_error(error);
-    errno.is_some_and(|errno| system::DAMAGE.contains(&errno))
+    errno.is_some_and(|errno| system::CORRUPTION_ERRORS.contains(&errno))
 }

@@ -1,9 +1,9 @@
-//! Everything that RooKeeper does differently on Linux and macOS. Other crates use only what all Unix
-//! systems have; `cargo xtask tidy` checks that.
+//! Everything that RooKeeper does differently on Linux and macOS. Other crates use only what all
+//! Unix systems have; `cargo xtask tidy` checks that.
 //!
 //! | module | content |
 //! |---|---|
-//! | [`process`] | what the system knows about processes; this one's limits, signals and priority |
+//! | [`process`] | the status of processes; this process's limits, signals and priority |
 //! | [`memory`] | how much memory the machine and the container have |
 //! | [`allocator`] | a server's settings for glibc's allocator |
 //! | [`disk`] | direct I/O, holes, the page cache, and the identity of file systems |
@@ -25,7 +25,8 @@ pub mod socket;
 pub mod timer;
 pub mod user;
 
-/// The fields of a `stat` file in /proc after the program's name, which may contain anything.
+/// The fields of a `stat` file in /proc that follow the program's name, so index 0 is field 3 in
+/// proc(5). The name is skipped because it may contain spaces and parentheses.
 fn stat_fields(stat: &str) -> Option<Vec<&str>> {
     Some(stat.rsplit_once(')')?.1.split_whitespace().collect())
 }

@@ -6,13 +6,13 @@ mod control_groups;
 /// The memory of the machine.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Machine {
-    /// All of it.
+    /// The total physical memory.
     pub total_bytes: u64,
     /// The part that is unused, even by caches.
     pub free_bytes: u64,
 }
 
-/// The memory of the machine, if the system tells.
+/// The memory of the machine; `None` if it can't be determined.
 #[must_use]
 pub fn machine() -> Option<Machine> {
     #[cfg(target_os = "linux")]

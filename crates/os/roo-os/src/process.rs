@@ -1,4 +1,4 @@
-//! What the system knows about processes, and this one's limits, signals and priority.
+//! Inspects processes, and controls the current process: restart, limits, signals and priority.
 
 #[cfg(target_os = "linux")]
 mod linux;
@@ -36,7 +36,7 @@ pub enum State {
 pub struct Status {
     /// Whether it runs.
     pub state: State,
-    /// When it started, in a unit of the system's. This tells it from later processes with its id.
+    /// The start time, in a platform-specific unit. It distinguishes processes that reuse a pid.
     pub started: u64,
     /// The CPU time of all its threads.
     pub cpu_time: Duration,
@@ -74,17 +74,17 @@ pub fn arguments(pid: u32) -> Vec<OsString> {
     system::arguments(pid)
 }
 
-/// A path that leads to the working directory of a process. Only its own user can follow it.
+/// A path to the working directory of a process. Only the process's owner can access it.
 #[must_use]
 pub fn working_directory(pid: u32) -> Option<PathBuf> {
     system::working_directory(pid)
 }
 
-/// A path that starts this program again. On Linux, it leads to the running version even after an
-/// update.
+/// The path of this program's executable. On Linux, it refers to the running version even after the
+/// file has been replaced.
 ///
 /// # Errors
-/// If the system doesn't know it.
+/// If the path can't be determined.
 pub fn own_program() -> io::Result<PathBuf> {
     system::own_program()
 }
@@ -142,15 +142,16 @@ pub fn lower_thread_priority() -> io::Result<()> {
     system::lower_thread_priority()
 }
 
-/// Those of `signals` that this process ignores, as it does HUP under `nohup`. KILL and STOP must not
-/// be among them.
+/// The subset of `signals` that this process ignores, such as SIGHUP under `nohup`. `signals` must
+/// not contain SIGKILL or SIGSTOP.
 #[must_use]
 pub fn ignored_signals(signals: &[Signal]) -> Vec<Signal> {
     system::ignored_signals(signals)
 }
 
-/// Finds ignored signals without unsafe code or /proc. A shell inherits them and, by POSIX, can't
-/// trap them, so it sends itself each signal and prints the others.
+/// Finds ignored signals without unsafe code or /proc. A child shell inherits the ignored signals
+/// and, by POSIX, can't trap them. The script sets a trap for each signal and sends it to itself; a
+/// signal whose trap prints nothing is ignored.
 #[cfg(any(target_os = "macos", test))]
 fn ignored_by(shell: &mut std::process::Command, signals: &[Signal]) -> Vec<Signal> {
     const SCRIPT: &str = r#"for s; do trap "echo $s" "$s"; kill "-$s" $$; done; :"#;

@@ -1,4 +1,4 @@
-//! The user at the other end of a TCP connection within one machine.
+//! Checks which operating system user owns the other end of a local TCP connection.
 
 #[cfg(target_os = "linux")]
 mod linux;

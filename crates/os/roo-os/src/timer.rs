@@ -13,8 +13,8 @@ pub fn now() -> Duration {
     Duration::try_from(clock_gettime(ClockId::Monotonic)).unwrap_or_default()
 }
 
-/// Ends a wait for events on time. Linux needs this, because it rounds the timeouts of `epoll` up to
-/// milliseconds. On macOS it does nothing, so the caller must set a timeout as well.
+/// A `timerfd` that wakes an event loop at a precise time, because Linux rounds the timeouts of
+/// `epoll` up to milliseconds. On macOS it does nothing, so the caller must set a timeout as well.
 #[derive(Debug)]
 pub struct Timer(Option<OwnedFd>);
 
@@ -36,7 +36,7 @@ impl Timer {
         Ok(Self(None))
     }
 
-    /// What becomes readable when the timer expires, if the system needs it.
+    /// The file descriptor that becomes readable when the timer expires; `None` on macOS.
     #[must_use]
     pub fn descriptor(&self) -> Option<BorrowedFd<'_>> {
         self.0.as_ref().map(AsFd::as_fd)

@@ -1,12 +1,13 @@
-//! The names of users.
+//! Looks up the names of operating system users.
 
-/// The name of a user, or else its number, which `chown` takes too.
+/// The name of a user, or the numeric uid if it has none. `chown` accepts both.
 #[must_use]
 pub fn name(uid: u32) -> String {
     find(uid).unwrap_or_else(|| uid.to_string())
 }
 
-/// This reads the file, since the C library would load modules, which a minimal image doesn't have.
+/// Reads /etc/passwd directly: the C library would load NSS modules, which minimal container images
+/// don't have.
 #[cfg(target_os = "linux")]
 fn find(uid: u32) -> Option<String> {
     let (uid, users) = (
@@ -20,7 +21,7 @@ fn find(uid: u32) -> Option<String> {
     })
 }
 
-/// On macOS, /etc/passwd has only the system's users.
+/// Asks the C library, because on macOS /etc/passwd only lists system accounts.
 #[cfg(target_os = "macos")]
 fn find(uid: u32) -> Option<String> {
     Some(nix::unistd::User::from_uid(uid.into()).ok()??.name)

@@ -1,4 +1,4 @@
-//! The server's side of a login (RFC 4121, section 4.1).
+//! The server's side of a Kerberos login: verifies the client's AP-REQ (RFC 4121, section 4.1).
 
 use std::fmt;
 use std::sync::{Arc, Mutex, PoisonError, RwLock};
@@ -10,12 +10,12 @@ use thiserror::Error;
 
 use crate::context::{Context, Side, SigningKey};
 use crate::gss::{FrameError, Kind, frame, unframe};
-use crate::key::{EncryptionType, Key, Usage, name_of_number};
-use crate::key_tab::KeyTab;
+use crate::key::{EncryptionType, Key, Usage, encryption_type_name};
+use crate::keytab::Keytab;
 use crate::messages::{
     ApRep, ApRepBody, ApReq, ApReqBody, Authenticator, AuthenticatorBody, EncApRepBody,
-    EncApRepPart, EncTicketBody, EncTicketPart, EncryptedData, Flags, Ticket, TicketBody, Typed,
-    UInt32,
+    EncApRepPart, EncTicketBody, EncTicketPart, EncryptedData, Flags, Ticket, TicketBody,
+    TypedBytes, UInt32,
 };
 use crate::principal::Principal;
 use crate::random::Random;
@@ -25,15 +25,15 @@ use crate::{MAX_TOKEN, Timestamp};
 /// The default difference that's allowed between the clocks of clients and servers.
 pub const DEFAULT_SKEW: Duration = Duration::from_secs(300);
 
-/// The type of a GSS-API checksum, which has flags instead of a checksum.
+/// The checksum type that GSS-API uses in an authenticator. Its value carries the context flags.
 pub(crate) const GSS_CHECKSUM: i32 = 0x8003;
-/// In these flags: the client expects an answer.
+/// The GSS-API flag for mutual authentication: the client expects an AP-REP.
 pub(crate) const GSS_MUTUAL: u32 = 2;
 
 /// Lets clients log in to a service.
 #[derive(Debug)]
 pub struct Acceptor {
-    keys: RwLock<Arc<KeyTab>>,
+    keys: RwLock<Arc<Keytab>>,
     max_skew: Duration,
     replays: Arc<Mutex<ReplayCache>>,
 }
@@ -43,7 +43,7 @@ pub struct Acceptor {
 pub struct AcceptedLogin {
     /// Who has logged in.
     pub client: Principal,
-    /// The answer, if the client expects one.
+    /// The AP-REP token, if the client asked for mutual authentication.
     pub reply: Option<Vec<u8>>,
     /// Signs further messages.
     pub context: Context,
@@ -52,7 +52,7 @@ pub struct AcceptedLogin {
 /// Why a login failed.
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
 pub enum AcceptError {
-    /// The token isn't what it should be.
+    /// The token is malformed.
     #[error("malformed token: {0}")]
     Malformed(&'static str),
     /// The client uses a feature that isn't supported.
@@ -96,7 +96,7 @@ pub enum AcceptError {
         /// Whether the client's clock shows a later time.
         is_ahead: bool,
     },
-    /// Somebody repeats a login.
+    /// The authenticator has been used before.
     #[error("a login of {0} was repeated")]
     Replay(Principal),
 }
@@ -113,9 +113,9 @@ impl fmt::Display for Version {
 }
 
 impl Acceptor {
-    /// Clients need a ticket for one of these keys.
+    /// Creates an acceptor for tickets that are encrypted with one of `keys`.
     #[must_use]
-    pub fn new(keys: KeyTab, max_skew: Duration) -> Self {
+    pub fn new(keys: Keytab, max_skew: Duration) -> Self {
         Self {
             keys: RwLock::new(Arc::new(keys)),
             max_skew,
@@ -123,14 +123,14 @@ impl Acceptor {
         }
     }
 
-    /// Also refuses the logins that `other` has accepted, and the reverse. Two ports that may have
-    /// the same keys need this.
+    /// Uses the replay cache of `other`, so that a login at one acceptor can't be replayed at the
+    /// other. Needed for two ports that may have the same keys.
     pub fn share_replay_cache(&mut self, other: &Self) {
         self.replays = Arc::clone(&other.replays);
     }
 
-    /// Replaces the keys, without forgetting earlier logins.
-    pub fn set_keys(&self, keys: KeyTab) {
+    /// Replaces the keys, and keeps the replay cache.
+    pub fn set_keys(&self, keys: Keytab) {
         *self.keys.write().unwrap_or_else(PoisonError::into_inner) = Arc::new(keys);
     }
 
@@ -145,11 +145,11 @@ impl Acceptor {
         random: &mut Random,
     ) -> Result<AcceptedLogin, AcceptError> {
         let request = parse_request(token)?;
-        let (ticket, session_key) = self.open_ticket(&request)?;
+        let (ticket, session_key) = self.decrypt_ticket(&request)?;
         let client = Principal::from_message(&ticket.cname, &ticket.crealm)
             .map_err(|_| AcceptError::Malformed("name of the client"))?;
         self.check_validity(&ticket, &client, now)?;
-        let cipher = cipher_for(&request.authenticator, &session_key)?;
+        let cipher = ciphertext(&request.authenticator, &session_key)?;
         let authenticator = session_key
             .decrypt(Usage::AUTHENTICATOR, cipher)
             .map_err(|_| AcceptError::Malformed("authenticator"))?;
@@ -157,9 +157,9 @@ impl Acceptor {
             body: authenticator,
         } = Authenticator::from_der(&authenticator)
             .map_err(|_| AcceptError::Malformed("authenticator"))?;
-        let is_same = authenticator.cname.components == ticket.cname.components
+        let is_same_client = authenticator.cname.components == ticket.cname.components
             && authenticator.crealm == ticket.crealm;
-        if !is_same {
+        if !is_same_client {
             return Err(AcceptError::Malformed("the ticket is another client's"));
         }
         let flags = gss_flags(authenticator.cksum.as_ref())?;
@@ -182,7 +182,7 @@ impl Acceptor {
     }
 
     /// Decrypts the ticket, which only the KDC can have made.
-    fn open_ticket(&self, request: &ApReqBody) -> Result<(EncTicketBody, Key), AcceptError> {
+    fn decrypt_ticket(&self, request: &ApReqBody) -> Result<(EncTicketBody, Key), AcceptError> {
         let malformed = |_| AcceptError::Malformed("ticket");
         let Ticket { body: ticket } = request.ticket.decode_as().map_err(malformed)?;
         let TicketBody {
@@ -194,7 +194,7 @@ impl Acceptor {
         let service = Principal::from_message(&sname, &realm)
             .map_err(|_| AcceptError::Malformed("name of the service"))?;
         let kind = EncryptionType::from_number(enc_part.etype)
-            .ok_or_else(|| AcceptError::WeakEncryption(name_of_number(enc_part.etype)))?;
+            .ok_or_else(|| AcceptError::WeakEncryption(encryption_type_name(enc_part.etype)))?;
         let version = enc_part.kvno.map(|UInt32(version)| version);
         let keys = Arc::clone(&self.keys.read().unwrap_or_else(PoisonError::into_inner));
         let Some(key) = keys.key_for(&service, kind, version) else {
@@ -204,7 +204,7 @@ impl Acceptor {
             .decrypt(Usage::TICKET, enc_part.cipher.as_bytes())
             .map_err(|_| AcceptError::WrongKey { service, version })?;
         let EncTicketPart { body: ticket } = EncTicketPart::from_der(&ticket).map_err(malformed)?;
-        let key = supported(&ticket.key)?;
+        let key = parse_key(&ticket.key)?;
         Ok((ticket, key))
     }
 
@@ -224,7 +224,7 @@ impl Acceptor {
         Ok(())
     }
 
-    /// Returns the time by the client's clock.
+    /// Checks the clock skew, and returns the authenticator's timestamp.
     fn check_time(
         &self,
         authenticator: &AuthenticatorBody,
@@ -245,7 +245,7 @@ impl Acceptor {
     }
 }
 
-/// Joins the two parts of a time.
+/// Combines Kerberos's separate seconds and microseconds into one timestamp.
 pub(crate) fn time(seconds: GeneralizedTime, microseconds: i32) -> Option<Timestamp> {
     let microseconds = u64::try_from(microseconds).ok()?;
     Some(seconds.to_unix_duration() + Duration::from_micros(microseconds))
@@ -270,22 +270,23 @@ fn parse_request(token: &[u8]) -> Result<ApReqBody, AcceptError> {
     Ok(request)
 }
 
-fn supported(key: &Typed) -> Result<Key, AcceptError> {
+fn parse_key(key: &TypedBytes) -> Result<Key, AcceptError> {
     if EncryptionType::from_number(key.kind).is_none() {
-        return Err(AcceptError::WeakEncryption(name_of_number(key.kind)));
+        return Err(AcceptError::WeakEncryption(encryption_type_name(key.kind)));
     }
     Key::from_message(key).ok_or(AcceptError::Malformed("key"))
 }
 
-fn cipher_for<'m>(message: &'m EncryptedData, key: &Key) -> Result<&'m [u8], AcceptError> {
+fn ciphertext<'m>(message: &'m EncryptedData, key: &Key) -> Result<&'m [u8], AcceptError> {
     if message.etype != key.kind().number() {
         return Err(AcceptError::Malformed("authenticator"));
     }
     Ok(message.cipher.as_bytes())
 }
 
-/// The flags after the length and hash of the channel bindings, which nobody uses here.
-fn gss_flags(checksum: Option<&Typed>) -> Result<u32, AcceptError> {
+/// Reads the flags of a GSS-API checksum. They follow 20 bytes of channel bindings, which are
+/// ignored.
+fn gss_flags(checksum: Option<&TypedBytes>) -> Result<u32, AcceptError> {
     let checksum = checksum.filter(|checksum| checksum.kind == GSS_CHECKSUM);
     let flags = checksum
         .and_then(|checksum| checksum.value.as_bytes().get(20..))
@@ -294,7 +295,7 @@ fn gss_flags(checksum: Option<&Typed>) -> Result<u32, AcceptError> {
     Ok(u32::from_le_bytes(*flags))
 }
 
-/// Makes the answer and the keys for further messages.
+/// Builds the AP-REP token, if `is_mutual`, and the security context for further messages.
 fn reply(
     authenticator: &AuthenticatorBody,
     session_key: &Key,
@@ -302,20 +303,27 @@ fn reply(
     random: &mut Random,
 ) -> Result<(Option<Vec<u8>>, Context), AcceptError> {
     let key = match &authenticator.subkey {
-        Some(subkey) => supported(subkey)?,
+        Some(subkey) => parse_key(subkey)?,
         None => session_key.clone(),
     };
     if !is_mutual {
-        // Both sides count from the client's number, since this side can't tell its own.
-        let number = authenticator.seq_number.map_or(0, |UInt32(number)| number);
-        let context = Context::new(Side::Acceptor, SigningKey::Initiators(key), number);
+        // Without an AP-REP, the server can't send its own sequence number, so it uses the
+        // client's.
+        let sequence_number = authenticator
+            .seq_number
+            .map_or(0, |UInt32(sequence_number)| sequence_number);
+        let context = Context::new(Side::Acceptor, SigningKey::Initiator(key), sequence_number);
         return Ok((None, context));
     }
-    let subkey = key.sibling(random);
-    let number = random.number();
-    let reply = encode_reply(authenticator, session_key, &subkey, number, random);
+    let subkey = key.random_of_same_type(random);
+    let sequence_number = random.number();
+    let reply = encode_reply(authenticator, session_key, &subkey, sequence_number, random);
     let reply = reply.map_err(|_| AcceptError::Malformed("time of the client"))?;
-    let context = Context::new(Side::Acceptor, SigningKey::Acceptors(subkey), number);
+    let context = Context::new(
+        Side::Acceptor,
+        SigningKey::Acceptor(subkey),
+        sequence_number,
+    );
     Ok((Some(reply), context))
 }
 
@@ -323,14 +331,14 @@ fn encode_reply(
     authenticator: &AuthenticatorBody,
     session_key: &Key,
     subkey: &Key,
-    number: u32,
+    sequence_number: u32,
     random: &mut Random,
 ) -> der::Result<Vec<u8>> {
     let body = EncApRepBody {
         ctime: authenticator.ctime,
         cusec: authenticator.cusec,
         subkey: Some(subkey.to_message()?),
-        seq_number: Some(UInt32(number)),
+        seq_number: Some(UInt32(sequence_number)),
     };
     let proof = EncApRepPart { body };
     let enc_part = session_key.encrypt(Usage::AP_REPLY, &proof.to_der()?, random)?;

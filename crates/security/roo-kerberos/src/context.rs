@@ -1,11 +1,12 @@
-//! What both sides share after a login: keys to sign messages (RFC 4121, section 4.2).
+//! The GSS-API security context that a Kerberos login establishes. It signs and verifies messages
+//! as wrap tokens (RFC 4121, section 4.2).
 
 use thiserror::Error;
 
 use crate::key::{Key, Usage};
 
-const HEADER: usize = 16;
-/// In a header's flags.
+const HEADER_BYTES: usize = 16;
+/// A bit in the flags of a token's header, like `SEALED` and `ACCEPTOR_SUBKEY`.
 const SENT_BY_ACCEPTOR: u8 = 1;
 const SEALED: u8 = 2;
 const ACCEPTOR_SUBKEY: u8 = 4;
@@ -43,10 +44,10 @@ impl Side {
 /// Which key signs the messages.
 #[derive(Clone, Debug)]
 pub(crate) enum SigningKey {
-    /// That of the ticket, or one that the initiator has chosen.
-    Initiators(Key),
-    /// One that the acceptor has chosen.
-    Acceptors(Key),
+    /// The ticket's session key, or the initiator's subkey.
+    Initiator(Key),
+    /// The acceptor's subkey.
+    Acceptor(Key),
 }
 
 /// The state of one side after a login. It signs messages, but doesn't encrypt them.
@@ -55,7 +56,7 @@ pub struct Context {
     side: Side,
     key: Key,
     subkey_flag: u8,
-    next_number: u64,
+    next_sequence: u64,
 }
 
 /// A message isn't from the other side, or was changed on the way.
@@ -64,7 +65,7 @@ pub enum UnwrapError {
     /// It doesn't have the right form.
     #[error("not a signed message")]
     Malformed,
-    /// The other side must only sign it.
+    /// The message is encrypted; only signed messages are supported.
     #[error("the message is encrypted, which isn't supported")]
     Encrypted,
     /// The signature is wrong.
@@ -73,16 +74,16 @@ pub enum UnwrapError {
 }
 
 impl Context {
-    pub(crate) fn new(side: Side, key: SigningKey, first_number: u32) -> Self {
+    pub(crate) fn new(side: Side, key: SigningKey, first_sequence: u32) -> Self {
         let (key, subkey_flag) = match key {
-            SigningKey::Initiators(key) => (key, 0),
-            SigningKey::Acceptors(key) => (key, ACCEPTOR_SUBKEY),
+            SigningKey::Initiator(key) => (key, 0),
+            SigningKey::Acceptor(key) => (key, ACCEPTOR_SUBKEY),
         };
         Self {
             side,
             key,
             subkey_flag,
-            next_number: first_number.into(),
+            next_sequence: first_sequence.into(),
         }
     }
 
@@ -92,15 +93,16 @@ impl Context {
 
     /// Signs a message.
     pub fn wrap(&mut self, message: &[u8]) -> Vec<u8> {
-        let number = self.next_number.to_be_bytes();
-        self.next_number += 1;
+        let sequence = self.next_sequence.to_be_bytes();
+        self.next_sequence += 1;
         let start = [5, 4, self.flags(self.side), 0xff];
-        // The signature is computed as if the two lengths in the header were zero.
-        let header = [&start[..], &[0; 4], &number].concat();
+        // The signature is computed with the header's EC (extra count) and RRC (right rotation
+        // count) set to zero.
+        let header = [&start[..], &[0; 4], &sequence].concat();
         let signature = self.key.checksum(self.side.usage(), &[message, &header]);
         let length = u16::try_from(signature.len()).unwrap_or_default();
-        let lengths = [length.to_be_bytes(), [0; 2]].concat();
-        [&start[..], &lengths, &number, message, &signature].concat()
+        let ec_and_rrc = [length.to_be_bytes(), [0; 2]].concat();
+        [&start[..], &ec_and_rrc, &sequence, message, &signature].concat()
     }
 
     /// Checks the signature of the other side's message.
@@ -112,30 +114,41 @@ impl Context {
     pub fn unwrap(&self, token: &[u8]) -> Result<Vec<u8>, UnwrapError> {
         let sender = self.side.other();
         let (header, body) = token
-            .split_at_checked(HEADER)
+            .split_at_checked(HEADER_BYTES)
             .ok_or(UnwrapError::Malformed)?;
-        let &[5, 4, flags, 0xff, e, c, r, rc, ref number @ ..] = header else {
+        let &[
+            5,
+            4,
+            flags,
+            0xff,
+            ec_high,
+            ec_low,
+            rrc_high,
+            rrc_low,
+            ref sequence @ ..,
+        ] = header
+        else {
             return Err(UnwrapError::Malformed);
         };
         if flags & SEALED != 0 {
             return Err(UnwrapError::Encrypted);
         }
         let length = self.key.kind().checksum_length();
-        let is_length = usize::from(u16::from_be_bytes([e, c])) == length;
-        if flags != self.flags(sender) || !is_length || body.len() < length {
+        let length_matches = usize::from(u16::from_be_bytes([ec_high, ec_low])) == length;
+        if flags != self.flags(sender) || !length_matches || body.len() < length {
             return Err(UnwrapError::Malformed);
         }
         let mut body = body.to_vec();
-        // Windows moves the signature to the front.
-        let rotation = usize::from(u16::from_be_bytes([r, rc]));
+        // Undo the rotation by RRC, with which Windows moves the signature to the front.
+        let rotation = usize::from(u16::from_be_bytes([rrc_high, rrc_low]));
         if rotation >= body.len() {
             return Err(UnwrapError::Malformed);
         }
         body.rotate_left(rotation);
         let signature = body.split_off(body.len() - length);
-        let header = [&[5, 4, flags, 0xff, 0, 0, 0, 0], number].concat();
+        let header = [&[5, 4, flags, 0xff, 0, 0, 0, 0], sequence].concat();
         let parts: [&[u8]; 2] = [&body, &header];
-        if !self.key.is_checksum(sender.usage(), &parts, &signature) {
+        if !self.key.verify_checksum(sender.usage(), &parts, &signature) {
             return Err(UnwrapError::WrongSignature);
         }
         Ok(body)
@@ -151,7 +164,7 @@ mod tests {
     fn each_side_reads_what_the_other_signed() {
         for kind in EncryptionType::ALL {
             let key = Key::new(kind, &[3; 32]).or_else(|| Key::new(kind, &[3; 16]));
-            let key = SigningKey::Acceptors(key.unwrap());
+            let key = SigningKey::Acceptor(key.unwrap());
             let mut acceptor = Context::new(Side::Acceptor, key.clone(), 7);
             let mut initiator = Context::new(Side::Initiator, key, 9);
             for message in [&b""[..], b"hello"] {
@@ -175,11 +188,11 @@ mod tests {
     #[test]
     fn a_rotated_message_is_read() {
         let key = Key::new(EncryptionType::Aes128Sha1, &[3; 16]).unwrap();
-        let key = SigningKey::Initiators(key);
+        let key = SigningKey::Initiator(key);
         let mut initiator = Context::new(Side::Initiator, key.clone(), 1);
         let acceptor = Context::new(Side::Acceptor, key, 1);
         let mut token = initiator.wrap(b"hello");
-        token[HEADER..].rotate_right(12);
+        token[HEADER_BYTES..].rotate_right(12);
         token[7] = 12;
         assert_eq!(acceptor.unwrap(&token), Ok(b"hello".to_vec()));
     }

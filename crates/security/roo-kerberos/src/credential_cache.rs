@@ -1,4 +1,4 @@
-//! Credential caches: files with tickets, made by `kinit`.
+//! Parses Kerberos credential caches: the files in which `kinit` stores tickets.
 
 use std::time::Duration;
 
@@ -37,7 +37,8 @@ impl CredentialCache {
     #[must_use]
     pub fn find(&self, service: &Principal, now: Timestamp) -> Option<&Credential> {
         let mut credentials = self.credentials.iter();
-        credentials.find(|credential| service.matches(&credential.service) && credential.end > now)
+        credentials
+            .find(|credential| service.matches(&credential.service) && credential.expires_at > now)
     }
 }
 
@@ -45,7 +46,7 @@ fn parse(mut rest: Cursor<'_>) -> Option<CredentialCache> {
     match rest.u16()? {
         0x0503 => {}
         0x0504 => {
-            let _header = rest.short_bytes()?;
+            let _header = rest.u16_prefixed_bytes()?;
         }
         _ => return None,
     }
@@ -60,14 +61,14 @@ fn parse(mut rest: Cursor<'_>) -> Option<CredentialCache> {
     })
 }
 
-/// Reads a name. The inner value is nothing if it's one that isn't supported.
+/// Reads a principal. `None` if the data is truncated, `Some(None)` if the name isn't supported.
 fn principal(rest: &mut Cursor<'_>) -> Option<Option<Principal>> {
     let _name_type = rest.u32()?;
     let count = rest.u32()?;
-    let realm = text(rest.long_bytes()?);
+    let realm = text(rest.u32_prefixed_bytes()?);
     let mut components = Vec::new();
     for _ in 0..count {
-        components.push(text(rest.long_bytes()?));
+        components.push(text(rest.u32_prefixed_bytes()?));
     }
     Some(Principal::new(components, realm).ok())
 }
@@ -76,28 +77,28 @@ fn text(bytes: &[u8]) -> String {
     String::from_utf8_lossy(bytes).into_owned()
 }
 
-/// Reads an entry. The inner value is nothing if it's one that isn't supported, or a setting of MIT
-/// Kerberos.
+/// Reads a credential. `None` if the data is truncated, `Some(None)` for an entry to skip: one with
+/// an unsupported name or key, or a configuration entry of MIT Kerberos.
 fn credential(rest: &mut Cursor<'_>) -> Option<Option<Credential>> {
     let client = principal(rest)?;
     let service = principal(rest)?;
     let kind = i32::from(rest.u16()?.cast_signed());
-    let key = rest.long_bytes()?;
+    let key = rest.u32_prefixed_bytes()?;
     let _authenticated = rest.u32()?;
     let _start = rest.u32()?;
     let end = Duration::from_secs(rest.u32()?.into());
     let _renewable_until = rest.u32()?;
     let _is_second_ticket_used = rest.u8()?;
     let _flags = rest.u32()?;
-    // Addresses and authorization data.
+    // Skip two lists: the addresses and the authorization data.
     for _ in 0..2 {
         for _ in 0..rest.u32()? {
             rest.u16()?;
-            rest.long_bytes()?;
+            rest.u32_prefixed_bytes()?;
         }
     }
-    let ticket = rest.long_bytes()?.to_vec();
-    let _second_ticket = rest.long_bytes()?;
+    let ticket = rest.u32_prefixed_bytes()?.to_vec();
+    let _second_ticket = rest.u32_prefixed_bytes()?;
     let key = EncryptionType::from_number(kind).and_then(|kind| Key::new(kind, key));
     let (Some(client), Some(service), Some(key)) = (client, service, key) else {
         return Some(None);
@@ -107,6 +108,6 @@ fn credential(rest: &mut Cursor<'_>) -> Option<Option<Credential>> {
         service,
         key,
         ticket,
-        end,
+        expires_at: end,
     }))
 }

@@ -1,6 +1,6 @@
-//! Reads the big-endian files of MIT Kerberos.
+//! A reader for MIT Kerberos's big-endian file formats: keytabs and credential caches.
 
-/// The rest of a file or record.
+/// The unread bytes of a file or record. Each method returns `None` if too few are left.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Cursor<'a>(pub(crate) &'a [u8]);
 
@@ -33,14 +33,14 @@ impl<'a> Cursor<'a> {
         self.array().map(i32::from_be_bytes)
     }
 
-    /// Bytes after their length, which has two bytes.
-    pub(crate) fn short_bytes(&mut self) -> Option<&'a [u8]> {
+    /// Reads a byte string with a 16-bit length prefix.
+    pub(crate) fn u16_prefixed_bytes(&mut self) -> Option<&'a [u8]> {
         let length = self.u16()?;
         self.take(length.into())
     }
 
-    /// Bytes after their length, which has four bytes.
-    pub(crate) fn long_bytes(&mut self) -> Option<&'a [u8]> {
+    /// Reads a byte string with a 32-bit length prefix.
+    pub(crate) fn u32_prefixed_bytes(&mut self) -> Option<&'a [u8]> {
         let length = self.u32()?;
         self.take(usize::try_from(length).ok()?)
     }

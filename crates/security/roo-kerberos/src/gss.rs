@@ -1,4 +1,5 @@
-//! The frame of the first tokens (RFC 2743, section 3.1), which names the mechanism.
+//! The GSS-API framing of the tokens that establish a context (RFC 2743, section 3.1): the
+//! mechanism's object identifier, a two-byte token id, and the Kerberos message.
 
 use der::asn1::{Any, AnyRef};
 use der::{Decode as _, Encode as _, Tag, TagNumber};
@@ -13,7 +14,7 @@ const FRAME: Tag = Tag::Application {
     number: TagNumber(0),
 };
 
-/// What a frame contains.
+/// The token id, which identifies the type of the Kerberos message.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Kind([u8; 2]);
 
@@ -27,14 +28,14 @@ pub(crate) fn frame(Kind(kind): Kind, body: &[u8]) -> der::Result<Vec<u8>> {
     Any::new(FRAME, [KERBEROS, &kind, body].concat())?.to_der()
 }
 
-/// Why there's no content.
+/// Why a token can't be decoded. SPNEGO is recognised, but not supported.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum FrameError {
     Malformed,
     Spnego,
 }
 
-/// The content of a token.
+/// Removes the framing, and returns the token id and the Kerberos message.
 pub(crate) fn unframe(token: &[u8]) -> Result<(Kind, &[u8]), FrameError> {
     let frame = AnyRef::from_der(token).map_err(|_| FrameError::Malformed)?;
     if frame.header().tag() != FRAME {

@@ -1,4 +1,5 @@
-//! The client's side of a login (RFC 4121, section 4.1).
+//! The client's side of a Kerberos login: sends an AP-REQ and verifies the AP-REP (RFC 4121,
+//! section 4.1).
 
 use der::asn1::{Any, GeneralizedTime, OctetString};
 use der::{Decode as _, Encode as _};
@@ -10,7 +11,7 @@ use crate::gss::{Kind, frame, unframe};
 use crate::key::{Key, Usage};
 use crate::messages::{
     ApRep, ApReq, ApReqBody, Authenticator, AuthenticatorBody, EncApRepPart, EncryptedData, Flags,
-    KerberosString, KrbError, Typed, UInt32, seconds,
+    KerberosString, KrbError, TypedBytes, UInt32, seconds,
 };
 use crate::principal::Principal;
 use crate::random::Random;
@@ -19,7 +20,7 @@ use crate::{MAX_TOKEN, Timestamp};
 /// In the flags of the GSS-API checksum: the client wants to sign messages.
 const GSS_INTEGRITY: u32 = 32;
 
-/// A ticket with its session key. Whoever has both is the client.
+/// A ticket with its session key. Together they are enough to authenticate as the client.
 #[derive(Clone, Debug)]
 pub struct Credential {
     /// The client.
@@ -31,13 +32,13 @@ pub struct Credential {
     /// The ticket, as encoded by the KDC.
     pub ticket: Vec<u8>,
     /// When it expires.
-    pub end: Timestamp,
+    pub expires_at: Timestamp,
 }
 
 /// Why a login failed.
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
 pub enum InitiateError {
-    /// A token or ticket isn't what it should be.
+    /// A token or ticket is malformed.
     #[error("malformed {0}")]
     Malformed(&'static str),
     /// The server refused the ticket.
@@ -88,9 +89,9 @@ pub struct Initiator {
     session_key: Key,
     /// The key that this side has chosen.
     subkey: Key,
-    /// The number of this side's first message.
-    number: u32,
-    /// The time in the first token, which the server must repeat.
+    /// The sequence number of this side's first signed message.
+    sequence_number: u32,
+    /// The authenticator's time, as seconds and microseconds, which the server must echo.
     time: (GeneralizedTime, i32),
 }
 
@@ -108,25 +109,25 @@ impl Initiator {
         // The length and hash of channel bindings, which aren't used, then the flags.
         let flags = (GSS_MUTUAL | GSS_INTEGRITY).to_le_bytes();
         let checksum = [&[16, 0, 0, 0][..], &[0; 16], &flags].concat();
-        let checksum = Typed {
+        let checksum = TypedBytes {
             kind: GSS_CHECKSUM,
             value: OctetString::new(checksum).map_err(malformed)?,
         };
-        let subkey = credential.key.sibling(random);
+        let subkey = credential.key.random_of_same_type(random);
         let number = random.number();
         let options = RequestOptions {
             checksum,
             subkey: Some(subkey.to_message().map_err(malformed)?),
-            number: Some(UInt32(number)),
+            sequence_number: Some(UInt32(number)),
             usage: Usage::AUTHENTICATOR,
             options: Flags::MUTUAL_REQUIRED,
         };
-        let (time, request) = request(credential, options, now, random).map_err(malformed)?;
+        let (time, request) = build_ap_req(credential, options, now, random).map_err(malformed)?;
         let token = frame(Kind::AP_REQ, &request).map_err(malformed)?;
         let initiator = Self {
             session_key: credential.key.clone(),
             subkey,
-            number,
+            sequence_number: number,
             time,
         };
         Ok((initiator, token))
@@ -161,25 +162,26 @@ impl Initiator {
         let key = match &proof.subkey {
             Some(subkey) => {
                 let key = Key::from_message(subkey).ok_or(InitiateError::Malformed("answer"))?;
-                SigningKey::Acceptors(key)
+                SigningKey::Acceptor(key)
             }
-            None => SigningKey::Initiators(self.subkey),
+            None => SigningKey::Initiator(self.subkey),
         };
-        Ok(Context::new(Side::Initiator, key, self.number))
+        Ok(Context::new(Side::Initiator, key, self.sequence_number))
     }
 }
 
-/// What differs between requests to services and to KDCs.
+/// The parts of an AP-REQ that differ between a request to a service and one to a KDC.
 pub(crate) struct RequestOptions {
-    pub(crate) checksum: Typed,
-    pub(crate) subkey: Option<Typed>,
-    pub(crate) number: Option<UInt32>,
+    pub(crate) checksum: TypedBytes,
+    pub(crate) subkey: Option<TypedBytes>,
+    pub(crate) sequence_number: Option<UInt32>,
     pub(crate) usage: Usage,
     pub(crate) options: Flags,
 }
 
-/// Makes an AP-REQ. Returns the time in it, too.
-pub(crate) fn request(
+/// Builds an AP-REQ. Returns the authenticator's time, as seconds and microseconds, and the
+/// message.
+pub(crate) fn build_ap_req(
     credential: &Credential,
     options: RequestOptions,
     now: Timestamp,
@@ -194,7 +196,7 @@ pub(crate) fn request(
         cusec: time.1,
         ctime: time.0,
         subkey: options.subkey,
-        seq_number: options.number,
+        seq_number: options.sequence_number,
         authorization_data: None,
     };
     let authenticator = Authenticator { body }.to_der()?;

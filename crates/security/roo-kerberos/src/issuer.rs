@@ -7,14 +7,14 @@ use crate::Timestamp;
 use crate::gss::{Kind, frame};
 use crate::initiator::{Credential, encode_request};
 use crate::key::{EncryptionType, Key, Usage};
-use crate::key_tab::KeyTab;
+use crate::keytab::Keytab;
 use crate::messages::{
     EncTicketBody, EncTicketPart, Flags, KerberosString, Ticket, TicketBody, UInt32, seconds,
 };
 use crate::principal::Principal;
 use crate::random::Random;
 
-/// A service with a key that only it and this issuer know.
+/// Acts as the KDC for one service: it has the service's key, and issues tickets with it.
 #[derive(Clone, Debug)]
 pub struct Issuer {
     /// The name of the service.
@@ -38,7 +38,7 @@ impl Issuer {
 
     /// Uses the newest key in a keytab.
     #[must_use]
-    pub fn with_key_of(keys: &KeyTab) -> Option<Self> {
+    pub fn with_key_of(keys: &Keytab) -> Option<Self> {
         let (service, key, version) = keys.newest_keys().into_iter().next()?;
         Some(Self {
             service: service.clone(),
@@ -57,7 +57,7 @@ impl Issuer {
         (start, end): (Timestamp, Timestamp),
         random: &mut Random,
     ) -> der::Result<Credential> {
-        let key = self.key.sibling(random);
+        let key = self.key.random_of_same_type(random);
         let body = EncTicketBody {
             flags: Flags(0),
             key: key.to_message()?,
@@ -85,40 +85,40 @@ impl Issuer {
             service: self.service.clone(),
             key,
             ticket: Ticket { body }.to_der()?,
-            end,
+            expires_at: end,
         })
     }
 
-    /// The file that a service needs to accept these tickets.
+    /// The content of a keytab with which the service can accept this issuer's tickets.
     #[must_use]
-    pub fn key_tab(&self) -> Vec<u8> {
-        let short = |bytes: &[u8]| {
+    pub fn keytab(&self) -> Vec<u8> {
+        let length_prefixed = |bytes: &[u8]| {
             let length = u16::try_from(bytes.len()).unwrap_or(u16::MAX);
             [&length.to_be_bytes(), bytes].concat()
         };
         let components = self.service.components();
         let count = u16::try_from(components.len()).unwrap_or(u16::MAX);
         let mut entry = count.to_be_bytes().to_vec();
-        entry.extend(short(self.service.realm().as_bytes()));
+        entry.extend(length_prefixed(self.service.realm().as_bytes()));
         for component in components {
-            entry.extend(short(component.as_bytes()));
+            entry.extend(length_prefixed(component.as_bytes()));
         }
         // The type of the name, a time, and the lowest byte of the version.
         let [.., low] = self.version.to_be_bytes();
         entry.extend([0, 0, 0, 1, 0, 0, 0, 0, low]);
         let kind = u16::try_from(self.key.kind().number()).unwrap_or_default();
         entry.extend(kind.to_be_bytes());
-        entry.extend(short(self.key.bytes()));
+        entry.extend(length_prefixed(self.key.bytes()));
         entry.extend(self.version.to_be_bytes());
         let length = u32::try_from(entry.len()).unwrap_or(u32::MAX);
         [&[5, 2][..], &length.to_be_bytes(), &entry].concat()
     }
 }
 
-/// The first token of a client that has a ticket, but writes anything into the encrypted part.
+/// Builds an AP-REQ token with a valid ticket, and arbitrary bytes as its encrypted authenticator.
 ///
 /// # Errors
-/// If it becomes too long.
+/// If the token can't be encoded.
 pub fn forge(
     credential: &Credential,
     authenticator: &[u8],

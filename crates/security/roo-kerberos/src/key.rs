@@ -1,4 +1,4 @@
-//! Keys, encryption and checksums: AES with SHA-1 (RFC 3962) and with SHA-2 (RFC 8009).
+//! Kerberos keys, encryption and checksums: AES with SHA-1 (RFC 3962) and with SHA-2 (RFC 8009).
 
 use std::fmt;
 
@@ -11,11 +11,11 @@ use sha1::Sha1;
 use sha2::{Sha256, Sha384};
 use thiserror::Error;
 
-use crate::is_same;
-use crate::messages::{EncryptedData, Typed, UInt32};
+use crate::constant_time_eq;
+use crate::messages::{EncryptedData, TypedBytes, UInt32};
 use crate::random::Random;
 
-/// The size of a block, and of the random bytes before each encrypted message.
+/// The AES block size, which is also the size of the random prefix (confounder) of each message.
 const BLOCK: usize = 16;
 
 /// An encryption type that's still considered safe.
@@ -91,13 +91,13 @@ impl EncryptionType {
 
 impl fmt::Display for EncryptionType {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(&name_of_number(self.number()))
+        f.write_str(&encryption_type_name(self.number()))
     }
 }
 
 /// The name of any encryption type, as in `krb5.conf`.
 #[must_use]
-pub fn name_of_number(number: i32) -> String {
+pub fn encryption_type_name(number: i32) -> String {
     let name = match number {
         1 => "des-cbc-crc",
         2 => "des-cbc-md4",
@@ -116,8 +116,8 @@ pub fn name_of_number(number: i32) -> String {
     name.to_owned()
 }
 
-/// What a key is used for. Each use has keys of its own, so that a message can't be taken for one of
-/// another kind.
+/// A key usage number (RFC 4120). Separate keys are derived for each usage, so that one kind of
+/// message can't be passed off as another.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Usage(u32);
 
@@ -161,7 +161,7 @@ impl fmt::Debug for Key {
 }
 
 impl Key {
-    /// Makes a key from its bytes. Returns nothing if their number is wrong.
+    /// Makes a key from its bytes. `None` if their length is wrong for `kind`.
     #[must_use]
     pub fn new(kind: EncryptionType, bytes: &[u8]) -> Option<Self> {
         let bytes = (bytes.len() == kind.key_length()).then(|| bytes.to_vec())?;
@@ -175,8 +175,8 @@ impl Key {
         Self { kind, bytes }
     }
 
-    /// Makes a new key of the same type.
-    pub(crate) fn sibling(&self, random: &mut Random) -> Self {
+    /// Generates a random key of the same encryption type.
+    pub(crate) fn random_of_same_type(&self, random: &mut Random) -> Self {
         Self::random(self.kind, random)
     }
 
@@ -184,16 +184,16 @@ impl Key {
         &self.bytes
     }
 
-    /// Returns nothing if the type isn't supported.
-    pub(crate) fn from_message(message: &Typed) -> Option<Self> {
+    /// Reads an ASN.1 EncryptionKey. `None` if its type isn't supported or its length is wrong.
+    pub(crate) fn from_message(message: &TypedBytes) -> Option<Self> {
         Self::new(
             EncryptionType::from_number(message.kind)?,
             message.value.as_bytes(),
         )
     }
 
-    pub(crate) fn to_message(&self) -> der::Result<Typed> {
-        Ok(Typed {
+    pub(crate) fn to_message(&self) -> der::Result<TypedBytes> {
+        Ok(TypedBytes {
             kind: self.kind.number(),
             value: OctetString::new(self.bytes.as_slice())?,
         })
@@ -227,7 +227,8 @@ impl Key {
         let sha1 = sha1.then(|| self.hmac(&integrity, &[&text]));
         let key = self.derive(usage, KeyPurpose::Encryption);
         crypt(&key, &mut text, Direction::Encrypt);
-        // With SHA-2, the checksum is that of the encrypted message after a vector of zeros.
+        // With SHA-1, the HMAC covers the plaintext; with SHA-2, the all-zero IV and the
+        // ciphertext.
         let checksum = sha1.unwrap_or_else(|| self.hmac(&integrity, &[&[0; BLOCK], &text]));
         text.extend(checksum);
         text
@@ -236,7 +237,7 @@ impl Key {
     /// Decrypts a message.
     pub(crate) fn decrypt(&self, usage: Usage, cipher: &[u8]) -> Result<Vec<u8>, WrongKey> {
         let length = cipher.len().checked_sub(self.kind.checksum_length());
-        // No message is empty, so there's more than a block.
+        // Messages are never empty, so the ciphertext must be longer than the confounder.
         let length = length.filter(|length| *length > BLOCK).ok_or(WrongKey)?;
         let (cipher, checksum) = cipher.split_at(length);
         let integrity = self.derive(usage, KeyPurpose::Integrity);
@@ -247,7 +248,7 @@ impl Key {
             true => self.hmac(&integrity, &[&text]),
             false => self.hmac(&integrity, &[&[0; BLOCK], cipher]),
         };
-        if !is_same(&expected, checksum) {
+        if !constant_time_eq(&expected, checksum) {
             return Err(WrongKey);
         }
         Ok(text.split_off(BLOCK))
@@ -258,22 +259,22 @@ impl Key {
         self.hmac(&self.derive(usage, KeyPurpose::Checksum), parts)
     }
 
-    pub(crate) fn is_checksum(&self, usage: Usage, parts: &[&[u8]], checksum: &[u8]) -> bool {
-        is_same(&self.checksum(usage, parts), checksum)
+    pub(crate) fn verify_checksum(&self, usage: Usage, parts: &[&[u8]], checksum: &[u8]) -> bool {
+        constant_time_eq(&self.checksum(usage, parts), checksum)
     }
 
-    pub(crate) fn checksum_message(&self, usage: Usage, message: &[u8]) -> der::Result<Typed> {
-        Ok(Typed {
+    pub(crate) fn checksum_message(&self, usage: Usage, message: &[u8]) -> der::Result<TypedBytes> {
+        Ok(TypedBytes {
             kind: self.kind.checksum_number(),
             value: OctetString::new(self.checksum(usage, &[message]))?,
         })
     }
 
-    fn derive(&self, Usage(usage): Usage, derived: KeyPurpose) -> Vec<u8> {
+    fn derive(&self, Usage(usage): Usage, purpose: KeyPurpose) -> Vec<u8> {
         let [a, b, c, d] = usage.to_be_bytes();
-        let constant = [a, b, c, d, derived as u8];
+        let constant = [a, b, c, d, purpose as u8];
         let uses_sha1 = self.kind.uses_sha1();
-        let length = if uses_sha1 || matches!(derived, KeyPurpose::Encryption) {
+        let length = if uses_sha1 || matches!(purpose, KeyPurpose::Encryption) {
             self.kind.key_length()
         } else {
             self.kind.checksum_length()
@@ -284,19 +285,19 @@ impl Key {
         } else {
             let bits = u32::try_from(length * 8).unwrap_or_default();
             let parts = [&[0, 0, 0, 1], &constant[..], &[0], &bits.to_be_bytes()];
-            self.whole_hmac(&self.bytes, &parts)
+            self.untruncated_hmac(&self.bytes, &parts)
         };
         key.truncate(length);
         key
     }
 
     fn hmac(&self, key: &[u8], parts: &[&[u8]]) -> Vec<u8> {
-        let mut hash = self.whole_hmac(key, parts);
+        let mut hash = self.untruncated_hmac(key, parts);
         hash.truncate(self.kind.checksum_length());
         hash
     }
 
-    fn whole_hmac(&self, key: &[u8], parts: &[&[u8]]) -> Vec<u8> {
+    fn untruncated_hmac(&self, key: &[u8], parts: &[&[u8]]) -> Vec<u8> {
         match self.kind {
             EncryptionType::Aes128Sha1 | EncryptionType::Aes256Sha1 => {
                 mac::<Hmac<Sha1>>(key, parts)
@@ -359,7 +360,7 @@ fn fold(constant: &[u8]) -> [u8; BLOCK] {
         let byte = constant.get(from / 8).copied().unwrap_or_default();
         u128::from(byte >> (7 - from % 8) & 1)
     };
-    // As many blocks as it takes until a copy and a block end at the same place.
+    // The least common multiple of the constant's length and the block size, in blocks.
     let blocks = constant.len() >> constant.len().trailing_zeros().min(4);
     let sum = (0..blocks).fold(0u128, |sum, block| {
         let first = block * 128;

@@ -18,7 +18,7 @@ pub struct Krb5Conf {
     realms: HashMap<String, String>,
 }
 
-/// A line that demands other files.
+/// A directive that includes other files.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Include<'t> {
     /// `include FILE`
@@ -44,7 +44,7 @@ impl Krb5Conf {
         depth: usize,
     ) {
         let mut section = String::new();
-        // The names before opening braces.
+        // The names of the enclosing `name = {` blocks.
         let mut groups: Vec<String> = Vec::new();
         for line in text.lines().map(str::trim) {
             if line.is_empty() || line.starts_with(['#', ';']) {
@@ -87,12 +87,12 @@ impl Krb5Conf {
     }
 
     fn set(&mut self, section: &str, groups: &[String], name: &str, value: &str) {
-        let first = |setting: &mut Option<String>| {
+        let set_once = |setting: &mut Option<String>| {
             setting.get_or_insert_with(|| value.to_owned());
         };
         match (section, groups, name) {
-            ("libdefaults", [], "default_realm") => first(&mut self.default_realm),
-            ("libdefaults", [], "default_ccache_name") => first(&mut self.default_cache),
+            ("libdefaults", [], "default_realm") => set_once(&mut self.default_realm),
+            ("libdefaults", [], "default_ccache_name") => set_once(&mut self.default_cache),
             ("libdefaults", [], "clockskew") => {
                 let seconds = value.trim_end_matches('s').parse().ok();
                 self.clock_skew = self.clock_skew.or(seconds.map(Duration::from_secs));
@@ -115,7 +115,8 @@ impl Krb5Conf {
         self.kdcs.get(realm).map_or(&[], Vec::as_slice)
     }
 
-    /// The realm of a host: that of its name, or else that of the closest domain.
+    /// The realm of a host by `[domain_realm]`: the host's own entry, or else the longest matching
+    /// domain.
     #[must_use]
     pub fn realm_of_host(&self, host: &str) -> Option<&str> {
         let host = host.to_ascii_lowercase();

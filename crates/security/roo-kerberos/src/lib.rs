@@ -7,7 +7,7 @@
 //!
 //! - [`principal`][]: names
 //! - [`key`][]: encryption and checksums; [`random`]: random numbers from a seed
-//! - [`key_tab`][]: files with the keys of services
+//! - [`keytab`][]: files with the keys of services
 //! - [`acceptor`][]: the server's side of a login; [`replay`] detects repeated ones
 //! - [`context`][]: signed messages after a login
 //! - [`initiator`][]: the client's side of a login
@@ -30,7 +30,7 @@ mod gss;
 pub mod initiator;
 pub mod issuer;
 pub mod key;
-pub mod key_tab;
+pub mod keytab;
 pub mod krb5_conf;
 pub mod login;
 mod messages;
@@ -41,16 +41,16 @@ pub mod system;
 
 use std::time::Duration;
 
-/// The largest token that is decoded. Tickets with the group memberships of Active Directory have up
-/// to 48,000 bytes.
+/// The largest token that is decoded. Tickets with the group memberships of Active Directory have
+/// up to 48,000 bytes.
 pub const MAX_TOKEN: usize = 64 * 1024;
 
-/// Seconds since 1970, and their fraction.
+/// The time since the Unix epoch.
 pub type Timestamp = Duration;
 
-/// Compares secrets in a time that doesn't depend on where they differ.
+/// Compares two secrets in constant time.
 #[must_use]
-pub fn is_same(a: &[u8], b: &[u8]) -> bool {
+pub fn constant_time_eq(a: &[u8], b: &[u8]) -> bool {
     use ctutils::CtEq as _;
     a.len() == b.len() && a.ct_eq(b).to_bool()
 }

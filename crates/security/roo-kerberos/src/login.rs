@@ -7,9 +7,9 @@ use der::{Decode as _, Encode as _};
 use thiserror::Error;
 
 use crate::Timestamp;
-use crate::initiator::{Credential, ErrorCode, RequestOptions, request};
+use crate::initiator::{Credential, ErrorCode, RequestOptions, build_ap_req};
 use crate::key::{EncryptionType, Key, Usage, WrongKey};
-use crate::key_tab::KeyTab;
+use crate::keytab::Keytab;
 use crate::messages::{
     AsRep, AsReq, EncAsRepPart, EncKdcRepBody, EncTgsRepPart, EncryptedData, Flags, KdcRepBody,
     KdcReqBody, KdcReqDetails, KerberosString, KrbError, PaData, PaEncTimestamp, TgsRep, TgsReq,
@@ -18,10 +18,10 @@ use crate::messages::{
 use crate::principal::Principal;
 use crate::random::Random;
 
-/// Tickets are valid for up to a day. Most KDCs allow less.
+/// The ticket lifetime to request. The KDC may grant less.
 const LIFETIME: Duration = Duration::from_secs(24 * 60 * 60);
 
-/// Maximum number of realms on the way to a service.
+/// Maximum number of cross-realm referrals to follow.
 const MAX_REALMS: usize = 8;
 
 /// Why there's no ticket.
@@ -40,13 +40,13 @@ pub enum LoginError {
         /// The reason.
         code: ErrorCode,
     },
-    /// The KDC's answer isn't what it should be.
+    /// The KDC's reply is malformed.
     #[error("the KDC sent a malformed answer")]
     Malformed,
     /// The answer can't be decrypted.
     #[error("the KDC used another key: the client's keytab may be outdated")]
     WrongKey,
-    /// The realms refer to each other.
+    /// There were too many referrals, probably because they form a loop.
     #[error("too many realms on the way to {0}")]
     TooManyRealms(Principal),
 }
@@ -66,13 +66,13 @@ impl From<WrongKey> for LoginError {
 /// Sends a request to a KDC of a realm, and returns its reply.
 pub type KdcTransport<'a> = dyn FnMut(&str, &[u8]) -> Result<Vec<u8>, LoginError> + 'a;
 
-/// Logs in with a keytab. Returns the ticket with which the client gets others.
+/// Logs in with a keytab (the AS exchange), and returns a ticket-granting ticket.
 ///
 /// # Errors
 /// If the KDC doesn't answer or refuses the key.
 pub fn log_in(
     client: &Principal,
-    keys: &KeyTab,
+    keys: &Keytab,
     now: Timestamp,
     random: &mut Random,
     send: &mut KdcTransport<'_>,
@@ -82,7 +82,7 @@ pub fn log_in(
     let keys = keys.newest_keys();
     let keys: Vec<&Key> = keys.into_iter().map(|(_, key, _)| key).collect();
     let mut result = Err(LoginError::WrongKey);
-    // The KDC may not have a key of each type.
+    // Try each encryption type, because the KDC may not have a key for all of them.
     for key in &keys {
         let proof = PaEncTimestamp {
             time: seconds(now)?,
@@ -90,21 +90,21 @@ pub fn log_in(
         };
         let proof = key.encrypt(Usage::PREAUTHENTICATION, &proof.to_der()?, random)?;
         let padata = PaData {
-            kind: 2,
+            kind: 2, // PA-ENC-TIMESTAMP
             value: OctetString::new(proof.to_der()?)?,
         };
         let others = keys.iter().filter(|other| other.kind() != key.kind());
         let kinds = std::iter::once(key.kind()).chain(others.map(|key| key.kind()));
-        let body = options(Some(client), &service, kinds, now, random)?;
+        let body = request_body(Some(client), &service, kinds, now, random)?;
         let nonce = body.nonce;
         let body = KdcReqBody {
             version: 5,
-            kind: 10,
+            kind: 10, // AS-REQ
             padata: Some(vec![padata]),
             body,
         };
         let reply = send(realm, &AsReq { body }.to_der()?)?;
-        result = match refusal(&reply, client, &service) {
+        result = match parse_kdc_error(&reply, client, &service) {
             Some(error) => Err(error),
             None => {
                 let AsRep { body } = AsRep::from_der(&reply)?;
@@ -112,12 +112,12 @@ pub fn log_in(
                 let mut keys = keys.iter();
                 let key = keys.find(|key| key.kind().number() == cipher.etype);
                 let key = key.ok_or(LoginError::WrongKey)?;
-                let part = key.decrypt(Usage::AS_REPLY, cipher.cipher.as_bytes())?;
-                let part = match EncAsRepPart::from_der(&part) {
+                let decrypted = key.decrypt(Usage::AS_REPLY, cipher.cipher.as_bytes())?;
+                let decrypted = match EncAsRepPart::from_der(&decrypted) {
                     Ok(EncAsRepPart { body }) => body,
-                    Err(_) => EncTgsRepPart::from_der(&part)?.body,
+                    Err(_) => EncTgsRepPart::from_der(&decrypted)?.body,
                 };
-                return credential(body, &part, nonce);
+                return credential(body, &decrypted, nonce);
             }
         };
         let is_key_refused = matches!(
@@ -135,7 +135,8 @@ pub fn log_in(
     result
 }
 
-/// Gets a ticket for a service, whose realm may be another one.
+/// Uses the ticket-granting `ticket` to get a ticket for a service, following referrals to other
+/// realms.
 ///
 /// # Errors
 /// If a KDC doesn't answer or has no such ticket.
@@ -147,7 +148,7 @@ pub fn service_ticket(
     send: &mut KdcTransport<'_>,
 ) -> Result<Credential, LoginError> {
     for _ in 0..MAX_REALMS {
-        // `ticket` is for krbtgt/REALM.
+        // `ticket` is for krbtgt/REALM, so the "host" component is the realm to ask next.
         let realm = ticket
             .service
             .host()
@@ -158,7 +159,7 @@ pub fn service_ticket(
         } else {
             Principal::ticket_service(service.realm(), &realm).map_err(|_| LoginError::Malformed)?
         };
-        ticket = exchange(&ticket, &next, &realm, now, random, send)?;
+        ticket = tgs_exchange(&ticket, &next, &realm, now, random, send)?;
         let is_referral = ticket
             .service
             .components()
@@ -171,8 +172,8 @@ pub fn service_ticket(
     Err(LoginError::TooManyRealms(service.clone()))
 }
 
-/// Exchanges the ticket to a realm for another ticket.
-fn exchange(
+/// Performs one TGS exchange: presents a ticket-granting ticket to the KDC of `realm`.
+fn tgs_exchange(
     ticket: &Credential,
     service: &Principal,
     realm: &str,
@@ -180,7 +181,7 @@ fn exchange(
     random: &mut Random,
     send: &mut KdcTransport<'_>,
 ) -> Result<Credential, LoginError> {
-    let body = options(None, service, EncryptionType::ALL, now, random)?;
+    let body = request_body(None, service, EncryptionType::ALL, now, random)?;
     let nonce = body.nonce;
     let checksum = ticket
         .key
@@ -188,33 +189,33 @@ fn exchange(
     let proof = RequestOptions {
         checksum,
         subkey: None,
-        number: None,
+        sequence_number: None,
         usage: Usage::TGS_AUTHENTICATOR,
         options: Flags(0),
     };
-    let (_, proof) = request(ticket, proof, now, random)?;
+    let (_, proof) = build_ap_req(ticket, proof, now, random)?;
     let padata = PaData {
-        kind: 1,
+        kind: 1, // PA-TGS-REQ
         value: OctetString::new(proof)?,
     };
     let body = KdcReqBody {
         version: 5,
-        kind: 12,
+        kind: 12, // TGS-REQ
         padata: Some(vec![padata]),
         body,
     };
     let reply = send(realm, &TgsReq { body }.to_der()?)?;
-    if let Some(error) = refusal(&reply, &ticket.client, service) {
+    if let Some(error) = parse_kdc_error(&reply, &ticket.client, service) {
         return Err(error);
     }
     let TgsRep { body } = TgsRep::from_der(&reply)?;
     let EncryptedData { cipher, .. } = &body.enc_part;
-    let part = ticket.key.decrypt(Usage::TGS_REPLY, cipher.as_bytes())?;
-    let EncTgsRepPart { body: part } = EncTgsRepPart::from_der(&part)?;
-    credential(body, &part, nonce)
+    let decrypted = ticket.key.decrypt(Usage::TGS_REPLY, cipher.as_bytes())?;
+    let EncTgsRepPart { body: decrypted } = EncTgsRepPart::from_der(&decrypted)?;
+    credential(body, &decrypted, nonce)
 }
 
-fn options(
+fn request_body(
     client: Option<&Principal>,
     service: &Principal,
     kinds: impl IntoIterator<Item = EncryptionType>,
@@ -233,7 +234,7 @@ fn options(
     })
 }
 
-fn refusal(reply: &[u8], client: &Principal, service: &Principal) -> Option<LoginError> {
+fn parse_kdc_error(reply: &[u8], client: &Principal, service: &Principal) -> Option<LoginError> {
     let KrbError { body } = KrbError::from_der(reply).ok()?;
     Some(LoginError::Refused {
         client: client.clone(),
@@ -242,22 +243,23 @@ fn refusal(reply: &[u8], client: &Principal, service: &Principal) -> Option<Logi
     })
 }
 
-/// Combines the two parts of an answer. The number proves that it belongs to the request.
+/// Builds a credential from a KDC's reply and its decrypted part, which must echo the request's
+/// `nonce`.
 fn credential(
     reply: KdcRepBody,
-    part: &EncKdcRepBody,
+    decrypted: &EncKdcRepBody,
     nonce: UInt32,
 ) -> Result<Credential, LoginError> {
-    if part.nonce != nonce {
+    if decrypted.nonce != nonce {
         return Err(LoginError::Malformed);
     }
     let name =
         |name, realm| Principal::from_message(name, realm).map_err(|_| LoginError::Malformed);
     Ok(Credential {
         client: name(&reply.cname, &reply.crealm)?,
-        service: name(&part.sname, &part.srealm)?,
-        key: Key::from_message(&part.key).ok_or(LoginError::Malformed)?,
+        service: name(&decrypted.sname, &decrypted.srealm)?,
+        key: Key::from_message(&decrypted.key).ok_or(LoginError::Malformed)?,
         ticket: reply.ticket.to_der()?,
-        end: part.endtime.to_unix_duration(),
+        expires_at: decrypted.endtime.to_unix_duration(),
     })
 }

@@ -1,4 +1,5 @@
-//! The ASN.1 types of RFC 4120. Names of types and fields are those of the RFC, made Rust's.
+//! The ASN.1 types of Kerberos 5 (RFC 4120). Names follow the RFC, in Rust's naming style; `kind`
+//! stands for its `*-type` fields.
 
 use std::time::Duration;
 
@@ -10,7 +11,7 @@ use der::{
 
 use crate::Timestamp;
 
-/// A time without its fraction.
+/// Converts a timestamp to a KerberosTime, which has whole seconds.
 pub(crate) fn seconds(time: Timestamp) -> der::Result<GeneralizedTime> {
     GeneralizedTime::from_unix_duration(Duration::from_secs(time.as_secs()))
 }
@@ -160,7 +161,7 @@ pub(crate) type TgsReq = Application<12, KdcReqBody>;
 pub(crate) type TgsRep = Application<13, KdcRepBody>;
 pub(crate) type ApReq = Application<14, ApReqBody>;
 pub(crate) type ApRep = Application<15, ApRepBody>;
-/// Some KDCs use the tag of [`EncTgsRepPart`] here.
+/// The encrypted part of an AS-REP. Some KDCs send it with the tag of [`EncTgsRepPart`] instead.
 pub(crate) type EncAsRepPart = Application<25, EncKdcRepBody>;
 pub(crate) type EncTgsRepPart = Application<26, EncKdcRepBody>;
 pub(crate) type EncApRepPart = Application<27, EncApRepBody>;
@@ -200,9 +201,9 @@ sequences! {
         "2" cipher: OctetString,
     }
 
-    /// An EncryptionKey, or a Checksum.
+    /// A type number with bytes: the common layout of EncryptionKey and Checksum.
     #[derive(Clone, PartialEq, Eq)]
-    Typed {
+    TypedBytes {
         "0" kind: i32,
         "1" value: OctetString,
     }
@@ -218,7 +219,7 @@ sequences! {
     #[derive(Clone, PartialEq, Eq)]
     EncTicketBody {
         "0" flags: Flags,
-        "1" key: Typed,
+        "1" key: TypedBytes,
         "2" crealm: KerberosString,
         "3" cname: PrincipalName,
         "4" transited: Any,
@@ -235,10 +236,10 @@ sequences! {
         "0" version: i32,
         "1" crealm: KerberosString,
         "2" cname: PrincipalName,
-        "3" (optional) cksum: Option<Typed>,
+        "3" (optional) cksum: Option<TypedBytes>,
         "4" cusec: i32,
         "5" ctime: GeneralizedTime,
-        "6" (optional) subkey: Option<Typed>,
+        "6" (optional) subkey: Option<TypedBytes>,
         "7" (optional) seq_number: Option<UInt32>,
         "8" (optional) authorization_data: Option<Any>,
     }
@@ -264,7 +265,7 @@ sequences! {
     EncApRepBody {
         "0" ctime: GeneralizedTime,
         "1" cusec: i32,
-        "2" (optional) subkey: Option<Typed>,
+        "2" (optional) subkey: Option<TypedBytes>,
         "3" (optional) seq_number: Option<UInt32>,
     }
 
@@ -324,7 +325,7 @@ sequences! {
 
     #[derive(Clone, PartialEq, Eq)]
     EncKdcRepBody {
-        "0" key: Typed,
+        "0" key: TypedBytes,
         "1" last_req: Any,
         "2" nonce: UInt32,
         "3" (optional) key_expiration: Option<GeneralizedTime>,

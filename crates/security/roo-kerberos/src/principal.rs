@@ -1,4 +1,5 @@
-//! Names of users and services, such as `alice@EXAMPLE.COM` or `zookeeper/host@EXAMPLE.COM`.
+//! Kerberos principals: the names of users and services, such as `alice@EXAMPLE.COM` or
+//! `zookeeper/host@EXAMPLE.COM`.
 
 use std::fmt;
 
@@ -27,20 +28,21 @@ impl Principal {
     /// Makes a name.
     ///
     /// # Errors
-    /// If a part is empty, or has characters with a meaning in texts. Kerberos allows them, but
-    /// `a/b` could then be the user `a/b` or the service `a` on `b`.
+    /// If there are no or too many components, if one is empty, or if any part contains `/`, `@`, a
+    /// backslash or a control character. Kerberos allows these characters, but `a/b` could then be
+    /// the user `a/b` or the service `a` on host `b`.
     pub fn new(components: Vec<String>, realm: String) -> Result<Self, InvalidPrincipal> {
-        let is_plain = |text: &String| {
+        let has_no_special_chars = |text: &String| {
             !text.contains(|character: char| {
                 character.is_control() || matches!(character, '/' | '@' | '\\')
             })
         };
-        let is_valid = |text: &String| !text.is_empty() && is_plain(text);
+        let is_valid = |text: &String| !text.is_empty() && has_no_special_chars(text);
         let count = components.len();
         if count == 0 || count > MAX_COMPONENTS || !components.iter().all(is_valid) {
             return Err(InvalidPrincipal);
         }
-        if !is_plain(&realm) {
+        if !has_no_special_chars(&realm) {
             return Err(InvalidPrincipal);
         }
         Ok(Self { components, realm })
@@ -64,7 +66,7 @@ impl Principal {
         Self::new(vec![service.to_owned(), host.to_owned()], realm.to_owned())
     }
 
-    /// The service of `realm` that gives out tickets for `target`.
+    /// The ticket-granting service `krbtgt/TARGET@REALM`.
     pub(crate) fn ticket_service(target: &str, realm: &str) -> Result<Self, InvalidPrincipal> {
         Self::of_service("krbtgt", target, realm)
     }
@@ -73,7 +75,7 @@ impl Principal {
         name: &PrincipalName,
         realm: &KerberosString,
     ) -> Result<Self, InvalidPrincipal> {
-        // Only a name in a configuration may leave out the default realm.
+        // The realm is mandatory in messages, and only optional in configuration.
         if realm.0.is_empty() {
             return Err(InvalidPrincipal);
         }
@@ -101,7 +103,7 @@ impl Principal {
         self.components.get(1).map(String::as_str)
     }
 
-    /// The part after `@`, or an empty text.
+    /// The part after `@`; empty if there is no realm.
     #[must_use]
     pub fn realm(&self) -> &str {
         &self.realm

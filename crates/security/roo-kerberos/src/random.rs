@@ -11,7 +11,7 @@ pub struct Random {
 }
 
 impl Random {
-    /// The seed must come from the operating system and be used only once.
+    /// Creates a generator. The seed must come from the operating system and be used only once.
     #[must_use]
     pub const fn new(seed: [u8; 32]) -> Self {
         Self { seed, count: 0 }
@@ -26,13 +26,13 @@ impl Random {
             .into()
     }
 
-    /// The next 16 bytes, which precede each encrypted message.
+    /// A confounder: the 16 random bytes that Kerberos puts before a message when encrypting it.
     pub fn confounder(&mut self) -> [u8; 16] {
         let block = self.block();
         std::array::from_fn(|at| block.get(at).copied().unwrap_or_default())
     }
 
-    /// A positive number of 30 bits. Some implementations fail to decode larger ones.
+    /// A random 30-bit nonce or sequence number. Some implementations fail to decode larger ones.
     pub fn number(&mut self) -> u32 {
         let [a, b, c, d, ..] = self.block();
         u32::from_be_bytes([a, b, c, d]) >> 2

@@ -1,5 +1,6 @@
-//! Detects repeated logins. Someone who recorded a login could otherwise repeat it: clients that
-//! don't ask the server to prove itself, such as Java's, sign nothing that's new each time.
+//! The Kerberos replay cache, which rejects an authenticator that was already used. Without it, an
+//! eavesdropper could replay a whole login: a client that doesn't request mutual authentication,
+//! such as Java's, never has to sign a fresh value from the server.
 
 use std::collections::{BTreeSet, HashMap};
 use std::time::Duration;
@@ -10,22 +11,21 @@ use crate::principal::Principal;
 /// Maximum number of remembered logins, with 40 bytes each.
 const MAX_LOGINS: usize = if cfg!(test) { 2_000 } else { 200_000 };
 
-/// The end of an encrypted message. It depends on the key and the whole message, so it's different
-/// for each login.
+/// Identifies a login: the last bytes of its encrypted authenticator, which belong to the HMAC.
 pub(crate) type Tag = [u8; 12];
 
-/// The logins of the last minutes.
+/// The logins whose timestamps are still within the allowed clock skew.
 #[derive(Debug, Default)]
 pub struct ReplayCache {
-    /// For each client, its logins with the time in seconds that they carry.
+    /// For each client, the timestamp in seconds and the tag of each of its logins.
     clients: HashMap<Principal, BTreeSet<(u64, Tag)>>,
     count: usize,
-    next_cleaning: Timestamp,
+    next_cleanup: Timestamp,
 }
 
 impl ReplayCache {
-    /// Remembers a login that happened at `time` by the client's clock. Returns false if it's a
-    /// repetition. Older logins than `max_skew` are refused anyway and needn't be remembered.
+    /// Records a login that happened at `time` by the client's clock. Returns false if it's a
+    /// replay. Logins older than `max_skew` are refused anyway, so they are evicted.
     pub(crate) fn insert(
         &mut self,
         client: &Principal,
@@ -34,12 +34,12 @@ impl ReplayCache {
         now: Timestamp,
         max_skew: Duration,
     ) -> bool {
-        if now >= self.next_cleaning || self.count >= MAX_LOGINS {
-            self.forget_before(now.saturating_sub(max_skew).as_secs());
-            self.next_cleaning = now + max_skew / 4;
+        if now >= self.next_cleanup || self.count >= MAX_LOGINS {
+            self.evict_before(now.saturating_sub(max_skew).as_secs());
+            self.next_cleanup = now + max_skew / 4;
         }
         if self.count >= MAX_LOGINS {
-            self.forget_half_of_the_busiest();
+            self.evict_from_busiest_client();
         }
         let logins = match self.clients.get_mut(client) {
             Some(logins) => logins,
@@ -50,7 +50,7 @@ impl ReplayCache {
         is_new
     }
 
-    fn forget_before(&mut self, second: u64) {
+    fn evict_before(&mut self, second: u64) {
         self.clients.retain(|_, logins| {
             *logins = logins.split_off(&(second, Tag::default()));
             !logins.is_empty()
@@ -58,8 +58,9 @@ impl ReplayCache {
         self.count = self.clients.values().map(BTreeSet::len).sum();
     }
 
-    /// A client that floods the cache only loses its own protection.
-    fn forget_half_of_the_busiest(&mut self) {
+    /// Evicts the older half of the logins of the client that has the most. That way, a client that
+    /// floods the cache only weakens its own replay protection.
+    fn evict_from_busiest_client(&mut self) {
         let busiest = self.clients.values_mut().max_by_key(|logins| logins.len());
         if let Some(logins) = busiest {
             let half = logins.len().div_ceil(2);

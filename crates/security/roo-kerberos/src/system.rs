@@ -1,5 +1,6 @@
-//! This machine's Kerberos: `krb5.conf`, credential caches, and connections to KDCs. This is the only
-//! module with I/O, which blocks for at most 3 s at a time.
+//! The I/O for Kerberos: reads `krb5.conf`, keytabs and credential caches, and talks to KDCs. No
+//! other module of this crate does I/O. Calls block, with a timeout of 3 s for each socket
+//! operation.
 
 use std::env;
 use std::fs::{self, File};
@@ -13,7 +14,7 @@ use thiserror::Error;
 use crate::Timestamp;
 use crate::credential_cache::{CredentialCache, InvalidCache};
 use crate::initiator::Credential;
-use crate::key_tab::{KeyTab, KeyTabError};
+use crate::keytab::{Keytab, KeytabError};
 use crate::krb5_conf::{Include, Krb5Conf};
 use crate::login::{LoginError, log_in, service_ticket};
 use crate::principal::Principal;
@@ -23,7 +24,7 @@ use crate::random::Random;
 const TIMEOUT: Duration = Duration::from_secs(3);
 
 /// Maximum size of files.
-const MAX_FILE: u64 = 4 * 1024 * 1024;
+const MAX_FILE_BYTES: u64 = 4 * 1024 * 1024;
 
 /// Maximum size of a KDC's answer.
 const MAX_REPLY_BYTES: usize = 256 * 1024;
@@ -49,11 +50,11 @@ pub enum SystemError {
     },
     /// A file has no usable key.
     #[error("{}: {error}", .path.display())]
-    KeyTab {
+    Keytab {
         /// The file.
         path: PathBuf,
         /// The reason.
-        error: KeyTabError,
+        error: KeytabError,
     },
     /// The credential cache isn't a file.
     #[error(
@@ -78,7 +79,7 @@ pub enum Source {
     /// `kinit` has put them into this credential cache.
     Cache(PathBuf),
     /// The client logs in with a keytab.
-    KeyTab {
+    Keytab {
         /// The file.
         path: PathBuf,
         /// The client's name.
@@ -93,9 +94,9 @@ pub enum Source {
 pub fn read_file(path: &Path) -> io::Result<Vec<u8>> {
     let mut bytes = Vec::new();
     let count = File::open(path)?
-        .take(MAX_FILE + 1)
+        .take(MAX_FILE_BYTES + 1)
         .read_to_end(&mut bytes)?;
-    if count as u64 > MAX_FILE {
+    if count as u64 > MAX_FILE_BYTES {
         return Err(io::Error::new(
             io::ErrorKind::FileTooLarge,
             "it's too large",
@@ -108,24 +109,24 @@ pub fn read_file(path: &Path) -> io::Result<Vec<u8>> {
 ///
 /// # Errors
 /// If the file can't be read, or has no usable key of the principal.
-pub fn read_key_tab(path: &Path, principal: &Principal) -> Result<KeyTab, SystemError> {
+pub fn read_keytab(path: &Path, principal: &Principal) -> Result<Keytab, SystemError> {
     let path = path.to_owned();
     let file = match read_file(&path) {
         Ok(file) => file,
         Err(error) => return Err(SystemError::Unreadable { path, error }),
     };
-    let keys = KeyTab::parse(&file).and_then(|keys| keys.of(principal));
-    keys.map_err(|error| SystemError::KeyTab { path, error })
+    let keys = Keytab::parse(&file).and_then(|keys| keys.for_principal(principal));
+    keys.map_err(|error| SystemError::Keytab { path, error })
 }
 
-/// Reads a `krb5.conf`: this one, or else the files in `KRB5_CONFIG`, or else `/etc/krb5.conf`. A
-/// missing file is as good as an empty one.
+/// Reads `krb5.conf` from `path`, or else from the files in `KRB5_CONFIG`, or else from
+/// `/etc/krb5.conf`. A missing file is treated as empty.
 #[must_use]
 pub fn krb5_conf(path: Option<&Path>) -> Krb5Conf {
     let paths = path.map(|path| path.as_os_str().to_owned());
     let paths = paths.or_else(|| env::var_os("KRB5_CONFIG"));
     let paths = paths.filter(|paths| !paths.is_empty());
-    // On Windows, any user could create that file.
+    // No default on Windows, where any user could create `/etc/krb5.conf`.
     let paths = paths.or_else(|| cfg!(unix).then(|| "/etc/krb5.conf".into()));
     let mut conf = Krb5Conf::default();
     for path in paths.iter().flat_map(env::split_paths) {
@@ -149,8 +150,8 @@ fn read_included(include: Include<'_>) -> Vec<String> {
     let Ok(entries) = fs::read_dir(directory) else {
         return Vec::new();
     };
-    // Leave out what package managers and editors leave behind.
-    let is_plain = |name: &str| {
+    // Skip the backup files of package managers and editors.
+    let is_config_file = |name: &str| {
         let is_word = |character: char| character.is_alphanumeric() || "-_".contains(character);
         name.chars().all(is_word) || name.ends_with(".conf") && !name.starts_with('.')
     };
@@ -158,7 +159,7 @@ fn read_included(include: Include<'_>) -> Vec<String> {
     let mut paths: Vec<PathBuf> = paths
         .filter(|path| {
             let name = path.file_name().and_then(|name| name.to_str());
-            name.is_some_and(is_plain)
+            name.is_some_and(is_config_file)
         })
         .collect();
     paths.sort_unstable();
@@ -202,30 +203,36 @@ pub fn ticket(
     let mut send = |realm: &str, request: &[u8]| send(conf, realm, request);
     let realm = service.host().and_then(|host| conf.realm_of_host(host));
     let service = service.clone().or_realm(realm.unwrap_or_default());
-    let start = match source {
+    let granting_ticket = match source {
         Source::Cache(path) => {
             let cache = read_cache(path.clone())?;
             if let Some(credential) = cache.find(&service, now) {
                 return Ok(credential.clone());
             }
             let realm = cache.client.realm();
-            let start = Principal::ticket_service(realm, realm);
-            let start = start.map_err(|_| LoginError::Malformed)?;
-            let start = cache.find(&start, now).cloned();
-            start.ok_or(SystemError::Expired(cache.client))?
+            let granting_ticket = Principal::ticket_service(realm, realm);
+            let granting_ticket = granting_ticket.map_err(|_| LoginError::Malformed)?;
+            let granting_ticket = cache.find(&granting_ticket, now).cloned();
+            granting_ticket.ok_or(SystemError::Expired(cache.client))?
         }
-        Source::KeyTab { path, client } => {
+        Source::Keytab { path, client } => {
             let realm = conf.default_realm.as_deref().unwrap_or_default();
             let client = client.clone().or_realm(realm);
             if client.realm().is_empty() {
                 return Err(SystemError::NoRealm(client));
             }
-            let keys = read_key_tab(path, &client)?;
+            let keys = read_keytab(path, &client)?;
             log_in(&client, &keys, now, random, &mut send)?
         }
     };
-    let service = service.or_realm(start.client.realm());
-    Ok(service_ticket(start, &service, now, random, &mut send)?)
+    let service = service.or_realm(granting_ticket.client.realm());
+    Ok(service_ticket(
+        granting_ticket,
+        &service,
+        now,
+        random,
+        &mut send,
+    )?)
 }
 
 fn read_cache(path: PathBuf) -> Result<CredentialCache, SystemError> {
@@ -237,7 +244,7 @@ fn read_cache(path: PathBuf) -> Result<CredentialCache, SystemError> {
     }
 }
 
-/// Asks one KDC of the realm after another.
+/// Sends a request to each KDC of the realm in turn, until one replies.
 fn send(conf: &Krb5Conf, realm: &str, request: &[u8]) -> Result<Vec<u8>, LoginError> {
     let kdcs = conf.kdcs(realm);
     if kdcs.is_empty() {
@@ -261,10 +268,10 @@ fn send_to_kdc(kdc: &str, request: &[u8]) -> io::Result<Vec<u8>> {
         Some(("tcp", kdc)) => (kdc, true),
         _ => (kdc, false),
     };
-    let mut last = io::Error::new(io::ErrorKind::NotFound, "the name has no address");
+    let mut last_error = io::Error::new(io::ErrorKind::NotFound, "the name has no address");
     for address in addresses(kdc)? {
-        // TCP has no limit for answers. Some old KDCs only listen on UDP.
-        last = match send_tcp(address, request) {
+        // Prefer TCP, which can carry large replies. Some old KDCs only listen on UDP.
+        last_error = match send_tcp(address, request) {
             Ok(reply) => return Ok(reply),
             Err(error) => error,
         };
@@ -272,7 +279,7 @@ fn send_to_kdc(kdc: &str, request: &[u8]) -> io::Result<Vec<u8>> {
             return Ok(reply);
         }
     }
-    Err(last)
+    Err(last_error)
 }
 
 fn addresses(kdc: &str) -> io::Result<Vec<SocketAddr>> {

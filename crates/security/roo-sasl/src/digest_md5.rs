@@ -1,14 +1,14 @@
 //! DIGEST-MD5 (RFC 2831) with `qop=auth`: the connection itself isn't protected, so it needs TLS.
 //!
-//! MD5 is broken, and the RFC is obsolete, but every ZooKeeper client has this mechanism. The server
-//! accepts no renewed login (`nc=00000002`), and neither do Java's servers.
+//! MD5 is broken, and the RFC is obsolete, but every ZooKeeper client has this mechanism. Like
+//! Apache ZooKeeper, the server doesn't support "subsequent authentication" (`nc=00000002`).
 
 mod directives;
 
 use base64::Engine as _;
 use base64::prelude::BASE64_STANDARD;
 use md5::{Digest as _, Md5};
-use roo_kerberos::is_same;
+use roo_kerberos::constant_time_eq;
 
 use crate::mechanism::{ClientResponse, SaslError, Step};
 use crate::users::{Credentials, Users};
@@ -16,8 +16,8 @@ use crate::{Random, Service};
 use directives::{Directives, quoted};
 
 const NONCE_COUNT: &str = "00000001";
-/// Takes the place of an unknown user's password, so that the work is the same for all names.
-const NO_PASSWORD: &str = "no password";
+/// A dummy password for unknown users, so that timing doesn't reveal which users exist.
+const DUMMY_PASSWORD: &str = "no password";
 
 /// Random bytes as text.
 pub(crate) fn nonce(random: &Random) -> String {
@@ -31,7 +31,7 @@ pub(crate) fn challenge(service: Service, nonce: &str) -> String {
 }
 
 /// Everything that both sides hash.
-struct Proof<'a> {
+struct DigestInput<'a> {
     user: &'a str,
     password: &'a str,
     /// In bytes, because its encoding depends on the client.
@@ -44,20 +44,20 @@ struct Proof<'a> {
 }
 
 /// The values that prove that each side knows the password, in hexadecimal digits.
-struct Values {
+struct Digests {
     client: String,
     server: String,
 }
 
-impl Proof<'_> {
-    fn values(&self) -> Values {
-        let (user, password) = (hashed_text(self.user), hashed_text(self.password));
-        let secret = Md5::digest(joined(&[&user, self.realm, &password]));
+impl DigestInput<'_> {
+    fn digests(&self) -> Digests {
+        let (user, password) = (encode_for_hash(self.user), encode_for_hash(self.password));
+        let secret = Md5::digest(join_with_colons(&[&user, self.realm, &password]));
         let mut session = vec![secret.as_slice(), self.nonce, self.cnonce];
         session.extend(self.authzid);
-        let session = hex(&Md5::digest(joined(&session)));
+        let session = hex(&Md5::digest(join_with_colons(&session)));
         let value = |method: &[u8]| {
-            let request = hex(&Md5::digest(joined(&[method, self.uri])));
+            let request = hex(&Md5::digest(join_with_colons(&[method, self.uri])));
             let parts = [
                 session.as_bytes(),
                 self.nonce,
@@ -66,9 +66,9 @@ impl Proof<'_> {
                 b"auth",
                 request.as_bytes(),
             ];
-            hex(&Md5::digest(joined(&parts)))
+            hex(&Md5::digest(join_with_colons(&parts)))
         };
-        Values {
+        Digests {
             client: value(b"AUTHENTICATE"),
             server: value(b""),
         }
@@ -82,14 +82,16 @@ pub(crate) fn verify(
     nonce: &str,
     token: &[u8],
 ) -> Result<Step, SaslError> {
-    let given = Directives::parse(token)?;
-    let is_utf8 = match given.get("charset")? {
+    let received = Directives::parse(token)?;
+    let is_utf8 = match received.get("charset")? {
         None => false,
-        Some(charset) => charset.eq_ignore_ascii_case(b"utf-8") || wrong("charset isn't utf-8")?,
+        Some(charset) => {
+            charset.eq_ignore_ascii_case(b"utf-8") || malformed("charset isn't utf-8")?
+        }
     };
-    let user = decode(given.require("username")?, is_utf8)?;
-    let realm = given.require("realm")?;
-    let uri = given.require("digest-uri")?;
+    let user = decode(received.require("username")?, is_utf8)?;
+    let realm = received.require("realm")?;
+    let uri = received.require("digest-uri")?;
     let expected = format!("{}/{}", service.protocol, service.realm);
     let conditions = [
         (realm == service.realm.as_bytes(), "unknown realm"),
@@ -98,15 +100,15 @@ pub(crate) fn verify(
             "digest-uri names another service",
         ),
         (
-            given.require("nonce")? == nonce.as_bytes(),
+            received.require("nonce")? == nonce.as_bytes(),
             "nonce isn't the server's",
         ),
         (
-            given.require("nc")? == NONCE_COUNT.as_bytes(),
+            received.require("nc")? == NONCE_COUNT.as_bytes(),
             "nc isn't 00000001",
         ),
         (
-            given.get("qop")?.is_none_or(|qop| qop == b"auth"),
+            received.get("qop")?.is_none_or(|qop| qop == b"auth"),
             "qop isn't auth",
         ),
     ];
@@ -114,18 +116,18 @@ pub(crate) fn verify(
         return Err(SaslError::Malformed(problem));
     }
     let password = users.password(&user);
-    let values = Proof {
+    let values = DigestInput {
         user: &user,
-        password: password.unwrap_or(NO_PASSWORD),
+        password: password.unwrap_or(DUMMY_PASSWORD),
         realm,
         nonce: nonce.as_bytes(),
-        cnonce: given.require("cnonce")?,
-        authzid: given.get("authzid")?.filter(|name| !name.is_empty()),
+        cnonce: received.require("cnonce")?,
+        authzid: received.get("authzid")?.filter(|name| !name.is_empty()),
         uri,
     }
-    .values();
-    let is_right = is_same(values.client.as_bytes(), given.require("response")?);
-    match (password, is_right) {
+    .digests();
+    let is_valid = constant_time_eq(values.client.as_bytes(), received.require("response")?);
+    match (password, is_valid) {
         (None, _) => Err(SaslError::UnknownUser(user)),
         (Some(_), false) => Err(SaslError::WrongPassword(user)),
         (Some(_), true) => Ok(Step::Done {
@@ -142,24 +144,27 @@ pub(crate) fn respond(
     cnonce: &str,
     challenge: &[u8],
 ) -> Result<ClientResponse, SaslError> {
-    let given = Directives::parse(challenge)?;
-    if given.require("algorithm")? != b"md5-sess" {
-        return wrong("algorithm isn't md5-sess");
+    let received = Directives::parse(challenge)?;
+    if received.require("algorithm")? != b"md5-sess" {
+        return malformed("algorithm isn't md5-sess");
     }
     let offers_auth = |qop: &[u8]| {
         let mut offers = qop.split(|byte| *byte == b',');
         offers.any(|offer| offer.trim_ascii() == b"auth")
     };
-    if !given.get("qop")?.is_none_or(offers_auth) {
-        return wrong("the server doesn't offer qop=auth");
+    if !received.get("qop")?.is_none_or(offers_auth) {
+        return malformed("the server doesn't offer qop=auth");
     }
-    // Without it, the server expects another encoding.
-    if given.get("charset")?.is_none() && !credentials.user.is_ascii() {
-        return wrong("the server doesn't support UTF-8");
+    // Without the `charset` directive, the server expects ISO 8859-1 and not UTF-8.
+    if received.get("charset")?.is_none() && !credentials.user.is_ascii() {
+        return malformed("the server doesn't support UTF-8");
     }
-    let (nonce, realm) = (given.require("nonce")?, given.first("realm").unwrap_or(b""));
+    let (nonce, realm) = (
+        received.require("nonce")?,
+        received.first("realm").unwrap_or(b""),
+    );
     let uri = format!("{}/{}", service.protocol, service.realm);
-    let values = Proof {
+    let values = DigestInput {
         user: &credentials.user,
         password: &credentials.password,
         realm,
@@ -168,9 +173,9 @@ pub(crate) fn respond(
         authzid: None,
         uri: uri.as_bytes(),
     }
-    .values();
+    .digests();
     let mut token = Vec::new();
-    if given.get("charset")?.is_some() {
+    if received.get("charset")?.is_some() {
         token.extend(b"charset=utf-8,");
     }
     token.extend(b"username=");
@@ -190,7 +195,7 @@ pub(crate) fn respond(
     })
 }
 
-fn wrong<T>(problem: &'static str) -> Result<T, SaslError> {
+fn malformed<T>(problem: &'static str) -> Result<T, SaslError> {
     Err(SaslError::Malformed(problem))
 }
 
@@ -203,14 +208,14 @@ fn decode(name: &[u8], is_utf8: bool) -> Result<String, SaslError> {
     Ok(name.to_owned())
 }
 
-/// Names and passwords are hashed in ISO 8859-1 if it has all their characters, else in UTF-8.
-fn hashed_text(text: &str) -> Vec<u8> {
+/// Encodes a name or password for hashing: in ISO 8859-1 if possible, otherwise in UTF-8.
+fn encode_for_hash(text: &str) -> Vec<u8> {
     let bytes = text.chars().map(|c| u8::try_from(u32::from(c)));
     let bytes: Result<Vec<u8>, _> = bytes.collect();
     bytes.unwrap_or_else(|_| text.as_bytes().to_vec())
 }
 
-fn joined(parts: &[&[u8]]) -> Vec<u8> {
+fn join_with_colons(parts: &[&[u8]]) -> Vec<u8> {
     parts.join(&b':')
 }
 

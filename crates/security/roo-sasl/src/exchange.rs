@@ -1,10 +1,11 @@
-//! Both sides of an exchange. The server learns the mechanism from the client's first token.
+//! The state machines for the server's and the client's side of a SASL exchange. The server detects
+//! the mechanism from the client's first token.
 
 use std::sync::Arc;
 use std::time::Duration;
 
+use roo_kerberos::constant_time_eq;
 use roo_kerberos::initiator::Credential;
-use roo_kerberos::is_same;
 
 use crate::digest_md5;
 use crate::gssapi::{self, Kerberos};
@@ -13,7 +14,7 @@ use crate::scram;
 use crate::users::{Credentials, Users};
 use crate::{Random, Service};
 
-/// Maximum size of a token with a name and a proof, as in RFC 2831.
+/// Maximum size in bytes of a token, except for one with a Kerberos ticket. From RFC 2831.
 const MAX_TOKEN: usize = 4096;
 
 /// What all exchanges of a server have in common.
@@ -26,7 +27,9 @@ pub struct SaslServer {
 }
 
 impl SaslServer {
-    /// Users log in to `service` with their passwords. `random` hides which users exist.
+    /// Creates a server at which `users` log in to `service` with their passwords. `random` is the
+    /// secret from which SCRAM salts are derived, also for unknown users, so that a salt doesn't
+    /// reveal whether a user exists.
     #[must_use]
     pub fn new(service: Service, users: Users, random: Random) -> Self {
         let scram = scram::Keys::new(random);
@@ -47,8 +50,8 @@ impl SaslServer {
         }
     }
 
-    /// Derives keys for SCRAM-SHA-256 from all passwords, which takes milliseconds for each. Without
-    /// this, the first client with that mechanism waits for it.
+    /// Precomputes the SCRAM-SHA-256 keys of all users, which takes milliseconds per user.
+    /// Otherwise this happens during the first SCRAM login.
     pub fn prepare(&self) {
         self.scram.prepare(&self.users);
     }
@@ -79,7 +82,7 @@ enum ServerState {
 }
 
 impl ServerExchange {
-    /// Waits for a client's first token.
+    /// Creates an exchange that expects the client's first token.
     #[must_use]
     pub fn new(server: Arc<SaslServer>, random: Random) -> Self {
         Self {
@@ -90,9 +93,9 @@ impl ServerExchange {
         }
     }
 
-    /// Sets the time since 1970, without which no Kerberos ticket is valid.
+    /// Sets the current time since the Unix epoch. Required for validating Kerberos tickets.
     #[must_use]
-    pub fn at(self, now: Duration) -> Self {
+    pub fn with_time(self, now: Duration) -> Self {
         Self { now, ..self }
     }
 
@@ -173,9 +176,11 @@ pub struct ClientExchange {
 enum ClientState {
     StartDigestMd5(Service),
     DigestMd5(Service),
+    /// Awaits the server's final DIGEST-MD5 token, which must equal this string.
     DigestMd5Proof(String),
     StartScram,
     Scram,
+    /// Awaits the server's final SCRAM token, which must equal this string.
     ScramProof(String),
     Gssapi(Box<gssapi::ClientLogin>),
     Over,
@@ -217,8 +222,8 @@ impl ClientExchange {
         }
     }
 
-    /// Answers a server's token. The exchange begins with an empty one, which makes the client's
-    /// first token.
+    /// Processes a token from the server. Pass an empty token first, to get the client's initial
+    /// token.
     ///
     /// # Errors
     /// When the exchange has failed. It can't be continued.
@@ -259,7 +264,7 @@ impl ClientExchange {
     }
 
     fn finish(&self, expected: &str, token: &[u8]) -> Result<Step, SaslError> {
-        if !is_same(expected.as_bytes(), token) {
+        if !constant_time_eq(expected.as_bytes(), token) {
             return Err(SaslError::UnprovenServer);
         }
         Ok(Step::Done {

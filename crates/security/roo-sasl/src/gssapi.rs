@@ -1,5 +1,6 @@
-//! GSSAPI (RFC 4752): a login with Kerberos, then a signed message in each direction that chooses
-//! how to protect the data that follows. Only "not at all" is offered, as by Apache's server.
+//! The SASL mechanism GSSAPI (RFC 4752): a Kerberos login, then one signed message in each
+//! direction that negotiates a security layer. Like Apache ZooKeeper, the server only offers "no
+//! security layer".
 
 use std::time::Duration;
 
@@ -11,30 +12,30 @@ use roo_kerberos::random::Random as Generator;
 use crate::principal::NameRules;
 use crate::{Random, SaslError, Step};
 
-/// "Not at all" among the kinds of protection.
-const NO_PROTECTION: u8 = 1;
-/// The server's offer, with the largest message that it would accept.
-const OFFER: &[u8] = &[NO_PROTECTION, 1, 0, 0];
+/// The bit for "no security layer" in the mask of layers.
+const NO_SECURITY_LAYER: u8 = 1;
+/// The server's offer: the mask of security layers, then the maximum message size in three bytes.
+const OFFER: &[u8] = &[NO_SECURITY_LAYER, 1, 0, 0];
 
 /// How clients log in with Kerberos.
 #[derive(Debug)]
 pub struct Kerberos {
-    /// Checks their tickets.
+    /// Verifies the clients' tickets.
     pub acceptor: Acceptor,
-    /// Makes names of their principals.
+    /// Maps the clients' principals to user names.
     pub names: NameRules,
 }
 
-/// A client whose ticket is valid.
+/// The server's state after it has accepted a client's ticket.
 #[derive(Debug)]
 pub(crate) struct ServerLogin {
     name: String,
     context: Context,
-    has_offered: bool,
+    has_sent_offer: bool,
 }
 
 impl Kerberos {
-    /// Checks a client's ticket. Returns the answer, too.
+    /// Verifies a client's ticket. Returns the state of the login, and the token to send back.
     pub(crate) fn start(
         &self,
         token: &[u8],
@@ -47,7 +48,7 @@ impl Kerberos {
         let mut login = ServerLogin {
             name: self.names.name(&accepted.client.to_string()),
             context: accepted.context,
-            has_offered: accepted.reply.is_none(),
+            has_sent_offer: accepted.reply.is_none(),
         };
         let reply = match accepted.reply {
             Some(reply) => reply,
@@ -58,20 +59,21 @@ impl Kerberos {
 }
 
 impl ServerLogin {
-    /// Returns nothing if this was the last token.
+    /// Processes a client's token. Returns the next state (`None` once the login is done) and the
+    /// step.
     pub(crate) fn step(mut self, token: &[u8]) -> Result<(Option<Self>, Step), SaslError> {
-        if !self.has_offered {
+        if !self.has_sent_offer {
             if !token.is_empty() {
                 return Err(SaslError::Malformed("expected an empty token"));
             }
-            self.has_offered = true;
+            self.has_sent_offer = true;
             let offer = self.context.wrap(OFFER);
             return Ok((Some(self), Step::Continue(offer)));
         }
         let choice = self.context.unwrap(token)?;
-        // The size of messages and a name follow. Apache's server ignores that name, too: the
-        // client is who the ticket says.
-        if choice.len() < OFFER.len() || choice.first() != Some(&NO_PROTECTION) {
+        // The chosen layer is followed by a maximum message size and an authorization id. Like
+        // Apache ZooKeeper, ignore that id: the identity comes from the ticket.
+        if choice.len() < OFFER.len() || choice.first() != Some(&NO_SECURITY_LAYER) {
             return Err(SaslError::Malformed("the client wants to protect its data"));
         }
         let step = Step::Done {
@@ -82,16 +84,20 @@ impl ServerLogin {
     }
 }
 
-/// A client that logs in.
+/// The client's state during a login.
 #[derive(Debug)]
 pub(crate) enum ClientLogin {
+    /// Nothing has been sent. Contains the ticket, and the current time since the Unix epoch.
     Start(Credential, Duration),
+    /// Awaits the server's AP-REP.
     Initiated(Initiator),
+    /// Awaits the server's offer of security layers.
     Ready(Context),
 }
 
 impl ClientLogin {
-    /// Answers a token of the server. `name` is the client's principal.
+    /// Answers a token of the server. `name` is the client's principal. Returns the next state
+    /// (`None` once the login is done) and the step.
     pub(crate) fn step(
         self,
         name: &str,
@@ -107,10 +113,13 @@ impl ClientLogin {
             Self::Initiated(initiator) => (Self::Ready(initiator.finish(token)?), Vec::new()),
             Self::Ready(mut context) => {
                 let offer = context.unwrap(token)?;
-                if offer.first().is_none_or(|kinds| kinds & NO_PROTECTION == 0) {
+                if offer
+                    .first()
+                    .is_none_or(|layers| layers & NO_SECURITY_LAYER == 0)
+                {
                     return Err(SaslError::Malformed("the server wants to protect the data"));
                 }
-                let choice = [&[NO_PROTECTION, 0, 0, 0], name.as_bytes()].concat();
+                let choice = [&[NO_SECURITY_LAYER, 0, 0, 0], name.as_bytes()].concat();
                 let step = Step::Done {
                     token: Some(context.wrap(&choice)),
                     identity: name.to_owned(),

@@ -1,4 +1,4 @@
-//! JAAS files, in which Java programs keep their logins:
+//! Parses JAAS files, in which Java programs configure their credentials:
 //!
 //! ```text
 //! Server {
@@ -7,9 +7,9 @@
 //! };
 //! ```
 //!
-//! A file is valid here if Java accepts it, so the errors of people who write such files are found
-//! on both. Java ignores the flag (`required`), since each section usually has a single module, and
-//! so does this module.
+//! The parser accepts the same syntax as Java, so that a file works with both RooKeeper and Apache
+//! ZooKeeper. The control flag (`required`) must be valid, but is otherwise ignored: a section
+//! usually has a single login module.
 
 mod tokens;
 
@@ -165,7 +165,7 @@ struct Parser<'t> {
 
 impl Parser<'_> {
     fn fail<T>(&self, problem: String) -> Result<T, JaasError> {
-        let hint = match self.tokens.slash() {
+        let hint = match self.tokens.single_slash_line() {
             Some(line) => format!(
                 " (a single / in line {line} begins a comment: write names and values with / in \
                  quotes)"
@@ -215,7 +215,10 @@ impl Parser<'_> {
                 other => return self.expected("a login module or '}'", &other),
             };
             let flag = self.text("a flag such as \"required\"")?;
-            if !FLAGS.iter().any(|known| flag.eq_ignore_ascii_case(known)) {
+            if !FLAGS
+                .iter()
+                .any(|valid_flag| flag.eq_ignore_ascii_case(valid_flag))
+            {
                 return self.fail(format!("{flag:?} isn't a flag: use {}", FLAGS.join(", ")));
             }
             let options = self.options()?;
@@ -241,10 +244,11 @@ impl Parser<'_> {
     }
 }
 
-/// Replaces `${name}` by the property's value, and `${/}` by a slash. `${{name}}` stays.
+/// Replaces `${name}` by the property's value, and `${/}` by a slash. `${{name}}` is left
+/// unchanged.
 ///
 /// # Errors
-/// When a property is unknown, or nothing is left.
+/// If a property is unknown, or a non-empty value expands to an empty string.
 pub fn expand(value: &str, property: Property<'_>) -> Result<String, String> {
     let mut out = String::new();
     let mut rest = value;

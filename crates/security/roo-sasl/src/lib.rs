@@ -1,7 +1,6 @@
-//! SASL, by which clients prove who they are to a server, and the servers of an ensemble to each
-//! other.
+//! SASL authentication, of clients to a server and between the servers of an ensemble.
 //!
-//! This crate does no I/O: it turns the token of one side into the token of the other. Random
+//! This crate does no I/O: it takes a received token and returns the token to send back. Random
 //! numbers and the time are arguments. The modules, in reading order:
 //!
 //! - [`exchange`][]: both sides of an exchange, whatever the mechanism
@@ -9,8 +8,8 @@
 //! - [`users`][]: names and passwords
 //! - `digest_md5` and `scram`: the mechanisms DIGEST-MD5 and SCRAM-SHA-256
 //! - [`gssapi`][]: the mechanism GSSAPI, which is Kerberos
-//! - [`jaas`][]: the files in which Java programs keep their logins
-//! - [`principal`][]: names of users made from Kerberos principals
+//! - [`jaas`][]: parses Java's JAAS configuration files
+//! - [`principal`][]: maps Kerberos principals to user names
 
 #![warn(missing_docs)]
 #![forbid(unsafe_code)]

@@ -1,4 +1,4 @@
-//! What all mechanisms have in common: their steps and their errors.
+//! The types that all SASL mechanisms share: the result of a step, and the errors.
 
 use std::fmt;
 
@@ -7,14 +7,14 @@ use roo_kerberos::context::UnwrapError;
 use roo_kerberos::initiator::InitiateError;
 use thiserror::Error;
 
-/// What follows from a token.
+/// The result of processing a token from the other side.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Step {
     /// Send this token and wait for the answer.
     Continue(Vec<u8>),
-    /// The other side has proved itself.
+    /// Authentication has succeeded.
     Done {
-        /// Send this last token.
+        /// A final token to send, if any.
         token: Option<Vec<u8>>,
         /// The authenticated user. It never depends on a name that the client only claims.
         identity: String,
@@ -69,12 +69,12 @@ pub enum Mechanism {
 }
 
 impl Mechanism {
-    /// The mechanism that begins with this token. Each one has a different beginning.
+    /// Detects the mechanism from the first byte of a client's first token.
     #[must_use]
     pub fn of_first_token(token: &[u8]) -> Option<Self> {
         match token {
             [] => Some(Self::DigestMd5),
-            // A constructed ASN.1 value of the class "application".
+            // The ASN.1 tag `[APPLICATION 0]`, with which a GSS-API token begins.
             [0x60, ..] => Some(Self::Gssapi),
             [b'n' | b'y' | b'p', ..] => Some(Self::ScramSha256),
             _ => None,
@@ -95,6 +95,6 @@ impl fmt::Display for Mechanism {
 /// A client's response to a challenge.
 pub(crate) struct ClientResponse {
     pub(crate) token: Vec<u8>,
-    /// The token with which the server must prove itself.
+    /// The final token that the server must send to authenticate itself.
     pub(crate) expected: String,
 }

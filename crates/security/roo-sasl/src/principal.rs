@@ -1,13 +1,14 @@
-//! Names of users made from Kerberos principals, such as `bob/host1@EXAMPLE.COM`, by the rules that
+//! Maps Kerberos principals, such as `bob/host1@EXAMPLE.COM`, to user names, by the rules that
 //! Hadoop calls `auth_to_local`:
 //!
 //! ```text
 //! RULE:[2:$1@$0](.*@EXAMPLE.COM)s/@.*// DEFAULT
 //! ```
 //!
-//! A rule applies to principals with this number of components (2), and makes a text of them: `$0`
-//! is the realm. If the whole text matches the pattern in brackets, a replacement as in `sed`
-//! follows. `DEFAULT` takes the first component if the realm is the server's own.
+//! This rule applies to principals with 2 components, and formats them as `$1@$0`, where `$0` is
+//! the realm and `$1` the first component. If the whole result matches the regular expression in
+//! parentheses, the `sed`-style substitution is applied. `DEFAULT` takes the first component if the
+//! realm is the server's own.
 
 use regex_lite::{Captures, Regex};
 use thiserror::Error;
@@ -16,7 +17,7 @@ use thiserror::Error;
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
 #[error("invalid rule {rule:?}: {problem}")]
 pub struct RuleError {
-    /// The rule and everything behind it.
+    /// The text of the rules, from the invalid one to the end.
     pub rule: String,
     /// What is wrong.
     pub problem: String,
@@ -29,9 +30,9 @@ pub struct NameRules {
     pub rules: Vec<Rule>,
     /// The server's own realm, or an empty text.
     pub realm: String,
-    /// Whether names lose the second component of the principal.
+    /// Whether the host, the principal's second component, is left out of the user name.
     pub removes_host: bool,
-    /// Whether names lose the realm.
+    /// Whether the realm is left out of the user name.
     pub removes_realm: bool,
 }
 
@@ -57,7 +58,7 @@ pub struct Pattern {
 struct Replacement {
     from: Regex,
     to: Vec<Part>,
-    everywhere: bool,
+    is_global: bool,
 }
 
 /// A piece of a text with references such as `$1`.
@@ -90,13 +91,13 @@ pub fn parse_rules(text: &str) -> Result<Vec<Rule>, RuleError> {
 }
 
 fn parse_pattern(text: &str) -> Result<(Pattern, &str), String> {
-    let shape = "expected DEFAULT or RULE:[N:FORMAT](PATTERN)s/FROM/TO/";
-    let rest = text.strip_prefix("RULE:[").ok_or(shape)?;
-    let (components, rest) = rest.split_once(':').ok_or(shape)?;
+    let syntax_error = "expected DEFAULT or RULE:[N:FORMAT](PATTERN)s/FROM/TO/";
+    let rest = text.strip_prefix("RULE:[").ok_or(syntax_error)?;
+    let (components, rest) = rest.split_once(':').ok_or(syntax_error)?;
     let components = components
         .parse()
         .map_err(|_| format!("{components:?} isn't a number of components"))?;
-    let (format, mut rest) = rest.split_once(']').ok_or(shape)?;
+    let (format, mut rest) = rest.split_once(']').ok_or(syntax_error)?;
     let format = parts(format, components)?;
     let mut condition = None;
     if let Some(after) = rest.strip_prefix('(') {
@@ -111,13 +112,13 @@ fn parse_pattern(text: &str) -> Result<(Pattern, &str), String> {
         else {
             return Err("the replacement needs three slashes".into());
         };
-        let everywhere = after.starts_with('g');
+        let is_global = after.starts_with('g');
         let from = regex(from)?;
         let to = parts(to, from.captures_len() - 1)?;
         replacement = Some(Replacement {
             from,
             to,
-            everywhere,
+            is_global,
         });
         rest = after.strip_prefix('g').unwrap_or(after);
     }
@@ -134,7 +135,8 @@ fn regex(pattern: &str) -> Result<Regex, String> {
     Regex::new(pattern).map_err(|error| format!("unsupported pattern: {error}"))
 }
 
-/// Splits a text into its references, up to `$last`, and what is between them.
+/// Splits a template into literal text and references such as `$1`. The highest allowed reference
+/// is `last`.
 fn parts(text: &str, last: usize) -> Result<Vec<Part>, String> {
     let mut pieces = text.split('$');
     let mut parts = vec![Part::Text(pieces.next().unwrap_or_default().to_owned())];
@@ -149,7 +151,7 @@ fn parts(text: &str, last: usize) -> Result<Vec<Part>, String> {
     Ok(parts)
 }
 
-fn fill<'v>(parts: &'v [Part], value: impl Fn(usize) -> &'v str) -> String {
+fn expand_template<'v>(parts: &'v [Part], value: impl Fn(usize) -> &'v str) -> String {
     let text = parts.iter().map(|part| match part {
         Part::Text(text) => text.as_str(),
         Part::Reference(number) => value(*number),
@@ -166,14 +168,14 @@ impl Pattern {
             0 => realm,
             _ => components.get(number - 1).copied().unwrap_or_default(),
         };
-        let text: String = fill(&self.format, value);
+        let text: String = expand_template(&self.format, value);
         if !self.condition.as_ref().is_none_or(|it| it.is_match(&text)) {
             return None;
         }
         let Some(replacement) = &self.replacement else {
             return Some(text);
         };
-        let new = |found: &Captures<'_>| {
+        let substitute = |found: &Captures<'_>| {
             let part = |part: &Part| match part {
                 Part::Text(text) => text.clone(),
                 Part::Reference(number) => {
@@ -183,8 +185,13 @@ impl Pattern {
             };
             replacement.to.iter().map(part).collect::<String>()
         };
-        let times = usize::from(!replacement.everywhere);
-        Some(replacement.from.replacen(&text, times, new).into_owned())
+        let max_replacements = usize::from(!replacement.is_global);
+        Some(
+            replacement
+                .from
+                .replacen(&text, max_replacements, substitute)
+                .into_owned(),
+        )
     }
 }
 

@@ -10,21 +10,21 @@ use std::sync::OnceLock;
 use base64::Engine as _;
 use base64::prelude::BASE64_STANDARD;
 use hmac::{Hmac, KeyInit as _, Mac as _};
-use roo_kerberos::is_same;
+use roo_kerberos::constant_time_eq;
 use sha2::{Digest as _, Sha256};
 
 use crate::Random;
 use crate::mechanism::{ClientResponse, SaslError, Step};
 use crate::users::{Credentials, Users};
 
-/// How often passwords are hashed. RFC 7677 requires at least this number.
+/// The PBKDF2 iteration count. RFC 7677 requires at least this number.
 const ITERATIONS: u32 = 4096;
 /// Limits the work that a server can ask of a client.
 const MAX_ITERATIONS: u32 = 1_000_000;
 /// Maximum size of a client's first token, which the server keeps until the second.
-const MAX_FIRST: usize = 1024;
-/// Without channel binding and another name to act as.
-const PLAIN_HEADER: &str = "n,,";
+const MAX_CLIENT_FIRST_BYTES: usize = 1024;
+/// The GS2 header for no channel binding and no authorization id.
+const GS2_HEADER: &str = "n,,";
 
 type Hash = [u8; 32];
 
@@ -43,7 +43,7 @@ pub(crate) struct UserKeys {
 }
 
 impl UserKeys {
-    fn of(salted: &Hash) -> Self {
+    fn from_salted_password(salted: &Hash) -> Self {
         Self {
             stored: Sha256::digest(mac(salted, b"Client Key")).into(),
             server: mac(salted, b"Server Key"),
@@ -82,7 +82,8 @@ impl Keys {
         }
     }
 
-    /// The salt of a name, also of unknown ones.
+    /// Derives a user's salt. Unknown users get one too, so that it doesn't reveal which users
+    /// exist.
     fn salt(&self, user: &str) -> Hash {
         mac(&self.secret, user.as_bytes())
     }
@@ -91,8 +92,8 @@ impl Keys {
     pub(crate) fn prepare(&self, users: &Users) -> &BTreeMap<String, UserKeys> {
         self.users.get_or_init(|| {
             let keys_of = |(name, password): (&str, &str)| {
-                let salted = salted(password, &self.salt(name), ITERATIONS);
-                (name.to_owned(), UserKeys::of(&salted))
+                let salted = salt_password(password, &self.salt(name), ITERATIONS);
+                (name.to_owned(), UserKeys::from_salted_password(&salted))
             };
             users.iter().map(keys_of).collect()
         })
@@ -100,7 +101,7 @@ impl Keys {
 
     /// Answers a client's first token.
     pub(crate) fn challenge(&self, random: &Random, token: &[u8]) -> Result<Challenge, SaslError> {
-        if token.len() > MAX_FIRST {
+        if token.len() > MAX_CLIENT_FIRST_BYTES {
             return Err(SaslError::Malformed("it is too long"));
         }
         let token = text(token)?;
@@ -112,8 +113,8 @@ impl Keys {
         }
         let authzid = authzid.unwrap_or_default();
         let mut fields = client_first.split(',');
-        let user = name(field(fields.next(), "n=")?)?;
-        if !authzid.is_empty() && name(field(Some(authzid), "a=")?)? != user {
+        let user = unescape_name(field(fields.next(), "n=")?)?;
+        if !authzid.is_empty() && unescape_name(field(Some(authzid), "a=")?)? != user {
             return Err(SaslError::Malformed("it asks to act as another user"));
         }
         let client_nonce = field(fields.next(), "r=")?;
@@ -147,8 +148,8 @@ impl Keys {
         let proof = decode(proof)?;
         let proof = Hash::try_from(proof.as_slice());
         let proof = proof.map_err(|_| SaslError::Malformed("the proof has the wrong length"))?;
-        let known = self.prepare(users).get(&challenge.user).copied();
-        let keys = known.unwrap_or(UserKeys {
+        let user_keys = self.prepare(users).get(&challenge.user).copied();
+        let keys = user_keys.unwrap_or(UserKeys {
             stored: self.secret,
             server: self.secret,
         });
@@ -157,9 +158,9 @@ impl Keys {
             challenge.client_first, challenge.server_first
         );
         let client_key = xor(proof, mac(&keys.stored, message.as_bytes()));
-        let is_right = is_same(&Sha256::digest(client_key), &keys.stored);
+        let is_valid = constant_time_eq(&Sha256::digest(client_key), &keys.stored);
         let user = challenge.user.clone();
-        match (known, is_right) {
+        match (user_keys, is_valid) {
             (None, _) => Err(SaslError::UnknownUser(user)),
             (Some(_), false) => Err(SaslError::WrongPassword(user)),
             (Some(_), true) => Ok(Step::Done {
@@ -172,7 +173,7 @@ impl Keys {
 
 /// The client's first token.
 pub(crate) fn client_first(credentials: &Credentials, random: &Random) -> String {
-    format!("{PLAIN_HEADER}{}", bare_client_first(credentials, random))
+    format!("{GS2_HEADER}{}", bare_client_first(credentials, random))
 }
 
 fn bare_client_first(credentials: &Credentials, random: &Random) -> String {
@@ -196,10 +197,10 @@ pub(crate) fn respond(
     if !nonce.starts_with(&BASE64_STANDARD.encode(random)) {
         return Err(SaslError::Malformed("the nonce isn't the client's"));
     }
-    let salted = salted(&credentials.password, &salt, iterations);
+    let salted = salt_password(&credentials.password, &salt, iterations);
     let client_key = mac(&salted, b"Client Key");
-    let keys = UserKeys::of(&salted);
-    let signed = format!("c={},r={nonce}", BASE64_STANDARD.encode(PLAIN_HEADER));
+    let keys = UserKeys::from_salted_password(&salted);
+    let signed = format!("c={},r={nonce}", BASE64_STANDARD.encode(GS2_HEADER));
     let client_first = bare_client_first(credentials, random);
     let message = format!("{client_first},{server_first},{signed}");
     let proof = xor(client_key, mac(&keys.stored, message.as_bytes()));
@@ -229,7 +230,7 @@ fn field<'t>(field: Option<&'t str>, prefix: &str) -> Result<&'t str, SaslError>
 }
 
 /// Reads a name, in which commas and equals signs are escaped.
-fn name(text: &str) -> Result<String, SaslError> {
+fn unescape_name(text: &str) -> Result<String, SaslError> {
     let mut parts = text.split('=');
     let mut name = parts.next().unwrap_or_default().to_owned();
     for part in parts {
@@ -244,12 +245,12 @@ fn name(text: &str) -> Result<String, SaslError> {
     Ok(name)
 }
 
-fn keyed(key: &[u8]) -> Hmac<Sha256> {
+fn new_hmac(key: &[u8]) -> Hmac<Sha256> {
     Hmac::new_from_slice(key).expect("HMAC accepts keys of any length")
 }
 
 fn mac(key: &[u8], message: &[u8]) -> Hash {
-    keyed(key)
+    new_hmac(key)
         .chain_update(message)
         .finalize()
         .into_bytes()
@@ -257,8 +258,8 @@ fn mac(key: &[u8], message: &[u8]) -> Hash {
 }
 
 /// PBKDF2 with one block.
-fn salted(password: &str, salt: &[u8], iterations: u32) -> Hash {
-    let keyed = keyed(password.as_bytes());
+fn salt_password(password: &str, salt: &[u8], iterations: u32) -> Hash {
+    let keyed = new_hmac(password.as_bytes());
     let hash = |message: &[u8]| -> Hash {
         let mac = keyed.clone().chain_update(message);
         mac.finalize().into_bytes().into()

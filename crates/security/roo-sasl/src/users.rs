@@ -1,4 +1,4 @@
-//! Names and passwords. `Debug` never shows a password.
+//! User names and passwords for SASL logins. `Debug` never shows a password.
 
 use std::collections::BTreeMap;
 use std::fmt;

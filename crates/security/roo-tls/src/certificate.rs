@@ -1,4 +1,4 @@
-//! Fields of certificates that rustls doesn't give out.
+//! Reads the fields of X.509 certificates that rustls doesn't expose.
 
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
@@ -36,8 +36,9 @@ pub(crate) fn check_validity(
     }
 }
 
-/// Whether the owner of this certificate may issue others.
-// Compat: C-250 one of X.509 version 1 can't say so, and may just as well belong to a client.
+/// Whether this is a CA certificate that may sign other certificates.
+// Compat: C-250 an X.509 version 1 certificate never counts as a CA: it has no CA flag, and could
+// belong to a client.
 pub(crate) fn is_authority(certificate: &X509Certificate<'_>) -> bool {
     let usage = certificate.key_usage();
     let may_sign = usage.is_ok_and(|usage| usage.is_none_or(|it| it.value.key_cert_sign()));
@@ -46,15 +47,15 @@ pub(crate) fn is_authority(certificate: &X509Certificate<'_>) -> bool {
 
 /// The moment after which the certificate is no longer valid.
 pub(crate) fn expires_at(certificate: &X509Certificate<'_>) -> SystemTime {
-    time(certificate.validity().not_after)
+    to_system_time(certificate.validity().not_after)
 }
 
-pub(crate) fn time(time: ASN1Time) -> SystemTime {
+pub(crate) fn to_system_time(time: ASN1Time) -> SystemTime {
     UNIX_EPOCH + Duration::from_secs(u64::try_from(time.timestamp()).unwrap_or(0))
 }
 
 /// Whether the extended key usage lets this side of a connection use the certificate.
-pub(crate) fn is_for(certificate: &X509Certificate<'_>, side: Side) -> bool {
+pub(crate) fn is_usable_by(certificate: &X509Certificate<'_>, side: Side) -> bool {
     let usage = certificate.extended_key_usage().ok().flatten();
     usage.is_none_or(|usage| match side {
         Side::Client => usage.value.any || usage.value.client_auth,

@@ -1,4 +1,4 @@
-//! Decides whether a certificate is trusted. All ports, clients and `roo cert check` ask here.
+//! Verifies certificate chains against the trust store, for servers, clients and `roo cert check`.
 
 use rustls::CertificateError;
 use rustls::pki_types::{CertificateDer, SignatureVerificationAlgorithm, UnixTime};
@@ -12,7 +12,7 @@ use crate::refusal::{RefusedChain, custom_error, key_problem};
 use crate::settings::Side;
 use crate::trust::{Algorithms, Trust};
 
-/// Checks the certificate of one side of a connection, but not whom it names.
+/// Verifies the chain that `side` has presented. Host names aren't checked here.
 pub(crate) fn verify(
     trust: &Trust,
     algorithms: Algorithms,
@@ -28,23 +28,23 @@ pub(crate) fn verify(
         return check_validity(&parsed, now);
     }
     check_key_usage(&parsed)?;
-    let normal = normalize(leaf, &parsed, Position::Leaf(side));
-    let mut chain = vec![normal.ok_or(CertificateError::BadEncoding)?];
+    let normalized = normalize(leaf, &parsed, Position::Leaf(side));
+    let mut chain = vec![normalized.ok_or(CertificateError::BadEncoding)?];
     let mut issuers = Vec::new();
     for certificate in intermediates.iter().take(MAX_CHAIN) {
-        // Key stores often contain certificates that the chain doesn't need.
+        // Skip unusable certificates: key stores often contain some that the chain doesn't need.
         if let Ok(issuer) = parse(certificate) {
             chain.extend(normalize(certificate, &issuer, Position::Issuer));
             issuers.push(issuer);
         }
     }
     let chain = &chain[..];
-    let wrapped = algorithms.iter();
-    let wrapped: Vec<_> = wrapped
+    let verifiers = algorithms.iter();
+    let verifiers: Vec<_> = verifiers
         .map(|&algorithm| OriginalVerifier { algorithm, chain })
         .collect();
     let certificates: Vec<_> = chain.iter().map(|it| it.certificate.clone()).collect();
-    find_path(trust, &wrapped, side, &certificates, now).map_err(|error| {
+    find_path(trust, &verifiers, side, &certificates, now).map_err(|error| {
         let refused = RefusedChain {
             trust,
             algorithms,
@@ -56,7 +56,7 @@ pub(crate) fn verify(
     })
 }
 
-/// Every cipher suite that rustls has signs with the key.
+/// Checks that the key usage allows signatures, which every cipher suite of rustls needs.
 fn check_key_usage(leaf: &X509Certificate<'_>) -> Result<(), CertificateError> {
     let usage = leaf.key_usage();
     match usage.map_err(|_| CertificateError::BadEncoding)? {
@@ -83,9 +83,9 @@ fn find_path(
         Side::Client => KeyUsage::client_auth(),
         Side::Server => KeyUsage::server_auth(),
     };
-    // With any list, every authority in the chain needs one.
-    let lists: Vec<_> = trust.crls.iter().collect();
-    let revocation = RevocationOptionsBuilder::new(&lists).ok();
+    // If any revocation list is configured, every CA in the chain must have one.
+    let crl_refs: Vec<_> = trust.crls.iter().collect();
+    let revocation = RevocationOptionsBuilder::new(&crl_refs).ok();
     let revocation =
         revocation.map(|it| it.with_expiration_policy(ExpirationPolicy::Enforce).build());
     let (leaf, roots) = (EndEntityCert::try_from(leaf)?, &trust.authorities.roots);

@@ -15,20 +15,20 @@ use crate::subject::subject;
 use crate::trust::Trust;
 use crate::{chain, store};
 
-/// What a handshake would make of a certificate.
+/// Whether a TLS handshake would accept a certificate.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct CheckResult {
-    /// Its owner, as in ACLs.
+    /// The certificate's subject, in the form that ACLs use.
     pub subject: String,
     /// Why it would be refused; `None` if it would be accepted.
     pub refusal: Option<String>,
-    /// About the trust store.
+    /// Warnings about the trust store.
     pub warnings: Vec<Warning>,
 }
 
-/// Checks the certificate in the key store of `settings` against their trust store and revocation
-/// lists: as that of a server if there is a `host`, otherwise as that of a client. The key store
-/// needs no private key.
+/// Checks the certificate in the key store of `settings` against the configured trust store and
+/// revocation lists. It's checked as a server certificate if `host` is given, otherwise as a client
+/// certificate. The key store needs no private key.
 ///
 /// # Errors
 /// When a file can't be used.
@@ -72,9 +72,9 @@ fn leaf<'a>(all: &'a [CertificateDer<'static>]) -> Option<&'a CertificateDer<'st
         .iter()
         .filter_map(|it| Some((it, parse(it).ok()?)))
         .collect();
-    let found = parsed.iter().find(|(own, candidate)| {
-        let mut others = parsed.iter().filter(|(other, _)| other != own);
+    let found = parsed.iter().find(|(der, candidate)| {
+        let mut others = parsed.iter().filter(|(other, _)| other != der);
         !others.any(|(_, other)| other.issuer().as_raw() == candidate.subject().as_raw())
     });
-    found.map(|(own, _)| *own).or(all.first())
+    found.map(|(der, _)| *der).or(all.first())
 }

@@ -1,4 +1,4 @@
-//! The side that connects.
+//! Builds the rustls configuration for outgoing connections.
 
 use std::sync::Arc;
 
@@ -22,13 +22,13 @@ pub type ClientTls = Tls<ClientConfig>;
 impl ClientTls {
     /// Reads all files. The warnings name settings that have no effect.
     pub fn load(settings: TlsSettings) -> Result<(Self, Vec<Warning>), TlsError> {
-        Self::with(settings, Side::Client, build)
+        Self::load_with(settings, Side::Client, build)
     }
 }
 
 fn build(settings: &TlsSettings, files: &Files) -> Result<BuildOutput<ClientConfig>, TlsError> {
     let mut warnings = Vec::new();
-    // Compat: C-161 servers before 3.9 only speak TLS 1.2 by default.
+    // Compat: C-161 also offer TLS 1.2, the only default of Apache ZooKeeper servers before 3.9.
     let offer = offer(settings, &[&TLS12, &TLS13], &mut warnings)?;
     let provider = Arc::new(offer.provider);
     let key_store = files.key_store.as_ref();
@@ -36,7 +36,8 @@ fn build(settings: &TlsSettings, files: &Files) -> Result<BuildOutput<ClientConf
     let identity = identity.transpose()?;
     let trust = Trust::load(settings, files, &mut warnings)?;
     if settings.allows_reverse_lookup && settings.checks_server_names {
-        // Compat: C-166 whoever controls the addresses also controls their reverse names.
+        // Compat: C-166 no reverse DNS lookups: the owner of an address can make them return any
+        // name.
         let text = "reverse lookups aren't supported: connect to a name or an address that's in \
                     the server's certificate";
         warnings.push(Warning::new("allowReverseDnsLookup", text));
@@ -53,7 +54,7 @@ fn build(settings: &TlsSettings, files: &Files) -> Result<BuildOutput<ClientConf
         .and_then(|it| it.key.cert.first().cloned());
     let mut config = match identity {
         Some(identity) => {
-            if !identity.is_for(Side::Client) {
+            if !identity.is_usable_by(Side::Client) {
                 let text = "the certificate isn't valid for clients, so servers that ask for one \
                             will refuse it; name one with the extended key usage clientAuth in \
                             the setting client.keyStore.location with the same prefix";
@@ -64,7 +65,7 @@ fn build(settings: &TlsSettings, files: &Files) -> Result<BuildOutput<ClientConf
         }
         None => builder.with_no_client_auth(),
     };
-    // Servers don't offer it either, see `ServerTls`.
+    // RooKeeper servers don't resume sessions either, because that would skip certificate checks.
     config.resumption = Resumption::disabled();
     Ok(BuildOutput {
         config,

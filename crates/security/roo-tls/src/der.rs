@@ -1,15 +1,16 @@
-//! As much of DER as it takes to look into a store before trying its password, and to write single values.
+//! A minimal reader and writer of ASN.1 DER values, used for inspecting key stores and for
+//! rewriting certificates.
 
 pub(crate) const BOOLEAN: u8 = 0x01;
 pub(crate) const INTEGER: u8 = 0x02;
 pub(crate) const OCTET_STRING: u8 = 0x04;
 pub(crate) const OBJECT_IDENTIFIER: u8 = 0x06;
 pub(crate) const SEQUENCE: u8 = 0x30;
-/// `[0]`, explicit.
+/// The explicit context-specific tag `[0]`.
 pub(crate) const CONTEXT_0: u8 = 0xa0;
 const CONSTRUCTED: u8 = 0x20;
 
-/// How deep [`iterations`] looks.
+/// The maximum nesting depth that [`iterations`] searches.
 const MAX_DEPTH: u32 = 24;
 
 /// Writes a value with this tag, made of these parts.
@@ -19,10 +20,10 @@ pub(crate) fn wrap(tag: u8, parts: &[&[u8]]) -> Vec<u8> {
     if let Ok(short @ ..0x80) = u8::try_from(length) {
         bytes.push(short);
     } else {
-        let digits = length.to_be_bytes().into_iter();
-        let digits: Vec<u8> = digits.skip_while(|digit| *digit == 0).collect();
-        bytes.push(digits.iter().fold(0x80, |first, _| first + 1));
-        bytes.extend(digits);
+        let length_bytes = length.to_be_bytes().into_iter();
+        let length_bytes: Vec<u8> = length_bytes.skip_while(|byte| *byte == 0).collect();
+        bytes.push(length_bytes.iter().fold(0x80, |first, _| first + 1));
+        bytes.extend(length_bytes);
     }
     bytes.extend(parts.iter().copied().flatten());
     bytes
@@ -33,13 +34,13 @@ pub(crate) fn take<'b>(bytes: &mut &'b [u8]) -> Option<(u8, &'b [u8])> {
     let (&[tag, first], mut rest) = bytes.split_first_chunk::<2>()?;
     let mut length = usize::from(first);
     if first >= 0x80 {
-        let (digits, after) = rest.split_at_checked(usize::from(first & 0x7f))?;
-        if digits.is_empty() || digits.len() > 4 {
+        let (length_bytes, after) = rest.split_at_checked(usize::from(first & 0x7f))?;
+        if length_bytes.is_empty() || length_bytes.len() > 4 {
             return None;
         }
-        length = digits
+        length = length_bytes
             .iter()
-            .fold(0, |sum, digit| sum << 8 | usize::from(*digit));
+            .fold(0, |sum, byte| sum << 8 | usize::from(*byte));
         rest = after;
     }
     let (content, rest) = rest.split_at_checked(length)?;
@@ -47,26 +48,26 @@ pub(crate) fn take<'b>(bytes: &mut &'b [u8]) -> Option<(u8, &'b [u8])> {
     Some((tag, content))
 }
 
-/// Adds up the iterations that the password functions in these bytes ask for, as far as nothing is
-/// encrypted. In each of their formats, the number of iterations follows the salt.
+/// Sums the iteration counts of the key derivation functions in the unencrypted parts of a key
+/// store. All of them encode the count as an INTEGER that follows the salt, an OCTET STRING.
 pub(crate) fn iterations(bytes: &[u8]) -> u64 {
-    count(bytes, MAX_DEPTH)
+    sum_iterations(bytes, MAX_DEPTH)
 }
 
-fn count(mut bytes: &[u8], depth: u32) -> u64 {
+fn sum_iterations(mut bytes: &[u8], depth: u32) -> u64 {
     let mut sum = 0_u64;
     let mut after_salt = false;
     while let Some((tag, content)) = take(&mut bytes) {
         if tag == INTEGER && after_salt {
-            let number = content.iter().fold(0_u64, |number, digit| {
-                number.saturating_mul(256).saturating_add(u64::from(*digit))
+            let number = content.iter().fold(0_u64, |number, byte| {
+                number.saturating_mul(256).saturating_add(u64::from(*byte))
             });
             sum = sum.saturating_add(number);
         }
         after_salt = tag == OCTET_STRING;
         // An octet string may contain further values.
         if depth > 0 && (tag & CONSTRUCTED != 0 || after_salt) {
-            sum = sum.saturating_add(count(content, depth - 1));
+            sum = sum.saturating_add(sum_iterations(content, depth - 1));
         }
     }
     sum

@@ -1,8 +1,8 @@
-//! What people want to know about a certificate.
+//! Extracts a summary of a certificate for display: subject, issuer, names and validity.
 
 use x509_parser::extensions::GeneralName;
 
-use crate::certificate::{is_for, parse, time};
+use crate::certificate::{is_usable_by, parse, to_system_time};
 use crate::error::TlsError;
 use crate::names::address;
 use crate::pki::Validity;
@@ -12,7 +12,7 @@ use crate::subject::write_name;
 /// The content of a certificate.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Description {
-    /// Its owner, as in ACLs.
+    /// The certificate's subject, in the form that ACLs use.
     pub subject: String,
     /// The authority that has signed it.
     pub issuer: String,
@@ -49,10 +49,10 @@ pub fn describe(text: &str) -> Result<Description, TlsError> {
         issuer: write_name(parsed.issuer()),
         names: names.collect(),
         is_authority: parsed.is_ca(),
-        is_for_servers: is_for(&parsed, Side::Server),
+        is_for_servers: is_usable_by(&parsed, Side::Server),
         valid: Validity {
-            from: time(parsed.validity().not_before),
-            to: time(parsed.validity().not_after),
+            from: to_system_time(parsed.validity().not_before),
+            to: to_system_time(parsed.validity().not_after),
         },
     })
 }

@@ -1,6 +1,6 @@
-//! What can be wrong with settings and the files that they name.
+//! Errors and warnings about TLS settings, key stores and trust stores.
 
-/// Why there is no TLS configuration.
+/// Why a TLS configuration couldn't be loaded.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("{problem}")]
 pub struct TlsError {
@@ -17,5 +17,5 @@ impl TlsError {
     }
 }
 
-/// The same for a part of the settings that has no effect.
+/// A problem that doesn't prevent loading, such as a setting that has no effect.
 pub type Warning = TlsError;

@@ -1,4 +1,4 @@
-//! Reads the files that the settings name.
+//! Reads the key stores, trust stores, password files and revocation lists in the TLS settings.
 
 use std::fs::File;
 use std::io::Read;
@@ -9,22 +9,24 @@ use aws_lc_rs::digest::{Context, SHA256};
 use crate::error::TlsError;
 use crate::settings::{PasswordSource, Role, Side, StoreSettings, TlsSettings};
 
-/// The longest file that is read. The authorities of a whole system take less than one MiB.
-const MAX_FILE: u64 = 16 << 20;
+/// Maximum size of a file. Even a system's complete CA bundle is smaller than one MiB.
+const MAX_FILE_BYTES: u64 = 16 << 20;
 
-/// RooKeeper's own setting: Apache downloads the lists during each handshake.
+/// The setting for the files with revocation lists. Apache ZooKeeper doesn't have it, because it
+/// downloads the lists during handshakes.
 pub(crate) const CRL_FILES: &str = "crl.files";
 
 /// The contents of all files that settings name.
 pub(crate) struct Files {
     pub(crate) key_store: Option<StoreFile>,
     pub(crate) trust_store: Option<StoreFile>,
+    /// The key store of a server on this machine, whose certificate is trusted directly.
     pub(crate) local_server: Option<StoreFile>,
     /// The lists of revoked certificates.
     pub(crate) crls: Vec<(PathBuf, Vec<u8>)>,
 }
 
-/// A store as it's on disk.
+/// The unparsed content of a key store or trust store, with its password.
 pub(crate) struct StoreFile {
     pub(crate) settings: StoreSettings,
     pub(crate) role: Role,
@@ -40,11 +42,14 @@ impl Files {
         };
         let mut key_store = read(settings.key_store_of(side))?;
         if let Some(store) = &mut key_store
-            && let Some(path) = settings.key_file.clone().or_else(|| store.key_beside())
+            && let Some(path) = settings
+                .key_file
+                .clone()
+                .or_else(|| store.sibling_key_file())
         {
             let key = read_file(&path);
             let key = key.map_err(|problem| TlsError::new(Role::Key.location(), problem))?;
-            // In a PEM file, the order doesn't matter.
+            // Append the key to the certificates: the order of PEM sections doesn't matter.
             store.bytes.push(b'\n');
             store.bytes.extend(key);
         }
@@ -61,6 +66,7 @@ impl Files {
         })
     }
 
+    /// A hash of all contents and passwords, to detect changes.
     pub(crate) fn fingerprint(&self) -> [u8; 32] {
         let mut context = Context::new(&SHA256);
         let mut add = |part: &[u8]| {
@@ -84,8 +90,9 @@ impl Files {
 }
 
 impl StoreFile {
-    /// `NAME.key` for a file `NAME.crt` without a private key, as in the secrets of Kubernetes.
-    fn key_beside(&self) -> Option<PathBuf> {
+    /// If this store is a `NAME.crt` without a private key, the path of `NAME.key`, if that exists.
+    /// Kubernetes secrets have this layout.
+    fn sibling_key_file(&self) -> Option<PathBuf> {
         let path = &self.settings.path;
         let has_key = String::from_utf8_lossy(&self.bytes).contains("PRIVATE KEY-----");
         let key = path.with_extension("key");
@@ -118,13 +125,14 @@ impl StoreFile {
 
 fn read_file(path: &Path) -> Result<Vec<u8>, String> {
     let mut bytes = Vec::new();
-    let read = File::open(path).and_then(|file| file.take(MAX_FILE + 1).read_to_end(&mut bytes));
+    let read =
+        File::open(path).and_then(|file| file.take(MAX_FILE_BYTES + 1).read_to_end(&mut bytes));
     match read {
         Err(error) => Err(format!("cannot read {}: {error}", path.display())),
-        Ok(length) if length as u64 > MAX_FILE => Err(format!(
+        Ok(length) if length as u64 > MAX_FILE_BYTES => Err(format!(
             "cannot read {}: it's larger than {} MiB",
             path.display(),
-            MAX_FILE >> 20
+            MAX_FILE_BYTES >> 20
         )),
         Ok(_) => Ok(bytes),
     }

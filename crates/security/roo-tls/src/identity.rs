@@ -1,10 +1,10 @@
-//! The own certificate, found in a key store.
+//! Loads this side's private key and certificate chain from a key store.
 
 use rustls::crypto::CryptoProvider;
 use rustls::pki_types::CertificateDer;
 use rustls::sign::CertifiedKey;
 
-use crate::certificate::{expires_at, is_for, parse};
+use crate::certificate::{expires_at, is_usable_by, parse};
 use crate::error::{TlsError, Warning};
 use crate::files::StoreFile;
 use crate::reload::Expiry;
@@ -14,7 +14,7 @@ use crate::store::{self, KeyEntry};
 /// The longest chain that is sent or checked.
 pub(crate) const MAX_CHAIN: usize = 10;
 
-/// A private key with its certificate and those of the authorities above it.
+/// A private key with its certificate chain.
 pub(crate) struct Identity {
     pub(crate) key: CertifiedKey,
     pub(crate) expiry: Expiry,
@@ -22,14 +22,14 @@ pub(crate) struct Identity {
 }
 
 impl Identity {
-    /// Whether the other side accepts this certificate from `side`, as far as its usage goes.
-    pub(crate) fn is_for(&self, side: Side) -> bool {
-        let own = self.key.cert.first().and_then(|own| parse(own).ok());
-        own.is_none_or(|own| is_for(&own, side))
+    /// Whether the certificate's extended key usage allows `side` to use it.
+    pub(crate) fn is_usable_by(&self, side: Side) -> bool {
+        let leaf = self.key.cert.first().and_then(|leaf| parse(leaf).ok());
+        leaf.is_none_or(|leaf| is_usable_by(&leaf, side))
     }
 }
 
-/// Reads the own certificate. If there are several, the first one counts.
+/// Loads the identity from a key store. Of several private keys, the first one is used.
 pub(crate) fn load(file: &StoreFile, provider: &CryptoProvider) -> Result<Identity, TlsError> {
     let store = store::read(file)?;
     let path = file.settings.path.display();
@@ -43,7 +43,8 @@ pub(crate) fn load(file: &StoreFile, provider: &CryptoProvider) -> Result<Identi
         let problem = "it contains no private key, only certificates";
         return Err(error(problem.into()));
     };
-    let (key, expiry) = certify(first, file.role.location(), provider).map_err(error)?;
+    let (key, expiry) =
+        build_certified_key(first, file.role.location(), provider).map_err(error)?;
     let mut warnings = Vec::new();
     if !others.is_empty() {
         let name = first.alias.as_deref().unwrap_or("the first");
@@ -58,7 +59,7 @@ pub(crate) fn load(file: &StoreFile, provider: &CryptoProvider) -> Result<Identi
     })
 }
 
-fn certify(
+fn build_certified_key(
     entry: &KeyEntry,
     setting: &'static str,
     provider: &CryptoProvider,
@@ -70,18 +71,18 @@ fn certify(
     let public = key
         .public_key()
         .ok_or("its private key has no public key")?;
-    let mut pool = Vec::new();
+    let mut candidates = Vec::new();
     for certificate in &entry.certificates {
-        pool.push((certificate, parse(certificate)?));
+        candidates.push((certificate, parse(certificate)?));
     }
-    let own = pool
+    let leaf = candidates
         .iter()
         .find(|(_, parsed)| parsed.public_key().raw == public.as_ref())
         .ok_or("none of its certificates belongs to its private key")?;
-    let mut chain = vec![own];
-    // An authority that signed itself isn't sent: whoever trusts it has it.
+    let mut chain = vec![leaf];
+    // Leave out the self-signed root: a peer that trusts it already has it.
     while let Some((_, last)) = chain.last()
-        && let Some(issuer) = pool.iter().find(|(_, next)| {
+        && let Some(issuer) = candidates.iter().find(|(_, next)| {
             next.subject().as_raw() == last.issuer().as_raw()
                 && next.issuer().as_raw() != next.subject().as_raw()
         })
@@ -90,7 +91,7 @@ fn certify(
     {
         chain.push(issuer);
     }
-    let certificate = expires_at(&own.1);
+    let certificate = expires_at(&leaf.1);
     let chain_expiry = chain.iter().map(|(_, parsed)| expires_at(parsed)).min();
     let expiry = Expiry {
         certificate,

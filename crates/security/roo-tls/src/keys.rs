@@ -1,7 +1,8 @@
-//! Parses Java's `ssl.*` keys. They have the same meaning after every prefix: `ssl.`, `ssl.quorum.`,
-//! `metricsProvider.ssl.`, and `zookeeper.ssl.` for clients.
+//! Parses Apache ZooKeeper's `ssl.*` configuration keys. They have the same meaning after every
+//! prefix: `ssl.`, `ssl.quorum.`, `metricsProvider.ssl.`, and `zookeeper.ssl.` for clients.
 //!
-//! The keys for checking host names are left to the caller, because their meaning depends on it.
+//! The caller parses the keys for host name verification, whose meaning depends on the kind of
+//! connection.
 
 use std::path::PathBuf;
 
@@ -14,7 +15,7 @@ pub struct SslKeys {
     pub client_key_store: StoreKeys,
     pub trust_store: StoreKeys,
     server_trust_store: StoreKeys,
-    /// Everything but these stores.
+    /// All settings other than the key stores and trust stores.
     pub other: TlsSettings,
 }
 
@@ -23,7 +24,7 @@ impl SslKeys {
     /// the default, except for `crl` and `ocsp`.
     ///
     /// # Errors
-    /// The values that the key accepts.
+    /// If the value is invalid. The error lists the accepted values.
     pub fn set(&mut self, key: &str, value: &str) -> Result<bool, &'static str> {
         let list = value.split(',').map(str::trim).filter(|it| !it.is_empty());
         let flag = || value.to_ascii_lowercase().parse().or(Err("true or false"));
@@ -45,7 +46,7 @@ impl SslKeys {
         Ok(true)
     }
 
-    /// What the keys amount to.
+    /// Converts the collected configuration keys into settings.
     pub fn into_settings(self) -> TlsSettings {
         TlsSettings {
             key_store: self.key_store.into_settings(),
@@ -57,7 +58,7 @@ impl SslKeys {
     }
 }
 
-/// The keys of one key store or trust store.
+/// The configuration keys of one key store or trust store.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct StoreKeys {
     pub path: Option<PathBuf>,
@@ -67,7 +68,7 @@ pub struct StoreKeys {
 }
 
 impl StoreKeys {
-    /// A file without a password.
+    /// A store at `path`, without a password.
     pub fn at(path: &str) -> Self {
         Self {
             path: Some(path.into()),

@@ -5,14 +5,14 @@
 //!
 //! - `settings`: [`TlsSettings`]; `error`: what can be wrong with them
 //! - `keys`: parses Java's `ssl.*` keys into these settings
-//! - `files`: reads the files that they name; [`store`]: parses key stores and trust stores
-//! - `identity`, `trust` and `suites`: the own certificate, the authorities, the cipher suites
-//! - `chain`: decides whether a certificate is trusted, after `normalize`; `refusal`: says why not
-//! - `verify`: connects that to rustls
-//! - `reload`: a configuration that follows its files
+//! - `files`: reads the configured files; [`store`]: parses key stores and trust stores
+//! - `identity`, `trust` and `suites`: this side's certificate, trusted CAs, cipher suites
+//! - `normalize`, `chain` and `refusal`: prepare and verify certificates, and explain failures
+//! - `verify`: implements rustls's verifier traits with `chain`
+//! - `reload`: rebuilds a configuration when its files change
 //! - `server` and `client`: [`ServerTls`] and [`ClientTls`]
 //! - `certificate`, `der`, `subject`, `names` and `describe`: the contents of a certificate
-//! - `check`: what a handshake would make of a certificate
+//! - `check`: verifies a certificate without a connection
 //! - [`pki`][]: creates authorities and certificates
 
 mod certificate;

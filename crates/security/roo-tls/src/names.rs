@@ -29,19 +29,20 @@ pub fn names(certificate: &CertificateDer<'_>) -> Result<Names, TlsError> {
     Ok(names)
 }
 
-/// What a common name can stand for.
+/// A certificate's common name, interpreted as a host.
 pub(crate) enum Host {
     Name(String),
     Address(IpAddr),
 }
 
-/// The host that the common name stands for, if `subjectAltName` has none. Name constraints apply to
-/// it, so nothing else in a subject may ever be taken for a host.
+/// The subject's common name as a host, if `subjectAltName` has no hosts. This is the only part of
+/// the subject that is checked against a CA's name constraints, so no other part may be used as a
+/// host.
 pub(crate) fn common_name_as_host(parsed: &X509Certificate<'_>) -> Option<Host> {
     if alternative_names(parsed).ok()? != Names::default() {
         return None;
     }
-    // The last one is the most specific.
+    // Of several common names, the last one is the most specific.
     let name = parsed.subject().iter_common_name().last()?.as_str().ok()?;
     if let Ok(address) = name.parse() {
         return Some(Host::Address(address));
@@ -73,12 +74,13 @@ impl Names {
     /// Whether the certificate is valid for this host, a name or an address.
     pub fn matches(&self, host: &str) -> bool {
         if let Ok(address) = host.parse::<IpAddr>() {
-            // An IPv4 address that the certificate writes as IPv6 would evade name constraints.
+            // Don't canonicalise the certificate's addresses: an IPv4-mapped IPv6 address there
+            // would evade a CA's name constraints for IPv4.
             return self.addresses.contains(&address.to_canonical());
         }
         let host = host.trim_end_matches('.');
         let mut hosts = self.hosts.iter();
-        hosts.any(|own| matches_host(own.trim_end_matches('.'), host))
+        hosts.any(|pattern| matches_host(pattern.trim_end_matches('.'), host))
     }
 
     /// All names as text.

@@ -1,8 +1,9 @@
-//! Rewrites certificates that are safe, but that webpki would refuse or check too little.
+//! Rewrites certificates before webpki verifies them: it would otherwise reject some safe ones, and
+//! skip checks that others need.
 //!
-//! webpki follows the rules for public web sites, and private authorities don't. It gets a copy of
-//! each certificate in the form that it expects, and signatures are checked against the original.
-//! See ADR 0036.
+//! webpki enforces the rules for public web sites, which private CAs often don't follow. So it gets
+//! a copy of each certificate in the form that it expects, and signatures are checked against the
+//! original. See ADR 0036.
 
 use std::net::IpAddr;
 
@@ -21,8 +22,9 @@ use crate::settings::Side;
 const SUBJECT_ALT_NAME: &[u8] = b"\x55\x1d\x11";
 const BASIC_CONSTRAINTS: &[u8] = b"\x55\x1d\x13";
 
-/// `certificatePolicies`, `policyMappings` and `inhibitAnyPolicy`. They only matter if somebody
-/// requires a policy. No setting does, and a critical `policyConstraints` is refused.
+/// `certificatePolicies`, `policyMappings` and `inhibitAnyPolicy`. They can be dropped, because no
+/// policy is ever required: there is no setting for it, and a critical `policyConstraints` is
+/// refused.
 const POLICIES: [&[u8]; 3] = [b"\x55\x1d\x20", b"\x55\x1d\x21", b"\x55\x1d\x36"];
 
 /// The serial number, signature algorithm, issuer, validity, subject and public key.
@@ -34,7 +36,7 @@ const IP_ADDRESS: u8 = 0x87;
 /// The place of a certificate in a chain.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Position {
-    /// It belongs to this side of the connection.
+    /// The end-entity certificate of the given side of the connection.
     Leaf(Side),
     Issuer,
 }
@@ -43,9 +45,10 @@ pub(crate) enum Position {
 #[derive(Debug)]
 pub(crate) struct NormalizedCertificate<'c> {
     pub(crate) certificate: CertificateDer<'static>,
-    /// What the signature of `certificate` seems to cover.
+    /// The rewritten `TBSCertificate` (the signed part), which webpki passes to the signature
+    /// check.
     content: Vec<u8>,
-    /// What it really covers.
+    /// The original `TBSCertificate`, which the issuer actually signed.
     original: &'c [u8],
 }
 
@@ -66,7 +69,8 @@ pub(crate) fn normalize<'c>(
     for _ in 0..REQUIRED_FIELDS {
         take(&mut rest)?;
     }
-    // `openssl x509 -req` issues version 1 unless it's given extensions, so most guides do.
+    // webpki requires version 3, but version 1 is common: `openssl x509 -req` issues it unless it's
+    // given extensions.
     let version_3 = wrap(CONTEXT_0, &[&[INTEGER, 1, 2]]);
     let extensions = wrap(SEQUENCE, &[&extensions(parsed, position)?]);
     let extensions = wrap(EXTENSIONS, &[&extensions]);
@@ -80,7 +84,8 @@ pub(crate) fn normalize<'c>(
 }
 
 fn extensions(parsed: &X509Certificate<'_>, position: Position) -> Option<Vec<u8>> {
-    // webpki only compares alternative names with the name constraints of the authorities.
+    // Copy the common name into `subjectAltName`, so that webpki checks it against name
+    // constraints.
     let host = common_name_as_host(parsed).filter(|_| position != Position::Issuer);
     let mut added_name = host.map(|host| match host {
         Host::Name(name) => wrap(DNS_NAME, &[name.as_bytes()]),
@@ -104,7 +109,7 @@ fn extensions(parsed: &X509Certificate<'_>, position: Position) -> Option<Vec<u8
     Some(all)
 }
 
-/// Whether webpki doesn't get to see this extension.
+/// Whether an extension is left out of the normalized certificate.
 pub(crate) fn is_dropped(
     extension: &X509Extension<'_>,
     parsed: &X509Certificate<'_>,
@@ -112,8 +117,9 @@ pub(crate) fn is_dropped(
 ) -> bool {
     let id = extension.oid.as_bytes();
     match (extension.parsed_extension(), position) {
-        // Without this extension, a certificate can be a leaf, but not an issuer. webpki itself
-        // would accept an issuer whose key usage forbids signing certificates.
+        // Keep `basicConstraints` only for an issuer that really is a CA. Without it, webpki
+        // accepts a certificate as a leaf but not as an issuer; with it, webpki would accept an
+        // issuer whose key usage forbids signing certificates.
         _ if id == BASIC_CONSTRAINTS => position != Position::Issuer || !is_authority(parsed),
         (ParsedExtension::ExtendedKeyUsage(usage), _) => usage.any,
         (ParsedExtension::NSCertType(kind), Position::Leaf(Side::Client)) => kind.ssl_client(),
@@ -149,7 +155,8 @@ impl SignatureVerificationAlgorithm for OriginalVerifier<'_> {
         signature: &[u8],
     ) -> Result<(), InvalidSignature> {
         let found = self.chain.iter().find(|it| it.content == message);
-        // Other messages are revocation lists.
+        // A message that isn't one of the certificates is a revocation list, which is checked as it
+        // is.
         let message = found.map_or(message, |it| it.original);
         self.algorithm
             .verify_signature(public_key, message, signature)

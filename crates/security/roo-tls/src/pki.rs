@@ -1,4 +1,4 @@
-//! A small public key infrastructure for people who have none, and for tests.
+//! A minimal certificate authority, for users who don't have one and for tests.
 
 use std::time::{Duration, SystemTime};
 
@@ -31,7 +31,7 @@ pub struct Validity {
 }
 
 impl Validity {
-    /// Starts an hour ago, because clocks differ.
+    /// A period that ends in `days` days. It starts an hour ago, to tolerate clock skew.
     pub fn days(now: SystemTime, days: u32) -> Self {
         Self {
             from: now - Duration::from_secs(3600),
@@ -63,7 +63,7 @@ pub struct Request<'r> {
 /// A certificate with its private key.
 #[derive(Clone)]
 pub struct IssuedCertificate {
-    /// The certificate, followed by those of the authorities below the root.
+    /// The certificate, followed by those of the intermediate CAs, in PEM.
     pub certificates: String,
     /// The private key in PKCS#8.
     pub key: String,
@@ -80,12 +80,12 @@ impl IssuedCertificate {
 pub struct Authority {
     issuer: Issuer<'static, KeyPair>,
     certificate: String,
-    /// What has to follow the certificates that it issues.
+    /// The intermediate CA certificates, in PEM, to append to each issued certificate.
     chain: String,
 }
 
 impl Authority {
-    /// Creates an authority that signs itself.
+    /// Creates a self-signed root CA.
     pub fn create(subject: &str, validity: Validity) -> Result<Self, PkiError> {
         let key = new_key()?;
         let params = authority_params(subject, validity)?;
@@ -107,7 +107,7 @@ impl Authority {
         })
     }
 
-    /// Creates an authority below this one.
+    /// Creates an intermediate CA that is signed by this one.
     pub fn intermediate(&self, subject: &str, validity: Validity) -> Result<Self, PkiError> {
         let key = new_key()?;
         let params = authority_params(subject, validity)?;
@@ -144,7 +144,7 @@ impl Authority {
         })
     }
 
-    /// Issues a certificate for a client, who is known by the subject.
+    /// Issues a client certificate. Its subject is the client's identity.
     pub fn client(&self, subject: &str, validity: Validity) -> Result<IssuedCertificate, PkiError> {
         self.issue(&Request {
             subject,
@@ -154,12 +154,12 @@ impl Authority {
         })
     }
 
-    /// Issues any certificate.
+    /// Issues a certificate as described by `request`, with a new private key.
     pub fn issue(&self, request: &Request<'_>) -> Result<IssuedCertificate, PkiError> {
         let key = new_key()?;
         let names: Vec<String> = request.names.iter().copied().map(str::to_owned).collect();
         let mut params = CertificateParams::new(names)?;
-        describe(&mut params, request.subject, request.validity)?;
+        set_common_fields(&mut params, request.subject, request.validity)?;
         params.key_usages = vec![KeyUsagePurpose::DigitalSignature];
         params.extended_key_usages = match request.usage {
             Usage::Server => vec![
@@ -206,20 +206,20 @@ impl Authority {
     }
 }
 
-/// P-256 makes handshakes several times cheaper than rcgen's default, P-384.
+/// Generates a P-256 key, which makes handshakes several times cheaper than P-384.
 fn new_key() -> Result<KeyPair, rcgen::Error> {
     KeyPair::generate_for(&PKCS_ECDSA_P256_SHA256)
 }
 
 fn authority_params(subject: &str, validity: Validity) -> Result<CertificateParams, PkiError> {
     let mut params = CertificateParams::default();
-    describe(&mut params, subject, validity)?;
+    set_common_fields(&mut params, subject, validity)?;
     params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
     params.key_usages = vec![KeyUsagePurpose::KeyCertSign, KeyUsagePurpose::CrlSign];
     Ok(params)
 }
 
-fn describe(
+fn set_common_fields(
     params: &mut CertificateParams,
     subject: &str,
     validity: Validity,

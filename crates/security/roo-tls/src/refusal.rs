@@ -10,7 +10,7 @@ use x509_parser::certificate::X509Certificate;
 use x509_parser::public_key::PublicKey;
 use x509_parser::x509::X509Version;
 
-use crate::certificate::{is_for, parse};
+use crate::certificate::{is_usable_by, parse};
 use crate::der::take;
 use crate::normalize::{Position, is_dropped};
 use crate::settings::Side;
@@ -20,7 +20,7 @@ const RSA_BITS: std::ops::RangeInclusive<usize> = 2048..=8192;
 
 /// The extensions that webpki understands: key usage, alternative names, basic constraints, name
 /// constraints, distribution points and extended key usage.
-const UNDERSTOOD: [[u8; 3]; 6] = [
+const SUPPORTED_EXTENSIONS: [[u8; 3]; 6] = [
     [0x55, 0x1d, 15],
     [0x55, 0x1d, 17],
     [0x55, 0x1d, 19],
@@ -29,15 +29,15 @@ const UNDERSTOOD: [[u8; 3]; 6] = [
     [0x55, 0x1d, 37],
 ];
 
-/// How many characters of an extension's id to show. A stranger chooses it.
-const MAX_SHOWN: usize = 64;
+/// How many characters of an extension's OID to show. It comes from an untrusted peer.
+const MAX_OID_CHARS: usize = 64;
 
 /// A reason for which rustls has no variant.
 #[derive(thiserror::Error)]
 #[error("{0}")]
 struct Reason(String);
 
-/// rustls shows the errors of others in this form.
+/// Prints the plain text, because rustls displays a custom error with `Debug`.
 impl fmt::Debug for Reason {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(&self.0)
@@ -48,7 +48,8 @@ pub(crate) fn custom_error(text: impl Into<String>) -> CertificateError {
     CertificateError::Other(OtherError(Arc::new(Reason(text.into()))))
 }
 
-/// What is wrong with a certificate, which the text calls "it", and what to do.
+/// Explains what is wrong with a certificate and how to fix that. The message refers to the
+/// certificate as "it".
 pub fn explain(problem: &CertificateError) -> String {
     let text = match problem {
         CertificateError::Other(reason) => return reason.to_string(),
@@ -87,8 +88,8 @@ pub(crate) fn key_problem(parsed: &X509Certificate<'_>, algorithms: Algorithms) 
     let mut raw = key.raw;
     let kind = take(&mut raw).and_then(|(_, mut content)| take(&mut content));
     let kind = kind.map_or(&[][..], |(_, kind)| kind);
-    let mut known = algorithms.iter().map(|it| it.public_key_alg_id());
-    if !known.any(|known| known.as_ref() == kind) {
+    let mut supported = algorithms.iter().map(|it| it.public_key_alg_id());
+    if !supported.any(|supported| supported.as_ref() == kind) {
         return Some(format!("a type of key that isn't supported; {REMEDY}"));
     }
     match key.parsed() {
@@ -109,7 +110,7 @@ pub(crate) struct RefusedChain<'a> {
 }
 
 impl RefusedChain<'_> {
-    /// The reason as rustls wants it, which determines the alert for the other side.
+    /// Converts webpki's error to rustls's, which determines the TLS alert that the peer gets.
     pub(crate) fn reason(&self, error: Error) -> CertificateError {
         match error {
             Error::BadDer | Error::BadDerTime | Error::TrailingData(_) => {
@@ -128,31 +129,33 @@ impl RefusedChain<'_> {
                 CertificateError::ExpiredRevocationListContext { time, next_update }
             }
             Error::UnknownIssuer => self
-                .unfit_issuer()
+                .unusable_issuer_error()
                 .unwrap_or(CertificateError::UnknownIssuer),
             Error::InvalidSignatureForPublicKey
             | Error::UnsupportedSignatureAlgorithmForPublicKeyContext(_) => self
-                .unfit_issuer()
+                .unusable_issuer_error()
                 .unwrap_or(CertificateError::BadSignature),
-            Error::RequiredEkuNotFoundContext(_) if !is_for(self.leaf, self.side) => {
+            Error::RequiredEkuNotFoundContext(_) if !is_usable_by(self.leaf, self.side) => {
                 CertificateError::InvalidPurpose
             }
             Error::UnsupportedCriticalExtension => custom_error(format!(
-                "its chain has the critical extension {:.MAX_SHOWN$}, which isn't supported; issue \
+                "its chain has the critical extension {:.MAX_OID_CHARS$}, which isn't supported; issue \
                  the certificate without it, or don't mark it as critical",
                 self.critical_extension().unwrap_or_default()
             )),
-            other => custom_error(text(&other)),
+            other => custom_error(describe_webpki_error(&other)),
         }
     }
 
-    /// Why an issuer that the chain names can't vouch for it.
-    fn unfit_issuer(&self) -> Option<CertificateError> {
-        let is_named = |issuer: &X509Certificate<'_>| {
+    /// A more specific error if an issuer is available but unusable: it has X.509 version 1 or an
+    /// unsupported key.
+    fn unusable_issuer_error(&self) -> Option<CertificateError> {
+        let is_issuer_in_chain = |issuer: &X509Certificate<'_>| {
             let mut chain = once(self.leaf).chain(self.issuers);
             chain.any(|it| it.issuer().as_raw() == issuer.subject().as_raw())
         };
-        // Strangers get here, so parse only the trusted certificates that the chain names.
+        // Unauthenticated peers can trigger this, so limit the work: parse only the trusted
+        // certificates that the chain names as issuers.
         let trusted = self.trust.pinned.iter().zip(&self.trust.subjects);
         let trusted = trusted.filter(|(_, subject)| {
             let mut chain = once(self.leaf).chain(self.issuers);
@@ -165,23 +168,25 @@ impl RefusedChain<'_> {
                  which doesn't count as a CA. {VERSION_1_REMEDY}"
             )));
         }
-        let mut sent = self.issuers.iter().filter(|it| is_named(it));
+        let mut presented = self.issuers.iter().filter(|it| is_issuer_in_chain(it));
         let problem = |issuer: &X509Certificate<'_>| key_problem(issuer, self.algorithms);
         let problem = trusted
             .iter()
             .find_map(problem)
-            .or_else(|| sent.find_map(problem))?;
+            .or_else(|| presented.find_map(problem))?;
         Some(custom_error(format!("its CA has {problem}")))
     }
 
-    /// The id of the first critical extension that nobody understands.
+    /// The OID of the first unsupported critical extension in the chain.
     fn critical_extension(&self) -> Option<String> {
         let issuers = self.issuers.iter().map(|it| (it, Position::Issuer));
         let mut chain = once((self.leaf, Position::Leaf(self.side))).chain(issuers);
         chain.find_map(|(parsed, position)| {
             let mut critical = parsed.extensions().iter().filter(|it| it.critical);
             let unknown = critical.find(|it| {
-                !UNDERSTOOD.iter().any(|id| id == it.oid.as_bytes())
+                !SUPPORTED_EXTENSIONS
+                    .iter()
+                    .any(|id| id == it.oid.as_bytes())
                     && !is_dropped(it, parsed, position)
             });
             unknown.map(|it| it.oid.to_id_string())
@@ -189,8 +194,8 @@ impl RefusedChain<'_> {
     }
 }
 
-// Compat: C-251
-fn text(error: &Error) -> String {
+// Compat: C-251 (Apache ZooKeeper accepts some of these chains, such as those signed with SHA-1)
+fn describe_webpki_error(error: &Error) -> String {
     let text = match error {
         Error::UnsupportedSignatureAlgorithmContext(_) => {
             "its chain is signed with an algorithm that isn't supported, such as SHA-1 or DSA; \

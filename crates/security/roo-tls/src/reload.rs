@@ -1,4 +1,4 @@
-//! A configuration that follows its files.
+//! A TLS configuration that can be reloaded when its key stores or trust stores change.
 
 use std::fmt;
 use std::path::PathBuf;
@@ -13,21 +13,21 @@ use crate::error::{TlsError, Warning};
 use crate::files::Files;
 use crate::settings::{PasswordSource, Side, TlsSettings};
 
-/// When the own certificate must have been replaced.
+/// When this side's certificate and its chain expire.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Expiry {
-    /// When the own certificate expires.
+    /// When the leaf certificate expires.
     pub certificate: SystemTime,
-    /// When the first certificate of its chain expires, which may be that of an authority.
+    /// The earliest expiry in the chain, which may be that of an intermediate CA.
     pub chain: SystemTime,
-    /// The setting that names its file, without the prefix.
+    /// The setting for the key store's location, without its prefix such as `ssl.`.
     pub key: &'static str,
 }
 
-/// What a build returns.
+/// A rustls configuration and its metadata, as returned by a [`Build`] function.
 pub(crate) struct BuildOutput<C> {
     pub(crate) config: C,
-    /// What a server checks its clients' certificates with, if it asks for them.
+    /// A server's verifier for client certificates, if it requests them.
     pub(crate) client_verifier: Option<Arc<dyn ClientCertVerifier>>,
     pub(crate) certificate: Option<CertificateDer<'static>>,
     pub(crate) expiry: Option<Expiry>,
@@ -37,7 +37,7 @@ pub(crate) struct BuildOutput<C> {
 /// Builds a configuration from settings and the files that they name.
 pub(crate) type Build<C> = fn(&TlsSettings, &Files) -> Result<BuildOutput<C>, TlsError>;
 
-/// A TLS configuration that follows the files that it was made from.
+/// A rustls configuration `C`, which [`Tls::reload`] rebuilds when its files have changed.
 pub struct Tls<C> {
     settings: TlsSettings,
     side: Side,
@@ -51,8 +51,9 @@ struct State<C> {
     certificate: Option<CertificateDer<'static>>,
     expiry: Option<Expiry>,
     fingerprint: [u8; 32],
-    /// Files that can't be used, and why, so that a caller who polls doesn't decrypt them again.
-    refused: Option<([u8; 32], TlsError)>,
+    /// The fingerprint and error of the last failed reload, so that polling doesn't decrypt the
+    /// same invalid files again.
+    failed_reload: Option<([u8; 32], TlsError)>,
 }
 
 impl<C> fmt::Debug for Tls<C> {
@@ -62,7 +63,7 @@ impl<C> fmt::Debug for Tls<C> {
 }
 
 impl<C> Tls<C> {
-    pub(crate) fn with(
+    pub(crate) fn load_with(
         settings: TlsSettings,
         side: Side,
         build: Build<C>,
@@ -75,7 +76,7 @@ impl<C> Tls<C> {
             certificate: built.certificate,
             expiry: built.expiry,
             fingerprint: files.fingerprint(),
-            refused: None,
+            failed_reload: None,
         });
         let tls = Self {
             settings,
@@ -95,41 +96,41 @@ impl<C> Tls<C> {
         Arc::clone(&self.state.read().config)
     }
 
-    /// Whether a handshake would accept a client with this certificate and its authorities. The
-    /// caller must have checked that the client has the key.
+    /// Whether a handshake would accept a client with this certificate chain. The caller must have
+    /// checked that the client has the private key.
     pub fn accepts_client(&self, chain: &[CertificateDer<'_>]) -> bool {
         let verifier = self.state.read().client_verifier.clone();
-        let both = verifier.zip(chain.split_first());
-        both.is_some_and(|(verifier, (own, authorities))| {
-            let verified = verifier.verify_client_cert(own, authorities, UnixTime::now());
+        let inputs = verifier.zip(chain.split_first());
+        inputs.is_some_and(|(verifier, (leaf, intermediates))| {
+            let verified = verifier.verify_client_cert(leaf, intermediates, UnixTime::now());
             verified.is_ok()
         })
     }
 
-    /// The own certificate, if there is one.
+    /// This side's certificate, if it has one.
     pub fn certificate(&self) -> Option<CertificateDer<'static>> {
         self.state.read().certificate.clone()
     }
 
-    /// When the own certificate expires, if there is one.
+    /// When this side's certificate expires, if it has one.
     pub fn expires_at(&self) -> Option<Expiry> {
         self.state.read().expiry
     }
 
     /// Reads the files again, and returns whether they have changed. If the new files can't be
     /// used, the old configuration stays, and each call returns the same error until the files
-    /// change again. Unchanged files cost nothing but their reading.
+    /// change again. Unchanged files are only read and hashed, not parsed.
     pub fn reload(&self) -> Result<bool, TlsError> {
         let files = Files::read(&self.settings, self.side)?;
         let fingerprint = files.fingerprint();
         {
             let mut state = self.state.write();
             if state.fingerprint == fingerprint {
-                state.refused = None;
+                state.failed_reload = None;
                 return Ok(false);
             }
-            if let Some((refused, error)) = &state.refused
-                && *refused == fingerprint
+            if let Some((failed_reload, error)) = &state.failed_reload
+                && *failed_reload == fingerprint
             {
                 return Err(error.clone());
             }
@@ -145,12 +146,12 @@ impl<C> Tls<C> {
                     certificate: built.certificate,
                     expiry: built.expiry,
                     fingerprint,
-                    refused: None,
+                    failed_reload: None,
                 };
                 Ok(true)
             }
             Err(error) => {
-                state.refused = Some((fingerprint, error.clone()));
+                state.failed_reload = Some((fingerprint, error.clone()));
                 Err(error)
             }
         }
@@ -159,10 +160,13 @@ impl<C> Tls<C> {
     /// All files that this side reads.
     pub fn files(&self) -> Vec<PathBuf> {
         let mut files = Vec::new();
-        let it = &self.settings;
-        let stores = [it.key_store_of(self.side), it.trust_store_of(self.side)];
+        let settings = &self.settings;
+        let stores = [
+            settings.key_store_of(self.side),
+            settings.trust_store_of(self.side),
+        ];
         let stores = stores.into_iter().flatten().map(|(store, _)| store);
-        for store in stores.chain(&it.local_server) {
+        for store in stores.chain(&settings.local_server) {
             files.push(store.path.clone());
             if let PasswordSource::File(path) = &store.password {
                 files.push(path.clone());

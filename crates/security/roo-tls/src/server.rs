@@ -1,4 +1,4 @@
-//! The side that accepts connections.
+//! Builds the rustls configuration for incoming connections.
 
 use std::sync::Arc;
 
@@ -22,7 +22,7 @@ pub type ServerTls = Tls<ServerConfig>;
 impl ServerTls {
     /// Reads all files. The warnings name settings that have no effect.
     pub fn load(settings: TlsSettings) -> Result<(Self, Vec<Warning>), TlsError> {
-        Self::with(settings, Side::Server, build)
+        Self::load_with(settings, Side::Server, build)
     }
 }
 
@@ -36,13 +36,14 @@ fn build(settings: &TlsSettings, files: &Files) -> Result<BuildOutput<ServerConf
     };
     let identity = identity::load(key_store, &provider)?;
     warnings.extend_from_slice(&identity.warnings);
-    if !identity.is_for(Side::Server) {
+    if !identity.is_usable_by(Side::Server) {
         let text = "the certificate is only valid for clients, so clients will refuse this server; \
                     use one whose extended key usage includes serverAuth";
         warnings.push(Warning::new("keyStore.location", text));
     }
     if settings.allows_reverse_lookup && settings.checks_client_names {
-        // Compat: C-166 whoever controls the addresses also controls their reverse names.
+        // Compat: C-166 no reverse DNS lookups: the owner of an address can make them return any
+        // name.
         let text = "reverse lookups aren't supported: the certificates of clients must contain \
                     their addresses";
         warnings.push(Warning::new("allowReverseDnsLookup", text));
@@ -62,8 +63,8 @@ fn build(settings: &TlsSettings, files: &Files) -> Result<BuildOutput<ServerConf
         .map_err(|error| TlsError::new("enabledProtocols", error.to_string()))?
         .with_client_cert_verifier(verifier)
         .with_cert_resolver(Arc::new(SingleCertAndKey::from(identity.key)));
-    // A resumed session would keep the identity of a client whose certificate has expired or whose
-    // authority isn't trusted any more. Connections are long, so a full handshake costs little.
+    // Disable session resumption: it would keep accepting a client whose certificate has expired or
+    // whose CA is no longer trusted. Connections are long-lived, so full handshakes cost little.
     config.session_storage = Arc::new(NoServerSessionStorage {});
     config.send_tls13_tickets = 0;
     Ok(BuildOutput {

@@ -3,23 +3,23 @@
 use std::fmt;
 use std::path::PathBuf;
 
-/// What an operator can configure. The default is what Apache does without any key.
+/// The TLS settings that an operator can configure. The defaults are Apache ZooKeeper's.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct TlsSettings {
-    /// The own certificate and its private key. Servers need it.
+    /// This side's certificate and private key. Required for servers.
     pub key_store: Option<StoreSettings>,
     /// Replaces `key_store` on the side that connects.
     pub client_key_store: Option<StoreSettings>,
     /// The private key in PEM, if `key_store` is a PEM file that doesn't contain it.
     pub key_file: Option<PathBuf>,
-    /// The authorities that issue the certificates of others, or the system's if it's absent.
+    /// The CAs that are trusted to issue peers' certificates. `None` means the system's CAs.
     pub trust_store: Option<StoreSettings>,
     /// Replaces `trust_store` on the side that accepts connections.
     pub server_trust_store: Option<StoreSettings>,
-    /// The key store of a server on this machine. Its certificate is trusted regardless of its issuer,
-    /// and the system's authorities aren't.
+    /// The key store of a server on this machine. Its certificate is trusted regardless of its
+    /// issuer, and the system's authorities aren't.
     pub local_server: Option<StoreSettings>,
-    /// The only version of TLS, unless `enabled_protocols` lists some: `TLSv1.3`.
+    /// The single TLS version to use, such as `TLSv1.3`. Ignored if `enabled_protocols` is set.
     pub protocol: Option<String>,
     pub enabled_protocols: Vec<String>,
     /// Java's names of cipher suites. Empty: every suite that rustls considers safe.
@@ -29,10 +29,11 @@ pub struct TlsSettings {
     pub checks_server_names: bool,
     /// Whether servers compare the address of a client with its certificate.
     pub checks_client_names: bool,
-    /// Not supported. It only causes a warning.
+    /// Apache ZooKeeper's `allowReverseDnsLookup`. Not supported: it only causes a warning.
     pub allows_reverse_lookup: bool,
     /// Whether revoked certificates are refused. This needs `crl_files`.
     pub crl: bool,
+    /// OCSP isn't supported: this acts like `crl`, with a warning.
     pub ocsp: bool,
     /// Lists of revoked certificates, one for each authority, in PEM or DER.
     pub crl_files: Vec<PathBuf>,
@@ -86,7 +87,7 @@ impl TlsSettings {
     }
 }
 
-/// What a store is used for.
+/// What a store is used for. The methods return the names of that store's settings.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Role {
     Key,
@@ -137,7 +138,7 @@ pub(crate) enum Side {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ClientAuth {
     None,
-    /// A client may have none, but a certificate that it shows must be valid.
+    /// A client certificate is optional, but must be valid if it's presented.
     Want,
     Need,
 }
@@ -146,13 +147,14 @@ pub enum ClientAuth {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct StoreSettings {
     pub path: PathBuf,
-    /// The format, if it's configured. Except for BCFKS, the content of the file decides.
+    /// The configured format, if any. Only used to reject BCFKS; other formats are detected from
+    /// the content.
     pub kind: Option<StoreKind>,
     pub password: PasswordSource,
 }
 
 impl StoreSettings {
-    /// A file without a password.
+    /// A store at `path`, without a password.
     pub fn at(path: impl Into<PathBuf>) -> Self {
         Self {
             path: path.into(),
@@ -162,7 +164,7 @@ impl StoreSettings {
     }
 }
 
-/// The formats that Apache knows.
+/// The key store formats that Apache ZooKeeper supports.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum StoreKind {
     Jks,

@@ -1,5 +1,5 @@
-//! The contents of key stores and trust stores in every format, also for programs that only look
-//! into them.
+//! Parses key stores and trust stores in the formats JKS, PKCS#12 and PEM. Public, so that tools
+//! can inspect a store without building a TLS configuration.
 
 mod jks;
 mod pem;
@@ -12,8 +12,8 @@ use crate::error::TlsError;
 use crate::files::StoreFile;
 use crate::settings::{Role, StoreKind};
 
-/// How another of Java's formats begins.
-const JCEKS: &[u8] = b"\xce\xce\xce\xce";
+/// The magic number of Java's JCEKS format, which isn't supported.
+const JCEKS_MAGIC: &[u8] = b"\xce\xce\xce\xce";
 
 /// What a store contains.
 #[derive(Debug, Default)]
@@ -23,7 +23,7 @@ pub struct Store {
     pub trusted: Vec<CertificateDer<'static>>,
 }
 
-/// A private key with certificates, among them its own, in any order.
+/// A private key, with an unordered list of certificates that should include the key's own.
 #[derive(Debug)]
 pub struct KeyEntry {
     pub alias: Option<String>,
@@ -74,7 +74,7 @@ pub(crate) fn read(file: &StoreFile) -> Result<Store, TlsError> {
 pub fn parse(bytes: &[u8], password: Option<&str>) -> Result<Store, Problem> {
     if bytes.starts_with(jks::MAGIC) {
         jks::parse(bytes, password, jks::Keys::Decrypt)
-    } else if bytes.starts_with(JCEKS) {
+    } else if bytes.starts_with(JCEKS_MAGIC) {
         Err(Problem::content(
             "JCEKS stores aren't supported. Convert it: keytool -importkeystore -srcstoretype \
              JCEKS -srckeystore OLD -deststoretype PKCS12 -destkeystore NEW",

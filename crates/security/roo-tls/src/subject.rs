@@ -22,8 +22,9 @@ const KEYWORDS: &[(&str, &str)] = &[
     ("0.9.2342.19200300.100.1.1", "UID"),
 ];
 
-/// What Java takes for text, always in UTF-8: UTF-8, printable, T.61, IA5, general and BMP strings.
-const TEXT: &[u32] = &[12, 19, 20, 22, 27, 30];
+/// The ASN.1 tags that Java prints as text, always decoding them as UTF-8: UTF8String,
+/// PrintableString, T61String, IA5String, GeneralString and BMPString.
+const STRING_TAGS: &[u32] = &[12, 19, 20, 22, 27, 30];
 
 /// The subject as Java writes it (`X500Principal.getName`), byte for byte: access control lists
 /// contain this text.
@@ -53,10 +54,10 @@ pub(crate) fn write_name(name: &X509Name<'_>) -> String {
 fn write_attribute(attribute: &AttributeTypeAndValue<'_>, text: &mut String) {
     let id = attribute.attr_type().to_id_string();
     let value = attribute.attr_value();
-    let keyword = KEYWORDS.iter().find(|(known, _)| *known == id);
+    let keyword = KEYWORDS.iter().find(|(oid, _)| *oid == id);
     text.push_str(keyword.map_or(&id, |(_, keyword)| keyword));
     text.push('=');
-    if keyword.is_some() && TEXT.contains(&value.tag().0) {
+    if keyword.is_some() && STRING_TAGS.contains(&value.tag().0) {
         write_escaped(&String::from_utf8_lossy(value.data), text);
         return;
     }
@@ -68,11 +69,11 @@ fn write_attribute(attribute: &AttributeTypeAndValue<'_>, text: &mut String) {
 }
 
 fn write_escaped(value: &str, text: &mut String) {
-    // Java's definition of a blank at the edge.
+    // Java escapes these characters at the start and at the end of a value.
     let blank = [' ', '\r'];
-    let core = value.trim_matches(blank);
-    let start = value.find(core).unwrap_or(0);
-    let end = start + core.len();
+    let trimmed = value.trim_matches(blank);
+    let start = value.find(trimmed).unwrap_or(0);
+    let end = start + trimmed.len();
     for (at, character) in value.char_indices() {
         if character == '\0' {
             text.push_str("\\00");

@@ -1,4 +1,4 @@
-//! Versions and cipher suites by the names that Java gives them.
+//! Maps Java's names of TLS versions and cipher suites to rustls's.
 
 use rustls::crypto::{CryptoProvider, aws_lc_rs};
 use rustls::version::{TLS12, TLS13};
@@ -7,14 +7,15 @@ use rustls::{SupportedCipherSuite, SupportedProtocolVersion};
 use crate::error::{TlsError, Warning};
 use crate::settings::TlsSettings;
 
-/// What a side may negotiate.
+/// The cipher suites and TLS versions that are enabled for handshakes.
 pub(crate) struct Offer {
     pub(crate) provider: CryptoProvider,
     pub(crate) versions: Vec<&'static SupportedProtocolVersion>,
 }
 
-/// Translates the settings. If a list also names something that rustls can't do, a warning names
-/// it; if it names nothing else, that's an error.
+/// Selects the configured cipher suites and versions; `default` applies if no version is
+/// configured. Unsupported entries in a list cause a warning, or an error if no supported entry is
+/// left.
 pub(crate) fn offer(
     settings: &TlsSettings,
     default: &[&'static SupportedProtocolVersion],
@@ -22,15 +23,15 @@ pub(crate) fn offer(
 ) -> Result<Offer, TlsError> {
     let mut provider = aws_lc_rs::default_provider();
     if !settings.cipher_suites.is_empty() {
-        let known = &provider.cipher_suites;
-        let find = |name: &str| known.iter().find(|suite| java_name(**suite) == name);
+        let supported = &provider.cipher_suites;
+        let find = |name: &str| supported.iter().find(|suite| java_name(**suite) == name);
         let key = "ciphersuites";
-        provider.cipher_suites = choose(key, &settings.cipher_suites, warnings, |name| {
+        provider.cipher_suites = resolve_names(key, &settings.cipher_suites, warnings, |name| {
             find(name).copied().into_iter().collect()
         })
         .map_err(|error| {
-            let known: Vec<String> = known.iter().map(|suite| java_name(*suite)).collect();
-            TlsError::new(key, format!("{error}. Supported: {}", known.join(", ")))
+            let supported: Vec<String> = supported.iter().map(|suite| java_name(*suite)).collect();
+            TlsError::new(key, format!("{error}. Supported: {}", supported.join(", ")))
         })?;
     }
     let mut versions = versions(settings, default, warnings)?;
@@ -54,7 +55,7 @@ fn versions(
         ([], Some(protocol)) => ("protocol", std::slice::from_ref(protocol)),
         (list, _) => ("enabledProtocols", list),
     };
-    choose(key, names, warnings, |name| match name {
+    resolve_names(key, names, warnings, |name| match name {
         "TLSv1.2" => vec![&TLS12],
         "TLSv1.3" => vec![&TLS13],
         "TLS" => vec![&TLS12, &TLS13],
@@ -63,8 +64,8 @@ fn versions(
     .map_err(|error| TlsError::new(key, format!("{error}. Supported: TLSv1.2, TLSv1.3")))
 }
 
-/// Finds what the names stand for, without repetitions.
-fn choose<T: PartialEq>(
+/// Resolves `names` with `find`, and removes duplicates. `key` is the setting to name in warnings.
+fn resolve_names<T: PartialEq>(
     key: &'static str,
     names: &[String],
     warnings: &mut Vec<Warning>,
@@ -93,7 +94,7 @@ fn choose<T: PartialEq>(
     Ok(chosen)
 }
 
-/// rustls tells the suites of TLS 1.3 apart by their prefix.
+/// A suite's name in Java, which has the prefix `TLS_` where rustls has `TLS13_`.
 fn java_name(suite: SupportedCipherSuite) -> String {
     format!("{:?}", suite.suite()).replacen("TLS13_", "TLS_", 1)
 }

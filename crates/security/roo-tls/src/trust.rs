@@ -1,4 +1,5 @@
-//! Whom to trust: authorities, single certificates, and lists of revoked ones.
+//! Loads what certificates are verified against: trusted CAs, pinned certificates and revocation
+//! lists.
 
 use rustls::pki_types::{CertificateDer, SignatureVerificationAlgorithm};
 use rustls::{DistinguishedName, RootCertStore};
@@ -15,7 +16,7 @@ use crate::store;
 /// The algorithms that signatures may use.
 pub(crate) type Algorithms = &'static [&'static dyn SignatureVerificationAlgorithm];
 
-/// How an authority of X.509 version 1 becomes one that counts.
+/// Advice for a CA whose certificate has X.509 version 1, and therefore isn't accepted as a CA.
 pub(crate) const VERSION_1_REMEDY: &str = "If it is one, sign it again with the same key and \
     basicConstraints=CA:TRUE; the certificates that it has issued stay valid";
 
@@ -28,14 +29,16 @@ pub(crate) struct Trust {
     /// Many trust stores list self-signed certificates of servers and clients. These must not count
     /// as authorities, or each of them could issue certificates in the name of all others.
     pub(crate) pinned: Vec<CertificateDer<'static>>,
-    /// For a trust store, in the order of `pinned`.
+    /// The subjects of the trusted certificates, which a server sends to clients as a hint. If they
+    /// come from a trust store, they are in the same order as `pinned`.
     pub(crate) subjects: Vec<DistinguishedName>,
-    /// Empty if revocation doesn't matter.
+    /// The revocation lists; empty if revocation isn't checked.
     pub(crate) crls: Vec<CertRevocationList<'static>>,
 }
 
 impl Trust {
-    /// Reads the trust store, or takes the system's authorities without one.
+    /// Loads the trust store. Without one, trusts the local server's certificate if that is
+    /// configured, or else the system's CAs.
     pub(crate) fn load(
         settings: &TlsSettings,
         files: &Files,
@@ -43,8 +46,8 @@ impl Trust {
     ) -> Result<Self, TlsError> {
         let crls = revocation_lists(settings, files, warnings)?;
         let mut trust = match (&files.trust_store, &files.local_server) {
-            (Some(file), _) => Self::of_store(file, warnings)?,
-            (None, None) => Self::of_system()?,
+            (Some(file), _) => Self::from_store(file, warnings)?,
+            (None, None) => Self::from_system()?,
             (None, Some(_)) => Self {
                 authorities: RootCertStore::empty(),
                 pinned: Vec::new(),
@@ -60,7 +63,7 @@ impl Trust {
         Ok(Self { crls, ..trust })
     }
 
-    fn of_store(file: &StoreFile, warnings: &mut Vec<Warning>) -> Result<Self, TlsError> {
+    fn from_store(file: &StoreFile, warnings: &mut Vec<Warning>) -> Result<Self, TlsError> {
         let key = file.role.location();
         let path = file.settings.path.display();
         let store = store::read(file)?;
@@ -105,7 +108,7 @@ impl Trust {
         })
     }
 
-    fn of_system() -> Result<Self, TlsError> {
+    fn from_system() -> Result<Self, TlsError> {
         let found = rustls_native_certs::load_native_certs();
         let mut authorities = RootCertStore::empty();
         authorities.add_parsable_certificates(found.certs);
@@ -137,7 +140,8 @@ fn revocation_lists(
     }
     let key = if settings.crl { "crl" } else { "ocsp" };
     if files.crls.is_empty() {
-        // Compat: C-162 a handshake must not wait for somebody else's web server.
+        // Compat: C-162 lists are read from files, so that handshakes don't depend on the CA's web
+        // server.
         let text = "revocation lists aren't downloaded during handshakes. Download them regularly, \
                     and name the files in the setting crl.files with the same prefix";
         return Err(TlsError::new(key, text));
@@ -152,7 +156,7 @@ fn revocation_lists(
             vec![bytes.clone()]
         } else {
             let sections = pem::parse_many(bytes).unwrap_or_default().into_iter();
-            let sections = sections.filter(|one| one.tag() == "X509 CRL");
+            let sections = sections.filter(|section| section.tag() == "X509 CRL");
             sections.map(pem::Pem::into_contents).collect()
         };
         if found.is_empty() {

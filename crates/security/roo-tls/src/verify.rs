@@ -1,4 +1,4 @@
-//! The checks of certificates during handshakes.
+//! The certificate verifiers that rustls calls during handshakes.
 
 use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
 use rustls::crypto::{
@@ -15,8 +15,8 @@ use crate::names::names;
 use crate::settings::Side;
 use crate::trust::Trust;
 
-/// The checks of signatures, which are the same for clients and servers. They use only the key,
-/// because rustls would refuse some certificates that [`chain::verify`] has accepted.
+/// Implements the methods that verify handshake signatures, for both verifiers. They pass only the
+/// public key to rustls, which would refuse some certificates that [`chain::verify`] accepts.
 macro_rules! check_signatures {
     () => {
         fn verify_tls12_signature(
@@ -50,7 +50,8 @@ fn public_key<'c>(
     Ok(parsed.tbs_certificate.subject_pki.raw.into())
 }
 
-/// In TLS 1.2, a scheme doesn't determine the curve, so it can stand for several algorithms.
+/// Verifies a TLS 1.2 handshake signature. In that version, a signature scheme doesn't determine
+/// the curve, so each matching algorithm is tried.
 fn verify_tls12(
     message: &[u8],
     key: &SubjectPublicKeyInfoDer<'_>,
@@ -104,8 +105,14 @@ impl ClientCertVerifier for ClientVerifier {
         intermediates: &[CertificateDer<'_>],
         now: UnixTime,
     ) -> Result<ClientCertVerified, Error> {
-        let sent = (end_entity, intermediates);
-        chain::verify(&self.trust, self.algorithms.all, Side::Client, sent, now)?;
+        let presented_chain = (end_entity, intermediates);
+        chain::verify(
+            &self.trust,
+            self.algorithms.all,
+            Side::Client,
+            presented_chain,
+            now,
+        )?;
         Ok(ClientCertVerified::assertion())
     }
 
@@ -154,8 +161,14 @@ impl ServerCertVerifier for ServerVerifier {
         _ocsp_response: &[u8],
         now: UnixTime,
     ) -> Result<ServerCertVerified, Error> {
-        let sent = (end_entity, intermediates);
-        chain::verify(&self.trust, self.algorithms.all, Side::Server, sent, now)?;
+        let presented_chain = (end_entity, intermediates);
+        chain::verify(
+            &self.trust,
+            self.algorithms.all,
+            Side::Server,
+            presented_chain,
+            now,
+        )?;
         self.verify_name(end_entity, server_name)?;
         Ok(ServerCertVerified::assertion())
     }

@@ -1,14 +1,14 @@
-//! Empty buffers that one thread keeps for reuse, and when to free them.
+//! A per-thread pool of reusable output buffers, and a timer for periodically freeing their memory.
 
 use roo_proto::ids::Time;
 
 use crate::limits;
 
-/// Free output buffers that a thread keeps for reuse.
-const SPARE_BUFFERS: usize = 128;
+/// Maximum number of buffers in a pool.
+const MAX_POOLED_BUFFERS: usize = 128;
 
-/// Buffers of more bytes than this are freed when they are empty.
-const SPARE_BUFFER_BYTES: usize = 256 * 1024;
+/// Buffers with a larger capacity are freed instead of pooled.
+const MAX_POOLED_CAPACITY: usize = 256 * 1024;
 
 /// Tells a thread when to free the unused capacity of the buffers that it reuses.
 ///
@@ -31,7 +31,7 @@ impl ShrinkTimer {
     }
 }
 
-/// Saves a busy thread an allocation for each reply.
+/// A pool of empty buffers, which saves a busy thread an allocation for each reply.
 #[derive(Debug, Default)]
 pub struct BufferPool {
     buffers: Vec<Vec<u8>>,
@@ -45,11 +45,11 @@ impl BufferPool {
         self.buffers.pop().unwrap_or_default()
     }
 
-    /// Keeps a buffer without its content, unless it's too large or the pool is full.
+    /// Clears a buffer and returns it to the pool, unless it's too large or the pool is full.
     #[inline]
     pub fn put(&mut self, mut buffer: Vec<u8>) {
-        if (1..=SPARE_BUFFER_BYTES).contains(&buffer.capacity())
-            && self.buffers.len() < SPARE_BUFFERS
+        if (1..=MAX_POOLED_CAPACITY).contains(&buffer.capacity())
+            && self.buffers.len() < MAX_POOLED_BUFFERS
         {
             buffer.clear();
             self.buffers.push(buffer);
@@ -75,7 +75,7 @@ mod tests {
         pool.expire(Time(60_000));
         pool.put(vec![7; 100]);
         pool.put(Vec::new());
-        pool.put(vec![7; SPARE_BUFFER_BYTES + 1]);
+        pool.put(vec![7; MAX_POOLED_CAPACITY + 1]);
         pool.expire(Time(60_001));
         let buffer = pool.take();
         assert_eq!((buffer.len(), buffer.capacity()), (0, 100));

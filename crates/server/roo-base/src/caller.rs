@@ -1,9 +1,11 @@
-//! What all ports agree on about callers: which addresses count as one, and why a login fails.
+//! Definitions shared by the access control of all ports: how IP addresses are grouped for
+//! per-client limits, and the reasons for a failed login.
 
 use std::net::{IpAddr, Ipv6Addr};
 use std::time::Duration;
 
-/// The addresses that count as one caller: with IPv6, a caller usually has a whole network.
+/// The key for per-client limits: an IPv4 address itself, or the /64 prefix of an IPv6 address,
+/// because one client usually controls the whole prefix.
 #[must_use]
 pub fn network(address: IpAddr) -> IpAddr {
     match address.to_canonical() {
@@ -18,9 +20,9 @@ pub fn network(address: IpAddr) -> IpAddr {
 /// Why a login fails.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Denied {
-    Wrong,
+    WrongCredentials,
     /// The name and the password have more than 16 KiB.
     TooLong,
-    /// There were too many wrong ones. The next one is allowed after this time.
-    TooMany(Duration),
+    /// There were too many failed attempts. Contains the time to wait before the next one.
+    TooManyAttempts(Duration),
 }

@@ -1,4 +1,4 @@
-//! The two clocks. Nothing else in the server asks the operating system for the time.
+//! The server's source of monotonic time and wall-clock time.
 
 use std::time::{Instant, SystemTime, UNIX_EPOCH};
 
@@ -8,7 +8,7 @@ use roo_proto::ids::{Time, WallTime};
 #[derive(Clone, Copy, Debug)]
 pub struct Clock {
     origin: Instant,
-    /// What the monotonic clock shows at `origin`, ms.
+    /// The monotonic time at `origin`, in ms.
     origin_ms: u64,
 }
 
@@ -37,18 +37,19 @@ impl Clock {
         u64::try_from(self.origin.elapsed().as_micros()).unwrap_or(u64::MAX)
     }
 
-    /// The monotonic time when [`Self::now_us`] returned this.
+    /// Converts a result of [`Self::now_us`] to a [`Time`].
     #[must_use]
     pub const fn at(&self, us: u64) -> Time {
         Time(self.origin_ms.saturating_add(us / 1000))
     }
 
-    /// The wall clock's time at a monotonic one, for display.
+    /// Converts a monotonic time to wall-clock time, for display.
     #[must_use]
     pub fn wall_at(&self, time: Time) -> WallTime {
         let now = self.now();
-        let ahead = i64::try_from(time.0).unwrap_or(i64::MAX) - i64::try_from(now.0).unwrap_or(0);
-        WallTime(wall_now().0.saturating_add(ahead))
+        let offset_ms =
+            i64::try_from(time.0).unwrap_or(i64::MAX) - i64::try_from(now.0).unwrap_or(0);
+        WallTime(wall_now().0.saturating_add(offset_ms))
     }
 
     /// The wall clock.
@@ -64,10 +65,10 @@ impl Default for Clock {
     }
 }
 
-#[allow(clippy::disallowed_methods)] // The one place where wall time enters.
+#[allow(clippy::disallowed_methods)] // This is the wrapper that other code must use.
 fn wall_now() -> WallTime {
-    let since = SystemTime::now()
+    let since_epoch = SystemTime::now()
         .duration_since(UNIX_EPOCH)
         .unwrap_or_default();
-    WallTime(i64::try_from(since.as_millis()).unwrap_or(i64::MAX))
+    WallTime(i64::try_from(since_epoch.as_millis()).unwrap_or(i64::MAX))
 }

@@ -1,4 +1,4 @@
-//! Ends the process when it could only continue with wrong data or without serving clients.
+//! Ends or restarts the process after an error from which the server can't safely continue.
 
 use std::sync::OnceLock;
 
@@ -17,10 +17,10 @@ fn flush_log() {
 }
 
 /// Ends the process when an essential thread panics. Without that thread, the server would seem to
-/// be alive but answer nothing.
-pub struct PoisonGuard(pub &'static str);
+/// be alive but answer nothing. The field is the thread's name.
+pub struct ExitOnPanic(pub &'static str);
 
-impl Drop for PoisonGuard {
+impl Drop for ExitOnPanic {
     fn drop(&mut self) {
         if std::thread::panicking() {
             fatal(&format!("the {} thread has failed", self.0));
@@ -29,13 +29,13 @@ impl Drop for PoisonGuard {
 }
 
 /// Logs the reason and ends the process.
-pub fn fatal(what: &str) -> ! {
-    fatal_with(1, what)
+pub fn fatal(reason: &str) -> ! {
+    fatal_with(1, reason)
 }
 
-/// The same, with the exit code that Apache's server has for this failure.
-pub fn fatal_with(code: i32, what: &str) -> ! {
-    tracing::error!("{what}");
+/// Logs the reason and exits with `code`, which should be Apache ZooKeeper's code for the failure.
+pub fn fatal_with(code: i32, reason: &str) -> ! {
+    tracing::error!("{reason}");
     flush_log();
     std::process::exit(code)
 }
@@ -49,6 +49,6 @@ pub fn restart_process(why: &str) -> ! {
 }
 
 /// Logs the reason and ends the process, with the exit code for a problem with the data directory.
-pub fn wrong_data(what: &str) -> ! {
-    fatal_with(3, what)
+pub fn fatal_data_error(reason: &str) -> ! {
+    fatal_with(3, reason)
 }

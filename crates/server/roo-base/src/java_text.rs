@@ -1,11 +1,13 @@
-//! Numbers, dates and addresses as Java prints them, since tools parse Java's.
+//! Formats numbers, dates and addresses as Java does, because existing tools parse the output of
+//! Apache ZooKeeper.
 
 use std::net::IpAddr;
 
 use jiff::Timestamp;
 use roo_proto::ids::WallTime;
 
-/// `Double.toString`: never without a decimal, and with an exponent below 0.001.
+/// Formats like Java's `Double.toString`: always with a decimal point, and in scientific notation
+/// below 0.001 and from 10^7.
 #[must_use]
 pub fn double(value: f64) -> String {
     if value == 0.0 || (1e-3..1e7).contains(&value.abs()) {
@@ -25,7 +27,7 @@ pub fn date(time: WallTime) -> String {
 
 /// A date for the name of a file, in UTC: `2026-11-24T100000Z`.
 #[must_use]
-pub fn stamp(time: WallTime) -> String {
+pub fn file_timestamp(time: WallTime) -> String {
     utc(time, "%Y-%m-%dT%H%M%SZ")
 }
 
@@ -76,6 +78,9 @@ mod tests {
             date(WallTime(951_782_400_000)),
             "Tue Feb 29 00:00:00 UTC 2000"
         );
-        assert_eq!(stamp(WallTime(1_795_514_400_000)), "2026-11-24T100000Z");
+        assert_eq!(
+            file_timestamp(WallTime(1_795_514_400_000)),
+            "2026-11-24T100000Z"
+        );
     }
 }

@@ -1,12 +1,12 @@
-//! What all crates of the server use.
+//! Small utilities that the server's crates share.
 //!
 //! - [`limits`][]: the fixed limits that several modules share
 //! - [`memory`][]: the memory budget of the process
 //! - [`buffer_pool`][]: empty buffers for reuse
-//! - [`clock`], [`random`], [`thread`] and [`queue`]: time, chance and threads
+//! - [`clock`], [`random`], [`thread`] and [`queue`]: time, random numbers, threads, batch queues
 //! - [`fatal`][]: ends the process
 //! - [`rare_warning`][]: warnings that appear at most once a minute
-//! - [`caller`][]: networks of callers, and failed logins
+//! - [`caller`][]: groups client addresses for limits; the reasons for failed logins
 //! - [`ownership`][]: advice about the permissions of files
 //! - [`java_text`][]: Java's notation for numbers, dates and addresses
 

@@ -2,46 +2,47 @@
 //! `roo-config`. A limit that rejects a request or closes a connection needs a counter, and a test
 //! that reaches it.
 //!
-//! A limit that a legitimate client can reach, and that Apache ZooKeeper doesn't have, doesn't belong
-//! here: it needs a setting, and a line in the log that names the setting.
+//! A limit that a legitimate client can reach, and that Apache ZooKeeper doesn't have, doesn't
+//! belong here: it needs a setting, and a line in the log that names the setting.
 
 use std::time::Duration;
 
-/// Bytes read from one connection before others get their turn.
+/// Maximum bytes to read from one connection before moving on to the next.
 pub const READ_STEP_BYTES: usize = 64 * 1024;
 
-/// Bytes read from all connections of a thread before they are served.
+/// Maximum bytes that an I/O thread reads from all its connections before it serves their requests.
 pub const READ_ROUND_BYTES: usize = 1024 * 1024;
 
-/// Bytes written to one connection before others get their turn.
+/// Maximum bytes to write to one connection before moving on to the next.
 pub const WRITE_STEP_BYTES: usize = 1024 * 1024;
 
-/// Connections that get a light turn in one round of an I/O thread.
+/// How many ready connections an I/O thread takes on at a time. Each gets a *light turn*, in which
+/// only cheap requests are served; expensive work waits for a *full turn* from the scheduler.
 pub const ROUND_CONNECTIONS: usize = 128;
 
-/// Bytes of output that a light turn may send.
+/// Maximum bytes of output that count as cheap to send, and so don't wait for the scheduler.
 pub const LIGHT_OUTPUT_BYTES: usize = 64 * 1024;
 
 /// Children of a node, or ephemeral nodes of a session, that are examined at a time.
 pub const LISTING_STEP: usize = 20_000;
 
-/// How often a listing starts again because the children have changed. After that, it's collected
-/// all at once.
+/// How many times an incremental listing of children restarts because they have changed. After
+/// that, they are collected in a single step.
 pub const LISTING_RESTARTS: u32 = 3;
 
-/// A read of more data than this needs a full turn, and waits until earlier writes on its
-/// connection are answered.
+/// A read of more data than this counts as expensive: it waits for the scheduler, and until earlier
+/// writes on its connection are answered.
 pub const LIGHT_DATA_BYTES: usize = 16 * 1024;
 
-/// Bytes of a client's text that a line about its failed login may contain.
+/// Maximum bytes of client-supplied text in a log line about a failed login or an admin command.
 pub const REASON_BYTES: usize = 256;
 
-/// Bytes of identities that one connection may have. It's fixed, because all servers must accept them
-/// with a forwarded write.
+/// Bytes of identities that one connection may have. It's fixed, because all servers must accept
+/// them with a forwarded write.
 pub const IDENTITIES_BYTES: usize = 64 * 1024;
 
-/// Bytes of `USER:PASSWORD` in a `digest` login over HTTP. Anybody can invent a user, and sessions keep
-/// the name. It's fixed, like the size of the headers that carry most logins.
+/// Maximum bytes of `USER:PASSWORD` in a `digest` login over HTTP. Any client can invent a user
+/// name, which its session then keeps in memory. Not configurable, like the limit for HTTP headers.
 pub const LOGIN_BYTES: usize = 16 * 1024;
 
 /// How long a snapshot for an operator stays open if nobody reads it.
@@ -50,81 +51,82 @@ pub const ADMIN_TRANSFER_IDLE: Duration = Duration::from_secs(60);
 /// Warnings and errors that the server keeps for `roo doctor`.
 pub const RECENT_PROBLEMS: usize = 200;
 
-/// Requests over HTTP/2 that wait for their answers. An address gets at most half of them. Further
-/// ones wait, and slow clients are ended.
+/// Maximum number of outstanding HTTP/2 requests, of which one address gets at most half. Beyond
+/// that, requests wait, and slow clients are disconnected.
 pub const API_REQUESTS: usize = 10_000;
 
-/// Requests that may be in progress on one connection with HTTP/2. For more, clients open another
-/// one.
-pub const API_CALLS: u32 = 1000;
+/// Maximum number of concurrent streams on one HTTP/2 connection.
+pub const HTTP2_MAX_STREAMS: u32 = 1000;
 
-/// Bytes for each thing that clients of the API can make the server keep, such as bodies of
-/// requests and unread answers: at least and at most. Others wait, and slow clients are ended.
+/// The minimum and maximum size of each memory budget of the HTTP API, such as those for request
+/// bodies and unread responses. When one is used up, requests wait, and slow clients are
+/// disconnected.
 pub const API_MEMORY_BYTES: [usize; 2] = [64 * 1024 * 1024, 256 * 1024 * 1024];
 
-/// Bytes of bodies that a connection with HTTP/2 may send ahead of the server. Clients wait.
+/// The flow control window of an HTTP/2 connection, for request bodies.
 pub const API_WINDOW_BYTES: u32 = 1024 * 1024;
 
 /// Admin commands that run at the same time; further ones wait.
 pub const ADMIN_COMMANDS: usize = 4;
 
-/// How long a thread for blocking work waits for the next job. Periodic jobs must find their
-/// threads again: each new thread gets another arena of glibc, and leaves free memory in it.
+/// How long an idle thread for blocking work is kept. Long enough for periodic jobs to reuse their
+/// threads, because each new thread gets another glibc malloc arena and leaves unused memory in it.
 pub const THREAD_KEEP_ALIVE: Duration = Duration::from_mins(10);
 
-/// Bytes of answers of the admin server that clients haven't read yet. Further ones wait.
+/// Maximum bytes of admin responses that clients haven't read yet. Further responses wait.
 pub const ADMIN_RESPONSES_BYTES: usize = 64 * 1024 * 1024;
 
-/// Bytes of an answer that a client must read within `admin.idleTimeout`, or bytes of a snapshot
-/// that it must send.
+/// The minimum progress per `admin.idleTimeout`, in bytes, of a client that reads a response or
+/// uploads a snapshot.
 pub const ADMIN_STEP_BYTES: usize = 256 * 1024;
 
-/// How long a server that stops waits for admin commands.
-pub const ADMIN_STOP: Duration = Duration::from_secs(2);
+/// How long shutdown waits for running admin commands.
+pub const ADMIN_STOP_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Disconnected clients whose addresses the server remembers.
 pub const RECENT_DISCONNECTS: usize = 4_000;
 
-/// Total bytes of the paths in one list of `dump` or the console. Paths below a long name can be far
-/// larger than the tree.
+/// Maximum total bytes of the paths in one list of `dump` or the web console. Each full path
+/// repeats its ancestors' names, so a list can be far larger than the tree.
 pub const LISTED_PATHS_BYTES: usize = 8 * 1024 * 1024;
 
-/// Rows of a page of the console.
+/// Rows per page of the web console.
 pub const CONSOLE_PAGE: usize = 200;
 
-/// Sessions that one question between servers can name, and clients in its answer.
+/// Maximum number of sessions in one console query to another server, and of clients in the
+/// response.
 pub const CONSOLE_SESSIONS: usize = 500;
 
 /// Changes of a node that the console shows at a time.
 pub const CONSOLE_CHANGES: usize = 50;
 
 /// Nodes that the console compares with a snapshot.
-pub const CONSOLE_COMPARED: usize = 2_000_000;
+pub const CONSOLE_COMPARED_NODES: usize = 2_000_000;
 
 /// Ephemeral nodes that the console searches for locks.
 pub const CONSOLE_EPHEMERALS: usize = 50_000;
 
-/// Holders of a lock that the console shows, and as many who wait.
+/// How many holders of a lock, and how many waiters, the console shows.
 pub const CONSOLE_CONTENDERS: usize = 100;
 
-/// Bytes of audit lines that may wait for their disk. Further lines are lost, or writes refused.
+/// Maximum bytes of queued audit lines. Beyond that, lines are dropped or writes are refused.
 pub const AUDIT_QUEUE_BYTES: usize = 16 * 1024 * 1024;
 
-/// Longest list of users in an audit line in bytes: a multi can have 50,000 lines.
+/// Maximum bytes of the user list in an audit line. One multi can repeat it on 50,000 lines.
 pub const AUDIT_USER_BYTES: usize = 1024;
 
 /// How long a thread reuses its buffers before it frees their unused capacity.
 pub const SPARE_BUFFER_LIFETIME: Duration = Duration::from_secs(1);
 
-/// The longest time that a request waits for its tenant's rate, in ms. A multi can have as many
-/// operations as the rate allows in this time. Each tenant counts its refusals.
-pub const RATE_DEBT_MS: u64 = 10_000;
+/// The longest time for which a tenant's rate limit delays a request, in ms. A multi is refused if
+/// it has more operations than the rate allows in this time.
+pub const MAX_THROTTLE_DELAY_MS: u64 = 10_000;
 
-/// How often a snapshot that waits for the log lets its thread do other work.
+/// The polling interval of a snapshot that waits for the transaction log; between polls, its thread
+/// can do other work.
 pub const SNAPSHOT_POLL: Duration = Duration::from_millis(10);
 
-/// Free bytes at which a server whose disk was full restarts to accept writes: with less, it would
-/// soon stop again.
+/// How much space must be free before a server whose disk was full restarts to accept writes again.
 pub const FREE_BYTES_TO_RESUME: u64 = 16 << 20;
 
 /// How long a thread without work and without a deadline waits at a time.
@@ -136,6 +138,7 @@ pub const WARN_INTERVAL_MS: u64 = 60_000;
 /// How long a server may be without a leader before it logs a warning, in ms.
 pub const LEADERLESS_MS: u64 = 3_000;
 
-/// After a sync that took longer than this, the replica thread leaves the next one to the storage
-/// thread, so that it doesn't wait again for a slow disk. Quicker syncs never overlap.
+/// The threshold between fast and slow log syncs. After a slow one, the replica thread hands the
+/// next sync to the storage thread instead of blocking on it. Syncs only run concurrently if they
+/// are slow.
 pub const QUICK_SYNC: Duration = Duration::from_millis(1);

@@ -12,9 +12,9 @@ use crate::rare_warning::RareWarning;
 #[derive(Debug)]
 pub struct Memory {
     limit: u64,
-    /// Buffers, requests in flight and watches of all connections, bytes.
-    clients: AtomicUsize,
-    /// About refusals.
+    /// Bytes used by the buffers, requests in flight and watches of all connections.
+    connection_bytes: AtomicUsize,
+    /// Rate-limits the warning that something was refused for lack of memory.
     pub warning: RareWarning,
 }
 
@@ -29,7 +29,7 @@ impl Memory {
         };
         Self {
             limit,
-            clients: AtomicUsize::new(0),
+            connection_bytes: AtomicUsize::new(0),
             warning: RareWarning::default(),
         }
     }
@@ -46,36 +46,39 @@ impl Memory {
         self.limit / 4 * 3
     }
 
-    /// Bytes for each thing that clients of the API can make the server keep. That must be enough for a
-    /// few of the longest requests.
+    /// The size in bytes of each memory budget of the HTTP API, such as the one for request bodies:
+    /// 1/16 of the limit, or 8 times `request_bytes` (the maximum size of a request) if that is
+    /// more, clamped to [`limits::API_MEMORY_BYTES`].
     #[must_use]
-    pub fn for_api(&self, request_bytes: usize) -> usize {
-        let [least, most] = limits::API_MEMORY_BYTES;
-        let share = usize::try_from(self.limit / 16).unwrap_or(most);
+    pub fn api_budget_bytes(&self, request_bytes: usize) -> usize {
+        let [min_bytes, max_bytes] = limits::API_MEMORY_BYTES;
+        let share = usize::try_from(self.limit / 16).unwrap_or(max_bytes);
         share
             .max(request_bytes.saturating_mul(8))
-            .clamp(least, most)
+            .clamp(min_bytes, max_bytes)
     }
 
-    /// Bytes that are left for other purposes beside a tree that uses `tree`.
+    /// The bytes that remain of the budget after subtracting `tree_bytes` and the connections'
+    /// memory.
     #[must_use]
-    pub fn left(&self, tree: u64) -> u64 {
-        let clients = self.clients.load(Ordering::Relaxed) as u64;
-        self.limit.saturating_sub(tree.saturating_add(clients))
+    pub fn remaining_bytes(&self, tree_bytes: u64) -> u64 {
+        let connection_bytes = self.connection_bytes.load(Ordering::Relaxed) as u64;
+        self.limit
+            .saturating_sub(tree_bytes.saturating_add(connection_bytes))
     }
 
-    /// Records that a thread's connections use `now` bytes instead of `before`.
+    /// Records that a thread's connections use `after` bytes instead of `before`.
     #[inline]
-    pub fn count(&self, before: usize, now: usize) {
-        self.clients
-            .fetch_add(now.wrapping_sub(before), Ordering::Relaxed);
+    pub fn update_connection_bytes(&self, before: usize, after: usize) {
+        self.connection_bytes
+            .fetch_add(after.wrapping_sub(before), Ordering::Relaxed);
     }
 
     /// Whether connections use more than their share.
     #[must_use]
     #[inline]
-    pub fn is_tight(&self) -> bool {
-        self.clients.load(Ordering::Relaxed) as u64 > self.limit / 4
+    pub fn is_low(&self) -> bool {
+        self.connection_bytes.load(Ordering::Relaxed) as u64 > self.limit / 4
     }
 }
 
@@ -85,8 +88,9 @@ mod tests {
 
     #[test]
     fn the_api_gets_less_memory_on_a_small_server() {
-        let mib =
-            |limit: u64, request: usize| Memory::new(limit << 20).for_api(request << 20) >> 20;
+        let mib = |limit: u64, request: usize| {
+            Memory::new(limit << 20).api_budget_bytes(request << 20) >> 20
+        };
         assert_eq!([512, 2048, 65536].map(|it| mib(it, 1)), [64, 128, 256]);
         assert_eq!(mib(512, 16), 128);
     }
@@ -95,10 +99,10 @@ mod tests {
     fn connections_have_a_quarter_of_the_budget() {
         let memory = Memory::new(4000);
         assert_eq!(memory.max_tree_bytes(), 3000);
-        memory.count(0, 900);
-        memory.count(0, 101);
-        assert!(memory.is_tight());
-        memory.count(101, 100);
-        assert!(!memory.is_tight());
+        memory.update_connection_bytes(0, 900);
+        memory.update_connection_bytes(0, 101);
+        assert!(memory.is_low());
+        memory.update_connection_bytes(101, 100);
+        assert!(!memory.is_low());
     }
 }

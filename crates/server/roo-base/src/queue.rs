@@ -4,8 +4,9 @@ use std::time::Duration;
 
 use parking_lot::{Condvar, Mutex};
 
-/// This queue has no limit of its own. It's bounded by the limits on requests in flight and, if the
-/// leader fills it, by the link's window.
+/// A queue between threads, without a size limit of its own. Its producers are bounded instead:
+/// clients by the limits on requests in flight, and the leader by the flow control of its
+/// connection.
 #[derive(Debug)]
 pub struct BatchQueue<T> {
     items: Mutex<Vec<T>>,
@@ -36,7 +37,7 @@ impl<T> BatchQueue<T> {
         }
     }
 
-    /// Waits up to `timeout` for an item, and takes all there are.
+    /// Waits up to `timeout` for an item, then swaps all items into `batch`, which should be empty.
     pub fn take(&self, timeout: Duration, batch: &mut Vec<T>) {
         let mut items = self.items.lock();
         if items.is_empty() {

@@ -2,7 +2,7 @@
 
 use std::hash::{BuildHasher, RandomState};
 
-/// A random number. The system seeds each `RandomState` anew.
+/// A random number, not for cryptography. Relies on each `RandomState` having different keys.
 pub fn random() -> u64 {
     RandomState::new().hash_one(0)
 }

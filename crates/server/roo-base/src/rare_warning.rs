@@ -1,4 +1,4 @@
-//! Warnings that threads log at most once a minute.
+//! Limits a recurring warning to one log line per minute, across all threads.
 
 use std::sync::atomic::{AtomicU64, Ordering};
 
@@ -6,12 +6,13 @@ use roo_proto::ids::Time;
 
 use crate::limits;
 
-/// When a warning may be logged again, in ms.
+/// The rate limiter for one warning. Holds the monotonic time in ms at which it may be logged
+/// again.
 #[derive(Debug, Default)]
 pub struct RareWarning(AtomicU64);
 
 impl RareWarning {
-    /// Whether to log it now.
+    /// Whether the warning should be logged now. If so, starts the next interval.
     pub fn is_due(&self, now: Time) -> bool {
         let next = now.0 + limits::WARN_INTERVAL_MS;
         let due = |at: u64| (now.0 >= at).then_some(next);

@@ -1,4 +1,4 @@
-//! The admin server: HTTP for operators, probes and monitoring.
+//! Settings of the admin server, which serves HTTP for operators, probes and monitoring.
 
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -13,10 +13,10 @@ use super::table::settings;
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum ConsoleMode {
     Off,
-    /// It only shows things.
+    /// The console is read-only.
     #[default]
     Read,
-    /// It can also change nodes and end sessions.
+    /// The console can also change nodes and end sessions.
     Write,
 }
 
@@ -30,11 +30,11 @@ settings! {
     /// The settings of the admin server.
     #[derive(Clone, Debug)]
     pub struct AdminConfig {
-        /// Where it listens; `None` if it's off.
+        /// The address on which the admin server listens; `None` if it's off.
         address: Option<SocketAddr> = None,
         /// Whether the operator has chosen the port, so that the server must not start without it.
         is_port_chosen: bool = false,
-        /// What the settings of TLS amount to; `None` without HTTPS.
+        /// The loaded TLS certificates; `None` without HTTPS.
         certificates: Option<Arc<ServerTls>> = None,
     }
     keys {
@@ -115,7 +115,7 @@ impl AdminConfig {
     }
 }
 
-/// A path without a slash at the end.
+/// Parses a URL path, and removes trailing slashes.
 fn url(text: &str, _: String) -> Result<String, String> {
     let path = text.trim_end_matches('/');
     let is_path = path.starts_with('/') && path.bytes().all(|byte| byte.is_ascii_graphic());
@@ -124,7 +124,7 @@ fn url(text: &str, _: String) -> Result<String, String> {
         .ok_or_else(|| "a path such as /commands".into())
 }
 
-/// What browsers send in the header `Origin`.
+/// Parses a comma-separated list of origins, as browsers send them in the header `Origin`.
 fn origins(text: &str, _: Vec<String>) -> Result<Vec<String>, String> {
     let origins = text.split(',').map(str::trim).filter(|it| !it.is_empty());
     let origins: Vec<String> = origins.map(str::to_ascii_lowercase).collect();
@@ -137,7 +137,8 @@ fn origins(text: &str, _: Vec<String>) -> Result<Vec<String>, String> {
     are_valid.then_some(origins).ok_or_else(|| expected.into())
 }
 
-/// Apache's server never closes idle connections if this is 0.
+/// Parses the idle timeout in ms. 0 selects the default, whereas Apache's server would never close
+/// idle connections.
 fn timeout(text: &str, default: Duration) -> Result<Duration, String> {
     let time = millis(text, default)?;
     Ok(if time.is_zero() { default } else { time })

@@ -1,4 +1,4 @@
-//! The audit log.
+//! Settings of the audit log, which records the changes that clients make.
 
 use std::path::PathBuf;
 
@@ -43,7 +43,8 @@ settings! {
     }
 }
 
-/// Whether this class writes the lines that RooKeeper writes. Java: `Log4jAuditLogger` until 3.7.
+/// Whether `class` is Apache's built-in audit logger, whose format RooKeeper implements. It was
+/// called `Log4jAuditLogger` until 3.7.
 pub(super) fn is_known_class(class: &str) -> bool {
     let name = class.trim().strip_prefix("org.apache.zookeeper.audit.");
     matches!(name, Some("Slf4jAuditLogger" | "Log4jAuditLogger"))

@@ -1,4 +1,4 @@
-//! How clients authenticate.
+//! Settings for the authentication of clients.
 
 use std::collections::BTreeSet;
 use std::fmt;
@@ -12,11 +12,11 @@ use roo_sasl::principal::parse_rules;
 use super::read::{file, flag, list, text_or_none};
 use super::table::settings;
 
-/// The scheme of clients that log in.
+/// The authentication scheme of clients that log in with SASL.
 pub const SASL: &str = "sasl";
 /// The scheme of clients with a certificate.
 pub const X509: &str = "x509";
-/// The scheme of clients that name the ensemble that they expect.
+/// The scheme with which a client states the name of the ensemble that it expects to reach.
 pub const ENSEMBLE: &str = "ensemble";
 
 /// The hash function that turns passwords into ids. It must be the same on every server of an
@@ -36,8 +36,8 @@ pub enum DigestAlgorithm {
 pub struct KerberosLogin {
     /// The service that clients need a ticket for.
     pub principal: Principal,
-    /// The file with its keys.
-    pub key_tab: PathBuf,
+    /// The file with the principal's keys.
+    pub keytab: PathBuf,
 }
 
 settings! {
@@ -48,7 +48,7 @@ settings! {
         added_schemes: BTreeSet<String> = BTreeSet::new(),
         /// How clients log in, from the JAAS file; `None` without SASL.
         login: Option<Login> = None,
-        /// The server's identity in Kerberos, from the same file.
+        /// The server's identity in Kerberos, from the JAAS file.
         kerberos: Option<KerberosLogin> = None,
         /// Names of the scheme `sasl` that may do everything.
         super_users: BTreeSet<String> = BTreeSet::new(),
@@ -126,12 +126,11 @@ impl AuthSettings {
     /// Whether a client with these identities has authenticated as `enforce.auth.*` demands.
     #[must_use]
     pub fn accepts(&self, ids: &[Id]) -> bool {
-        let proves = |id: &Id| self.enforced_schemes.contains(&id.scheme);
-        !self.is_enforced || ids.iter().any(proves)
+        let has_required_scheme = |id: &Id| self.enforced_schemes.contains(&id.scheme);
+        !self.is_enforced || ids.iter().any(has_required_scheme)
     }
 
-    /// Whether the server serves only clients that have logged in with SASL, or lists it among the
-    /// schemes of which they need one.
+    /// Whether authentication is enforced, and SASL is one of the accepted schemes.
     #[must_use]
     pub fn enforces_sasl(&self) -> bool {
         self.is_enforced && self.enforced_schemes.iter().any(|scheme| scheme == SASL)
@@ -157,6 +156,7 @@ fn rules(text: &str, default: String) -> Result<String, String> {
     }
 }
 
+/// Parses the name of a JAAS section; an empty text selects the default.
 pub(super) fn section(text: &str, default: String) -> Result<String, String> {
     Ok(text_or_none(text, None)?.unwrap_or(default))
 }

@@ -1,4 +1,4 @@
-//! Continuous backups.
+//! Settings for continuous backups to a directory or to object storage.
 
 use std::path::PathBuf;
 use std::time::Duration;
@@ -14,8 +14,8 @@ settings! {
     /// The settings for continuous backups.
     #[derive(Clone, Debug, PartialEq, Eq)]
     pub struct BackupSettings {
-        /// Whether the backup only gets the CPU time that others leave. Tests turn this off, so
-        /// that other programs can't starve it.
+        /// Whether backups run at a low CPU priority. Tests turn this off, so that other programs
+        /// can't starve them.
         has_low_priority: bool = true,
     }
     keys {
@@ -45,7 +45,7 @@ impl BackupSettings {
     /// The credentials for the storage.
     ///
     /// # Errors
-    /// If their file can't be read.
+    /// If `backup.credentialsFile` can't be read.
     pub fn credentials(&self) -> Result<Credentials, BackupError> {
         let found = Credentials::from_env();
         match &self.credentials_file {

@@ -10,7 +10,7 @@ pub(super) const PREFIX: &str = "clientLimit.";
 /// Limits that clients with the same identity share.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ClientLimit {
-    /// The end of its key, which metrics and the log show.
+    /// The NAME in `clientLimit.NAME`, which identifies the limit in metrics and in the log.
     pub name: String,
     pub client: Id,
     pub limits: ServiceLimits,
@@ -33,7 +33,7 @@ impl ClientLimit {
         let (limits, client) = text.split_once(" for ").ok_or(expected)?;
         let (scheme, id) = client.trim().split_once(':').ok_or(expected)?;
         let client = Id::new(scheme, id);
-        if !is_known(&client) {
+        if !is_valid_identity(&client) {
             return Err(
                 "SCHEME:ID as in an ACL after `for`: ip:ADDRESS[/BITS], sasl:USER, \
                         x509:SUBJECT, digest:USER:HASH or world:anyone"
@@ -43,12 +43,12 @@ impl ClientLimit {
         Ok(Self {
             name: name.into(),
             client,
-            limits: limits_of(limits)?,
+            limits: parse_limits(limits)?,
         })
     }
 }
 
-fn is_known(client: &Id) -> bool {
+fn is_valid_identity(client: &Id) -> bool {
     match client.scheme.as_str() {
         "ip" => access::is_network(&client.id),
         "world" => client.id == "anyone",
@@ -58,12 +58,17 @@ fn is_known(client: &Id) -> bool {
     }
 }
 
-fn limits_of(text: &str) -> Result<ServiceLimits, String> {
-    let known = ServiceLimits::NAMES;
-    let expected = || format!("limits as numbers of at least 1: {}", known.join(", "));
+fn parse_limits(text: &str) -> Result<ServiceLimits, String> {
+    let valid_names = ServiceLimits::NAMES;
+    let expected = || {
+        format!(
+            "limits as numbers of at least 1: {}",
+            valid_names.join(", ")
+        )
+    };
     let compact: String = text.split_whitespace().collect();
     let limits = StatsTrack::parse(compact.as_bytes()).ok_or_else(expected)?;
-    let is_valid = |key: &String| known.contains(&key.as_str()) && limits.value(key) > 0;
+    let is_valid = |key: &String| valid_names.contains(&key.as_str()) && limits.value(key) > 0;
     if !limits.values.keys().all(is_valid) || limits.service_limits().is_empty() {
         return Err(expected());
     }

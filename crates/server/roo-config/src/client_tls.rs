@@ -1,4 +1,4 @@
-//! TLS for clients.
+//! Settings for TLS on the client ports.
 
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -19,7 +19,7 @@ settings! {
         secure_address: Option<SocketAddr> = None,
         /// The keys that [`roo_tls::SslKeys`] parses.
         ssl: TlsSettings = TlsSettings::default(),
-        /// What the settings and their files amount to; `None` if no client port can use TLS.
+        /// The loaded TLS certificates; `None` if no client port can use TLS.
         certificates: Option<Arc<ServerTls>> = None,
     }
     keys {
@@ -76,12 +76,13 @@ impl ClientTlsConfig {
         self.secure_address.is_some() || self.port_unification
     }
 
-    /// The settings that don't depend on ports.
+    /// The certificate, protocol and verification settings, which all client ports share.
     #[must_use]
     pub fn tls_settings(&self) -> TlsSettings {
         let mut settings = self.ssl.clone();
         settings.checks_client_names = self.checks_client_names && self.checks_names;
-        // As in Apache 3.10. Kafka and Java clients of most releases offer only TLS 1.2.
+        // Allow TLS 1.2, as Apache 3.10 does: Kafka and most releases of the Java client offer
+        // nothing newer.
         settings.allow_tls_1_2_by_default();
         settings
     }

@@ -1,13 +1,13 @@
 //! The files beside `zoo.cfg` that record the ensemble: `zoo.cfg.dynamic.VERSION`, to which
-//! `zoo.cfg` points, has the one in force, and `zoo.cfg.dynamic.next` a proposed one. Java:
+//! `zoo.cfg` points, has the active ensemble, and `zoo.cfg.dynamic.next` a proposed one. Java:
 //! `QuorumPeerConfig.writeDynamicConfig`, `editStaticConfig`.
 //!
 //! Each file is written under a temporary name, synced and renamed, so a crash leaves either the
 //! old version or the new one.
 //!
-//! A server often can't write there: /etc is read-only for a service, and a container mounts
-//! `zoo.cfg` alone. Then the server records the ensemble in the data directory, in `roo.dynamic`
-//! and `roo.dynamic.next`. The copy with the higher version takes precedence.
+//! A server often can't write to that directory: /etc is read-only for a service, and a container
+//! mounts `zoo.cfg` alone. Then the server records the ensemble in the data directory, in
+//! `roo.dynamic` and `roo.dynamic.next`. The copy with the higher version takes precedence.
 
 use std::fs::{self, File};
 use std::io::{self, Write as _};
@@ -24,10 +24,10 @@ use thiserror::Error;
 use super::properties;
 use crate::port::Port;
 
-/// The name of [`ConfigFiles::kept`].
-pub const KEPT: &str = "roo.dynamic";
-/// The name of [`ConfigFiles::kept_next`].
-pub const KEPT_NEXT: &str = "roo.dynamic.next";
+/// The file name of [`ConfigFiles::fallback_path`].
+pub const FALLBACK_FILE: &str = "roo.dynamic";
+/// The file name of [`ConfigFiles::fallback_next_path`].
+pub const FALLBACK_NEXT_FILE: &str = "roo.dynamic.next";
 
 /// The files that belong to one `zoo.cfg`.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -36,8 +36,8 @@ pub struct ConfigFiles {
     pub static_file: PathBuf,
     /// Where the ensemble is recorded if `zoo.cfg` can't be changed.
     pub data_dir: PathBuf,
-    /// `AllInterfaces` if this server's line contains a wildcard address, which the ensemble's own
-    /// file won't.
+    /// `AllInterfaces` if this server's `server.N` line has a wildcard address. The dynamic file
+    /// won't have it, so the rewritten `zoo.cfg` gets `quorumListenOnAllIPs=true`.
     pub listen: Listen,
 }
 
@@ -54,7 +54,7 @@ pub struct WriteError {
 }
 
 impl ConfigFiles {
-    /// The file of a current configuration.
+    /// The file for the active ensemble with the given version.
     #[must_use]
     pub fn dynamic(&self, version: i64) -> PathBuf {
         let extension = format!("dynamic.{}", text_version(version));
@@ -73,32 +73,33 @@ impl ConfigFiles {
         self.static_file.with_added_extension("bak")
     }
 
-    /// The file of the current configuration, in the data directory.
+    /// The file in the data directory for the active ensemble, used if `zoo.cfg` can't be changed.
     #[must_use]
-    pub fn kept(&self) -> PathBuf {
-        self.data_dir.join(KEPT)
+    pub fn fallback_path(&self) -> PathBuf {
+        self.data_dir.join(FALLBACK_FILE)
     }
 
-    /// The file of a proposed ensemble, in the data directory.
+    /// The file in the data directory for a proposed ensemble, used if none can be written beside
+    /// `zoo.cfg`.
     #[must_use]
-    pub fn kept_next(&self) -> PathBuf {
-        self.data_dir.join(KEPT_NEXT)
+    pub fn fallback_next_path(&self) -> PathBuf {
+        self.data_dir.join(FALLBACK_NEXT_FILE)
     }
 
     /// Checks whether this server can change `zoo.cfg`, and warns of the consequences if not.
     pub fn check(&self) {
-        if let Err(error) = self.try_directory() {
+        if let Err(error) = self.probe_writable() {
             tracing::warn!(
                 "cannot change {}: {error}; this server records changes of the ensemble in {} \
                  instead, which then overrides the server lines of zoo.cfg; copy them from there \
                  before you return to Apache ZooKeeper",
                 self.static_file.display(),
-                self.kept().display()
+                self.fallback_path().display()
             );
         }
     }
 
-    fn try_directory(&self) -> io::Result<()> {
+    fn probe_writable(&self) -> io::Result<()> {
         let path = fs::canonicalize(&self.static_file)?;
         let temporary = path.with_added_extension("tmp");
         File::create(&temporary)?;
@@ -117,14 +118,18 @@ impl ConfigFiles {
     pub fn persist_next(&self, ensemble: &Ensemble) -> Result<(), WriteError> {
         let path = self.next();
         let text = ensemble.next_file_text();
-        match write_whole(&path, text.as_bytes(), &path) {
+        match write_atomically(&path, text.as_bytes(), &path) {
             Ok(()) => Ok(()),
-            Err(source) => keep(&self.kept_next(), ensemble, &failed(&path, "write")(source)),
+            Err(source) => write_fallback(
+                &self.fallback_next_path(),
+                ensemble,
+                &write_error(&path, "write")(source),
+            ),
         }
     }
 
-    /// Records the current configuration, beside `zoo.cfg` or else in the data directory, and removes
-    /// the proposed one unless it's newer.
+    /// Records the active ensemble, beside `zoo.cfg` or else in the data directory, and removes the
+    /// proposed one unless it's newer.
     ///
     /// # Errors
     /// When a file cannot be read, written or removed. Earlier steps aren't undone, but their order
@@ -133,13 +138,13 @@ impl ConfigFiles {
         match self.rewrite(ensemble, me) {
             Ok(()) => {
                 // If this fails, the old copy is ignored because of its lower version.
-                let _ = small_file::remove(&OsDisk, &self.kept());
+                let _ = small_file::remove(&OsDisk, &self.fallback_path());
             }
-            Err(error) => keep(&self.kept(), ensemble, &error)?,
+            Err(error) => write_fallback(&self.fallback_path(), ensemble, &error)?,
         }
         let version_of = |path: &Path| version_in(path).unwrap_or(i64::MIN);
-        if version_of(&self.next()).max(version_of(&self.kept_next())) > ensemble.version {
-            // Its transaction may be on disk, so this server must still take it into account.
+        if version_of(&self.next()).max(version_of(&self.fallback_next_path())) > ensemble.version {
+            // Keep the newer proposal: its transaction may already be in the log.
             return Ok(());
         }
         match self.forget_next() {
@@ -153,19 +158,20 @@ impl ConfigFiles {
     fn rewrite(&self, ensemble: &Ensemble, me: ServerId) -> Result<(), WriteError> {
         let dynamic = self.dynamic(ensemble.version);
         let text = ensemble.dynamic_file_text();
-        write_whole(&dynamic, text.as_bytes(), &dynamic).map_err(failed(&dynamic, "write"))?;
+        write_atomically(&dynamic, text.as_bytes(), &dynamic)
+            .map_err(write_error(&dynamic, "write"))?;
         let path = &self.static_file;
-        let old = fs::read(path).map_err(failed(path, "read"))?;
-        let canonical = fs::canonicalize(&dynamic).map_err(failed(&dynamic, "resolve"))?;
-        let mine = ensemble.members.get(&me);
-        let ports = mine.map(Port::listed_in).unwrap_or_default();
+        let old = fs::read(path).map_err(write_error(path, "read"))?;
+        let canonical = fs::canonicalize(&dynamic).map_err(write_error(&dynamic, "resolve"))?;
+        let my_member = ensemble.members.get(&me);
+        let ports = my_member.map(Port::listed_in).unwrap_or_default();
         let new = rewritten(&old, &canonical, &ports, self.listen);
         if new != old {
-            if !names(&old, "dynamicConfigFile") {
+            if !has_key(&old, "dynamicConfigFile") {
                 let backup = self.backup();
-                write_whole(&backup, &old, path).map_err(failed(&backup, "write"))?;
+                write_atomically(&backup, &old, path).map_err(write_error(&backup, "write"))?;
             }
-            write_whole(path, &new, path).map_err(failed(path, "write"))?;
+            write_atomically(path, &new, path).map_err(write_error(path, "write"))?;
         }
         Ok(())
     }
@@ -175,8 +181,9 @@ impl ConfigFiles {
     /// # Errors
     /// When the file exists and cannot be removed.
     pub fn forget_next(&self) -> Result<(), WriteError> {
-        let kept = self.kept_next();
-        small_file::remove(&OsDisk, &kept).map_err(|error| of_store(&kept, "remove", error))?;
+        let fallback = self.fallback_next_path();
+        small_file::remove(&OsDisk, &fallback)
+            .map_err(|error| from_store_error(&fallback, "remove", error))?;
         let next = self.next();
         // On a read-only file system, even removing a missing file fails.
         if !next.exists() {
@@ -184,26 +191,26 @@ impl ConfigFiles {
         }
         fs::remove_file(&next)
             .and_then(|()| sync_dir_of(&next))
-            .map_err(failed(&next, "remove"))
+            .map_err(write_error(&next, "remove"))
     }
 }
 
 /// Records an ensemble in the data directory, because `zoo.cfg` can't be changed.
-// Compat: C-153
-fn keep(path: &Path, ensemble: &Ensemble, why: &WriteError) -> Result<(), WriteError> {
+// Compat: C-153 Apache's server only logs an error, and forgets the ensemble at its next start.
+fn write_fallback(path: &Path, ensemble: &Ensemble, why: &WriteError) -> Result<(), WriteError> {
     let text = ensemble.next_file_text();
     small_file::replace(&OsDisk, path, text.as_bytes())
-        .map_err(|error| of_store(path, "write", error))?;
+        .map_err(|error| from_store_error(path, "write", error))?;
     tracing::info!("{why}; recorded the ensemble in {}", path.display());
     Ok(())
 }
 
-fn of_store(path: &Path, what: &'static str, error: StoreError) -> WriteError {
-    failed(path, what)(io::Error::other(error))
+fn from_store_error(path: &Path, what: &'static str, error: StoreError) -> WriteError {
+    write_error(path, what)(io::Error::other(error))
 }
 
 /// The version of the ensemble in a file. When the server starts, it ignores a proposed ensemble
-/// that isn't newer than the one in force.
+/// that isn't newer than the active one.
 fn version_in(path: &Path) -> Option<i64> {
     let entries = fs::read(path)
         .ok()
@@ -213,7 +220,10 @@ fn version_in(path: &Path) -> Option<i64> {
     found.and_then(|entry| parse_text_version(&entry.value))
 }
 
-fn failed<'a>(path: &'a Path, what: &'static str) -> impl FnOnce(io::Error) -> WriteError + 'a {
+fn write_error<'a>(
+    path: &'a Path,
+    what: &'static str,
+) -> impl FnOnce(io::Error) -> WriteError + 'a {
     move |source| WriteError {
         path: path.to_owned(),
         what,
@@ -222,13 +232,13 @@ fn failed<'a>(path: &'a Path, what: &'static str) -> impl FnOnce(io::Error) -> W
 }
 
 /// Writes a file so that a crash leaves either the old content or the new one. The file gets the
-/// permissions of `model`, if that exists.
-fn write_whole(path: &Path, content: &[u8], model: &Path) -> io::Result<()> {
+/// permissions of `template`, if that exists.
+fn write_atomically(path: &Path, content: &[u8], template: &Path) -> io::Result<()> {
     // Replace the target of a symbolic link, not the link itself.
     let path = fs::canonicalize(path).unwrap_or_else(|_| path.to_owned());
     let temporary = path.with_added_extension("tmp");
     let mut file = File::create(&temporary)?;
-    let written = fs::metadata(model)
+    let written = fs::metadata(template)
         .map_or(Ok(()), |old| file.set_permissions(old.permissions()))
         .and_then(|()| file.write_all(content))
         .and_then(|()| file.sync_all())
@@ -248,27 +258,28 @@ fn sync_dir_of(path: &Path) -> io::Result<()> {
 }
 
 /// The content of `zoo.cfg` without the lines that describe the ensemble, and with a line at the
-/// end that names the dynamic file. `ports` are in this server's line, so their keys must go, too.
+/// end that names the dynamic file. The keys of `ports` are removed too, because this server's
+/// `server.N` line defines those ports.
 // Compat: C-44 - the other lines stay as they are, comments included.
 #[must_use]
 pub fn rewritten(content: &[u8], dynamic: &Path, ports: &[Port], listen: Listen) -> Vec<u8> {
-    let mut kept = Vec::new();
-    // The appended line must have the same encoding.
-    let wide = properties::from_utf16(content);
-    let content = wide.as_deref().map_or(content, str::as_bytes);
+    let mut output = Vec::new();
+    // Convert UTF-16 to UTF-8, the encoding of the lines that are appended below.
+    let decoded = properties::from_utf16(content);
+    let content = decoded.as_deref().map_or(content, str::as_bytes);
     for (key, lines) in entries(content) {
         if key.is_some_and(|key| is_ensemble_key(&key, ports, listen)) {
             continue;
         }
-        kept.extend_from_slice(&lines);
-        kept.push(b'\n');
+        output.extend_from_slice(&lines);
+        output.push(b'\n');
     }
     if listen == Listen::AllInterfaces {
-        kept.extend_from_slice(b"quorumListenOnAllIPs=true\n");
+        output.extend_from_slice(b"quorumListenOnAllIPs=true\n");
     }
     let path = dynamic.to_string_lossy().replace('\\', "\\\\");
-    kept.extend_from_slice(format!("dynamicConfigFile={path}\n").as_bytes());
-    kept
+    output.extend_from_slice(format!("dynamicConfigFile={path}\n").as_bytes());
+    output
 }
 
 fn is_ensemble_key(key: &str, ports: &[Port], listen: Listen) -> bool {
@@ -298,7 +309,7 @@ pub(super) fn is_member_key(key: &str) -> bool {
 }
 
 /// Whether the file sets a key.
-fn names(content: &[u8], name: &str) -> bool {
+fn has_key(content: &[u8], name: &str) -> bool {
     entries(content).any(|(key, _)| key.as_deref() == Some(name))
 }
 
@@ -336,8 +347,8 @@ fn entries(content: &[u8]) -> impl Iterator<Item = (Option<String>, Vec<u8>)> {
     })
 }
 
-/// The lines without their line endings, of which Java knows three kinds. A final line ending
-/// doesn't start another line.
+/// The lines without their line endings: LF, CR or CRLF, as in Java. A final line ending doesn't
+/// start another line.
 fn lines(content: &[u8]) -> Vec<Vec<u8>> {
     let mut lines = vec![Vec::new()];
     let mut after_return = false;

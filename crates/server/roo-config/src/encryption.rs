@@ -1,4 +1,4 @@
-//! Encryption of transaction logs and snapshots.
+//! Settings for the encryption of transaction logs and snapshots.
 
 use std::fmt;
 use std::path::PathBuf;
@@ -15,11 +15,11 @@ settings! {
         /// `roo encryption key` prints them. The first one encrypts new files, and all of them
         /// decrypt. Keep it out of dataDir.
         "encryption.keyFile".protecting() => key_file: Option<PathBuf> = None,
-            some("a file"), "none: files are not encrypted";
+            non_empty("a file"), "none: files are not encrypted";
         /// Command that prints these keys, instead of a file. The server runs it with `/bin/sh` at
         /// each start.
         "encryption.keyCommand".protecting() => key_command: Option<String> = None,
-            some("a command"), "none";
+            non_empty("a command"), "none";
         /// `false` writes new files without encryption; the keys only decrypt existing ones.
         "encryption.enabled".protecting() => is_enabled: bool =
             key_file.is_some() || key_command.is_some(), flag, "whether there are keys";
@@ -29,7 +29,7 @@ settings! {
     }
 }
 
-/// The command may contain a password.
+/// Hides `key_command`, which may contain a password.
 impl fmt::Debug for EncryptionSettings {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("EncryptionSettings")
@@ -41,8 +41,9 @@ impl fmt::Debug for EncryptionSettings {
     }
 }
 
-/// An empty value doesn't turn encryption off: it's probably a variable that isn't set.
-fn some<T: for<'a> From<&'a str>>(
+/// A parser that rejects an empty value, with `what` as the expected one. An empty value probably
+/// comes from an unset variable, and must not turn encryption off silently.
+fn non_empty<T: for<'a> From<&'a str>>(
     what: &'static str,
 ) -> impl Fn(&str, Option<T>) -> Result<Option<T>, String> {
     move |text, _| match text {

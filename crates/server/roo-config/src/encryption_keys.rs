@@ -20,12 +20,13 @@ use thiserror::Error;
 
 use crate::ServerConfig;
 
-/// No list of keys is longer.
+/// How many bytes of the key file, or of the command's output, are read at most.
 const MAX_BYTES: u64 = 64 * 1024;
 /// How long a command may take.
-const COMMAND_TIME: Duration = Duration::from_secs(60);
+const COMMAND_TIMEOUT: Duration = Duration::from_secs(60);
 
-/// Why there are no keys. No message contains a key or the command, which may contain a password.
+/// Why the keys couldn't be loaded. No message contains a key or the command, which may contain a
+/// password.
 #[derive(Debug, Error)]
 pub enum KeyError {
     /// The file can't be read.
@@ -43,10 +44,10 @@ pub enum KeyError {
     #[error("the command for the encryption keys {0}")]
     Command(String),
     /// The text contains no valid keys.
-    #[error("cannot use the encryption keys from {place}: {what}")]
+    #[error("cannot use the encryption keys from {origin}: {what}")]
     Invalid {
-        /// Where they are from.
-        place: String,
+        /// The file or command that the keys came from.
+        origin: String,
         /// What is wrong.
         what: String,
     },
@@ -67,22 +68,22 @@ impl KeySource {
     /// # Errors
     /// When the file or command fails, or has no valid keys.
     pub fn keys(&self) -> Result<Keys, KeyError> {
-        let (text, place) = match self {
+        let (text, origin) = match self {
             Self::File(path) => (read_file(path)?, path.display().to_string()),
             Self::Command(command) => {
-                let text = output(command, COMMAND_TIME).map_err(KeyError::Command)?;
+                let text = run_command(command, COMMAND_TIMEOUT).map_err(KeyError::Command)?;
                 (text, "the command".to_owned())
             }
         };
         let keys = Keys::parse(&String::from_utf8_lossy(&text));
-        keys.map_err(|what| KeyError::Invalid { place, what })
+        keys.map_err(|what| KeyError::Invalid { origin, what })
     }
 }
 
-/// The disk for a server's files.
+/// Creates the [`Disk`] for a server's files, with encryption if keys are configured.
 ///
 /// # Errors
-/// When the server has no keys although it should.
+/// If keys are configured but can't be loaded.
 pub fn disk(config: &ServerConfig) -> Result<Arc<dyn Disk>, KeyError> {
     let plain: Arc<dyn Disk> = if config.is_temporary && !config.force_sync {
         Arc::new(UnsyncedDisk)
@@ -92,7 +93,7 @@ pub fn disk(config: &ServerConfig) -> Result<Arc<dyn Disk>, KeyError> {
     let settings = &config.encryption;
     let source = match (&settings.key_file, &settings.key_command) {
         (Some(path), _) => {
-            warn_of_readers(path, config);
+            warn_if_exposed(path, config);
             KeySource::File(path.clone())
         }
         (None, Some(command)) => KeySource::Command(command.clone()),
@@ -122,10 +123,10 @@ fn read_file(path: &Path) -> Result<Vec<u8>, KeyError> {
     Ok(text)
 }
 
-/// Warns if others can get the keys together with the files.
-fn warn_of_readers(path: &Path, config: &ServerConfig) {
+/// Warns if the key file is readable by all users, or is inside a data directory.
+fn warn_if_exposed(path: &Path, config: &ServerConfig) {
     let shown = path.display();
-    if ownership::is_public(path) {
+    if ownership::is_world_readable(path) {
         tracing::warn!("every user of this machine can read the keys: run `chmod 600 {shown}`");
     }
     let real = |path: &Path| fs::canonicalize(path).unwrap_or_else(|_| path.to_owned());
@@ -139,8 +140,8 @@ fn warn_of_readers(path: &Path, config: &ServerConfig) {
     }
 }
 
-/// What a command prints. Its messages go to this process's standard error.
-fn output(command: &str, time: Duration) -> Result<Vec<u8>, String> {
+/// Runs a shell command and returns its standard output. Its standard error is inherited.
+fn run_command(command: &str, timeout: Duration) -> Result<Vec<u8>, String> {
     let failed = |error: io::Error| format!("failed: {error}");
     let mut child = Command::new("/bin/sh")
         .args(["-c", command])
@@ -154,19 +155,19 @@ fn output(command: &str, time: Duration) -> Result<Vec<u8>, String> {
         thread::spawn(move || {
             let mut text = Vec::new();
             let read = output.take(MAX_BYTES).read_to_end(&mut text);
-            // A command can close its output and keep running. This leaves its status for `wait`,
-            // which also reports errors.
+            // A command can close its output and keep running, so wait for its exit here, within
+            // the timeout. `NOWAIT` leaves the exit status for `child.wait()` below.
             let ended = WaitIdOptions::EXITED | WaitIdOptions::NOWAIT;
             let _ = retry_on_intr(|| waitid(WaitId::Pid(pid), ended));
             // Nobody receives this if the command took too long.
             let _ = sender.send(read.map(|_| text));
         });
     }
-    let Ok(text) = receiver.recv_timeout(time) else {
+    let Ok(text) = receiver.recv_timeout(timeout) else {
         // If this fails, the command has ended.
         let _ = child.kill();
         let _ = child.wait();
-        return Err(format!("hasn't ended after {} s", time.as_secs()));
+        return Err(format!("hasn't ended after {} s", timeout.as_secs()));
     };
     let status = child.wait().map_err(failed)?;
     if !status.success() {
@@ -213,7 +214,7 @@ mod tests {
     #[test]
     fn a_command_that_hangs_is_ended() {
         for command in ["exec sleep 1000", "exec sleep 1000 >&-"] {
-            let error = output(command, Duration::from_millis(50)).unwrap_err();
+            let error = run_command(command, Duration::from_millis(50)).unwrap_err();
             assert!(error.contains("hasn't ended"), "{command}: {error}");
         }
     }

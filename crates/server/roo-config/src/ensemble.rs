@@ -15,7 +15,7 @@ use super::read::{file, flag, limit, one_of, raised_to, text_or_none, within, ye
 use super::table::settings;
 use crate::peer_certificates::PeerCertificates;
 
-/// Java keeps these numbers in 32 bits.
+/// The maximum of settings that Apache's server stores in a Java `int`.
 const MAX_INT: u64 = i32::MAX as u64;
 const READ_MODES: [(&str, ReadMode); 3] = [
     ("local", ReadMode::Local),
@@ -30,24 +30,26 @@ settings! {
         me: ServerId = ServerId(0),
         /// Whether this server observes an ensemble that doesn't list it. It never votes, and doesn't
         /// listen for other servers.
-        is_guest: bool = false,
-        /// The current configuration at the start: the configured one, or the one in which this server
-        /// last served (`roo_server::storage::ensemble_files::recall`).
+        is_unlisted_observer: bool = false,
+        /// The active ensemble at startup: the configured one, or the one in which this server last
+        /// served.
         ensemble: Ensemble = Ensemble::default(),
-        /// The configured ensemble, once `ensemble` is recalled; `None` with `reconfigEnabled`.
-        listed: Option<Ensemble> = None,
-        /// The addresses in the configuration itself, whatever the data directory says.
+        /// The configured ensemble, set once the stored membership is loaded; `None` with
+        /// `reconfigEnabled`.
+        configured: Option<Ensemble> = None,
+        /// The addresses of the configured ensemble, regardless of what the data directory has
+        /// stored.
         endpoints: Endpoints = Endpoints::new(),
         /// Whether `ensemble` is the one in which this server last served.
         has_served: bool = false,
-        /// An ensemble that was proposed before the last stop, and may not be in force yet. It's
+        /// An ensemble that was proposed before the last stop, and may not be active yet. It's
         /// newer than `ensemble`.
         next_ensemble: Option<Ensemble> = None,
         /// The files that record the ensemble; `None` without a configuration file.
         files: Option<ConfigFiles> = None,
         /// TLS with the other servers.
         tls: PeerTlsConfig = PeerTlsConfig::default(),
-        /// What these settings and their files amount to; `None` without TLS.
+        /// The loaded certificates for TLS between servers; `None` without TLS.
         certificates: Option<Arc<PeerCertificates>> = None,
         /// How the servers log in to each other.
         login: PeerLoginConfig = PeerLoginConfig::default(),
@@ -165,13 +167,13 @@ fn peer_type(text: &str, _: Option<MemberRole>) -> Result<Option<MemberRole>, St
     one_of(roles)(&text.to_ascii_lowercase(), MemberRole::Voter).map(Some)
 }
 
-/// -1 selects the default.
+/// Parses a timeout in ms; -1 selects the default.
 fn handshake_timeout(text: &str, default: u64) -> Result<u64, String> {
     let ms = within(-1..=i32::MAX)(text, 0)?;
     Ok(u64::try_from(ms).unwrap_or(default))
 }
 
-/// Java: 0 and negative numbers mean none.
+/// Parses a port. As in Apache's server, 0 and negative numbers mean none.
 fn port_or_none(text: &str, _: Option<u16>) -> Result<Option<u16>, String> {
     let port = within(i64::from(i32::MIN)..=u16::MAX.into())(text, 0_i64)?;
     Ok(u16::try_from(port).ok().filter(|port| *port > 0))
@@ -191,7 +193,7 @@ fn size_factor(text: &str, default: f64) -> Result<f64, String> {
 }
 
 impl EnsembleConfig {
-    /// This server's line; a server that is yet to join has none.
+    /// This server's entry (`server.N` line) in the ensemble; `None` if it hasn't joined yet.
     #[must_use]
     pub fn my_member(&self) -> Option<&Member> {
         self.ensemble.members.get(&self.me)

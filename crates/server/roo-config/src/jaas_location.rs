@@ -26,7 +26,7 @@ pub fn path(location: &str, property: Property<'_>) -> Result<PathBuf, String> {
         None => rest,
     };
     let decoded = PathBuf::from(&*percent_decode_str(path).decode_utf8_lossy());
-    // Java also tries the name as it's written.
+    // If no file has the percent-decoded name, use the name as it's written, as Java does.
     Ok(if decoded.exists() {
         decoded
     } else {
@@ -34,8 +34,8 @@ pub fn path(location: &str, property: Property<'_>) -> Result<PathBuf, String> {
     })
 }
 
-/// One of the properties that every Java process has, if it has a meaning here. `variable` looks up
-/// the environment.
+/// The value of a standard Java system property such as `user.home`; `None` for those that aren't
+/// emulated. `variable` looks up an environment variable.
 #[must_use]
 pub fn system_property(name: &str, variable: Property<'_>) -> Option<String> {
     match name {

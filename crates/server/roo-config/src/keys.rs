@@ -45,35 +45,43 @@ const SECTIONS: &[(&str, &[&[Key]])] = &[
     ("Logins between servers", &[PeerLoginConfig::KEYS]),
 ];
 
-/// The keys of each of [`SECTIONS`], with all keys of the stores.
+/// The keys of each of [`SECTIONS`], including the password and type keys of each key store and
+/// trust store.
 static EFFECTIVE: LazyLock<Vec<Vec<Key>>> = LazyLock::new(|| {
     let expand = |tables: &[&[Key]]| tables.concat().into_iter().flat_map(Key::expand).collect();
     SECTIONS.iter().map(|(_, tables)| expand(tables)).collect()
 });
 
-const fn ok(name: &'static str, doc: &'static str) -> Key {
+/// A key that is ignored silently.
+const fn accepted(name: &'static str, doc: &'static str) -> Key {
     Key::without_default(name, Status::Accepted, doc)
 }
 
+/// A key that is ignored with a warning.
 const fn inert(name: &'static str, doc: &'static str) -> Key {
     Key::without_default(name, Status::Inert, doc)
 }
 
-const fn no(name: &'static str, doc: &'static str) -> Key {
+const fn unsupported(name: &'static str, doc: &'static str) -> Key {
     Key::without_default(name, Status::Unsupported, doc)
 }
 
-const fn stops(name: &'static str, harmless: &'static [&'static str], doc: &'static str) -> Key {
-    Key::without_default(name, Status::Stops(harmless), doc)
+/// A key that asks for a missing security feature, unless its value is one of `harmless`.
+const fn prevents_start(
+    name: &'static str,
+    harmless: &'static [&'static str],
+    doc: &'static str,
+) -> Key {
+    Key::without_default(name, Status::PreventsStart(harmless), doc)
 }
 
-/// What keys are for that only an ensemble needs.
+/// The description of ignored keys that only tune Apache's ensembles.
 const ENSEMBLE: &str = "an ensemble";
 const NO_CACHE: &str = "RooKeeper doesn't need a cache for replies";
 const NO_CLEANER: &str = "watches are removed together with their connection";
 const OWN_LOG: &str = "log lines go to standard error; see logLevel and logFormat";
 const OWN_TICKETS: &str = "a server gets and renews its tickets by itself, with its keytab";
-const ONE_LOOP: &str = "RooKeeper has its own threads for clients; see ioThreads";
+const OWN_IO_THREADS: &str = "RooKeeper has its own threads for clients; see ioThreads";
 
 /// Prefixes of keys such as `server.1`, each with its status and what the keys are for, or why they
 /// have no effect.
@@ -83,7 +91,7 @@ pub const PREFIXES: &[(&str, Status, &str)] = &[
     ("weight.", Status::Effective, ""),
     (
         "authProvider.",
-        Status::Stops(security::PROVIDERS),
+        Status::PreventsStart(security::PROVIDERS),
         "other authentication providers",
     ),
     (
@@ -93,8 +101,8 @@ pub const PREFIXES: &[(&str, Status, &str)] = &[
     ),
     ("superUser.", Status::Effective, ""),
     (client_limits::PREFIX, Status::Effective, ""),
-    ("netty.", Status::Inert, ONE_LOOP),
-    ("nio.", Status::Inert, ONE_LOOP),
+    ("netty.", Status::Inert, OWN_IO_THREADS),
+    ("nio.", Status::Inert, OWN_IO_THREADS),
     ("log.", Status::Inert, OWN_LOG),
     ("tracelog.", Status::Inert, OWN_LOG),
     ("commitProcessor.", Status::Accepted, ENSEMBLE),
@@ -115,18 +123,18 @@ pub const PREFIXES: &[(&str, Status, &str)] = &[
     ("messageTracker.", Status::Accepted, ENSEMBLE),
 ];
 
-/// Keys that have no effect and need no protection.
+/// Keys that have no effect and don't concern security.
 const WITHOUT_EFFECT: &[Key] = &[
-    ok(
+    accepted(
         "serverCnxnFactory",
         "RooKeeper has one implementation for both",
     ),
-    ok(
+    accepted(
         "admin.httpVersion",
         "clients choose between HTTP/1.0 and HTTP/1.1",
     ),
-    ok("quorum.cnxn.threads.size", ENSEMBLE),
-    ok(
+    accepted("quorum.cnxn.threads.size", ENSEMBLE),
+    accepted(
         "forward_learner_requests_to_commit_processor_disabled",
         ENSEMBLE,
     ),
@@ -167,15 +175,15 @@ const WITHOUT_EFFECT: &[Key] = &[
     inert("watcherCleanThreadsNum", NO_CLEANER),
     inert("maxInProcessingDeadWatchers", NO_CLEANER),
     inert("bitHashCacheSize", NO_CLEANER),
-    ok("enableEagerACLCheck", ENSEMBLE),
-    ok("jaasLoginRenew", "logins don't expire"),
-    ok(
+    accepted("enableEagerACLCheck", ENSEMBLE),
+    accepted("jaasLoginRenew", "logins don't expire"),
+    accepted(
         "kerberos.shutdownTimeoutMs",
         "a server that stops never waits for a KDC",
     ),
-    ok("kinit", OWN_TICKETS),
-    ok("requireKerberosConfig", OWN_TICKETS),
-    no("oraclePath", "two servers with an oracle"),
+    accepted("kinit", OWN_TICKETS),
+    accepted("requireKerberosConfig", OWN_TICKETS),
+    unsupported("oraclePath", "two servers with an oracle"),
 ];
 
 /// All keys, for standalone servers and ensembles.
@@ -189,7 +197,7 @@ pub fn find(name: &str) -> Option<&'static Key> {
     all().find(|key| key.name == name)
 }
 
-/// Whether a running server can take a new value of this key.
+/// Whether a running server can apply a new value of this key.
 #[must_use]
 pub fn reloads(name: &str) -> bool {
     name.starts_with(client_limits::PREFIX) || find(name).is_some_and(|key| key.reloads)
@@ -209,14 +217,15 @@ pub fn status(name: &str) -> Option<(Status, &'static str)> {
     Some((*status, *why))
 }
 
-/// If servers ignore this key, a hint at a similar one, which may be empty.
+/// `None` for a known key. For an unknown one, a "did you mean" hint, or an empty string if no key
+/// is similar.
 #[must_use]
 pub fn hint_if_unknown(name: &str) -> Option<String> {
-    let hint = || nearest(name, all().map(|key| key.name));
+    let hint = || suggest_similar(name, all().map(|key| key.name));
     status(name).is_none().then(hint)
 }
 
-/// The protecting key that was probably meant by a misspelled key or variable.
+/// The security key that was probably meant by a misspelled key or variable.
 #[must_use]
 pub fn misspelled_protection(name: &str) -> Option<&'static Key> {
     const MAX_TYPOS: usize = 2;
@@ -233,7 +242,7 @@ pub fn misspelled_protection(name: &str) -> Option<&'static Key> {
     near.min_by_key(|key| typos(key))
 }
 
-/// Whether a key or variable that isn't known may ask for a protection.
+/// Whether an unknown key or variable looks like a security setting.
 #[must_use]
 pub fn is_unknown_protection(name: &str) -> bool {
     security::family(name).is_some() || misspelled_protection(name).is_some()
@@ -241,7 +250,7 @@ pub fn is_unknown_protection(name: &str) -> bool {
 
 /// Suggests the most similar known name, as the end of an error message; empty if none is similar.
 #[must_use]
-pub fn nearest<'n>(name: &str, known: impl Iterator<Item = &'n str>) -> String {
+pub fn suggest_similar<'n>(name: &str, known: impl Iterator<Item = &'n str>) -> String {
     let lower = name.to_ascii_lowercase();
     known
         .map(|known| {
@@ -257,12 +266,12 @@ pub fn nearest<'n>(name: &str, known: impl Iterator<Item = &'n str>) -> String {
 #[must_use]
 pub fn variable(name: &str) -> String {
     let mut out = String::from("ROO_");
-    let mut lower = false;
+    let mut follows_lowercase = false;
     for c in name.chars() {
-        if c.is_ascii_uppercase() && lower {
+        if c.is_ascii_uppercase() && follows_lowercase {
             out.push('_');
         }
-        lower = c.is_ascii_lowercase() || c.is_ascii_digit();
+        follows_lowercase = c.is_ascii_lowercase() || c.is_ascii_digit();
         out.push(if c.is_ascii_alphanumeric() {
             c.to_ascii_uppercase()
         } else {
@@ -278,11 +287,11 @@ pub fn page() -> String {
     let mut page = String::from(HEAD);
     for ((heading, _), keys) in SECTIONS.iter().zip(&*EFFECTIVE) {
         page.push_str(&format!("\n## {heading}\n{COLUMNS}"));
-        rows(&mut page, keys);
+        append_rows(&mut page, keys);
     }
     page.push_str(INERT);
     let mut reasons: BTreeMap<&str, Vec<String>> = BTreeMap::new();
-    for (name, _, why) in named(Status::Inert) {
+    for (name, _, why) in with_status(Status::Inert) {
         reasons.entry(why).or_default().push(name);
     }
     for (why, names) in reasons {
@@ -294,8 +303,8 @@ pub fn page() -> String {
     page.push_str(&list(Status::Unsupported));
     page.push_str(".\n");
     page.push_str(STOPS);
-    for (name, status, why) in without_effect() {
-        if let Status::Stops(harmless) = status {
+    for (name, status, why) in keys_and_prefixes() {
+        if let Status::PreventsStart(harmless) = status {
             let harmless = match harmless {
                 [] => "none".to_owned(),
                 values => values.join(", "),
@@ -310,7 +319,7 @@ pub fn page() -> String {
     page
 }
 
-fn rows(page: &mut String, keys: &[Key]) {
+fn append_rows(page: &mut String, keys: &[Key]) {
     for key in keys {
         let variable = match key.name.split_once('.') {
             Some(("server" | "group" | "weight" | "clientLimit", _)) => "none".to_owned(),
@@ -326,12 +335,12 @@ fn rows(page: &mut String, keys: &[Key]) {
 }
 
 /// The keys and prefixes with this status, as the page shows them, and their reasons.
-fn named(status: Status) -> impl Iterator<Item = (String, Status, &'static str)> {
-    without_effect().filter(move |(_, of, _)| *of == status)
+fn with_status(status: Status) -> impl Iterator<Item = (String, Status, &'static str)> {
+    keys_and_prefixes().filter(move |(_, of, _)| *of == status)
 }
 
-/// The same for every status without effect.
-fn without_effect() -> impl Iterator<Item = (String, Status, &'static str)> {
+/// All keys and prefixes, formatted for the page, each with its status and description.
+fn keys_and_prefixes() -> impl Iterator<Item = (String, Status, &'static str)> {
     let keys = all().map(|key| (format!("`{}`", key.name), key.status, key.doc));
     let prefixes = PREFIXES
         .iter()
@@ -340,7 +349,7 @@ fn without_effect() -> impl Iterator<Item = (String, Status, &'static str)> {
 }
 
 fn list(status: Status) -> String {
-    let names: Vec<String> = named(status).map(|(name, ..)| name).collect();
+    let names: Vec<String> = with_status(status).map(|(name, ..)| name).collect();
     names.join(", ")
 }
 
@@ -425,8 +434,8 @@ const COLUMNS: &str = "
 |---|---|---|---|
 ";
 
-/// A value as the log shows it, and admin commands to everyone who can reach them.
-pub(crate) fn published(name: &str, value: &str) -> String {
+/// A value with its secrets removed, so that the log and admin commands can show it.
+pub(crate) fn redacted(name: &str, value: &str) -> String {
     let name = name.strip_prefix("zookeeper.").unwrap_or(name);
     // The value of a misspelled key can be a password.
     let is_known =
@@ -443,13 +452,14 @@ fn without_credentials(value: &str) -> String {
     let Some((scheme, rest)) = value.split_once("://") else {
         return value.to_owned();
     };
-    let (login, place) = rest.rsplit_once('@').unwrap_or(("", rest));
-    // This `@` may belong to the path or the query, so nothing says where a secret ends.
+    let (login, address) = rest.rsplit_once('@').unwrap_or(("", rest));
+    // The `@` may belong to the path or the query, so it's unclear which part is secret: hide it
+    // all.
     if login.contains(['/', '?', '#']) {
         return format!("{scheme}://***");
     }
-    let place = place.split(['?', '#']).next().unwrap_or_default();
-    format!("{scheme}://{place}")
+    let address = address.split(['?', '#']).next().unwrap_or_default();
+    format!("{scheme}://{address}")
 }
 
 #[cfg(test)]
@@ -504,8 +514,10 @@ mod tests {
             let is_number = shown.parse::<f64>().is_ok();
             if is_number || ["true", "false", "yes", "no"].contains(&shown) {
                 let mut values = Values::default();
-                let (value, place) = (shown.into(), String::new());
-                values.set.insert(key.name.into(), Setting { value, place });
+                let (value, origin) = (shown.into(), String::new());
+                values
+                    .set
+                    .insert(key.name.into(), Setting { value, origin });
                 assert_eq!(format!("{:?}", read(&values).unwrap()), default, "{key:?}");
             }
         }

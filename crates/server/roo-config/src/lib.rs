@@ -296,7 +296,8 @@ settings! {
 }
 
 settings! {
-    /// By default, no sync is delayed: writes that arrive during one sync share the next.
+    /// The settings for sharing one log sync between writes. By default, no sync is delayed: writes
+    /// that arrive during one sync share the next.
     #[derive(Clone, Copy, Debug, PartialEq, Eq)]
     pub struct GroupCommit {}
     keys {
@@ -314,13 +315,14 @@ fn ticks(count: u64, tick_time_ms: u64) -> i32 {
     i32::try_from(count * tick_time_ms).unwrap_or(i32::MAX)
 }
 
-/// -1 selects the default.
+/// Parses a session timeout in ms; -1 selects the default.
 fn session_timeout(text: &str, default: i32) -> Result<i32, String> {
     let ms = within(-1..=i32::MAX)(text, default)?;
     Ok(if ms == -1 { default } else { ms })
 }
 
-/// More than 16 GiB for each log file must be a mistake.
+/// Parses `preAllocSize` in KiB, and returns bytes. More than 16 GiB is rejected as a likely
+/// mistake.
 fn allocation(text: &str, _: u64) -> Result<u64, String> {
     let kib: i64 = within(..=16 << 20)(text, 0)?;
     Ok(u64::try_from(kib).unwrap_or(0) * 1024)
@@ -329,7 +331,7 @@ fn allocation(text: &str, _: u64) -> Result<u64, String> {
 fn level(text: &str, _: String) -> Result<String, String> {
     let levels = ["off", "error", "warn", "info", "debug", "trace"];
     let is_level = levels.iter().any(|level| text.eq_ignore_ascii_case(level));
-    // A filter without a level would be a module name. It's probably a misspelled level.
+    // Any other word would be valid as a module filter, but is probably a misspelled level.
     if is_level || text.contains('=') {
         return Ok(text.into());
     }
@@ -356,11 +358,11 @@ impl ServerConfig {
 /// An invalid setting, which prevents the server from starting.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ConfigError {
-    /// Where it was set: a file and line, an argument or a variable.
-    pub place: String,
+    /// Where the setting came from: a file and line, an argument or a variable.
+    pub origin: String,
     /// The key, or empty if the problem isn't about one.
     pub key: String,
-    /// Its value, if there is one to show.
+    /// The key's value, if there is one to show.
     pub value: Option<String>,
     /// What is wrong, and what to do.
     pub problem: String,
@@ -369,40 +371,40 @@ pub struct ConfigError {
 }
 
 /// Exit code for an invalid configuration. Java: `ExitCode.INVALID_INVOCATION`.
-pub const INVALID: u8 = 2;
+pub const EXIT_INVALID_CONFIG: u8 = 2;
 
 impl ConfigError {
     /// A problem with a whole file or line.
-    pub fn at(place: impl Into<String>, problem: impl Into<String>) -> Self {
+    pub fn at(origin: impl Into<String>, problem: impl Into<String>) -> Self {
         Self {
-            place: place.into(),
+            origin: origin.into(),
             key: String::new(),
             value: None,
             problem: problem.into(),
-            exit_code: INVALID,
+            exit_code: EXIT_INVALID_CONFIG,
         }
     }
 
     /// A value that the key doesn't accept.
     pub fn expected(
-        place: impl Into<String>,
+        origin: impl Into<String>,
         key: impl Into<String>,
         value: Option<String>,
         expected: impl fmt::Display,
     ) -> Self {
         Self {
-            place: place.into(),
+            origin: origin.into(),
             key: key.into(),
             value,
             problem: format!("expected {expected}"),
-            exit_code: INVALID,
+            exit_code: EXIT_INVALID_CONFIG,
         }
     }
 }
 
 impl fmt::Display for ConfigError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{}: ", self.place)?;
+        write!(f, "{}: ", self.origin)?;
         if !self.key.is_empty() {
             f.write_str(&self.key)?;
             if let Some(value) = &self.value {

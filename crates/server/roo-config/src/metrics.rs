@@ -1,4 +1,4 @@
-//! How metrics are exported. Java: `MetricsProvider`.
+//! Settings for exporting metrics. Java: `MetricsProvider`.
 
 use std::sync::Arc;
 
@@ -7,12 +7,12 @@ use roo_tls::ServerTls;
 use super::read::{flag, one_of, within};
 use super::table::settings;
 
-/// Which of Apache's classes is to export metrics.
+/// The kind of exporter that `metricsProvider.className` selects.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum MetricsProvider {
-    /// Only admin commands show them.
+    /// Metrics are only available through admin commands.
     Default,
-    /// Prometheus can fetch them from a port of their own.
+    /// Metrics are also served to Prometheus on a dedicated port.
     Prometheus,
 }
 
@@ -35,7 +35,7 @@ settings! {
     /// The settings of metrics.
     #[derive(Clone, Debug)]
     pub struct MetricsSettings {
-        /// What the settings of TLS amount to; `None` without HTTPS.
+        /// The loaded TLS certificates; `None` without HTTPS.
         certificates: Option<Arc<ServerTls>> = None,
     }
     keys {

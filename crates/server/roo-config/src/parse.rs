@@ -20,7 +20,7 @@ use super::client_limits::{self, ClientLimit};
 use super::client_tls::ClientTlsConfig;
 use super::dynamic::is_member_key;
 use super::encryption::EncryptionSettings;
-use super::keys::published;
+use super::keys::redacted;
 use super::read::{flag, one_of, within};
 use super::scrub::ScrubSettings;
 use super::table::{KEY_COMMAND, Setting, Status, Values};
@@ -64,7 +64,8 @@ mod variables;
 
 pub use variables::is_kubernetes_variable;
 
-/// No configuration is this long, but a device may never end.
+/// The size limit of a configuration file, in case the path names an endless device such as
+/// `/dev/zero`.
 const MAX_FILE_BYTES: u64 = 1 << 20;
 
 type ConfigResult<T> = Result<T, ConfigError>;
@@ -94,7 +95,7 @@ impl Default for Environment {
 impl Settings {
     /// Settings that use `env` instead of this machine's files and resolver.
     #[must_use]
-    pub fn of(env: Environment) -> Self {
+    pub fn with_environment(env: Environment) -> Self {
         Self {
             env,
             ..Self::default()
@@ -106,42 +107,42 @@ impl Settings {
     /// # Errors
     /// When it cannot be read or has a bad escape.
     pub fn read_file(&mut self, path: &Path) -> ConfigResult<()> {
-        let place = path.display().to_string();
+        let origin = path.display().to_string();
         let mut bytes = Vec::new();
         File::open(path)
             .and_then(|file| file.take(MAX_FILE_BYTES + 1).read_to_end(&mut bytes))
             .map_err(|error| {
                 let problem = format!("cannot read the configuration file: {error}");
-                ConfigError::at(&place, problem)
+                ConfigError::at(&origin, problem)
             })?;
         if bytes.len() as u64 > MAX_FILE_BYTES {
             let problem = "this isn't a configuration file: it is larger than 1 MiB";
-            return Err(ConfigError::at(place, problem));
+            return Err(ConfigError::at(origin, problem));
         }
         self.java_files(path);
-        self.read_text(&place, &bytes)?;
+        self.read_text(&origin, &bytes)?;
         self.file = Some(path.to_owned());
         Ok(())
     }
 
-    /// Reads the settings in the content of a file, which messages call `place`.
+    /// Reads the settings in the content of a file. `origin` names the file in messages.
     ///
     /// # Errors
     /// When it has a bad escape, isn't text, or lists a server twice.
-    pub fn read_text(&mut self, place: &str, bytes: &[u8]) -> ConfigResult<()> {
-        let found = properties_in(place, bytes)?;
+    pub fn read_text(&mut self, origin: &str, bytes: &[u8]) -> ConfigResult<()> {
+        let found = properties_in(origin, bytes)?;
         self.from_file = true;
-        self.values.file_name = Some(place.to_owned());
+        self.values.file_name = Some(origin.to_owned());
         let mut seen = BTreeMap::new();
         for property in found {
-            let place = format!("{place}:{}", property.line);
+            let origin = format!("{origin}:{}", property.line);
             if property.key.contains(|c: char| c.is_control() && c != '\t') {
                 let problem = "expected KEY=VALUE, but the line isn't text";
-                return Err(ConfigError::at(place, problem));
+                return Err(ConfigError::at(origin, problem));
             }
             if property.key.is_empty() {
                 self.warnings
-                    .push(format!("{place}: this line has a value but no key"));
+                    .push(format!("{origin}: this line has a value but no key"));
                 continue;
             }
             let key = &property.key;
@@ -149,19 +150,19 @@ impl Settings {
             if earlier.is_some() && is_member_key(key) {
                 return Err(ConfigError {
                     problem: "this key is set twice in the file; remove one of the lines".into(),
-                    ..ConfigError::expected(place, property.key, Some(property.value), "")
+                    ..ConfigError::expected(origin, property.key, Some(property.value), "")
                 });
             }
             if earlier.is_some_and(|earlier| earlier != property.value) {
                 self.warnings.push(format!(
-                    "{place}: {key} is set twice in the file, and only this line is used"
+                    "{origin}: {key} is set twice in the file, and only this line is used"
                 ));
             }
-            let value = published(key, &property.value);
+            let value = redacted(key, &property.value);
             self.file_text
                 .get_or_insert_default()
                 .push_str(&format!("{key}={value}\n"));
-            self.set(&property.key, property.value, place);
+            self.set(&property.key, property.value, origin);
         }
         Ok(())
     }
@@ -213,43 +214,43 @@ impl Settings {
         self.set(key, value.trim().into(), argument.into());
     }
 
-    fn set(&mut self, name: &str, value: String, place: String) {
+    fn set(&mut self, name: &str, value: String, origin: String) {
         let name = name.strip_prefix("zookeeper.").unwrap_or(name);
-        self.warn_of_setting(name, &value, &place);
-        let setting = Setting { value, place };
+        self.warn_of_setting(name, &value, &origin);
+        let setting = Setting { value, origin };
         self.values.set.insert(name.into(), setting);
     }
 
-    fn warn_of_setting(&mut self, name: &str, value: &str, place: &str) {
-        let mut warn = |text: String| self.warnings.push(format!("{place}: {text}"));
+    fn warn_of_setting(&mut self, name: &str, value: &str, origin: &str) {
+        let mut warn = |text: String| self.warnings.push(format!("{origin}: {text}"));
         let Some((status, why)) = keys::status(name) else {
-            // `Settings::protection` reports the others.
+            // Unknown security keys are reported by `Settings::check_security_keys`.
             if !keys::is_unknown_protection(name) {
-                let near = keys::nearest(name, keys::all().map(|key| key.name));
-                warn(format!("unknown key {name}{near}"));
+                let suggestion = keys::suggest_similar(name, keys::all().map(|key| key.name));
+                warn(format!("unknown key {name}{suggestion}"));
             }
             return;
         };
         match status {
-            // `Settings::protection` checks the keys that stop the start, once all of them are
-            // known.
-            Status::Effective | Status::Accepted | Status::Stops(_) => {}
+            // `Settings::check_security_keys` handles the keys that prevent the start, once all are
+            // read.
+            Status::Effective | Status::Accepted | Status::PreventsStart(_) => {}
             Status::Inert => warn(format!("{name} has no effect: {why}")),
             Status::Unsupported => warn(format!(
                 "{name} has no effect: RooKeeper doesn't support {why} yet"
             )),
         }
-        // The shell replaces variables in commands.
+        // The key command is run by a shell, so variables and quotes are fine in it.
         if let Some(warning) = value_warning(name, value).filter(|_| name != KEY_COMMAND) {
-            warn(format!("{name}={}: {warning}", published(name, value)));
+            warn(format!("{name}={}: {warning}", redacted(name, value)));
         }
         if name == "4lw.commands.whitelist" {
-            let known = |word: &&str| {
+            let is_known = |word: &&str| {
                 let bytes = word.as_bytes().try_into().ok();
                 *word == "*" || bytes.and_then(FourLetterWord::recognise).is_some()
             };
             let words = value.split(',').map(str::trim);
-            for word in words.filter(|word| !word.is_empty() && !known(word)) {
+            for word in words.filter(|word| !word.is_empty() && !is_known(word)) {
                 warn(format!(
                     "{name}: {word} isn't a four-letter word of this server"
                 ));
@@ -262,7 +263,7 @@ impl Settings {
     }
 
     /// An error with its own explanation instead of an expected value.
-    fn refusal(&self, name: &str, problem: impl Into<String>) -> ConfigError {
+    fn custom_error(&self, name: &str, problem: impl Into<String>) -> ConfigError {
         ConfigError {
             problem: problem.into(),
             ..self.error(name, "")
@@ -296,7 +297,7 @@ impl Settings {
     /// The first invalid value.
     pub fn config(&mut self) -> ConfigResult<ServerConfig> {
         self.require_java_flags()?;
-        self.protection()?;
+        self.check_security_keys()?;
         let mut config = ServerConfig::read(&self.values)?;
         config.group_commit = GroupCommit::read(&self.values)?;
         config.request_throttle = RequestThrottle::read(&self.values)?;
@@ -315,20 +316,21 @@ impl Settings {
         config.traces = TraceSettings::read(&self.values)?;
         self.check(&config)?;
         self.require_features(&config)?;
-        // Compat: C-206
+        // Compat: C-206 unlike in Apache's server, the settings that admin commands show are
+        // redacted.
         config.file_text.clone_from(&self.file_text);
         let published = |(key, setting): (&String, &Setting)| {
-            let value = published(key, &setting.value);
+            let value = redacted(key, &setting.value);
             (format!("zookeeper.{key}"), value)
         };
         config.properties = self.values.set.iter().map(published).collect();
         let purge_keys = ["autopurge.snapRetainCount", "autopurge.purgeInterval"];
         config.is_purge_configured = purge_keys.iter().any(|key| self.text(key).is_some());
         config.is_snap_count_configured = self.text("snapCount").is_some();
-        let line = self.ensemble(&mut config)?;
+        let my_member = self.ensemble(&mut config)?;
         self.peer_security(&mut config)?;
-        self.addresses(&mut config, line.as_ref())?;
-        self.client_tls(&mut config, line.as_ref())?;
+        self.set_client_address(&mut config, my_member.as_ref())?;
+        self.client_tls(&mut config, my_member.as_ref())?;
         // Scripts use srvr to check whether the server is alive, and clients use isro to check
         // whether it's read-only.
         let answers_isro = self.values.get("readonlymode.enabled", false, flag)?;
@@ -354,7 +356,7 @@ impl Settings {
     fn check(&self, config: &ServerConfig) -> ConfigResult<()> {
         if self.from_file && self.text("dataDir").is_none() {
             let problem = "this key is missing; set it to the directory for snapshots and myid";
-            return Err(self.refusal("dataDir", problem));
+            return Err(self.custom_error("dataDir", problem));
         }
         let max = config.max_session_timeout_ms;
         if config.min_session_timeout_ms > max {
@@ -365,21 +367,21 @@ impl Settings {
         if config.audit.is_enabled && class.is_some_and(|class| !audit::is_known_class(class)) {
             let problem = "only Apache's Slf4jAuditLogger is built in: remove this key; \
                            audit.format and audit.file select another format or place";
-            return Err(self.refusal("audit.impl.class", problem));
+            return Err(self.custom_error("audit.impl.class", problem));
         }
         let encryption = &config.encryption;
         let has_keys = encryption.key_file.is_some() || encryption.key_command.is_some();
         if encryption.is_enabled && !has_keys {
             let problem = "set encryption.keyFile or encryption.keyCommand as well";
-            return Err(self.refusal("encryption.enabled", problem));
+            return Err(self.custom_error("encryption.enabled", problem));
         }
         if encryption.is_required && !encryption.is_enabled {
             let problem = "this needs a key, and encryption.enabled must not be false";
-            return Err(self.refusal("encryption.required", problem));
+            return Err(self.custom_error("encryption.required", problem));
         }
         if encryption.key_file.is_some() && encryption.key_command.is_some() {
             let problem = "encryption.keyCommand is set, too; remove one of them";
-            return Err(self.refusal("encryption.keyFile", problem));
+            return Err(self.custom_error("encryption.keyFile", problem));
         }
         Ok(())
     }
@@ -389,7 +391,7 @@ impl Settings {
         // The value is left out, because a URL can contain a password.
         let refusal = |key, missing: MissingFeature| ConfigError {
             value: None,
-            ..self.refusal(key, format!("this value {missing}"))
+            ..self.custom_error(key, format!("this value {missing}"))
         };
         let location = config.backup.location.as_ref();
         if location.is_some_and(|location| !location.is_supported()) {
@@ -402,25 +404,29 @@ impl Settings {
     }
 
     /// Sets the client address from `clientPort` and `clientPortAddress` or from this server's
-    /// line.
-    fn addresses(&self, config: &mut ServerConfig, line: Option<&Member>) -> ConfigResult<()> {
+    /// `server.N` line.
+    fn set_client_address(
+        &self,
+        config: &mut ServerConfig,
+        line: Option<&Member>,
+    ) -> ConfigResult<()> {
         let number = self.values.get("clientPort", None, |text, _| {
             within(0..=u16::MAX)(text, 0).map(Some)
         })?;
-        let listed = line.and_then(|line| line.client.as_ref());
-        let address = self.address(Port::Client, number, listed)?;
+        let from_line = line.and_then(|line| line.client.as_ref());
+        let address = self.address(Port::Client, number, from_line)?;
         let has_tls = line.is_some_and(|line| line.secure_client.is_some());
         if address.is_some() || self.from_file || has_tls {
             config.client_address = address;
         } else if config.ensemble.is_some() {
-            let everywhere = IpAddr::from([0_u16; 8]);
-            config.client_address = Some(SocketAddr::new(everywhere, DEFAULT_PORT));
+            let wildcard = IpAddr::from([0_u16; 8]);
+            config.client_address = Some(SocketAddr::new(wildcard, DEFAULT_PORT));
         }
         Ok(())
     }
 
-    /// The address of a client port. Its keys, one of which has `number`, and this server's
-    /// line must not contradict each other.
+    /// The address of a client port. `number` is the port from its key, such as `clientPort`, and
+    /// `line` the address in this server's `server.N` line. They must not contradict each other.
     fn address(
         &self,
         port: Port,
@@ -431,7 +437,7 @@ impl Settings {
         let Some(number) = number.or(line.map(|line| line.port)) else {
             return match self.text(address_key) {
                 None => Ok(None),
-                Some(_) => Err(self.refusal(address_key, format!("set {key} as well"))),
+                Some(_) => Err(self.custom_error(address_key, format!("set {key} as well"))),
             };
         };
         let kind = match port {
@@ -445,27 +451,27 @@ impl Settings {
                 "this server's server.N line has {kind} port {}: use the same, or remove this key",
                 line.port
             );
-            return Err(self.refusal(key, problem));
+            return Err(self.custom_error(key, problem));
         }
-        let own = match self.text(address_key) {
+        let from_key = match self.text(address_key) {
             None => IpAddr::from([0_u16; 8]),
             Some(host) => self.resolve(address_key, host)?,
         };
         let name = format!("this server's {kind} address");
         let address = match line {
-            None => own,
+            None => from_key,
             Some(line) => match self.resolve(&name, &line.host)? {
                 // 0.0.0.0 would exclude IPv6 clients. Java's wildcard address includes them.
                 wildcard if wildcard.is_unspecified() => IpAddr::from([0_u16; 8]),
                 address => address,
             },
         };
-        if !own.is_unspecified() && own != address {
+        if !from_key.is_unspecified() && from_key != address {
             let problem = format!(
                 "this server's server.N line has {kind} address {address}: use the same, or \
                  remove this key"
             );
-            return Err(self.refusal(address_key, problem));
+            return Err(self.custom_error(address_key, problem));
         }
         Ok(Some(SocketAddr::new(address, number)))
     }
@@ -480,9 +486,9 @@ impl Settings {
         })
     }
 
-    /// Takes over the values of a configuration that was read again, except those that a running
-    /// server can't change. Returns the names of the changed keys: those with new values, and those
-    /// that need a restart.
+    /// Adopts the values of a configuration that was read again, except those that a running server
+    /// can't change. Returns the names of the changed keys: those that were applied, and those that
+    /// need a restart.
     pub fn reload(&mut self, new: &Self) -> (Vec<String>, Vec<String>) {
         let (old, new) = (&mut self.values.set, &new.values.set);
         let names: BTreeSet<&String> = old.keys().chain(new.keys()).collect();
@@ -492,7 +498,8 @@ impl Settings {
         let changed = names
             .into_iter()
             .filter(|name| value(old, *name) != value(new, *name));
-        // The server itself moves the list of servers to another file.
+        // Don't report keys as changed that the server itself has moved to a dynamic configuration
+        // file.
         let has_moved =
             new.contains_key("dynamicConfigFile") && !old.contains_key("dynamicConfigFile");
         let changed = changed.filter(|name| {
@@ -529,10 +536,10 @@ pub fn from_arguments(arguments: &[&str]) -> ConfigResult<ServerConfig> {
     settings.config()
 }
 
-/// The properties in a file that messages call `place`.
-fn properties_in(place: &str, bytes: &[u8]) -> ConfigResult<Vec<properties::Property>> {
+/// Parses the content of a properties file. `origin` names the file in errors.
+fn properties_in(origin: &str, bytes: &[u8]) -> ConfigResult<Vec<properties::Property>> {
     properties::parse(bytes).map_err(|(line, expected)| {
-        ConfigError::at(format!("{place}:{line}"), format!("expected {expected}"))
+        ConfigError::at(format!("{origin}:{line}"), format!("expected {expected}"))
     })
 }
 

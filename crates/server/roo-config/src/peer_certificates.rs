@@ -1,31 +1,33 @@
-//! The certificates with which the servers of an ensemble prove who they are.
+//! Loads, checks and reloads the TLS certificates with which the servers of an ensemble
+//! authenticate each other.
 
 use std::fmt;
 use std::sync::Arc;
 
 use parking_lot::Mutex;
 use roo_peer::PeerTls;
-use roo_peer::tls::{CheckedNames, Credentials, misnamed};
+use roo_peer::tls::{CheckedNames, Credentials, describe_name_mismatch};
 use roo_proto::ensemble::Member;
 use roo_proto::ids::ServerId;
 use roo_tls::{ClientAuth, ClientTls, Expiry, ServerTls, Tls, TlsError, Warning, names};
 
 use crate::peer_tls::PeerTlsConfig;
 
-/// This server's certificates, and what they must match.
+/// This server's certificates for incoming and outgoing peer connections.
 pub struct PeerCertificates {
     /// The certificates in use, which may be older than the files, and when the first one expires.
     in_use: Mutex<(Credentials, Option<Expiry>)>,
     server: ServerTls,
     client: ClientTls,
     links: PeerTls,
-    own: LocalMember,
+    local_member: LocalMember,
 }
 
-/// The line of this server, whose host its certificate must name.
+/// This server's entry in the ensemble. Its certificate must name the entry's host.
 struct LocalMember {
     id: ServerId,
-    /// `None` if the certificate's names don't count, or the line has no usable host.
+    /// `None` if host names aren't verified, or the `server.N` line is missing or has a wildcard
+    /// address.
     member: Option<Member>,
     checked: CheckedNames,
 }
@@ -68,18 +70,18 @@ impl PeerCertificates {
                     .into(),
             });
         }
-        let (server, more) = ServerTls::load(settings.clone())?;
-        warnings.extend(more);
-        let (client, more) = ClientTls::load(settings)?;
-        // Both may read the same files, and then say the same.
-        for warning in more {
+        let (server, new_warnings) = ServerTls::load(settings.clone())?;
+        warnings.extend(new_warnings);
+        let (client, new_warnings) = ClientTls::load(settings)?;
+        // The server side and the client side may read the same files, so skip duplicate warnings.
+        for warning in new_warnings {
             if !warnings.contains(&warning) {
                 warnings.push(warning);
             }
         }
         // Containers may list themselves as 0.0.0.0, which no certificate names.
         let is_usable =
-            |member: &&Member| checked != CheckedNames::None && !member.listens_everywhere();
+            |member: &&Member| checked != CheckedNames::None && !member.has_wildcard_address();
         let own = LocalMember {
             id,
             member: member.filter(is_usable).cloned(),
@@ -92,11 +94,11 @@ impl PeerCertificates {
             server,
             client,
             links,
-            own,
+            local_member: own,
         })))
     }
 
-    /// The TLS of the links, which follows [`PeerCertificates::reload`].
+    /// The TLS configuration for peer links. [`PeerCertificates::reload`] updates it in place.
     #[must_use]
     pub fn links(&self) -> PeerTls {
         self.links.clone()
@@ -108,10 +110,11 @@ impl PeerCertificates {
     /// # Errors
     /// When the new files can't be used.
     pub fn reload(&self) -> Result<bool, TlsError> {
-        // One side may have taken its new files in an earlier call, which failed for the other.
+        // Ignore whether each side reports a change: one may have loaded its new files in an
+        // earlier call that then failed for the other. Compare with the credentials in use instead.
         self.server.reload()?;
         self.client.reload()?;
-        let credentials = self.own.credentials(&self.server, &self.client)?;
+        let credentials = self.local_member.credentials(&self.server, &self.client)?;
         let mut in_use = self.in_use.lock();
         if Arc::ptr_eq(&in_use.0.server, &credentials.server)
             && Arc::ptr_eq(&in_use.0.client, &credentials.client)
@@ -136,7 +139,8 @@ fn first_expiry(server: &ServerTls, client: &ClientTls) -> Option<Expiry> {
 }
 
 impl LocalMember {
-    /// The newest certificates. Other servers would refuse one that doesn't name this server.
+    /// Returns the most recently loaded certificates, after checking that they name this server's
+    /// host. Other servers would reject them otherwise.
     fn credentials(&self, server: &ServerTls, client: &ClientTls) -> Result<Credentials, TlsError> {
         self.check(server)?;
         if self.checked == CheckedNames::All {
@@ -158,7 +162,7 @@ impl LocalMember {
         if member.addresses.iter().any(|at| names.matches(&at.host)) {
             return Ok(());
         }
-        let problem = misnamed(self.id, Some(member), Some(&names));
+        let problem = describe_name_mismatch(self.id, Some(member), Some(&names));
         let problem = format!("other servers would refuse this one: {problem}");
         Err(TlsError { key, problem })
     }

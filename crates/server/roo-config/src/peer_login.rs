@@ -1,4 +1,4 @@
-//! Logins between the servers of an ensemble.
+//! Settings for SASL authentication between the servers of an ensemble, by password or Kerberos.
 
 use roo_kerberos::principal::Principal;
 use roo_sasl::{Credentials, Users};
@@ -11,14 +11,15 @@ settings! {
     /// The settings of logins between servers.
     #[derive(Clone, Debug)]
     pub struct PeerLoginConfig {
-        /// Who may log in to this server, from the JAAS file.
+        /// The users as which other servers may log in to this one, from the JAAS file.
         users: Users = Users::default(),
-        /// As whom this server logs in to others, from the same file.
+        /// The credentials with which this server logs in to others, from the JAAS file.
         own: Option<Credentials> = None,
         /// With Kerberos, the service for which other servers need a ticket, instead of `users`.
         kerberos: Option<KerberosLogin> = None,
-        /// With Kerberos, as whom this server logs in to others, instead of `own`. It's also set
-        /// before it does, since others have similar principals.
+        /// With Kerberos, the identity with which this server logs in to others, instead of `own`.
+        /// It's set even if this server doesn't log in yet, because its peers have similar
+        /// principals.
         own_kerberos: Option<KerberosLogin> = None,
     }
     keys {

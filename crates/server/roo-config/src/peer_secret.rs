@@ -19,9 +19,9 @@ use crate::ensemble::EnsembleConfig;
 
 /// The file with the secret, beside `myid`.
 pub const SECRET_FILE: &str = "roo.secret";
-/// The file that lists the servers that have proved it, beside `myid`.
+/// The file that lists the servers that have proved that they know the secret, beside `myid`.
 pub const PROVEN_FILE: &str = "roo.proven";
-/// Size limit of these files.
+/// The size limit of the secret file and of [`PROVEN_FILE`].
 const MAX_BYTES: usize = 64 * 1024;
 
 /// Why a server cannot use the secret.
@@ -66,7 +66,8 @@ pub enum SecretError {
     },
 }
 
-/// Reads the secret; `None` if this server has none.
+/// Loads an ensemble member's secret, and the list of servers that have proved that they know it.
+/// `None` for a standalone server, or without a secret.
 ///
 /// # Errors
 /// When a file cannot be read, or the secret is missing or too weak.
@@ -75,7 +76,9 @@ pub fn load(
     config: &ServerConfig,
 ) -> Result<Option<SecretConfig>, SecretError> {
     let member = config.ensemble.as_ref();
-    member.map_or(Ok(None), |member| of_member(disk, &config.data_dir, member))
+    member.map_or(Ok(None), |member| {
+        load_for_member(disk, &config.data_dir, member)
+    })
 }
 
 /// Reads only the secret, also for a standalone server; `None` if there is none.
@@ -109,7 +112,7 @@ fn read_file(disk: &dyn Disk, path: &Path) -> Result<Option<Vec<u8>>, SecretErro
     })
 }
 
-fn of_member(
+fn load_for_member(
     disk: &Arc<dyn Disk>,
     data_dir: &Path,
     member: &EnsembleConfig,
@@ -128,13 +131,13 @@ fn of_member(
             let source = io::ErrorKind::NotFound.into();
             return Err(SecretError::Read { path, source });
         }
-        warn_without(member, &path);
+        warn_of_missing_secret(member, &path);
         return Ok(None);
     };
-    warn_of_readers(&path);
+    warn_if_world_readable(&path);
     let proven = match proven {
         Some(text) => ProvenServers::parse(&String::from_utf8_lossy(&text)),
-        None => at_first_start(disk.as_ref(), data_dir)?,
+        None => initial_proven_servers(disk.as_ref(), data_dir)?,
     };
     Ok(Some(SecretConfig {
         secret,
@@ -143,9 +146,10 @@ fn of_member(
     }))
 }
 
-/// Who must prove the secret when a server has it for the first time. Only a server that has itself
-/// served without it may take part in a rollout; any other demands it from everybody.
-fn at_first_start(disk: &dyn Disk, data_dir: &Path) -> Result<ProvenServers, SecretError> {
+/// Decides which peers must prove the secret when this server first starts with one. If it has
+/// served without the secret before, a rolling restart may be introducing it, so peers needn't have
+/// it yet. Any other server requires it from all peers.
+fn initial_proven_servers(disk: &dyn Disk, data_dir: &Path) -> Result<ProvenServers, SecretError> {
     let mut proven = ProvenServers::default();
     if !identity::has_served(disk, data_dir) {
         proven.all = true;
@@ -163,17 +167,17 @@ fn at_first_start(disk: &dyn Disk, data_dir: &Path) -> Result<ProvenServers, Sec
 
 /// Warns that there is no secret, unless the server can only be reached from this machine, or other
 /// servers need a certificate or a password.
-fn warn_without(member: &EnsembleConfig, path: &Path) {
-    let own = member.my_member();
-    let mut hosts = own.iter().flat_map(|own| &own.addresses);
+fn warn_of_missing_secret(member: &EnsembleConfig, path: &Path) {
+    let my_member = member.my_member();
+    let mut hosts = my_member.iter().flat_map(|my_member| &my_member.addresses);
     let is_local = |host: &str| {
         let address = host.parse::<IpAddr>();
         host == "localhost" || address.is_ok_and(|address| address.is_loopback())
     };
     let is_exposed =
         member.quorum_listen_on_all_ips || !hosts.all(|address| is_local(&address.host));
-    let keeps_others_out = member.tls.keeps_others_out() || member.login.is_required;
-    if is_exposed && !keeps_others_out {
+    let authenticates_peers = member.tls.requires_peer_certificate() || member.login.is_required;
+    if is_exposed && !authenticates_peers {
         tracing::warn!(
             "anyone who reaches the peer port of this server can read and change all data: require \
              TLS between servers (sslQuorum=true without portUnification), or give them a shared \
@@ -185,8 +189,8 @@ fn warn_without(member: &EnsembleConfig, path: &Path) {
 }
 
 /// Warns if every user of this machine can read the secret.
-fn warn_of_readers(path: &Path) {
-    if ownership::is_public(path) {
+fn warn_if_world_readable(path: &Path) {
+    if ownership::is_world_readable(path) {
         tracing::warn!(
             "every user of this machine can read the shared secret: run `chmod 600 {}`, or set \
              defaultMode: 0400 for a Kubernetes Secret",
@@ -237,7 +241,7 @@ mod tests {
     /// Leaves the files of a member that has served.
     fn serve(disk: &dyn Disk) {
         let (dir, random) = (Path::new("/d"), [1, 2]);
-        identity::begin_history(disk, dir, Zxid::ZERO, 1, Start { random, now_ms: 0 }).unwrap();
+        identity::assign_cluster_id(disk, dir, Zxid::ZERO, 1, Start { random, now_ms: 0 }).unwrap();
         small_file::replace(disk, &dir.join(EPOCH_FILE), b"1").unwrap();
     }
 
@@ -245,7 +249,7 @@ mod tests {
         files: &[(&str, &[u8])],
         keys: &[&str],
     ) -> Result<Option<SecretConfig>, SecretError> {
-        of_member(&disk(files), Path::new("/d"), &member(keys))
+        load_for_member(&disk(files), Path::new("/d"), &member(keys))
     }
 
     #[test]
@@ -281,7 +285,7 @@ mod tests {
         for epoch in [&[][..], &[(EPOCH_FILE, &b"0"[..])], &[(EPOCH_FILE, b"7")]] {
             let disk = disk(&[&[(SECRET_FILE, SECRET)], epoch].concat());
             for _ in 0..2 {
-                let trust = of_member(&disk, Path::new("/d"), &member(&[])).unwrap();
+                let trust = load_for_member(&disk, Path::new("/d"), &member(&[])).unwrap();
                 assert!(trust.unwrap().proven.all);
                 serve(disk.as_ref());
             }
@@ -293,7 +297,7 @@ mod tests {
         let disk = disk(&[(SECRET_FILE, SECRET)]);
         serve(disk.as_ref());
         let load = || {
-            of_member(&disk, Path::new("/d"), &member(&[]))
+            load_for_member(&disk, Path::new("/d"), &member(&[]))
                 .unwrap()
                 .unwrap()
         };

@@ -1,4 +1,4 @@
-//! TLS between the servers of an ensemble.
+//! Settings for TLS between the servers of an ensemble.
 
 use roo_peer::tls::{CheckedNames, Encryption};
 use roo_tls::{ClientAuth, TlsSettings};
@@ -74,7 +74,7 @@ impl PeerTlsConfig {
         }
     }
 
-    /// Whose certificates must name their host.
+    /// Which peers' certificates are checked against their host names.
     #[must_use]
     pub const fn checked_names(&self) -> CheckedNames {
         match (self.checks_names, self.checks_client_names) {
@@ -84,9 +84,9 @@ impl PeerTlsConfig {
         }
     }
 
-    /// Whether a server without a certificate can't connect.
+    /// Whether other servers need a certificate to connect.
     #[must_use]
-    pub fn keeps_others_out(&self) -> bool {
+    pub fn requires_peer_certificate(&self) -> bool {
         self.encryption() == Some(Encryption::Required) && self.ssl.client_auth == ClientAuth::Need
     }
 

@@ -15,7 +15,7 @@ impl Port {
     /// Both ports.
     pub const ALL: [Self; 2] = [Self::Client, Self::Secure];
 
-    /// The key that sets it.
+    /// The configuration key for this port's number.
     #[must_use]
     pub const fn key(self) -> &'static str {
         match self {
@@ -24,7 +24,7 @@ impl Port {
         }
     }
 
-    /// The key that sets its address.
+    /// The configuration key for the address on which this port listens.
     #[must_use]
     pub const fn address_key(self) -> &'static str {
         match self {
@@ -33,14 +33,14 @@ impl Port {
         }
     }
 
-    /// The ports that a server's line has.
+    /// The client ports that a member's `server.N` line specifies.
     #[must_use]
     pub fn listed_in(line: &Member) -> Vec<Self> {
         let all = Self::ALL.into_iter();
         all.filter(|port| port.in_line(line).is_some()).collect()
     }
 
-    /// Its address in a server's line.
+    /// This port's address in a member's `server.N` line, if it has one.
     #[must_use]
     pub const fn in_line(self, line: &Member) -> Option<&ClientAddress> {
         match self {

@@ -1,4 +1,5 @@
-//! A configuration file's bytes; their syntax is [`roo_proto::properties`].
+//! Decodes a configuration file: detects its text encoding, and parses it as Java properties with
+//! [`roo_proto::properties`].
 
 use std::borrow::Cow;
 
@@ -8,8 +9,8 @@ pub use roo_proto::properties::Property;
 /// space, are dropped.
 ///
 /// # Errors
-/// A bad `\u` escape: its line and what is expected.
-// Compat: C-152
+/// If a `\u` escape is invalid: the line number, and a description of what was expected.
+// Compat: C-152 in Apache's server, such characters or UTF-16 silently make a key unknown.
 pub fn parse(bytes: &[u8]) -> Result<Vec<Property>, (usize, &'static str)> {
     let mut found = roo_proto::properties::parse(&text(bytes))?;
     for property in &mut found {

@@ -1,5 +1,5 @@
 //! Parses the values of settings. Each function takes the text and the default, and returns the
-//! value or what it expects.
+//! value or, as the error, a description of the valid values.
 
 use std::fmt::Display;
 use std::ops::{Bound, RangeBounds};
@@ -24,14 +24,14 @@ pub(crate) fn yes_or_no(text: &str, default: bool) -> Read<bool> {
     })
 }
 
-/// One of these words.
+/// A parser that accepts one of the words in `choices`, and returns the value paired with it.
 pub(crate) fn one_of<T: Copy, const N: usize>(
-    known: [(&'static str, T); N],
+    choices: [(&'static str, T); N],
 ) -> impl Fn(&str, T) -> Read<T> {
     move |text, _| {
-        let found = known.iter().find(|(word, _)| *word == text);
+        let found = choices.iter().find(|(word, _)| *word == text);
         found.map(|(_, value)| *value).ok_or_else(|| {
-            let words = known.map(|(word, _)| if word.is_empty() { "nothing" } else { word });
+            let words = choices.map(|(word, _)| if word.is_empty() { "nothing" } else { word });
             roo_units::list(&words, "or")
         })
     }
@@ -62,7 +62,7 @@ pub(crate) fn limit<T: TryFrom<i64>>(text: &str, _: T) -> Read<T> {
     T::try_from(number.max(0)).map_err(|_| "a smaller number".into())
 }
 
-/// Like [`limit`], but no limit becomes the largest number.
+/// An upper limit; 0 and negative numbers mean no limit, and become `usize::MAX`.
 pub(crate) fn ceiling(text: &str, default: usize) -> Read<usize> {
     let limit = limit(text, default)?;
     Ok(if limit == 0 { usize::MAX } else { limit })
@@ -78,12 +78,12 @@ pub(crate) fn millis(text: &str, _: Duration) -> Read<Duration> {
     limit(text, 0).map(Duration::from_millis)
 }
 
-/// Raises smaller values to the minimum.
+/// Wraps the parser `read`, and raises results below `min` to `min`.
 pub(crate) fn raised_to<T: Ord + Copy>(
-    least: T,
+    min: T,
     read: impl Fn(&str, T) -> Read<T>,
 ) -> impl Fn(&str, T) -> Read<T> {
-    move |text, default| Ok(read(text, default)?.max(least))
+    move |text, default| Ok(read(text, default)?.max(min))
 }
 
 /// A number from 0 to 1.
@@ -120,7 +120,8 @@ pub(crate) fn list(text: &str, _: Vec<String>) -> Read<Vec<String>> {
     Ok(words.map(Into::into).collect())
 }
 
-/// A whole number as Java's `Integer.decode` takes it, but with leading zeros it is decimal.
+/// Parses a whole number like Java's `Integer.decode`, except that a leading zero doesn't make it
+/// octal.
 // Compat: C-151 - some keys take hexadecimal numbers in Apache's server, here all do.
 fn integer(text: &str) -> Option<i64> {
     let (sign, digits) = match text.strip_prefix('-') {

@@ -1,4 +1,4 @@
-//! Scrubbing: regular checks of the files.
+//! Settings for scrubbing: the periodic check of all logs and snapshots for damage.
 
 use std::time::Duration;
 

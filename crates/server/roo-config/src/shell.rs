@@ -2,7 +2,7 @@
 //! (ADR 0039).
 //!
 //! Where a value depends on a command, it contains [`UNKNOWN`]. The caller decides whether that
-//! matters. Syntax whose effect on variables can't be told is an error.
+//! matters. Syntax whose effect on variables can't be determined is an error.
 
 mod syntax;
 
@@ -26,8 +26,8 @@ const BYTES_MAX: usize = 4 << 20;
 /// How deeply files may include others.
 const INCLUDES_MAX: usize = 8;
 
-/// Variables that bash or Apache's scripts set, and their prefixes.
-const PRESET: [&str; 12] = [
+/// The names, or name prefixes, of variables that bash or Apache's scripts set to unknown values.
+const PRESET_PREFIXES: [&str; 12] = [
     "BASH",
     "EUID",
     "HOSTNAME",
@@ -41,7 +41,8 @@ const PRESET: [&str; 12] = [
     "ZOOBIN",
     "ZOOKEEPER_PREFIX",
 ];
-/// More such variables, whose names are too common as prefixes.
+/// Variables that bash sets, and that are matched exactly because their names are too common as
+/// prefixes.
 const PRESET_NAMES: [&str; 14] = [
     "_",
     "EPOCHREALTIME",
@@ -95,25 +96,26 @@ pub(super) struct Shell {
     pub(super) arguments: Vec<WordWithOrigin>,
     /// Whether the file starts the server itself, instead of being included by Apache's scripts.
     pub(super) is_start_script: bool,
-    /// Whether these words only matter to a JVM.
+    /// A callback that returns whether the given words are all options that only matter to a JVM.
     are_jvm_options: fn(&[&str]) -> bool,
     /// Names that were exported before they had a value.
     exported: BTreeSet<String>,
     exports_all: bool,
-    certainty: ExecutionCount,
+    execution_count: ExecutionCount,
     has_returned: bool,
     file: String,
     line: usize,
-    includes: usize,
-    bytes: usize,
+    include_depth: usize,
+    processed_bytes: usize,
 }
 
 #[derive(Clone, Debug, Default)]
 pub(super) struct Variable {
     pub(super) value: String,
     pub(super) is_exported: bool,
-    /// Where each word was added; not for those from the environment.
-    pub(super) places: BTreeMap<String, String>,
+    /// For each word of the value, the file and line that added it. Words from the environment have
+    /// no entry.
+    pub(super) origins: BTreeMap<String, String>,
 }
 
 /// How often a real shell would run the current command.
@@ -137,12 +139,12 @@ impl Shell {
             are_jvm_options,
             exported: BTreeSet::new(),
             exports_all: false,
-            certainty: ExecutionCount::Once,
+            execution_count: ExecutionCount::Once,
             has_returned: false,
             file: String::new(),
             line: 0,
-            includes: 0,
-            bytes: 0,
+            include_depth: 0,
+            processed_bytes: 0,
         }
     }
 
@@ -151,7 +153,7 @@ impl Shell {
         let variable = Variable {
             value,
             is_exported: true,
-            places: BTreeMap::new(),
+            origins: BTreeMap::new(),
         };
         self.variables.insert(name.to_owned(), variable);
     }
@@ -170,36 +172,37 @@ impl Shell {
 
     /// Evaluates the text of the file with this name.
     pub(super) fn evaluate(&mut self, name: String, text: &str) -> EvalResult<()> {
-        if self.includes == INCLUDES_MAX {
+        if self.include_depth == INCLUDES_MAX {
             return self.fail("files that include each other so deeply");
         }
         let outer = (std::mem::replace(&mut self.file, name), self.line);
         self.line = 1;
-        self.spend(text.len())?;
+        self.charge_bytes(text.len())?;
         let script = syntax::parse(text).or_else(|(line, what)| {
             self.line = line;
             self.fail(&what)
         })?;
-        self.includes += 1;
+        self.include_depth += 1;
         let status = self.run(&script);
-        self.includes -= 1;
+        self.include_depth -= 1;
         self.has_returned = false;
         (self.file, self.line) = outer;
         status.map(drop)
     }
 
-    fn place(&self) -> String {
+    fn origin(&self) -> String {
         format!("{}:{}", self.file, self.line)
     }
 
     fn fail<T>(&self, what: &str) -> EvalResult<T> {
         let problem = format!("cannot evaluate {what}, so the Java flags are unknown; {ADVICE}");
-        Err(ConfigError::at(self.place(), problem))
+        Err(ConfigError::at(self.origin(), problem))
     }
 
-    fn spend(&mut self, bytes: usize) -> EvalResult<()> {
-        self.bytes += bytes;
-        if self.bytes > BYTES_MAX {
+    /// Counts `bytes` towards [`BYTES_MAX`], and fails if that is exceeded.
+    fn charge_bytes(&mut self, bytes: usize) -> EvalResult<()> {
+        self.processed_bytes += bytes;
+        if self.processed_bytes > BYTES_MAX {
             return self.fail("more than 4 MiB of text");
         }
         Ok(())
@@ -213,11 +216,11 @@ impl Shell {
             Command::Status(status) => Ok(Some(*status)),
             Command::Simple { line, words } => {
                 self.line = *line;
-                self.simple(words)
+                self.run_simple_command(words)
             }
             Command::Redirected(inner) if self.is_start_script => self.run(inner).map(|_| None),
             Command::Redirected(inner) => self
-                .with_certainty(ExecutionCount::AtMostOnce, |shell| {
+                .with_execution_count(ExecutionCount::AtMostOnce, |shell| {
                     shell.run(inner).map(|_| None)
                 }),
             Command::List(commands) => {
@@ -227,43 +230,47 @@ impl Shell {
             Command::If(parts) => {
                 let [condition, then, otherwise] = &**parts;
                 match self.run(condition)? {
-                    Some(true) if self.certainty != ExecutionCount::AnyNumber => self.run(then),
-                    Some(false) if self.certainty != ExecutionCount::AnyNumber => {
+                    Some(true) if self.execution_count != ExecutionCount::AnyNumber => {
+                        self.run(then)
+                    }
+                    Some(false) if self.execution_count != ExecutionCount::AnyNumber => {
                         self.run(otherwise)
                     }
-                    _ => self.with_certainty(ExecutionCount::AtMostOnce, |shell| {
+                    _ => self.with_execution_count(ExecutionCount::AtMostOnce, |shell| {
                         let (then, otherwise) = (shell.run(then)?, shell.run(otherwise)?);
                         Ok(then.filter(|_| then == otherwise))
                     }),
                 }
             }
-            Command::For(name, body) => self.with_certainty(ExecutionCount::AnyNumber, |shell| {
-                shell.assign(name, String::new())?;
-                shell.run(body).map(|_| None)
-            }),
+            Command::For(name, body) => {
+                self.with_execution_count(ExecutionCount::AnyNumber, |shell| {
+                    shell.assign(name, String::new())?;
+                    shell.run(body).map(|_| None)
+                })
+            }
             // A start script may run the server in the background, or with a pipe.
             Command::Subshell(inner) if self.is_start_script => self.run(inner).map(|_| None),
             Command::Subshell(_) => Ok(None),
         }
     }
 
-    fn with_certainty(
+    fn with_execution_count(
         &mut self,
-        certainty: ExecutionCount,
+        count: ExecutionCount,
         run: impl FnOnce(&mut Self) -> EvalResult<Status>,
     ) -> EvalResult<Status> {
-        let outer = self.certainty;
-        self.certainty = outer.max(certainty);
+        let outer = self.execution_count;
+        self.execution_count = outer.max(count);
         let status = run(self);
-        self.certainty = outer;
+        self.execution_count = outer;
         status
     }
 
-    fn simple(&mut self, words: &[Word]) -> EvalResult<Status> {
+    fn run_simple_command(&mut self, words: &[Word]) -> EvalResult<Status> {
         let count = words.iter().map_while(|word| assignment(word)).count();
         let (assignments, words) = words.split_at(count);
         let name = words.first().and_then(|word| literal(word));
-        // Like assignments, these don't split their arguments.
+        // Like assignments, `export` and `[[` don't split their arguments into words.
         let (is_export, is_extended) = (name == Some("export"), name == Some("[["));
         let mut fields = Vec::new();
         for word in words {
@@ -291,14 +298,14 @@ impl Shell {
     }
 
     fn command(&mut self, name: &str, arguments: &[&str]) -> EvalResult<Status> {
-        let is_certain = self.certainty == ExecutionCount::Once;
+        let is_certain = self.execution_count == ExecutionCount::Once;
         match (name, arguments) {
             ("false", _) => return Ok(Some(false)),
             ("[", [rest @ .., "]"]) | ("[[", [rest @ .., "]]"]) | ("test", rest) => {
                 return Ok(test(rest));
             }
             ("." | "source", [path, ..])
-                if !path.contains(UNKNOWN) && self.certainty != ExecutionCount::AnyNumber =>
+                if !path.contains(UNKNOWN) && self.execution_count != ExecutionCount::AnyNumber =>
             {
                 self.source(Path::new(path))?;
                 return Ok(None);
@@ -322,13 +329,14 @@ impl Shell {
             _ if UNSUPPORTED.contains(&name) && !self.is_start_script => {
                 return self.fail(&format!("`{name}`"));
             }
-            // Only a name with a slash can't be that of a built-in command.
+            // An unknown name could be a built-in command that changes variables, unless it has a
+            // slash.
             _ if name.contains(UNKNOWN) && !name.contains('/') && !self.is_start_script => {
                 return self.fail("a command whose name is unknown");
             }
             _ => {
                 for word in [name].iter().chain(arguments) {
-                    self.record(word)?;
+                    self.record_argument(word)?;
                 }
                 return Ok(None);
             }
@@ -336,10 +344,10 @@ impl Shell {
         Ok(Some(true))
     }
 
-    fn record(&mut self, word: &str) -> EvalResult<()> {
-        let place = self.place();
-        self.spend(place.len())?;
-        self.arguments.push((word.to_owned(), place));
+    fn record_argument(&mut self, word: &str) -> EvalResult<()> {
+        let origin = self.origin();
+        self.charge_bytes(origin.len())?;
+        self.arguments.push((word.to_owned(), origin));
         Ok(())
     }
 
@@ -362,11 +370,11 @@ impl Shell {
             return self.fail("this use of `export`");
         }
         if !is_name(name.trim_end_matches('+')) {
-            // The shell complains, and goes on.
-            return self.record(text);
+            // A real shell prints an error for an invalid name, and continues.
+            return self.record_argument(text);
         }
         let name = self.declare(text)?;
-        let is_certain = self.certainty == ExecutionCount::Once;
+        let is_certain = self.execution_count == ExecutionCount::Once;
         let are_jvm_options = self.are_jvm_options;
         let Some(variable) = self.variables.get_mut(name) else {
             self.exported.insert(name.to_owned());
@@ -384,7 +392,7 @@ impl Shell {
         if name.contains(UNKNOWN) || (name.starts_with('-') && name != "-v") {
             return self.fail("this use of `unset`");
         }
-        if self.certainty != ExecutionCount::Once {
+        if self.execution_count != ExecutionCount::Once {
             return self.assign(name, String::new());
         }
         self.variables.remove(name);
@@ -397,18 +405,18 @@ impl Shell {
             return self.fail("a change of IFS");
         }
         let old = self.value(name).unwrap_or_default();
-        let value = match self.certainty {
+        let value = match self.execution_count {
             ExecutionCount::Once => value,
             ExecutionCount::AtMostOnce => merge(&old, &value, self.are_jvm_options),
             ExecutionCount::AnyNumber => UNKNOWN_FLAGS.to_owned(),
         };
         let mut variable = self.variables.remove(name).unwrap_or_default();
-        let place = self.place();
-        self.spend(old.len() + value.len())?;
+        let origin = self.origin();
+        self.charge_bytes(old.len() + value.len())?;
         for word in split(&value) {
-            if !variable.places.contains_key(word) {
-                self.spend(place.len())?;
-                variable.places.insert(word.to_owned(), place.clone());
+            if !variable.origins.contains_key(word) {
+                self.charge_bytes(origin.len())?;
+                variable.origins.insert(word.to_owned(), origin.clone());
             }
         }
         variable.value = value;
@@ -422,7 +430,7 @@ impl Shell {
             return Some(variable.value.clone());
         }
         let is_preset =
-            PRESET_NAMES.contains(&name) || PRESET.iter().any(|it| name.starts_with(it));
+            PRESET_NAMES.contains(&name) || PRESET_PREFIXES.iter().any(|it| name.starts_with(it));
         is_preset.then(|| UNKNOWN.into())
     }
 
@@ -431,7 +439,8 @@ impl Shell {
         Ok(self.pieces(word)?.into_iter().map(|it| it.0).collect())
     }
 
-    /// Expands an argument of a command. File name patterns are unknown.
+    /// Expands an argument of a command, and splits it at blanks if `splits` is set. Glob
+    /// characters become [`UNKNOWN`].
     fn fields(&mut self, word: &[Part], splits: bool) -> EvalResult<Vec<String>> {
         if let Some(bracket @ ("[" | "[[")) = literal(word) {
             return Ok(vec![bracket.to_owned()]);
@@ -449,7 +458,8 @@ impl Shell {
                     continue;
                 }
                 let field = field.get_or_insert_default();
-                // No file is named like a flag, but `[[` matches patterns against text.
+                // A glob in a `-D` flag matches no file, so it stays literal. In `[[`, which
+                // doesn't split, it's still a pattern.
                 let is_flag = splits && field.starts_with("-D");
                 let is_pattern = "*?[{".contains(c) && !is_flag;
                 field.push(if is_pattern { UNKNOWN } else { c });
@@ -466,7 +476,7 @@ impl Shell {
             let piece = match part {
                 Part::Text { text, is_quoted } if *is_quoted => (text.clone(), true),
                 Part::Text { text, .. } => (without_tilde(text), false),
-                Part::Output(source) => (unknown(source), true),
+                Part::Output(source) => (unknown_output(source), true),
                 Part::Variable {
                     name,
                     modifier,
@@ -490,10 +500,10 @@ impl Shell {
         let value = self.value(name);
         let is_unset = value.is_none();
         let value = value.unwrap_or_default();
-        self.spend(value.len())?;
+        self.charge_bytes(value.len())?;
         let text = match modifier {
             Modifier::None => value,
-            Modifier::Other(source) => unknown(&format!("{value} {source}")),
+            Modifier::Other(source) => unknown_output(&format!("{value} {source}")),
             Modifier::Choice {
                 operator,
                 has_colon,
@@ -529,7 +539,8 @@ pub(super) fn read(path: &Path) -> io::Result<String> {
     Ok(String::from_utf8_lossy(&bytes).into_owned())
 }
 
-/// Splits a value as the shell does if it has no quotes around it. Quotes in the value mean nothing.
+/// Splits a value at blanks, like an unquoted `$NAME`. Quotes within the value are ordinary
+/// characters.
 pub(super) fn split(value: &str) -> impl Iterator<Item = &str> {
     value.split(is_blank).filter(|word| !word.is_empty())
 }
@@ -555,7 +566,7 @@ fn is_harmless_option(option: &str) -> bool {
         || ["errexit", "nounset", "pipefail", "xtrace"].contains(&option)
 }
 
-/// Replaces a `~` that may stand for a home directory.
+/// Replaces each `~` that may stand for a home directory with [`UNKNOWN`].
 fn without_tilde(text: &str) -> String {
     let text = text.replace("=~", "=\0").replace(":~", ":\0");
     match text.strip_prefix('~') {
@@ -564,15 +575,17 @@ fn without_tilde(text: &str) -> String {
     }
 }
 
-/// What a command prints. Unless it mentions a Java flag, that counts as a part of the word around it.
-fn unknown(source: &str) -> String {
+/// The placeholder for the output of the command `source`. If the command contains `-D`, the output
+/// may be any flags; otherwise it's assumed to be a part of the surrounding word.
+fn unknown_output(source: &str) -> String {
     if source.contains("-D") {
         return UNKNOWN_FLAGS.to_owned();
     }
     UNKNOWN.into()
 }
 
-/// What is known about a value that is one of these two.
+/// Merges two possible values of a variable: keeps their common leading and trailing words, and
+/// replaces the rest with a placeholder for unknown text.
 fn merge(one: &str, other: &str, are_jvm_options: fn(&[&str]) -> bool) -> String {
     if one == other {
         return one.to_owned();

@@ -1,5 +1,5 @@
-//! The table of settings: `settings!` declares a struct by its keys, and each key's row has
-//! everything about it.
+//! The `settings!` macro and its supporting types. It declares a struct of settings from a table
+//! with one row per configuration key: name, field, default, parser and documentation.
 
 use std::collections::BTreeMap;
 
@@ -10,22 +10,23 @@ use super::ConfigError;
 pub enum Status {
     /// It takes effect.
     Effective,
-    /// The key is known but has nothing to change here, as on Apache's standalone server.
+    /// The key is ignored without a warning, because it tunes something that this server doesn't
+    /// have.
     Accepted,
     /// The key changes something in Apache's server but not here. A warning says why.
     Inert,
     /// The key requires a feature that this server lacks. A warning says so.
     Unsupported,
-    /// The key demands protection that this server lacks, so the server refuses to start. An empty
-    /// value and these values (in lower case) demand none.
-    Stops(&'static [&'static str]),
+    /// The key asks for a security feature that this server lacks, so the server refuses to start,
+    /// unless the value is empty or one of the listed harmless values (in lower case).
+    PreventsStart(&'static [&'static str]),
 }
 
 impl Status {
     /// Whether this value demands protection that this server lacks.
     #[must_use]
-    pub fn stops_for(self, value: &str) -> bool {
-        let Self::Stops(harmless) = self else {
+    pub fn prevents_start_with(self, value: &str) -> bool {
+        let Self::PreventsStart(harmless) = self else {
             return false;
         };
         let value = value.trim().to_ascii_lowercase();
@@ -33,9 +34,10 @@ impl Status {
     }
 }
 
+/// The description of a configuration key.
 #[derive(Clone, Copy, Debug)]
 pub struct Key {
-    /// As in zoo.cfg; `-Dzookeeper.NAME` and `ROO_NAME` in upper snake case set it too.
+    /// The name in zoo.cfg; `-Dzookeeper.NAME` and `ROO_NAME` in upper snake case set it too.
     pub name: &'static str,
     pub status: Status,
     /// The default value, as the documentation shows it.
@@ -44,14 +46,15 @@ pub struct Key {
     pub doc: &'static str,
     /// Whether a misspelling of this key would leave the server unprotected.
     pub protects: bool,
-    /// Whether a running server can take a new value.
+    /// Whether a running server can apply a new value.
     pub reloads: bool,
-    /// For the `location` of a key store or trust store, the last parts of the store's other keys.
+    /// For the `location` key of a key store or trust store, the suffixes of its related keys, such
+    /// as `password`.
     store_parts: &'static [&'static str],
 }
 
 impl Key {
-    /// A key that takes effect. `doc` is the text of doc comments.
+    /// A key that takes effect. `doc` is the doc comment of its row in `settings!`.
     pub(crate) const fn effective(
         name: &'static str,
         default: &'static str,
@@ -73,13 +76,13 @@ impl Key {
             status,
             default: "",
             doc,
-            protects: matches!(status, Status::Stops(_)),
+            protects: matches!(status, Status::PreventsStart(_)),
             reloads: false,
             store_parts: &[],
         }
     }
 
-    /// The same key, but a running server can take a new value.
+    /// Marks the key as reloadable: a running server can apply a new value.
     pub(crate) const fn reloading(self) -> Self {
         Self {
             reloads: true,
@@ -87,7 +90,7 @@ impl Key {
         }
     }
 
-    /// The same key, but a misspelling of it stops the start.
+    /// Marks the key as a security key: a misspelling of it prevents the start.
     pub(crate) const fn protecting(self) -> Self {
         Self {
             protects: true,
@@ -95,7 +98,8 @@ impl Key {
         }
     }
 
-    /// The `location` of a key store or trust store, which declares the store's other keys too.
+    /// Marks the key as the `location` of a key store or trust store, which also declares the
+    /// store's `password`, `passwordPath` and `type` keys.
     pub(crate) const fn store(self) -> Self {
         Self {
             store_parts: &["password", "passwordPath", "type"],
@@ -103,7 +107,8 @@ impl Key {
         }
     }
 
-    /// The same for a store that has no `passwordPath` in Apache's server.
+    /// Marks the key as the `location` of a store that only has `password` and `type` keys in
+    /// Apache's server.
     pub(crate) const fn store_without_password_file(self) -> Self {
         Self {
             store_parts: &["password", "type"],
@@ -111,10 +116,11 @@ impl Key {
         }
     }
 
-    /// This key and the others that it declares. Their texts are leaked, so call it only once.
+    /// This key and, for a store's `location`, its related keys. Leaks their strings, so call it
+    /// only once.
     pub(crate) fn expand(self) -> impl Iterator<Item = Self> {
         let store = self.name.trim_end_matches(".location");
-        // The default of a store that replaces another is that store's key.
+        // A default that ends in `.location` means that this store overrides another one.
         let password = if self.default.ends_with(".location") {
             "the password itself".to_owned()
         } else {
@@ -139,10 +145,10 @@ impl Key {
 #[derive(Clone, Debug)]
 pub(super) struct Setting {
     pub(super) value: String,
-    pub(super) place: String,
+    pub(super) origin: String,
 }
 
-/// This command may contain a password.
+/// The key whose value is a shell command. It may contain a password, so it's never shown.
 pub(super) const KEY_COMMAND: &str = "encryption.keyCommand";
 
 /// A value as messages show it. Passwords stay secret.
@@ -154,7 +160,7 @@ pub(super) fn shown<'v>(name: &str, value: &'v str) -> &'v str {
     }
 }
 
-/// A text up to the hash in `digest:USER:HASH`, from which the password can be guessed.
+/// Cuts `text` before the hash in `digest:USER:HASH`, because the password can be guessed from it.
 fn without_hash(text: &str) -> &str {
     let user = text.split_once("digest:").map(|(_, rest)| rest);
     let hash = user.and_then(|rest| rest.split_once(':'));
@@ -175,7 +181,7 @@ impl Values {
         self.set.get(name).map(|setting| setting.value.as_str())
     }
 
-    /// The value of a key, or its default. `read` parses the text or returns what it expects.
+    /// The value of a key, or its default. `read` parses the text or describes the valid values.
     pub(crate) fn get<T>(
         &self,
         name: &str,
@@ -191,10 +197,10 @@ impl Values {
     pub(super) fn error(&self, name: &str, expected: impl std::fmt::Display) -> ConfigError {
         let setting = self.set.get(name);
         let file = || self.file_name.clone();
-        let place = setting.map(|setting| setting.place.clone()).or_else(file);
-        let place = place.unwrap_or_else(|| "configuration".into());
+        let origin = setting.map(|setting| setting.origin.clone()).or_else(file);
+        let origin = origin.unwrap_or_else(|| "configuration".into());
         let value = setting.map(|setting| shown(name, &setting.value).to_owned());
-        ConfigError::expected(place, name, value, expected)
+        ConfigError::expected(origin, name, value, expected)
     }
 }
 

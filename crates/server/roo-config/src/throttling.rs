@@ -1,4 +1,4 @@
-//! When requests have to wait, and when connections are refused.
+//! Settings for throttling: when requests have to wait, and when new connections are refused.
 
 use super::read::{flag, fraction, limit, within};
 use super::table::settings;
@@ -60,13 +60,12 @@ settings! {
     }
 }
 
-/// Negative numbers mean never.
+/// Parses a time in ms; a negative number turns random drops off.
 fn freeze_time(text: &str, _: Option<u64>) -> Result<Option<u64>, String> {
     let ms: i64 = within(..)(text, 0)?;
     Ok(u64::try_from(ms).ok())
 }
 
-// Java: `RequestThrottler`.
 impl RequestThrottle {
     /// Whether so many requests are in progress that further ones must wait.
     #[inline]
@@ -75,7 +74,8 @@ impl RequestThrottle {
         self.max_requests > 0 && outstanding >= self.max_requests
     }
 
-    /// Whether a request that has waited for `waited_ms` is stale.
+    /// Whether a request that has waited for `waited_ms` is stale. `closed` says whether its
+    /// connection has been closed.
     #[inline]
     #[must_use]
     pub fn is_stale(&self, closed: bool, waited_ms: u64, session_timeout_ms: i32) -> bool {

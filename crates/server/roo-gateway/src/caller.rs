@@ -1,4 +1,4 @@
-//! Who sends a request.
+//! The identity of an API client: its address, its authenticated ids, and whether it uses TLS.
 
 use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
@@ -9,9 +9,9 @@ use roo_client::Id;
 /// its own.
 #[derive(Clone, Debug)]
 pub struct Caller {
-    /// The client's real address. If there are proxies in between, it isn't theirs.
+    /// The client's own address, rather than that of a proxy in between.
     pub address: SocketAddr,
-    /// The identities that the client has proved, besides its address.
+    /// The client's authenticated identities, not including the `ip` identity of its address.
     pub ids: Arc<[Id]>,
     /// Whether the client uses TLS.
     pub is_secure: bool,
@@ -26,12 +26,13 @@ pub(crate) struct SessionKey {
 }
 
 impl Caller {
-    /// Memory for its identities in a session: here, and in the server's end of the connection.
+    /// The memory that the caller's identities take in a session. There are two copies: one in the
+    /// gateway, and one in the server's connection.
     pub(crate) fn id_bytes(&self) -> usize {
         2 * self.ids.iter().map(|id| id.id.len()).sum::<usize>()
     }
 
-    pub(crate) fn key(&self) -> SessionKey {
+    pub(crate) fn session_key(&self) -> SessionKey {
         SessionKey {
             address: self.address.ip(),
             ids: Arc::clone(&self.ids),

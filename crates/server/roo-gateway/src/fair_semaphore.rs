@@ -1,4 +1,5 @@
-//! A semaphore that never waits, and that no single caller can exhaust.
+//! A non-blocking semaphore that shares its permits fairly between client addresses: an address can
+//! hold at most about half of the permits that the others have left.
 
 use std::collections::HashMap;
 use std::net::IpAddr;
@@ -7,20 +8,20 @@ use std::sync::Arc;
 use parking_lot::Mutex;
 use roo_base::caller::network;
 
-/// Counts streams or bytes.
+/// A pool of permits, each of which stands for one stream or one byte.
 pub(crate) struct FairSemaphore(Mutex<Counts>);
 
 struct Counts {
     free: usize,
-    /// By the networks of callers.
+    /// The permits held by each client network, as grouped by `network`.
     taken: HashMap<IpAddr, usize>,
 }
 
-/// A stream or some bytes, until this is dropped.
+/// `count` permits of a [`FairSemaphore`], which are released on drop.
 pub(crate) struct Permit {
     network: IpAddr,
     count: usize,
-    all: Arc<FairSemaphore>,
+    semaphore: Arc<FairSemaphore>,
 }
 
 impl FairSemaphore {
@@ -29,7 +30,7 @@ impl FairSemaphore {
         Arc::new(Self(Mutex::new(Counts { free, taken })))
     }
 
-    /// Permits for a caller. Nobody gets more of them than are left for the others.
+    /// Takes `count` permits, unless the address would then hold more than are currently free.
     pub(crate) fn try_acquire(self: &Arc<Self>, address: IpAddr, count: usize) -> Option<Permit> {
         let network = network(address);
         let mut counts = self.0.lock();
@@ -39,18 +40,18 @@ impl FairSemaphore {
         }
         counts.free -= count;
         counts.taken.insert(network, taken + count);
-        let all = Arc::clone(self);
+        let semaphore = Arc::clone(self);
         Some(Permit {
             network,
             count,
-            all,
+            semaphore,
         })
     }
 }
 
 impl Drop for Permit {
     fn drop(&mut self) {
-        let mut counts = self.all.0.lock();
+        let mut counts = self.semaphore.0.lock();
         counts.free += self.count;
         let taken = counts.taken.remove(&self.network).unwrap_or(0);
         let left = taken.saturating_sub(self.count);

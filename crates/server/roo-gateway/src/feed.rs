@@ -1,5 +1,7 @@
-//! The change feed, for all three protocols. It asks the server for more only when the caller has taken
-//! the last events, so a slow caller takes no memory beyond one response.
+//! The change feed for REST, WebSocket and gRPC: a listing of a subtree, followed by every change.
+//!
+//! More changes are only fetched from the server once the client has consumed the previous ones, so
+//! a slow client holds at most one batch in memory.
 
 use std::sync::Arc;
 
@@ -12,14 +14,15 @@ use crate::fair_semaphore::Permit;
 use crate::gateway::{RequestContext, ResponsePermit, ResponseSize};
 use crate::problem::Problem;
 
-/// Nodes that a listing reads at the same time. The permit for a list covers their data.
-const WINDOW: usize = 4;
+/// The number of nodes that the initial listing reads concurrently. Their data is covered by one
+/// reservation of `ResponseSize::List`.
+const CONCURRENT_READS: usize = 4;
 
 /// Memory that a node or a change takes, besides its path and data.
 const NODE_BYTES: usize = 512;
 
-/// A listing takes memory in parts of at least this size.
-const PART_BYTES: usize = 16 * 1024;
+/// The initial listing reserves memory in increments of at least this size.
+const MIN_RESERVATION_BYTES: usize = 16 * 1024;
 
 /// A subtree to follow.
 pub(crate) struct FeedRequest {
@@ -29,19 +32,19 @@ pub(crate) struct FeedRequest {
 }
 
 pub(crate) enum FeedEvent {
-    /// The nodes of the subtree follow.
+    /// Starts the initial listing: a `Node` event follows for each node of the subtree.
     Listing,
     Node(String, Node),
-    /// The caller has everything up to this zxid.
+    /// All changes up to this zxid have been sent, so the client can resume from it.
     Position(Zxid),
     Transaction(Transaction),
 }
 
-/// The events of a feed, each with its memory. They only end after an error.
+/// The events of a feed, each with its memory reservation. The stream only ends after an error.
 pub(crate) type FeedEvents = BoxStream<'static, Result<(FeedEvent, Option<HeldEvent>), Problem>>;
 
-/// Parses a position. `name` says where the caller has put it.
-pub(crate) fn position(name: &str, text: &str) -> Result<Zxid, Problem> {
+/// Parses the zxid to resume from. `name` is the parameter or header to mention in an error.
+pub(crate) fn parse_resume_zxid(name: &str, text: &str) -> Result<Zxid, Problem> {
     feed::parse_position(text).ok_or_else(|| {
         let why = format!("{name} must be the zxid of an earlier event, such as 0x100000002");
         Problem::bad_request(&why)
@@ -56,16 +59,18 @@ impl FeedRequest {
 }
 
 impl RequestContext {
-    /// Starts a feed in the caller's shared session. It counts as a stream until its events are dropped.
+    /// Starts a feed in the caller's shared session. The feed counts towards the limit on open
+    /// streams until it's dropped.
     pub(crate) async fn feed_shared(&self, request: FeedRequest) -> Result<FeedEvents, Problem> {
         let Self { gateway, caller } = self;
-        let memory = gateway.retain(caller, request.path_bytes() + caller.id_bytes())?;
+        let memory =
+            gateway.reserve_stream_memory(caller, request.path_bytes() + caller.id_bytes())?;
         let guard = (gateway.stream_permit(caller)?, memory);
         let client = gateway.client(caller).await?;
         self.feed(&client, request, guard).await
     }
 
-    /// Starts a feed. `guard` is kept until its events end or are dropped.
+    /// Starts a feed in the session of `client`. `guard` is kept alive as long as the feed.
     pub(crate) async fn feed(
         &self,
         client: &Client,
@@ -73,11 +78,11 @@ impl RequestContext {
         guard: impl Send + 'static,
     ) -> Result<FeedEvents, Problem> {
         let (first, feed) = match since {
-            None => self.list(client, &path).await?,
+            None => self.initial_listing(client, &path).await?,
             Some(since) => {
                 let mut feed = Feed::since(client, &path, since);
-                // Reads at once, so that the request itself fails if the history is gone.
-                let changes = self.read(&mut feed).await?;
+                // Read now, so that the request fails if the server no longer has these changes.
+                let changes = self.read_changes(&mut feed).await?;
                 let position = stream::iter([Ok((FeedEvent::Position(since), None))]);
                 (position.chain(changes).boxed(), feed)
             }
@@ -85,42 +90,49 @@ impl RequestContext {
         let state = (self.clone(), feed, guard);
         let later = stream::try_unfold(state, |(context, mut feed, guard)| async move {
             feed.wait().await?;
-            let events = context.read(&mut feed).await?;
+            let events = context.read_changes(&mut feed).await?;
             Ok::<_, Problem>(Some((events, (context, feed, guard))))
         });
         Ok(first.chain(later.try_flatten()).boxed())
     }
 
-    /// Lists the subtree. Its memory stays taken until the last node is sent.
-    async fn list(&self, client: &Client, path: &str) -> Result<(FeedEvents, Feed), Problem> {
+    /// Lists the subtree. The listing's memory stays reserved until the last node is sent.
+    async fn initial_listing(
+        &self,
+        client: &Client,
+        path: &str,
+    ) -> Result<(FeedEvents, Feed), Problem> {
         let Self { gateway, caller } = self;
-        let _reads = self.reserve_list().await;
-        let (mut permits, mut taken, mut refusal) = (Vec::<Permit>::new(), 0, None);
-        let check = |size: Size| {
-            let bytes = size.nodes * NODE_BYTES + 2 * size.path_bytes + size.data_bytes;
-            if bytes > taken {
-                let more = (bytes - taken).max(PART_BYTES);
-                permits.push(gateway.retain(caller, more).map_err(|problem| {
-                    refusal = Some(problem);
-                    Error::new(ErrorKind::Throttled, "feed")
-                })?);
-                taken += more;
-            }
-            Ok(())
-        };
-        let listed = subtree::snapshot_within(client, path, WINDOW, check).await;
+        let _reads = self.reserve_list_response().await;
+        let (mut permits, mut reserved, mut refusal) = (Vec::<Permit>::new(), 0, None);
+        let reserve_memory =
+            |size: Size| {
+                let bytes = size.nodes * NODE_BYTES + 2 * size.path_bytes + size.data_bytes;
+                if bytes > reserved {
+                    let more = (bytes - reserved).max(MIN_RESERVATION_BYTES);
+                    permits.push(gateway.reserve_stream_memory(caller, more).map_err(
+                        |problem| {
+                            refusal = Some(problem);
+                            Error::new(ErrorKind::Throttled, "feed")
+                        },
+                    )?);
+                    reserved += more;
+                }
+                Ok(())
+            };
+        let listed = subtree::snapshot_within(client, path, CONCURRENT_READS, reserve_memory).await;
         let (nodes, feed) = listed.map_err(|error| refusal.unwrap_or_else(|| error.into()))?;
         let nodes = nodes.into_iter();
         let events = [FeedEvent::Listing]
             .into_iter()
             .chain(nodes.map(|(path, node)| FeedEvent::Node(path, node)))
             .chain([FeedEvent::Position(feed.position())]);
-        Ok((holding(events, permits), feed))
+        Ok((with_reservation(events, permits), feed))
     }
 
     /// Reads the next changes. If there are none, reports that the position has advanced.
-    async fn read(&self, feed: &mut Feed) -> Result<FeedEvents, Problem> {
-        let mut permit = self.reserve_list().await;
+    async fn read_changes(&self, feed: &mut Feed) -> Result<FeedEvents, Problem> {
+        let mut permit = self.reserve_list_response().await;
         let before = feed.position();
         let transactions = feed.read().await?;
         let changes = transactions.iter().flat_map(|it| &it.changes);
@@ -128,22 +140,22 @@ impl RequestContext {
             let data = change.node.as_ref().map_or(0, |node| node.data.len());
             NODE_BYTES + change.path.len() + data
         });
-        // The changes, and their encoded form.
+        // Twice the size: once for the changes, and once for their encoded form.
         permit.shrink_to(2 * sizes.sum::<usize>());
         let has_advanced = transactions.is_empty() && feed.position() != before;
         let position = has_advanced.then(|| FeedEvent::Position(feed.position()));
         let events = transactions.into_iter().map(FeedEvent::Transaction);
-        Ok(holding(events.chain(position), permit))
+        Ok(with_reservation(events.chain(position), permit))
     }
 
-    async fn reserve_list(&self) -> ResponsePermit {
+    async fn reserve_list_response(&self) -> ResponsePermit {
         let (address, size) = (self.caller.address, ResponseSize::List);
         self.gateway.reserve_response(address, size).await
     }
 }
 
-/// Events that keep `memory` until all of them are sent.
-fn holding(
+/// A stream of `events` that keeps the reservation `memory` alive until all of them are sent.
+fn with_reservation(
     events: impl Iterator<Item = FeedEvent> + Send + 'static,
     memory: impl Send + Sync + 'static,
 ) -> FeedEvents {

@@ -1,5 +1,10 @@
-//! Lends sessions to callers. Those with the same identities share one, which ends some seconds after
-//! its last use, so that single requests don't have to create and close a session each.
+//! Provides the client sessions in which API requests run, and enforces the API's memory limits.
+//!
+//! Callers with the same address and identities use one *shared session*, which is closed a few
+//! seconds after its last use, so that single requests don't each create and close a session.
+//!
+//! A *stream* is a long-lived response: a watch, a feed, or a WebSocket or gRPC session. An *item*
+//! is an element of a list in a request, such as an operation of a multi or an ACL entry.
 
 use std::collections::HashMap;
 use std::fmt;
@@ -30,9 +35,8 @@ use crate::timeout::AdaptiveTimeout;
 /// How long a shared session is kept after its last use.
 const IDLE_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// Shared sessions that are kept at the same time. Beyond it, the one that has been idle for
-/// longest ends.
-const SHARED_MAX: usize = 256;
+/// The maximum number of shared sessions. Beyond it, the least recently used one is evicted.
+const SHARED_SESSIONS_MAX: usize = 256;
 
 /// The timeout of shared sessions. They have no ephemeral nodes.
 const SHARED_TIMEOUT: Duration = Duration::from_secs(10);
@@ -43,105 +47,107 @@ const CALL_TIMEOUT: Duration = Duration::from_secs(15);
 /// How long a caller waits for a session while the server has no leader.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// Unread watch events of a session, after which a watch ends.
+/// The maximum number of unread watch events per session. A watch that exceeds it is ended.
 const EVENTS_MAX: usize = 4096;
 
-/// Memory for watch events that callers haven't read yet. Slow readers lose their connection, and a
-/// watch ends if its caller needs more than is left for the others.
+/// The total memory for unread watch events. If a caller exceeds its fair share, its watch is
+/// ended, and slow readers are disconnected.
 const EVENTS_BYTES: usize = 64 * 1024 * 1024;
 
-/// Bytes that a change or a permission takes at least in a request for the server.
+/// The minimum encoded size of a multi operation or an ACL entry in the client protocol.
 const ITEM_WIRE_BYTES: usize = 12;
 
-/// Memory that it takes until its request is done, with its part of the response.
+/// The memory charged per multi operation or ACL entry, including its part of the response.
 const ITEM_BYTES: usize = 512;
 
-/// A request with so few of them takes no memory that matters.
-const FREE_ITEMS: usize = 32;
+/// Requests with at most this many operations or ACL entries aren't charged to the memory budget.
+const UNCHARGED_ITEMS: usize = 32;
 
-/// Memory for the responses of one connection, unless nodes can be very large. Its further requests
-/// wait.
+/// The response memory that one connection may hold before its further requests wait. The limit is
+/// higher if `jute.maxbuffer` allows very large nodes.
 const CONNECTION_BYTES: usize = 2 * (LIST_BYTES + 1024);
 
-/// An address gets as much as this many connections.
+/// One client address may hold as much response memory as this many connections.
 const ADDRESS_CONNECTIONS: usize = 4;
 
-/// Memory that a page of children takes.
+/// The memory reserved for a response with a page of children.
 const LIST_BYTES: usize = 4 * 1024 * 1024;
 
-/// What most responses take at most.
-const SMALL_BYTES: usize = 16 * 1024;
+/// The memory reserved for a response without node data, ACLs or children.
+const SMALL_RESPONSE_BYTES: usize = 16 * 1024;
 
-/// A stream's permit covers buffers for messages of this size.
+/// A stream's message buffers up to this size aren't charged to the memory budget.
 pub(crate) const BUFFER_BYTES: usize = 8 * 1024;
 
-/// JSON that is longer than this is read on another thread.
-const SHORT_BYTES: usize = 16 * 1024;
+/// JSON that is longer than this is parsed on a blocking thread.
+const INLINE_PARSE_BYTES: usize = 16 * 1024;
 
 /// Opens a connection on behalf of a caller.
 pub type Connect = Box<dyn Fn(&Caller) -> Box<dyn Duplex> + Send + Sync>;
 
-/// The identities that `USER:PASSWORD` from this address proves.
+/// Verifies a `USER:PASSWORD` login from an address, and returns the user's identities.
 pub type LogIn = Box<dyn Fn(IpAddr, &str) -> Result<Vec<Id>, Denied> + Send + Sync>;
 
-/// Tells the operator that a limit has refused a caller, and which setting changes it.
+/// Logs a warning that a caller has hit a limit. The text names the setting that changes it.
 pub type Warn = Box<dyn Fn(&Caller, &str) + Send + Sync>;
 
-/// What the gateway uses of the server.
+/// The callbacks and limits that the server provides to the gateway.
 pub struct Server {
     pub connect: Connect,
     pub log_in: LogIn,
     /// The longest request that the server accepts, in bytes.
     pub request_bytes: usize,
-    /// Bytes for each of these: bodies of requests, messages of sessions, decoded lists in requests,
-    /// and responses that are on their way.
+    /// The size of each of four separate memory budgets: for request bodies, for incoming session
+    /// messages, for decoded lists in requests, and for unread responses.
     pub memory_bytes: usize,
     pub warn: Warn,
-    /// Streams that may be open at the same time: watches and sessions of their own.
-    pub streams: usize,
-    /// Watches in one of these sessions.
-    pub session_watches: usize,
-    /// Bytes for what these streams keep between requests: watches, logins and large buffers.
+    /// The maximum number of open streams: watches, feeds, and WebSocket or gRPC sessions.
+    pub max_streams: usize,
+    /// The maximum number of watches in one WebSocket or gRPC session.
+    pub max_session_watches: usize,
+    /// The total memory that streams may keep between requests, for watches, identities and
+    /// buffers.
     pub stream_bytes: usize,
-    /// How long a client may take for a part of a message.
+    /// How long a client may take to send the next part of a message.
     pub timeout: Duration,
 }
 
-/// The sessions of all callers.
+/// Manages the sessions and memory budgets of all API clients.
 pub struct Gateway {
     server: Arc<Server>,
     streams: Arc<FairSemaphore>,
-    /// Bytes for what streams keep between requests.
+    /// Memory that streams keep between requests, in bytes.
     retained: Arc<FairSemaphore>,
-    /// In KiB.
+    /// Memory for unread responses, in KiB.
     responses: Arc<Semaphore>,
-    /// The parts of it that a connection and an address may wait for or hold.
-    connections: KeyedSemaphore<SocketAddr>,
-    networks: KeyedSemaphore<IpAddr>,
+    /// Each connection's share of `responses`.
+    responses_per_connection: KeyedSemaphore<SocketAddr>,
+    /// Each client network's share of `responses`.
+    responses_per_network: KeyedSemaphore<IpAddr>,
     /// Memory for messages of sessions, in KiB.
     messages: Arc<Semaphore>,
     /// Memory for the bodies of single requests, in KiB.
     bodies: Arc<Semaphore>,
     /// Bytes for the decoded lists of requests.
     items: Arc<FairSemaphore>,
-    shared: Mutex<HashMap<SessionKey, SharedSession>>,
-    /// The users of sessions that can be resumed, with their numbers.
+    shared_sessions: Mutex<HashMap<SessionKey, SharedSession>>,
+    /// For each resumable session, the `attachment_id` and client of the stream that now serves it.
     resumable: Mutex<HashMap<SessionId, (u64, Client)>>,
-    numbers: AtomicU64,
+    next_attachment_id: AtomicU64,
     timeout: OnceLock<AdaptiveTimeout>,
     /// Bytes for watch events.
     events: Arc<FairSemaphore>,
-    /// Held while a long text is read.
-    long_reads: Arc<Semaphore>,
+    /// Allows only one large JSON body to be parsed at a time.
+    large_parse_permit: Arc<Semaphore>,
 }
 
 /// The gateway, and a caller whose login the server has checked. The routers refuse a request that
 /// doesn't have this among its extensions.
 #[derive(Clone, Debug)]
 pub struct RequestContext {
-    /// Executes the request.
+    /// The gateway that executes the request.
     pub gateway: Arc<Gateway>,
-    /// Has sent it.
+    /// The client that sent the request.
     pub caller: Caller,
 }
 
@@ -155,12 +161,13 @@ pub(crate) enum ResponseSize {
     Small,
 }
 
-/// Memory for one response, until this is dropped.
+/// The memory reserved for one response, released on drop. It has permits from the connection's
+/// share, the network's share, and the total.
 #[derive(Debug, Default)]
 pub(crate) struct ResponsePermit([Option<OwnedSemaphorePermit>; 3]);
 
 impl ResponsePermit {
-    /// Gives back what the response doesn't need.
+    /// Releases the part of the reservation that exceeds `bytes`.
     pub(crate) fn shrink_to(&mut self, bytes: usize) {
         for permits in self.0.iter_mut().flatten() {
             let rest = permits.num_permits().saturating_sub(bytes / 1024 + 1);
@@ -172,33 +179,33 @@ impl ResponsePermit {
 /// A session that can be resumed.
 pub(crate) struct ResumableSession {
     pub(crate) client: Client,
-    /// Distinguishes the users of a session.
-    number: u64,
+    /// Distinguishes this stream from others that resume the same session.
+    attachment_id: u64,
     gateway: Arc<Gateway>,
 }
 
 impl Drop for ResumableSession {
     fn drop(&mut self) {
-        let mut all = self.gateway.resumable.lock();
+        let mut sessions = self.gateway.resumable.lock();
         let session = self.client.session_id();
-        // Somebody else may have resumed it.
-        if all
+        // Keep the entry if another stream has resumed the session since.
+        if sessions
             .get(&session)
-            .is_some_and(|(number, _)| *number == self.number)
+            .is_some_and(|(id, _)| *id == self.attachment_id)
         {
-            all.remove(&session);
+            sessions.remove(&session);
         }
     }
 }
 
 struct SharedSession {
     client: Arc<OnceCell<Client>>,
-    used: Instant,
+    last_used: Instant,
 }
 
 impl SharedSession {
     /// Whether the session can't be used any more.
-    fn is_over(&self) -> bool {
+    fn has_ended(&self) -> bool {
         let client = self.client.get();
         client.is_some_and(|client| client.state().is_final())
     }
@@ -206,48 +213,49 @@ impl SharedSession {
 
 impl fmt::Debug for Gateway {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let shared = self.shared.lock().len();
+        let shared = self.shared_sessions.lock().len();
         f.debug_struct("Gateway").field("shared", &shared).finish()
     }
 }
 
 impl Gateway {
-    /// A gateway to this server.
+    /// Creates a gateway to `server`.
     #[must_use]
     pub fn new(server: Server) -> Arc<Self> {
         let share = (server.request_bytes / 1024 * 4 + 8).max(CONNECTION_BYTES / 1024);
         Arc::new(Self {
-            connections: KeyedSemaphore::new(share),
-            networks: KeyedSemaphore::new(share * ADDRESS_CONNECTIONS),
-            streams: FairSemaphore::new(server.streams),
+            responses_per_connection: KeyedSemaphore::new(share),
+            responses_per_network: KeyedSemaphore::new(share * ADDRESS_CONNECTIONS),
+            streams: FairSemaphore::new(server.max_streams),
             retained: FairSemaphore::new(server.stream_bytes),
             responses: Arc::new(Semaphore::new(server.memory_bytes / 1024)),
             messages: Arc::new(Semaphore::new(server.memory_bytes / 1024)),
             bodies: Arc::new(Semaphore::new(server.memory_bytes / 1024)),
             items: FairSemaphore::new(server.memory_bytes),
             server: Arc::new(server),
-            shared: Mutex::default(),
+            shared_sessions: Mutex::default(),
             resumable: Mutex::default(),
-            numbers: AtomicU64::new(0),
+            next_attachment_id: AtomicU64::new(0),
             timeout: OnceLock::new(),
             events: FairSemaphore::new(EVENTS_BYTES),
-            long_reads: Arc::new(Semaphore::new(1)),
+            large_parse_permit: Arc::new(Semaphore::new(1)),
         })
     }
 
-    /// The session that callers with these identities share. It lives on while a clone of it exists,
-    /// and it must not get more identities or ephemeral nodes.
+    /// The session shared by all callers with this address and these identities. It stays open
+    /// while a clone of the client exists. Don't add identities to it or create ephemeral nodes in
+    /// it.
     ///
     /// # Errors
     /// Like [`Client::connect`], if the server has no leader for example.
     pub async fn client(self: &Arc<Self>, caller: &Caller) -> Result<Client, Error> {
-        let shared = self.share(caller.key());
+        let shared = self.shared_session_cell(caller.session_key());
         let open = || self.open(caller, self.options(caller));
         shared.get_or_try_init(open).await.cloned()
     }
 
-    /// A session of its own, or the one with these credentials. It ends when the last clone is
-    /// dropped; after [`Client::leave`], when it times out.
+    /// Opens a dedicated session, or resumes the one with `credentials`. The session is closed when
+    /// the last clone of the client is dropped or, after [`Client::leave`], when it times out.
     ///
     /// # Errors
     /// Like [`Client::connect`].
@@ -265,33 +273,34 @@ impl Gateway {
         self.open(caller, options).await
     }
 
-    /// Like [`Gateway::session`], for a caller that can come back. If the session is resumed while its
-    /// last user hasn't noticed yet that the caller is gone, that one has to leave it. Otherwise, both
-    /// would take it from each other again and again.
-    pub(crate) async fn resumable(
+    /// Like [`Gateway::session`], for a client that may reconnect and resume its session.
+    ///
+    /// The previous stream may not have noticed the disconnect yet, so it's detached here.
+    /// Otherwise the two connections would keep taking the session from each other.
+    pub(crate) async fn resumable_session(
         self: &Arc<Self>,
         caller: &Caller,
         timeout: Duration,
         credentials: Option<Credentials>,
     ) -> Result<ResumableSession, Error> {
-        if let Some(known) = credentials {
-            let mut all = self.resumable.lock();
-            let last = all.get(&known.session);
-            // Everybody can see the ids of sessions, but mustn't end them.
-            if last.is_some_and(|(_, last)| last.credentials() == known)
-                && let Some((_, last)) = all.remove(&known.session)
+        if let Some(presented) = credentials {
+            let mut sessions = self.resumable.lock();
+            let previous = sessions.get(&presented.session);
+            // Check the password, so that knowing a session's id isn't enough to detach it.
+            if previous.is_some_and(|(_, previous)| previous.credentials() == presented)
+                && let Some((_, previous)) = sessions.remove(&presented.session)
             {
-                last.leave();
+                previous.leave();
             }
         }
         let client = self.session(caller, timeout, credentials).await?;
         let session = client.session_id();
-        let number = self.numbers.fetch_add(1, Ordering::Relaxed);
-        let user = (number, client.clone());
-        self.resumable.lock().insert(session, user);
+        let number = self.next_attachment_id.fetch_add(1, Ordering::Relaxed);
+        let attachment = (number, client.clone());
+        self.resumable.lock().insert(session, attachment);
         Ok(ResumableSession {
             client,
-            number,
+            attachment_id: number,
             gateway: Arc::clone(self),
         })
     }
@@ -304,14 +313,20 @@ impl Gateway {
             request_timeout: Some(CALL_TIMEOUT),
             max_packet_bytes: self.server.request_bytes,
             watch_buffer_max: EVENTS_MAX,
-            event_memory: Some(EventMemory::new(self.take_memory(caller.address.ip()))),
+            event_memory: Some(EventMemory::new(
+                self.event_memory_reserver(caller.address.ip()),
+            )),
             read_only: true,
             ..Options::default()
         }
     }
 
-    /// Takes memory for the events of a caller. If it's short, clients that don't read theirs must go.
-    fn take_memory(&self, address: IpAddr) -> impl Fn(usize) -> Option<HeldEvent> + use<> {
+    /// Returns a function that reserves memory for a watch event of the caller at `address`. If it
+    /// fails, it shortens the timeout to evict clients that don't read their events.
+    fn event_memory_reserver(
+        &self,
+        address: IpAddr,
+    ) -> impl Fn(usize) -> Option<HeldEvent> + use<> {
         let (events, timeout) = (Arc::clone(&self.events), self.timeout().clone());
         move |bytes| {
             let held = events.try_acquire(address, bytes);
@@ -327,25 +342,24 @@ impl Gateway {
         Client::connect_through(move || Ok((server.connect)(&caller)), options).await
     }
 
-    /// The longest body of a request that can fit into one for the server. JSON is longer than the
-    /// data in it.
+    /// The maximum size of a request body: twice the server's limit, to allow for JSON's overhead.
     #[must_use]
-    pub fn body_bytes(&self) -> usize {
+    pub fn max_body_bytes(&self) -> usize {
         self.server.request_bytes.saturating_mul(2)
     }
 
-    /// Makes the clients of other connections hurry, too, when memory is short. Only the first call has an
-    /// effect.
+    /// Makes the gateway use the HTTP listener's timeout, so that a memory shortage also evicts the
+    /// listener's slow clients. Only the first call has an effect.
     pub fn share_timeout(&self, timeout: &AdaptiveTimeout) {
         let _ = self.timeout.set(timeout.clone());
     }
 
     fn timeout(&self) -> &AdaptiveTimeout {
-        let alone = || AdaptiveTimeout::new(self.server.timeout);
-        self.timeout.get_or_init(alone)
+        let fallback = || AdaptiveTimeout::new(self.server.timeout);
+        self.timeout.get_or_init(fallback)
     }
 
-    /// Receives the whole body of a request. It occupies memory for bodies until it's dropped.
+    /// Receives a whole request body, which is charged to the memory budget until it's dropped.
     ///
     /// # Errors
     /// If it's longer than `max` bytes, incomplete, or too slow.
@@ -359,9 +373,11 @@ impl Gateway {
         ReceiveBudget::new(&self.messages, self.timeout())
     }
 
-    /// Waits until there is memory for a response: first behind the other requests of the connection at
-    /// `address`, then of its network, then of all. So a caller with many requests has only a few of them
-    /// ahead of others. While several connections compete, clients that don't read their responses must go.
+    /// Waits until memory is reserved for a response.
+    ///
+    /// The request queues for its connection's share, then for its network's, and then for the
+    /// total, so one busy caller can't fill the global queue. Waiting for either of the last two
+    /// evicts clients that don't read their responses.
     pub(crate) async fn reserve_response(
         &self,
         address: SocketAddr,
@@ -369,23 +385,24 @@ impl Gateway {
     ) -> ResponsePermit {
         let bytes = match size {
             // The data itself, and the JSON with it.
-            ResponseSize::Node => self.body_bytes().min(self.server.memory_bytes - 1024),
+            ResponseSize::Node => self.max_body_bytes().min(self.server.memory_bytes - 1024),
             ResponseSize::List => LIST_BYTES,
-            ResponseSize::Small => SMALL_BYTES,
+            ResponseSize::Small => SMALL_RESPONSE_BYTES,
         };
         let (kib, timeout) = (bytes / 1024 + 1, self.timeout());
-        let connection = self.connections.get(address);
+        let connection = self.responses_per_connection.get(address);
         let connection = connection.acquire_many_owned(u32::try_from(kib).unwrap_or(u32::MAX));
         let connection = connection.await.ok();
-        let network = self.networks.get(network(address.ip()));
+        let network = self.responses_per_network.get(network(address.ip()));
         let network = timeout.acquire(&network, kib).await;
         let all = timeout.acquire(&self.responses, kib).await;
         ResponsePermit([connection, network, all])
     }
 
-    /// Refuses more changes, permissions or other items of lists than fit into a request for the server.
+    /// Rejects a request with more list items than could fit into the server's maximum request
+    /// size.
     pub(crate) fn check_items(&self, items: usize) -> Result<(), Problem> {
-        let max = (self.server.request_bytes / ITEM_WIRE_BYTES).max(FREE_ITEMS);
+        let max = (self.server.request_bytes / ITEM_WIRE_BYTES).max(UNCHARGED_ITEMS);
         if items > max {
             let why = format!(
                 "the request has {items} items in lists, but at most {max} are possible (see jute.maxbuffer)"
@@ -395,14 +412,15 @@ impl Gateway {
         Ok(())
     }
 
-    /// Takes memory for the lists of a request. It can't wait for that, because they may be decoded already.
-    pub(crate) fn hold_items(
+    /// Reserves memory for the list items of a request. It fails instead of waiting, because the
+    /// items may already be decoded and occupy the memory.
+    pub(crate) fn reserve_items(
         &self,
         caller: &Caller,
         items: usize,
     ) -> Result<Option<Permit>, Problem> {
         self.check_items(items)?;
-        if items <= FREE_ITEMS {
+        if items <= UNCHARGED_ITEMS {
             return Ok(None);
         }
         let bytes = (items * ITEM_BYTES).min(self.server.memory_bytes / 3);
@@ -420,28 +438,30 @@ impl Gateway {
         Ok(Some(permit))
     }
 
-    /// Reads a text of this length. A long one takes many times longer than other requests, which would have
-    /// to wait on this thread.
-    pub(crate) async fn read<T: Send + 'static>(
+    /// Runs `parser` for an input of `length` bytes. Large inputs are parsed on a blocking thread,
+    /// so that they don't delay other requests.
+    pub(crate) async fn run_parser<T: Send + 'static>(
         &self,
         length: usize,
-        read: impl FnOnce() -> T + Send + 'static,
+        parser: impl FnOnce() -> T + Send + 'static,
     ) -> Result<T, Problem> {
-        if length <= SHORT_BYTES {
-            return Ok(read());
+        if length <= INLINE_PARSE_BYTES {
+            return Ok(parser());
         }
         // The semaphore is never closed.
-        let permit = Arc::clone(&self.long_reads).acquire_owned().await;
-        let (read, _permit) = finish(permit, read).await.map_err(|_| {
-            let why = "the server is stopping";
-            Problem::new(StatusCode::SERVICE_UNAVAILABLE, "CONNECTION_LOSS", why)
-        })?;
-        Ok(read)
+        let permit = Arc::clone(&self.large_parse_permit).acquire_owned().await;
+        let (parsed, _permit) = spawn_blocking_with_permit(permit, parser)
+            .await
+            .map_err(|_| {
+                let why = "the server is stopping";
+                Problem::new(StatusCode::SERVICE_UNAVAILABLE, "CONNECTION_LOSS", why)
+            })?;
+        Ok(parsed)
     }
 
     /// Refuses another watch in a session that has too many.
     pub(crate) fn check_watches(&self, caller: &Caller, watches: usize) -> Result<(), Problem> {
-        let max = self.server.session_watches;
+        let max = self.server.max_session_watches;
         if watches >= max {
             let why = format!(
                 "a session can have {max} watches: use recursive ones, or raise admin.api.maxWatchesPerSession"
@@ -452,7 +472,7 @@ impl Gateway {
         Ok(())
     }
 
-    /// A permit for a stream.
+    /// Takes a slot in the limit on open streams.
     pub(crate) fn stream_permit(&self, caller: &Caller) -> Result<Permit, Problem> {
         self.streams
             .try_acquire(caller.address.ip(), 1)
@@ -463,9 +483,13 @@ impl Gateway {
             })
     }
 
-    /// Takes memory for something whose size the caller chooses, and which a stream keeps between
-    /// requests. It can't wait for that, because streams last for days.
-    pub(crate) fn retain(&self, caller: &Caller, bytes: usize) -> Result<Permit, Problem> {
+    /// Reserves memory that a stream keeps between requests, such as the path of a watch. It fails
+    /// instead of waiting, because other streams may hold their memory for days.
+    pub(crate) fn reserve_stream_memory(
+        &self,
+        caller: &Caller,
+        bytes: usize,
+    ) -> Result<Permit, Problem> {
         let permit = self.retained.try_acquire(caller.address.ip(), bytes);
         permit.ok_or_else(|| {
             let why = "the watches, feeds and sessions of this address take too much memory: end some, or \
@@ -475,74 +499,74 @@ impl Gateway {
         })
     }
 
-    /// The identities that `USER:PASSWORD` proves.
+    /// Verifies a `USER:PASSWORD` login, and returns the user's identities.
     ///
     /// # Errors
-    /// If it's wrong, or comes too soon after many wrong ones.
-    pub fn prove(&self, address: IpAddr, login: &str) -> Result<Vec<Id>, Denied> {
+    /// If the login is wrong, or the address is throttled after too many failed logins.
+    pub fn authenticate(&self, address: IpAddr, login: &str) -> Result<Vec<Id>, Denied> {
         (self.server.log_in)(address, login)
     }
 
-    /// The caller with the identities that a login adds.
+    /// Verifies a login, and returns a copy of `caller` with the additional identities.
     pub(crate) fn log_in(&self, caller: &Caller, login: &str) -> Result<Caller, Problem> {
-        let proved = self.prove(caller.address.ip(), login)?;
-        let known = caller.ids.iter().cloned();
+        let new_ids = self.authenticate(caller.address.ip(), login)?;
+        let existing_ids = caller.ids.iter().cloned();
         Ok(Caller {
-            ids: known.chain(proved).collect(),
+            ids: existing_ids.chain(new_ids).collect(),
             ..caller.clone()
         })
     }
 
-    /// The cell for the session with this key, which may be empty.
-    fn share(self: &Arc<Self>, key: SessionKey) -> Arc<OnceCell<Client>> {
+    /// Finds or inserts the cell for a shared session. The cell is empty until the session is open.
+    fn shared_session_cell(self: &Arc<Self>, key: SessionKey) -> Arc<OnceCell<Client>> {
         let now = Instant::now();
-        let mut all = self.shared.lock();
-        if all.is_empty() {
-            tokio::spawn(end_idle(Arc::downgrade(self)));
+        let mut sessions = self.shared_sessions.lock();
+        if sessions.is_empty() {
+            tokio::spawn(evict_idle_sessions(Arc::downgrade(self)));
         }
-        if let Some(shared) = all.get_mut(&key)
-            && !shared.is_over()
+        if let Some(shared) = sessions.get_mut(&key)
+            && !shared.has_ended()
         {
-            shared.used = now;
+            shared.last_used = now;
             return Arc::clone(&shared.client);
         }
-        if all.len() >= SHARED_MAX {
-            let idlest = all.iter().min_by_key(|(_, shared)| shared.used);
-            let idlest = idlest.map(|(key, _)| key.clone());
-            idlest.and_then(|key| all.remove(&key));
+        if sessions.len() >= SHARED_SESSIONS_MAX {
+            let oldest = sessions.iter().min_by_key(|(_, shared)| shared.last_used);
+            let oldest = oldest.map(|(key, _)| key.clone());
+            oldest.and_then(|key| sessions.remove(&key));
         }
         let client = Arc::default();
         let new = SharedSession {
             client: Arc::clone(&client),
-            used: now,
+            last_used: now,
         };
-        all.insert(key, new);
+        sessions.insert(key, new);
         client
     }
 }
 
-/// Does long work on another thread, and returns its permit with the result. If the caller leaves, the work
-/// goes on and keeps its permit.
+/// Runs `work` on a blocking thread, and returns its result together with `permit`. If the future
+/// is dropped, the work continues and holds the permit until it's done.
 ///
 /// # Errors
 /// If the work panics, or the server is stopping.
-pub async fn finish<T: Send + 'static, R: Send + 'static>(
+pub async fn spawn_blocking_with_permit<T: Send + 'static, R: Send + 'static>(
     permit: T,
     work: impl FnOnce() -> R + Send + 'static,
 ) -> Result<(R, T), JoinError> {
     spawn_blocking(move || (work(), permit)).await
 }
 
-/// Ends shared sessions that nobody uses, until there are none.
-async fn end_idle(gateway: Weak<Gateway>) {
+/// Periodically drops idle shared sessions. Returns once no shared session is left.
+async fn evict_idle_sessions(gateway: Weak<Gateway>) {
     loop {
         sleep(IDLE_TIMEOUT / 2).await;
         let Some(gateway) = gateway.upgrade() else {
             return;
         };
-        let mut all = gateway.shared.lock();
-        all.retain(|_, shared| shared.used.elapsed() < IDLE_TIMEOUT);
-        if all.is_empty() {
+        let mut sessions = gateway.shared_sessions.lock();
+        sessions.retain(|_, shared| shared.last_used.elapsed() < IDLE_TIMEOUT);
+        if sessions.is_empty() {
             return;
         }
     }
@@ -562,12 +586,12 @@ pub(crate) mod tests {
     pub(crate) fn gateway() -> Arc<Gateway> {
         Gateway::new(Server {
             connect: Box::new(|_| Box::new(duplex(1).0)),
-            log_in: Box::new(|_, _| Err(Denied::Wrong)),
+            log_in: Box::new(|_, _| Err(Denied::WrongCredentials)),
             request_bytes: 1 << 20,
             memory_bytes: 64 << 20,
             warn: Box::new(|_, _| {}),
-            streams: 1,
-            session_watches: 1,
+            max_streams: 1,
+            max_session_watches: 1,
             stream_bytes: 1 << 20,
             timeout: Duration::from_secs(60),
         })
@@ -584,11 +608,11 @@ pub(crate) mod tests {
     #[test]
     fn long_lists_take_limited_memory_and_leave_some_to_other_callers() {
         let gateway = gateway();
-        let hold = |address, items| gateway.hold_items(&caller(address), items);
+        let hold = |address, items| gateway.reserve_items(&caller(address), items);
         let all = |address| iter::from_fn(|| hold(address, 2048).ok()).collect::<Vec<_>>();
         let held = [all("10.0.0.1:1"), all("10.0.0.1:2"), all("10.0.0.2:1")];
         assert_eq!(held.each_ref().map(Vec::len), [32, 0, 16]);
-        assert!(hold("10.0.0.1:1", FREE_ITEMS).is_ok());
+        assert!(hold("10.0.0.1:1", UNCHARGED_ITEMS).is_ok());
         drop(held);
         let max = (1 << 20) / ITEM_WIRE_BYTES;
         assert!(hold("10.0.0.1:1", max).is_ok());
@@ -612,7 +636,7 @@ pub(crate) mod tests {
         let gateway = gateway();
         let (other, done) = mpsc::channel();
         let read = move || done.recv_timeout(Duration::from_secs(60));
-        let read = gateway.read(SHORT_BYTES + 1, read);
+        let read = gateway.run_parser(INLINE_PARSE_BYTES + 1, read);
         // On the same thread.
         let (read, _) = tokio::join!(read, async { other.send(()) });
         assert_eq!(read.unwrap(), Ok(()));
@@ -622,11 +646,14 @@ pub(crate) mod tests {
     async fn long_work_keeps_its_permit_when_the_caller_leaves() {
         let gateway = gateway();
         let (end, work) = mpsc::channel::<()>();
-        let read = gateway.read(SHORT_BYTES + 1, move || work.recv());
+        let read = gateway.run_parser(INLINE_PARSE_BYTES + 1, move || work.recv());
         assert!(read.now_or_never().is_none());
-        assert_eq!(gateway.long_reads.available_permits(), 0);
+        assert_eq!(gateway.large_parse_permit.available_permits(), 0);
         drop(end);
-        gateway.read(SHORT_BYTES + 1, || ()).await.unwrap();
+        gateway
+            .run_parser(INLINE_PARSE_BYTES + 1, || ())
+            .await
+            .unwrap();
     }
 
     #[tokio::test]
@@ -635,7 +662,7 @@ pub(crate) mod tests {
         let mut check = pin!(gateway.timeout().next_check());
         assert!(check.as_mut().now_or_never().is_none());
         let take = |address: [u8; 4]| {
-            let take = gateway.take_memory(address.into());
+            let take = gateway.event_memory_reserver(address.into());
             iter::from_fn(move || take(EVENTS_BYTES / 8)).collect::<Vec<_>>()
         };
         let sessions = [[10, 0, 0, 1], [10, 0, 0, 1], [10, 0, 0, 2]].map(take);

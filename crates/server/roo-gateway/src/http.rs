@@ -1,4 +1,4 @@
-//! Responses and query parameters. The server's other pages can use them, too.
+//! HTTP helpers: building responses and parsing query parameters. `roo-http` uses them, too.
 
 use axum::body::Body;
 use axum::extract::FromRequestParts;
@@ -38,7 +38,7 @@ impl IntoResponse for Problem {
 pub(crate) fn json(status: StatusCode, value: impl Serialize) -> Response {
     // Writing to memory doesn't fail, and no type here has keys that aren't strings.
     let mut text = serde_json::to_vec(&value).unwrap_or_default();
-    // For people at a terminal.
+    // A trailing newline keeps the output tidy in a terminal.
     text.push(b'\n');
     with_body(status, JSON, text.into())
 }
@@ -54,21 +54,22 @@ pub(crate) fn empty(status: StatusCode) -> Response {
     let mut response = Response::new(Body::empty());
     *response.status_mut() = status;
     let headers = response.headers_mut();
-    // A cache may keep a node's data, but has to ask whether it has changed.
+    // A private cache may store the response, but must revalidate it.
     headers.insert(CACHE_CONTROL, HeaderValue::from_static("private, no-cache"));
-    // Data of nodes mustn't become a page or a part of one.
+    // Stop browsers from interpreting node data as HTML or embedding it in other sites.
     headers.insert(X_CONTENT_TYPE_OPTIONS, HeaderValue::from_static("nosniff"));
     let policy = HeaderName::from_static("cross-origin-resource-policy");
     headers.insert(policy, HeaderValue::from_static("same-origin"));
     response
 }
 
-/// The parameters behind the question mark.
+/// The query parameters of a URL. A handler takes out those that it supports, and can then reject
+/// the rest with [`Query::finish`].
 #[derive(Debug)]
 pub struct Query {
-    given: Vec<(String, String)>,
-    /// Those that the operation has asked for.
-    known: Vec<&'static str>,
+    remaining: Vec<(String, String)>,
+    /// The names that the handler has asked for, to suggest in an error message.
+    supported: Vec<&'static str>,
 }
 
 impl Query {
@@ -77,27 +78,27 @@ impl Query {
     pub fn parse(text: Option<&str>) -> Self {
         let pairs = form_urlencoded::parse(text.unwrap_or_default().as_bytes());
         Self {
-            given: pairs.into_owned().collect(),
-            known: Vec::new(),
+            remaining: pairs.into_owned().collect(),
+            supported: Vec::new(),
         }
     }
 
-    /// Takes a parameter out.
+    /// Removes a parameter, and returns its value.
     pub fn take(&mut self, name: &'static str) -> Option<String> {
-        self.known.push(name);
-        let at = self.given.iter().position(|(given, _)| given == name)?;
-        Some(self.given.swap_remove(at).1)
+        self.supported.push(name);
+        let index = self.remaining.iter().position(|(key, _)| key == name)?;
+        Some(self.remaining.swap_remove(index).1)
     }
 
-    /// The value of a parameter that isn't text.
+    /// Removes a parameter, and parses it as a `T`.
     ///
     /// # Errors
-    /// If it has another type.
+    /// If the value isn't a valid `T`.
     pub fn value<T: DeserializeOwned>(&mut self, name: &'static str) -> Result<Option<T>, Problem> {
         let Some(text) = self.take(name) else {
             return Ok(None);
         };
-        // Numbers and flags are written as in JSON, and names without quotes.
+        // Numbers and booleans parse as JSON. Anything else is treated as an unquoted string.
         let value = serde_json::from_str(&text);
         let value = value.or_else(|_| json_errors::convert(text.into(), name));
         value.map(Some)
@@ -111,21 +112,21 @@ impl Query {
         Ok(self.value(name)?.unwrap_or(false))
     }
 
-    /// Refuses what nobody has taken: it's probably misspelt.
+    /// Rejects parameters that the handler hasn't taken, because they are probably misspelt.
     ///
     /// # Errors
     /// If a parameter is left.
     pub fn finish(&self) -> Result<(), Problem> {
-        let Some((name, _)) = self.given.first() else {
+        let Some((name, _)) = self.remaining.first() else {
             return Ok(());
         };
         let shown = json_errors::shortened(name).escape_debug().to_string();
-        Err(Problem::bad_request(&match self.known.as_slice() {
-            known if known.contains(&name.as_str()) => format!("{name} is given twice"),
+        Err(Problem::bad_request(&match self.supported.as_slice() {
+            supported if supported.contains(&name.as_str()) => format!("{name} is given twice"),
             [] => format!("there is no parameter \"{shown}\" here, nor any other"),
-            known => format!(
+            supported => format!(
                 "there is no parameter \"{shown}\" here: use {}",
-                known.join(", ")
+                supported.join(", ")
             ),
         }))
     }

@@ -1,4 +1,5 @@
-//! What the API sends and receives.
+//! The JSON types of the REST and WebSocket API, and their conversions to and from the gateway's
+//! operations. The doc comments of `ToSchema` types are published in the OpenAPI document.
 
 use base64::Engine as _;
 use base64::prelude::BASE64_STANDARD;
@@ -176,14 +177,14 @@ pub(crate) struct NewNode {
 }
 
 impl NewNode {
-    pub(crate) fn at(self, path: String) -> Result<operation::Create, Problem> {
+    pub(crate) fn into_create(self, path: String) -> Result<operation::Create, Problem> {
         let data = data(self.text, self.base64)?;
         let acl = self.acl.as_deref().map(permissions).transpose()?;
         operation::Create::new(path, data, self.mode.into(), self.ttl_ms, acl)
     }
 }
 
-/// The data in one of the members `text` and `base64`.
+/// Decodes a node's data, which a request gives in either the JSON field `text` or `base64`.
 pub(crate) fn data(text: Option<String>, base64: Option<String>) -> Result<Option<Bytes>, Problem> {
     match (text, base64) {
         (Some(_), Some(_)) => Err(Problem::bad_request("use text or base64, not both")),
@@ -324,7 +325,7 @@ impl Change {
                     ttl_ms: self.ttl_ms,
                     acl: self.acl,
                 };
-                operation::Change::Create(node.at(path)?)
+                operation::Change::Create(node.into_create(path)?)
             }
             ChangeKind::Set => operation::Change::Set(operation::Set {
                 path,
@@ -336,14 +337,14 @@ impl Change {
         })
     }
 
-    /// Refuses members that don't belong to the operation, because the caller expects an effect.
+    /// Rejects fields that don't apply to the kind of change, instead of silently ignoring them.
     fn check(&self) -> Result<(), Problem> {
         let has_data = self.text.is_some() || self.base64.is_some();
-        let has_kind = self.mode.is_some() || self.ttl_ms.is_some() || self.acl.is_some();
+        let has_create_options = self.mode.is_some() || self.ttl_ms.is_some() || self.acl.is_some();
         let why = match self.op {
             ChangeKind::Create if self.version.is_some() => "a new node has no version yet",
-            ChangeKind::Set if has_kind => "only create can have mode, ttl_ms and acl",
-            ChangeKind::Delete | ChangeKind::Check if has_data || has_kind => {
+            ChangeKind::Set if has_create_options => "only create can have mode, ttl_ms and acl",
+            ChangeKind::Delete | ChangeKind::Check if has_data || has_create_options => {
                 "delete and check can only have a version"
             }
             _ => return Ok(()),

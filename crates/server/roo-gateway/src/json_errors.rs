@@ -1,5 +1,5 @@
-//! Reads JSON from callers, and says in plain words what's wrong with it: serde's errors are for
-//! programmers who know the types.
+//! Parses JSON from API clients, and rewrites serde's errors, which mention Rust types, as messages
+//! that make sense to a user of the API.
 
 use std::fmt::Write as _;
 
@@ -9,34 +9,35 @@ use serde_path_to_error::{Path, Segment};
 
 use crate::problem::Problem;
 
-/// Characters of an invalid value that an error repeats.
-const SHOWN_MAX: usize = 60;
+/// The maximum number of characters of an invalid value that an error message quotes.
+const QUOTED_CHARS_MAX: usize = 60;
 
-/// Reads a text, which errors call `whole`.
-pub(crate) fn read<T: DeserializeOwned>(text: &[u8], whole: &str) -> Result<T, Problem> {
-    // Serde would take its items for the members of an object.
+/// Parses a JSON object. `subject` names the input in error messages, such as "the body".
+pub(crate) fn read<T: DeserializeOwned>(text: &[u8], subject: &str) -> Result<T, Problem> {
+    // Reject arrays here, because serde would accept one as the fields of a struct, in order.
     if text.trim_ascii_start().starts_with(b"[") {
-        let why = format!("{whole} must be an object, not a list");
+        let why = format!("{subject} must be an object, not a list");
         return Err(Problem::bad_request(&why));
     }
     serde_json::from_slice(text).map_err(|_| {
         let why = match serde_json::from_slice(text) {
-            Err(error) if error.is_eof() => format!("{whole} isn't complete: it must be JSON"),
+            Err(error) if error.is_eof() => format!("{subject} isn't complete: it must be JSON"),
             Err(error) => {
                 let (line, column) = (error.line(), error.column());
-                format!("{whole} isn't valid JSON: see line {line}, column {column}")
+                format!("{subject} isn't valid JSON: see line {line}, column {column}")
             }
-            Ok(value) => match convert::<T>(value, whole) {
+            Ok(value) => match convert::<T>(value, subject) {
                 Err(problem) => return problem,
-                Ok(_) => format!("{whole} has a member twice"),
+                Ok(_) => format!("{subject} has a member twice"),
             },
         };
         Problem::bad_request(&why)
     })
 }
 
-/// The objects and lists in a text. They take far more memory than their text.
-pub(crate) fn items(text: &[u8]) -> usize {
+/// Counts the objects and arrays in a JSON text without parsing it, for memory accounting. Once
+/// parsed, they take far more memory than their text.
+pub(crate) fn count_items(text: &[u8]) -> usize {
     let (mut items, mut is_quoted, mut is_escaped) = (0, false, false);
     for byte in text {
         match byte {
@@ -50,11 +51,11 @@ pub(crate) fn items(text: &[u8]) -> usize {
     items
 }
 
-/// Converts a value, which errors call `whole`.
-pub(crate) fn convert<T: DeserializeOwned>(value: Value, whole: &str) -> Result<T, Problem> {
+/// Deserialises a parsed value. `subject` names the input in error messages.
+pub(crate) fn convert<T: DeserializeOwned>(value: Value, subject: &str) -> Result<T, Problem> {
     serde_path_to_error::deserialize(value).map_err(|error| {
         let (location, error) = (location(error.path()), error.inner().to_string());
-        Problem::bad_request(&explain(&location, whole, &error))
+        Problem::bad_request(&explain(&location, subject, &error))
     })
 }
 
@@ -71,8 +72,8 @@ fn location(path: &Path) -> String {
     })
 }
 
-/// Says the same as an error of serde.
-fn explain(location: &str, whole: &str, error: &str) -> String {
+/// Rewrites the text of a serde error for the user of the API.
+fn explain(location: &str, subject: &str, error: &str) -> String {
     let dot = if location.is_empty() { "" } else { "." };
     if let Some(name) = error.strip_prefix("missing field ") {
         return format!("{location}{dot}{} is missing", name.trim_matches('`'));
@@ -85,7 +86,11 @@ fn explain(location: &str, whole: &str, error: &str) -> String {
             _ => format!("there is no member {name} here: use {expected}"),
         };
     }
-    let location = if location.is_empty() { whole } else { location };
+    let location = if location.is_empty() {
+        subject
+    } else {
+        location
+    };
     let Some((_, found)) = found
         .split_once("invalid type: ")
         .or_else(|| found.split_once("invalid value: "))
@@ -96,7 +101,7 @@ fn explain(location: &str, whole: &str, error: &str) -> String {
     let found = match found {
         "map" => "an object",
         "sequence" => "a list",
-        // The kind of the value comes first.
+        // Strip serde's type prefix, as in "integer `5`", and keep only the quoted value.
         _ => found.find(['`', '"']).map_or(found, |at| &found[at..]),
     };
     let found = shortened(found);
@@ -113,9 +118,9 @@ fn explain(location: &str, whole: &str, error: &str) -> String {
     format!("{location} must be {wanted}, not {found}")
 }
 
-/// The beginning of a value that a caller has sent.
+/// Truncates a client's value for quoting in an error message.
 pub(crate) fn shortened(value: &str) -> String {
-    match value.char_indices().nth(SHOWN_MAX) {
+    match value.char_indices().nth(QUOTED_CHARS_MAX) {
         Some((end, _)) => format!("{}...", &value[..end]),
         None => value.into(),
     }
@@ -174,7 +179,7 @@ mod tests {
 
     #[test]
     fn objects_and_lists_are_counted_outside_of_strings() {
-        assert_eq!(items(br#"{"a":"[\"{\\","b":[{},[]]}"#), 4);
+        assert_eq!(count_items(br#"{"a":"[\"{\\","b":[{},[]]}"#), 4);
     }
 
     #[test]

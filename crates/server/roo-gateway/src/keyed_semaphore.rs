@@ -1,5 +1,5 @@
-//! Gives each caller a share of something that all wait for in one queue, so that nobody can fill
-//! that queue.
+//! One semaphore per key, such as a client address. Acquiring it before a global semaphore keeps a
+//! single client from filling the global semaphore's queue.
 
 use std::collections::HashMap;
 use std::hash::Hash;
@@ -8,33 +8,37 @@ use std::sync::{Arc, Weak};
 use parking_lot::Mutex;
 use tokio::sync::Semaphore;
 
-/// A semaphore for each key, for as long as somebody uses it.
+/// A map of semaphores that are created on demand, and dropped when they are no longer referenced.
 #[derive(Debug)]
 pub struct KeyedSemaphore<K> {
-    permits: usize,
-    all: Mutex<HashMap<K, Weak<Semaphore>>>,
+    permits_per_key: usize,
+    semaphores: Mutex<HashMap<K, Weak<Semaphore>>>,
 }
 
 impl<K: Eq + Hash> KeyedSemaphore<K> {
-    /// Semaphores with this many permits each.
+    /// Creates an empty map whose semaphores will have `permits` permits each.
     #[must_use]
     pub fn new(permits: usize) -> Self {
-        let all = Mutex::default();
-        Self { permits, all }
+        let semaphores = Mutex::default();
+        Self {
+            permits_per_key: permits,
+            semaphores,
+        }
     }
 
-    /// The share of a key.
+    /// Returns the semaphore for `key`, creating it if necessary.
     pub fn get(&self, key: K) -> Arc<Semaphore> {
-        let mut all = self.all.lock();
-        if let Some(share) = all.get(&key).and_then(Weak::upgrade) {
-            return share;
+        let mut semaphores = self.semaphores.lock();
+        if let Some(semaphore) = semaphores.get(&key).and_then(Weak::upgrade) {
+            return semaphore;
         }
-        if all.len() == all.capacity() {
-            all.retain(|_, share| share.strong_count() > 0);
+        // Remove dead entries before the map would have to grow.
+        if semaphores.len() == semaphores.capacity() {
+            semaphores.retain(|_, semaphore| semaphore.strong_count() > 0);
         }
-        let share = Arc::new(Semaphore::new(self.permits));
-        all.insert(key, Arc::downgrade(&share));
-        share
+        let semaphore = Arc::new(Semaphore::new(self.permits_per_key));
+        semaphores.insert(key, Arc::downgrade(&semaphore));
+        semaphore
     }
 }
 
@@ -50,6 +54,6 @@ mod tests {
             assert_eq!(shares.get(key).available_permits(), 2);
         }
         assert_eq!(shares.get(0).available_permits(), 1);
-        assert!(shares.all.lock().len() < 10);
+        assert!(shares.semaphores.lock().len() < 10);
     }
 }

@@ -6,17 +6,17 @@
 //! add a [`RequestContext`] to its extensions. The routers read bodies themselves, within the limits.
 //!
 //! In reading order:
-//! - [`caller`]: who sends a request
-//! - `problem`: errors
-//! - `timeout`: how long clients may take
-//! - `fair_semaphore`, `keyed_semaphore`: keep one caller from taking everything
-//! - `receive_budget`: memory and time for incoming messages
+//! - [`caller`]: a client's address and identities
+//! - `problem`: the API's error type
+//! - `timeout`: client timeouts that shrink under contention
+//! - `fair_semaphore`, `keyed_semaphore`: keep one caller from exhausting a shared resource
+//! - `receive_budget`: memory and time limits for incoming messages
 //! - [`gateway`]: the sessions of callers, and the limits on them
-//! - `operation`: what all protocols decode requests into, and its execution
+//! - `operation`: the protocol-independent form of a request, and its execution
 //! - `feed`: the change feed
 //! - `session`: the loop of a session over WebSocket or gRPC
-//! - `json`, `json_errors`: the API's JSON, and what's wrong with a caller's
-//! - [`http`]: responses and query parameters, also for the server's other pages
+//! - `json`, `json_errors`: the API's JSON types, and readable errors for invalid JSON
+//! - [`http`]: helpers for responses and query parameters, which `roo-http` uses too
 //! - `websocket`, [`rest`], [`grpc`]: the three protocols
 
 #![forbid(unsafe_code)]
@@ -39,7 +39,7 @@ mod timeout;
 mod websocket;
 
 pub use caller::Caller;
-pub use gateway::{Gateway, RequestContext, Server, finish};
+pub use gateway::{Gateway, RequestContext, Server, spawn_blocking_with_permit};
 pub use keyed_semaphore::KeyedSemaphore;
 pub use operation::acl_entry;
 pub use problem::Problem;

@@ -16,19 +16,20 @@ use roo_client::{
 use crate::gateway::{RequestContext, ResponsePermit, ResponseSize};
 use crate::problem::Problem;
 
-/// Children on a page if the caller doesn't say how many.
-const PAGE: u32 = 1000;
+/// The number of children on a page if the request has no `limit`.
+const DEFAULT_PAGE_SIZE: u32 = 1000;
 
-/// The most children on a page.
+/// The maximum number of children on a page.
 const PAGE_MAX: u32 = 10_000;
 
-/// The length of a position in a list.
+/// The length of the server's opaque position in a list of children, which a cursor encodes.
 const POSITION_BYTES: usize = 12;
 
-/// How often to set or create a node again that others delete and create at the same time.
-const ROUNDS_MAX: usize = 8;
+/// How often `set_or_create` tries, if other clients keep creating and deleting the node.
+const ATTEMPTS_MAX: usize = 8;
 
-/// A request that has exactly one reply. With `sync`, the server catches up with its leader first.
+/// A request that has exactly one reply. An unnamed `String` is the node's path. With `sync`, the
+/// server catches up with its leader first.
 pub(crate) enum Operation {
     Get { path: String, sync: bool },
     Exists(String),
@@ -86,15 +87,15 @@ pub(crate) struct Page {
 #[serde(deny_unknown_fields)]
 pub(crate) struct Watch {
     pub(crate) path: String,
-    /// Everything below the node, too.
+    /// Whether to watch all descendants as well.
     #[serde(default)]
     pub(crate) recursive: bool,
 }
 
-/// The events of a watch, each with its memory.
+/// The events of a watch, each with its memory reservation.
 pub(crate) type Events = BoxStream<'static, (WatchEvent, Option<HeldEvent>)>;
 
-/// The result of an operation that has succeeded. A single string is the node's path.
+/// The result of a successful operation. An unnamed `String` is the node's path.
 pub(crate) enum Outcome {
     Node(String, Node),
     Exists(Option<Stat>),
@@ -114,8 +115,9 @@ pub(crate) enum Outcome {
 }
 
 impl RequestContext {
-    /// Executes a single request in the caller's shared session, which ends soon and so can't have
-    /// ephemeral nodes. `advice` says how to get another one.
+    /// Executes a single request in the caller's shared session. That session is short-lived, so
+    /// ephemeral nodes are rejected; `advice` is the error's hint on how to open a dedicated
+    /// session.
     pub(crate) async fn execute_shared(
         &self,
         operation: Operation,
@@ -141,10 +143,12 @@ impl RequestContext {
         self.gateway.reserve_response(address, size).await
     }
 
-    /// Starts a watch in the caller's shared session. It counts as a stream until its events are dropped.
+    /// Starts a watch in the caller's shared session. The watch counts towards the limit on open
+    /// streams until it's dropped.
     pub(crate) async fn watch_shared(&self, watch: &Watch) -> Result<(Client, Events), Problem> {
         let Self { gateway, caller } = self;
-        let memory = gateway.retain(caller, watch.path_bytes() + caller.id_bytes())?;
+        let memory =
+            gateway.reserve_stream_memory(caller, watch.path_bytes() + caller.id_bytes())?;
         let client = gateway.client(caller).await?;
         let guard = (client.clone(), gateway.stream_permit(caller)?, memory);
         let events = watch.start(&client, guard).await?;
@@ -240,7 +244,7 @@ fn add_change(multi: Multi, change: Change) -> Multi {
 }
 
 async fn set_or_create(client: &Client, path: String, data: &[u8]) -> Result<Outcome, Problem> {
-    for _ in 0..ROUNDS_MAX {
+    for _ in 0..ATTEMPTS_MAX {
         match client.set(&path, data, Version::Any).await {
             Ok(stat) => return Ok(Outcome::DataSet(path, stat)),
             Err(error) if *error.kind() == ErrorKind::NoNode => {}
@@ -257,7 +261,7 @@ async fn set_or_create(client: &Client, path: String, data: &[u8]) -> Result<Out
 }
 
 impl Create {
-    /// Without an ACL, everybody may do everything.
+    /// Validates the options of a new node. Without `acl`, the node gets the open ACL.
     pub(crate) fn new(
         path: String,
         data: Option<Bytes>,
@@ -296,11 +300,14 @@ impl Create {
 
 impl Page {
     async fn list(self, client: &Client) -> Result<Outcome, Problem> {
-        let limit = self.limit.unwrap_or(PAGE);
+        let limit = self.limit.unwrap_or(DEFAULT_PAGE_SIZE);
         if !(1..=PAGE_MAX).contains(&limit) {
-            return Err(wrong_limit());
+            return Err(invalid_limit_error());
         }
-        let position = self.after.as_deref().map_or(Some(Vec::new()), position);
+        let position = self
+            .after
+            .as_deref()
+            .map_or(Some(Vec::new()), decode_cursor);
         let position = position.ok_or_else(|| {
             let why = "after must be `next` of an earlier page; without it, the list begins again";
             Problem::bad_request(why)
@@ -308,25 +315,27 @@ impl Page {
         let mut page = client.children_page(&self.path, &position, limit).await?;
         page.names.sort_unstable();
         Ok(Outcome::Children {
-            next: page.has_more.then(|| cursor(&page.position)),
+            next: page.has_more.then(|| encode_cursor(&page.position)),
             names: page.names,
             stat: page.stat,
         })
     }
 }
 
-pub(crate) fn wrong_limit() -> Problem {
+pub(crate) fn invalid_limit_error() -> Problem {
     let why = format!("limit must be a whole number from 1 to {PAGE_MAX}");
     Problem::bad_request(&why)
 }
 
-/// Where the next page begins, as text. Servers that still expect a name here take it for one before
-/// almost all others, so they begin the list again instead of leaving out a part of it.
-fn cursor(position: &[u8]) -> String {
+/// Encodes the position of the next page as a cursor for the client.
+///
+/// The prefix `-` sorts before almost all names. So a server that mistakes the cursor for a child's
+/// name restarts the listing instead of skipping children.
+fn encode_cursor(position: &[u8]) -> String {
     format!("-{}", BASE64_URL_SAFE_NO_PAD.encode(position))
 }
 
-fn position(cursor: &str) -> Option<Vec<u8>> {
+fn decode_cursor(cursor: &str) -> Option<Vec<u8>> {
     let position = BASE64_URL_SAFE_NO_PAD.decode(cursor.strip_prefix('-')?);
     position.ok().filter(|it| it.len() == POSITION_BYTES)
 }
@@ -337,7 +346,7 @@ impl Watch {
         4 * self.path.len()
     }
 
-    /// Registers the watch. `guard` is kept until its events end or are dropped.
+    /// Registers the watch. `guard` is kept alive as long as the returned stream.
     pub(crate) async fn start(
         &self,
         client: &Client,
@@ -356,10 +365,10 @@ impl Watch {
     }
 }
 
-/// The version that a change asks for.
+/// Converts the optional expected version of a conditional write.
 pub(crate) fn version(version: Option<i32>) -> Result<Version, Problem> {
     match version {
-        // ZooKeeper takes it for any version.
+        // In ZooKeeper's protocol, -1 matches any version, which would silently drop the condition.
         Some(-1) => Err(Problem::bad_request(
             "version can't be -1: leave it out if any version will do",
         )),
@@ -368,7 +377,7 @@ pub(crate) fn version(version: Option<i32>) -> Result<Version, Problem> {
     }
 }
 
-/// An entry of an access control list with these letters.
+/// Builds an ACL entry. `permissions` consists of some of the letters `cdrwa`.
 ///
 /// # Errors
 /// If a letter isn't one of `cdrwa`.

@@ -1,4 +1,5 @@
-//! Errors, as the API reports them.
+//! [`Problem`], the error type of the REST, WebSocket and gRPC API, and the mapping from
+//! ZooKeeper's errors to HTTP status codes.
 
 use hyper::StatusCode;
 use hyper::header::{HeaderName, HeaderValue, RETRY_AFTER, WWW_AUTHENTICATE};
@@ -33,8 +34,9 @@ const fn is_false(flag: &bool) -> bool {
     !*flag
 }
 
-/// Errors quote their input, and no budget counts them. The reason is at the end of the text.
-fn bounded(text: &str) -> String {
+/// Shortens a long error message, which may quote client input and isn't charged to any memory
+/// budget. The middle is cut out, because the reason usually comes last.
+fn truncate_middle(text: &str) -> String {
     const END_BYTES: usize = 512;
     if text.len() <= 2 * END_BYTES {
         return text.to_owned();
@@ -45,51 +47,51 @@ fn bounded(text: &str) -> String {
 }
 
 impl Problem {
-    /// A request that failed with this status and ZooKeeper's name of an error.
+    /// An error with an HTTP status, a ZooKeeper error name such as `NO_NODE`, and a message.
     #[must_use]
     pub fn new(status: StatusCode, code: &'static str, error: &str) -> Self {
         Self {
             status,
             code,
-            error: bounded(error),
+            error: truncate_middle(error),
             outcome_unknown: false,
             failed_change: None,
             header: None,
         }
     }
 
-    /// The status of the response over HTTP.
+    /// The HTTP status of the error response.
     #[must_use]
     pub const fn status(&self) -> StatusCode {
         self.status
     }
 
-    /// The same problem with a header for the response over HTTP, such as `Retry-After`.
+    /// Adds a header to the HTTP response, such as `Retry-After`.
     #[must_use]
     pub fn with_header(self, name: HeaderName, value: HeaderValue) -> Self {
         let header = Some(Box::new((name, value)));
         Self { header, ..self }
     }
 
-    /// The request makes no sense.
+    /// 400: the request is invalid.
     #[must_use]
     pub fn bad_request(error: &str) -> Self {
         Self::new(StatusCode::BAD_REQUEST, "BAD_ARGUMENTS", error)
     }
 
-    /// The caller may not do this.
+    /// 403: the caller lacks permission.
     #[must_use]
     pub fn forbidden(error: &str) -> Self {
         Self::new(StatusCode::FORBIDDEN, "NO_AUTH", error)
     }
 
-    /// The caller must wait before it tries again.
+    /// 429: the caller must wait before it tries again.
     #[must_use]
     pub fn throttled(error: &str) -> Self {
         Self::new(StatusCode::TOO_MANY_REQUESTS, "THROTTLED_OP", error)
     }
 
-    /// The server has failed.
+    /// 500: an internal error of the server.
     #[must_use]
     pub fn internal(error: &str) -> Self {
         Self::new(StatusCode::INTERNAL_SERVER_ERROR, "SYSTEM_ERROR", error)
@@ -99,11 +101,13 @@ impl Problem {
         Self::new(StatusCode::PAYLOAD_TOO_LARGE, "BAD_ARGUMENTS", error)
     }
 
-    /// The same problem for a request that has named a version or a state of the node.
-    pub(crate) fn of_condition(self) -> Self {
-        let is_condition = matches!(self.code, "NO_NODE" | "NODE_EXISTS" | "BAD_VERSION");
+    /// Changes the status to 412 if the error means that a conditional request's `If-Match` or
+    /// `If-None-Match` didn't hold.
+    pub(crate) fn for_conditional_request(self) -> Self {
+        let is_precondition_failure =
+            matches!(self.code, "NO_NODE" | "NODE_EXISTS" | "BAD_VERSION");
         Self {
-            status: if is_condition {
+            status: if is_precondition_failure {
                 StatusCode::PRECONDITION_FAILED
             } else {
                 self.status
@@ -116,14 +120,15 @@ impl Problem {
 impl From<Denied> for Problem {
     fn from(denied: Denied) -> Self {
         match denied {
-            Denied::Wrong => {
+            Denied::WrongCredentials => {
                 let why = "the user or the password is wrong";
-                let how = HeaderValue::from_static("Basic realm=\"RooKeeper\", charset=\"UTF-8\"");
+                let challenge =
+                    HeaderValue::from_static("Basic realm=\"RooKeeper\", charset=\"UTF-8\"");
                 Self::new(StatusCode::UNAUTHORIZED, "AUTH_FAILED", why)
-                    .with_header(WWW_AUTHENTICATE, how)
+                    .with_header(WWW_AUTHENTICATE, challenge)
             }
             Denied::TooLong => Self::too_large("the user and the password are longer than 16 KiB"),
-            Denied::TooMany(wait) => {
+            Denied::TooManyAttempts(wait) => {
                 let wait = wait.as_secs() + 1;
                 let why = format!("too many wrong passwords came from your address: wait {wait} s");
                 Self::throttled(&why).with_header(RETRY_AFTER, wait.into())
@@ -137,11 +142,11 @@ impl From<Error> for Problem {
         Self {
             status: status(error.kind()),
             code: match error.kind() {
-                // ZooKeeper has no such error.
+                // Only RooKeeper's change feed has this error, so ZooKeeper has no name for it.
                 ErrorKind::HistoryGone => "HISTORY_GONE",
                 _ => error.code().name(),
             },
-            error: bounded(&error.to_string()),
+            error: truncate_middle(&error.to_string()),
             outcome_unknown: error.outcome_unknown(),
             failed_change: error.failed_op(),
             header: None,

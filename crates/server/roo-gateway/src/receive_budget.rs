@@ -18,36 +18,37 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use crate::problem::Problem;
 use crate::timeout::{AdaptiveTimeout, Deadline};
 
-/// Bytes of a message that must arrive within the server's timeout.
-const STEP_BYTES: usize = 256 * 1024;
+/// A message's deadline is renewed each time this many bytes of it have arrived.
+const DEADLINE_RENEWAL_BYTES: usize = 256 * 1024;
 
-/// The memory of a message, until this is dropped.
+/// The memory reserved for a message, released on drop.
 pub(crate) type MessagePermit = Option<OwnedSemaphorePermit>;
 
-/// Accounts for the messages of one stream, one after the other.
+/// Reserves memory and enforces deadlines for the consecutive messages of one stream.
 #[derive(Clone)]
-pub(crate) struct ReceiveBudget(Arc<Mutex<Part>>);
+pub(crate) struct ReceiveBudget(Arc<Mutex<MessageState>>);
 
-struct Part {
-    bytes: usize,
+/// The accounting for the message that is currently being received.
+struct MessageState {
+    received_bytes: usize,
     memory: Arc<Semaphore>,
-    held: MessagePermit,
-    /// Waits for the memory of what has arrived last.
-    owed: Option<Pin<Box<dyn Future<Output = MessagePermit> + Send>>>,
+    reserved: MessagePermit,
+    /// A reservation that is still waiting for memory, for the bytes that arrived last.
+    pending_reservation: Option<Pin<Box<dyn Future<Output = MessagePermit> + Send>>>,
     timeout: AdaptiveTimeout,
-    /// Runs while the client must send something.
+    /// Set while the server waits for the rest of a message.
     deadline: Option<Deadline>,
-    /// Bytes that have arrived since then.
-    in_step: usize,
-    /// Whether the client owes a message.
-    is_due: bool,
-    /// Whether a fraction of a KiB needs memory, too.
+    /// Bytes received since the deadline was last renewed.
+    bytes_since_renewal: usize,
+    /// Whether this is the stream's first message, whose deadline runs even before its first byte.
+    is_first_message: bool,
+    /// Whether the size is rounded up to whole KiB. If not, messages below 1 KiB reserve nothing.
     rounds_up: bool,
 }
 
-impl Part {
-    fn hold(&mut self, more: MessagePermit) {
-        match (&mut self.held, more) {
+impl MessageState {
+    fn add_permit(&mut self, more: MessagePermit) {
+        match (&mut self.reserved, more) {
             (Some(held), Some(more)) => held.merge(more),
             (held, more) => *held = more,
         }
@@ -55,17 +56,17 @@ impl Part {
 }
 
 impl ReceiveBudget {
-    /// Begins with the first message, which the client owes. `memory` is in KiB.
+    /// Creates the budget for a new stream. `memory` is the shared pool, with one permit per KiB.
     pub(crate) fn new(memory: &Arc<Semaphore>, timeout: &AdaptiveTimeout) -> Self {
-        Self(Arc::new(Mutex::new(Part {
-            bytes: 0,
+        Self(Arc::new(Mutex::new(MessageState {
+            received_bytes: 0,
             memory: Arc::clone(memory),
-            held: None,
-            owed: None,
+            reserved: None,
+            pending_reservation: None,
             timeout: timeout.clone(),
             deadline: None,
-            in_step: 0,
-            is_due: true,
+            bytes_since_renewal: 0,
+            is_first_message: true,
             rounds_up: false,
         })))
     }
@@ -80,18 +81,18 @@ impl ReceiveBudget {
             return too_large();
         }
         self.count_small_messages(true);
-        let (mut body, mut all) = (body.into_data_stream(), BytesMut::new());
+        let (mut body, mut buffer) = (body.into_data_stream(), BytesMut::new());
         while let Some(chunk) = self.next_chunk(&mut body).await? {
-            if all.len() + chunk.len() > max {
+            if buffer.len() + chunk.len() > max {
                 return too_large();
             }
-            all.extend_from_slice(&chunk);
+            buffer.extend_from_slice(&chunk);
             self.reserve(chunk.len()).await?;
         }
-        Ok(with_guard(all.freeze(), self.finish()))
+        Ok(with_guard(buffer.freeze(), self.finish()))
     }
 
-    /// Waits for more of a body, until an unfinished message is overdue.
+    /// Waits for the next chunk of a body. Fails if the current message misses its deadline.
     pub(crate) async fn next_chunk(
         &self,
         body: &mut BodyDataStream,
@@ -108,9 +109,9 @@ impl ReceiveBudget {
         }
     }
 
-    /// Adds what has arrived, and waits for its memory until the message is overdue.
+    /// Counts received bytes, and waits until memory is reserved for them or the deadline passes.
     pub(crate) async fn reserve(&self, bytes: usize) -> Result<(), Problem> {
-        self.add(bytes);
+        self.record_received(bytes);
         let reserved = poll_fn(|context| self.poll_memory(context)).await;
         reserved.map_err(|_| {
             let why = "too many large requests are arriving: try again later";
@@ -118,12 +119,16 @@ impl ReceiveBudget {
         })
     }
 
-    /// Ends a message, and returns its memory.
+    /// Marks the current message as complete, and hands its memory reservation to the caller.
     pub(crate) fn finish(&self) -> MessagePermit {
-        let mut part = self.0.lock();
-        (part.bytes, part.in_step, part.is_due) = (0, 0, false);
-        (part.deadline, part.owed) = (None, None);
-        part.held.take()
+        let mut state = self.0.lock();
+        (
+            state.received_bytes,
+            state.bytes_since_renewal,
+            state.is_first_message,
+        ) = (0, 0, false);
+        (state.deadline, state.pending_reservation) = (None, None);
+        state.reserved.take()
     }
 
     /// Sets whether messages of less than a KiB need memory, and so may have to wait for it.
@@ -131,66 +136,67 @@ impl ReceiveBudget {
         self.0.lock().rounds_up = are_counted;
     }
 
-    /// Leaves out bytes that don't belong to the message.
+    /// Subtracts received bytes that don't belong to the message, such as WebSocket pings.
     pub(crate) fn skip(&self, bytes: usize) {
-        let mut part = self.0.lock();
-        part.bytes = part.bytes.saturating_sub(bytes);
+        let mut state = self.0.lock();
+        state.received_bytes = state.received_bytes.saturating_sub(bytes);
     }
 
-    /// Adds what has arrived.
-    fn add(&self, bytes: usize) {
-        let mut part = self.0.lock();
-        part.bytes += bytes;
-        part.in_step += bytes;
-        if part.in_step >= STEP_BYTES {
-            part.in_step = 0;
-            part.deadline = None;
+    /// Counts received bytes, and starts to reserve memory for them.
+    fn record_received(&self, bytes: usize) {
+        let mut state = self.0.lock();
+        state.received_bytes += bytes;
+        state.bytes_since_renewal += bytes;
+        if state.bytes_since_renewal >= DEADLINE_RENEWAL_BYTES {
+            state.bytes_since_renewal = 0;
+            state.deadline = None;
         }
-        let held = part
-            .held
+        let held = state
+            .reserved
             .as_ref()
             .map_or(0, OwnedSemaphorePermit::num_permits);
-        let is_rounded = part.rounds_up && !part.bytes.is_multiple_of(1024);
-        let more = (part.bytes / 1024 + usize::from(is_rounded)).saturating_sub(held);
+        let is_rounded = state.rounds_up && !state.received_bytes.is_multiple_of(1024);
+        let more = (state.received_bytes / 1024 + usize::from(is_rounded)).saturating_sub(held);
         if more == 0 {
             return;
         }
-        let (memory, timeout) = (Arc::clone(&part.memory), part.timeout.clone());
+        let (memory, timeout) = (Arc::clone(&state.memory), state.timeout.clone());
         let count = u32::try_from(more).unwrap_or(u32::MAX);
-        // A message can end here, without another read.
+        // Try to reserve at once: if these bytes complete the message, no further read will poll
+        // `pending_reservation`.
         match Arc::clone(&memory).try_acquire_many_owned(count) {
-            Ok(more) => part.hold(Some(more)),
+            Ok(more) => state.add_permit(Some(more)),
             Err(_) => {
                 let wait = async move { timeout.acquire(&memory, more).await };
-                part.owed = Some(Box::pin(wait));
+                state.pending_reservation = Some(Box::pin(wait));
             }
         }
     }
 
     /// Waits until there is memory for what has arrived.
     fn poll_memory(&self, context: &mut Context<'_>) -> Poll<io::Result<()>> {
-        let mut part = self.0.lock();
-        let Some(owed) = &mut part.owed else {
+        let mut state = self.0.lock();
+        let Some(pending) = &mut state.pending_reservation else {
             return Poll::Ready(Ok(()));
         };
-        let Poll::Ready(more) = owed.as_mut().poll(context) else {
-            drop(part);
+        let Poll::Ready(more) = pending.as_mut().poll(context) else {
+            drop(state);
             return self.poll_overdue(context).map(Err);
         };
-        part.owed = None;
-        part.hold(more);
+        state.pending_reservation = None;
+        state.add_permit(more);
         Poll::Ready(Ok(()))
     }
 
-    /// Ends when an unfinished message takes too long.
+    /// Completes with a timeout error when the current message misses its deadline.
     fn poll_overdue(&self, context: &mut Context<'_>) -> Poll<io::Error> {
-        let mut part = self.0.lock();
-        if part.bytes == 0 && !part.is_due {
+        let mut state = self.0.lock();
+        if state.received_bytes == 0 && !state.is_first_message {
             return Poll::Pending;
         }
-        let Part {
+        let MessageState {
             deadline, timeout, ..
-        } = &mut *part;
+        } = &mut *state;
         let deadline = deadline.get_or_insert_with(|| timeout.deadline());
         let overdue = Pin::new(deadline).poll(context);
         overdue.map(|()| io::ErrorKind::TimedOut.into())
@@ -226,7 +232,7 @@ impl<S: AsyncRead + Unpin> AsyncRead for BudgetedReader<S> {
         let before = buffer.filled().len();
         match Pin::new(&mut self.source).poll_read(context, buffer) {
             Poll::Ready(Ok(())) => {
-                self.budget.add(buffer.filled().len() - before);
+                self.budget.record_received(buffer.filled().len() - before);
                 Poll::Ready(Ok(()))
             }
             Poll::Ready(error) => Poll::Ready(error),
@@ -286,7 +292,7 @@ mod tests {
     fn a_message_in_one_part_holds_memory() {
         let memory = Arc::new(Semaphore::new(4));
         let budget = first(&memory, Duration::MAX);
-        budget.add(3 * 1024);
+        budget.record_received(3 * 1024);
         let held = budget.finish();
         assert_eq!(memory.available_permits(), 1);
         drop(held);
@@ -301,10 +307,10 @@ mod tests {
         assert_eq!(overdue().await.kind(), io::ErrorKind::TimedOut);
         drop(budget.finish());
         assert!(overdue().now_or_never().is_none());
-        budget.add(6);
+        budget.record_received(6);
         budget.skip(6);
         assert!(overdue().now_or_never().is_none());
-        budget.add(1);
+        budget.record_received(1);
         assert_eq!(overdue().await.kind(), io::ErrorKind::TimedOut);
     }
 }

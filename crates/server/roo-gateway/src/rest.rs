@@ -1,4 +1,4 @@
-//! The API below `/v1/`: its routes, and what the handlers share.
+//! The REST API below `/v1/`: its routes, and the request and response handling that they share.
 
 mod nodes;
 mod openapi;
@@ -30,12 +30,12 @@ use crate::operation::{Operation, Outcome};
 use crate::problem::Problem;
 use crate::{json_errors, websocket};
 
-/// The type of a watch's response, which can last for days.
+/// The content type of server-sent events, which watches and feeds respond with.
 pub const EVENT_STREAM: &str = "text/event-stream";
 
-const RAW: &str = "application/octet-stream";
+const OCTET_STREAM: &str = "application/octet-stream";
 
-/// What is escaped of a path in a URL.
+/// The characters that are percent-encoded when a node's path is put into a URL.
 const ESCAPED: &AsciiSet = &NON_ALPHANUMERIC
     .remove(b'/')
     .remove(b'-')
@@ -71,8 +71,8 @@ pub fn router() -> Router {
         .route("/v1/", unknown.clone())
         .route("/v1/{*unknown}", unknown);
     for (name, allowed, methods) in resources {
-        let methods = only(allowed, methods);
-        // A wildcard doesn't match the root.
+        let methods = reject_other_methods(allowed, methods);
+        // The wildcard doesn't match an empty path, so the root node needs its own routes.
         for node in ["", "/", "/{*path}"] {
             router = router.route(&format!("/v1/{name}{node}"), methods.clone());
         }
@@ -80,8 +80,9 @@ pub fn router() -> Router {
     router
 }
 
-/// Refuses all other methods, including `HEAD`, which axum would take for `GET`.
-fn only(allowed: &'static str, methods: MethodRouter) -> MethodRouter {
+/// Answers 405 to every method that isn't in `allowed`. That includes `HEAD`, which axum would
+/// otherwise route to the `GET` handler.
+fn reject_other_methods(allowed: &'static str, methods: MethodRouter) -> MethodRouter {
     let refuse = move || async move {
         let why = format!("use one of the methods {allowed}");
         Problem::new(StatusCode::METHOD_NOT_ALLOWED, "UNIMPLEMENTED", &why)
@@ -102,8 +103,8 @@ struct Call {
     query: Query,
     headers: HeaderMap,
     body: Bytes,
-    /// Memory for the lists in the body, once it's decoded.
-    items: Option<Permit>,
+    /// The memory reserved for the decoded JSON body.
+    decoded_body_permit: Option<Permit>,
 }
 
 impl FromRequest<()> for Call {
@@ -113,7 +114,7 @@ impl FromRequest<()> for Call {
         let (mut head, body) = request.into_parts();
         let context = RequestContext::from_request_parts(&mut head, &()).await?;
         let gateway = &context.gateway;
-        let body = gateway.receive_body(body, gateway.body_bytes()).await?;
+        let body = gateway.receive_body(body, gateway.max_body_bytes()).await?;
         let params = RawPathParams::from_request_parts(&mut head, &()).await;
         let params = params.map_err(|_| Problem::bad_request("the path isn't valid UTF-8"))?;
         let node = params.iter().next().map_or("", |(_, node)| node);
@@ -124,7 +125,7 @@ impl FromRequest<()> for Call {
             query: Query::parse(head.uri.query()),
             headers: head.headers,
             body,
-            items: None,
+            decoded_body_permit: None,
         })
     }
 }
@@ -134,7 +135,8 @@ impl Call {
         self.execute_with(operation, respond).await
     }
 
-    /// Executes an operation, unless the request has parameters that the handler hasn't taken.
+    /// Executes an operation, and builds the response with `respond`. Fails first if the request
+    /// has query parameters that the handler doesn't support.
     async fn execute_with(
         &self,
         operation: Operation,
@@ -145,7 +147,8 @@ impl Call {
         let (outcome, mut permit) = self.context.execute_shared(operation, advice).await?;
         let mut response = respond(outcome);
         permit.shrink_to(usize::try_from(response.size_hint().lower()).unwrap_or(usize::MAX));
-        // With HTTP/2, the server keeps extensions until the client has read the response.
+        // With HTTP/2, extensions live until the client has read the response, and so does the
+        // permit.
         response.extensions_mut().insert(Arc::new(permit));
         Ok(response)
     }
@@ -167,31 +170,32 @@ impl Call {
         Ok(Some(Condition::Tag(revision?)))
     }
 
-    /// Whether the caller wants data as it is.
+    /// Whether the `Accept` header asks for the node's raw bytes instead of JSON.
     fn wants_raw(&self) -> bool {
-        self.names_type(&ACCEPT, RAW)
+        self.has_media_type(&ACCEPT, OCTET_STREAM)
     }
 
-    /// Whether the body is JSON; otherwise it's data as it is.
+    /// Whether the body is JSON, rather than the node's raw bytes.
     fn has_json(&self) -> bool {
-        self.names_type(&CONTENT_TYPE, JSON)
+        self.has_media_type(&CONTENT_TYPE, JSON)
     }
 
-    fn names_type(&self, header: &HeaderName, media_type: &str) -> bool {
+    fn has_media_type(&self, header: &HeaderName, media_type: &str) -> bool {
         let value = self.headers.get(header).map(HeaderValue::as_bytes);
         value.is_some_and(|value| value.starts_with(media_type.as_bytes()))
     }
 
-    /// The body as JSON, whatever its type.
-    async fn read<T: DeserializeOwned + Send + 'static>(&mut self) -> Result<T, Problem> {
+    /// Parses the body as JSON, regardless of its `Content-Type`.
+    async fn read_json<T: DeserializeOwned + Send + 'static>(&mut self) -> Result<T, Problem> {
         let (RequestContext { gateway, caller }, body) = (&self.context, self.body.clone());
-        self.items = gateway.hold_items(caller, json_errors::items(&body))?;
+        self.decoded_body_permit =
+            gateway.reserve_items(caller, json_errors::count_items(&body))?;
         let read = move || json_errors::read(&body, "the body");
-        gateway.read(self.body.len(), read).await?
+        gateway.run_parser(self.body.len(), read).await?
     }
 }
 
-/// What a conditional request compares a node with.
+/// The value of an `If-Match` or `If-None-Match` header.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Condition {
     /// `*`, which matches if the node exists.
@@ -199,7 +203,7 @@ enum Condition {
     Tag(Revision),
 }
 
-/// The usual response for an outcome.
+/// The default HTTP response for an operation's result, with an `ETag` where there is one.
 fn respond(outcome: Outcome) -> Response {
     let revision = match &outcome {
         Outcome::Node(_, node) => Some(Revision::of_data(&node.stat)),
@@ -208,7 +212,8 @@ fn respond(outcome: Outcome) -> Response {
         Outcome::Acl(_, stat) | Outcome::AclSet(_, stat) => Some(Revision::of_acl(stat)),
         _ => None,
     };
-    // With a body of known length, axum would claim that the response to GET is empty.
+    // `HEAD` responses get a body of unknown length. Otherwise axum would send `Content-Length: 0`,
+    // which wrongly describes the response to `GET`.
     let head =
         |status| empty(status).map(|_| Body::from_stream(stream::empty::<io::Result<Bytes>>()));
     let response = match &outcome {

@@ -19,43 +19,44 @@ use crate::problem::Problem;
 use crate::receive_budget::{MessagePermit, ReceiveBudget};
 
 /// The session's timeout if the client doesn't ask for another one.
-const TIMEOUT_MS: u64 = 30_000;
+const DEFAULT_TIMEOUT_MS: u64 = 30_000;
 
-/// Memory for the task and the queue of a watch. The stream's permit covers those of the first one.
+/// The memory charged for the task and the queue of each watch after a session's first.
 const WATCH_BYTES: usize = 4096;
 
 /// How a protocol carries the messages of a session.
 #[tonic::async_trait]
 pub(crate) trait Transport: Sync {
-    /// Requests of a session that are in progress. The others wait.
+    /// The maximum number of concurrent requests per session. Further requests wait.
     const CALLS_MAX: usize;
-    /// With this many requests in progress, small ones need memory too. With fewer, a session keeps
-    /// working while others occupy all memory.
-    const FREE_CALLS: usize;
+    /// With fewer requests than this in progress, messages below 1 KiB aren't charged to the memory
+    /// budget. So a session keeps working even while others have exhausted the budget.
+    const UNCHARGED_CALLS: usize;
     /// Whether clients can end a watch by the id of its request, which must then be unique.
     const CAN_UNWATCH: bool;
 
-    /// Waits for the next request. It's only cancelled when the session ends.
+    /// Waits for the next request. This needn't be cancel-safe: it's only dropped when the session
+    /// ends.
     async fn receive(&self) -> Result<Incoming, End>;
 
-    /// Sends a reply behind those that are already waiting, and keeps its memory until then.
+    /// Sends a reply after those already queued. `permit` is held until the reply has been sent.
     async fn send(&self, id: u64, reply: Reply, permit: ResponsePermit) -> Result<(), End>;
 
     /// Returns when the client is gone.
     async fn disconnected(&self, session_timeout: Duration);
 }
 
-/// The first request of a client.
+/// A client's first request, which opens or resumes the session.
 pub(crate) struct Open {
     pub(crate) id: u64,
     pub(crate) timeout_ms: Option<u64>,
-    /// Of the session to resume.
+    /// The id and password of the session to resume; `None` for a new session.
     pub(crate) credentials: Option<Credentials>,
 }
 
-/// Any later request.
+/// A request in an open session.
 pub(crate) enum Request {
-    /// With the memory for its lists.
+    /// An operation, and the memory reserved for its multi operations and ACL entries.
     Operation(Operation, Option<Permit>),
     Subscribe(Subscription),
     /// Ends the watch or feed that the request with this id has started.
@@ -64,37 +65,37 @@ pub(crate) enum Request {
     Close,
 }
 
-/// A request whose replies go on until it's ended. Feeds count as watches.
+/// A request that yields a stream of events. Feeds count towards the limit on watches.
 pub(crate) enum Subscription {
     Watch(Watch),
     Feed(FeedRequest),
 }
 
-/// A request as it has arrived.
+/// A received request, or the error from decoding it.
 pub(crate) struct Incoming {
-    /// Its replies and events repeat this.
+    /// The id that the client chose. All replies and events for the request carry it.
     pub(crate) id: u64,
     pub(crate) request: Result<Request, Problem>,
     pub(crate) permit: MessagePermit,
 }
 
-/// A message for the client. A string is the path of a watch.
+/// A message to the client. The `String` in `Watching` and `WatchEnded` is the watched path.
 pub(crate) enum Reply {
-    /// With the session's timeout in milliseconds.
+    /// The session is open: its credentials, and its negotiated timeout in milliseconds.
     Opened(Credentials, u64),
     Outcome(Outcome),
     Failure(Problem),
     Watching(String),
     Event(WatchEvent, Option<HeldEvent>),
     WatchEnded(String),
-    /// An error ends the feed.
+    /// An event of a change feed, or the error that ends the feed.
     Feed(Result<FeedEvent, Problem>, Option<HeldEvent>),
     State(SessionState),
 }
 
 impl Reply {
-    /// Takes out the memory of an event, which its encoded form must keep.
-    pub(crate) fn take_held(&mut self) -> Option<HeldEvent> {
+    /// Takes an event's memory reservation, so that it can be attached to the encoded message.
+    pub(crate) fn take_event_memory(&mut self) -> Option<HeldEvent> {
         match self {
             Self::Event(_, held) | Self::Feed(_, held) => held.take(),
             _ => None,
@@ -104,9 +105,9 @@ impl Reply {
 
 /// How a session's stream has ended.
 pub(crate) enum End {
-    /// The client ends the session, perhaps with a request that has this id.
+    /// The client closed the session. Contains the id of the close request, if there was one.
     Closed(Option<u64>),
-    /// The client may resume the session.
+    /// The connection was lost. The client may resume the session until it times out.
     Lost,
 }
 
@@ -117,10 +118,12 @@ pub(crate) async fn run<T: Transport>(
     budget: &ReceiveBudget,
     open: Open,
 ) -> Result<(), Problem> {
-    let timeout = Duration::from_millis(open.timeout_ms.unwrap_or(TIMEOUT_MS));
+    let timeout = Duration::from_millis(open.timeout_ms.unwrap_or(DEFAULT_TIMEOUT_MS));
     let RequestContext { gateway, caller } = context;
-    let _ids = gateway.retain(caller, caller.id_bytes())?;
-    let resumable = gateway.resumable(caller, timeout, open.credentials).await?;
+    let _id_memory = gateway.reserve_stream_memory(caller, caller.id_bytes())?;
+    let resumable = gateway
+        .resumable_session(caller, timeout, open.credentials)
+        .await?;
     let client = &resumable.client;
     let session = Session {
         transport,
@@ -134,7 +137,7 @@ pub(crate) async fn run<T: Transport>(
     // If the server has no leader, the session ends when it times out.
     let closed = client.close().await.map_err(Problem::from);
     if let Some(id) = id {
-        // The client may have left.
+        // Ignore a failure to send: the client has disconnected.
         let _ = session.acknowledge(id, closed).await;
     }
     Ok(())
@@ -147,8 +150,10 @@ struct Session<'a, T> {
 }
 
 impl<T: Transport> Session<'_, T> {
-    /// Everything that sends is a future which this loop keeps polling. If it waited for one of them,
-    /// it could wait for ever behind another one in the transport's queue.
+    /// Receives and executes requests until the stream ends.
+    ///
+    /// The loop must never await a send directly. That could deadlock, because the send may be
+    /// queued after another one that only this loop polls.
     async fn serve(&self, open_id: u64, budget: &ReceiveBudget) -> Result<Infallible, End> {
         let (client, timeout) = (self.client, self.client.session_timeout());
         let timeout_ms = u64::try_from(timeout.as_millis()).unwrap_or(u64::MAX);
@@ -157,15 +162,16 @@ impl<T: Transport> Session<'_, T> {
         let mut next = self.transport.receive();
         let mut disconnected = self.transport.disconnected(timeout);
         let mut states = pin!(self.forward_states());
-        // Operations and watches. In one queue, they start in the order of their requests.
+        // Operations and watches share one queue, so that they start in the order of their
+        // requests.
         let mut tasks = FuturesUnordered::new();
-        // At most one, because the next request waits for it.
+        // Holds at most one acknowledgement, because no request is received until it's sent.
         let mut acknowledgements = FuturesUnordered::new();
         let mut handles = WatchHandles::default();
         loop {
-            // A watch that the client has ended counts as a call until it's gone.
+            // Active watches don't count as calls. A cancelled one does until its task has ended.
             let calls = tasks.len() - handles.by_key.len();
-            budget.count_small_messages(calls >= T::FREE_CALLS);
+            budget.count_small_messages(calls >= T::UNCHARGED_CALLS);
             let can_receive = calls < T::CALLS_MAX && acknowledgements.is_empty();
             let incoming = tokio::select! {
                 incoming = &mut next, if can_receive => incoming?,
@@ -174,7 +180,7 @@ impl<T: Transport> Session<'_, T> {
                     continue;
                 }
                 Some((ended_watch, sent)) = tasks.next() => {
-                    handles.forget(ended_watch);
+                    handles.remove_finished(ended_watch);
                     sent?;
                     continue;
                 }
@@ -189,7 +195,7 @@ impl<T: Transport> Session<'_, T> {
                     tasks.push(call.map(|sent| (None, sent)).left_future());
                     continue;
                 }
-                // It doesn't keep the memory of its request, because it can last for days.
+                // The request's memory is released here, because a watch can last for days.
                 Ok(Request::Subscribe(watch)) => match handles.add::<T>(self.context, id, &watch) {
                     Ok(slot) => {
                         tasks.push(self.watch(id, watch, slot).right_future());
@@ -201,13 +207,14 @@ impl<T: Transport> Session<'_, T> {
                 Ok(Request::Close) => return Err(End::Closed(Some(id))),
                 Err(problem) => Err(problem),
             };
-            // An error can repeat much of its request.
+            // Keep the request's memory reserved, because an error may quote much of the request.
             let permit = incoming.permit;
             acknowledgements.push(self.acknowledge(id, result).inspect(|_| drop(permit)));
         }
     }
 
-    /// Executes an operation once there is memory for the reply, and keeps the request's until then.
+    /// Executes an operation once memory is reserved for the reply. The request's memory stays
+    /// reserved until the reply has been passed to the transport.
     async fn call(
         &self,
         id: u64,
@@ -220,8 +227,8 @@ impl<T: Transport> Session<'_, T> {
         self.transport.send(id, reply, permit).await
     }
 
-    /// Sends the events of a watch until it ends. Returns its key, unless the client has ended it: then
-    /// the key may already be that of another watch.
+    /// Sends the events of a watch until it ends. Returns the key to remove from `WatchHandles`, or
+    /// `None` if the client cancelled the watch, since the key may then have been reused.
     async fn watch(
         &self,
         id: u64,
@@ -250,7 +257,7 @@ impl<T: Transport> Session<'_, T> {
         ((!handle.is_aborted()).then_some(key), sent)
     }
 
-    /// Starts a watch or a feed. Returns the reply to its request, and the later ones.
+    /// Starts a watch or a feed. Returns the initial reply, and the stream of events.
     async fn subscribe(
         &self,
         subscription: Subscription,
@@ -258,14 +265,14 @@ impl<T: Transport> Session<'_, T> {
         match subscription {
             Subscription::Watch(watch) => {
                 let events = watch.start(self.client, ()).await?;
-                let events = events.map(|(event, held)| Reply::Event(event, held));
+                let events = events.map(|(event, memory)| Reply::Event(event, memory));
                 let last = stream::iter([Reply::WatchEnded(watch.path.clone())]);
                 Ok((Reply::Watching(watch.path), events.chain(last).boxed()))
             }
             Subscription::Feed(request) => {
                 let events = self.context.feed(self.client, request, ()).await?;
                 let events = events.map(|next| match next {
-                    Ok((event, held)) => Reply::Feed(Ok(event), held),
+                    Ok((event, memory)) => Reply::Feed(Ok(event), memory),
                     Err(problem) => Reply::Feed(Err(problem), None),
                 });
                 Ok((Reply::Outcome(Outcome::Done), events.boxed()))
@@ -302,7 +309,7 @@ struct WatchHandles {
     serial: u64,
 }
 
-/// What the task of a watch holds.
+/// The resources that a watch's task owns.
 struct WatchSlot {
     key: u64,
     registration: AbortRegistration,
@@ -332,7 +339,7 @@ impl WatchHandles {
             Subscription::Watch(watch) => watch.path_bytes(),
             Subscription::Feed(feed) => feed.path_bytes(),
         };
-        let memory = gateway.retain(caller, task_bytes + path_bytes)?;
+        let memory = gateway.reserve_stream_memory(caller, task_bytes + path_bytes)?;
         let (handle, registration) = AbortHandle::new_pair();
         self.by_key.insert(key, handle);
         Ok(WatchSlot {
@@ -350,7 +357,7 @@ impl WatchHandles {
         })
     }
 
-    fn forget(&mut self, key: Option<u64>) {
+    fn remove_finished(&mut self, key: Option<u64>) {
         key.and_then(|key| self.by_key.remove(&key));
     }
 }

@@ -1,4 +1,6 @@
-//! How long the server waits for a client: only briefly while others need its permit or its memory.
+//! A client timeout that shrinks under contention. Normally, clients get the full configured time.
+//! While requests wait for connection slots or memory, slow clients are disconnected quickly, to
+//! free what they hold.
 
 use std::future::Future;
 use std::io;
@@ -11,12 +13,11 @@ use hyper::rt::{Sleep, Timer};
 use tokio::sync::{Notify, OwnedSemaphorePermit, Semaphore};
 use tokio::time::sleep;
 
-/// How long a client may take for a handshake, a request or a part of a response while others wait
-/// for its permit.
+/// The timeout that applies under contention, counted from the start of the client's current step.
 const CONTENDED_TIMEOUT: Duration = Duration::from_millis(500);
 
-/// How long somebody waits for a permit or for memory before the others must hurry: usually, they
-/// give it back at once.
+/// How long a request waits for permits before it signals contention. Usually, permits are released
+/// sooner.
 const GRACE_PERIOD: Duration = Duration::from_millis(100);
 
 /// The time that each client gets for its next step: a handshake, a request, or reading a part of
@@ -24,12 +25,12 @@ const GRACE_PERIOD: Duration = Duration::from_millis(100);
 #[derive(Clone, Debug)]
 pub struct AdaptiveTimeout {
     max: Duration,
-    /// Somebody waits for a permit or for memory.
+    /// Notified when a request is waiting for a connection slot or for memory.
     contention: Arc<Notify>,
 }
 
-/// Ends when a client has had enough time. It stays over, because a connection that has failed is used once
-/// more to close it.
+/// A future that completes when a client's time is up. It can be polled again afterwards, because a
+/// timed-out connection is polled once more during its shutdown.
 pub struct Deadline(Option<Pin<Box<dyn Future<Output = ()> + Send + Sync>>>);
 
 impl AdaptiveTimeout {
@@ -46,17 +47,17 @@ impl AdaptiveTimeout {
         self.max
     }
 
-    /// Gives all clients only a moment for the steps that they have begun.
+    /// Signals contention, which cuts all running deadlines down to `CONTENDED_TIMEOUT`.
     pub fn shorten(&self) {
         self.contention.notify_waiters();
     }
 
     #[must_use]
     pub fn deadline(&self) -> Deadline {
-        self.after(self.max)
+        self.deadline_after(self.max)
     }
 
-    fn after(&self, max: Duration) -> Deadline {
+    fn deadline_after(&self, max: Duration) -> Deadline {
         let contention = Arc::clone(&self.contention);
         let earliest = Instant::now() + CONTENDED_TIMEOUT;
         Deadline(Some(Box::pin(async move {
@@ -71,7 +72,7 @@ impl AdaptiveTimeout {
         })))
     }
 
-    /// Waits until it's time to end clients whose last step is older than the result.
+    /// Waits until the next check for slow clients is due, and returns the timeout to apply in it.
     pub async fn next_check(&self) -> Duration {
         tokio::select! {
             () = sleep((self.max / 2).max(GRACE_PERIOD)) => self.max,
@@ -82,10 +83,10 @@ impl AdaptiveTimeout {
         }
     }
 
-    /// Waits for a client's step.
+    /// Awaits `step` with the adaptive timeout.
     ///
     /// # Errors
-    /// If it takes too long.
+    /// `TimedOut` if the deadline passes first.
     pub async fn limit<F: Future>(&self, step: F) -> io::Result<F::Output> {
         tokio::select! {
             biased;
@@ -94,19 +95,19 @@ impl AdaptiveTimeout {
         }
     }
 
-    /// Waits for permits or memory that clients share. Meanwhile, slow and idle ones must go. `None` only
-    /// if the semaphore is closed.
+    /// Acquires `count` permits. While it waits, it signals contention, to evict slow and idle
+    /// clients. Returns `None` only if the semaphore is closed.
     pub async fn acquire(
         &self,
-        free: &Arc<Semaphore>,
+        semaphore: &Arc<Semaphore>,
         count: usize,
     ) -> Option<OwnedSemaphorePermit> {
         let count = u32::try_from(count).unwrap_or(u32::MAX);
-        let mut wanted = pin!(Arc::clone(free).acquire_many_owned(count));
+        let mut acquisition = pin!(Arc::clone(semaphore).acquire_many_owned(count));
         loop {
             tokio::select! {
                 biased;
-                got = &mut wanted => return got.ok(),
+                result = &mut acquisition => return result.ok(),
                 () = sleep(GRACE_PERIOD) => self.shorten(),
             }
         }
@@ -127,10 +128,10 @@ impl Future for Deadline {
 
 impl Sleep for Deadline {}
 
-/// Hyper only measures how long a client takes for the head of its next request.
+/// Lets hyper use the adaptive timeout. Hyper only uses this timer for reading request headers.
 impl Timer for AdaptiveTimeout {
     fn sleep(&self, duration: Duration) -> Pin<Box<dyn Sleep>> {
-        Box::pin(self.after(duration))
+        Box::pin(self.deadline_after(duration))
     }
 
     fn sleep_until(&self, deadline: Instant) -> Pin<Box<dyn Sleep>> {

@@ -1,6 +1,6 @@
-//! Sessions over WebSocket: a browser's tab or a device is a member with ephemeral nodes and watches
-//! for as long as its socket lives, plus the session's timeout. Within the timeout, it can resume the
-//! session with another socket, on any server.
+//! Sessions over WebSocket, which give a browser tab or a device ephemeral nodes and watches. A
+//! session lasts as long as its socket, plus the session timeout. Within that timeout, the client
+//! can resume it with a new socket, on any server.
 //!
 //! Each message is a JSON object. The first one, [`OpenSession`], gets an [`OpenedSession`]; after that,
 //! each [`JsonRequest`] gets a [`SessionReply`].
@@ -37,7 +37,7 @@ use tokio_tungstenite::tungstenite::{Message, Utf8Bytes};
 use utoipa::ToSchema;
 
 use crate::fair_semaphore::Permit;
-use crate::feed::{FeedRequest, position};
+use crate::feed::{FeedRequest, parse_resume_zxid};
 use crate::gateway::{BUFFER_BYTES, Gateway, RequestContext, ResponsePermit};
 use crate::http::empty;
 use crate::json::{
@@ -52,14 +52,14 @@ use crate::session::{self, End, Incoming, Open, Reply, Request, Subscription, Tr
 /// How long a client may take for its first message.
 const OPEN_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// Idle sockets keep this much memory for what arrives next.
-const READ_BYTES: usize = 1024;
+/// The initial size of a socket's read buffer, kept small because idle sockets hold it too.
+const READ_BUFFER_BYTES: usize = 1024;
 
-/// What a client sends before the content of a ping or a pong.
+/// The header length of a client's ping or pong frame, including the masking key.
 const CONTROL_HEAD_BYTES: usize = 6;
 
-/// With this, RFC 6455 turns a client's key into the server's.
-const MAGIC: &[u8] = b"258EAFA5-E914-47DA-95CA-C5AB0DC85B11";
+/// The GUID that RFC 6455 appends to `Sec-WebSocket-Key` to compute `Sec-WebSocket-Accept`.
+const HANDSHAKE_GUID: &[u8] = b"258EAFA5-E914-47DA-95CA-C5AB0DC85B11";
 
 /// The first message of a client. All members are optional.
 #[derive(Debug, Default, Deserialize, ToSchema)]
@@ -141,7 +141,7 @@ struct SetAcl {
 }
 
 impl JsonRequest {
-    /// `items` is the memory for its lists.
+    /// Converts to a session request. `items` is the memory reserved for the request's lists.
     fn decode(self, items: Option<Permit>) -> Result<Request, Problem> {
         let operation = match self {
             Self::Get { path } => Operation::Get { path, sync: false },
@@ -155,7 +155,7 @@ impl JsonRequest {
                     ttl_ms: create.ttl_ms,
                     acl: create.acl,
                 };
-                Operation::Create(node.at(create.path)?)
+                Operation::Create(node.into_create(create.path)?)
             }
             Self::Set(set) => Operation::Set(operation::Set {
                 path: set.path,
@@ -172,7 +172,9 @@ impl JsonRequest {
             Self::Whoami {} => Operation::WhoAmI,
             Self::Watch(watch) => return Ok(Request::Subscribe(Subscription::Watch(watch))),
             Self::Feed { path, since } => {
-                let since = since.map(|text| position("since", &text)).transpose()?;
+                let since = since
+                    .map(|text| parse_resume_zxid("since", &text))
+                    .transpose()?;
                 let feed = Subscription::Feed(FeedRequest { path, since });
                 return Ok(Request::Subscribe(feed));
             }
@@ -217,7 +219,7 @@ pub(crate) async fn open(
     context: RequestContext,
     mut request: axum::extract::Request,
 ) -> Result<Response, Problem> {
-    let Some(accepted) = accept(request.headers()) else {
+    let Some(accepted) = accept_key(request.headers()) else {
         let why = "open a WebSocket (version 13) here";
         return Err(Problem::new(
             StatusCode::UPGRADE_REQUIRED,
@@ -236,32 +238,38 @@ pub(crate) async fn open(
     Ok(response)
 }
 
-/// The server's key, if the request opens a WebSocket.
-fn accept(headers: &HeaderMap) -> Option<HeaderValue> {
-    let is = |name: HeaderName, word: &str| {
+/// The value of `Sec-WebSocket-Accept`; `None` unless the request is a valid WebSocket upgrade.
+fn accept_key(headers: &HeaderMap) -> Option<HeaderValue> {
+    let has_token = |name: HeaderName, word: &str| {
         let value = headers.get(name).and_then(|value| value.to_str().ok());
         let mut words = value.unwrap_or_default().split(',');
-        words.any(|known| known.trim().eq_ignore_ascii_case(word))
+        words.any(|token| token.trim().eq_ignore_ascii_case(word))
     };
-    if !is(CONNECTION, "upgrade") || !is(UPGRADE, "websocket") || !is(SEC_WEBSOCKET_VERSION, "13") {
+    if !has_token(CONNECTION, "upgrade")
+        || !has_token(UPGRADE, "websocket")
+        || !has_token(SEC_WEBSOCKET_VERSION, "13")
+    {
         return None;
     }
     let key = headers.get(SEC_WEBSOCKET_KEY)?.as_bytes();
-    let hash = Sha1::new().chain_update(key).chain_update(MAGIC).finalize();
+    let hash = Sha1::new()
+        .chain_update(key)
+        .chain_update(HANDSHAKE_GUID)
+        .finalize();
     HeaderValue::from_str(&BASE64_STANDARD.encode(hash)).ok()
 }
 
 type Stream = TokioIo<Upgraded>;
 type Socket = WebSocketStream<Join<BudgetedReader<ReadHalf<Stream>>, WriteHalf<Stream>>>;
 
-async fn run(mut context: RequestContext, upgrade: OnUpgrade, _stream: Permit) {
-    // This fails if the client has already left.
+async fn run(mut context: RequestContext, upgrade: OnUpgrade, _stream_permit: Permit) {
+    // This fails if the client has already disconnected.
     let Ok(upgraded) = upgrade.await else {
         return;
     };
-    let limit = context.gateway.body_bytes();
+    let limit = context.gateway.max_body_bytes();
     let config = WebSocketConfig::default()
-        .read_buffer_size(READ_BYTES)
+        .read_buffer_size(READ_BUFFER_BYTES)
         .write_buffer_size(0)
         .max_message_size(Some(limit))
         .max_frame_size(Some(limit));
@@ -273,10 +281,14 @@ async fn run(mut context: RequestContext, upgrade: OnUpgrade, _stream: Permit) {
     };
     let stream = join(source, sink);
     let mut socket = WebSocketStream::from_raw_socket(stream, Role::Server, Some(config)).await;
-    let first = timeout(OPEN_TIMEOUT, first(&context.gateway, &mut socket)).await;
-    let late = |_| Problem::bad_request("the first message opens a session: send {}");
+    let first = timeout(
+        OPEN_TIMEOUT,
+        read_open_message(&context.gateway, &mut socket),
+    )
+    .await;
+    let timed_out = |_| Problem::bad_request("the first message opens a session: send {}");
     let open = first
-        .map_err(late)
+        .map_err(timed_out)
         .and_then(|first| first?.decode(&mut context));
     let (sink, source) = socket.split();
     let connection = Connection {
@@ -287,9 +299,9 @@ async fn run(mut context: RequestContext, upgrade: OnUpgrade, _stream: Permit) {
         read_buffer: parking_lot::Mutex::default(),
         last_received: Instant::now().into(),
     };
-    let counted = connection.finish_message().map(drop);
-    let served = async { session::run(&connection, &context, &budget, counted.and(open)?).await };
-    // The client may have left.
+    let reserved = connection.finish_message().map(drop);
+    let served = async { session::run(&connection, &context, &budget, reserved.and(open)?).await };
+    // Failures of the final writes are ignored, because the client may have disconnected.
     if let Err(problem) = served.await {
         connection.fail(&problem).await;
     }
@@ -297,17 +309,17 @@ async fn run(mut context: RequestContext, upgrade: OnUpgrade, _stream: Permit) {
 }
 
 /// Reads the first message.
-async fn first<S: AsyncRead + AsyncWrite + Unpin>(
+async fn read_open_message<S: AsyncRead + AsyncWrite + Unpin>(
     gateway: &Gateway,
     socket: &mut WebSocketStream<S>,
 ) -> Result<OpenSession, Problem> {
     loop {
         match socket.next().await {
             Some(Ok(Message::Text(text))) => {
-                gateway.check_items(json_errors::items(text.as_bytes()))?;
+                gateway.check_items(json_errors::count_items(text.as_bytes()))?;
                 let length = text.len();
                 let read = move || json_errors::read(text.as_bytes(), "the message");
-                return gateway.read(length, read).await?;
+                return gateway.run_parser(length, read).await?;
             }
             Some(Ok(Message::Ping(_) | Message::Pong(_))) => {}
             _ => return Err(Problem::bad_request("the first message must be JSON")),
@@ -316,7 +328,8 @@ async fn first<S: AsyncRead + AsyncWrite + Unpin>(
 }
 
 impl OpenSession {
-    /// Also adds the identities of its login to the caller.
+    /// Converts to a request to open a session. If the message has a login, verifies it and adds
+    /// its identities to `context.caller`.
     fn decode(self, context: &mut RequestContext) -> Result<Open, Problem> {
         if let Some(login) = &self.login {
             context.caller = context.gateway.log_in(&context.caller, login)?;
@@ -346,7 +359,7 @@ fn credentials(session: &str, password: &str) -> Option<Credentials> {
     })
 }
 
-/// The id of a request, or 0 if it has none, and the rest of it.
+/// Parses a message into its id and its request. The id is 0 if it's missing or invalid.
 fn parse(text: &str) -> (u64, Result<JsonRequest, Problem>) {
     let mut members: Map<String, Value> = match json_errors::read(text.as_bytes(), "the message") {
         Ok(members) => members,
@@ -403,7 +416,8 @@ const fn state_name(state: SessionState) -> &'static str {
     }
 }
 
-/// Splits a text into small frames, because the socket keeps a buffer as large as the largest one.
+/// Splits a text into small frames, because the socket's write buffer grows to the largest frame
+/// and never shrinks.
 fn frames(text: String, guard: impl Send + 'static) -> impl Iterator<Item = Message> {
     let text = with_guard(text.into(), guard);
     (0..text.len()).step_by(BUFFER_BYTES).map(move |start| {
@@ -426,9 +440,11 @@ struct Connection<'a> {
     context: &'a RequestContext,
     budget: &'a ReceiveBudget,
     source: Mutex<SplitStream<Socket>>,
-    /// With the frames that it hasn't taken yet. If a write is cancelled, the next one completes it.
+    /// The socket's write half, and the frames still to be sent. If a write is cancelled, the next
+    /// one sends its remaining frames first.
     sink: Mutex<(SplitSink<Socket, Message>, VecDeque<Message>)>,
-    /// The bytes by which large messages have enlarged the socket's buffer, which never shrinks.
+    /// The bytes by which large messages have grown the socket's read buffer, which never shrinks,
+    /// and the memory reserved for that.
     read_buffer: parking_lot::Mutex<(usize, Option<Permit>)>,
     last_received: parking_lot::Mutex<Instant>,
 }
@@ -452,12 +468,13 @@ impl Connection<'_> {
     /// Tells the client why its socket will be closed.
     async fn fail(&self, problem: &Problem) -> End {
         let text = json!({ "error": problem }).to_string();
-        // The client may have left.
+        // Ignore a failure to send: the client has disconnected.
         let _ = self.write(frames(text, ())).await;
         End::Lost
     }
 
-    /// Ends a message, and returns its memory. Fails if the buffer has grown by more than is left.
+    /// Marks the received message as complete, and returns its memory reservation. Fails if no
+    /// memory can be reserved for the growth of the read buffer.
     fn finish_message(&self) -> Result<MessagePermit, Problem> {
         let permit = self.budget.finish();
         let kib = permit.as_ref().map_or(0, OwnedSemaphorePermit::num_permits);
@@ -467,7 +484,7 @@ impl Connection<'_> {
         if bytes > buffer.0 {
             let RequestContext { gateway, caller } = self.context;
             buffer.1 = None;
-            *buffer = (bytes, Some(gateway.retain(caller, bytes)?));
+            *buffer = (bytes, Some(gateway.reserve_stream_memory(caller, bytes)?));
         }
         Ok(permit)
     }
@@ -490,7 +507,8 @@ impl Connection<'_> {
                     self.write([Message::Close(Some(frame))]).await?;
                     break;
                 }
-                // They can come between the parts of a message.
+                // Pings and pongs can arrive between a message's fragments; don't charge them to
+                // it.
                 Message::Ping(content) | Message::Pong(content) => {
                     self.budget.skip(CONTROL_HEAD_BYTES + content.len());
                 }
@@ -504,7 +522,7 @@ impl Connection<'_> {
 #[tonic::async_trait]
 impl Transport for Connection<'_> {
     const CALLS_MAX: usize = 64;
-    const FREE_CALLS: usize = usize::MAX;
+    const UNCHARGED_CALLS: usize = usize::MAX;
     const CAN_UNWATCH: bool = true;
 
     async fn receive(&self) -> Result<Incoming, End> {
@@ -517,24 +535,24 @@ impl Transport for Connection<'_> {
             }
         };
         let RequestContext { gateway, caller } = self.context;
-        let items = json_errors::items(text.as_bytes());
+        let items = json_errors::count_items(text.as_bytes());
         let parsed = async {
             gateway.check_items(items)?;
-            gateway.read(text.len(), move || parse(&text)).await
+            gateway.run_parser(text.len(), move || parse(&text)).await
         };
         let (id, request) = parsed.await.unwrap_or_else(|problem| (0, Err(problem)));
         Ok(Incoming {
             id,
-            request: request.and_then(|it| it.decode(gateway.hold_items(caller, items)?)),
+            request: request.and_then(|it| it.decode(gateway.reserve_items(caller, items)?)),
             permit,
         })
     }
 
     async fn send(&self, id: u64, mut reply: Reply, mut permit: ResponsePermit) -> Result<(), End> {
-        let held = reply.take_held();
+        let event_memory = reply.take_event_memory();
         let text = encode(id, reply).unwrap_or_default();
         permit.shrink_to(text.len());
-        self.write(frames(text, (permit, held))).await
+        self.write(frames(text, (permit, event_memory))).await
     }
 
     async fn disconnected(&self, session_timeout: Duration) {
@@ -571,9 +589,9 @@ mod tests {
         // Another long text comes first.
         let gateway = gateway();
         let (end, other) = mpsc::channel::<()>();
-        let other = gateway.read(LENGTH, move || other.recv());
+        let other = gateway.run_parser(LENGTH, move || other.recv());
         let open = async {
-            let mut open = pin!(first(&gateway, &mut server));
+            let mut open = pin!(read_open_message(&gateway, &mut server));
             assert!(open.as_mut().now_or_never().is_none());
             drop(end);
             open.await.unwrap()
@@ -600,12 +618,12 @@ mod tests {
                 })
                 .collect()
         };
-        let accepted = accept(&headers(&lines)).unwrap();
+        let accepted = accept_key(&headers(&lines)).unwrap();
         assert_eq!(accepted, "s3pPLMBiTxaQ9kYGzzhZRbK+xOo=");
         for missing in 0..lines.len() {
             let mut lines = lines.to_vec();
             lines.remove(missing);
-            assert_eq!(accept(&headers(&lines)), None);
+            assert_eq!(accept_key(&headers(&lines)), None);
         }
     }
 

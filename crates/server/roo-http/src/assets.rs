@@ -1,4 +1,4 @@
-//! The files of the web console, which the server offers on its admin port.
+//! The static files of the web console, embedded in the binary and served on the admin port.
 //!
 //! The files are written by hand and used as they are, so they need no build step. They only make
 //! requests to the server that they come from.
@@ -6,14 +6,14 @@
 /// A file of the console.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct File {
-    /// Its path below the console's address. The page itself has an empty one.
+    /// The path relative to `/console/`. It's empty for `index.html`.
     pub name: &'static str,
     pub content_type: &'static str,
     pub bytes: &'static [u8],
 }
 
 impl File {
-    /// Changes with the content, for the header `ETag`.
+    /// The value of the `ETag` header, derived from the file's content.
     #[must_use]
     pub(crate) fn etag(&self) -> String {
         format!(
@@ -24,7 +24,7 @@ impl File {
     }
 }
 
-/// The file with this path below the console's address.
+/// Looks up a file by its path relative to `/console/`.
 #[must_use]
 pub(crate) fn find(path: &str) -> Option<&'static File> {
     FILES.iter().find(|file| file.name == path)
@@ -37,7 +37,7 @@ const SVG: &str = "image/svg+xml";
 
 macro_rules! files {
     ($($name:literal $type:ident $file:literal,)*) => {
-        /// All files.
+        /// All embedded files of the console.
         pub(crate) static FILES: &[File] = &[$(File {
             name: $name,
             content_type: $type,

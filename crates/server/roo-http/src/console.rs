@@ -1,14 +1,25 @@
-//! What the web console shows, and what it does. `http::console` serves it.
+//! The back end of the web console: gathers the data for its pages, and executes its actions. The
+//! HTTP routes are in `http::console`.
 //!
-//! Any server shows the whole ensemble. `peer_query` is what servers ask each other for that, and
-//! `peer_client` asks them. `recorder` takes `samples`. `overview` (with `diagnoses`), `charts`,
-//! `events` and `clients` have facts about the ensemble; like the commands of the admin server,
-//! everybody who reaches the port may see them. `tree`, `history`, `hot`, `writes` and `locks` show
-//! nodes, which their ACLs protect: they only see what the caller may read (`visibility`). So does
-//! `backups` where it compares nodes with those of the `point_in_time`; `restorable` finds out which
-//! moments exist. `changes` has what the console does, and `trash` keeps what it deletes. `load`
-//! samples this server's requests for `hot`. `undelete` restores what any client has deleted.
-//! `search` finds nodes, `order` sorts their names, and `systems` knows those of Kafka and others.
+//! The console of any server shows the whole ensemble:
+//! - `peer_query`, `peer_client`: the queries between servers, and the code that sends them
+//! - `recorder`, `samples`, `load`: record this server's metrics, events and request load
+//!
+//! Pages about the ensemble are visible to everybody who can reach the admin port:
+//! - `overview`, `diagnoses`: the ensemble's health
+//! - `charts`, `events`, `clients`: metrics over time, the event log, and client sessions
+//!
+//! Pages about nodes only show what the ACLs let the user read (see `visibility`):
+//! - `tree`, `search`, `order`, `masks`: browse, search and sort nodes, and hide secret data
+//! - `history`, `writes`: past changes of a node, and past changes by a session
+//! - `hot_spots`: the busiest subtrees and clients
+//! - `locks`, `systems`: lock holders, and the members of systems such as Kafka
+//! - `backups`, `point_in_time`, `restorable`: list backups, and compare the tree with them
+//!
+//! Actions:
+//! - `changes`: create, update, delete and restore nodes
+//! - `trash`: keeps copies of the nodes deleted in the console, for undo
+//! - `undelete`: restores nodes that any client has deleted, from the transaction logs
 
 pub(crate) mod backups;
 pub(crate) mod changes;
@@ -17,7 +28,7 @@ pub(crate) mod clients;
 mod diagnoses;
 pub(crate) mod events;
 pub(crate) mod history;
-pub(crate) mod hot;
+pub(crate) mod hot_spots;
 pub(crate) mod load;
 pub(crate) mod locks;
 pub(crate) mod masks;
@@ -50,7 +61,7 @@ use roo_store::disk::Disk;
 use serde::Serialize;
 
 use self::backups::SnapshotChecks;
-use self::clients::Rates;
+use self::clients::RequestRates;
 use self::load::LoadRecorder;
 use self::locks::AcquisitionCache;
 use self::peer_client::PeerResponseCache;
@@ -65,24 +76,24 @@ pub(crate) struct Console {
     config: Arc<ServerConfig>,
     disk: Arc<dyn Disk>,
     dir: Arc<DataDir>,
-    /// Has the sessions in which the console changes nodes.
+    /// Provides the client sessions through which the console changes nodes.
     gateway: Arc<Gateway>,
-    /// The last day.
+    /// This server's metrics for the last 24 hours, and its recent events.
     recorder: Recorder,
-    rates: Rates,
+    request_rates: RequestRates,
     load: LoadRecorder,
-    acquisitions: AcquisitionCache,
+    lock_acquisitions: AcquisitionCache,
     peer_responses: PeerResponseCache,
-    checks: SnapshotChecks,
-    restorable: RestorableCache,
+    snapshot_checks: SnapshotChecks,
+    restorable_ranges: RestorableCache,
     /// Held while a copy of deleted nodes is written.
     trash_lock: Mutex<()>,
-    /// Held while nodes of the past are in memory.
+    /// Held while an earlier state of the tree is in memory, so that only one is loaded at a time.
     restore_source_lock: Arc<tokio::sync::Mutex<()>>,
 }
 
 impl Console {
-    /// Creates the console of a server, and begins to record.
+    /// Creates the console, registers it with the server, and records the first sample of metrics.
     pub(crate) fn attach(admin: &Arc<Admin>, gateway: Arc<Gateway>) -> Arc<Self> {
         let console = Arc::new(Self {
             admin: Arc::clone(admin),
@@ -92,17 +103,17 @@ impl Console {
             dir: Arc::clone(&admin.dir),
             gateway,
             recorder: Recorder::default(),
-            rates: Rates::default(),
+            request_rates: RequestRates::default(),
             load: LoadRecorder::default(),
-            acquisitions: AcquisitionCache::default(),
+            lock_acquisitions: AcquisitionCache::default(),
             peer_responses: PeerResponseCache::default(),
-            checks: SnapshotChecks::default(),
-            restorable: RestorableCache::default(),
+            snapshot_checks: SnapshotChecks::default(),
+            restorable_ranges: RestorableCache::default(),
             trash_lock: Mutex::default(),
             restore_source_lock: Arc::default(),
         });
         console.record();
-        // A server gets only one.
+        // This can't fail, because `attach` is called only once per server.
         let _ = admin.shared.console.set(Arc::<Self>::downgrade(&console));
         console
     }
@@ -116,11 +127,11 @@ pub(crate) enum ConsoleError {
     #[error("Permission denied: log in as a user who can read this node.")]
     NoPermission,
     #[error("The server can't read its data directory: see its log.")]
-    NoFiles,
+    DataDirUnreadable,
     #[error("There is no such snapshot. It may have been purged.")]
     NoSnapshot,
     #[error("This snapshot is corrupt: see the server's log.")]
-    Damaged,
+    CorruptSnapshot,
     #[error("There is no such session. It may have ended already.")]
     NoSession,
     #[error("This was restored already, or it's older than seven days.")]
@@ -128,22 +139,22 @@ pub(crate) enum ConsoleError {
     #[error("Permission denied: log in as a user who can change this node.")]
     MayNotChange,
     #[error("Permission denied: {0}. The console never acts as the superuser, but roo can.")]
-    Command(Refusal),
+    CommandRefused(Refusal),
     #[error("This node already exists.")]
     Exists,
     #[error("Another client has changed this. Review it and try again.")]
-    Changed,
+    ConcurrentChange,
     #[error("With this ACL, you could no longer read this node or change its ACL.")]
     LockOut,
-    /// It isn't possible or wise.
+    /// The request is invalid or exceeds a limit. Contains the message for the user.
     #[error("{0}")]
     Invalid(String),
-    /// The server can't do it now.
+    /// The server couldn't complete a valid request. Contains the message for the user.
     #[error("{0}")]
     Failed(String),
 }
 
-/// A value in JSON, which all types of the console can be turned into.
+/// Serialises a value as JSON. Serialisation never fails for the console's types.
 #[must_use]
 pub(crate) fn json(value: &impl Serialize) -> String {
     serde_json::to_string(value).unwrap_or_default()

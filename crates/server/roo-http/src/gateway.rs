@@ -1,4 +1,5 @@
-//! Connects the gateway's sessions to this server's I/O threads.
+//! Connects `roo-gateway`, the REST, WebSocket and gRPC API, to this server. The gateway's client
+//! sessions reach the I/O threads over in-process streams.
 
 use std::sync::Arc;
 
@@ -10,9 +11,9 @@ use roo_server::access::login::Authenticator;
 use roo_server::shared::Shared;
 use roo_server::shared::local::{LocalStream, Origin};
 
-/// Whom a session of the gateway serves.
+/// Converts an authenticated principal into the gateway's description of a caller.
 pub(crate) fn caller(principal: &Principal) -> Caller {
-    // The connection gets the identity of its address anyway.
+    // Leave out `ip` identities: the server derives them from the connection's address.
     let ids = principal.ids.iter().filter(|id| id.scheme != "ip");
     Caller {
         address: principal.address,
@@ -21,12 +22,12 @@ pub(crate) fn caller(principal: &Principal) -> Caller {
     }
 }
 
-/// The gateway to this server.
+/// Creates a gateway whose sessions connect to this server.
 #[must_use]
 pub(crate) fn new(shared: &Arc<Shared>, config: &Arc<ServerConfig>) -> Arc<Gateway> {
-    let memory_bytes = shared.memory.for_api(config.jute_max_buffer);
-    let (warning, clock) = (RareWarning::default(), shared.clock);
-    let (for_logins, settings) = (Arc::clone(shared), Arc::clone(config));
+    let memory_bytes = shared.memory.api_budget_bytes(config.jute_max_buffer);
+    let (log_limiter, clock) = (RareWarning::default(), shared.clock);
+    let (login_shared, settings) = (Arc::clone(shared), Arc::clone(config));
     let shared = Arc::clone(shared);
     Gateway::new(Server {
         connect: Box::new(move |caller: &Caller| {
@@ -39,23 +40,23 @@ pub(crate) fn new(shared: &Arc<Shared>, config: &Arc<ServerConfig>) -> Arc<Gatew
         }),
         log_in: Box::new(move |address, login| {
             let authenticator = Authenticator {
-                shared: &for_logins,
+                shared: &login_shared,
                 settings: &settings.auth,
                 address,
             };
-            let ids = authenticator.password(login);
+            let ids = authenticator.login_with_password(login);
             ids.inspect_err(|denied| authenticator.record_failure(*denied))
         }),
         request_bytes: config.jute_max_buffer,
         memory_bytes,
         warn: Box::new(move |caller, why| {
-            if warning.is_due(clock.now()) {
+            if log_limiter.is_due(clock.now()) {
                 tracing::warn!(client = %caller.address, "refused a client of the API: {why}");
             }
         }),
-        streams: config.admin.api_max_streams,
+        max_streams: config.admin.api_max_streams,
         stream_bytes: config.admin.api_streams_max_bytes,
-        session_watches: config.admin.api_max_watches,
+        max_session_watches: config.admin.api_max_watches,
         timeout: config.admin.idle_timeout,
     })
 }

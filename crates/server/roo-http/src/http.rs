@@ -8,12 +8,12 @@
 //! In reading order:
 //! - `port`: opens the ports
 //! - `listener`: accepts connections, with or without TLS
-//! - `request_budget`: limits the requests in progress over HTTP/2
+//! - `request_budget`, `connection_budget`, `header_frames`: limit the memory used for HTTP/2
 //! - `slow_reader`, `response_budget`: end connections whose clients don't read their responses
 //! - `state`, `response`: what the handlers share, and how they build responses
 //! - `router`: all routes
 //! - `cross_origin`: refuses requests from other web sites
-//! - `authorization`: who sends a request
+//! - `authorization`: authenticates the sender of a request
 //! - `probes`, `prometheus`: for supervisors and monitoring
 //! - `commands`: admin commands; `data_commands`, `snapshot` and `restore` need a login
 //! - `api`: the API for clients
@@ -56,14 +56,15 @@ use tokio::sync::oneshot;
 use self::listener::Listener;
 pub use self::port::PortError;
 pub(crate) use self::state::Backend;
-use self::state::{AppState, Pages};
+use self::state::{AppState, RouteSet};
 
-/// Threads for admin commands, for one restore, and for metrics and reading snapshots.
+/// The size of the blocking thread pool: one thread per concurrent admin command, one for a
+/// restore, and three for rendering metrics and reading snapshots.
 const ADMIN_THREADS: usize = limits::ADMIN_COMMANDS + 1 + 3;
 
 /// The running HTTP server. It ends when this is dropped.
 pub(crate) struct HttpServer {
-    /// Where it listens.
+    /// The address that the server listens on.
     pub address: SocketAddr,
     state: Arc<AppState>,
     /// Closing this channel ends the thread.
@@ -80,32 +81,32 @@ impl HttpServer {
     /// thread.
     pub(crate) fn start(config: &ServerConfig) -> Result<Option<Self>, PortError> {
         let listener = port::open(&config.admin)?;
-        let run = |listener| Self::run(listener, &config.admin, Pages::All);
+        let run = |listener| Self::run(listener, &config.admin, RouteSet::All);
         listener.map(run).transpose()
     }
 
-    /// Opens the ports for Prometheus that the configuration has.
+    /// Opens the configured ports for Prometheus.
     ///
     /// # Errors
     /// When a port can't be used, or the system refuses to create a thread.
     pub(crate) fn start_metrics(config: &ServerConfig) -> Result<Vec<Self>, PortError> {
         let ports = port::open_metrics(&config.metrics)?.into_iter();
-        let run = |(listener, config)| Self::run(listener, &config, Pages::Metrics);
+        let run = |(listener, config)| Self::run(listener, &config, RouteSet::Metrics);
         ports.map(run).collect()
     }
 
     fn run(
         listener: std::net::TcpListener,
         config: &AdminConfig,
-        pages: Pages,
+        pages: RouteSet,
     ) -> Result<Self, PortError> {
         let address = listener.local_addr()?;
         let state = Arc::new(AppState::new(config.clone(), pages, address));
         let acceptor = Arc::new(Listener::new(config, Arc::clone(&state)));
         let (stop, stopped) = oneshot::channel();
         let name = match pages {
-            Pages::All => "http",
-            Pages::Metrics => "metrics",
+            RouteSet::All => "http",
+            RouteSet::Metrics => "metrics",
         };
         let thread = spawn(name, move || {
             if let Err(error) = serve(listener, &acceptor, stopped) {
@@ -120,13 +121,13 @@ impl HttpServer {
         })
     }
 
-    /// Where a browser on this machine finds the list of commands.
+    /// The URL of the list of admin commands, for a browser on this machine.
     #[must_use]
     pub(crate) fn url(&self) -> String {
         self.url_of(&self.state.config.command_url)
     }
 
-    /// Where it finds the web console; `None` if that's off.
+    /// The URL of the web console, for a browser on this machine; `None` if the console is off.
     #[must_use]
     pub(crate) fn console_url(&self) -> Option<String> {
         let is_on = self.state.config.console != ConsoleMode::Off;
@@ -142,9 +143,10 @@ impl HttpServer {
         format!("{scheme}://{address}{path}")
     }
 
-    /// Begins to answer commands, because the server has loaded its data.
-    pub(crate) fn open(&self, backend: Backend) {
-        self.state.open(backend);
+    /// Starts to serve commands in addition to probes. Call this once the server has loaded its
+    /// data.
+    pub(crate) fn attach_backend(&self, backend: Backend) {
+        self.state.attach_backend(backend);
     }
 }
 
@@ -179,6 +181,6 @@ fn serve(
         }
         Ok(())
     });
-    runtime.shutdown_timeout(limits::ADMIN_STOP);
+    runtime.shutdown_timeout(limits::ADMIN_STOP_TIMEOUT);
     done
 }

@@ -1,11 +1,11 @@
-//! Everything that a server offers over HTTP: admin commands, probes, metrics, the web console, and
-//! the port of the API for clients. [`roo_server::access`] decides who may do what.
+//! A server's HTTP endpoints: admin commands, health probes, metrics, the web console, and the REST
+//! and gRPC API for clients. [`roo_server::access`] makes the authorisation decisions.
 //!
 //! - `server`: starts and stops a server with these ports ([`ServerWithHttp`])
 //! - `http`: the ports, their connections and their routes
-//! - `console`: what the web console shows and does
+//! - `console`: the data and actions behind the web console
 //! - `assets`: the console's files
-//! - `gateway`: gives `roo-gateway` its sessions on this server
+//! - `gateway`: connects the client API in `roo-gateway` to this server
 
 mod assets;
 pub mod console;

@@ -1,4 +1,4 @@
-//! Starts and stops a server together with its ports for HTTP.
+//! Starts and stops a server together with its HTTP ports.
 
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -24,7 +24,7 @@ pub enum StartError {
 }
 
 impl StartError {
-    /// The exit code that Apache gives to the same failure.
+    /// The exit code that Apache ZooKeeper uses for the same failure.
     #[must_use]
     pub fn exit_code(&self) -> u8 {
         match self {
@@ -54,7 +54,8 @@ impl ServerWithHttp {
         let bound = BoundServer::new(config)?;
         let http = HttpServer::start(bound.config())?;
         let metrics = HttpServer::start_metrics(bound.config())?;
-        // Callers treat a response on the client port as a sign that the HTTP ports are ready.
+        // Attach the backend in this callback, before clients are served: callers treat a response
+        // on the client port as a sign that the HTTP ports are ready.
         let (server, backend) = bound.start(problems, |server| {
             let admin = server.admin();
             let gateway = gateway::new(&admin.shared, &admin.config);
@@ -65,7 +66,7 @@ impl ServerWithHttp {
                 snapshots: server.snapshots().clone(),
             };
             for port in http.iter().chain(&metrics) {
-                port.open(backend.clone());
+                port.attach_backend(backend.clone());
             }
             backend
         })?;
@@ -77,7 +78,7 @@ impl ServerWithHttp {
         })
     }
 
-    /// The sessions of clients that use HTTP.
+    /// The gateway, which manages the sessions of REST, WebSocket and gRPC clients.
     #[must_use]
     pub const fn gateway(&self) -> &Arc<Gateway> {
         &self.backend.gateway
@@ -89,25 +90,26 @@ impl ServerWithHttp {
         self.http.as_ref().map(|http| http.address)
     }
 
-    /// The address for Prometheus, if it has a port of its own. Of two, it's the one without TLS.
+    /// The address of the dedicated Prometheus port, if any. If there is both an HTTP and an HTTPS
+    /// port, this is the HTTP one.
     #[must_use]
     pub fn metrics_address(&self) -> Option<SocketAddr> {
         self.metrics.first().map(|port| port.address)
     }
 
-    /// Where a browser on this machine finds the list of admin commands.
+    /// The URL of the list of admin commands, for a browser on this machine.
     #[must_use]
     pub fn admin_url(&self) -> Option<String> {
         self.http.as_ref().map(HttpServer::url)
     }
 
-    /// Where it finds the web console.
+    /// The URL of the web console, for a browser on this machine.
     #[must_use]
     pub fn console_url(&self) -> Option<String> {
         self.http.as_ref()?.console_url()
     }
 
-    /// Stops the server. The ports for HTTP stay open until its clients have their last replies.
+    /// Stops the server. The HTTP ports stay open until clients have received their last replies.
     pub fn stop(self) {
         self.server.stop_with(|| drop((self.http, self.metrics)));
     }

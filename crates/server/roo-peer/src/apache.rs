@@ -1,11 +1,10 @@
-//! Apache's protocols between servers, so that this server can join an ensemble of Apache's, and
-//! they can join one of ours.
+//! Apache ZooKeeper's server-to-server protocols, so that RooKeeper and Apache ZooKeeper servers
+//! can be members of the same ensemble.
 //!
-//! In reading order: [`peers`] decides which servers may speak these protocols;
-//! [`login`] lets them log in, and logs in to them; [`elections`]
-//! exchanges notifications with them, on a port of its own; [`link`] carries packets between a
-//! learner and its leader; [`observer_masters`] is for observers that follow a follower. `roo_apache`
-//! translates the messages of both protocols.
+//! In reading order: [`peers`] decides which servers may speak these protocols; [`login`] does SASL
+//! authentication in both directions; [`elections`] exchanges votes on the election port; [`link`]
+//! carries packets between a learner and its leader; [`observer_masters`] is for observers that
+//! replicate from a follower. `roo_apache` translates the messages.
 
 pub(crate) mod elections;
 pub(crate) mod link;

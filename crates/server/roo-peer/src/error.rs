@@ -1,4 +1,4 @@
-//! Why the links can't be started.
+//! The errors that can occur when a server starts its networking with the other servers.
 
 use std::io::ErrorKind;
 
@@ -8,7 +8,7 @@ pub enum StartError {
     /// The threads could not be started.
     #[error("cannot start the threads for links between servers: {0}")]
     Threads(#[source] std::io::Error),
-    /// There are no random numbers.
+    /// The operating system's random number generator failed.
     #[error("cannot get random numbers: {0}")]
     Random(#[source] std::io::Error),
     /// This server is not in its own ensemble.
@@ -16,7 +16,7 @@ pub enum StartError {
         "this is server {0}, but there is no server.{0} line: add one, or correct the myid file"
     )]
     NotAMember(i64),
-    /// Nobody could reach this server.
+    /// A port for connections from other servers could not be bound.
     #[error(
         "cannot listen for other servers at {host}:{port}: {source}; {}",
         advice(source, *id)
@@ -24,9 +24,9 @@ pub enum StartError {
     Bind {
         /// This server's id.
         id: i64,
-        /// As configured.
+        /// The configured host, or `*` for all interfaces.
         host: String,
-        /// As configured.
+        /// The configured port.
         port: u16,
         /// The error of the last attempt.
         source: std::io::Error,

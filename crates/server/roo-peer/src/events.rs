@@ -1,4 +1,6 @@
-//! What the links report to their server.
+//! The events and callbacks through which the server learns about its connections to other servers.
+//! A *link* is the connection between a learner and its leader; *notifications* (election votes)
+//! travel on separate streams.
 
 use std::time::Duration;
 
@@ -11,15 +13,16 @@ use tokio::sync::{OwnedSemaphorePermit, oneshot};
 
 use crate::error::StartError;
 
-/// Identifies the history in a server's files to other servers.
+/// Identifies the cluster that a server's data belongs to. Servers compare it in their handshake.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct HistoryId {
+pub struct ClusterId {
     /// A random number.
     pub id: u64,
-    /// Whether all later leaders of this history will use the same number.
+    /// Whether the id is final: all later leaders of this cluster will use it.
     pub is_settled: bool,
-    /// Whether the number was chosen while the history was empty. Like a settled number, and unlike
-    /// one that was given to existing data, it tells this history from all others.
+    /// Whether the id was chosen while the cluster had no data. If so, it distinguishes this
+    /// cluster from all others even before it's final, unlike an id that was assigned to existing
+    /// data.
     pub is_original: bool,
 }
 
@@ -49,10 +52,10 @@ pub trait PeerEvents: Send + Sync {
     /// Calls are some milliseconds apart. Keep-alive probes don't count. Must not block.
     fn on_receiving(&self, _link: LinkId) {}
 
-    /// Reports the history of a peer that this server has dialled, and what it runs. Apache's servers
-    /// send no history. Called before any other event of the new stream or link, even if the peer is
-    /// refused.
-    fn on_handshake(&self, _peer: ServerId, _history: Option<HistoryId>, _kind: PeerKind) {}
+    /// Reports the cluster id of a peer that this server has dialled, and whether it runs RooKeeper
+    /// or Apache ZooKeeper, which sends no cluster id. Called before any other event of the new
+    /// stream or link, even if the peer is refused.
+    fn on_handshake(&self, _peer: ServerId, _cluster_id: Option<ClusterId>, _kind: PeerKind) {}
 
     /// Reports the client ports of an authenticated peer that this server has dialled.
     fn on_client_ports(&self, _peer: ServerId, _ports: ClientPortNumbers) {}
@@ -70,8 +73,8 @@ pub enum PeerEvent {
         /// How long it took to open.
         took: Duration,
     },
-    /// That stream broke, or the first attempt to open it failed. Reported once; the server
-    /// keeps trying.
+    /// The stream for notifications to a peer broke, or the first attempt to open it failed.
+    /// Reported once; the server keeps trying.
     Unreachable { peer: ServerId },
     /// An election message arrived.
     Notified {
@@ -84,7 +87,7 @@ pub enum PeerEvent {
     },
     /// A learner has dialled this server.
     LinkAccepted {
-        /// The id of the new link, which is odd.
+        /// The id of the new link. Accepted links have odd ids, dialled links even ones.
         link: LinkId,
         /// The learner.
         peer: ServerId,
@@ -139,23 +142,23 @@ pub enum RefusalReason {
     WrongId,
     /// Both servers have the same id.
     SameId,
-    /// They belong to different ensembles.
+    /// The two servers belong to different ensembles.
     OtherEnsemble,
-    /// The caller isn't in the current ensemble, and joiners aren't accepted.
+    /// The caller isn't in the active ensemble, and non-members aren't accepted.
     NotAMember,
     /// The other server's protocol is too old.
     TooOld,
     /// The other server's protocol is too new.
     TooNew,
-    /// One of them must prove the ensemble's secret but doesn't.
+    /// One server requires the ensemble's shared secret, and the other doesn't have it.
     NoSecret,
-    /// They have different secrets.
+    /// The two servers have different shared secrets.
     WrongSecret,
-    /// Only one of them uses TLS.
+    /// Only one of the two servers uses TLS.
     NoTls,
     /// A certificate isn't trusted, or doesn't belong to the member that shows it.
     WrongCertificate,
-    /// One of them must log in but doesn't.
+    /// One server requires a SASL login, and the other doesn't take part in it.
     NoLogin,
     /// A login has failed.
     WrongLogin,

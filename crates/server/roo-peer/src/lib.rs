@@ -1,17 +1,18 @@
 //! The links between the servers of an ensemble: dialling, authentication, and bounded queues. This
 //! crate carries the messages of `roo-zab` and `roo-replica` but doesn't interpret them.
 //!
-//! The modules, in reading order. Each one uses only those after it, and neither protocol the other:
+//! The modules, in reading order. Each one uses only those listed after it, except that `grpc`
+//! doesn't use `apache`:
 //!
 //! - `links`: [`PeerLinks`], the interface for the server; it chooses the protocol
 //! - `grpc`: the protocol of RooKeeper servers
 //! - `apache`: the protocols of Apache ZooKeeper servers
-//! - `transport`: what they share: listening, dialling, admission, queues
+//! - `transport`: what both protocols share: listening, dialling, admission, queues
 //! - [`parameters`][]: the settings
 //! - [`login`], [`secret`] and [`tls`]: how servers authenticate each other
 //! - `stream`: the byte streams that protocols run on
 //! - `refusal`: reports the servers that are refused
-//! - [`events`] and `error`: what the server is told
+//! - [`events`] and `error`: the events and errors that are reported to the server
 //! - `limits`: the constants
 
 mod apache;
@@ -32,7 +33,7 @@ mod transport;
 
 pub use error::StartError;
 pub use events::{
-    ClientPortNumbers, HistoryId, LinkGone, PeerEvent, PeerEvents, Permit, RefusalReason,
+    ClientPortNumbers, ClusterId, LinkGone, PeerEvent, PeerEvents, Permit, RefusalReason,
 };
 pub use links::PeerLinks;
 pub use parameters::{BindAttempts, Joiners, Listen, Parameters};

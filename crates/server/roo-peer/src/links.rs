@@ -1,6 +1,8 @@
-//! The interface for the server. This is the only module that knows both protocols.
+//! [`PeerLinks`], through which a server talks to the other servers. This is the only module that
+//! knows both RooKeeper's gRPC protocol and Apache ZooKeeper's protocol.
 //!
-//! [`ports`] keeps the listeners bound; [`accept`] and [`dial`] choose the protocol of a connection.
+//! [`ports`] keeps the listeners bound; [`accept`] and [`dial`] choose the protocol of a
+//! connection.
 
 mod accept;
 mod dial;
@@ -27,7 +29,7 @@ use tokio::sync::oneshot;
 
 use crate::apache::observer_masters;
 use crate::error::StartError;
-use crate::events::{HistoryId, LinkGone, PeerEvents};
+use crate::events::{ClusterId, LinkGone, PeerEvents};
 use crate::grpc::queries::{self, Queries};
 use crate::limits::FLUSH_TIMEOUT;
 use crate::parameters::Parameters;
@@ -35,14 +37,15 @@ use crate::tls::PeerTls;
 use crate::transport::listen::Listeners;
 use crate::transport::{Shared, elections};
 
-/// Maximum number of threads for the links. With two threads on two cores, each packet wakes both;
-/// a single one gave 9 % more writes per CPU-second of three servers (50 connections x depth 10).
+/// Maximum number of tokio worker threads. At most half of the cores are used: on two cores, each
+/// packet would wake both workers, and a single worker gave 9 % more writes per CPU-second (three
+/// servers, 50 connections with 10 outstanding requests each).
 const MAX_WORKERS: usize = 2;
 /// Number of threads for name resolution and for requests to KDCs.
 const MAX_BLOCKING_THREADS: usize = 32;
 
-/// How long such a thread waits for the next job. Each new one would get another arena of glibc, and
-/// leave free memory in it.
+/// How long an idle blocking thread is kept. Long, because each new thread would get another glibc
+/// malloc arena and leave unused memory in it.
 const THREAD_KEEP_ALIVE: Duration = Duration::from_mins(10);
 
 /// The links to the other servers. Only [`PeerLinks::send_bulk`] and
@@ -52,7 +55,7 @@ pub struct PeerLinks {
     shared: Arc<Shared>,
     runtime: Mutex<Option<Runtime>>,
     queries: Queries,
-    /// The thread for the TLS handshakes that others begin.
+    /// The single-threaded runtime for the TLS handshakes of incoming connections.
     handshakes: Mutex<Option<Runtime>>,
 }
 
@@ -83,7 +86,7 @@ impl PeerLinks {
         let handshakes = tls.as_ref().map(|_| handshake_thread()).transpose()?;
         let tls = tls.zip(handshakes.as_ref().map(|thread| thread.handle().clone()));
         let shared = Arc::new(Shared::new(parameters, ensemble, tls, events));
-        runtime.block_on(ports::first(&shared))?;
+        runtime.block_on(ports::start_listening(&shared))?;
         let links = Self {
             shared,
             queries: Queries::default(),
@@ -92,7 +95,7 @@ impl PeerLinks {
         };
         links.with_runtime(|| {
             dial::dial_members(&links.shared, ensemble);
-            if links.shared.parameters.apache {
+            if links.shared.parameters.allows_apache {
                 let serve = observer_masters::serve(Arc::clone(&links.shared));
                 links.shared.tasks.spawn(serve);
             }
@@ -105,7 +108,8 @@ impl PeerLinks {
         self.addresses(&self.shared.listeners)
     }
 
-    /// The addresses on which it listens for the elections of Apache ZooKeeper servers.
+    /// The addresses on which this server accepts election connections from Apache ZooKeeper
+    /// servers.
     pub fn election_addresses(&self) -> Vec<SocketAddr> {
         self.addresses(&self.shared.election_listeners)
     }
@@ -145,32 +149,33 @@ impl PeerLinks {
             policy.changed.notify_waiters();
         }
         let is_member = |id| ensemble.members.contains_key(&id);
-        self.shared.unidentified.keep(is_member);
-        self.shared.kinds.keep(is_member);
+        self.shared.unidentified.retain_members(is_member);
+        self.shared.kinds.retain_members(is_member);
         self.with_runtime(|| {
             dial::dial_members(&self.shared, ensemble);
-            ports::follow(&self.shared);
+            ports::rebind(&self.shared);
         });
     }
 
-    /// Sets which members are known only from votes. If this server has a secret, they must prove
-    /// it. Call this before [`PeerLinks::set_ensemble`].
-    pub fn set_strangers(&self, strangers: BTreeSet<ServerId>) {
+    /// Sets the members that this server has only learned about from other servers' votes. If it
+    /// has a shared secret, they must prove that they know it. Call this before
+    /// [`PeerLinks::set_ensemble`].
+    pub fn set_unconfirmed_members(&self, unconfirmed: BTreeSet<ServerId>) {
         if let Some(policy) = &self.shared.secret_policy {
-            policy.set_strangers(strangers);
+            policy.set_unconfirmed_members(unconfirmed);
         }
     }
 
-    /// Sets the identity of this server's ensemble, once it is known. Two servers refuse each other
+    /// Sets the ensemble's identity, a hash of its configured name. Two servers refuse each other
     /// if both know their ensemble and it differs. Existing streams and links aren't checked again.
     pub fn set_identity(&self, identity: u64) {
         self.shared.local.lock().identity = Some(identity);
     }
 
-    /// Sets the history in this server's files. Two servers refuse each other if their histories
-    /// differ and both are settled. Existing streams and links aren't checked again.
-    pub fn set_history(&self, history: HistoryId) {
-        self.shared.local.lock().history = Some(history);
+    /// Sets the cluster id of this server's data. Two servers refuse each other if their cluster
+    /// ids differ and both are final. Existing streams and links aren't checked again.
+    pub fn set_cluster_id(&self, cluster_id: ClusterId) {
+        self.shared.local.lock().cluster_id = Some(cluster_id);
     }
 
     /// Sends an election message. Only the newest one to each peer matters; it is sent again
@@ -180,15 +185,15 @@ impl PeerLinks {
         self.shared.elections.notify(to, notification);
     }
 
-    /// Checks that a peer can still be reached: [`crate::PeerEvent::Reachable`] follows as soon as a new
-    /// stream for notifications is open.
+    /// Checks that a peer can still be reached: [`crate::PeerEvent::Reachable`] follows as soon as
+    /// a new stream for notifications is open.
     pub fn redial(&self, peer: ServerId) {
         elections::redial(&self.shared, peer);
     }
 
-    /// Sends a query to a member, for people who look at the ensemble. Such queries have connections
-    /// of their own, so they don't delay anything else. If there is no response, the channel closes.
-    /// Query only servers that run RooKeeper: Apache's log an error.
+    /// Sends a diagnostic query to a member. Queries have their own connections, so they don't
+    /// delay anything else. If there is no response, the channel closes. Query only servers that
+    /// run RooKeeper: Apache ZooKeeper logs an error.
     pub fn query(&self, to: ServerId, query: Bytes) -> oneshot::Receiver<Bytes> {
         let (response, receiver) = oneshot::channel();
         self.with_runtime(|| queries::send(&self.shared, &self.queries, to, query, response));
@@ -202,7 +207,10 @@ impl PeerLinks {
     ///
     /// If the id is odd or in use. Dialled links have even ids, which the caller must never reuse.
     pub fn open(&self, id: LinkId, to: ServerId) {
-        let link = self.shared.registry.dial(id, to, &self.shared.parameters);
+        let link = self
+            .shared
+            .registry
+            .register_dialled(id, to, &self.shared.parameters);
         self.with_runtime(|| {
             self.shared
                 .tasks
@@ -217,8 +225,8 @@ impl PeerLinks {
         self.send_all(link, vec![message]);
     }
 
-    /// Like [`PeerLinks::send`], for several messages, which the peer gets together if they fit into
-    /// one frame.
+    /// Like [`PeerLinks::send`], for several messages, which the peer gets together if they fit
+    /// into one frame.
     pub fn send_all(&self, link: LinkId, messages: Vec<PeerMessage>) {
         self.shared.registry.send(link, messages);
     }
@@ -243,13 +251,15 @@ impl PeerLinks {
     }
 
     /// Closes a link. Queued messages are still sent if the peer reads them within a second. No
-    /// [`crate::PeerEvent::LinkClosed`] follows, but events already being delivered may still arrive.
+    /// [`crate::PeerEvent::LinkClosed`] follows, but events already being delivered may still
+    /// arrive.
     pub fn close(&self, link: LinkId, why: CloseReason) {
-        // Zab would immediately elect the same leader again, with the same old epoch.
+        // Without a delay, Zab would immediately follow the same leader again, with the same stale
+        // epoch.
         if why == CloseReason::StaleEpoch
             && let Some(peer) = self.shared.registry.peer(link)
         {
-            self.shared.postpone(peer);
+            self.shared.delay_redial(peer);
         }
         self.shared.registry.close(link, &format!("{why:?}"));
     }
@@ -272,7 +282,7 @@ impl PeerLinks {
             logins.log_out();
         }
         if Handle::try_current().is_ok() {
-            // A runtime thread drops this, and it can't wait for itself.
+            // Called from within a runtime, where blocking isn't allowed.
             runtime.shutdown_background();
             return;
         }

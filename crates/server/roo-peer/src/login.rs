@@ -1,9 +1,9 @@
 //! Logins between servers, with passwords or with Kerberos (Java: `quorum.auth.*`).
 //!
-//! The tokens of SASL travel within the handshake. For passwords, RooKeeper servers use SCRAM-SHA-256
+//! The SASL tokens travel within the handshake. For passwords, RooKeeper servers use SCRAM-SHA-256
 //! among themselves; Apache ZooKeeper servers only know DIGEST-MD5 (see `apache::login`). For
-//! Kerberos, both use GSSAPI, with the help of [`tickets`]. With all three, the acceptor proves who it
-//! is, too.
+//! Kerberos, both use GSSAPI, with the help of [`tickets`]. All three mechanisms authenticate both
+//! sides.
 
 pub mod tickets;
 
@@ -28,7 +28,8 @@ use tickets::{CachedTicket, Context, Tickets, now};
 pub struct Logins {
     /// Checks the passwords or tickets of others.
     server: Arc<SaslServer>,
-    /// With Kerberos, the principals of this server. Those of others may only differ in their host.
+    /// This server's Kerberos principals. Another server's principal must match one of them in
+    /// service and realm. `None` with passwords.
     principals: Option<Vec<Principal>>,
     /// Whether others must log in. Key `quorum.auth.serverRequireSasl`.
     pub(crate) are_required: bool,
@@ -45,7 +46,7 @@ pub enum OwnCredentials {
     Kerberos(Arc<Tickets>),
 }
 
-/// What the dialled server speaks.
+/// The protocol of the dialled server.
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum Protocol {
     Grpc,
@@ -53,7 +54,7 @@ pub(crate) enum Protocol {
 }
 
 impl Logins {
-    /// Others log in as one of these users.
+    /// Configures password logins: other servers log in as one of `users`.
     ///
     /// # Errors
     ///
@@ -71,8 +72,9 @@ impl Logins {
         })
     }
 
-    /// Others log in with tickets that `server` accepts. It must not shorten their principals, which
-    /// need the host of a member, and the service and realm of one of `principals`.
+    /// Configures Kerberos logins: other servers log in with tickets that `server` accepts.
+    /// `server` must return full principal names, because each is checked for the host of a member,
+    /// and for the service and realm of one of `principals`.
     #[must_use]
     pub const fn with_kerberos(
         server: Arc<SaslServer>,
@@ -89,9 +91,9 @@ impl Logins {
     }
 
     /// Prepares for the login of a server that has connected. `caller` names it in messages.
-    pub(crate) fn expect<'l>(&'l self, caller: &'l str, random: Nonce) -> CallerLogin<'l> {
+    pub(crate) fn begin_accept<'l>(&'l self, caller: &'l str, random: Nonce) -> CallerLogin<'l> {
         CallerLogin {
-            exchange: ServerExchange::new(Arc::clone(&self.server), random).at(now()),
+            exchange: ServerExchange::new(Arc::clone(&self.server), random).with_time(now()),
             principals: self.principals.as_deref(),
             caller,
         }
@@ -115,12 +117,12 @@ pub(crate) fn is_member_host(ensemble: &Ensemble, host: &str) -> bool {
     addresses.any(|address| address.host.eq_ignore_ascii_case(host))
 }
 
-/// Begins to log in to a server on `host`, if this one logs in. This may wait for a KDC, so call it
-/// before connecting.
+/// Begins to log in to a server on `host`. Returns `None` if this server has no credentials. This
+/// may wait for a KDC, so call it before connecting.
 ///
 /// # Errors
 ///
-/// With a short reason. A missing ticket has been reported.
+/// A short reason for the failure. A missing ticket is also reported to `refusal_log`.
 pub(crate) async fn begin(
     logins: &Logins,
     (to, host): (ServerId, &str),
@@ -160,7 +162,7 @@ pub(crate) async fn begin(
     };
     Ok(Some(OwnLogin {
         exchange,
-        first,
+        first_token: first,
         is_done: false,
         ticket,
     }))
@@ -177,7 +179,7 @@ impl CallerLogin<'_> {
     /// Answers a token. The last step also checks that the caller may be a server.
     pub(crate) fn step(&mut self, ensemble: &Ensemble, token: &[u8]) -> Result<Step, Refusal> {
         let step = self.exchange.step(token);
-        let step = step.map_err(|error| failed_caller(self.caller, &error))?;
+        let step = step.map_err(|error| inbound_failure(self.caller, &error))?;
         if let (Step::Done { identity, .. }, Some(own)) = (&step, self.principals) {
             authorize(identity, own, ensemble).map_err(|why| Refusal {
                 reason: RefusalReason::WrongLogin,
@@ -191,22 +193,22 @@ impl CallerLogin<'_> {
     }
 }
 
-/// Checks that a principal belongs to a server: every user of the realm can get a ticket.
-/// Java: `SaslQuorumServerCallbackHandler`.
+/// Checks that a principal belongs to a server of the ensemble. A valid ticket isn't enough,
+/// because every user of the realm can get one. Java: `SaslQuorumServerCallbackHandler`.
 fn authorize(name: &str, own: &[Principal], ensemble: &Ensemble) -> Result<(), String> {
     let principal = Principal::parse(name).map_err(|error| format!("that is {error}"))?;
     let [service, host] = principal.components() else {
         return Err("a server needs a principal of the form SERVICE/HOST".into());
     };
-    // Compat: C-301
+    // Compat: C-301 (the hosts of the current members count, in upper or lower case)
     if !is_member_host(ensemble, host) {
         return Err(format!("no server.N line here names the host {host}"));
     }
-    // Compat: C-300
-    let is_alike = |own: &Principal| {
+    // Compat: C-300 (Apache ZooKeeper doesn't check the service and the realm)
+    let has_same_service_and_realm = |own: &Principal| {
         own.components().first() == Some(service) && own.realm() == principal.realm()
     };
-    if own.iter().any(is_alike) {
+    if own.iter().any(has_same_service_and_realm) {
         return Ok(());
     }
     let mut own: Vec<String> = own.iter().map(Principal::to_string).collect();
@@ -217,10 +219,10 @@ fn authorize(name: &str, own: &[Principal], ensemble: &Ensemble) -> Result<(), S
     ))
 }
 
-/// The login of this server at another one.
+/// An outgoing login in progress, from this server to another one.
 pub(crate) struct OwnLogin {
     exchange: ClientExchange,
-    pub(crate) first: Bytes,
+    pub(crate) first_token: Bytes,
     is_done: bool,
     /// The ticket that it uses, with Kerberos.
     ticket: Option<Arc<CachedTicket>>,
@@ -229,13 +231,13 @@ pub(crate) struct OwnLogin {
 impl OwnLogin {
     /// Records that the other server has refused this login. It may have a new key, so the ticket
     /// is replaced.
-    pub(crate) fn was_rejected(&self) {
+    pub(crate) fn on_rejected(&self) {
         if let Some(ticket) = &self.ticket {
             ticket.renew();
         }
     }
 
-    /// Answers a token, unless it was the last.
+    /// Processes a token from the other server, and returns the token to send back, if any.
     pub(crate) fn respond(&mut self, token: &[u8]) -> Result<Option<Bytes>, SaslError> {
         match self.exchange.step(token)? {
             Step::Continue(token) => Ok(Some(token.into())),
@@ -246,7 +248,7 @@ impl OwnLogin {
         }
     }
 
-    /// Checks the last token, which is in the acceptor's Hello.
+    /// Checks the other server's final token, with which it authenticates itself.
     pub(crate) fn finish(&mut self, last: &[u8]) -> Result<(), SaslError> {
         if !self.is_done {
             self.respond(last)?;
@@ -260,7 +262,7 @@ impl OwnLogin {
 }
 
 /// Explains why the login of a server that has connected failed.
-pub(crate) fn failed_caller(caller: &str, error: &SaslError) -> Refusal {
+pub(crate) fn inbound_failure(caller: &str, error: &SaslError) -> Refusal {
     let text = format!(
         "{caller} is refused: {error}; compare the section QuorumLearner of its JAAS file with \
              the section QuorumServer of this server's"
@@ -280,7 +282,7 @@ pub(crate) fn rejected(to: ServerId, endpoint: &str) -> Refusal {
 }
 
 /// Explains why this server doesn't trust the server to which it has logged in.
-pub(crate) fn failed_callee(to: ServerId, endpoint: &str, error: &SaslError) -> Refusal {
+pub(crate) fn outbound_failure(to: ServerId, endpoint: &str, error: &SaslError) -> Refusal {
     let text = format!(
         "the login at server {} at {endpoint} failed: {error}; compare the section QuorumServer \
              of its JAAS file with the section QuorumLearner of this server's",

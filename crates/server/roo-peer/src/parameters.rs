@@ -1,4 +1,5 @@
-//! The parameters of the links. The server sets them from its configuration.
+//! The settings for a server's connections to the other servers, taken from its configuration. A
+//! *link* is the connection between a learner and its leader.
 
 use std::time::Duration;
 
@@ -9,7 +10,7 @@ use crate::limits::ELECTION_REPLY_TIMEOUT;
 use crate::login::Logins;
 use crate::secret::SecretConfig;
 
-/// The parameters of a server's links. [`Parameters::of_server`] has the defaults.
+/// The parameters of a server's links. [`Parameters::with_defaults`] has the defaults.
 #[derive(Clone, Debug)]
 pub struct Parameters {
     /// This server's id.
@@ -45,18 +46,18 @@ pub struct Parameters {
     /// Which servers besides the members may connect. Key `reconfigEnabled`.
     pub joiners: Joiners,
     /// The shared secret, if this server has one. Key `peer.secretFile`.
-    pub trust: Option<SecretConfig>,
+    pub shared_secret: Option<SecretConfig>,
     /// How servers log in to each other, if they do. Key `quorum.auth.enableSasl`.
     pub logins: Option<Logins>,
     /// Whether Apache ZooKeeper servers may be members. If so, this server also speaks their
     /// protocol, and listens on its election port.
-    pub apache: bool,
-    /// Where followers serve Apache's observers, and where this server observes Apache's followers.
-    /// Key `observerMasterPort`.
+    pub allows_apache: bool,
+    /// The port on which followers serve observers. As a voter, this server listens on it; as an
+    /// observer, it dials it on Apache ZooKeeper followers. Key `observerMasterPort`.
     pub observer_master_port: Option<u16>,
 }
 
-/// How often a server tries to bind its port.
+/// How many times a server tries to bind its port.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum BindAttempts {
     /// Until its name resolves to an address of this host; but only a few times if the port is in
@@ -68,27 +69,28 @@ pub enum BindAttempts {
     Unlimited,
 }
 
+/// The addresses on which a server listens for other servers.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Listen {
-    /// The addresses in the server's own member line.
+    /// The addresses in the server's own `server.N` line.
     OwnAddresses,
-    /// The same ports, but on all interfaces.
+    /// All interfaces, with the ports in the server's own `server.N` line.
     AllInterfaces,
 }
 
-/// Whether servers outside the current ensemble may connect.
+/// Whether servers outside the active ensemble may connect.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Joiners {
-    /// They may, so that they can be added.
+    /// Non-members may connect, so that a reconfiguration can add them.
     Admitted,
-    /// They are refused.
+    /// Non-members are refused.
     Refused,
 }
 
 impl Parameters {
     /// The default parameters for a server.
     #[must_use]
-    pub fn of_server(id: ServerId) -> Self {
+    pub fn with_defaults(id: ServerId) -> Self {
         Self {
             id,
             client_ports: ClientPortNumbers::default(),
@@ -105,9 +107,9 @@ impl Parameters {
             bulk_timeout: Duration::from_secs(20),
             receive_bytes: 8 << 20,
             joiners: Joiners::Refused,
-            trust: None,
+            shared_secret: None,
             logins: None,
-            apache: true,
+            allows_apache: true,
             observer_master_port: None,
         }
     }

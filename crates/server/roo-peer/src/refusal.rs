@@ -1,5 +1,6 @@
-//! Logs each refusal and each leader that can't be reached only once in a while. The server is
-//! notified of every refused attempt, so that it can show a refusal for as long as it persists.
+//! Rate-limited logging of refused connections between servers, and of unreachable leaders. The
+//! server still gets an event for every refused attempt, so that it can show a refusal for as long
+//! as it persists.
 
 use std::collections::BTreeMap;
 use std::collections::btree_map::Entry;
@@ -28,6 +29,7 @@ impl Refusal {
     }
 }
 
+/// Remembers which problems were logged recently, to avoid repeating them.
 pub(crate) struct RefusalLog {
     events: Arc<dyn PeerEvents>,
     logged: Mutex<BTreeMap<(RefusedPeer, RefusalReason), Instant>>,
@@ -57,17 +59,16 @@ impl RefusalLog {
         }
     }
 
-    /// Reports a refusal, and logs it unless that happened recently.
-    pub(crate) fn report(&self, whom: &RefusedPeer, Refusal { reason, text }: Refusal) {
+    /// Sends the server an event for a refusal, and logs it unless it was logged recently.
+    pub(crate) fn report(&self, refused_peer: &RefusedPeer, Refusal { reason, text }: Refusal) {
         let now = Instant::now();
         {
             let mut logged = self.logged.lock();
             logged.retain(|_, at| now.duration_since(*at) < REFUSAL_LOG_INTERVAL);
             let is_full = logged.len() >= MAX_LOGGED_REFUSALS;
-            match logged.entry((whom.clone(), reason)) {
+            match logged.entry((refused_peer.clone(), reason)) {
                 Entry::Occupied(_) => {}
-                // Limit: a flood of different refusals only stops new ones from being logged and
-                // reported.
+                // Limit: while the table is full, new refusals are neither logged nor reported.
                 Entry::Vacant(_) if is_full => return,
                 Entry::Vacant(entry) => {
                     entry.insert(now);
@@ -75,7 +76,7 @@ impl RefusalLog {
                 }
             }
         }
-        let peer = match whom {
+        let peer = match refused_peer {
             RefusedPeer::Server(id) | RefusedPeer::Caller(id) | RefusedPeer::DuplicateId(id) => {
                 Some(*id)
             }
@@ -86,14 +87,14 @@ impl RefusalLog {
     }
 
     /// Reports a caller that doesn't speak the protocol of its port.
-    pub(crate) fn not_a_peer(&self, from: SocketAddr, text: String) {
+    pub(crate) fn report_wrong_protocol(&self, from: SocketAddr, text: String) {
         let refused = Refusal::new(RefusalReason::NotAPeer, text);
         self.report(&RefusedPeer::Host(from.ip()), refused);
     }
 
-    /// Logs why a leader can't be reached, unless that happened recently. Until there's a new one,
-    /// this server tries many times a second. Returns whether it was logged.
-    pub(crate) fn cannot_follow(&self, leader: ServerId, why: &str) -> bool {
+    /// Logs why a leader can't be reached, unless the same reason was logged recently: this server
+    /// retries many times a second until a new leader is elected. Returns whether it was logged.
+    pub(crate) fn log_unreachable_leader(&self, leader: ServerId, why: &str) -> bool {
         let now = Instant::now();
         let mut unreachable = self.unreachable.lock();
         unreachable.retain(|_, (_, at)| now.duration_since(*at) < REFUSAL_LOG_INTERVAL);
@@ -108,8 +109,8 @@ impl RefusalLog {
         true
     }
 
-    /// This server follows a leader, so the next failure is a new problem.
-    pub(crate) fn follows(&self, leader: ServerId) {
+    /// Records that the leader was reached, so that the next failure is logged at once.
+    pub(crate) fn on_leader_reached(&self, leader: ServerId) {
         self.unreachable.lock().remove(&leader);
     }
 
@@ -117,7 +118,7 @@ impl RefusalLog {
     /// Refusals in the other direction remain.
     pub(crate) fn forget(&self, accepted: &RefusedPeer) {
         let mut logged = self.logged.lock();
-        logged.retain(|(whom, _), _| whom != accepted);
+        logged.retain(|(refused_peer, _), _| refused_peer != accepted);
     }
 }
 
@@ -134,10 +135,10 @@ mod tests {
     #[test]
     fn an_unreachable_leader_is_logged_once_until_something_changes() {
         let log = RefusalLog::new(Arc::new(NoEvents));
-        let refused = |leader| log.cannot_follow(ServerId(leader), "connection refused");
+        let refused = |leader| log.log_unreachable_leader(ServerId(leader), "connection refused");
         assert_eq!([refused(1), refused(1), refused(2)], [true, false, true]);
-        assert!(log.cannot_follow(ServerId(1), "no route to host"));
-        log.follows(ServerId(2));
+        assert!(log.log_unreachable_leader(ServerId(1), "no route to host"));
+        log.on_leader_reached(ServerId(2));
         assert!(refused(2));
     }
 }

@@ -6,8 +6,8 @@
 //! reused for another stream or server, or reflected back.
 //!
 //! The secret can be introduced one server at a time. A server that has proved it once must always
-//! prove it, and after all members have, every server must. Servers that have proved it to each other
-//! also share which members have. ADR 0026 has the reasons.
+//! prove it. Once all members have proved it, it's required of every server. Authenticated servers
+//! also tell each other which members have proved it. ADR 0026 has the reasons.
 
 use std::collections::BTreeSet;
 use std::fmt;
@@ -117,12 +117,13 @@ pub(crate) struct Exchange {
     pub(crate) purpose: Purpose,
     pub(crate) dialler_nonce: Nonce,
     pub(crate) acceptor_nonce: Nonce,
-    /// Over TLS, a proof is only valid for its connection.
+    /// The TLS channel binding, which makes a proof valid for one connection only. `None` without
+    /// TLS.
     pub(crate) binding: Option<Binding>,
 }
 
 impl Exchange {
-    fn authenticate(&self, key: &[u8], side: Side) -> Option<Hmac<Sha256>> {
+    fn compute_mac(&self, key: &[u8], side: Side) -> Option<Hmac<Sha256>> {
         let mut mac = Hmac::<Sha256>::new_from_slice(key).ok()?;
         let side = match side {
             Side::Dialler => 1,
@@ -154,13 +155,13 @@ impl Secret {
         let macs = self
             .0
             .iter()
-            .filter_map(|key| exchange.authenticate(key, side));
+            .filter_map(|key| exchange.compute_mac(key, side));
         macs.map(|mac| mac.finalize().into_bytes().to_vec())
             .collect()
     }
 
     /// Returns the secrets that the other side has proved too; `None` if there are none.
-    pub(crate) fn common(
+    pub(crate) fn matching_keys(
         &self,
         side: Side,
         exchange: &Exchange,
@@ -168,7 +169,7 @@ impl Secret {
     ) -> Option<Self> {
         let is_proved = |key: &&Vec<u8>| {
             proof.iter().take(MAX_KEYS).any(|proof| {
-                let mac = exchange.authenticate(key, side);
+                let mac = exchange.compute_mac(key, side);
                 // Compares in constant time.
                 mac.is_some_and(|mac| mac.verify_slice(proof).is_ok())
             })
@@ -178,14 +179,14 @@ impl Secret {
     }
 }
 
-// Compat: C-121
+// Compat: C-121 (Apache ZooKeeper has no shared secret)
 /// The servers that have proved the secret so far. This is stored on disk; otherwise, after a
 /// restart, anyone could pretend to be one of them without the secret.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct ProvenServers {
-    /// Whether all members have proved it, so that every server must.
+    /// Whether all members have proved the secret, so that it's required of every server.
     pub all: bool,
-    /// The servers that have proved it, and must from now on.
+    /// The servers that have proved the secret, and are no longer accepted without it.
     pub servers: BTreeSet<ServerId>,
 }
 
@@ -202,7 +203,7 @@ impl ProvenServers {
         }
     }
 
-    /// The text of the file.
+    /// Formats the state for the `roo.proven` file.
     #[must_use]
     pub fn to_text(&self) -> String {
         let all = self.all.then(|| "all\n".to_owned());
@@ -218,7 +219,7 @@ pub type PersistProven = Arc<dyn Fn(&ProvenServers) + Send + Sync>;
 #[derive(Clone)]
 pub struct SecretConfig {
     pub secret: Secret,
-    /// The state read at the start.
+    /// The servers that had proved the secret before this start, as read from disk.
     pub proven: ProvenServers,
     /// Called after each change, on a thread that may block.
     pub persist: PersistProven,
@@ -236,39 +237,40 @@ impl fmt::Debug for SecretConfig {
 pub(crate) struct SecretPolicy {
     pub(crate) secret: Secret,
     proven: Arc<Mutex<ProvenServers>>,
-    /// Members that are known only from votes.
-    strangers: Mutex<BTreeSet<ServerId>>,
-    /// Held while the state is written, so that a slow disk delays no handshake.
+    /// Members that this server has only learned about from other servers' votes.
+    unconfirmed_members: Mutex<BTreeSet<ServerId>>,
+    /// Has its own lock, held while the state is written, so that a slow disk delays no handshake.
     persist: Arc<Mutex<PersistProven>>,
-    /// Servers without the secret that were already reported.
-    lacking: Mutex<BTreeSet<ServerId>>,
+    /// The servers without the secret for which a warning has been logged.
+    warned_about: Mutex<BTreeSet<ServerId>>,
     /// Notified when more servers may have to prove the secret.
     pub(crate) changed: Notify,
 }
 
 impl SecretPolicy {
-    pub(crate) fn new(trust: &SecretConfig) -> Self {
+    pub(crate) fn new(config: &SecretConfig) -> Self {
         Self {
-            secret: trust.secret.clone(),
-            proven: Arc::new(Mutex::new(trust.proven.clone())),
-            strangers: Mutex::default(),
-            persist: Arc::new(Mutex::new(Arc::clone(&trust.persist))),
-            lacking: Mutex::default(),
+            secret: config.secret.clone(),
+            proven: Arc::new(Mutex::new(config.proven.clone())),
+            unconfirmed_members: Mutex::default(),
+            persist: Arc::new(Mutex::new(Arc::clone(&config.persist))),
+            warned_about: Mutex::default(),
             changed: Notify::new(),
         }
     }
 
     /// Whether a server must prove the secret.
     pub(crate) fn requires_proof(&self, peer: ServerId, is_member: bool) -> bool {
-        let is_known = is_member && !self.strangers.lock().contains(&peer);
+        let is_confirmed_member = is_member && !self.unconfirmed_members.lock().contains(&peer);
         let proven = self.proven.lock();
-        !is_known || proven.all || proven.servers.contains(&peer)
+        !is_confirmed_member || proven.all || proven.servers.contains(&peer)
     }
 
-    /// Sets the members that are known only from votes. Anyone who passes for a server without the
-    /// secret could name them, so they must prove it like servers that aren't members.
-    pub(crate) fn set_strangers(&self, strangers: BTreeSet<ServerId>) {
-        *self.strangers.lock() = strangers;
+    /// Sets the members that this server has only learned about from votes. An attacker who
+    /// impersonates a server without the secret could forge such a vote, so these members must
+    /// always prove the secret, like non-members.
+    pub(crate) fn set_unconfirmed_members(&self, unconfirmed_members: BTreeSet<ServerId>) {
+        *self.unconfirmed_members.lock() = unconfirmed_members;
     }
 
     /// Those of `members` that are known to have the secret.
@@ -277,7 +279,9 @@ impl SecretPolicy {
         members.filter(|id| proven.servers.contains(id)).collect()
     }
 
-    /// Records the outcome of a handshake. `reported` is `None` if `peer` hasn't proved the secret.
+    /// Records the outcome of a handshake. `reported` lists the servers that have the secret
+    /// according to `peer`, and is `None` if `peer` itself hasn't proved it. `others` are all
+    /// members except this server.
     pub(crate) fn record(
         &self,
         peer: ServerId,
@@ -290,15 +294,15 @@ impl SecretPolicy {
         }
     }
 
-    /// Records that `peer` has proved the secret, and knows that the `reported` servers have.
-    /// `others` are all members except this server.
+    /// Records that `peer` has proved the secret, and that according to `peer` the `reported`
+    /// servers have too. `others` are all members except this server.
     fn record_proof(
         &self,
         peer: ServerId,
         reported: &[ServerId],
         others: impl Iterator<Item = ServerId>,
     ) {
-        self.lacking.lock().remove(&peer);
+        self.warned_about.lock().remove(&peer);
         let others: Vec<ServerId> = others.collect();
         {
             let mut proven = self.proven.lock();
@@ -334,7 +338,7 @@ impl SecretPolicy {
 
     /// Reports, once, a member that hasn't proved the secret and doesn't have to yet.
     fn warn_unproven(&self, peer: ServerId) {
-        if self.lacking.lock().insert(peer) {
+        if self.warned_about.lock().insert(peer) {
             tracing::warn!(
                 "server {} has no shared secret yet, so anyone who reaches the peer port can \
                  pretend to be that server: copy roo.secret next to its myid file and restart it",

@@ -56,14 +56,17 @@ pub(crate) use writes_through;
 /// How many bytes to peek at.
 const PEEKED_BYTES: usize = 64;
 
-/// The left variant is a connection without TLS.
+/// A connection between servers: plain TCP (`Left`) or TLS (`Right`).
 pub(crate) type PeerStream = Either<TcpStream, Box<TlsStream<TcpStream>>>;
 
 /// What a stream is for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Purpose {
+    /// Votes in leader elections.
     Election,
+    /// Replication between a learner and its leader.
     Follow,
+    /// Diagnostic queries.
     Query,
 }
 
@@ -86,7 +89,7 @@ pub(crate) async fn read_until<T>(
 /// A stream whose first bytes have already been read. It returns them again.
 #[derive(Debug)]
 pub(crate) struct PeekedStream<S> {
-    first: BytesMut,
+    peeked: BytesMut,
     stream: S,
 }
 
@@ -96,12 +99,12 @@ impl<S: AsyncRead + Unpin> PeekedStream<S> {
         mut stream: S,
         decide: impl Fn(&[u8]) -> Option<T>,
     ) -> io::Result<(Option<T>, Self)> {
-        let mut first = BytesMut::new();
+        let mut peeked = BytesMut::new();
         loop {
-            let decision = decide(&first);
-            first.reserve(PEEKED_BYTES);
-            if decision.is_some() || stream.read_buf(&mut first).await? == 0 {
-                return Ok((decision, Self { first, stream }));
+            let decision = decide(&peeked);
+            peeked.reserve(PEEKED_BYTES);
+            if decision.is_some() || stream.read_buf(&mut peeked).await? == 0 {
+                return Ok((decision, Self { peeked, stream }));
             }
         }
     }
@@ -113,13 +116,13 @@ impl<S: AsyncRead + Unpin> AsyncRead for PeekedStream<S> {
         context: &mut Context<'_>,
         buffer: &mut ReadBuf<'_>,
     ) -> Poll<io::Result<()>> {
-        if self.first.is_empty() {
+        if self.peeked.is_empty() {
             return Pin::new(&mut self.stream).poll_read(context, buffer);
         }
-        let count = buffer.remaining().min(self.first.len());
-        buffer.put_slice(&self.first.split_to(count));
-        if self.first.is_empty() {
-            self.first = BytesMut::new();
+        let count = buffer.remaining().min(self.peeked.len());
+        buffer.put_slice(&self.peeked.split_to(count));
+        if self.peeked.is_empty() {
+            self.peeked = BytesMut::new();
         }
         Poll::Ready(Ok(()))
     }

@@ -57,7 +57,7 @@ use roo_zab::Notification;
 use roo_zab::message::{LinkId, PeerKind, PeerState, Vote};
 
 use crate::{
-    BindAttempts, HistoryId, Joiners, Listen, Parameters, PeerEvent, PeerEvents, PeerLinks,
+    BindAttempts, ClusterId, Joiners, Listen, Parameters, PeerEvent, PeerEvents, PeerLinks,
     PeerTls, RefusalReason,
 };
 
@@ -69,7 +69,7 @@ struct Inbox {
     /// How often links have reported that they are receiving.
     receiving: Mutex<usize>,
     /// What the peers that this server has dialled have reported.
-    histories: Mutex<BTreeMap<ServerId, Option<HistoryId>>>,
+    histories: Mutex<BTreeMap<ServerId, Option<ClusterId>>>,
 }
 
 /// What happens to the events before the one that a test waits for.
@@ -89,7 +89,7 @@ impl PeerEvents for Inbox {
         *self.receiving.lock() += 1;
     }
 
-    fn on_handshake(&self, peer: ServerId, history: Option<HistoryId>, _: PeerKind) {
+    fn on_handshake(&self, peer: ServerId, history: Option<ClusterId>, _: PeerKind) {
         self.histories.lock().insert(peer, history);
     }
 }
@@ -221,7 +221,7 @@ fn dial(port: u16) -> Server {
 fn parameters(id: i64) -> Parameters {
     Parameters {
         handshake_timeout: LONG_TIMEOUT,
-        ..Parameters::of_server(ServerId(id))
+        ..Parameters::with_defaults(ServerId(id))
     }
 }
 
@@ -283,7 +283,7 @@ pub(crate) fn looking(round: u64) -> Notification {
         round,
         state: PeerState::Looking,
         ensemble: Arc::new(ensemble_of([(2, loopback(1, Some(2)))])),
-        had: None,
+        highest_known_position: None,
         witnessed: Zxid::ZERO,
         report: None,
     }

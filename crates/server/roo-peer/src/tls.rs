@@ -33,44 +33,44 @@ pub(crate) type BoxError = Box<dyn Error + Send + Sync>;
 
 /// The first byte of every TLS connection: a record with a handshake message (RFC 8446, 5.1).
 const HANDSHAKE: u8 = 22;
-/// The first byte of an alert, with which a server that requires TLS answers others.
+/// The first byte of a TLS alert. A server that requires TLS answers plaintext with an alert.
 pub(crate) const ALERT: u8 = 21;
 /// A fatal alert: the protocol version isn't supported.
 const REQUIRES_TLS: [u8; 7] = [ALERT, 3, 3, 0, 2, 2, 70];
-/// Separates the values that bind a proof to its connection from other uses of the same keys.
+/// The TLS exporter label for deriving a connection's [`Binding`].
 const BINDING_LABEL: &[u8] = b"EXPORTER-RooKeeper-peer";
 
 /// How many characters of the names in a certificate to show.
-const MAX_SHOWN: usize = 200;
+const MAX_LOGGED_NAME_CHARS: usize = 200;
 
 /// Which connections between servers are encrypted.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Encryption {
     /// This server dials without TLS, but accepts both (`portUnification` without `sslQuorum`).
     Accepted,
-    /// It dials with TLS, and accepts both (`portUnification` and `sslQuorum`).
+    /// This server dials with TLS, and accepts both (`portUnification` and `sslQuorum`).
     Preferred,
-    /// It only dials and accepts TLS (`sslQuorum` without `portUnification`).
+    /// This server only dials and accepts TLS (`sslQuorum` without `portUnification`).
     Required,
 }
 
-/// Whose certificates must name a host of their member.
+/// On which connections the peer's certificate must name a host in the peer's `server.N` line.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum CheckedNames {
-    /// Those of all servers.
+    /// On incoming and outgoing connections.
     All,
-    /// Those of the servers that this one dials.
+    /// Only on outgoing connections.
     Dialled,
-    /// Nobody's: any certificate of a trusted authority is enough.
+    /// On none: any certificate from a trusted authority is enough.
     None,
 }
 
 /// The keys and certificates for both ends of a connection.
 #[derive(Clone, Debug)]
 pub struct Credentials {
-    /// Verifies certificates, but not their names.
+    /// For incoming connections. Verifies the peer's certificate, but not its host names.
     pub server: Arc<ServerConfig>,
-    /// The same for the servers that this one dials.
+    /// For outgoing connections. Verifies the peer's certificate, but not its host names.
     pub client: Arc<ClientConfig>,
 }
 
@@ -78,18 +78,19 @@ pub struct Credentials {
 #[derive(Clone, Debug)]
 pub struct PeerTls {
     encryption: Encryption,
-    checked: CheckedNames,
+    checked_names: CheckedNames,
     credentials: Arc<RwLock<Credentials>>,
 }
 
-/// Why a connection that another server has opened isn't accepted: a [`Refusal`], unless it broke.
-/// The other side may still have to read the reason on the stream.
+/// A failed incoming handshake: the error (a [`Refusal`] unless the connection broke), and the
+/// socket, if available, which should stay open until the peer has read the alert.
 pub(crate) type Rejection = (BoxError, Option<TcpStream>);
 
 /// A connection after its handshake, with what TLS knows about the other side.
 pub(crate) type SecuredStream = (PeerStream, Option<TlsPeer>);
 
-/// A value that only the two ends of a TLS connection know.
+/// A TLS channel binding: a value that only the two ends of one connection know. It ties a proof of
+/// the shared secret to that connection.
 pub(crate) type Binding = [u8; 32];
 
 /// What TLS knows about the server at the other end of a connection.
@@ -102,10 +103,14 @@ pub(crate) struct TlsPeer {
 
 impl PeerTls {
     #[must_use]
-    pub fn new(encryption: Encryption, checked: CheckedNames, credentials: Credentials) -> Self {
+    pub fn new(
+        encryption: Encryption,
+        checked_names: CheckedNames,
+        credentials: Credentials,
+    ) -> Self {
         Self {
             encryption,
-            checked,
+            checked_names,
             credentials: Arc::new(RwLock::new(credentials)),
         }
     }
@@ -126,23 +131,23 @@ impl PeerTls {
             return Ok((PeerStream::Left(stream), None));
         }
         let host = endpoint.rsplit_once(':').map_or(endpoint, |(host, _)| host);
-        // Only a hint for the other side: this server checks the names itself.
+        // The name is only used for SNI. Host names are verified below.
         let name = match ServerName::try_from(host.to_owned()) {
             Ok(name) => name,
             Err(_) => ServerName::from(stream.peer_addr()?.ip()),
         };
         let client = Arc::clone(&self.credentials.read().client);
         let connected = TlsConnector::from(client).connect(name, stream).await;
-        let stream = connected.map_err(|error| match error_in(&error) {
-            Some(tls) => BoxError::from(refused_callee(to, endpoint, tls)),
+        let stream = connected.map_err(|error| match as_tls_error(&error) {
+            Some(tls) => BoxError::from(outbound_refusal(to, endpoint, tls)),
             None => error.into(),
         })?;
         let stream = stream.into();
         let peer = peer_of(&stream)?;
         let names = peer.names.as_ref();
-        let is_named = names.is_some_and(|names| names_member(names, member));
-        if !is_named && self.checked != CheckedNames::None {
-            return Err(misnamed_callee(to, member, endpoint, names).into());
+        let name_matches = names.is_some_and(|names| matches_member(names, member));
+        if !name_matches && self.checked_names != CheckedNames::None {
+            return Err(outbound_name_mismatch(to, member, endpoint, names).into());
         }
         Ok((PeerStream::Right(Box::new(stream)), Some(peer)))
     }
@@ -169,11 +174,11 @@ impl PeerTls {
             }
             // The socket is new, so its buffer has room; a broken one needs no answer.
             let _ = stream.try_write(&REQUIRES_TLS);
-            return Err((plain_host(from).into(), Some(stream)));
+            return Err((plaintext_refusal(from).into(), Some(stream)));
         }
         let server = Arc::clone(&self.credentials.read().server);
         let accept = TlsAcceptor::from(server).accept(stream).into_fallible();
-        // Dropping the set ends the handshake.
+        // Dropping the `JoinSet` aborts the handshake if this future is cancelled.
         let mut handshake = JoinSet::new();
         handshake.spawn_on(accept, thread);
         match handshake.join_next().await {
@@ -182,34 +187,40 @@ impl PeerTls {
                 let peer = peer_of(&stream).map_err(|error| (error, None))?;
                 Ok((PeerStream::Right(Box::new(stream)), Some(peer)))
             }
-            Some(Ok(Err((error, stream)))) => match error_in(&error) {
-                Some(tls) => Err((refused_host(from, tls).into(), Some(stream))),
+            Some(Ok(Err((error, stream)))) => match as_tls_error(&error) {
+                Some(tls) => Err((inbound_refusal(from, tls).into(), Some(stream))),
                 None => Err((error.into(), Some(stream))),
             },
             Some(Err(_)) | None => Err(("the server is shutting down".into(), None)),
         }
     }
 
-    /// Whether the certificate of a server that has connected is one of the member that it claims
-    /// to be. `is_proved`: it has proved in another way that it belongs to the ensemble.
+    /// Whether a connecting server's certificate is valid for `from`, the id that it claims.
+    /// `is_authenticated` is true if the server has proved the shared secret or logged in.
     pub(crate) fn admits(
         &self,
         peer: &TlsPeer,
         from: ServerId,
         ensemble: &Ensemble,
-        is_proved: bool,
+        is_authenticated: bool,
     ) -> bool {
         let Some(names) = peer
             .names
             .as_ref()
-            .filter(|_| self.checked == CheckedNames::All)
+            .filter(|_| self.checked_names == CheckedNames::All)
         else {
             return true;
         };
         match ensemble.members.get(&from) {
-            Some(member) => names_member(names, member),
-            // A joiner may share a certificate with the members.
-            None => is_proved || ensemble.members.values().any(|it| names_member(names, it)),
+            Some(member) => matches_member(names, member),
+            // A non-member has no host to check, but may use the same certificate as a member.
+            None => {
+                is_authenticated
+                    || ensemble
+                        .members
+                        .values()
+                        .any(|it| matches_member(names, it))
+            }
         }
     }
 }
@@ -233,18 +244,18 @@ fn peer_of(stream: &TlsStream<TcpStream>) -> Result<TlsPeer, BoxError> {
     Ok(TlsPeer { names, binding })
 }
 
-/// Waits until the other side has closed a refused connection. Closing it first could reset it, and
-/// discard the reason on its way.
+/// Waits until the other side has closed a refused connection. Closing it first could cause a TCP
+/// reset, which may discard the alert before the other side has read it.
 pub(crate) async fn linger(stream: TcpStream) {
     let end = async {
-        // A broken connection has nothing left to wait for.
+        // If this fails, the connection is broken and the loop below ends at once.
         let _ = SockRef::from(&stream).shutdown(Shutdown::Write);
-        let mut left = UNIDENTIFIED_BYTES;
+        let mut remaining_bytes = UNIDENTIFIED_BYTES;
         let mut bytes = [0; 1024];
-        while left > 0 && stream.readable().await.is_ok() {
+        while remaining_bytes > 0 && stream.readable().await.is_ok() {
             match stream.try_read(&mut bytes) {
                 Ok(0) => return,
-                Ok(count) => left = left.saturating_sub(count),
+                Ok(count) => remaining_bytes = remaining_bytes.saturating_sub(count),
                 Err(error) if error.kind() == io::ErrorKind::WouldBlock => {}
                 Err(_) => return,
             }
@@ -254,19 +265,19 @@ pub(crate) async fn linger(stream: TcpStream) {
     let _ = timeout(FLUSH_TIMEOUT, end).await;
 }
 
-// Compat: C-200
-fn names_member(names: &Names, member: &Member) -> bool {
+// Compat: C-200 (host names are verified by default)
+fn matches_member(names: &Names, member: &Member) -> bool {
     let mut hosts = member.addresses.iter();
     hosts.any(|address| names.matches(&address.host))
 }
 
 /// The TLS error within an I/O error.
-pub(crate) fn error_in(error: &io::Error) -> Option<&rustls::Error> {
+pub(crate) fn as_tls_error(error: &io::Error) -> Option<&rustls::Error> {
     error.get_ref()?.downcast_ref()
 }
 
 /// Explains why this server refuses a member that it has dialled, or the member refuses it.
-pub(crate) fn refused_callee(to: ServerId, endpoint: &str, error: &rustls::Error) -> Refusal {
+pub(crate) fn outbound_refusal(to: ServerId, endpoint: &str, error: &rustls::Error) -> Refusal {
     let callee = format!("server {} at {endpoint}", to.0);
     let (reason, text) = match error {
         rustls::Error::InvalidMessage(_) => (
@@ -278,7 +289,7 @@ pub(crate) fn refused_callee(to: ServerId, endpoint: &str, error: &rustls::Error
         ),
         rustls::Error::AlertReceived(alert) => (
             RefusalReason::WrongCertificate,
-            format!("{callee} {}", rejection(*alert)),
+            format!("{callee} {}", describe_alert(*alert)),
         ),
         error => (
             RefusalReason::WrongCertificate,
@@ -289,7 +300,7 @@ pub(crate) fn refused_callee(to: ServerId, endpoint: &str, error: &rustls::Error
 }
 
 /// Explains why another server has refused this one.
-fn rejection(alert: AlertDescription) -> String {
+fn describe_alert(alert: AlertDescription) -> String {
     match alert {
         // TLS has no alert of its own for certificates that aren't valid yet.
         AlertDescription::CertificateExpired => {
@@ -312,10 +323,10 @@ fn rejection(alert: AlertDescription) -> String {
 }
 
 /// Explains why this server doesn't accept a connection from `from`.
-fn refused_host(from: SocketAddr, error: &rustls::Error) -> Refusal {
+fn inbound_refusal(from: SocketAddr, error: &rustls::Error) -> Refusal {
     let text = match error {
         rustls::Error::AlertReceived(alert) => {
-            format!("the server at {from} {}", rejection(*alert))
+            format!("the server at {from} {}", describe_alert(*alert))
         }
         error => format!("{from} is refused: {}", Problem(error)),
     };
@@ -323,7 +334,7 @@ fn refused_host(from: SocketAddr, error: &rustls::Error) -> Refusal {
 }
 
 /// Explains that a connection isn't encrypted.
-fn plain_host(from: SocketAddr) -> Refusal {
+fn plaintext_refusal(from: SocketAddr) -> Refusal {
     let text = format!(
         "{from} connected without TLS, which this server requires: set sslQuorum=true there, \
              or portUnification=true here until all servers have it"
@@ -341,7 +352,7 @@ pub(crate) fn requires_tls(to: ServerId, endpoint: &str) -> Refusal {
     Refusal::new(RefusalReason::NoTls, text)
 }
 
-fn misnamed_callee(
+fn outbound_name_mismatch(
     to: ServerId,
     member: &Member,
     endpoint: &str,
@@ -350,19 +361,19 @@ fn misnamed_callee(
     let text = format!(
         "the server at {endpoint} is not trusted as server {}: {}",
         to.0,
-        misnamed(to, Some(member), names)
+        describe_name_mismatch(to, Some(member), names)
     );
     Refusal::new(RefusalReason::WrongCertificate, text)
 }
 
 /// Explains that the certificate of a server that has connected doesn't name it.
-pub(crate) fn misnamed_caller(
+pub(crate) fn inbound_name_mismatch(
     from: ServerId,
     remote: SocketAddr,
     ensemble: &Ensemble,
     peer: &TlsPeer,
 ) -> Refusal {
-    let problem = misnamed(from, ensemble.members.get(&from), peer.names.as_ref());
+    let problem = describe_name_mismatch(from, ensemble.members.get(&from), peer.names.as_ref());
     Refusal {
         reason: RefusalReason::WrongCertificate,
         text: format!("server {} at {remote} is refused: {problem}", from.0),
@@ -371,8 +382,12 @@ pub(crate) fn misnamed_caller(
 
 /// What is wrong with the names in a server's certificate, and what to do.
 #[must_use]
-pub fn misnamed(id: ServerId, member: Option<&Member>, names: Option<&Names>) -> String {
-    let names = shown(names);
+pub fn describe_name_mismatch(
+    id: ServerId,
+    member: Option<&Member>,
+    names: Option<&Names>,
+) -> String {
+    let names = format_names(names);
     let Some(member) = member else {
         return format!(
             "its certificate is for {names}, and there is no server.{} line yet that could name \
@@ -394,14 +409,14 @@ pub fn misnamed(id: ServerId, member: Option<&Member>, names: Option<&Names>) ->
 }
 
 /// The names in a certificate, for one line of the log.
-fn shown(names: Option<&Names>) -> String {
+fn format_names(names: Option<&Names>) -> String {
     let names: Vec<_> = names.into_iter().flat_map(Names::iter).collect();
     if names.is_empty() {
         return "nobody".into();
     }
     let text = names.join(", ");
     let text = text.chars().filter(|c| !c.is_control());
-    text.take(MAX_SHOWN).collect()
+    text.take(MAX_LOGGED_NAME_CHARS).collect()
 }
 
 /// Why a handshake failed, for operators.

@@ -1,10 +1,10 @@
-//! What both protocols share: the state of the links, and everything before and around the bytes
-//! that a protocol exchanges.
+//! The protocol-independent part of the connections between servers, used by both the gRPC protocol
+//! and Apache ZooKeeper's: shared state, listening, dialling, admission and queues.
 //!
-//! In reading order: [`listen`], [`accept`] and [`dial`] open connections, of which [`unidentified`]
-//! limits the number; [`admission`] decides which callers are served, and [`kinds`] remembers their
-//! protocols; [`elections`] holds the newest notifications; [`registry`] holds the links, each with
-//! a [`queue`], whose limit counts in [`message_size`].
+//! In reading order: [`listen`], [`accept`] and [`dial`] open connections, and [`unidentified`]
+//! limits their number; [`admission`] decides which callers are served, and [`kinds`] remembers
+//! their protocols; [`elections`] holds the newest election votes; [`registry`] holds the
+//! leader-learner links, each with a send [`queue`] whose size is estimated by [`message_size`].
 
 pub(crate) mod accept;
 pub(crate) mod admission;
@@ -37,8 +37,8 @@ use self::kinds::PeerKinds;
 use self::listen::Listeners;
 use self::registry::Registry;
 use self::unidentified::{PeerConnections, UnidentifiedConnections};
-use crate::events::{ClientPortNumbers, HistoryId, PeerEvents};
-use crate::limits::STALE_PAUSE;
+use crate::events::{ClientPortNumbers, ClusterId, PeerEvents};
+use crate::limits::LEADER_REDIAL_DELAY;
 use crate::parameters::Parameters;
 use crate::refusal::RefusalLog;
 use crate::secret::SecretPolicy;
@@ -59,19 +59,20 @@ pub(crate) struct Shared {
     /// Which protocol the members speak.
     pub(crate) kinds: PeerKinds,
     pub(crate) member_addresses: MemberAddresses,
-    /// How often this server has looked for a follower to observe.
+    /// Counts this observer's searches for a follower to replicate from, to rotate among the
+    /// followers.
     pub(crate) observer_master_searches: AtomicUsize,
     /// Leaders whose epoch was too old, or that refuse this server, and when they may be dialled
     /// again.
-    stale: Mutex<BTreeMap<ServerId, Instant>>,
+    redial_not_before: Mutex<BTreeMap<ServerId, Instant>>,
     pub(crate) listeners: tokio::sync::Mutex<Listeners>,
     pub(crate) election_listeners: tokio::sync::Mutex<Listeners>,
     /// Notified when this server's own addresses may have changed.
-    pub(crate) moved: Notify,
+    pub(crate) addresses_changed: Notify,
     pub(crate) unidentified: Arc<UnidentifiedConnections>,
-    callers: Arc<PeerConnections>,
-    /// Whether this server can be dialled, or doesn't need to be.
-    pub(crate) listens: AtomicBool,
+    peer_connections: Arc<PeerConnections>,
+    /// Whether the peer port is bound. Also true for a non-member, which has no address to bind.
+    pub(crate) is_listening: AtomicBool,
     /// Cancelled on shutdown.
     pub(crate) stop: CancellationToken,
     pub(crate) tasks: TaskTracker,
@@ -79,12 +80,12 @@ pub(crate) struct Shared {
 
 struct Tls {
     rules: PeerTls,
-    /// The thread for the handshakes that others begin.
+    /// The runtime for the TLS handshakes of incoming connections.
     handshakes: Handle,
 }
 
 impl Shared {
-    /// `tls` comes with the thread for the handshakes that others begin.
+    /// Creates the state. `tls` includes the runtime for the handshakes of incoming connections.
     pub(crate) fn new(
         parameters: Parameters,
         ensemble: &Ensemble,
@@ -95,13 +96,13 @@ impl Shared {
             local: Mutex::new(LocalServer {
                 id: parameters.id,
                 identity: None,
-                history: None,
+                cluster_id: None,
                 client_ports: parameters.client_ports,
                 ensemble: ensemble.clone(),
-                own: ensemble.members.get(&parameters.id).cloned(),
+                own_member: ensemble.members.get(&parameters.id).cloned(),
             }),
             tls: tls.map(|(rules, handshakes)| Tls { rules, handshakes }),
-            secret_policy: parameters.trust.as_ref().map(SecretPolicy::new),
+            secret_policy: parameters.shared_secret.as_ref().map(SecretPolicy::new),
             registry: Registry::new(Arc::clone(&events), &parameters),
             refusal_log: RefusalLog::new(Arc::clone(&events)),
             events,
@@ -109,20 +110,20 @@ impl Shared {
             kinds: PeerKinds::default(),
             member_addresses: MemberAddresses::default(),
             observer_master_searches: AtomicUsize::new(0),
-            stale: Mutex::default(),
+            redial_not_before: Mutex::default(),
             listeners: tokio::sync::Mutex::default(),
             election_listeners: tokio::sync::Mutex::default(),
-            moved: Notify::new(),
+            addresses_changed: Notify::new(),
             unidentified: Arc::default(),
-            callers: Arc::default(),
-            listens: AtomicBool::new(false),
+            peer_connections: Arc::default(),
+            is_listening: AtomicBool::new(false),
             stop: CancellationToken::new(),
             tasks: TaskTracker::new(),
             parameters,
         }
     }
 
-    /// A copy of the current ensemble.
+    /// A copy of the active ensemble.
     pub(crate) fn ensemble(&self) -> Ensemble {
         self.local.lock().ensemble.clone()
     }
@@ -135,21 +136,21 @@ impl Shared {
         self.local.lock().ensemble.members.contains_key(&id)
     }
 
-    /// Lets the next link to a leader wait.
-    pub(crate) fn postpone(&self, leader: ServerId) {
-        let until = Instant::now() + STALE_PAUSE;
-        self.stale.lock().insert(leader, until);
+    /// Delays the next attempt to open a link to `leader`.
+    pub(crate) fn delay_redial(&self, leader: ServerId) {
+        let until = Instant::now() + LEADER_REDIAL_DELAY;
+        self.redial_not_before.lock().insert(leader, until);
     }
 
     /// Encrypts a connection to a member, unless this server dials without TLS.
     pub(crate) async fn encrypt(
         &self,
         stream: TcpStream,
-        whom: (ServerId, &Member),
+        peer: (ServerId, &Member),
         endpoint: &str,
     ) -> Result<SecuredStream, BoxError> {
         match &self.tls {
-            Some(tls) => tls.rules.connect(stream, whom, endpoint).await,
+            Some(tls) => tls.rules.connect(stream, peer, endpoint).await,
             None => Ok((PeerStream::Left(stream), None)),
         }
     }
@@ -159,20 +160,21 @@ impl Shared {
 #[derive(Clone, Debug)]
 pub(crate) struct LocalServer {
     pub(crate) id: ServerId,
+    /// A hash of the name of this server's ensemble, if a name is configured.
     pub(crate) identity: Option<u64>,
-    pub(crate) history: Option<HistoryId>,
+    pub(crate) cluster_id: Option<ClusterId>,
     pub(crate) client_ports: ClientPortNumbers,
     pub(crate) ensemble: Ensemble,
-    /// This server in the last ensemble that contained it. Others reach it there, even after it has
-    /// been removed.
-    pub(crate) own: Option<Member>,
+    /// This server's entry in the last ensemble that contained it. Other servers reach it at these
+    /// addresses even after it has been removed.
+    pub(crate) own_member: Option<Member>,
 }
 
 impl LocalServer {
     pub(crate) fn set_ensemble(&mut self, ensemble: &Ensemble) {
         self.ensemble = ensemble.clone();
         let own = ensemble.members.get(&self.id);
-        self.own = own.or(self.own.as_ref()).cloned();
+        self.own_member = own.or(self.own_member.as_ref()).cloned();
     }
 
     /// All members except this server.

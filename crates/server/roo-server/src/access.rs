@@ -30,16 +30,16 @@ use crate::shared::Shared;
 /// The scheme of the identity that every ACL permits.
 pub const SUPER: &str = "super";
 
-/// A caller, and what it has proved.
+/// A caller: where it connects from, and the identities with which it has authenticated.
 #[derive(Clone, Debug)]
 pub struct Principal {
     pub port: Port,
-    /// The caller's own address, also behind a trusted proxy.
+    /// The caller's address. Behind a trusted proxy, this is the original sender's address.
     pub address: SocketAddr,
     pub location: Location,
     /// Whether the caller uses TLS.
     pub is_secure: bool,
-    /// Whether the caller is a program of the user who runs the server.
+    /// Whether the calling process runs as the same operating system user as the server.
     pub is_server_user: bool,
     /// Its identities, including that of its address.
     pub ids: Arc<[Id]>,
@@ -64,8 +64,8 @@ pub enum Location {
     BehindProxy,
 }
 
-/// What a command for the server needs. The commands reveal and destroy nothing that a client with
-/// this right couldn't read or delete itself.
+/// The permissions that an admin command requires. A command reveals or destroys nothing that a
+/// client with these permissions couldn't read or delete itself.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Right {
     /// All permissions on the root.
@@ -124,7 +124,7 @@ pub enum Refusal {
 }
 
 impl Location {
-    /// Where a caller is that connects directly from this address.
+    /// The location of a caller that connects from `address` without a proxy.
     #[must_use]
     pub const fn of(address: SocketAddr) -> Self {
         if is_loopback(address) {
@@ -140,14 +140,14 @@ const fn is_loopback(address: SocketAddr) -> bool {
 }
 
 impl Principal {
-    fn has(&self, scheme: &str) -> bool {
+    fn has_scheme(&self, scheme: &str) -> bool {
         self.ids.iter().any(|id| id.scheme == scheme)
     }
 
     /// Whether the caller has an identity that the operator has given it.
     ///
-    /// Anybody can invent a user of the scheme `digest`. An ACL that names one proves nothing either:
-    /// where everybody may create nodes, strangers can protect one with a password of their own.
+    /// `digest` identities don't count, because anybody can make one up. An ACL that names one
+    /// proves nothing either: where everybody may create nodes, an attacker can create that ACL.
     fn has_issued_identity(&self) -> bool {
         self.ids.iter().any(|id| match id.scheme.as_str() {
             SUPER | X509 => true,
@@ -163,7 +163,8 @@ impl Principal {
         state.permits(state.tree.acl_id(node), PERM_READ, &self.ids)
     }
 
-    /// Writes an audit line about the caller's command for the server. Without a session, it's 0.
+    /// Writes an audit line about the caller's admin command. `session` is 0 if the caller has
+    /// none.
     pub fn audit(&self, shared: &Shared, session: SessionId, command: &str, outcome: Outcome) {
         let client = request::Client {
             session,
@@ -176,23 +177,25 @@ impl Principal {
     }
 }
 
-/// Whether the client port serves a request of a session, or ends the connection.
-pub fn serves_request(
+/// Whether a client with the identities `ids` may send operation `op` on the client port. If not,
+/// its connection is closed.
+pub fn is_request_allowed(
     config: &ServerConfig,
     ids: &[Id],
     op: i32,
     is_server_user: impl FnOnce() -> bool,
 ) -> bool {
-    // `roo backup save` syncs before its command.
+    // `roo backup save` sends a sync request before its admin command.
     let is_for_commands = matches!(op, op_code::ADMIN | op_code::SYNC);
     config.auth.accepts(ids) || op == op_code::PING || (is_for_commands && is_server_user())
 }
 
-/// Checks that the API (`/v1` and gRPC) is on. Its callers get sessions, to which
-/// [`serves_request`] applies.
+/// Checks that the API (`/v1` and gRPC) is enabled. Its callers get ordinary sessions, whose
+/// requests are checked by [`is_request_allowed`].
 ///
 /// # Errors
-/// If it's off. By default, it's only on where it lets in nobody whom the client port keeps out.
+/// If the API is disabled. By default, it's only enabled if everybody who can reach it could also
+/// use the client port without TLS.
 pub fn check_api(config: &ServerConfig) -> Result<(), Refusal> {
     match config.admin.api {
         Some(false) => Err(Refusal::ApiDisabled),
@@ -205,7 +208,7 @@ pub fn check_api(config: &ServerConfig) -> Result<(), Refusal> {
 /// Checks that a caller's address is known, which the API's sessions need.
 ///
 /// # Errors
-/// If it isn't.
+/// If the caller is behind an untrusted proxy.
 pub const fn check_address(principal: &Principal) -> Result<(), Refusal> {
     match principal.location {
         Location::BehindProxy => Err(Refusal::UnknownProxy),
@@ -213,8 +216,9 @@ pub const fn check_address(principal: &Principal) -> Result<(), Refusal> {
     }
 }
 
-/// Whether the admin port treats callers without an issued identity as clients: the operator says
-/// so, or all who reach it could also use the client port without TLS.
+/// Whether the admin port serves callers without an operator-issued identity. It does if
+/// `admin.api.enabled=true`, or if everybody who can reach it could also use the client port
+/// without TLS.
 #[must_use]
 pub fn admits_anonymous(config: &ServerConfig) -> bool {
     let is_local = config.admin.address.is_some_and(is_loopback);
@@ -238,10 +242,10 @@ pub fn check_nodes(config: &ServerConfig, principal: &Principal) -> Result<(), R
     }
 }
 
-/// Checks that a caller may use a command for the server.
+/// Checks that a caller may run an admin command that requires `right`.
 ///
 /// # Errors
-/// Why not.
+/// If the caller lacks the required credentials or permissions.
 pub fn check_command(
     config: &ServerConfig,
     state: &State,
@@ -249,16 +253,16 @@ pub fn check_command(
     right: Right,
 ) -> Result<(), Refusal> {
     if principal.is_server_user {
-        // This user can read and replace the files, so ACLs hide nothing from it. A login over HTTP
-        // names another identity, which must be one that the client port would serve.
+        // The server's user can read and replace the data files, so ACLs hide nothing from it. Over
+        // HTTP, it must still present credentials that the client port would accept.
         return match principal.port {
             Port::Client => Ok(()),
             Port::Admin => check_credentials(config, principal),
         };
     }
-    // Compat: C-240
+    // Compat: C-240 Apache accepts `ip` and `digest` logins for these commands from anywhere.
     check_nodes(config, principal)?;
-    // In many trees, everybody has all permissions.
+    // ACLs alone can't keep remote callers out: many trees give everybody all permissions.
     if principal.location != Location::Local && !principal.has_issued_identity() {
         return Err(Refusal::Untrusted);
     }
@@ -267,28 +271,30 @@ pub fn check_command(
     if !all.iter().all(|perm| state.permits(root, *perm, ids)) {
         return Err(Refusal::RootProtected);
     }
-    // Compat: C-211
-    let has_others = match right {
+    // Compat: C-211 Apache only checks the permissions on the root.
+    let may_access_other_nodes = match right {
         Right::ChangeRoot => true,
-        Right::SeeAll => state.shows_everything(ids),
+        Right::SeeAll => state.may_read_snapshot(ids),
         Right::ChangeAll => state.permits_everything(ids),
     };
-    has_others.then_some(()).ok_or(Refusal::NodesProtected)
+    may_access_other_nodes
+        .then_some(())
+        .ok_or(Refusal::NodesProtected)
 }
 
 /// Checks that a caller has the login and the certificate that clients need. A superuser needs
 /// neither.
 // Compat: C-216 Apache's AdminServer ignores `enforce.auth.*`.
 fn check_credentials(config: &ServerConfig, principal: &Principal) -> Result<(), Refusal> {
-    if principal.has(SUPER) {
+    if principal.has_scheme(SUPER) {
         return Ok(());
     }
     if !config.auth.accepts(&principal.ids) {
         return Err(Refusal::LoginRequired);
     }
-    // On the client port, the handshake has checked this.
+    // On the client port, the TLS handshake has already checked the certificate.
     let is_checked = principal.port == Port::Client || config.admin.api == Some(true);
-    if !is_checked && !principal.has(X509) && needs_certificate(config, principal) {
+    if !is_checked && !principal.has_scheme(X509) && needs_certificate(config, principal) {
         return Err(Refusal::CertificateRequired);
     }
     Ok(())
@@ -296,10 +302,10 @@ fn check_credentials(config: &ServerConfig, principal: &Principal) -> Result<(),
 
 /// Whether all client ports that the caller can reach require a certificate.
 fn needs_certificate(config: &ServerConfig, principal: &Principal) -> bool {
-    let is_reached = |plain| !is_loopback(plain) || principal.location == Location::Local;
+    let is_reachable = |plain| !is_loopback(plain) || principal.location == Location::Local;
     let tls = config.client_tls.certificates.as_ref();
     tls.is_some_and(|tls| tls.settings().client_auth == ClientAuth::Need)
-        && !config.client_address.is_some_and(is_reached)
+        && !config.client_address.is_some_and(is_reachable)
 }
 
 #[cfg(test)]

@@ -1,9 +1,9 @@
 //! Runs the commands of operators, whatever port they arrive on.
 //!
 //! - [`command`][]: the table of commands, and who may run them
-//! - [`response`][]: what they return, which [`json`] formats
+//! - [`response`][]: the results of commands, which [`json`] formats
 //! - [`four_letter_words`] and [`client_port`]: the threads for commands on the client port
-//! - [`disk_thread`][]: the thread that uses the disk for them
+//! - [`disk_thread`][]: does disk I/O in the background, so that commands don't block on it
 //! - [`metrics`][]: all metrics, for `mntr` and Prometheus
 //! - `handover`: passes leadership to another server
 //! - the other modules: the commands themselves, by topic, each with the text of its four-letter word
@@ -54,13 +54,13 @@ use ensemble::Mode;
 use metrics::Metrics;
 use response::Failure;
 
-/// What a server without a leader says to most commands.
+/// The response to most commands while the server has no leader.
 pub const NOT_SERVING: &str = "This ZooKeeper instance is not currently serving requests";
 
 /// The default of Apache's trace mask.
 const TRACE_MASK: i64 = 306;
 
-/// The file in `dataDir` that says who has disconnected.
+/// The file in `dataDir` that lists recently disconnected clients, for the web console.
 pub const DISCONNECTS_FILE: &str = "console-clients";
 
 /// Everything that admin commands need. Several threads can run commands at the same time.
@@ -75,7 +75,7 @@ pub struct Admin {
     /// The links to the other servers; `None` without any.
     pub links: Option<Arc<PeerLinks>>,
     disk_forecast: DiskForecast,
-    /// It has no effect.
+    /// Apache's trace mask. Commands can set and read it, but it has no effect.
     trace_mask: AtomicI64,
 }
 
@@ -107,7 +107,7 @@ impl Admin {
     /// Runs a command that needs no login on the admin port, and returns its response as Apache's
     /// AdminServer would send it.
     #[must_use]
-    pub fn json(&self, name: &str, arguments: &Arguments) -> String {
+    pub fn run_public_command(&self, name: &str, arguments: &Arguments) -> String {
         if let Some(command) = Command::find(name)
             && let Handler::Public(run) = command.handler
         {
@@ -122,13 +122,13 @@ impl Admin {
     /// Checks that a caller may use a command, according to the current ACLs.
     ///
     /// # Errors
-    /// Why not.
+    /// If the caller lacks the required credentials or permissions.
     pub fn check_command(&self, principal: &Principal, right: Right) -> Result<(), Refusal> {
         let config = self.current_config();
         access::check_command(&config, &self.shared.state.read(), principal, right)
     }
 
-    /// Checks the credentials of callers at this address.
+    /// Returns an authenticator for callers at `address`.
     #[must_use]
     pub fn authenticator(&self, address: IpAddr) -> Authenticator<'_> {
         Authenticator {
@@ -138,10 +138,10 @@ impl Admin {
         }
     }
 
-    /// Whether commands that need an audit line must be refused, because it can't be written.
+    /// Whether audited commands must be refused, because the audit log can't be written.
     fn is_audit_stuck(&self) -> bool {
         let audit = self.shared.audit();
-        audit.is_some_and(|audit| audit.refuses(op_code::DELETE))
+        audit.is_some_and(|audit| audit.must_refuse(op_code::DELETE))
     }
 
     /// Whether the server serves clients, which needs a leader.
@@ -150,7 +150,7 @@ impl Admin {
         self.mode().is_some()
     }
 
-    /// In which mode the server serves clients; `None` if it has no leader and doesn't.
+    /// The mode in which the server serves clients; `None` while it isn't serving.
     fn mode(&self) -> Option<Mode> {
         Mode::of(self.shared.ensemble.role.lock().0)
     }

@@ -3,12 +3,13 @@
 //! - [`connection`][]: one client's [`stream`] and buffers, with [`transport`] between them
 //! - [`listener`][]: the ports for clients
 //! - [`io_thread`][]: the event loop of an I/O thread
-//! - [`serving`][]: handles each packet, and `login` those by which clients prove their identity
+//! - [`serving`][]: handles each packet, with `login` for authentication packets
 //! - [`keeper`][]: requests of ClickHouse Keeper's clients, and [`dialect`] their wire format
-//! - [`administration`][]: passes on commands for the server
-//! - [`scheduler`], [`work_budget`], [`fair_share`] and [`admission`]: when a request waits
+//! - [`administration`][]: forwards admin commands to the admin thread
+//! - [`scheduler`], [`work_budget`], [`fair_share`] and [`admission`]: decide when a request must
+//!   wait
 //! - [`reply_cache`] and [`shared_output`]: lists and large values that many clients read
-//! - `sampling`: tells an open console about the load
+//! - `sampling`: samples requests for the web console's view of the load
 
 pub mod administration;
 pub mod admission;

@@ -12,10 +12,10 @@
 //! - [`shared`][]: the data that the threads share, and the messages between them
 //! - [`security`][]: identities, from passwords, Kerberos and certificates
 //!
-//! `roo-http` uses this much: [`server::BoundServer`] and [`server::RunningServer`] to start and
-//! stop; [`admin`] for commands; [`access`] for every decision about a caller; [`shared::Shared`] to
-//! read the state, and [`shared::ConsoleHooks`] to be called; [`shared::local`] for the gateway's
-//! sessions; and [`storage`] to order and read snapshots.
+//! `roo-http` builds on this crate. It uses [`server::BoundServer`] and [`server::RunningServer`]
+//! to start and stop the server, [`admin`] to run commands, [`access`] to authorise callers,
+//! [`shared::Shared`] to read the state, [`shared::ConsoleHooks`] for callbacks, [`shared::local`]
+//! for the gateway's sessions, and [`storage`] to request and read snapshots.
 
 pub mod access;
 pub mod admin;

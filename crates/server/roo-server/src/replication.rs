@@ -1,9 +1,9 @@
 //! Runs the replica, and connects it to the other servers.
 //!
 //! - [`replica_loop`][]: the replica thread
-//! - [`group_commit`][]: lets writes share a sync
+//! - [`group_commit`][]: batches writes so that they share one disk sync
 //! - [`dispatcher`][]: sends replies and watch events
-//! - [`member`][]: sets up Zab and the links of an ensemble, with `peer_logins`
+//! - [`member`][]: sets up Zab and the links to other servers, which `peer_logins` authenticates
 //! - [`peer_inbox`][]: messages from other servers
 //! - [`history_thread`][]: reads the log for learners
 

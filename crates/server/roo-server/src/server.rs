@@ -1,5 +1,5 @@
-//! The composition root: opens the directory, loads the state, starts the threads, and runs the
-//! loop around the replica.
+//! Starts and stops a server: binds its ports, opens the data directory, loads the state, and
+//! creates and connects all threads.
 
 pub mod certificate_watch;
 mod data;
@@ -19,7 +19,7 @@ use std::thread::{self, JoinHandle};
 use mio::{Poll, Waker};
 use parking_lot::Mutex;
 use roo_base::clock::Clock;
-use roo_base::fatal::PoisonGuard;
+use roo_base::fatal::ExitOnPanic;
 use roo_base::memory::Memory;
 use roo_base::thread::spawn;
 use roo_config::dynamic::ConfigFiles;
@@ -58,7 +58,7 @@ use crate::replication::replica_loop::{ReplicaLoop, RoleTimers};
 use crate::shared::applied_state::AppliedState;
 use crate::shared::backup_state::BackupState;
 use crate::shared::clients::Clients;
-use crate::shared::history_identity;
+use crate::shared::cluster_id;
 use crate::shared::inbox::Input;
 use crate::shared::io_handle::IoHandle;
 use crate::shared::scrub_state::ScrubState;
@@ -76,17 +76,17 @@ use data::{StoredData, open_dir};
 use logins::logins;
 use new_replica::replica;
 
-/// Four-letter words waiting for an answer.
+/// The capacity of the queue of four-letter words.
 const FOUR_LETTER_QUEUE: usize = 256;
 
-/// Requests for administration waiting for an answer. Each connection can have one.
+/// The capacity of the queue of admin requests. Each connection has at most one in it.
 const ADMIN_QUEUE: usize = 32;
 
 /// Bytes of records that may wait for this server's disk before it stops reading from the leader.
 const STORAGE_QUEUE_BYTES: usize = 64 * 1024 * 1024;
 
-/// Free bytes that a server needs on its disk to accept writes: with less, its first client could
-/// make it stop.
+/// The free disk space that a server needs at its start to accept writes. With less, the first
+/// write could fill the disk and stop the server.
 const FREE_BYTES_TO_START: u64 = 1 << 20;
 
 /// Snapshots that may wait to be written or sent.
@@ -106,12 +106,12 @@ pub struct RunningServer {
     slices: Option<Arc<SliceChannel>>,
     replica_thread: JoinHandle<()>,
     storage_thread: JoinHandle<()>,
-    /// All others.
+    /// All threads except for the replica, storage and audit threads.
     threads: Vec<JoinHandle<()>>,
     audit: Option<AuditThread>,
     /// Ends the continuous backup when it's dropped.
     backup: Option<oneshot::Sender<()>>,
-    /// Those of the data directory, until the server has stopped.
+    /// The locks on the data directories, which are held until the server has stopped.
     _locks: Vec<DiskLock>,
 }
 
@@ -126,23 +126,23 @@ impl BoundServer {
     /// Binds the ports. This comes first, to report a port in use before a long load.
     ///
     /// # Errors
-    /// When a port or the keys for the files are unavailable.
+    /// When a port or the encryption keys for the data files are unavailable.
     pub fn new(config: ServerConfig) -> Result<Self, StartError> {
         Ok(Self {
             disk: encryption_keys::disk(&config)?,
-            ports: ClientPorts::take(&config)?,
+            ports: ClientPorts::bind(&config)?,
             config,
         })
     }
 
-    /// Its configuration.
+    /// The server's configuration.
     #[must_use]
     pub const fn config(&self) -> &ServerConfig {
         &self.config
     }
 
-    /// Starts the server. When this returns, it accepts clients. `problems` is where the program
-    /// that writes the log puts warnings and errors for operators.
+    /// Starts the server. When this returns, it accepts clients. `problems` has the recent warnings
+    /// and errors, which the caller's logger collects for operators.
     ///
     /// Calls `before_clients` when everything else is running, and returns its result. The client
     /// ports don't respond until it returns, so it must not wait for a client's request.
@@ -171,11 +171,11 @@ impl BoundServer {
         });
         match (&mut started, audit) {
             (Ok((server, _)), Some(audit)) => {
-                audit.log.server("serverStart", Outcome::Success);
+                audit.log.log_server_event("serverStart", Outcome::Success);
                 server.audit = Some(audit);
             }
             (Err(_), Some(audit)) => {
-                audit.log.server("serverStart", Outcome::Failure);
+                audit.log.log_server_event("serverStart", Outcome::Failure);
                 audit.stop();
             }
             (_, None) => {}
@@ -205,11 +205,11 @@ impl BoundServer {
         let purge = Purge::of(&config);
         let has_disk_space = has_disk_space(disk.as_ref(), &dir, purge.as_ref(), &identity, clock)?;
         let stats = ServerStats::default();
-        loaded.account(&stats);
+        loaded.record_stats(&stats);
         let (keys, state, opened) = (passwords.keys, &loaded.state, loaded.opened);
         let replica = replica(&config, keys, &dir, state, opened, clock, has_disk_space);
-        let history = data::history(&disk, &config, identity, &store, &loaded.state)?;
-        let (sasl, key_tab) = logins(&config)?;
+        let cluster_id = data::cluster_id_tracker(&disk, &config, identity, &store, &loaded.state)?;
+        let (sasl, keytab) = logins(&config)?;
         let backup = BackupState::new(&config, last);
         let traces = Traces::start(&config.traces, clock)?;
         let epoch = replica.zab().map_or(0, |zab| zab.status().epoch);
@@ -228,17 +228,17 @@ impl BoundServer {
             has_digest_mismatch: false.into(),
             has_secret_passwords: passwords.are_secret,
             ensemble: EnsembleView {
-                history,
+                cluster_id,
                 is_member: config.ensemble.is_some() && has_disk_space,
                 role: Mutex::new((replica.role(), clock.now())),
-                current: Mutex::new(member::initial_ensemble(&config)),
+                active: Mutex::new(member::initial_ensemble(&config)),
                 was_removed: false.into(),
                 peers: Mutex::default(),
                 kinds: Mutex::default(),
             },
             clients: Clients::new(io, &config, clock.now()),
             sasl,
-            key_tab,
+            keytab,
             inbox: Arc::default(),
             memory: Memory::new(config.memory_limit_bytes),
             clock,
@@ -273,7 +273,7 @@ impl RunningServer {
     fn spawn_io(&mut self, io_threads: Vec<IoThread>) -> io::Result<()> {
         for (index, io_thread) in io_threads.into_iter().enumerate() {
             self.threads.push(spawn(&format!("io-{index}"), move || {
-                let _guard = PoisonGuard("I/O");
+                let _guard = ExitOnPanic("I/O");
                 io_thread.run();
             })?);
         }
@@ -298,22 +298,21 @@ impl RunningServer {
         &self.admin
     }
 
-    /// Takes orders for snapshots.
+    /// The queue for requesting snapshots.
     #[must_use]
     pub const fn snapshots(&self) -> &SyncSender<SnapshotInput> {
         &self.snapshots
     }
 
-    /// Reads the certificates again now, although the server does that regularly. Returns whether
-    /// it uses any.
+    /// Triggers a reload of the certificates without waiting for the next periodic one. Returns
+    /// false if there are none to reload.
     #[must_use]
     pub fn reload_certificates(&self) -> bool {
         let watch = self.certificates.as_ref();
         watch.is_some_and(|watch| watch.send(()).is_ok())
     }
 
-    /// Takes over the new values of the keys that can change while the server runs, and ignores all
-    /// others.
+    /// Applies the settings in `new` that can change while the server runs, and ignores all others.
     pub fn reload(&self, new: &ServerConfig) {
         let mut config = self.shared.config.lock();
         let mut reloaded = ServerConfig::clone(&config);
@@ -332,7 +331,7 @@ impl RunningServer {
         tenants.configure(&reloaded.client_limits);
         *config = Arc::new(reloaded);
         for io in &self.shared.clients.io {
-            io.replacements.lock().config = Some(Arc::clone(&config));
+            io.pending_changes.lock().config = Some(Arc::clone(&config));
             io.notify();
         }
     }
@@ -346,7 +345,10 @@ impl RunningServer {
     /// Like [`Self::stop`]. Calls `after_drain` when the clients are gone, and everything else is
     /// still running.
     pub fn stop_with(self, after_drain: impl FnOnce()) {
-        self.shared.clients.is_leaving.store(true, Ordering::SeqCst);
+        self.shared
+            .clients
+            .is_shutting_down
+            .store(true, Ordering::SeqCst);
         let has_stepped_down = handover::before_stop(&self.admin);
         self.shared.clients.drain();
         if has_stepped_down {
@@ -355,7 +357,7 @@ impl RunningServer {
         }
         after_drain();
         if let Some(audit) = &self.audit {
-            audit.log.server("serverStop", Outcome::Invoked);
+            audit.log.log_server_event("serverStop", Outcome::Invoked);
         }
         self.shared.scrub.stop();
         self.shared.inbox.push(Input::Stop);
@@ -373,9 +375,9 @@ impl RunningServer {
         self.shared.clients.stop();
         drop(self.certificates);
         drop(self.backup);
-        // This waits at most for the snapshot that is being written: without links, queued transfers
-        // fail at once, and the thread skips the orders of operators. If sending fails, the thread
-        // has already ended.
+        // This waits at most for the snapshot that is being written: without links, queued
+        // transfers fail at once, and the thread skips operators' requests. If sending fails, the
+        // thread has already ended.
         let _ = self.snapshots.send(SnapshotInput::Stop);
         for thread in self.threads {
             join(thread);
@@ -389,7 +391,8 @@ impl RunningServer {
     }
 }
 
-/// Creates an event queue and a shared handle for each I/O thread. 0 means one thread per core.
+/// Creates an event queue and a shared handle for each I/O thread. If `config.io_threads` is 0,
+/// there is one thread per core.
 fn io_parts(config: &ServerConfig) -> io::Result<(Vec<Poll>, Vec<Arc<IoHandle>>)> {
     let io_threads = match config.io_threads {
         0 => thread::available_parallelism().map_or(1, usize::from),
@@ -425,12 +428,12 @@ fn has_disk_space(
         return Ok(true);
     }
     if let Some(purge) = purge {
-        let spared = history_identity::spared(identity, purge.is_configured, clock.wall());
-        let spared = Exemptions {
-            upto: spared,
+        let exempt = cluster_id::purge_exempt_upto(identity, purge.is_configured, clock.wall());
+        let exempt = Exemptions {
+            upto: exempt,
             unsaved: None,
         };
-        retention::purge(disk, dir, purge.retain, spared)?;
+        retention::purge(disk, dir, purge.retain, exempt)?;
         if has_disk_space()? {
             return Ok(true);
         }
@@ -484,7 +487,7 @@ impl Starter {
         if fresh && self.has_disk_space {
             snapshot_thread.write(|_| ControlFlow::Continue(()))?;
         }
-        self.unmark()?;
+        self.remove_initialize_file()?;
         self.warn_of_settings();
         let (words, word_inbox) = mpsc::sync_channel(FOUR_LETTER_QUEUE);
         let (calls, call_inbox) = mpsc::sync_channel(ADMIN_QUEUE);
@@ -529,7 +532,7 @@ impl Starter {
         if !self.config.force_sync && !self.config.is_temporary {
             tracing::warn!("forceSync=no: a power failure can lose acknowledged writes");
         }
-        if let Some(files) = self.changed_files() {
+        if let Some(files) = self.rewritable_config_files() {
             files.check();
         }
         if self.config.skip_acl {
@@ -571,7 +574,7 @@ impl Starter {
         polls: Vec<Poll>,
         queues: &(SyncSender<WordRequest>, SyncSender<Call>),
     ) -> Result<Vec<IoThread>, StartError> {
-        // The first thread accepts connections for all.
+        // The first I/O thread gets the listeners, and accepts connections for all threads.
         let mut listeners = ports.listen(self.config.client_port_listen_backlog)?;
         let new = |(index, poll)| {
             let (shared, config) = (Arc::clone(&self.shared), Arc::clone(&self.config));
@@ -638,14 +641,14 @@ impl Starter {
     }
 
     /// The configuration files that reconfigurations rewrite.
-    fn changed_files(&self) -> Option<ConfigFiles> {
+    fn rewritable_config_files(&self) -> Option<ConfigFiles> {
         let files = self.config.ensemble.as_ref()?.files.clone();
         files.filter(|_| self.config.reconfig_enabled)
     }
 
     /// Removes the file `initialize`, which is valid for one start. A member's store does that
     /// when it opens.
-    fn unmark(&self) -> Result<(), StoreError> {
+    fn remove_initialize_file(&self) -> Result<(), StoreError> {
         match self.config.ensemble {
             None if self.has_disk_space => {
                 self.shared.dir.remove_initialize(self.shared.disk.as_ref())
@@ -659,16 +662,16 @@ impl Starter {
         let ensemble = self.config.ensemble.as_ref()?;
         let dynamic = DynamicFiles {
             shared: Arc::clone(&self.shared),
-            files: self.changed_files(),
+            files: self.rewritable_config_files(),
             configured: ensemble.clone(),
             keeps_log: ensemble_files::keeps_log(&self.config),
             listener: ClientListener {
                 io: Arc::clone(&self.shared.clients.io[0]),
-                listed: Mutex::default(),
+                ports_in_line: Mutex::default(),
             },
         };
-        // Only the ensemble in force may contain the client address.
-        dynamic.admit(&ensemble.ensemble);
+        // The active ensemble may give this server a client address that its configuration lacks.
+        dynamic.update_client_ports(&ensemble.ensemble);
         let shared = Arc::clone(&self.shared);
         Some(MemberFiles {
             replacement: HistoryReplacement { shared },
@@ -679,7 +682,7 @@ impl Starter {
     fn spawn_storage(storage: &Arc<Storage>) -> io::Result<JoinHandle<()>> {
         let storage = Arc::clone(storage);
         spawn("storage", move || {
-            let _guard = PoisonGuard("storage");
+            let _guard = ExitOnPanic("storage");
             storage.run();
         })
     }
@@ -705,7 +708,7 @@ impl Starter {
             group_commit: AdaptiveGroupCommit::default(),
         };
         spawn("replica", move || {
-            let _guard = PoisonGuard("replica");
+            let _guard = ExitOnPanic("replica");
             replica_loop.run();
         })
     }

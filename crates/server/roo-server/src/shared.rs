@@ -1,17 +1,18 @@
-//! The data that the threads of a server share. A thread that needs only one part gets only that.
+//! The data that the threads of a server share. [`Shared`] combines these parts:
 //!
 //! - [`applied_state`][]: the state, and the order of locks
 //! - [`inbox`][]: messages for the replica thread
 //! - [`clients`][]: all connections, with their [`tenants`], [`throttle`] and [`recent_disconnects`]
 //! - [`io_handle`][]: what an I/O thread shares, with its [`sampler`]
 //! - [`local`][]: connections inside the process
-//! - [`peer_table`] and [`history_identity`]: what is known about the other servers
-//! - [`snapshot_publisher`], [`backup_state`] and [`scrub_state`]: the threads that use files
+//! - [`peer_table`] and [`cluster_id`]: what is known about the other servers
+//! - [`snapshot_publisher`], [`backup_state`] and [`scrub_state`]: coordination with the snapshot,
+//!   backup and scrub threads
 
 pub mod applied_state;
 pub mod backup_state;
 pub mod clients;
-pub mod history_identity;
+pub mod cluster_id;
 pub mod inbox;
 pub mod io_handle;
 pub mod local;
@@ -49,14 +50,14 @@ use roo_zab::PeerKind;
 use self::applied_state::AppliedState;
 use self::backup_state::BackupState;
 use self::clients::Clients;
-use self::history_identity::HistoryIdentity;
+use self::cluster_id::ClusterIdTracker;
 use self::inbox::Inbox;
 use self::peer_table::PeerTable;
 use self::scrub_state::ScrubState;
 use self::snapshot_publisher::SnapshotPublisher;
 
 pub struct Shared {
-    /// The configuration in force: reloading it can change a part.
+    /// The current configuration. Some settings can be reloaded while the server runs.
     pub config: Mutex<Arc<ServerConfig>>,
     pub disk: Arc<dyn Disk>,
     /// The directories for logs and snapshots.
@@ -75,10 +76,10 @@ pub struct Shared {
     pub has_secret_passwords: Arc<AtomicBool>,
     pub ensemble: EnsembleView,
     pub clients: Clients,
-    /// How clients log in; `None` without SASL.
+    /// Authenticates clients with SASL; `None` if that isn't configured.
     pub sasl: Option<Arc<SaslServer>>,
     /// Dropping this stops the thread that reloads the keytab.
-    pub key_tab: Option<Sender<()>>,
+    pub keytab: Option<Sender<()>>,
     pub inbox: Arc<Inbox>,
     pub memory: Memory,
     pub clock: Clock,
@@ -86,15 +87,15 @@ pub struct Shared {
     pub audit_log: Option<Arc<AuditLog>>,
     /// The continuous backup, if there is one.
     pub backup: Option<BackupState>,
-    /// `None` without a collector for them.
+    /// Traces of requests; `None` if no collector is configured.
     pub traces: Option<Traces>,
-    /// Where the program that writes the log puts warnings and errors for operators.
+    /// The recent warnings and errors in the server's log, for operators.
     pub problems: Arc<RecentProblems>,
     /// The web console, once `roo-http` has attached one.
     pub console: OnceLock<Weak<dyn ConsoleHooks>>,
 }
 
-/// What the server's threads do for the web console.
+/// Callbacks from the server's threads to the web console.
 pub trait ConsoleHooks: Send + Sync {
     /// Called at least once a second.
     fn tick(&self);
@@ -122,36 +123,38 @@ impl Shared {
 
 /// What this server knows about its ensemble.
 pub struct EnsembleView {
-    /// The identities of this server's history and of the others'.
-    pub history: HistoryIdentity,
+    /// The cluster ids of this server and of its peers.
+    pub cluster_id: ClusterIdTracker,
     /// Whether this server takes part in an ensemble.
     pub is_member: bool,
     /// The role of this server, and since when.
     pub role: Mutex<(Role, Time)>,
-    /// The ensemble in force; empty without one.
-    pub current: Mutex<Arc<Ensemble>>,
+    /// The active ensemble; empty on a standalone server.
+    pub active: Mutex<Arc<Ensemble>>,
     /// Whether a reconfiguration has removed this server since it started.
     pub was_removed: AtomicBool,
     pub peers: Mutex<PeerTable>,
-    /// What each of the other servers ran when this server last connected to it.
+    /// Whether each peer ran RooKeeper or Apache ZooKeeper when this server last connected to it.
     pub kinds: Mutex<BTreeMap<ServerId, PeerKind>>,
 }
 
 impl EnsembleView {
-    /// Makes `ensemble` the current configuration of the server `me`.
+    /// Makes `ensemble` the active one, and records whether it removes this server, `me`.
     pub fn activate(&self, ensemble: &Arc<Ensemble>, me: Option<ServerId>) {
         let has_me = |list: &Ensemble| me.is_some_and(|me| list.members.contains_key(&me));
-        let old = std::mem::replace(&mut *self.current.lock(), Arc::clone(ensemble));
+        let old = std::mem::replace(&mut *self.active.lock(), Arc::clone(ensemble));
         if has_me(ensemble) {
             self.was_removed.store(false, Ordering::Relaxed);
         } else if has_me(&old) && old.version != 0 {
-            // Version 0 is a local list, in which a server that waits to be added may name itself.
+            // An ensemble with version 0 only comes from the local configuration, where a server
+            // may list itself before it has been added. Its absence from the new one isn't a
+            // removal.
             self.was_removed.store(true, Ordering::Relaxed);
         }
     }
 
-    /// Whether writes of ClickHouse Keeper's clients reach a server that knows them. If that changes,
-    /// all connections are closed, because the role changes, too.
+    /// Whether the server that orders writes runs RooKeeper, and so supports ClickHouse Keeper's
+    /// extensions. This only changes with the role, which closes all connections.
     #[must_use]
     pub fn has_extensions(&self) -> bool {
         match self.role.lock().0 {

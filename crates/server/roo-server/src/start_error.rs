@@ -35,16 +35,16 @@ pub enum StartError {
     Keys(#[from] KeyError),
     /// The server's keytab for Kerberos is unusable.
     #[error("{0}")]
-    KeyTab(#[from] SystemError),
+    Keytab(#[from] SystemError),
     /// The operating system refuses to create a thread or an event queue.
     #[error("cannot create a thread or an event queue: {0}")]
     System(#[from] io::Error),
 }
 
 impl StartError {
-    /// The exit code that Apache gives to the same failure, except for damaged files: a restart
-    /// doesn't help against these, so supervisors should treat them like other problems with the
-    /// data directory.
+    /// The exit code that Apache ZooKeeper uses for the same failure. The exception is damaged
+    /// files, which get the code for problems with the data directory (3), because a restart won't
+    /// fix them.
     #[must_use]
     pub fn exit_code(&self) -> u8 {
         match self {
@@ -59,7 +59,7 @@ impl StartError {
             Self::Store(error @ StoreError::Io { .. }) if !advice(error).is_empty() => 3,
             Self::Store(StoreError::Io { .. })
             | Self::Listen(_)
-            | Self::KeyTab(_)
+            | Self::Keytab(_)
             | Self::System(_) => 1,
             Self::Secret(_) | Self::Audit(_) | Self::Keys(_) => 2,
             Self::Peers(_) => 14,

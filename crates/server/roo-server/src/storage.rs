@@ -1,13 +1,14 @@
-//! The server's files.
+//! Persistence: loads the state, and runs the threads that write, check and back up the log and
+//! snapshots.
 //!
 //! - [`loading`][]: loads the state
 //! - [`storage_thread`][]: writes the log, and [`overlap`] decides whether its syncs overlap
 //! - [`snapshot_thread`][]: writes snapshots
-//! - [`history_replacement`][]: truncates or replaces the history for a leader
+//! - [`history_replacement`][]: truncates or replaces the history when the leader requires it
 //! - [`ensemble_files`][]: the files that record the ensemble
 //! - [`clones`][]: keeps a copy of a data directory away from the original's ensemble
 //! - [`scrub_thread`][]: checks and repairs files
-//! - [`backup`][]: saves changes elsewhere
+//! - [`backup`][]: uploads changes to a directory or object storage
 //! - [`disk_space`][]: warns of full disks
 
 pub mod backup;
@@ -29,15 +30,16 @@ use roo_history::snapshot::LoadSettings;
 use roo_proto::acl::Id;
 use roo_state::rules::{ReadLimits, Rules};
 
-/// The memory for the history of changes in bytes, which is taken from the tree's share.
+/// The capacity of the change buffer, which holds recent changes. It's deducted from the memory
+/// available to the tree.
 #[must_use]
-pub fn history_bytes(config: &ServerConfig) -> usize {
-    let most = Memory::new(config.memory_limit_bytes).max_tree_bytes() / 15;
-    let most = usize::try_from(most).unwrap_or(usize::MAX);
-    config.change_history_bytes.min(most)
+pub fn change_buffer_bytes(config: &ServerConfig) -> usize {
+    let max_bytes = Memory::new(config.memory_limit_bytes).max_tree_bytes() / 15;
+    let max_bytes = usize::try_from(max_bytes).unwrap_or(usize::MAX);
+    config.change_history_bytes.min(max_bytes)
 }
 
-/// How this configuration loads the state from files.
+/// The settings for loading the state from files, derived from `config`.
 #[must_use]
 pub fn load_settings(config: &ServerConfig) -> LoadSettings {
     LoadSettings {
@@ -57,7 +59,7 @@ pub fn load_settings(config: &ServerConfig) -> LoadSettings {
                 max_response_bytes: config.multi_read_max_bytes,
                 max_examined: config.keeper_max_examined,
             },
-            history_bytes: history_bytes(config),
+            change_buffer_bytes: change_buffer_bytes(config),
         },
         hash_seed: random(),
         max_record: config.max_record_bytes(),

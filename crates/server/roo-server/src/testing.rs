@@ -1,4 +1,5 @@
-//! Servers inside the process of a test, also for other crates: their configuration and certificates.
+//! Test support for this crate and others: in-process servers, their configuration, and TLS
+//! certificates.
 #![allow(clippy::unwrap_used)]
 
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
@@ -17,10 +18,11 @@ use tempfile::TempDir;
 
 use crate::server::RunningServer;
 
-/// Any free port.
+/// A loopback address with port 0, for which the system picks a free port.
 pub const FREE: SocketAddr = SocketAddr::new(IpAddr::V4(Ipv4Addr::LOCALHOST), 0);
 
-/// A server with its files in `dir`, on a free port, that answers every four-letter word.
+/// The configuration of a server that has its files in `dir`, listens on a free port, and answers
+/// every four-letter word.
 pub fn local(dir: &Path) -> ServerConfig {
     show_log();
     ServerConfig {
@@ -30,7 +32,8 @@ pub fn local(dir: &Path) -> ServerConfig {
         io_threads: 1,
         pre_alloc_size: 0,
         four_letter_words: vec!["*".into()],
-        // Tests run as the server's user, but most of their clients stand for other users.
+        // Tests run as the same operating system user as the server, but most of their clients must
+        // not get that user's privileges.
         admin: AdminConfig {
             trusts_server_user: false,
             ..AdminConfig::default()
@@ -61,7 +64,7 @@ pub struct TestServer {
 }
 
 impl TestServer {
-    /// Starts a server with the configuration of [`local`], after `change`.
+    /// Starts a server with the configuration from [`local`], as modified by `change`.
     pub fn start(change: impl FnOnce(&mut ServerConfig)) -> Self {
         let dir = tempfile::tempdir().unwrap();
         let mut config = local(dir.path());
@@ -84,16 +87,18 @@ impl Deref for TestServer {
 }
 
 impl Drop for TestServer {
-    /// A server that can't write to its directory would end the process with all tests.
+    /// Stops the server before its directory is removed. Otherwise, a failed write would end the
+    /// whole test process.
     fn drop(&mut self) {
-        // After a failure, the server might never stop.
+        // If the test has panicked, stopping the server might hang.
         if let Some(running) = self.running.take_if(|_| !thread::panicking()) {
             running.stop();
         }
     }
 }
 
-/// An authority, and a directory with `trust.pem`, `server.pem` for localhost, and `alice.pem`.
+/// A test CA, and a directory with `trust.pem`, `server.pem` for localhost, and the client
+/// certificate `alice.pem`.
 pub struct Pki {
     /// The issuer of these certificates.
     pub authority: Authority,
@@ -114,7 +119,7 @@ impl Pki {
         pki
     }
 
-    /// The path of a file.
+    /// The path of the file `name` in the certificates' directory.
     pub fn path(&self, name: &str) -> PathBuf {
         self.dir.path().join(name)
     }
@@ -152,7 +157,7 @@ impl Pki {
     }
 }
 
-/// A period that began an hour ago.
+/// A validity period of `days` days for a certificate, which began an hour ago.
 #[allow(clippy::disallowed_methods)] // Certificates need the time.
 pub fn days(days: u32) -> Validity {
     Validity::days(SystemTime::now(), days)

@@ -2,8 +2,8 @@
 //! `AuditHelper`.
 //!
 //! Threads only add lines to a queue in memory, before the replies are sent. The [`writer`] thread
-//! moves them to the file, so nobody else waits for its disk. [`request`] turns answered requests into
-//! lines, and [`mod@line`] formats them.
+//! moves them to the file, so nobody else waits for its disk. [`request`] turns answered requests
+//! into lines, and [`mod@line`] formats them.
 
 pub mod line;
 pub mod request;
@@ -36,8 +36,8 @@ struct Queue {
     /// The writer has taken lines that aren't in the file yet.
     is_writing: bool,
     /// The writer waits to be woken.
-    sleeps: bool,
-    stops: bool,
+    is_writer_waiting: bool,
+    is_stopping: bool,
 }
 
 /// The part of the audit log that all threads share.
@@ -62,8 +62,8 @@ impl AuditLog {
                 lines: Lines::new(settings.format),
                 lost: 0,
                 is_writing: false,
-                sleeps: false,
-                stops: false,
+                is_writer_waiting: false,
+                is_stopping: false,
             }),
             settings,
             user,
@@ -74,10 +74,11 @@ impl AuditLog {
         }
     }
 
-    /// Adds lines to the queue, and returns how many didn't fit. If `has_happened` is set, the lines
-    /// are about changes that can no longer be refused.
+    /// Queues the records that `write` produces, and returns how many were dropped because the
+    /// queue was full. `has_happened` marks records about changes that can no longer be refused;
+    /// with `audit.onFailure=refuse`, they may exceed the normal limit.
     fn add(&self, has_happened: bool, write: impl FnOnce(&mut dyn FnMut(&Record<'_>))) -> usize {
-        let limit = if has_happened && self.refuses() {
+        let limit = if has_happened && self.refuses_writes_on_failure() {
             ACCEPTED_QUEUE_FACTOR * limits::AUDIT_QUEUE_BYTES
         } else {
             limits::AUDIT_QUEUE_BYTES
@@ -96,16 +97,16 @@ impl AuditLog {
         if queue.lines.text.len() >= limits::AUDIT_QUEUE_BYTES {
             self.is_stuck.store(true, Ordering::Relaxed);
         }
-        let sleeps = std::mem::take(&mut queue.sleeps);
+        let must_wake = std::mem::take(&mut queue.is_writer_waiting);
         drop(queue);
-        if sleeps {
+        if must_wake {
             self.arrived.notify_one();
         }
         lost
     }
 
     /// Adds a line about the server itself.
-    pub fn server(&self, operation: &str, result: Outcome) {
+    pub fn log_server_event(&self, operation: &str, result: Outcome) {
         let record = Record::new(&self.user, operation, result);
         self.add(true, |add| add(&record));
     }
@@ -118,21 +119,21 @@ impl AuditLog {
     }
 
     /// Adds a line about the server's own login as a Kerberos principal.
-    pub fn own_login(&self, principal: &str, operation: &str, result: Outcome) {
+    pub fn log_server_login(&self, principal: &str, operation: &str, result: Outcome) {
         let record = Record::new(principal, operation, result);
         self.add(true, |add| add(&record));
     }
 
-    /// Takes all lines for the writer. Waits for them for up to `timeout`, and a moment longer for
-    /// others that can be written together with them. Returns whether the server stops.
+    /// Moves all queued lines into `lines`. Waits up to `timeout` for the first line, and then
+    /// briefly for more, to write them as one batch. Returns whether the server is stopping.
     fn take(&self, timeout: Duration, lines: &mut Vec<u8>) -> bool {
         let mut queue = self.queue.lock();
-        if queue.lines.text.is_empty() && !queue.stops {
-            queue.sleeps = true;
+        if queue.lines.text.is_empty() && !queue.is_stopping {
+            queue.is_writer_waiting = true;
             self.arrived.wait_for(&mut queue, timeout);
-            queue.sleeps = false;
+            queue.is_writer_waiting = false;
         }
-        if !queue.lines.text.is_empty() && !queue.stops {
+        if !queue.lines.text.is_empty() && !queue.is_stopping {
             self.arrived.wait_for(&mut queue, AUDIT_BATCH_DELAY);
         }
         let lost = std::mem::take(&mut queue.lost);
@@ -146,20 +147,20 @@ impl AuditLog {
         }
         std::mem::swap(&mut queue.lines.text, lines);
         queue.is_writing = !lines.is_empty();
-        queue.stops
+        queue.is_stopping
     }
 
-    /// Waits before the next attempt to write. Returns whether the server stops.
-    fn rest(&self, time: Duration) -> bool {
+    /// Waits before the next attempt to write. Returns whether the server is stopping.
+    fn wait_before_retry(&self, time: Duration) -> bool {
         let mut queue = self.queue.lock();
-        if !queue.stops {
+        if !queue.is_stopping {
             self.arrived.wait_for(&mut queue, time);
         }
-        queue.stops
+        queue.is_stopping
     }
 
     /// Records whether the writer could write.
-    fn report(&self, is_writable: bool) {
+    fn record_write_result(&self, is_writable: bool) {
         let mut queue = self.queue.lock();
         queue.is_writing &= !is_writable;
         self.written.notify_all();
@@ -168,18 +169,18 @@ impl AuditLog {
             .store(!is_writable || is_full, Ordering::Relaxed);
     }
 
-    fn refuses(&self) -> bool {
+    fn refuses_writes_on_failure(&self) -> bool {
         self.settings.on_failure == OnFailure::Refuse
     }
 
     fn stop(&self) {
-        self.queue.lock().stops = true;
+        self.queue.lock().is_stopping = true;
         self.arrived.notify_one();
     }
 }
 
-/// How many times its limit the queue may reach with lines about requests that were accepted before
-/// it was full.
+/// The factor by which the queue may exceed its limit, to hold the lines of requests that were
+/// accepted before it became full.
 const ACCEPTED_QUEUE_FACTOR: usize = 4;
 
 const LINES_LOST: &str = "auditLinesLost";
@@ -199,7 +200,7 @@ impl Audit<'_> {
 
     /// Whether the outcome of this operation may need a line.
     #[must_use]
-    pub const fn follows(&self, op: i32) -> bool {
+    pub const fn is_audited(&self, op: i32) -> bool {
         if op_code::is_write(op) {
             op != op_code::CLOSE_SESSION
         } else {
@@ -209,8 +210,8 @@ impl Audit<'_> {
 
     /// Whether this operation must be refused, because its line couldn't be written.
     #[must_use]
-    pub fn refuses(&self, op: i32) -> bool {
-        self.log.refuses()
+    pub fn must_refuse(&self, op: i32) -> bool {
+        self.log.refuses_writes_on_failure()
             && self.log.is_stuck.load(Ordering::Relaxed)
             && op_code::is_write(op)
             && op != op_code::CLOSE_SESSION
@@ -232,7 +233,7 @@ impl Audit<'_> {
     /// Adds a line about a refused access that isn't a write: a failed authentication or handshake.
     /// `operation` is a word such as `authenticate`, and `reason` is for the operator. Does nothing
     /// unless `audit.denied` is set.
-    pub fn denied(&self, client: &Client<'_>, operation: &str, reason: &str) {
+    pub fn log_denied(&self, client: &Client<'_>, operation: &str, reason: &str) {
         if !self.log.settings.denied {
             return;
         }
@@ -246,7 +247,8 @@ impl Audit<'_> {
         self.add(false, |add| add(&record));
     }
 
-    /// Adds a line about a command for the server itself.
+    /// Adds a line about an admin command. Refused commands are only logged if `audit.denied` is
+    /// set.
     pub fn log_admin_command(&self, client: &Client<'_>, command: &str, result: Outcome) {
         let is_refused = result == Outcome::Failure;
         if is_refused && !self.log.settings.denied {
@@ -256,14 +258,14 @@ impl Audit<'_> {
         let record = Record {
             session: Some(client.session).filter(|session| *session != SessionId(0)),
             ip: Some(&ip),
-            reason: Some(line::beginning(command, limits::REASON_BYTES)),
+            reason: Some(line::truncate(command, limits::REASON_BYTES)),
             ..Record::new(&user, "administer", result)
         };
         self.add(!is_refused, |add| add(&record));
     }
 
     /// Adds the line about an ephemeral node that was deleted with its session.
-    pub fn ephemeral_deleted(&self, session: SessionId, path: &str) {
+    pub fn log_ephemeral_deleted(&self, session: SessionId, path: &str) {
         let record = Record {
             session: Some(session),
             znode: Some(path),

@@ -1,5 +1,6 @@
-//! Everything that the server counts and measures while it works: a row here declares both the
-//! field that the threads write and the metric that operators see.
+//! The server-wide counters and summaries. Each entry in `counters!` and `measured!` declares both
+//! a field that the threads update and the exported metric; its doc comment is the metric's help
+//! text.
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -10,12 +11,12 @@ use crate::stats::durations::RequestDurations;
 use crate::stats::histogram::Percentiles;
 use crate::stats::{Latency, Tally};
 
-/// Top-level nodes for which `mntr` shows how much was written below them.
-const METRIC_NAMESPACES: usize = 256;
+/// Maximum number of namespaces (top-level nodes) that get their own metric of bytes written.
+const MAX_NAMESPACES: usize = 256;
 
-/// Bytes in the name of such a node. Every answer with metrics contains the names several times.
-/// Longer ones count like those above [`METRIC_NAMESPACES`].
-const METRIC_NAMESPACE_BYTES: usize = 256;
+/// Maximum length of a namespace's name in bytes, since every export repeats it several times. A
+/// namespace with a longer name gets no metric.
+const MAX_NAMESPACE_BYTES: usize = 256;
 
 /// The type of a metric.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -55,13 +56,14 @@ pub struct Measurement {
 #[derive(Clone, Copy)]
 pub enum Field {
     Counter(fn(&Counters) -> &AtomicU64),
-    /// How often a limit was reached. These counters are the members of `roo_limit_reached`.
+    /// Counts how often a limit was reached. Exported as one series of `roo_limit_reached`.
     Limit(fn(&Counters) -> &AtomicU64),
     Summary(fn(&ServerStats) -> &Percentiles),
 }
 
-/// A counter's row. `own` counters get the prefix `roo_`, and so do the limits, which share a
-/// metric.
+/// Builds the [`Measurement`] for an entry of `counters!`. Its keyword is `counter` or `gauge` for
+/// a metric of Apache ZooKeeper, `own` for a RooKeeper metric with the prefix `roo_`, or `limit`
+/// for a series of `roo_limit_reached`.
 macro_rules! counter_row {
     (counter $name:ident $help:expr) => {
         Measurement {
@@ -71,7 +73,7 @@ macro_rules! counter_row {
             field: Field::Counter(|counters| &counters.$name),
         }
     };
-    // Apache's server counts these but calls them gauges.
+    // A counter that Apache ZooKeeper exports as a gauge.
     (gauge $name:ident $help:expr) => {
         Measurement {
             kind: Kind::Gauge,
@@ -100,7 +102,7 @@ macro_rules! counters {
             $($(#[doc = $help])+ pub $name: AtomicU64,)*
         }
 
-        /// A row for each of them.
+        /// The metric for each field of [`Counters`].
         pub const COUNTERS: &[Measurement] =
             &[$(counter_row!($kind $name concat!($($help),+).trim_ascii()),)*];
     };
@@ -279,7 +281,7 @@ macro_rules! measured {
         $(#[$about:meta])* pub struct $owner:ident {
             $($(#[$doc:meta])* pub $other:ident: $type:ty,)*
         }
-        $($(#[doc = $help:literal])+ $kind:ident $name:ident = $shown:literal,)*
+        $($(#[doc = $help:literal])+ $kind:ident $name:ident = $metric:literal,)*
     ) => {
         $(#[$about])*
         pub struct $owner {
@@ -287,9 +289,9 @@ macro_rules! measured {
             $($(#[doc = $help])+ pub $name: Percentiles,)*
         }
 
-        /// A row for each summary.
+        /// The metric for each summary in [`ServerStats`].
         pub const SUMMARIES: &[Measurement] = &[$(Measurement {
-            name: $shown,
+            name: $metric,
             kind: Kind::$kind,
             help: concat!($($help),+).trim_ascii(),
             field: Field::Summary(|stats| &stats.$name),
@@ -410,12 +412,11 @@ impl ServerStats {
     }
 
     /// Records the sizes of paths and data written in a namespace.
-    pub fn wrote(&self, namespace: &str, sizes: &Tally) {
+    pub fn record_namespace_writes(&self, namespace: &str, sizes: &Tally) {
         let mut namespaces = self.write_per_namespace.lock();
         if let Some(written) = namespaces.get(namespace) {
             written.merge(sizes);
-        } else if namespaces.len() < METRIC_NAMESPACES && namespace.len() <= METRIC_NAMESPACE_BYTES
-        {
+        } else if namespaces.len() < MAX_NAMESPACES && namespace.len() <= MAX_NAMESPACE_BYTES {
             let written = Latency::default();
             written.merge(sizes);
             namespaces.insert(namespace.to_owned(), written);

@@ -1,5 +1,5 @@
-//! What a server knows about its disk without waiting for it. Operators need answers most when the
-//! disk hangs, so threads that answer them use this instead of the disk.
+//! Detects a stalled disk, and caches disk usage. Status and admin commands must still answer when
+//! the disk hangs, so they read these values instead of accessing the disk.
 
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
@@ -11,17 +11,17 @@ use roo_store::disk::Space;
 /// How long a disk operation must take before the disk is reported as stalled.
 const DISK_STALL: Duration = Duration::from_secs(1);
 
-/// How long a caller waits for current facts.
+/// How long [`DiskUsageCache::get`] waits for fresh values.
 const DISK_TIMEOUT: Duration = Duration::from_millis(100);
 
 const IDLE: u64 = u64::MAX;
 
-/// Measures the disk operation that the log is waiting for. Only the thread that holds the store may
-/// start and stop it.
+/// Times the disk operation that the transaction log is waiting for. Only the thread that has
+/// exclusive access to the store may start and stop the timer.
 #[derive(Debug)]
 pub struct SyncTimer {
     clock: Clock,
-    /// In the unit of [`Clock::now_us`], or [`IDLE`].
+    /// When the current operation began, by [`Clock::now_us`], or [`IDLE`] if there is none.
     began_us: AtomicU64,
 }
 
@@ -42,17 +42,18 @@ impl SyncTimer {
         result
     }
 
-    /// No operation is in progress any more.
+    /// Records that no operation is in progress.
     pub fn stop(&self) {
         self.began_us.store(IDLE, Ordering::Relaxed);
     }
 
-    /// An operation begins, or the disk has completed one of several.
+    /// Restarts the timer, when an operation begins or one of several has completed.
     pub fn restart(&self) {
         self.began_us.store(self.clock.now_us(), Ordering::Relaxed);
     }
 
-    /// Within [`Self::measure`]: leaves out `work` that depends on the network or the CPU.
+    /// Runs `work` with the timer stopped, then restarts it. For use within [`Self::measure`],
+    /// around work that waits for the network or the CPU and not for the disk.
     pub fn exclude<T>(&self, work: impl FnOnce() -> T) -> T {
         self.began_us.store(IDLE, Ordering::Relaxed);
         let result = work();
@@ -67,21 +68,22 @@ impl SyncTimer {
         Duration::from_micros(now_us.saturating_sub(self.began_us.load(Ordering::Relaxed)))
     }
 
-    /// That age, if the disk counts as stalled.
+    /// How long the current operation has been running, if that's long enough to count as a stall.
     #[must_use]
     pub fn stalled_for(&self) -> Option<Duration> {
         Some(self.age()).filter(|age| *age >= DISK_STALL)
     }
 }
 
-/// What only the file system knows about the disks.
+/// Disk space and leftover directories, as read from the file system.
 #[derive(Clone, Debug, Default)]
 pub struct DiskUsage {
     pub log_space: Option<Space>,
     pub snapshot_space: Option<Space>,
-    /// The directories to which files have been moved since damage was last found.
+    /// The directories into which old data files have been moved since corruption was last
+    /// detected.
     pub old_files: Vec<String>,
-    /// The directories with acknowledged writes that the ensemble has lost.
+    /// The directories that preserve acknowledged writes which the ensemble no longer has.
     pub lost_files: Vec<String>,
 }
 
@@ -94,15 +96,17 @@ pub struct DiskUsageCache {
 
 #[derive(Debug, Default)]
 struct CacheState {
-    facts: DiskUsage,
-    /// The number of the last request, and of the last one that was answered.
+    usage: DiskUsage,
+    /// The sequence number of the latest refresh request.
     requested: u64,
+    /// The sequence number of the latest request that has been served.
     answered: u64,
     is_closed: bool,
 }
 
 impl DiskUsageCache {
-    /// The current facts, or the last known ones if the disk doesn't respond soon.
+    /// Requests a refresh and returns its result, or the cached usage if the disk doesn't respond
+    /// soon.
     pub fn get(&self) -> DiskUsage {
         let mut state = self.state.lock();
         state.requested += 1;
@@ -111,20 +115,20 @@ impl DiskUsageCache {
         let is_pending = |state: &mut CacheState| state.answered < request;
         self.changed
             .wait_while_for(&mut state, is_pending, DISK_TIMEOUT);
-        state.facts.clone()
+        state.usage.clone()
     }
 
-    /// Waits for a request or for `timeout`, and then updates the facts. Returns false once the cache
-    /// is closed.
+    /// Waits for a request or for `timeout`, and then updates the cache by calling `read`. Returns
+    /// false once the cache is closed.
     pub fn refresh(&self, timeout: Duration, read: impl FnOnce() -> DiskUsage) -> bool {
         let mut state = self.state.lock();
         let is_idle = |it: &mut CacheState| it.answered == it.requested && !it.is_closed;
         self.changed.wait_while_for(&mut state, is_idle, timeout);
         let request = state.requested;
         drop(state);
-        let facts = read();
+        let usage = read();
         let mut state = self.state.lock();
-        (state.facts, state.answered) = (facts, request);
+        (state.usage, state.answered) = (usage, request);
         self.changed.notify_all();
         !state.is_closed
     }
@@ -156,14 +160,14 @@ mod tests {
     #[test]
     fn callers_get_the_last_facts_while_the_disk_hangs() {
         let cache = DiskUsageCache::default();
-        let facts = |name: &str| DiskUsage {
+        let usage = |name: &str| DiskUsage {
             old_files: vec![name.to_owned()],
             ..DiskUsage::default()
         };
-        cache.refresh(Duration::ZERO, || facts("old"));
+        cache.refresh(Duration::ZERO, || usage("old"));
         cache.refresh(Duration::ZERO, || {
             assert_eq!(cache.get().old_files, ["old"]);
-            facts("new")
+            usage("new")
         });
         assert_eq!(cache.get().old_files, ["new"]);
     }

@@ -1,4 +1,5 @@
-//! What a server records about its work. `roo-server` exports it.
+//! A server's metrics, audit log and traces. This crate records them; `roo-server` exports the
+//! metrics.
 //!
 //! - [`stats`][]: sums, histograms, and the statistics of a connection
 //! - [`counters`][]: everything that the whole server counts and measures

@@ -1,5 +1,5 @@
-//! The latest warnings and errors in the server's log, for `roo doctor`. The program that writes the
-//! log adds them, already without control characters.
+//! A ring buffer of the latest warnings and errors in the server's log, for `roo doctor`. The
+//! logger adds them, and is responsible for keeping control characters out of them.
 
 use std::collections::VecDeque;
 
@@ -13,11 +13,11 @@ pub struct RecentProblems(Mutex<VecDeque<Problem>>);
 impl RecentProblems {
     /// Adds a line, and forgets the oldest one if there are too many.
     pub fn add(&self, problem: Problem) {
-        let mut kept = self.0.lock();
-        if kept.len() == limits::RECENT_PROBLEMS {
-            kept.pop_front();
+        let mut problems = self.0.lock();
+        if problems.len() == limits::RECENT_PROBLEMS {
+            problems.pop_front();
         }
-        kept.push_back(problem);
+        problems.push_back(problem);
     }
 
     /// All lines, oldest first.

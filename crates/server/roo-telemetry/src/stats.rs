@@ -1,6 +1,6 @@
-//! What statistics are made of, and those of each connection. They are plain atomics, which the
-//! working threads write and only operators' questions read. [`crate::counters`] has those of
-//! the whole server.
+//! Building blocks for statistics, and the statistics of a client connection. They are plain
+//! atomics, updated by the serving threads and read by admin commands and metrics. The server-wide
+//! statistics are in [`crate::counters`].
 
 pub mod durations;
 pub mod histogram;
@@ -11,7 +11,8 @@ use std::time::Duration;
 
 use roo_proto::ids::Time;
 
-/// Latencies in ms. Java: `AvgMinMaxCounter`.
+/// The count, sum, minimum and maximum of a series of values: usually latencies in ms, but also
+/// sizes in bytes. Java: `AvgMinMaxCounter`.
 #[derive(Debug)]
 pub struct Latency {
     total: AtomicU64,
@@ -104,7 +105,7 @@ impl Latency {
         self.tally().mean()
     }
 
-    /// All values so far, without the last.
+    /// A copy of the current totals. Its `last` is 0, because the latest value isn't tracked here.
     #[must_use]
     pub fn tally(&self) -> Tally {
         Tally {
@@ -117,8 +118,8 @@ impl Latency {
     }
 }
 
-/// Several values, for example those that one thread collects before it adds them to a shared
-/// [`Latency`].
+/// The non-atomic counterpart of [`Latency`], plus the latest value. A thread collects values in
+/// it, and merges them into a shared [`Latency`] at once.
 #[derive(Clone, Copy, Debug)]
 pub struct Tally {
     pub total: u64,
@@ -163,11 +164,12 @@ impl Tally {
 
     /// The smallest value, or 0 if there is none.
     #[must_use]
-    pub const fn least(&self) -> u64 {
+    pub const fn min_or_zero(&self) -> u64 {
         if self.count == 0 { 0 } else { self.min }
     }
 }
 
+/// The statistics of one client connection.
 #[derive(Debug)]
 pub struct ConnectionStats {
     pub peer: SocketAddr,
@@ -177,11 +179,13 @@ pub struct ConnectionStats {
     pub received: AtomicU64,
     pub sent: AtomicU64,
     pub outstanding: AtomicI32,
-    /// -1 before a request and after `crst`.
+    /// The xid of the last answered request; -1 before the first one and after a reset.
     pub last_cxid: AtomicI32,
     pub last_zxid: AtomicI64,
     pub last_op: AtomicI32,
+    /// When the last reply was sent, in ms of the monotonic clock.
     pub last_response: AtomicU64,
+    /// The latency of the last request, in ms.
     pub last_latency: AtomicU64,
     pub latency: Latency,
     /// Whether the server reads from the connection. Java: the selector's interest set.
@@ -190,7 +194,7 @@ pub struct ConnectionStats {
     pub is_secure: AtomicBool,
 }
 
-/// An operation shown as `NA`: no request yet, or a refused write.
+/// The value of `last_op` before the first request or after a refused write. Displayed as `NA`.
 pub const NO_OP: i32 = -1;
 
 impl ConnectionStats {
@@ -218,7 +222,7 @@ impl ConnectionStats {
 
     /// Records a reply that is about to be sent.
     #[inline]
-    pub fn replied(&self, op: i32, cxid: i32, zxid: i64, now: Time, latency_ms: u64) {
+    pub fn record_reply(&self, op: i32, cxid: i32, zxid: i64, now: Time, latency_ms: u64) {
         self.last_op.store(op, Ordering::Relaxed);
         self.last_cxid.store(cxid, Ordering::Relaxed);
         self.last_zxid.store(zxid, Ordering::Relaxed);
@@ -227,7 +231,7 @@ impl ConnectionStats {
         self.latency.add(latency_ms);
     }
 
-    /// Resets the statistics, for the word `crst`.
+    /// Resets the statistics, for the four-letter command `crst`.
     pub fn reset(&self) {
         self.received.store(0, Ordering::Relaxed);
         self.sent.store(0, Ordering::Relaxed);
@@ -243,6 +247,6 @@ impl ConnectionStats {
 /// A duration in ms, for statistics.
 #[must_use]
 #[inline]
-pub fn in_ms(took: Duration) -> u64 {
-    u64::try_from(took.as_millis()).unwrap_or(u64::MAX)
+pub fn in_ms(duration: Duration) -> u64 {
+    u64::try_from(duration.as_millis()).unwrap_or(u64::MAX)
 }

@@ -1,7 +1,7 @@
 //! OpenTelemetry traces of writes: how long each step took.
 //!
-//! A few writes at a time are followed through the threads of the server. Without any, each step
-//! only checks a counter; without a collector in the configuration, not even that.
+//! A sample of the writes is traced through the threads of the server. While no write is being
+//! traced, each step costs one atomic load. Without a configured collector, tracing is off.
 
 use std::io;
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
@@ -16,13 +16,13 @@ use roo_proto::ids::{SessionId, Zxid};
 use roo_proto::jute::Reader;
 use roo_proto::op_code;
 
-/// Writes that are followed for a trace at the same time, and finished traces that wait to be sent.
-const TRACES: usize = 64;
+/// Maximum number of traces in progress, and also of finished traces that wait to be exported.
+const MAX_TRACES: usize = 64;
 
 #[cfg(feature = "otlp")]
 mod otlp;
 
-/// Without the feature, there is no exporter.
+/// A stub for builds without the feature `otlp`: creating the exporter fails.
 #[cfg(not(feature = "otlp"))]
 mod otlp {
     use std::io;
@@ -59,26 +59,27 @@ pub enum Step {
     Reply,
 }
 
-/// A write that is being followed.
+/// The trace of one write.
 #[derive(Clone, Debug)]
 #[cfg_attr(not(feature = "otlp"), expect(dead_code))]
 struct Trace {
     session: SessionId,
     xid: i32,
     op: i32,
-    /// In the unit of `Clock::now_us`, like the other times.
-    began: u64,
+    /// When the trace began, by `Clock::now_us`.
+    start_us: u64,
     /// Known once the write is a transaction.
     zxid: Option<Zxid>,
-    ended: Vec<(Step, u64)>,
+    /// The completed steps, each with its end time by `Clock::now_us`.
+    step_ends: Vec<(Step, u64)>,
 }
 
-/// The writes that are being followed.
+/// Samples writes, and holds the traces in progress.
 #[derive(Debug)]
 pub struct Traces {
     clock: Clock,
-    /// Every n-th write is followed.
-    every: u64,
+    /// One of this many writes is traced.
+    sample_interval: u64,
     writes: AtomicU64,
     /// The length of `current`.
     active: AtomicUsize,
@@ -106,12 +107,12 @@ impl Traces {
     }
 
     fn new(ratio: f64, clock: Clock) -> (Self, Receiver<Trace>) {
-        let (done, finished) = mpsc::sync_channel(TRACES);
+        let (done, finished) = mpsc::sync_channel(MAX_TRACES);
         #[allow(clippy::cast_possible_truncation, clippy::cast_sign_loss)] // It's at least 1.
-        let every = (1.0 / ratio).round().max(1.0) as u64;
+        let sample_interval = (1.0 / ratio).round().max(1.0) as u64;
         let traces = Self {
             clock,
-            every,
+            sample_interval,
             writes: AtomicU64::new(0),
             active: AtomicUsize::new(0),
             current: Mutex::default(),
@@ -121,45 +122,46 @@ impl Traces {
         (traces, finished)
     }
 
-    /// Begins to follow a write, if it's its turn.
+    /// Starts a trace for a request, if it's a write and is sampled.
     pub fn begin(&self, session: SessionId, xid: i32, op: i32) {
         if !op_code::is_write(op) {
             return;
         }
         let number = self.writes.fetch_add(1, Ordering::Relaxed);
-        if !number.is_multiple_of(self.every) {
+        if !number.is_multiple_of(self.sample_interval) {
             return;
         }
         let mut current = self.current.lock();
-        if current.len() >= TRACES {
-            // Its client is gone.
+        if current.len() >= MAX_TRACES {
+            // Evict the oldest trace: it may never finish if its client has disconnected.
             current.remove(0);
         }
         current.push(Trace {
             session,
             xid,
             op,
-            began: self.clock.now_us(),
+            start_us: self.clock.now_us(),
             zxid: None,
-            ended: Vec::new(),
+            step_ends: Vec::new(),
         });
         self.active.store(current.len(), Ordering::Relaxed);
     }
 
-    /// Notes the end of a step, if this write is followed.
+    /// Records the end of a step, if this write is being traced.
     pub fn end(&self, step: Step, session: SessionId, xid: i32) {
-        self.with(|trace| {
+        self.for_each_active(|trace| {
             if (trace.session, trace.xid) == (session, xid) {
-                trace.ended.push((step, self.clock.now_us()));
+                trace.step_ends.push((step, self.clock.now_us()));
             }
         });
     }
 
-    /// Notes that a write has become the transaction in this record of the log.
-    pub fn is_transaction(&self, zxid: Zxid, record: &[u8]) {
+    /// Assigns `zxid` to the trace, if any, whose session and xid match the transaction in
+    /// `record`.
+    pub fn on_transaction(&self, zxid: Zxid, record: &[u8]) {
         let mut header = Reader::new(record);
         let (session, xid) = (header.i64(), header.i32());
-        self.with(|trace| {
+        self.for_each_active(|trace| {
             if (Ok(trace.session.0), Ok(trace.xid)) == (session, xid) {
                 trace.zxid = Some(zxid);
             }
@@ -167,11 +169,11 @@ impl Traces {
     }
 
     /// Notes that all transactions up to `upto` are on this server's disk.
-    pub fn is_durable(&self, upto: Zxid) {
-        self.with(|trace| {
-            let is_logged = trace.ended.iter().any(|(step, _)| *step == Step::Log);
+    pub fn on_durable(&self, upto: Zxid) {
+        self.for_each_active(|trace| {
+            let is_logged = trace.step_ends.iter().any(|(step, _)| *step == Step::Log);
             if !is_logged && trace.zxid.is_some_and(|zxid| zxid <= upto) {
-                trace.ended.push((Step::Log, self.clock.now_us()));
+                trace.step_ends.push((Step::Log, self.clock.now_us()));
             }
         });
     }
@@ -182,16 +184,16 @@ impl Traces {
             return;
         }
         let mut current = self.current.lock();
-        let is_it = |trace: &Trace| (trace.session, trace.xid) == (session, xid);
-        let Some(at) = current.iter().position(is_it) else {
+        let is_match = |trace: &Trace| (trace.session, trace.xid) == (session, xid);
+        let Some(at) = current.iter().position(is_match) else {
             return;
         };
         let mut trace = current.remove(at);
         self.active.store(current.len(), Ordering::Relaxed);
         drop(current);
-        trace.ended.push((Step::Reply, self.clock.now_us()));
+        trace.step_ends.push((Step::Reply, self.clock.now_us()));
         if let Some(done) = &*self.done.lock() {
-            // A slow collector loses traces, but delays nobody.
+            // If the exporter's queue is full, drop the trace rather than block.
             let _ = done.try_send(trace);
         }
     }
@@ -206,9 +208,9 @@ impl Traces {
         }
     }
 
-    fn with(&self, note: impl FnMut(&mut Trace)) {
+    fn for_each_active(&self, update: impl FnMut(&mut Trace)) {
         if self.active.load(Ordering::Relaxed) > 0 {
-            self.current.lock().iter_mut().for_each(note);
+            self.current.lock().iter_mut().for_each(update);
         }
     }
 }
@@ -228,9 +230,9 @@ mod tests {
             traces.end(Step::Prepare, session, xid);
             let zxid = Zxid(i64::from(xid));
             let record = [&session.0.to_be_bytes()[..], &xid.to_be_bytes()].concat();
-            traces.is_transaction(zxid, &record);
-            traces.is_durable(zxid);
-            traces.is_durable(zxid);
+            traces.on_transaction(zxid, &record);
+            traces.on_durable(zxid);
+            traces.on_durable(zxid);
             traces.end(Step::Commit, session, xid);
             traces.finish(session, xid);
         }
@@ -239,7 +241,7 @@ mod tests {
         let xids: Vec<i32> = traced.iter().map(|trace| trace.xid).collect();
         assert_eq!(xids, [1, 3], "every second write");
         for trace in traced {
-            let steps: Vec<Step> = trace.ended.iter().map(|(step, _)| *step).collect();
+            let steps: Vec<Step> = trace.step_ends.iter().map(|(step, _)| *step).collect();
             let all = [
                 Step::Queue,
                 Step::Prepare,
@@ -257,6 +259,6 @@ mod tests {
         for xid in 0..1000 {
             traces.begin(SessionId(1), xid, op_code::CREATE);
         }
-        assert_eq!(traces.current.lock().len(), TRACES);
+        assert_eq!(traces.current.lock().len(), MAX_TRACES);
     }
 }

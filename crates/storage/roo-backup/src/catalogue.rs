@@ -1,4 +1,5 @@
-//! What a backup contains.
+//! The catalogue of a backup: its snapshots and log segments, grouped by cluster id into
+//! *histories*, and the ranges of time that can be restored from them.
 
 use roo_proto::ids::{WallTime, Zxid};
 
@@ -9,14 +10,14 @@ use crate::object::{Segment, Snapshot};
 pub struct Catalogue {
     /// Where the backup is, for messages.
     pub url: String,
-    /// By number. A restored ensemble begins another history.
+    /// Sorted by cluster id. A restored ensemble gets a new cluster id, and so a new history.
     pub histories: Vec<History>,
 }
 
-/// The objects of one history.
+/// The snapshots and log segments that were saved under one cluster id.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct History {
-    /// The number in `roo.identity`.
+    /// The cluster id, as in `roo.identity`.
     pub id: u64,
     /// Sorted by zxid.
     pub snapshots: Vec<Snapshot>,
@@ -24,12 +25,12 @@ pub struct History {
     pub segments: Vec<Segment>,
 }
 
-/// A state of the tree.
+/// A point in a history, identified by the last change before it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Point {
-    /// The last change in it.
+    /// The zxid of the change.
     pub zxid: Zxid,
-    /// When that was made.
+    /// The time of the change.
     pub time: WallTime,
 }
 
@@ -37,8 +38,8 @@ pub struct Point {
 /// only a snapshot.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Span {
-    /// The history's number.
-    pub history: u64,
+    /// The cluster id.
+    pub cluster_id: u64,
     pub from: Point,
     pub to: Point,
 }
@@ -46,8 +47,8 @@ pub struct Span {
 /// A snapshot, and the segments and later snapshots that follow it without a gap.
 #[derive(Clone, Debug)]
 pub(crate) struct Chain<'a> {
-    pub(crate) history: u64,
-    /// At least one, by zxid.
+    pub(crate) cluster_id: u64,
+    /// Sorted by zxid; never empty.
     pub(crate) snapshots: Vec<&'a Snapshot>,
     pub(crate) segments: Vec<&'a Segment>,
 }
@@ -80,7 +81,7 @@ impl Chain<'_> {
         let times = self.snapshots.iter().map(|snapshot| snapshot.time);
         let times = times.chain(self.segments.iter().map(|segment| segment.latest));
         Span {
-            history: self.history,
+            cluster_id: self.cluster_id,
             from: Point {
                 zxid: first.map(|snapshot| snapshot.zxid).unwrap_or_default(),
                 time: first.map(|snapshot| snapshot.time).unwrap_or_default(),
@@ -114,7 +115,7 @@ impl History {
             match chains.last_mut() {
                 Some(chain) if snapshot.zxid <= chain.end() => chain.snapshots.push(snapshot),
                 _ => chains.push(Chain {
-                    history: self.id,
+                    cluster_id: self.id,
                     snapshots: vec![snapshot],
                     segments: Vec::new(),
                 }),
@@ -123,7 +124,7 @@ impl History {
                 continue;
             };
             loop {
-                // Of the segments that overlap or follow the chain, take the one that leads furthest.
+                // Of the segments that overlap or follow the chain, take the one that ends last.
                 let end = chain.end();
                 let mut best: Option<&Segment> = None;
                 while let Some(next) = segments.next_if(|next| next.after <= end) {
@@ -138,7 +139,7 @@ impl History {
         chains
     }
 
-    /// Up to where the newest chain leads; `None` without a snapshot.
+    /// The last zxid that can be restored; `None` without a snapshot.
     #[must_use]
     pub fn end(&self) -> Option<Zxid> {
         self.chains().last().map(Chain::end)
@@ -176,16 +177,16 @@ impl Catalogue {
         self.chains().map(|chain| chain.span()).collect()
     }
 
-    /// The same backup with only one of its histories.
+    /// Keeps only the history with the given cluster id.
     #[must_use]
-    pub fn only(mut self, history: u64) -> Self {
-        self.histories.retain(|it| it.id == history);
+    pub fn filter_by_cluster(mut self, cluster_id: u64) -> Self {
+        self.histories.retain(|it| it.id == cluster_id);
         self
     }
 
-    /// The same backup with only the histories whose numbers begin with these digits.
+    /// Keeps only the histories whose cluster ids begin with the hexadecimal `digits`.
     #[must_use]
-    pub fn beginning_with(mut self, digits: &str) -> Self {
+    pub fn filter_by_id_prefix(mut self, digits: &str) -> Self {
         let digits = digits.to_ascii_lowercase();
         let is_wanted = |it: &History| format!("{:016x}", it.id).starts_with(&digits);
         self.histories.retain(is_wanted);

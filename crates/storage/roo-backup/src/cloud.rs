@@ -10,13 +10,16 @@ use object_store::{ObjectStore, RetryConfig};
 
 use crate::location::{Cloud, Credentials};
 
-/// How long one request may take. Slow links need a while for a part.
+/// The timeout of one request. It's long because a part of a large object takes a while on a slow
+/// link.
 const TIMEOUT: &str = "120s";
-/// How long a failed request is repeated. Servers try again anyway.
-const RETRY: Duration = Duration::from_secs(30);
+/// How long a failed request is retried. It can be short, because servers retry the whole upload
+/// later.
+const RETRY_TIMEOUT: Duration = Duration::from_secs(30);
 const RETRIES: usize = 4;
 
-/// Connects to a cloud. Variables that it doesn't know are ignored.
+/// Creates a client for a bucket. Variables in `credentials` that the provider doesn't use are
+/// ignored.
 pub(crate) fn connect(
     cloud: Cloud,
     bucket: &str,
@@ -24,14 +27,14 @@ pub(crate) fn connect(
 ) -> object_store::Result<Arc<dyn ObjectStore>> {
     let retry = RetryConfig {
         max_retries: RETRIES,
-        retry_timeout: RETRY,
+        retry_timeout: RETRY_TIMEOUT,
         ..RetryConfig::default()
     };
     /// The three builders have the same methods but no common trait.
     macro_rules! build {
-        ($builder:ty, $more:expr) => {{
+        ($builder:ty, $extra_options:expr) => {{
             let options = [("timeout".to_owned(), TIMEOUT)].into_iter();
-            let options = options.chain($more).chain(credentials.options());
+            let options = options.chain($extra_options).chain(credentials.options());
             let builder = <$builder>::new().with_url(bucket).with_retry(retry);
             let with = |builder: $builder, (name, value): (String, &str)| match name.parse() {
                 Ok(key) => builder.with_config(key, value),
@@ -45,7 +48,7 @@ pub(crate) fn connect(
             let endpoint = credentials.get("AWS_ENDPOINT_URL_S3");
             let endpoint = endpoint.or_else(|| credentials.get("AWS_ENDPOINT_URL"));
             let endpoint = endpoint.or_else(|| credentials.get("AWS_ENDPOINT"));
-            // An operator who writes http:// wants it.
+            // Allow unencrypted HTTP if the operator has configured an http:// endpoint.
             let is_plain = endpoint.is_some_and(|endpoint| endpoint.starts_with("http://"));
             let allow = is_plain.then(|| ("aws_allow_http".to_owned(), "true"));
             let endpoint = endpoint.map(|endpoint| ("aws_endpoint".to_owned(), endpoint));

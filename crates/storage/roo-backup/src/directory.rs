@@ -13,13 +13,14 @@ use roo_store::log::append_file::AppendFile;
 
 use crate::error::BackupError;
 
-/// Shows that a directory holds a backup. Without its disk, an empty directory or none is left.
-pub const MARK: &str = "rookeeper-backup";
-const MARK_TEXT: &str = "Servers save their changes here only while this file exists: without it, \
+/// The file that marks a directory as a backup. If it's missing, the backup's disk may not be
+/// mounted.
+pub const MARKER_FILE: &str = "rookeeper-backup";
+const MARKER_TEXT: &str = "Servers save their changes here only while this file exists: without it, \
                          the disk with the backup may not be mounted.\n";
 
 /// How much is written at a time, in bytes.
-const PIECE: usize = 256 << 10;
+const MAX_WRITE_BYTES: usize = 256 << 10;
 
 /// A directory with a backup.
 #[derive(Clone, Debug)]
@@ -32,20 +33,20 @@ impl Directory {
         Self { root: root.into() }
     }
 
-    /// Creates the directory and its mark, if they don't exist.
-    pub(crate) fn mark(&self) -> Result<(), BackupError> {
+    /// Creates the directory and its marker file, if they don't exist.
+    pub(crate) fn create_with_marker(&self) -> Result<(), BackupError> {
         OsDisk.create_dir_all(&self.root).at("create", &self.root)?;
-        match self.require_mark() {
+        match self.require_marker() {
             Err(BackupError::Disappeared { .. }) => {
-                self.put(MARK, [Ok(MARK_TEXT.into())].into_iter())
+                self.put(MARKER_FILE, [Ok(MARKER_TEXT.into())].into_iter())
             }
             outcome => outcome,
         }
     }
 
-    /// Refuses a directory without the mark.
-    pub(crate) fn require_mark(&self) -> Result<(), BackupError> {
-        let mark = self.root.join(MARK);
+    /// Returns an error if the marker file is missing.
+    pub(crate) fn require_marker(&self) -> Result<(), BackupError> {
+        let mark = self.root.join(MARKER_FILE);
         match OsDisk.open(&mark, OpenMode::Read) {
             Err(error) if error.kind() == io::ErrorKind::NotFound => {
                 Err(BackupError::Disappeared {
@@ -57,8 +58,8 @@ impl Directory {
         }
     }
 
-    /// Writes a file with this content, which appears complete or not at all. Creates directories
-    /// for it, but not the whole backup.
+    /// Atomically writes the file `name` from the chunks in `content`. Creates missing
+    /// subdirectories, but never the backup's root directory.
     pub(crate) fn put(
         &self,
         name: &str,
@@ -66,8 +67,8 @@ impl Directory {
     ) -> Result<(), BackupError> {
         let path = self.root.join(name);
         let dir = path.parent().unwrap_or(&self.root);
-        self.create_below(dir)?;
-        // `object_store` ignores such names.
+        self.create_subdirs(dir)?;
+        // `object_store` omits names that end in `#` and a number from its listings.
         let random = RandomState::new().hash_one(name);
         let temporary = PathBuf::from(format!("{}#{random}", path.display()));
         let written = write(&temporary, content).and_then(|()| {
@@ -81,18 +82,18 @@ impl Directory {
         written
     }
 
-    /// Creates a directory in the backup, and those between.
-    fn create_below(&self, dir: &Path) -> Result<(), StoreError> {
-        let below = dir.ancestors().take_while(|above| *above != self.root);
-        let mut below: Vec<&Path> = below.collect();
-        below.reverse();
-        for dir in below {
+    /// Creates `dir` and its missing ancestors below the backup's root.
+    fn create_subdirs(&self, dir: &Path) -> Result<(), StoreError> {
+        let subdirs = dir.ancestors().take_while(|parent| *parent != self.root);
+        let mut subdirs: Vec<&Path> = subdirs.collect();
+        subdirs.reverse();
+        for dir in subdirs {
             match DirBuilder::new().mode(0o700).create(dir) {
                 Err(error) if error.kind() == io::ErrorKind::AlreadyExists => {}
                 created => {
                     created.at("create", dir)?;
-                    let above = dir.parent().unwrap_or(dir);
-                    OsDisk.sync_dir(above).at("sync", above)?;
+                    let parent = dir.parent().unwrap_or(dir);
+                    OsDisk.sync_dir(parent).at("sync", parent)?;
                 }
             }
         }
@@ -100,15 +101,16 @@ impl Directory {
     }
 }
 
-/// Bypasses the page cache where possible: each sync of the server's log on the same disk would also
-/// have to wait until the pages of this file are written.
+/// Writes and syncs a file, bypassing the page cache where possible. Otherwise each sync of the
+/// server's log on the same disk would have to wait until this file's pages are written.
 fn write(
     path: &Path,
     mut content: impl Iterator<Item = Result<Vec<u8>, BackupError>>,
 ) -> Result<(), BackupError> {
     let first = content.next().transpose()?.unwrap_or_default();
     let mode = OpenMode::CreateDirect;
-    let mut file = AppendFile::create(&OsDisk, path, mode, PIECE, &first).at("create", path)?;
+    let mut file =
+        AppendFile::create(&OsDisk, path, mode, MAX_WRITE_BYTES, &first).at("create", path)?;
     for piece in content {
         file.append(&piece?).at("write", path)?;
     }
@@ -132,14 +134,14 @@ mod tests {
         let dir = tempfile::tempdir().unwrap();
         let root = dir.path().join("new/backup");
         let backup = Directory::new(&root);
-        backup.mark().unwrap();
+        backup.create_with_marker().unwrap();
         let pieces = [Ok(b"one ".to_vec()), Ok(b"two".to_vec())];
         backup.put("7/logs/log", pieces.into_iter()).unwrap();
         assert_eq!(fs::read(root.join("7/logs/log")).unwrap(), b"one two");
         for path in ["", "7", "7/logs"] {
             assert_eq!(mode(&root.join(path)), 0o700, "{path}");
         }
-        for path in [MARK, "7/logs/log"] {
+        for path in [MARKER_FILE, "7/logs/log"] {
             assert_eq!(mode(&root.join(path)), 0o600, "{path}");
         }
     }
@@ -159,15 +161,15 @@ mod tests {
         let dir = tempfile::tempdir().unwrap();
         let root = dir.path().join("backup");
         let backup = Directory::new(&root);
-        backup.mark().unwrap();
-        backup.require_mark().unwrap();
+        backup.create_with_marker().unwrap();
+        backup.require_marker().unwrap();
         fs::rename(&root, dir.path().join("gone")).unwrap();
-        let error = backup.require_mark().unwrap_err().to_string();
+        let error = backup.require_marker().unwrap_err().to_string();
         assert!(error.contains("mount its disk"), "{error}");
         backup.put("7/logs/log", std::iter::empty()).unwrap_err();
         assert!(!root.exists());
         // The disk isn't mounted, but its directory exists.
         fs::create_dir(&root).unwrap();
-        backup.require_mark().unwrap_err();
+        backup.require_marker().unwrap_err();
     }
 }

@@ -12,7 +12,7 @@ pub enum BackupError {
     /// The location isn't valid.
     #[error("{text:?} isn't a valid backup location: {problem}")]
     Location {
-        /// What was given.
+        /// The location as the operator wrote it.
         text: String,
         /// What is wrong, and what is allowed.
         problem: String,
@@ -46,10 +46,10 @@ pub enum BackupError {
     Disappeared {
         /// The directory.
         url: String,
-        /// The file that it should have.
+        /// The marker file that is missing from the directory.
         mark: String,
     },
-    /// An object isn't what its name says.
+    /// An object's content doesn't match the digest or the zxids in its name.
     #[error("{object} is damaged: {what}; restore another moment, or copy the object again")]
     Damaged {
         /// The object.
@@ -57,13 +57,13 @@ pub enum BackupError {
         /// What is wrong.
         what: String,
     },
-    /// The wanted moment can't be restored.
+    /// The requested time or zxid can't be restored.
     #[error(transparent)]
     Plan(#[from] PlanError),
     /// A file on this machine can't be read or written.
     #[error(transparent)]
     Disk(#[from] StoreError),
-    /// A task that works beside others has failed.
+    /// A background task has panicked or was cancelled.
     #[error("internal error: {0}")]
     Task(#[from] JoinError),
     /// The directory for the restored data isn't empty.

@@ -5,13 +5,13 @@
 //!
 //! The modules, in reading order:
 //!
-//! - [`object`][]: the two kinds of objects, whose names say everything about them
+//! - [`object`][]: snapshots and log segments, and how their names encode their metadata
 //! - [`location`][]: where a backup is, and the credentials for it
 //! - [`store`][]: uploading, listing, downloading and deleting objects; [`directory`]: writing them
 //!   to a directory; `cloud`: connecting to object storage, with the feature of that name
 //! - [`catalogue`][]: what a backup contains
-//! - [`moment`][]: what to restore; [`plan`]: the objects that are needed for it
-//! - [`range`][]: the same for the changes between two moments
+//! - [`moment`][]: the time or zxid to restore; [`plan`]: choosing the objects for a moment
+//! - [`range`][]: choosing the objects for the changes between two moments
 //! - [`mod@write`]: writing a data directory from a plan
 //! - [`retention`][]: which objects are no longer needed
 //! - [`upload`][]: saving a server's changes

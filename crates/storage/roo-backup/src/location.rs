@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 
 use crate::error::BackupError;
 
-/// A cloud's object storage, or one that is compatible with it.
+/// A provider of object storage. Compatible services use the same variant.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Cloud {
     /// S3, MinIO and others.
@@ -23,7 +23,7 @@ pub enum Location {
         cloud: Cloud,
         /// The scheme and the bucket, such as `s3://bucket`.
         bucket: String,
-        /// The part of all objects' names that comes first. May be empty.
+        /// The common prefix of all object names. May be empty.
         prefix: String,
     },
 }
@@ -36,7 +36,7 @@ const SCHEMES: [(&str, Cloud); 6] = [
     ("azure", Cloud::Azure),
     ("abfss", Cloud::Azure),
 ];
-const ALLOWED: &str = "use a directory, s3://BUCKET/PREFIX, gs://BUCKET/PREFIX or \
+const LOCATION_HINT: &str = "use a directory, s3://BUCKET/PREFIX, gs://BUCKET/PREFIX or \
                        az://CONTAINER/PREFIX";
 
 impl Location {
@@ -47,7 +47,7 @@ impl Location {
     pub fn parse(text: &str) -> Result<Self, BackupError> {
         let invalid = |problem: &str| BackupError::Location {
             text: text.to_owned(),
-            problem: format!("{problem}; {ALLOWED}"),
+            problem: format!("{problem}; {LOCATION_HINT}"),
         };
         let Some((scheme, rest)) = text.split_once("://") else {
             let path = text.strip_prefix("file:").unwrap_or(text);
@@ -102,23 +102,26 @@ impl fmt::Display for Location {
     }
 }
 
-/// What the variables of the three clouds begin with.
-const VARIABLES: [&str; 3] = ["AWS_", "GOOGLE_", "AZURE_"];
-/// No file with credentials is longer.
-const MAX_FILE: u64 = 64 * 1024;
+/// The prefixes of the three providers' environment variables.
+const VARIABLE_PREFIXES: [&str; 3] = ["AWS_", "GOOGLE_", "AZURE_"];
+/// How many bytes of a credentials file are read at most.
+const MAX_FILE_BYTES: u64 = 64 * 1024;
 
-/// The usual variables of each cloud, such as `AWS_ACCESS_KEY_ID`.
+/// Credentials for object storage, as the providers' standard environment variables, such as
+/// `AWS_ACCESS_KEY_ID`.
 #[derive(Clone, Default)]
 pub struct Credentials(BTreeMap<String, String>);
 
 impl Credentials {
-    /// Takes the variables of this process.
+    /// Reads the credentials from this process's environment.
     #[must_use]
     pub fn from_env() -> Self {
         let variables = std::env::vars_os();
         let variables = variables.filter_map(|(name, value)| {
             let name = name.into_string().ok()?;
-            let is_known = VARIABLES.iter().any(|prefix| name.starts_with(prefix));
+            let is_known = VARIABLE_PREFIXES
+                .iter()
+                .any(|prefix| name.starts_with(prefix));
             is_known.then(|| Some((name, value.into_string().ok()?)))?
         });
         Self(variables.collect())
@@ -137,7 +140,7 @@ impl Credentials {
         };
         let mut text = String::new();
         std::fs::File::open(path)
-            .and_then(|file| file.take(MAX_FILE).read_to_string(&mut text))
+            .and_then(|file| file.take(MAX_FILE_BYTES).read_to_string(&mut text))
             .map_err(|error| failed(error.to_string()))?;
         for (index, line) in text.lines().enumerate() {
             let line = line.trim();
@@ -150,7 +153,7 @@ impl Credentials {
                 (name.trim(), value)
             });
             match variable {
-                Some((name, value)) if VARIABLES.iter().any(|it| name.starts_with(it)) => {
+                Some((name, value)) if VARIABLE_PREFIXES.iter().any(|it| name.starts_with(it)) => {
                     self.0.insert(name.to_owned(), value.to_owned());
                 }
                 _ => {
@@ -185,7 +188,7 @@ impl Credentials {
     }
 }
 
-/// The values are secret.
+/// Shows only the variables' names, because their values are secret.
 impl fmt::Debug for Credentials {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_set().entries(self.0.keys()).finish()

@@ -1,4 +1,4 @@
-//! The moment to restore.
+//! Parses the point in time that an operator wants to restore: a time, a zxid, or the latest state.
 
 use std::fmt;
 use std::str::FromStr;
@@ -9,7 +9,7 @@ use roo_proto::ids::{WallTime, Zxid};
 
 use crate::object::show_time;
 
-/// What every error about a moment recommends.
+/// The hint that is appended to parse errors.
 const EXAMPLES: &str = "write for example '10m ago', 14:05, '2026-12-23 14:05:10', \
                         2026-12-23T14:05:10Z, or a zxid such as 0x1000000ab";
 
@@ -66,7 +66,7 @@ impl Moment {
                 .map(|zxid| Self::Zxid(Zxid(zxid)))
                 .ok_or_else(|| format!("{text:?} isn't a valid zxid; {EXAMPLES}"));
         }
-        let time = time(text, now)?;
+        let time = parse_time(text, now)?;
         if time > now.timestamp() {
             return Err(format!("{text:?} is in the future; {EXAMPLES}"));
         }
@@ -74,24 +74,24 @@ impl Moment {
     }
 }
 
-fn time(text: &str, now: &ZonedDateTime) -> Result<Timestamp, String> {
+fn parse_time(text: &str, now: &ZonedDateTime) -> Result<Timestamp, String> {
     if text == "now" {
         return Ok(now.timestamp());
     }
     if let Ok(time) = text.parse::<Timestamp>() {
         return Ok(time);
     }
-    // The times in JSON output. A shorter number could be anything.
+    // Milliseconds since 1970, as in our JSON output. Shorter numbers would be ambiguous.
     if text.len() == 13 && text.bytes().all(|byte| byte.is_ascii_digit()) {
         let ms = text.parse().ok();
         let time = ms.and_then(|ms| Timestamp::from_millisecond(ms).ok());
-        return time.ok_or_else(|| wrong(text));
+        return time.ok_or_else(|| invalid_time_error(text));
     }
-    // A text with a date is also a valid `Time`, which ignores the date.
+    // Try `DateTime` first: a text with a date also parses as a `Time`, which would drop the date.
     let local = text
         .parse::<DateTime>()
         .ok()
-        .or_else(|| without_date(text, now));
+        .or_else(|| parse_time_of_day(text, now));
     if let Some(local) = local {
         let zone = now.time_zone().clone();
         let zoned = zone.into_ambiguous_zoned_datetime(local).unambiguous();
@@ -99,24 +99,27 @@ fn time(text: &str, now: &ZonedDateTime) -> Result<Timestamp, String> {
             format!("the clocks change at {text}: add the offset, as in 2026-10-25T02:30:00+01:00")
         });
     }
-    let span = text.parse::<Span>().map_err(|_| wrong(text))?;
-    let then = now.checked_add(span).map_err(|_| wrong(text))?;
+    let span = text.parse::<Span>().map_err(|_| invalid_time_error(text))?;
+    let then = now
+        .checked_add(span)
+        .map_err(|_| invalid_time_error(text))?;
     Ok(then.timestamp())
 }
 
-/// `14:05` or `yesterday 14:05`.
-fn without_date(text: &str, now: &ZonedDateTime) -> Option<DateTime> {
+/// Parses a time of day without a date: `14:05` or `yesterday 14:05`.
+fn parse_time_of_day(text: &str, now: &ZonedDateTime) -> Option<DateTime> {
     let (day, clock) = match text.strip_prefix("yesterday ") {
         Some(clock) => (now.date().yesterday().ok()?, clock),
         None => (now.date(), text),
     };
-    // A bare number would be an hour, and an offset would be ignored.
+    // Reject a bare number, which `Time` would parse as an hour, and a UTC offset, which it would
+    // ignore.
     let is_clock = clock.contains(':') && !clock.contains(['+', '-', '[']);
     let time = clock.parse::<Time>().ok().filter(|_| is_clock)?;
     Some(day.to_datetime(time))
 }
 
-fn wrong(text: &str) -> String {
+fn invalid_time_error(text: &str) -> String {
     format!("{text:?} isn't a valid time; {EXAMPLES}")
 }
 

@@ -1,13 +1,13 @@
-//! The objects of a backup. Their names say what they contain, so a listing is the catalogue, and
-//! no object depends on another one that describes it.
+//! The objects of a backup: snapshots and log segments. All their metadata is in their names, so
+//! listing the storage yields the catalogue, and no index object is needed.
 //!
 //! ```text
-//! HISTORY/snapshots/snapshot.ZXID.TIME.DIGEST[.gz|.snappy]
-//! HISTORY/logs/log.AFTER-LAST.TIME-TIME.DIGEST
+//! CLUSTER/snapshots/snapshot.ZXID.TIME.DIGEST[.gz|.snappy]
+//! CLUSTER/logs/log.AFTER-LAST.TIME-TIME.DIGEST
 //! ```
 //!
-//! HISTORY is the number in `roo.identity`. All numbers are hexadecimal and have leading zeros, so
-//! that names sort by zxid.
+//! CLUSTER is the cluster id in `roo.identity`. All numbers are hexadecimal and have leading zeros,
+//! so that names sort by zxid.
 
 use std::fmt;
 
@@ -75,7 +75,8 @@ impl Hasher {
 pub struct Snapshot {
     /// The snapshot includes all changes up to this zxid.
     pub zxid: Zxid,
-    /// When the last of these changes was made, or the snapshot if that isn't known.
+    /// The time of the last change in the snapshot; if that is unknown, a time at which the
+    /// snapshot's data was current.
     pub time: WallTime,
     pub compression: Compression,
     pub digest: Digest,
@@ -86,11 +87,12 @@ pub struct Snapshot {
 /// A log file with all committed transactions of a range.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Segment {
-    /// It has all transactions after this zxid,
+    /// The start of the range, exclusive.
     pub after: Zxid,
-    /// up to this one.
+    /// The end of the range, inclusive.
     pub last: Zxid,
-    /// The earliest time of a transaction in it. Clocks can jump, so it needn't be the first's.
+    /// The earliest time of any of its transactions. Clocks can jump, so that needn't be the time
+    /// of the first transaction.
     pub earliest: WallTime,
     /// The latest time of a transaction in it.
     pub latest: WallTime,
@@ -99,11 +101,11 @@ pub struct Segment {
     pub len: u64,
 }
 
-/// The history of snapshots that operators save. Servers have random numbers, and only delete
-/// snapshots of their own history.
-pub const SAVED: u64 = 0;
+/// The cluster id under which operators save snapshots manually. Servers have random cluster ids
+/// and only delete objects under their own, so these snapshots never expire.
+pub const MANUAL_CLUSTER_ID: u64 = 0;
 
-/// The directory of an object's kind below that of its history.
+/// The subdirectory for snapshots, below the directory of a cluster id.
 pub(crate) const SNAPSHOTS: &str = "snapshots";
 pub(crate) const LOGS: &str = "logs";
 
@@ -111,20 +113,20 @@ pub(crate) const LOGS: &str = "logs";
 const MAX_MS: i64 = 253_402_207_199_999;
 const TIME_FORMAT: &str = "%Y%m%dT%H%M%S";
 
-/// The nearest time that a name can have.
-pub(crate) fn time_in_name(time: WallTime) -> WallTime {
+/// Clamps a time to the range that an object name can represent.
+pub(crate) fn clamp_time(time: WallTime) -> WallTime {
     WallTime(time.0.clamp(0, MAX_MS))
 }
 
 fn timestamp(time: WallTime) -> Timestamp {
-    // Never fails, because of the limits.
-    Timestamp::from_millisecond(time_in_name(time).0).unwrap_or_default()
+    // This can't fail, because the time is clamped.
+    Timestamp::from_millisecond(clamp_time(time).0).unwrap_or_default()
 }
 
-/// The short form of a history's number, with which operators choose an ensemble.
+/// The first eight hexadecimal digits of a cluster id, with which operators choose an ensemble.
 #[must_use]
-pub fn show_history(history: u64) -> String {
-    format!("{:08x}", history >> 32)
+pub fn short_cluster_id(cluster_id: u64) -> String {
+    format!("{:08x}", cluster_id >> 32)
 }
 
 /// A time as people read it, such as `2026-12-24T01:15:00.5Z`.
@@ -181,7 +183,8 @@ impl Snapshot {
 }
 
 impl Segment {
-    /// Describes a log with the transactions after `after`, and their earliest and latest time.
+    /// Describes the log file `content`, which has the transactions after `after` up to `last`.
+    /// `times` are their earliest and their latest time.
     #[must_use]
     pub fn of(content: &[u8], after: Zxid, last: Zxid, times: (WallTime, WallTime)) -> Self {
         Self {
@@ -200,13 +203,13 @@ impl Segment {
         let digest = self.digest;
         format!(
             "{}-{:016x}.{earliest}-{latest}.{digest}",
-            Self::begin(self.after),
+            Self::name_prefix(self.after),
             self.last.0
         )
     }
 
-    /// What the names of all segments after this zxid begin with.
-    pub(crate) fn begin(after: Zxid) -> String {
+    /// The prefix of the names of segments whose range starts at `after`.
+    pub(crate) fn name_prefix(after: Zxid) -> String {
         format!("log.{:016x}", after.0)
     }
 

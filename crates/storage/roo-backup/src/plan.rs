@@ -1,4 +1,5 @@
-//! Chooses the objects from which a moment can be restored.
+//! Chooses the snapshot and the log segments that are needed to restore a given time or zxid (a
+//! [`Moment`]) from a backup.
 
 use std::cmp::Ordering;
 
@@ -7,13 +8,13 @@ use thiserror::Error;
 
 use crate::catalogue::{Catalogue, Chain, History, Point, Span};
 use crate::moment::Moment;
-use crate::object::{SAVED, Segment, Snapshot, show_history, show_time};
+use crate::object::{MANUAL_CLUSTER_ID, Segment, Snapshot, short_cluster_id, show_time};
 
-/// The objects for one moment.
+/// The objects that are needed to restore one moment.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Plan {
-    /// The history's number.
-    pub history: u64,
+    /// The cluster id under which the objects are stored.
+    pub cluster_id: u64,
     pub snapshot: Snapshot,
     /// The transactions after the snapshot; the last segments may go beyond the moment.
     pub segments: Vec<Segment>,
@@ -34,30 +35,30 @@ pub enum PlanError {
         moment: Moment,
         /// The backup.
         url: String,
-        /// The last moment before it that can be restored.
+        /// The nearest earlier moment that can be restored.
         before: Option<Point>,
-        /// The first moment after it that can be restored.
+        /// The nearest later moment that can be restored.
         after: Option<Point>,
     },
     #[error(
         "{url} has data of several ensembles that aren't restored from each other: {}. Choose \
          one with --ensemble",
-        list(spans)
+        describe_spans(spans)
     )]
     Ambiguous {
         /// The backup.
         url: String,
-        /// What each ensemble has, oldest first.
+        /// The restorable range of each ensemble, oldest first.
         spans: Vec<Span>,
     },
 }
 
-fn list(spans: &[Span]) -> String {
+fn describe_spans(spans: &[Span]) -> String {
     let show = |span: &Span| {
-        let (id, from, to) = (span.history, span.from.time, span.to.time);
+        let (id, from, to) = (span.cluster_id, span.from.time, span.to.time);
         format!(
             "{} from {} to {}",
-            show_history(id),
+            short_cluster_id(id),
             show_time(from),
             show_time(to)
         )
@@ -84,7 +85,7 @@ impl Catalogue {
     /// Chooses the objects for a moment.
     ///
     /// # Errors
-    /// If the moment can't be restored, or it isn't clear from which history.
+    /// If the moment can't be restored, or several unrelated ensembles have data for it.
     pub fn plan(&self, moment: Moment) -> Result<Plan, PlanError> {
         let chains: Vec<_> = self.chains().map(|chain| (chain.span(), chain)).collect();
         let found = match moment {
@@ -95,7 +96,7 @@ impl Catalogue {
                 .max_by_key(|(span, _)| span.from.time),
         };
         if let Some((_, chain)) = found {
-            self.require_clear(chain.history, moment)?;
+            self.require_unambiguous(chain.cluster_id, moment)?;
             return Ok(chain.plan(moment));
         }
         if chains.is_empty() {
@@ -103,7 +104,7 @@ impl Catalogue {
                 url: self.url.clone(),
             });
         }
-        let on = |side: Ordering| {
+        let spans_on_side = |side: Ordering| {
             let spans = chains.iter().map(|(span, _)| span);
             spans.filter(move |span| compare(span, moment) == side)
         };
@@ -114,34 +115,40 @@ impl Catalogue {
         Err(PlanError::Missing {
             moment,
             url: self.url.clone(),
-            before: on(Ordering::Less).map(|span| span.to).max_by_key(order),
-            after: on(Ordering::Greater)
+            before: spans_on_side(Ordering::Less)
+                .map(|span| span.to)
+                .max_by_key(order),
+            after: spans_on_side(Ordering::Greater)
                 .map(|span| span.from)
                 .min_by_key(order),
         })
     }
 
-    /// Refuses to choose between unrelated ensembles: servers that start on empty directories after
-    /// they have lost everything begin another history, and so does a test with the same backup.
-    fn require_clear(&self, chosen: u64, moment: Moment) -> Result<(), PlanError> {
-        let own = self.histories.iter().find(|it| it.id == chosen);
-        let Some(own) = own.filter(|_| chosen != SAVED) else {
+    /// Returns an error if the moment could also refer to a cluster id other than `chosen`. A
+    /// backup has unrelated histories if servers restarted on empty directories after losing
+    /// everything, or if a test ensemble used the same backup location.
+    fn require_unambiguous(&self, chosen: u64, moment: Moment) -> Result<(), PlanError> {
+        let history = self.histories.iter().find(|it| it.id == chosen);
+        let Some(history) = history.filter(|_| chosen != MANUAL_CLUSTER_ID) else {
             return Ok(());
         };
-        let others = self.histories.iter().filter(|it| it.id != SAVED);
-        let is_rival = |other: &&History| match moment {
-            Moment::Latest => !own.continues(other),
+        let others = self
+            .histories
+            .iter()
+            .filter(|it| it.id != MANUAL_CLUSTER_ID);
+        let is_candidate = |other: &&History| match moment {
+            Moment::Latest => !history.continues(other),
             Moment::Time(_) | Moment::Zxid(_) => {
                 let mut chains = other.chains().into_iter();
                 chains.any(|chain| compare(&chain.span(), moment) == Ordering::Equal)
             }
         };
-        let rivals = others.filter(|it| it.id != chosen).filter(is_rival);
-        let mut spans: Vec<Span> = rivals.filter_map(History::span).collect();
+        let candidates = others.filter(|it| it.id != chosen).filter(is_candidate);
+        let mut spans: Vec<Span> = candidates.filter_map(History::span).collect();
         if spans.is_empty() {
             return Ok(());
         }
-        spans.extend(own.span());
+        spans.extend(history.span());
         spans.sort_by_key(|span| span.from.time);
         Err(PlanError::Ambiguous {
             url: self.url.clone(),
@@ -151,7 +158,7 @@ impl Catalogue {
 }
 
 impl History {
-    /// From the first moment that can be restored to the last one.
+    /// The range from the first to the last moment that can be restored, ignoring any gaps.
     #[must_use]
     pub fn span(&self) -> Option<Span> {
         let chains = self.chains();
@@ -212,21 +219,21 @@ impl Chain<'_> {
         let segments = self.segments.iter().take(count);
         let segments = segments.filter(|segment| segment.last > snapshot.zxid);
         Plan {
-            history: self.history,
+            cluster_id: self.cluster_id,
             snapshot: (*snapshot).clone(),
             segments: segments.map(|segment| (*segment).clone()).collect(),
             moment,
         }
     }
 
-    /// The first and the last place where [`Cut`] may cut the transactions for a time, as the number
-    /// of segments before it. It isn't known how many transactions of a segment are before the time
-    /// if some are and some aren't.
+    /// The lower and the upper bound for where [`Cut`] splits the transactions at `time`, each as
+    /// the number of segments before the split. There are two bounds because a segment that
+    /// straddles `time` doesn't show how many of its transactions are earlier.
     fn cut_positions(&self, time: WallTime) -> (usize, usize) {
         let (mut first, mut last) = (Cut::default(), Cut::default());
         let mut end = self.span().from.zxid;
         for segment in &self.segments {
-            let count = transactions(end, segment.last);
+            let count = count_transactions(end, segment.last);
             end = segment.last;
             let (least, most) = match (segment.earliest <= time, segment.latest <= time) {
                 (true, true) => (count, count),
@@ -240,9 +247,9 @@ impl Chain<'_> {
     }
 }
 
-/// The number of transactions in a range. Those before a new epoch aren't counted, because their
-/// number isn't known.
-fn transactions(after: Zxid, last: Zxid) -> i64 {
+/// The number of transactions after `after` up to `last`. If the range spans epochs, only those of
+/// the last epoch are counted, because the zxids don't show how many the others have.
+fn count_transactions(after: Zxid, last: Zxid) -> i64 {
     if after.epoch() == last.epoch() {
         last.0 - after.0
     } else {
@@ -250,8 +257,8 @@ fn transactions(after: Zxid, last: Zxid) -> i64 {
     }
 }
 
-/// Cuts a sequence in two, so that as many elements as possible are on the right side: those up to
-/// the moment before the cut, later ones after it.
+/// Finds where to split a sequence of transactions at a target time, so that as few as possible end
+/// up on the wrong side of the split.
 ///
 /// Times don't always increase, because clocks are corrected and leaders have different ones. With
 /// this rule, a few transactions with a wrong time hardly matter, whether it's too early or too
@@ -259,18 +266,21 @@ fn transactions(after: Zxid, last: Zxid) -> i64 {
 #[derive(Debug, Default)]
 pub struct Cut {
     count: usize,
+    /// The sum of all scores so far.
     sum: i64,
+    /// The highest value that `sum` has had.
     best: i64,
-    /// The first of the best places, as the number of elements before it.
+    /// The earliest of the best splits so far, as the number of elements before it.
     position: usize,
 }
 
 impl Cut {
-    /// Adds an element: 1 if it's before the moment, -1 if it's later, or the sum of several ones.
-    /// Returns whether the best place is now after it.
-    pub fn push(&mut self, verdict: i64) -> bool {
+    /// Adds an element with a `score`: 1 for a transaction up to the target time, -1 for a later
+    /// one, or the sum for a group. Returns whether the best split is now directly after this
+    /// element.
+    pub fn push(&mut self, score: i64) -> bool {
         self.count += 1;
-        self.sum += verdict;
+        self.sum += score;
         let is_better = self.sum > self.best;
         if is_better {
             self.best = self.sum;

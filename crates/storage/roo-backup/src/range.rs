@@ -1,4 +1,5 @@
-//! Ranges of moments in the history of an ensemble, as in `14:00..14:10`.
+//! Ranges of times or zxids, as in `14:00..14:10`: parsing them, and choosing the objects of a
+//! backup that contain their changes.
 
 use roo_proto::ids::Zxid;
 
@@ -6,7 +7,7 @@ use crate::catalogue::{Catalogue, Span};
 use crate::moment::Moment;
 use crate::plan::{Plan, PlanError};
 
-/// Two moments, or everything before or after one.
+/// A range between two moments, which may be open at either end.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Range {
     /// `None` for the beginning of the history.
@@ -15,35 +16,36 @@ pub struct Range {
 }
 
 impl Range {
-    /// The part of the range that a backup has changes of; `None` if there is none.
-    fn within(self, span: &Span) -> Option<Self> {
+    /// Limits the end of the range to `span`; `None` if the two don't overlap.
+    fn clamp_to(self, span: &Span) -> Option<Self> {
         let (first, last) = (span.from, span.to);
-        let (begins_later, ends_earlier) = match self.to {
+        let (ends_before_span, ends_in_span) = match self.to {
             Moment::Latest => (false, false),
             Moment::Time(time) => (time < first.time, time < last.time),
             Moment::Zxid(zxid) => (zxid < first.zxid, zxid < last.zxid),
         };
-        let ended_before = match self.from {
+        let begins_after_span = match self.from {
             Some(Moment::Time(time)) => last.time < time,
             Some(Moment::Zxid(zxid)) => last.zxid < zxid,
             Some(Moment::Latest) | None => false,
         };
-        let to = if ends_earlier {
+        let to = if ends_in_span {
             self.to
         } else {
             Moment::Zxid(last.zxid)
         };
-        (!begins_later && !ended_before).then_some(Self { to, ..self })
+        (!ends_before_span && !begins_after_span).then_some(Self { to, ..self })
     }
 }
 
 impl Catalogue {
-    /// Chooses the objects with the changes of a range. A backup can have several parts, for example
-    /// from before and after a restore; each gets a plan and its part of the range, the oldest first.
-    /// If `zxid` is given, only the part with it.
+    /// Chooses the objects that contain the changes in `range`. A backup can have several gapless
+    /// spans, for example from before and after a restore. Returns a plan and the clamped range for
+    /// each span that overlaps `range`, oldest first. If `zxid` is given, only the span that
+    /// contains it is used.
     ///
     /// # Errors
-    /// If `zxid` or the end of a part can't be restored.
+    /// If `zxid` or the end of a span can't be restored.
     pub fn plan_range(
         &self,
         range: Range,
@@ -51,35 +53,35 @@ impl Catalogue {
     ) -> Result<Vec<(Plan, Range)>, PlanError> {
         let mut spans = self.spans();
         if let Some(zxid) = zxid {
-            let own = self.plan(Moment::Zxid(zxid))?.history;
-            let has = |span: &Span| (span.from.zxid..=span.to.zxid).contains(&zxid);
-            spans.retain(|span| span.history == own && has(span));
+            let cluster_id = self.plan(Moment::Zxid(zxid))?.cluster_id;
+            let contains_zxid = |span: &Span| (span.from.zxid..=span.to.zxid).contains(&zxid);
+            spans.retain(|span| span.cluster_id == cluster_id && contains_zxid(span));
         }
         spans.retain(|span| span.from.zxid < span.to.zxid);
         spans.sort_by_key(|span| span.from.time);
         let plan = |span: &Span| {
-            let range = range.within(span)?;
+            let range = range.clamp_to(span)?;
             Some(self.plan_part(span, range).map(|plan| (plan, range)))
         };
         spans.iter().filter_map(plan).collect()
     }
 
-    /// All changes of a range in one span, and a snapshot from before it.
+    /// Chooses the segments of `span` that cover `range`, and a snapshot from before the range.
     fn plan_part(&self, span: &Span, range: Range) -> Result<Plan, PlanError> {
-        let own = self.clone().only(span.history);
-        let mut plan = own.plan(range.to)?;
+        let catalogue = self.clone().filter_by_cluster(span.cluster_id);
+        let mut plan = catalogue.plan(range.to)?;
         // The range may begin before the backup.
         let begin = span.from.zxid.min(plan.snapshot.zxid);
         let from = range.from.map(Moment::previous);
         let moments = from.into_iter().chain([Moment::Zxid(begin)]);
         let first = moments
-            .filter_map(|moment| own.plan(moment).ok())
+            .filter_map(|moment| catalogue.plan(moment).ok())
             .map(|plan| plan.snapshot)
             .find(|snapshot| (begin..plan.snapshot.zxid).contains(&snapshot.zxid));
         if let Some(first) = first {
             let end = plan.segments.last().map(|segment| segment.last);
             let end = end.unwrap_or(plan.snapshot.zxid);
-            let segments = own.histories.into_iter().flat_map(|it| it.segments);
+            let segments = catalogue.histories.into_iter().flat_map(|it| it.segments);
             plan.segments = segments
                 .filter(|it| it.last > first.zxid && it.after < end)
                 .collect();
@@ -130,7 +132,7 @@ mod tests {
             time: WallTime(ms),
         };
         let span = Span {
-            history: 1,
+            cluster_id: 1,
             from: point(10, 1000),
             to: point(20, 2000),
         };
@@ -144,7 +146,7 @@ mod tests {
             (Some(time(2001)), time(5000), None),
             (Some(Moment::Zxid(Zxid(21))), Moment::Latest, None),
         ] {
-            let within = Range { from, to }.within(&span);
+            let within = Range { from, to }.clamp_to(&span);
             assert_eq!(within.map(|it| it.to), expected);
         }
     }

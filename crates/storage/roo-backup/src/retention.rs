@@ -1,4 +1,4 @@
-//! Decides which objects are no longer needed.
+//! The retention policy of a backup: decides which snapshots and log segments can be deleted.
 
 use std::collections::BTreeSet;
 use std::str::FromStr;
@@ -10,11 +10,11 @@ use crate::object::Snapshot;
 const HOUR_MS: i64 = 3_600_000;
 const DAY_MS: i64 = 24 * HOUR_MS;
 
-/// How long to keep what, such as `24h:hourly,30d:daily`: every moment of the last 24 hours, with a
+/// A retention policy, such as `24h:hourly,30d:daily`: every moment of the last 24 hours, with a
 /// snapshot for each hour, and then one snapshot a day for 30 days.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Retention {
-    /// By age. The first rule's objects include the logs.
+    /// Sorted by age. Log segments are only kept for the period of the first rule.
     rules: Vec<Rule>,
 }
 
@@ -22,7 +22,7 @@ pub struct Retention {
 struct Rule {
     /// The rule is for snapshots up to this age.
     age_ms: i64,
-    /// One snapshot is kept for each such period.
+    /// One snapshot is kept per interval of this length.
     every_ms: i64,
 }
 
@@ -85,30 +85,32 @@ impl Retention {
         self.rules.first().map_or(HOUR_MS, |rule| rule.every_ms)
     }
 
-    /// What can be deleted, given all snapshots of a history in order.
+    /// The objects that can be deleted, given all snapshots of a cluster, oldest first.
     ///
     /// Ages are measured up to the second newest snapshot, not to the current time. So a clock that
     /// is wrong once deletes nothing, and neither does time alone: a backup that no server writes to
     /// any more stays as it is.
     #[must_use]
     pub fn expired(&self, snapshots: &[Snapshot]) -> ExpiredObjects {
-        let times = smooth(snapshots);
+        let times = smoothed_times(snapshots);
         let (Some(now), Some(window)) = (times.last(), self.rules.first()) else {
             return ExpiredObjects::default();
         };
         let age = |time: &WallTime| now.0.saturating_sub(time.0);
-        // The oldest moment of the first rule needs the last snapshot before it.
+        // Restoring the oldest moment in the first rule's period needs the last snapshot before it.
         let old = times.iter().take_while(|time| age(time) >= window.age_ms);
         let base = old.count().saturating_sub(1);
         let mut seen = BTreeSet::new();
         let mut expired = Vec::new();
         for (snapshot, time) in snapshots.iter().zip(&times).take(base) {
-            let own = self.rules.iter().position(|rule| age(time) < rule.age_ms);
+            let applicable_rule = self.rules.iter().position(|rule| age(time) < rule.age_ms);
             let mut is_kept = false;
-            // The first of each week is also the first of its day, so it's still there.
+            // Each rule keeps the first snapshot of each interval. The first of a week is also the
+            // first of its day, so a finer rule never deletes a snapshot that a coarser one needs
+            // later.
             for (index, rule) in self.rules.iter().enumerate() {
                 let is_first = seen.insert((index, time.0.div_euclid(rule.every_ms)));
-                is_kept |= is_first && own == Some(index);
+                is_kept |= is_first && applicable_rule == Some(index);
             }
             if !is_kept {
                 expired.push(snapshot.clone());
@@ -121,16 +123,16 @@ impl Retention {
     }
 }
 
-/// The times of the snapshots, without single ones that don't fit: each is the median of its own and
-/// its neighbours' times. The last one is the earlier of the last two.
-fn smooth(snapshots: &[Snapshot]) -> Vec<WallTime> {
-    let at = |index: usize| snapshots.get(index).map(|snapshot| snapshot.time);
+/// The times of the snapshots with outliers removed: each is the median of a snapshot's time and
+/// its two neighbours'. The newest snapshot gets the earlier of the last two times.
+fn smoothed_times(snapshots: &[Snapshot]) -> Vec<WallTime> {
+    let time_at = |index: usize| snapshots.get(index).map(|snapshot| snapshot.time);
     let smoothed = |index: usize| {
-        let own = at(index).unwrap_or_default();
-        let before = index.checked_sub(1).and_then(at).unwrap_or(own);
-        match at(index + 1) {
-            Some(after) => own.max(before.min(after)).min(before.max(after)),
-            None => own.min(before),
+        let time = time_at(index).unwrap_or_default();
+        let before = index.checked_sub(1).and_then(time_at).unwrap_or(time);
+        match time_at(index + 1) {
+            Some(after) => time.max(before.min(after)).min(before.max(after)),
+            None => time.min(before),
         }
     };
     (0..snapshots.len()).map(smoothed).collect()

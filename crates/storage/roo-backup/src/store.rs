@@ -25,19 +25,20 @@ use crate::error::BackupError;
 use crate::location::{Credentials, Location};
 use crate::object::{Digest, Hasher, LOGS, SNAPSHOTS, Segment, Snapshot};
 
-/// Larger objects are uploaded and downloaded in parts of this size. No more of one is in memory.
+/// Larger objects are uploaded and downloaded in parts of this size. Only one part is in memory at
+/// a time.
 const PART: usize = 8 << 20;
-/// S3 accepts 10,000 parts.
+/// The number of parts to aim for at most, safely below S3's limit of 10,000.
 const MAX_PARTS: u64 = 9_000;
 
-/// A backup.
+/// A handle to the storage of a backup: a directory or a bucket.
 #[derive(Clone, Debug)]
 pub struct Store {
     objects: Arc<dyn ObjectStore>,
     prefix: String,
     /// Writes the objects if they're in a directory.
     directory: Option<Directory>,
-    /// For messages.
+    /// The backup's location, for messages.
     url: String,
 }
 
@@ -50,7 +51,7 @@ impl Store {
     #[cfg_attr(not(feature = "cloud"), expect(unused_variables))]
     pub fn open(location: &Location, credentials: &Credentials) -> Result<Self, BackupError> {
         let url = location.to_string();
-        let failed = failed("open", &url);
+        let failed = storage_error("open", &url);
         match location {
             Location::Directory(path) => {
                 let root = OsDisk.canonical(path).at("open", path)?;
@@ -86,8 +87,9 @@ impl Store {
         Self::open(location, credentials)
     }
 
-    /// Opens a backup for a server that saves its changes. Creates a directory only if the server
-    /// has never used it: one that has existed can only disappear by mistake.
+    /// Opens a backup for a server that saves its changes. A missing directory is only created if
+    /// the server has never used it (`was_used` is false); otherwise its disk probably isn't
+    /// mounted.
     ///
     /// # Errors
     /// If the directory has disappeared or can't be created, or a credential is invalid.
@@ -99,26 +101,26 @@ impl Store {
         if let Location::Directory(path) = location {
             let directory = Directory::new(path);
             if was_used {
-                directory.require_mark()?;
+                directory.require_marker()?;
             } else {
-                directory.mark()?;
+                directory.create_with_marker()?;
             }
         }
         Self::open(location, credentials)
     }
 
-    /// Looks whether a directory is still there.
+    /// Checks that the backup's directory still exists. Does nothing for a bucket.
     ///
     /// # Errors
     /// If it has disappeared, for example because its disk isn't mounted any more.
     pub async fn require_directory(&self) -> Result<(), BackupError> {
         match self.directory.clone() {
-            Some(directory) => spawn_blocking(move || directory.require_mark()).await?,
+            Some(directory) => spawn_blocking(move || directory.require_marker()).await?,
             None => Ok(()),
         }
     }
 
-    /// A backup in any implementation of object storage. Messages call it `url`.
+    /// A backup in any implementation of object storage. `url` names it in messages.
     #[must_use]
     pub fn new(objects: Arc<dyn ObjectStore>, prefix: &str, url: &str) -> Self {
         Self {
@@ -135,15 +137,15 @@ impl Store {
         &self.url
     }
 
-    fn failed(&self, action: &'static str) -> impl Fn(object_store::Error) -> BackupError {
-        failed(action, &self.url)
+    fn storage_error(&self, action: &'static str) -> impl Fn(object_store::Error) -> BackupError {
+        storage_error(action, &self.url)
     }
 
-    pub(crate) fn path(&self, history: u64, kind: &str, name: &str) -> Path {
-        Path::from(format!("{}/{history:016x}/{kind}/{name}", self.prefix))
+    pub(crate) fn path(&self, cluster_id: u64, kind: &str, name: &str) -> Path {
+        Path::from(format!("{}/{cluster_id:016x}/{kind}/{name}", self.prefix))
     }
 
-    /// Lists everything.
+    /// Lists all snapshots and segments in the backup.
     ///
     /// # Errors
     /// If the storage fails.
@@ -151,25 +153,25 @@ impl Store {
         let prefix = Path::from(self.prefix.clone());
         let mut catalogue = Catalogue::new(&self.url);
         let mut found = self.objects.list(Some(&prefix));
-        while let Some(object) = found.try_next().await.map_err(self.failed("list"))? {
+        while let Some(object) = found.try_next().await.map_err(self.storage_error("list"))? {
             let parts = object.location.prefix_match(&prefix);
             let parts: Vec<_> = parts.into_iter().flatten().collect();
-            let [history, kind, name] = parts.as_slice() else {
+            let [cluster_id, kind, name] = parts.as_slice() else {
                 continue;
             };
-            let is_number = history.as_ref().len() == 16;
-            let history = u64::from_str_radix(history.as_ref(), 16).ok();
-            let Some(history) = history.filter(|_| is_number) else {
+            let is_number = cluster_id.as_ref().len() == 16;
+            let cluster_id = u64::from_str_radix(cluster_id.as_ref(), 16).ok();
+            let Some(cluster_id) = cluster_id.filter(|_| is_number) else {
                 continue;
             };
             match kind.as_ref() {
                 SNAPSHOTS => {
                     let snapshot = Snapshot::parse(name.as_ref(), object.size);
-                    catalogue.history_mut(history).snapshots.extend(snapshot);
+                    catalogue.history_mut(cluster_id).snapshots.extend(snapshot);
                 }
                 LOGS => {
                     let segment = Segment::parse(name.as_ref(), object.size);
-                    catalogue.history_mut(history).segments.extend(segment);
+                    catalogue.history_mut(cluster_id).segments.extend(segment);
                 }
                 _ => {}
             }
@@ -178,42 +180,42 @@ impl Store {
         Ok(catalogue)
     }
 
-    /// The snapshots of a history, and its segments that begin at or after the second newest one.
-    /// That's enough to continue it, however long the history is.
+    /// Lists all snapshots of a cluster, but only the segments that begin at or after its second
+    /// newest snapshot. That is enough to find where uploading must continue.
     ///
     /// # Errors
     /// If the storage fails.
-    pub async fn end_of(&self, history: u64) -> Result<History, BackupError> {
-        let mut end = History::new(history);
-        let prefix = self.path(history, SNAPSHOTS, "");
+    pub async fn list_tail(&self, cluster_id: u64) -> Result<History, BackupError> {
+        let mut end = History::new(cluster_id);
+        let prefix = self.path(cluster_id, SNAPSHOTS, "");
         let mut found = self.objects.list(Some(&prefix));
-        while let Some(object) = found.try_next().await.map_err(self.failed("list"))? {
+        while let Some(object) = found.try_next().await.map_err(self.storage_error("list"))? {
             let name = object.location.filename().unwrap_or_default();
             end.snapshots.extend(Snapshot::parse(name, object.size));
         }
         end.sort();
         let from = end.snapshots.iter().rev().take(2).next_back();
         if let Some(from) = from.map(|snapshot| snapshot.zxid) {
-            end.segments = self.segments_after(history, from).await?;
+            end.segments = self.segments_after(cluster_id, from).await?;
         }
         Ok(end)
     }
 
-    /// The segments of a history whose range begins at or after a zxid, in order.
+    /// The segments of a cluster whose range begins at or after a zxid, in order.
     ///
     /// # Errors
     /// If the storage fails.
     pub async fn segments_after(
         &self,
-        history: u64,
+        cluster_id: u64,
         after: Zxid,
     ) -> Result<Vec<Segment>, BackupError> {
-        let prefix = self.path(history, LOGS, "");
-        let offset = self.path(history, LOGS, &Segment::begin(after));
+        let prefix = self.path(cluster_id, LOGS, "");
+        let offset = self.path(cluster_id, LOGS, &Segment::name_prefix(after));
         let found = self.objects.list_with_offset(Some(&prefix), &offset);
-        let segments = found.try_filter_map(|object| ready(Ok(segment(&object))));
+        let segments = found.try_filter_map(|object| ready(Ok(parse_segment(&object))));
         let segments = segments.try_collect::<Vec<_>>().await;
-        let mut segments = segments.map_err(self.failed("list"))?;
+        let mut segments = segments.map_err(self.storage_error("list"))?;
         segments.sort_by_key(|segment| (segment.after, segment.last));
         Ok(segments)
     }
@@ -224,17 +226,17 @@ impl Store {
     /// If the storage fails. The segment may have been stored nevertheless.
     pub async fn put_segment(
         &self,
-        history: u64,
+        cluster_id: u64,
         segment: &Segment,
         content: Vec<u8>,
     ) -> Result<(), BackupError> {
-        let path = self.path(history, LOGS, &segment.name());
+        let path = self.path(cluster_id, LOGS, &segment.name());
         if let Some(directory) = self.directory.clone() {
             let content = iter::once(Ok(content));
             return spawn_blocking(move || directory.put(path.as_ref(), content)).await?;
         }
         let put = self.objects.put(&path, content.into()).await;
-        put.map(|_| ()).map_err(self.failed("write to"))
+        put.map(|_| ()).map_err(self.storage_error("write to"))
     }
 
     /// Uploads a snapshot from a file.
@@ -243,11 +245,11 @@ impl Store {
     /// If the file can't be read or the storage fails.
     pub async fn put_snapshot(
         &self,
-        history: u64,
+        cluster_id: u64,
         snapshot: &Snapshot,
         file: SourceFile,
     ) -> Result<(), BackupError> {
-        let path = self.path(history, SNAPSHOTS, &snapshot.name());
+        let path = self.path(cluster_id, SNAPSHOTS, &snapshot.name());
         let part = usize::try_from(snapshot.len / MAX_PARTS).unwrap_or(usize::MAX);
         let part = part.max(PART);
         if let Some(directory) = self.directory.clone() {
@@ -258,9 +260,9 @@ impl Store {
         if snapshot.len <= part as u64 {
             let content = file.read(0, part)?;
             let put = self.objects.put(&path, content.into()).await;
-            return put.map(|_| ()).map_err(self.failed("write to"));
+            return put.map(|_| ()).map_err(self.storage_error("write to"));
         }
-        let failed = self.failed("write to");
+        let failed = self.storage_error("write to");
         let mut upload = self.objects.put_multipart(&path).await.map_err(&failed)?;
         let mut offset = 0;
         let sent = loop {
@@ -283,23 +285,24 @@ impl Store {
         sent
     }
 
-    /// Deletes snapshots, and the segments that end at or before a zxid.
+    /// Deletes snapshots, and the segments that end at or before a zxid. Returns the number of
+    /// deleted objects.
     ///
     /// # Errors
     /// If the storage fails. Some of the objects may be left.
     pub async fn delete(
         &self,
-        history: u64,
+        cluster_id: u64,
         snapshots: &[Snapshot],
         logs_upto: Zxid,
     ) -> Result<usize, BackupError> {
         let names = snapshots.iter().map(Snapshot::name);
-        let names = names.map(|name| Ok(self.path(history, SNAPSHOTS, &name)));
+        let names = names.map(|name| Ok(self.path(cluster_id, SNAPSHOTS, &name)));
         let names: Vec<_> = names.collect();
-        let prefix = self.path(history, LOGS, "");
+        let prefix = self.path(cluster_id, LOGS, "");
         let logs = self.objects.list(Some(&prefix));
         let logs = logs.try_filter_map(move |object| {
-            let is_old = segment(&object).is_some_and(|segment| segment.last <= logs_upto);
+            let is_old = parse_segment(&object).is_some_and(|segment| segment.last <= logs_upto);
             ready(Ok(is_old.then_some(object.location)))
         });
         let paths = stream::iter(names).chain(logs).boxed();
@@ -310,14 +313,14 @@ impl Store {
                 Ok(_) => count += 1,
                 // Another server has deleted it.
                 Err(object_store::Error::NotFound { .. }) => {}
-                Err(error) => return Err(self.failed("delete objects of")(error)),
+                Err(error) => return Err(self.storage_error("delete objects of")(error)),
             }
         }
         Ok(count)
     }
 
-    /// Downloads an object to a new file, and checks its digest. It comes in parts, because the
-    /// time limit is for a whole request.
+    /// Downloads an object to a new file, and checks its digest. It uses one request per part, so
+    /// that a large object doesn't run into the request timeout.
     pub(crate) async fn get(
         &self,
         path: &Path,
@@ -331,7 +334,7 @@ impl Store {
         while offset < len {
             let part = offset..len.min(offset + PART as u64);
             let bytes = self.objects.get_range(path, part).await;
-            let bytes = bytes.map_err(self.failed("read"))?;
+            let bytes = bytes.map_err(self.storage_error("read"))?;
             if bytes.is_empty() {
                 break;
             }
@@ -350,7 +353,7 @@ impl Store {
     }
 }
 
-fn failed(action: &'static str, url: &str) -> impl Fn(object_store::Error) -> BackupError {
+fn storage_error(action: &'static str, url: &str) -> impl Fn(object_store::Error) -> BackupError {
     let url = url.to_owned();
     move |source| BackupError::Storage {
         action,
@@ -359,7 +362,7 @@ fn failed(action: &'static str, url: &str) -> impl Fn(object_store::Error) -> Ba
     }
 }
 
-fn segment(object: &ObjectMeta) -> Option<Segment> {
+fn parse_segment(object: &ObjectMeta) -> Option<Segment> {
     Segment::parse(object.location.filename()?, object.size)
 }
 

@@ -1,11 +1,13 @@
-//! Saves a server's committed changes, round by round.
+//! Uploads a server's committed changes to the backup. The server calls [`Uploader::round`]
+//! periodically, and each round uploads at most one log segment.
 //!
-//! Any number of servers may do this at the same time. Usually one works, because the others see
-//! that the backup goes on: each waits for its turn, which comes later the later it is in the list of
-//! servers. Nothing depends on it: segments may overlap, and every object is correct by itself (ADR
-//! 0029).
+//! Any number of servers may do this at the same time. Usually only one uploads: each server waits
+//! for a delay that grows with its [`rank`], and only takes over if the backup hasn't advanced
+//! meanwhile. Correctness doesn't depend on that: segments may overlap, and every object is valid
+//! by itself (ADR 0029).
 //!
-//! A round can fail or end at any point. The next one looks at what is there.
+//! A round can fail or be cancelled at any point. The next one continues from what the backup
+//! contains.
 
 mod log;
 
@@ -17,7 +19,7 @@ use roo_store::data_dir::DataDir;
 use roo_store::disk::Disk;
 use roo_store::error::StoreError;
 use roo_store::file_name::{SnapshotFile, list_snapshots};
-use roo_store::snapshot_file::looks_whole;
+use roo_store::snapshot_file::looks_complete;
 use thiserror::Error;
 use tokio::task::{JoinHandle, spawn_blocking};
 
@@ -27,11 +29,11 @@ use crate::object::{Segment, Snapshot, show_time};
 use crate::retention::Retention;
 use crate::store::{SourceFile, Store};
 
-/// How long a server waits for each one before it in the list, in ms. The server whose turn it is
-/// looks as often whether another one works, too.
+/// The delay per rank before a server takes over uploading, in ms. The uploading server checks at
+/// the same interval whether another one is uploading too.
 pub const TAKEOVER_MS: u64 = 15_000;
-/// How often a server with nothing to save looks whether the backup is still there, in ms.
-const IDLE_LOOK_MS: u64 = 600_000;
+/// How often a server with nothing to save checks whether the backup is still there, in ms.
+const IDLE_CHECK_MS: u64 = 600_000;
 /// A segment has about this many bytes at most, unless a single transaction is larger.
 const SEGMENT_BYTES: usize = 8 << 20;
 
@@ -41,28 +43,28 @@ pub struct RoundContext {
     /// The monotonic time.
     pub now: Time,
     pub wall: WallTime,
-    /// The number of the server's history.
-    pub history: u64,
+    /// The server's cluster id.
+    pub cluster_id: u64,
     /// All transactions up to this one are committed and durable on this server.
     pub committed: Zxid,
-    /// Whether the server has every committed transaction: it leads, or is alone.
-    pub decides: bool,
-    /// The number of servers whose turn comes first.
+    /// Whether the server is the leader or standalone, and so has every committed transaction.
+    pub is_proposer: bool,
+    /// The number of servers that take over uploading before this one.
     pub rank: u64,
     /// The number of servers in the ensemble.
     pub members: u64,
 }
 
 impl RoundContext {
-    /// How long a server that lacks old logs waits for another one to save them, in ms: until the
-    /// last one has had its turn.
-    const fn gap_ms(&self) -> u64 {
+    /// How long a server that lacks old logs waits for another one to save them, in ms: long enough
+    /// for every server to have taken over.
+    const fn gap_timeout_ms(&self) -> u64 {
         self.members.saturating_add(2).saturating_mul(TAKEOVER_MS)
     }
 }
 
-/// The number of turns before that of the server `me`, which follows `leader` or leads itself.
-/// Learners take turns in the order of their ids. The leader is last, because it has the most to do.
+/// The number of servers that take over uploading before `me`. `leader` is `None` if `me` leads.
+/// Learners are ranked by id; the leader is last, because it has the most other work.
 pub fn rank(
     members: impl Iterator<Item = ServerId>,
     me: ServerId,
@@ -88,7 +90,7 @@ pub struct Progress {
 pub enum UploadError {
     #[error(transparent)]
     Backup(#[from] BackupError),
-    /// The backup is from another future of this history.
+    /// The backup has changes under this cluster id that this server doesn't have.
     #[error(
         "{url} has changes that this server doesn't have, up to {last} from {time}. Somebody has \
          probably put back an old copy of its data, so nothing more is saved: set backup.url to \
@@ -97,9 +99,9 @@ pub enum UploadError {
     Divergence {
         /// The backup.
         url: String,
-        /// The last of these changes.
+        /// The zxid of the last change that only the backup has.
         last: Zxid,
-        /// When that was made.
+        /// The time of the change `last`.
         time: String,
     },
 }
@@ -110,39 +112,41 @@ impl From<StoreError> for UploadError {
     }
 }
 
-/// What this server knows about the backup of its history.
+/// What this server knows about the backup of its cluster.
 #[derive(Debug)]
 struct UploadState {
-    history: u64,
+    cluster_id: u64,
     snapshots: Vec<Snapshot>,
-    /// Where the newest chain ends; `None` without a snapshot.
+    /// The last zxid that can be restored from the backup; `None` without a snapshot.
     end: Option<Zxid>,
-    /// There are no transactions between the end and this zxid.
+    /// Everything up to this zxid is saved. It exceeds `end` if there are no transactions in
+    /// between.
     saved: Zxid,
-    /// The last segment in the listing from which the end was taken. Nothing is uploaded before
-    /// this server's log has been compared with it.
-    unchecked: Option<Segment>,
-    /// The log doesn't have all transactions after this end, as this server found at that time. If no
-    /// other server has them, a snapshot must continue the backup.
+    /// The newest segment found in the backup, until it has been compared with this server's log.
+    /// Nothing is uploaded before that.
+    unverified_segment: Option<Segment>,
+    /// Set if the local log lacks transactions after the backup's end: that end, and when the gap
+    /// was found. If no other server fills the gap, the backup must continue with a snapshot.
     gap: Option<(Zxid, Time)>,
-    /// This server has uploaded the end, so it goes on.
-    is_own: bool,
-    /// From when on the server has been waiting for its turn.
-    waits_since: Time,
-    looked: Time,
-    /// Since when this server has lacked saved changes although it decides.
-    lacks_since: Option<Time>,
+    /// Whether this server uploaded the newest segment, and so continues without a takeover delay.
+    is_active_uploader: bool,
+    /// When the takeover delay began.
+    waiting_since: Time,
+    /// When the backup was last listed.
+    last_listed_at: Time,
+    /// Since when the backup has been ahead of this server, although it's the leader or standalone.
+    backup_ahead_since: Option<Time>,
     /// A snapshot with all changes up to this zxid is due.
-    due: Option<Zxid>,
+    snapshot_due: Option<Zxid>,
     /// When this server last saved a snapshot.
-    refreshed: Option<Time>,
+    last_snapshot_at: Option<Time>,
 }
 
 /// The backup has changes that this server's history doesn't have.
 #[derive(Clone, Copy, Debug)]
 struct Divergence {
-    history: u64,
-    /// The last of these changes, and its time.
+    cluster_id: u64,
+    /// The last change that only the backup has.
     last: Zxid,
     time: WallTime,
 }
@@ -156,16 +160,17 @@ pub struct Uploader {
     snapshots: PathBuf,
     log: LogSource,
     retention: Retention,
-    known: Option<UploadState>,
-    /// Once this is known, nothing more is uploaded: the server's own zxids soon pass those in the
-    /// backup, and then the difference is hard to see.
+    state: Option<UploadState>,
+    /// Once a divergence is detected, nothing more is uploaded: the server's own zxids soon pass
+    /// those in the backup, and then the difference is hard to see.
     divergence: Option<Divergence>,
-    /// Large snapshots are uploaded beside the segments, which don't wait for them.
+    /// The snapshot upload in progress. It runs in the background, so that segments don't wait for
+    /// it.
     upload: Option<SnapshotUpload>,
 }
 
 impl Uploader {
-    /// `max_record` is the longest record in bytes.
+    /// Creates an uploader. `max_record` is the maximum length of a log record, in bytes.
     #[must_use]
     pub fn new(
         store: Store,
@@ -180,295 +185,326 @@ impl Uploader {
             disk,
             snapshots: dir.snapshots.clone(),
             retention,
-            known: None,
+            state: None,
             divergence: None,
             upload: None,
         }
     }
 
-    /// Saves the next segment, if one is missing and it's this server's turn.
+    /// Uploads the next segment, if there are unsaved changes and no other server is uploading
+    /// them.
     ///
     /// # Errors
-    /// If the storage or the disk fails; call this again later. If the backup is from another
-    /// future, every later call fails, too.
-    pub async fn round(&mut self, at: &RoundContext) -> Result<Progress, UploadError> {
-        if let Some(other) = self.divergence.filter(|it| it.history == at.history) {
-            return Err(self.show(other));
+    /// If the storage or the disk fails; call this again later. If the backup has diverged from
+    /// this server's history, every later call fails, too.
+    pub async fn round(&mut self, context: &RoundContext) -> Result<Progress, UploadError> {
+        if let Some(divergence) = self
+            .divergence
+            .filter(|it| it.cluster_id == context.cluster_id)
+        {
+            return Err(self.divergence_error(divergence));
         }
         self.store.require_directory().await?;
-        let known = self.known.take().filter(|it| it.history == at.history);
-        let mut known = match known {
-            Some(known) => known,
-            None => self.begin(at).await?,
+        let state = self
+            .state
+            .take()
+            .filter(|it| it.cluster_id == context.cluster_id);
+        let mut state = match state {
+            Some(state) => state,
+            None => self.load_state(context).await?,
         };
-        let worked = self.work(&mut known, at).await;
-        let (saved, snapshot) = (known.saved, known.snapshots.last().map(|it| it.time));
+        let result = self.run_round(&mut state, context).await;
+        let (saved, snapshot) = (state.saved, state.snapshots.last().map(|it| it.time));
         if self.divergence.is_none() {
-            self.known = Some(known);
+            self.state = Some(state);
         }
-        worked.map(|uploaded| Progress {
+        result.map(|uploaded| Progress {
             saved,
             snapshot,
             uploaded,
         })
     }
 
-    /// The server should write a snapshot with all changes up to this zxid, even if the last round
-    /// failed.
+    /// If the backup needs a new snapshot, the zxid that it must include. The server should then
+    /// write one, even if the last round failed.
     #[must_use]
     pub fn wants_snapshot(&self) -> Option<Zxid> {
-        let known = self.known.as_ref().filter(|_| self.upload.is_none());
-        known.and_then(|known| known.due)
+        let state = self.state.as_ref().filter(|_| self.upload.is_none());
+        state.and_then(|state| state.snapshot_due)
     }
 
     /// Finds out what is saved already.
-    async fn begin(&mut self, at: &RoundContext) -> Result<UploadState, UploadError> {
+    async fn load_state(&mut self, context: &RoundContext) -> Result<UploadState, UploadError> {
         self.upload = None;
         self.divergence = None;
-        let found = self.store.end_of(at.history).await?;
+        let found = self.store.list_tail(context.cluster_id).await?;
         let end = found.end();
         Ok(UploadState {
-            history: at.history,
+            cluster_id: context.cluster_id,
             snapshots: found.snapshots,
             end,
             saved: end.unwrap_or_default(),
-            unchecked: last_segment(found.segments),
+            unverified_segment: last_segment(found.segments),
             gap: None,
-            is_own: false,
-            waits_since: at.now,
-            looked: at.now,
-            lacks_since: None,
-            due: None,
-            refreshed: None,
+            is_active_uploader: false,
+            waiting_since: context.now,
+            last_listed_at: context.now,
+            backup_ahead_since: None,
+            snapshot_due: None,
+            last_snapshot_at: None,
         })
     }
 
-    /// Stops the backup.
-    fn refuse(&mut self, history: u64, last: Zxid, time: WallTime) -> UploadError {
+    /// Records a divergence, which stops all further uploads, and returns its error.
+    fn stop_for_divergence(&mut self, history: u64, last: Zxid, time: WallTime) -> UploadError {
         if let Some(upload) = self.upload.take() {
             upload.abort();
         }
-        let other = Divergence {
-            history,
+        let divergence = Divergence {
+            cluster_id: history,
             last,
             time,
         };
-        self.divergence = Some(other);
-        self.show(other)
+        self.divergence = Some(divergence);
+        self.divergence_error(divergence)
     }
 
-    fn show(&self, other: Divergence) -> UploadError {
+    fn divergence_error(&self, divergence: Divergence) -> UploadError {
         UploadError::Divergence {
             url: self.store.url().to_owned(),
-            last: other.last,
-            time: show_time(other.time),
+            last: divergence.last,
+            time: show_time(divergence.time),
         }
     }
 
-    /// Returns the length of the uploaded segment.
-    async fn work(
+    /// Does the work of one round. Returns the length of the uploaded segment, or 0.
+    async fn run_round(
         &mut self,
-        known: &mut UploadState,
-        at: &RoundContext,
+        state: &mut UploadState,
+        context: &RoundContext,
     ) -> Result<u64, UploadError> {
-        self.require_saved_changes(known, at)?;
-        self.finish_snapshot(known, at).await?;
-        if known.end.is_some() && known.saved >= at.committed {
-            known.waits_since = at.now;
-            if at.now.millis_since(known.looked) >= IDLE_LOOK_MS {
-                self.look(known, at).await?;
+        self.require_saved_changes(state, context)?;
+        self.finish_snapshot(state, context).await?;
+        if state.end.is_some() && state.saved >= context.committed {
+            state.waiting_since = context.now;
+            if context.now.millis_since(state.last_listed_at) >= IDLE_CHECK_MS {
+                self.refresh_state(state, context).await?;
             }
-            if known.due.is_none() {
+            if state.snapshot_due.is_none() {
                 return Ok(0);
             }
         }
-        if !self.is_on(known, at).await? || !self.has_end(known, at)? {
+        if !self.should_upload(state, context).await? || !self.verify_backup_end(state, context)? {
             return Ok(0);
         }
-        self.begin_snapshot(known, at)?;
-        while let Some(end) = known.end
-            && known.saved < at.committed
-            && known.gap.is_none_or(|(gap, _)| gap != end)
+        self.begin_snapshot(state, context)?;
+        while let Some(end) = state.end
+            && state.saved < context.committed
+            && state.gap.is_none_or(|(gap, _)| gap != end)
         {
-            match self.log.read(end, at.committed, SEGMENT_BYTES)? {
-                Some(changes) => return self.save(known, end, changes, at).await,
+            match self.log.read(end, context.committed, SEGMENT_BYTES)? {
+                Some(changes) => return self.upload_segment(state, end, changes, context).await,
                 None => {
-                    known.gap = Some((end, at.now));
-                    self.begin_snapshot(known, at)?;
+                    state.gap = Some((end, context.now));
+                    self.begin_snapshot(state, context)?;
                 }
             }
         }
         Ok(0)
     }
 
-    /// A server that decides has all committed changes. A new leader may need a moment for that.
+    /// Reports a divergence if the backup stays ahead of a leader or standalone server, which must
+    /// have all committed changes. A new leader gets [`TAKEOVER_MS`] to catch up.
     fn require_saved_changes(
         &mut self,
-        known: &mut UploadState,
-        at: &RoundContext,
+        state: &mut UploadState,
+        context: &RoundContext,
     ) -> Result<(), UploadError> {
-        if !at.decides || known.saved <= at.committed {
-            known.lacks_since = None;
+        if !context.is_proposer || state.saved <= context.committed {
+            state.backup_ahead_since = None;
             return Ok(());
         }
-        let since = *known.lacks_since.get_or_insert(at.now);
-        if at.now.millis_since(since) < TAKEOVER_MS {
+        let since = *state.backup_ahead_since.get_or_insert(context.now);
+        if context.now.millis_since(since) < TAKEOVER_MS {
             return Ok(());
         }
-        let segment = known.unchecked.as_ref().map(|segment| segment.latest);
-        let time = segment.or(known.snapshots.last().map(|snapshot| snapshot.time));
-        Err(self.refuse(known.history, known.saved, time.unwrap_or_default()))
+        let segment = state
+            .unverified_segment
+            .as_ref()
+            .map(|segment| segment.latest);
+        let time = segment.or(state.snapshots.last().map(|snapshot| snapshot.time));
+        Err(self.stop_for_divergence(state.cluster_id, state.saved, time.unwrap_or_default()))
     }
 
-    /// Whether this server's log has the end of the backup, so that it may continue it.
-    fn has_end(&mut self, known: &mut UploadState, at: &RoundContext) -> Result<bool, UploadError> {
-        let Some(last) = &known.unchecked else {
+    /// Compares the backup's newest segment with this server's log. Returns false if the server
+    /// hasn't committed that far yet, and an error if the two differ.
+    fn verify_backup_end(
+        &mut self,
+        state: &mut UploadState,
+        context: &RoundContext,
+    ) -> Result<bool, UploadError> {
+        let Some(last) = &state.unverified_segment else {
             return Ok(true);
         };
-        if last.last > at.committed {
+        if last.last > context.committed {
             return Ok(false);
         }
         if self.log.contradicts(last, 4 * SEGMENT_BYTES)? {
-            return Err(self.refuse(known.history, last.last, last.latest));
+            return Err(self.stop_for_divergence(state.cluster_id, last.last, last.latest));
         }
-        known.unchecked = None;
+        state.unverified_segment = None;
         Ok(true)
     }
 
-    /// Whether it's this server's turn.
-    async fn is_on(&self, known: &mut UploadState, at: &RoundContext) -> Result<bool, UploadError> {
-        let delay_ms = at.rank.saturating_mul(TAKEOVER_MS);
-        if !known.is_own && at.now.0 < known.waits_since.0.saturating_add(delay_ms) {
+    /// Whether this server should upload now, because no other server is doing so.
+    async fn should_upload(
+        &self,
+        state: &mut UploadState,
+        context: &RoundContext,
+    ) -> Result<bool, UploadError> {
+        let delay_ms = context.rank.saturating_mul(TAKEOVER_MS);
+        if !state.is_active_uploader
+            && context.now.0 < state.waiting_since.0.saturating_add(delay_ms)
+        {
             return Ok(false);
         }
-        if known.is_own && at.now.millis_since(known.looked) < TAKEOVER_MS {
+        if state.is_active_uploader && context.now.millis_since(state.last_listed_at) < TAKEOVER_MS
+        {
             return Ok(true);
         }
-        let others_work = self.look(known, at).await?;
-        Ok(!others_work)
+        let others_upload = self.refresh_state(state, context).await?;
+        Ok(!others_upload)
     }
 
-    /// Looks how far the backup leads now. Returns whether another server has continued it.
-    async fn look(&self, known: &mut UploadState, at: &RoundContext) -> Result<bool, UploadError> {
-        known.looked = at.now;
-        let found = self.store.end_of(known.history).await?;
-        let (before, end) = (known.end, found.end());
-        known.snapshots = found.snapshots;
+    /// Lists the backup, and updates `state`. Returns whether another server has extended the
+    /// backup.
+    async fn refresh_state(
+        &self,
+        state: &mut UploadState,
+        context: &RoundContext,
+    ) -> Result<bool, UploadError> {
+        state.last_listed_at = context.now;
+        let found = self.store.list_tail(state.cluster_id).await?;
+        let (before, end) = (state.end, found.end());
+        state.snapshots = found.snapshots;
         if end == before {
             return Ok(false);
         }
-        known.end = end;
-        known.unchecked = last_segment(found.segments);
+        state.end = end;
+        state.unverified_segment = last_segment(found.segments);
         if end < before {
             // Objects have disappeared, so their changes must be saved again.
-            known.saved = end.unwrap_or_default();
+            state.saved = end.unwrap_or_default();
             return Ok(false);
         }
-        known.saved = end.unwrap_or_default().max(known.saved);
-        known.is_own = false;
-        known.waits_since = Time(at.now.0.saturating_add(TAKEOVER_MS));
-        known.due = None;
+        state.saved = end.unwrap_or_default().max(state.saved);
+        state.is_active_uploader = false;
+        state.waiting_since = Time(context.now.0.saturating_add(TAKEOVER_MS));
+        state.snapshot_due = None;
         Ok(true)
     }
 
     /// Uploads a segment, and returns its length.
-    async fn save(
+    async fn upload_segment(
         &mut self,
-        known: &mut UploadState,
+        state: &mut UploadState,
         after: Zxid,
         changes: Changes,
-        at: &RoundContext,
+        context: &RoundContext,
     ) -> Result<u64, UploadError> {
         let Some(log) = changes.log else {
             // A new epoch began without a transaction.
-            known.saved = at.committed;
+            state.saved = context.committed;
             return Ok(0);
         };
         let (last, content) = (changes.last, log.into_content());
         let segment = Segment::of(&content, after, last, (changes.earliest, changes.latest));
-        let put = self.store.put_segment(known.history, &segment, content);
+        let put = self.store.put_segment(state.cluster_id, &segment, content);
         put.await?;
-        known.end = Some(last);
-        known.saved = last;
-        known.is_own = true;
+        state.end = Some(last);
+        state.saved = last;
+        state.is_active_uploader = true;
         Ok(segment.len)
     }
 
     /// Begins to upload a snapshot if one is due and the server has written it.
     fn begin_snapshot(
         &mut self,
-        known: &mut UploadState,
-        at: &RoundContext,
+        state: &mut UploadState,
+        context: &RoundContext,
     ) -> Result<(), UploadError> {
         if self.upload.is_some() {
             return Ok(());
         }
-        let Some(due) = self.due(known, at) else {
+        let Some(due) = self.due_snapshot(state, context) else {
             return Ok(());
         };
-        known.due = Some(due);
-        let Some(file) = self.newest_snapshot(at.committed)? else {
+        state.snapshot_due = Some(due);
+        let Some(file) = self.newest_snapshot(context.committed)? else {
             return Ok(());
         };
         if file.zxid < due {
             return Ok(());
         }
-        let time = self.time_of(file.zxid, at)?;
-        let (store, history) = (self.store.clone(), known.history);
+        let time = self.time_of(file.zxid, context)?;
+        let (store, cluster_id) = (self.store.clone(), state.cluster_id);
         let source = SourceFile::open(self.disk.as_ref(), &file.path)?;
         self.upload = Some(tokio::spawn(async move {
-            // On a thread of its own, so that the server can stop meanwhile.
+            // Compute the digest on a blocking thread, so that the server can stop meanwhile.
             let read = spawn_blocking(move || {
                 (source.describe(file.zxid, time, file.compression), source)
             });
             let (snapshot, source) = read.await?;
             let snapshot = snapshot?;
-            store.put_snapshot(history, &snapshot, source).await?;
+            store.put_snapshot(cluster_id, &snapshot, source).await?;
             Ok(snapshot)
         }));
         Ok(())
     }
 
-    /// From when on the data was as in the snapshot of this zxid.
-    fn time_of(&mut self, zxid: Zxid, at: &RoundContext) -> Result<WallTime, StoreError> {
+    /// The time to record for the snapshot at `zxid`: that of its last change, if the log has it.
+    fn time_of(&mut self, zxid: Zxid, context: &RoundContext) -> Result<WallTime, StoreError> {
         if let Some(time) = self.log.time_of(zxid)? {
             return Ok(time);
         }
-        // A restored or new ensemble begins with a snapshot whose changes aren't in its log. The
-        // data was like that at least right before the next change.
-        let next = self.log.read(zxid, at.committed, 1)?;
+        // A restored or new ensemble begins with a snapshot whose changes aren't in its log. Use
+        // the time of the next change, until which the snapshot was current.
+        let next = self.log.read(zxid, context.committed, 1)?;
         let next = next.map(|changes| changes.earliest);
-        Ok(next.map_or(at.wall, |time| time.min(at.wall)))
+        Ok(next.map_or(context.wall, |time| time.min(context.wall)))
     }
 
-    /// The least zxid of the snapshot that is due, if one is.
-    fn due(&self, known: &UploadState, at: &RoundContext) -> Option<Zxid> {
-        let Some((end, newest)) = known.end.zip(known.snapshots.last()) else {
+    /// If a snapshot is due, the lowest zxid that it may have.
+    fn due_snapshot(&self, state: &UploadState, context: &RoundContext) -> Option<Zxid> {
+        let Some((end, newest)) = state.end.zip(state.snapshots.last()) else {
             return Some(Zxid::ZERO);
         };
-        let is_alone = at.decides && at.rank == 0;
-        if let Some((gap, since)) = known.gap
+        let is_alone = context.is_proposer && context.rank == 0;
+        if let Some((gap, since)) = state.gap
             && gap == end
-            && (is_alone || at.now.millis_since(since) >= at.gap_ms())
+            && (is_alone || context.now.millis_since(since) >= context.gap_timeout_ms())
         {
             return Some(end.next());
         }
-        if known.due.is_some() {
-            return known.due;
+        if state.snapshot_due.is_some() {
+            return state.snapshot_due;
         }
-        // A time in the future is wrong.
-        let age = at.wall.0.abs_diff(newest.time.0);
+        // A snapshot time far in the future is wrong, so it counts as old too.
+        let age = context.wall.0.abs_diff(newest.time.0);
         let interval = self.retention.snapshot_interval_ms().unsigned_abs();
-        // The leader's clock has set that time, and this server's may differ from it for long.
-        let is_early = |saved| at.now.millis_since(saved) < interval;
-        let is_old = age >= interval && !known.refreshed.is_some_and(is_early);
-        (is_old && newest.zxid < at.committed).then_some(at.committed)
+        // The snapshot's time is from the leader's clock, which may differ from ours. So also
+        // require an interval on the monotonic clock since our last snapshot.
+        let is_recent = |saved| context.now.millis_since(saved) < interval;
+        let is_old = age >= interval && !state.last_snapshot_at.is_some_and(is_recent);
+        (is_old && newest.zxid < context.committed).then_some(context.committed)
     }
 
     /// The newest complete snapshot in the data directory.
     fn newest_snapshot(&self, committed: Zxid) -> Result<Option<SnapshotFile>, StoreError> {
         for file in list_snapshots(self.disk.as_ref(), &self.snapshots)? {
-            if file.zxid <= committed && !file.temporary && looks_whole(self.disk.as_ref(), &file)?
+            if file.zxid <= committed
+                && !file.temporary
+                && looks_complete(self.disk.as_ref(), &file)?
             {
                 return Ok(Some(file));
             }
@@ -479,36 +515,36 @@ impl Uploader {
     /// If a snapshot has been uploaded, deletes what is no longer needed.
     async fn finish_snapshot(
         &mut self,
-        known: &mut UploadState,
-        at: &RoundContext,
+        state: &mut UploadState,
+        context: &RoundContext,
     ) -> Result<(), UploadError> {
         let Some(upload) = self.upload.take_if(|upload| upload.is_finished()) else {
             return Ok(());
         };
-        // It can only fail with a panic, or if the runtime ends.
+        // Joining only fails if the task has panicked, or the runtime is shutting down.
         let Ok(snapshot) = upload.await else {
             return Ok(());
         };
         let snapshot = snapshot?;
-        known.due = None;
-        known.refreshed = Some(at.now);
-        if known.end.is_none_or(|end| end < snapshot.zxid) {
-            known.end = Some(snapshot.zxid);
-            known.saved = known.saved.max(snapshot.zxid);
+        state.snapshot_due = None;
+        state.last_snapshot_at = Some(context.now);
+        if state.end.is_none_or(|end| end < snapshot.zxid) {
+            state.end = Some(snapshot.zxid);
+            state.saved = state.saved.max(snapshot.zxid);
         }
-        known.snapshots.push(snapshot);
-        known.snapshots.sort_by_key(|it| (it.zxid, it.digest));
-        let expired = self.retention.expired(&known.snapshots);
+        state.snapshots.push(snapshot);
+        state.snapshots.sort_by_key(|it| (it.zxid, it.digest));
+        let expired = self.retention.expired(&state.snapshots);
         let delete = self
             .store
-            .delete(known.history, &expired.snapshots, expired.logs_upto);
+            .delete(state.cluster_id, &expired.snapshots, expired.logs_upto);
         delete.await?;
-        known.snapshots.retain(|it| !expired.snapshots.contains(it));
+        state.snapshots.retain(|it| !expired.snapshots.contains(it));
         Ok(())
     }
 }
 
-/// The segment that leads furthest.
+/// The segment that ends with the highest zxid.
 fn last_segment(segments: Vec<Segment>) -> Option<Segment> {
     segments.into_iter().max_by_key(|segment| segment.last)
 }

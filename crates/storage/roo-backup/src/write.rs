@@ -1,4 +1,5 @@
-//! Writes a data directory from a plan.
+//! Restores a backup: downloads the snapshot and the log segments of a [`Plan`], and writes them as
+//! a data directory from which a server can start.
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -21,26 +22,26 @@ use crate::object::{LOGS, SNAPSHOTS, Segment};
 use crate::plan::{Cut, Plan};
 use crate::store::Store;
 
-/// Records are written in pieces of about this size.
-const PIECE: usize = 1 << 20;
+/// Records are written in batches of about this size.
+const BATCH_BYTES: usize = 1 << 20;
 /// A new log begins after this many bytes.
 const LOG_BYTES: u64 = 1 << 30;
 
 /// What a data directory holds after [`Plan::write`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct LogEnd {
-    /// The last change.
+    /// The zxid of the last restored change.
     pub zxid: Zxid,
-    /// When it was made.
+    /// The time of the last restored change.
     pub time: WallTime,
-    /// Transactions after the snapshot.
+    /// The number of transactions after the snapshot.
     pub records: u64,
 }
 
 impl Plan {
-    /// Writes `version-2` in `data_dir`, with the snapshot and a log that ends exactly at the wanted
-    /// moment. The log is encrypted if new files on `disk` are. The snapshot gets its name last, so
-    /// a server never starts from an unfinished directory.
+    /// Writes `version-2` in `data_dir`, with the snapshot and a log that ends exactly at the
+    /// wanted moment. The log is encrypted if new files on `disk` are. The snapshot is renamed to
+    /// its final name last, so a server never starts from an unfinished directory.
     ///
     /// # Errors
     /// If the directory has data, an object is damaged, or the storage or disk fails.
@@ -57,7 +58,9 @@ impl Plan {
             return Err(BackupError::NotEmpty(dir.display().to_string()));
         }
         let Self {
-            history, snapshot, ..
+            cluster_id: history,
+            snapshot,
+            ..
         } = self;
         let name = snapshot_name(snapshot.zxid, snapshot.compression);
         let temporary = dir.join(format!("{TEMPORARY_PREFIX}{name}"));
@@ -66,10 +69,10 @@ impl Plan {
         store
             .get(&object, content, disk.as_ref(), &temporary)
             .await?;
-        let mut log = Log::new(self, disk, &dir);
+        let mut log = LogBuilder::new(self, disk, &dir);
         for segment in &self.segments {
             let object = store.path(*history, LOGS, &segment.name());
-            let (content, path) = ((segment.digest, segment.len), &log.segment);
+            let (content, path) = ((segment.digest, segment.len), &log.download_path);
             store.get(&object, content, disk.as_ref(), path).await?;
             log.add(segment)?;
         }
@@ -82,20 +85,23 @@ impl Plan {
     }
 }
 
-struct Log<'a> {
+/// Joins downloaded segments into the log of the restored directory.
+struct LogBuilder<'a> {
     disk: &'a Arc<dyn Disk>,
     writer: LogWriter,
     /// Where segments are downloaded to.
-    segment: PathBuf,
+    download_path: PathBuf,
     moment: Moment,
     batch: Batch,
     written: LogEnd,
-    /// For a wanted time: where the log must end, as far as it's known.
+    /// Finds the best end of the log for a requested time, although transaction times may be out of
+    /// order.
     cut: Cut,
+    /// The best end found so far. Records written after it are truncated by [`Self::finish`].
     end: LogEnd,
 }
 
-impl<'a> Log<'a> {
+impl<'a> LogBuilder<'a> {
     fn new(plan: &Plan, disk: &'a Arc<dyn Disk>, dir: &Path) -> Self {
         let options = LogOptions {
             preallocate: 0,
@@ -110,7 +116,7 @@ impl<'a> Log<'a> {
         Self {
             disk,
             writer: LogWriter::new(Arc::clone(disk), dir.to_path_buf(), options),
-            segment: dir.join(format!("{TEMPORARY_PREFIX}segment")),
+            download_path: dir.join(format!("{TEMPORARY_PREFIX}segment")),
             moment: plan.moment,
             batch: Batch::new(),
             written,
@@ -119,7 +125,7 @@ impl<'a> Log<'a> {
         }
     }
 
-    /// Appends the transactions of a downloaded segment that aren't there yet.
+    /// Appends the transactions of a downloaded segment that haven't been written yet.
     fn add(&mut self, segment: &Segment) -> Result<(), BackupError> {
         let damaged = |what: String| BackupError::Damaged {
             object: segment.name(),
@@ -129,7 +135,7 @@ impl<'a> Log<'a> {
             let what = format!("changes after {} are missing before it", self.written.zxid);
             return Err(damaged(what));
         }
-        let mut reader = FileReader::open(self.disk.as_ref(), &self.segment, MAX_PAYLOAD)?;
+        let mut reader = FileReader::open(self.disk.as_ref(), &self.download_path, MAX_PAYLOAD)?;
         let mut last = segment.after;
         while let Some(record) = reader.next_record()? {
             last = record.zxid;
@@ -150,7 +156,7 @@ impl<'a> Log<'a> {
             if self.cut.push(if is_before { 1 } else { -1 }) {
                 self.end = self.written;
             }
-            if self.batch.bytes().len() >= PIECE {
+            if self.batch.bytes().len() >= BATCH_BYTES {
                 self.flush()?;
             }
         }
@@ -172,11 +178,11 @@ impl<'a> Log<'a> {
     /// Removes the transactions after the wanted time.
     fn finish(mut self) -> Result<LogEnd, BackupError> {
         if self.end != self.written {
-            let mut nowhere = ReplacedDir::nowhere();
+            let mut discard = ReplacedDir::deleting();
             self.writer
-                .truncate(self.end.zxid, MAX_PAYLOAD, &mut nowhere)?;
+                .truncate(self.end.zxid, MAX_PAYLOAD, &mut discard)?;
         }
-        small_file::remove(self.disk.as_ref(), &self.segment)?;
+        small_file::remove(self.disk.as_ref(), &self.download_path)?;
         Ok(self.end)
     }
 }

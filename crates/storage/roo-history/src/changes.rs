@@ -1,4 +1,5 @@
-//! The nodes that transactions change, and their content before and after.
+//! Lists the changes of individual nodes in a range of the log, with each node's content before and
+//! after.
 
 use std::collections::{BTreeSet, HashMap};
 use std::sync::Arc;
@@ -37,11 +38,11 @@ pub struct NodeWrite<'t> {
     pub acl: Option<&'t Arc<[Acl]>>,
 }
 
-/// Passes the nodes that a transaction names to `each`, unless it's a multi that has failed. Old
-/// logs don't name the nodes of a session that ends.
-pub fn for_each_write(txn: &Txn, each: &mut dyn FnMut(NodeWrite<'_>)) {
+/// Calls `visit` for each node that a transaction writes. A failed multi writes none. In old logs,
+/// the end of a session doesn't list its ephemeral nodes, so they aren't visited.
+pub fn for_each_write(txn: &Txn, visit: &mut dyn FnMut(NodeWrite<'_>)) {
     let mut write = |operation, path, data, acl| {
-        each(NodeWrite {
+        visit(NodeWrite {
             operation,
             path,
             data,
@@ -71,7 +72,7 @@ pub fn for_each_write(txn: &Txn, each: &mut dyn FnMut(NodeWrite<'_>)) {
         }
         Txn::Multi(txns) if !txns.iter().any(|txn| matches!(txn, Txn::Error(_))) => {
             for txn in txns {
-                for_each_write(txn, each);
+                for_each_write(txn, visit);
             }
         }
         Txn::CreateSession { .. } | Txn::Check { .. } | Txn::Multi(_) | Txn::Error(_) => {}
@@ -108,33 +109,36 @@ impl Node {
         })
     }
 
+    /// The creation zxid, data version and ACL version; every write to the node changes one of
+    /// them.
     const fn versions(&self) -> (i64, i32, i32) {
         (self.stat.czxid, self.stat.version, self.stat.aversion)
     }
 }
 
 impl History {
-    /// Passes the changes of the wanted paths after `start` and up to `end` to `each`, oldest first.
+    /// Calls `visit` for each change after `start` and up to `end` whose path `is_wanted` accepts,
+    /// oldest first.
     ///
     /// # Errors
-    /// If the files are damaged or begin later.
+    /// If the files are damaged or don't reach back to `start`.
     pub fn changes(
         &self,
         start: Zxid,
         end: Zxid,
         is_wanted: &dyn Fn(&str) -> bool,
-        each: &mut dyn FnMut(NodeChange),
+        visit: &mut dyn FnMut(NodeChange),
     ) -> Result<(), HistoryError> {
-        let mut opened = HashMap::new();
+        let mut session_starts = HashMap::new();
         let mut pending: Vec<NodeChange> = Vec::new();
         self.replay(&mut self.snapshot_before(start)?, end, |step| {
             match step {
                 Step::Before(state, header, txn) => {
                     let session = header.client_id;
                     let session_opened = match txn {
-                        Txn::CreateSession { .. } => opened.insert(session, header.time),
-                        Txn::CloseSession { .. } => opened.remove(&session),
-                        _ => opened.get(&session).copied(),
+                        Txn::CreateSession { .. } => session_starts.insert(session, header.time),
+                        Txn::CloseSession { .. } => session_starts.remove(&session),
+                        _ => session_starts.get(&session).copied(),
                     };
                     let mut paths = BTreeSet::new();
                     let mut add = |operation, path: &str| {
@@ -162,7 +166,7 @@ impl History {
                         let (before, after) = (change.before.as_ref(), change.after.as_ref());
                         // A refused request changes nothing.
                         if before.map(Node::versions) != after.map(Node::versions) {
-                            each(change);
+                            visit(change);
                         }
                     }
                 }

@@ -11,30 +11,34 @@ use crate::changes::{NodeWrite, Operation, for_each_write};
 use crate::history::{History, Step};
 use crate::replay::Replay;
 
-/// A longer pause separates two deletions, in ms. An election in the middle of one is shorter.
+/// The longest pause within one recursive delete, in ms. It's long enough to span a leader
+/// election.
 const MAX_PAUSE_MS: i64 = 30_000;
 
-/// How long before a recursive delete other deletions in its subtree are counted, in ms.
-const EARLIER_MS: i64 = 3_600_000;
+/// How far before a recursive delete to count other deletions in its subtree, in ms.
+const LOOKBACK_MS: i64 = 3_600_000;
 
-/// The transactions that deleted a subtree. The log doesn't mark them, so these are the deletions in
-/// it that one session made in a row: without a long pause, and without another write to the subtree.
+/// The transactions that deleted a subtree. The log doesn't mark them as one operation, so they are
+/// inferred: the deletions in the subtree that one session made in a row, without a long pause and
+/// without making any other write to the subtree.
 #[derive(Debug)]
 pub struct RecursiveDelete<'p> {
+    /// The path of the subtree's root.
     top: &'p str,
     /// The transaction that deleted the top node.
     last: TxnHeader,
-    /// The first transaction, as far as the log has been read.
+    /// The first transaction of the recursive delete, judging by the writes observed so far.
     first: Zxid,
     /// The time of the session's latest write to the subtree, if that was a deletion.
     previous_ms: Option<i64>,
-    /// Recent deletions in the subtree by any session.
-    recent: usize,
-    /// How many of those came before `first`.
-    earlier: usize,
+    /// The number of deletions in the subtree, by any session, within [`LOOKBACK_MS`] before
+    /// `last`.
+    recent_deletions: usize,
+    /// How many of the `recent_deletions` came before `first`.
+    earlier_deletions: usize,
 }
 
-const fn deletes(write: &NodeWrite<'_>) -> bool {
+const fn is_deletion(write: &NodeWrite<'_>) -> bool {
     matches!(write.operation, Operation::Delete | Operation::Reap)
 }
 
@@ -47,12 +51,12 @@ impl<'p> RecursiveDelete<'p> {
             last,
             first: last.zxid,
             previous_ms: None,
-            recent: 0,
-            earlier: 0,
+            recent_deletions: 0,
+            earlier_deletions: 0,
         }
     }
 
-    /// Takes the next write of the log, oldest first.
+    /// Processes one write. Call this for each write in the log, oldest first.
     pub fn observe(&mut self, header: &TxnHeader, write: &NodeWrite<'_>) {
         if header.zxid > self.last.zxid || !is_under(write.path, self.top) {
             return;
@@ -63,34 +67,34 @@ impl<'p> RecursiveDelete<'p> {
                 .previous_ms
                 .is_some_and(|at| is_within(at, header.time, MAX_PAUSE_MS))
             {
-                (self.first, self.earlier) = (header.zxid, self.recent);
+                (self.first, self.earlier_deletions) = (header.zxid, self.recent_deletions);
             }
-            self.previous_ms = deletes(write).then_some(header.time);
+            self.previous_ms = is_deletion(write).then_some(header.time);
         }
-        if deletes(write) && is_within(header.time, self.last.time, EARLIER_MS) {
-            self.recent += 1;
+        if is_deletion(write) && is_within(header.time, self.last.time, LOOKBACK_MS) {
+            self.recent_deletions += 1;
         }
-        // What came before belongs to an earlier node with the same path.
+        // Deletions before this creation belong to an earlier subtree with the same path.
         if write.operation == Operation::Create && write.path == self.top {
-            (self.previous_ms, self.recent) = (None, 0);
+            (self.previous_ms, self.recent_deletions) = (None, 0);
         }
     }
 
-    /// The last moment at which the subtree was whole.
+    /// The zxid just before the recursive delete began.
     #[must_use]
-    pub const fn before(&self) -> Zxid {
+    pub const fn zxid_before(&self) -> Zxid {
         Zxid(self.first.0.saturating_sub(1))
     }
 
-    /// The number of deletions in the subtree in the hour before, which aren't part of this one.
+    /// The number of other deletions in the subtree in the hour before this recursive delete.
     #[must_use]
-    pub const fn earlier(&self) -> usize {
-        self.earlier
+    pub const fn earlier_deletions(&self) -> usize {
+        self.earlier_deletions
     }
 
-    /// Passes each deleted node to `each`, with its last content, children first. That includes nodes
-    /// that others deleted meanwhile, such as containers that had become empty. `replay` must be at
-    /// [`RecursiveDelete::before`].
+    /// Passes each deleted node to `visit`, with its last content, children first. That includes
+    /// nodes that others deleted meanwhile, such as containers that had become empty. `replay` must
+    /// be at [`RecursiveDelete::zxid_before`].
     ///
     /// # Errors
     /// If a log is damaged, or a record is missing.
@@ -98,7 +102,7 @@ impl<'p> RecursiveDelete<'p> {
         &self,
         history: &History,
         replay: &mut Replay,
-        each: &mut dyn FnMut(&SavedNode<'_>),
+        visit: &mut dyn FnMut(&SavedNode<'_>),
     ) -> Result<(), StoreError> {
         history.replay(replay, self.last.zxid, |step| {
             let Step::Before(state, _, txn) = step else {
@@ -106,11 +110,11 @@ impl<'p> RecursiveDelete<'p> {
             };
             let tree = &state.tree;
             for_each_write(txn, &mut |write| {
-                if deletes(&write)
+                if is_deletion(&write)
                     && is_under(write.path, self.top)
                     && let Some(id) = tree.find(write.path)
                 {
-                    each(&SavedNode {
+                    visit(&SavedNode {
                         path: write.path,
                         data: tree.data(id),
                         acl: Some(&tree.acls.list(tree.acl_id(id)).into()),
@@ -158,7 +162,7 @@ mod tests {
             found.observe(&header(2, session, seconds), &write(operation, path));
             found.observe(&last, &write(Delete, "/a"));
             assert_eq!(
-                (found.before().0, found.earlier()),
+                (found.zxid_before().0, found.earlier_deletions()),
                 expected,
                 "{operation:?} {path} at {seconds} s"
             );

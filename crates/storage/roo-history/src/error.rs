@@ -1,11 +1,12 @@
-//! Why a moment can't be read; each error is one clear line for the operator.
+//! Errors from reconstructing the state at a given time or zxid; each is one line for the operator.
 
 use jiff::Timestamp;
 use roo_proto::ids::Zxid;
 use roo_store::error::StoreError;
 use thiserror::Error;
 
-/// Why a moment can't be read. `dir` names the directory or the backup.
+/// Why the state at a time or zxid can't be reconstructed. `dir` names the data directory or the
+/// backup; times are in ms since 1970.
 #[derive(Debug, Error)]
 pub enum HistoryError {
     #[error(transparent)]

@@ -1,5 +1,6 @@
-//! Chooses the snapshot and the records for a moment. It never changes them, so it's safe beside a
-//! running server. A server's start has stricter rules: `roo_store::recovery`.
+//! Reconstructs the state at a given time or zxid (a [`Moment`]) from snapshots and logs. It only
+//! reads the files, so it's safe to use while a server runs. A server's start has stricter rules:
+//! `roo_store::recovery`.
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -24,11 +25,11 @@ use crate::error::HistoryError;
 use crate::replay::{Replay, decode};
 use crate::snapshot::{LoadSettings, read_snapshot};
 
-/// Not before any zxid.
+/// The highest possible zxid, which stands for the end of the history.
 pub const END: Zxid = Zxid(i64::MAX);
 
-/// To find a time, read the logs from the second one on that begins before it: the first one may
-/// begin with a wrong time. Older logs can be large, and aren't needed.
+/// To find the zxid at a time, go back until this many logs begin before that time. One isn't
+/// enough, because its first record may have a wrong time. Older logs aren't read.
 const EARLIER_LOGS: u32 = 2;
 
 /// Directories with snapshots and logs.
@@ -37,18 +38,18 @@ pub struct History {
     snapshots: PathBuf,
     logs: PathBuf,
     settings: LoadSettings,
-    /// What messages call the files if they were downloaded.
+    /// The backup's URL, if the files were downloaded. Messages show it instead of the directories.
     backup: Option<PathBuf>,
 }
 
-/// A record while it's applied.
+/// What an observer of a replay sees before and after each record is applied.
 pub enum Step<'s> {
     Before(&'s State, &'s TxnHeader, &'s Txn),
     After(&'s Replay, &'s Record<'s>),
 }
 
 impl History {
-    /// The files directly in these directories, which may be the same.
+    /// Uses the files directly in `snapshots` and `logs`, which may be the same directory.
     #[must_use]
     pub fn open(
         disk: &Arc<dyn Disk>,
@@ -93,7 +94,7 @@ impl History {
         let end = self.zxid_at(moment)?;
         let replay = self.state_from(end, end)?;
         let last = replay.state.last_zxid();
-        // The zxids of an epoch are followed by those of the next one.
+        // Zxids have gaps between epochs, so `wanted` is only out of range if no record follows.
         if let Moment::Zxid(wanted) = moment
             && last < wanted
             && self.records_after(last)?.next_record()?.is_none()
@@ -106,7 +107,7 @@ impl History {
     /// The data after all changes up to `end`, replayed from a snapshot that isn't after `start`.
     ///
     /// # Errors
-    /// If the files are damaged or begin later.
+    /// If the files are damaged or don't reach back to `start`.
     pub fn state_from(&self, start: Zxid, end: Zxid) -> Result<Replay, HistoryError> {
         let mut replay = self.snapshot_before(start)?;
         self.replay(&mut replay, end, |_| Ok::<(), StoreError>(()))?;
@@ -114,27 +115,28 @@ impl History {
         Ok(replay)
     }
 
-    /// Applies the records up to `end`, and shows each one to `watch`.
+    /// Applies the records up to `end`, and calls `observe` before and after each one.
     ///
     /// # Errors
-    /// If a log is damaged, a record is missing, or `watch` fails.
+    /// If a log is damaged, a record is missing, or `observe` fails.
     pub fn replay<E: From<StoreError>>(
         &self,
         replay: &mut Replay,
         end: Zxid,
-        mut watch: impl FnMut(Step<'_>) -> Result<(), E>,
+        mut observe: impl FnMut(Step<'_>) -> Result<(), E>,
     ) -> Result<(), E> {
         let mut reader = self.records_after(replay.state.last_zxid())?;
         while let Some(record) = reader.next_record()?.filter(|record| record.zxid <= end) {
             let transaction = decode(&record)?;
-            watch(Step::Before(&replay.state, &transaction.0, &transaction.1))?;
+            observe(Step::Before(&replay.state, &transaction.0, &transaction.1))?;
             replay.apply(transaction);
-            watch(Step::After(replay, &record))?;
+            observe(Step::After(replay, &record))?;
         }
         Ok(())
     }
 
-    /// The last zxid of a moment. A few changes with a wrong time don't matter.
+    /// The zxid of the last change up to `moment`. Tolerates a few records whose times are out of
+    /// order.
     ///
     /// # Errors
     /// If the logs are damaged, or all their changes were made later.
@@ -168,15 +170,15 @@ impl History {
                 }
             }
         }
-        let (dir, wanted) = (self.name(&self.logs), wanted.0);
+        let (dir, wanted) = (self.display_name(&self.logs), wanted.0);
         last.ok_or(match begin {
             Some(WallTime(begin)) => HistoryError::BeforeLogs { dir, begin, wanted },
             None => HistoryError::NoLogs { dir },
         })
     }
 
-    /// The oldest snapshot from which the logs lead to the end without a gap, with the time of the
-    /// next change; `None` without logs.
+    /// The earliest point that can be replayed: the zxid of the oldest snapshot after which the
+    /// logs have no gap, and the time of the next change. `None` without logs.
     ///
     /// # Errors
     /// If the directories can't be read.
@@ -213,7 +215,7 @@ impl History {
                 Err(error) => skipped = skipped.or(Some(error)),
             }
         }
-        let dir = self.name(&self.snapshots);
+        let dir = self.display_name(&self.snapshots);
         Err(match (skipped, files.last().map(|file| file.zxid)) {
             (Some(error), _) => error.into(),
             (None, Some(oldest)) => HistoryError::BeforeSnapshots {
@@ -235,13 +237,13 @@ impl History {
         LogReader::after(disk, &self.logs, zxid, self.settings.max_record)
     }
 
-    /// What messages call one of the directories.
-    fn name(&self, dir: &Path) -> String {
+    /// The name of `dir` in messages: the backup's URL, or else its path.
+    fn display_name(&self, dir: &Path) -> String {
         self.backup.as_deref().unwrap_or(dir).display().to_string()
     }
 }
 
-/// Readers only return records with a whole header.
+/// The time in a record's transaction header. Log readers only return records that have one.
 fn time(record: &Record<'_>) -> WallTime {
     payload_time(record.payload).unwrap_or_default()
 }

@@ -1,4 +1,4 @@
-//! Applies the records of logs to a state, and compares their digests with it.
+//! Applies log records to a state, and checks the state against the tree digest in each record.
 
 use std::path::{Path, PathBuf};
 
@@ -37,19 +37,20 @@ pub struct Digests {
 #[derive(Debug)]
 pub struct Replay {
     pub state: State,
-    /// The snapshot or the backup that it was read from.
+    /// The snapshot or the backup that the state was read from.
     pub origin: PathBuf,
     /// The number of records applied.
     pub records: u64,
-    /// Of the snapshot and the records.
+    /// The results of checking the digests of the snapshot and the records.
     pub digests: Digests,
-    /// Only digests of later records can be compared.
+    /// The snapshot may already contain changes up to this zxid, so only the digests of later
+    /// records can be compared.
     pub comparable_after: Zxid,
-    /// The damage for which a newer snapshot was skipped.
+    /// If a newer snapshot was skipped because it couldn't be read, its error.
     pub skipped: Option<StoreError>,
     /// The digest that the state should have now, if that is known.
-    expected: Option<u64>,
-    /// The time of the last record.
+    expected_digest: Option<u64>,
+    /// The time of the last record, in ms since 1970.
     last_ms: Option<i64>,
 }
 
@@ -63,11 +64,11 @@ impl Replay {
             digests: Digests::default(),
             comparable_after: snapshot.comparable_after(),
             skipped: None,
-            expected: snapshot.expected_digest(),
+            expected_digest: snapshot.expected_digest(),
             last_ms: None,
             state: snapshot.state,
         };
-        replay.compare();
+        replay.compare_digest();
         replay
     }
 
@@ -80,20 +81,21 @@ impl Replay {
         self.last_ms = Some(header.time);
         let is_comparable = self.state.rules.digest && header.zxid > self.comparable_after;
         let digest = digest.filter(|digest| is_comparable && digest.version == DIGEST_VERSION);
-        self.expected = digest.map(|digest| digest.tree_digest.cast_unsigned());
+        self.expected_digest = digest.map(|digest| digest.tree_digest.cast_unsigned());
         self.digests.not_comparable += u64::from(digest.is_none() && !is_refused);
-        self.compare();
+        self.compare_digest();
     }
 
-    fn compare(&mut self) {
-        self.digests.compared += u64::from(self.expected.is_some());
+    fn compare_digest(&mut self) {
+        self.digests.compared += u64::from(self.expected_digest.is_some());
         self.digests.differing += u64::from(self.unmatched_digest().is_some());
     }
 
-    /// The digest of the last record, or else of the snapshot, if the state has another one.
+    /// The expected digest, from the last record or else the snapshot, if the state doesn't match
+    /// it.
     #[must_use]
     pub fn unmatched_digest(&self) -> Option<u64> {
-        self.expected
+        self.expected_digest
             .filter(|digest| *digest != self.state.digest())
     }
 
@@ -103,11 +105,11 @@ impl Replay {
         self.last_ms.unwrap_or_else(|| newest_change(&self.state).1)
     }
 
-    /// Refuses data that isn't what the server had.
+    /// Checks that all compared digests have matched.
     ///
     /// # Errors
     /// If a digest hasn't matched.
-    pub fn require_sound(&self) -> Result<(), HistoryError> {
+    pub fn require_matching_digests(&self) -> Result<(), HistoryError> {
         match self.digests.differing {
             0 => Ok(()),
             count => Err(HistoryError::DigestMismatch {

@@ -24,12 +24,12 @@ const WRITE_BYTES: usize = 64 << 10;
 /// The settings for loading.
 #[derive(Clone, Debug)]
 pub struct LoadSettings {
-    /// Rules of the state.
+    /// The options that affect how the state applies transactions.
     pub rules: Rules,
     /// Seed of the tree's hashes. It must differ at every start, so that clients can't choose paths
     /// with colliding hashes.
     pub hash_seed: u64,
-    /// Longest record of a log, bytes.
+    /// The maximum length of a log record, in bytes.
     pub max_record: usize,
 }
 
@@ -48,14 +48,16 @@ impl LoadSettings {
     }
 }
 
+/// Adapts a [`SnapshotReader`] to the [`Source`] that `roo-state` decodes from, and keeps the
+/// reader's error.
 struct Stream<'r> {
     reader: &'r mut SnapshotReader,
     failed: Option<StoreError>,
 }
 
 impl Source for Stream<'_> {
-    fn peek(&mut self, least: usize) -> Result<&[u8], SourceError> {
-        self.reader.peek(least).map_err(|error| {
+    fn peek(&mut self, min_len: usize) -> Result<&[u8], SourceError> {
+        self.reader.peek(min_len).map_err(|error| {
             let text = SourceError(error.to_string());
             self.failed = Some(error);
             text
@@ -67,7 +69,8 @@ impl Source for Stream<'_> {
     }
 }
 
-/// Reads a snapshot with functions of the state, which don't know the reader's errors.
+/// Runs a decoder of `roo-state` on the snapshot. If reading fails, returns the reader's original
+/// error; if decoding fails, reports the file as damaged.
 fn read_with<T>(
     reader: &mut SnapshotReader,
     read: impl FnOnce(&mut Stream<'_>) -> Result<T, LoadError>,
@@ -101,7 +104,7 @@ impl LoadedSnapshot {
     }
 
     /// The digest in the file; `None` if there is none, or if it's for another zxid or algorithm.
-    /// Apache's server applies transactions while it writes a snapshot.
+    /// The zxid can differ because Apache's server applies transactions while it writes a snapshot.
     pub(crate) fn expected_digest(&self) -> Option<u64> {
         let digest = self.trailer.digest?;
         let exact = digest.zxid == self.state.last_zxid() && digest.zxid != Zxid::ZERO;
@@ -115,37 +118,40 @@ impl LoadedSnapshot {
         Some(self.expected_digest()? == self.state.digest())
     }
 
-    /// The zxid up to which digests of the log cannot be compared.
+    /// The last zxid whose changes the snapshot may contain. Only the digests of later log records
+    /// can be compared with the state.
     #[must_use]
     pub fn comparable_after(&self) -> Zxid {
-        let name = self.state.last_zxid();
+        let file_zxid = self.state.last_zxid();
         self.trailer
             .digest
-            .map_or(name, |digest| name.max(digest.zxid))
+            .map_or(file_zxid, |digest| file_zxid.max(digest.zxid))
     }
 }
 
-/// Passes the nodes of a snapshot file to `each` until that returns false. Returns whether it has
-/// read, and so checked, the whole file.
+/// Calls `visit` for each node of a snapshot file until it returns false. Returns whether the whole
+/// file was read, and so verified.
 ///
 /// # Errors
 /// When the file is damaged.
 pub fn examine_snapshot(
     disk: &dyn Disk,
     file: &SnapshotFile,
-    each: &mut dyn FnMut(&SavedNode<'_>) -> bool,
+    visit: &mut dyn FnMut(&SavedNode<'_>) -> bool,
 ) -> Result<bool, StoreError> {
     let mut reader = SnapshotReader::open(disk, file)?;
-    let mut goes_on = true;
-    let mut each = |node: &SavedNode<'_>| {
-        goes_on = each(node);
-        goes_on
+    let mut should_continue = true;
+    let mut visit = |node: &SavedNode<'_>| {
+        should_continue = visit(node);
+        should_continue
     };
-    read_with(&mut reader, |stream| snapshot::examine(stream, &mut each))?;
-    if goes_on {
+    read_with(&mut reader, |stream| {
+        snapshot::scan_nodes(stream, &mut visit)
+    })?;
+    if should_continue {
         reader.finish()?;
     }
-    Ok(goes_on)
+    Ok(should_continue)
 }
 
 /// Reads a snapshot file to its end.
@@ -175,26 +181,27 @@ pub fn read_state(
     Ok(LoadedSnapshot { state, trailer })
 }
 
-/// Loads a state on two threads: the other one decodes the nodes, and this one adds them to the tree.
+/// Loads a state on two threads: a new thread decodes the nodes, and the caller's adds them to the
+/// tree.
 fn load_state(source: &mut dyn Source, settings: &LoadSettings) -> Result<State, LoadError> {
     let (mut decoder, mut builder) =
         snapshot::begin_loading(source, settings.rules.clone(), settings.hash_seed)?;
-    let (filled, batches) = mpsc::sync_channel::<Nodes>(DECODED_BATCHES);
-    let (used, spare) = mpsc::sync_channel::<Nodes>(DECODED_BATCHES);
+    let (batch_sender, batches) = mpsc::sync_channel::<Nodes>(DECODED_BATCHES);
+    let (recycle_sender, recycled) = mpsc::sync_channel::<Nodes>(DECODED_BATCHES);
     thread::scope(|scope| {
         let decoding = scope.spawn(move || {
             loop {
-                let mut nodes = spare.try_recv().unwrap_or_default();
-                // Nobody receives the nodes if one before them is invalid.
-                if !decoder.next(&mut nodes)? || filled.send(nodes).is_err() {
+                let mut nodes = recycled.try_recv().unwrap_or_default();
+                // Sending fails if the builder has stopped at an invalid node.
+                if !decoder.next(&mut nodes)? || batch_sender.send(nodes).is_err() {
                     return Ok(());
                 }
             }
         });
         for nodes in batches {
             builder.add(&nodes)?;
-            // The other thread may not need it any more.
-            let _ = used.try_send(nodes);
+            // Return the buffer for reuse. This may fail, for example if the decoder has finished.
+            let _ = recycle_sender.try_send(nodes);
         }
         match decoding.join() {
             Ok(decoded) => decoded.map(|()| builder.finish()),
@@ -245,7 +252,7 @@ pub fn trailer(zxid: Zxid, digest: Option<u64>, with_last_zxid: bool) -> Trailer
         version: DIGEST_VERSION,
         digest,
     });
-    // A reader that expects digests would take a lone zxid for one.
+    // Write the zxid only after a digest: a reader that expects a digest would misread it as one.
     let last_zxid = (with_last_zxid && digest.is_some()).then_some(zxid);
     Trailer { digest, last_zxid }
 }

@@ -1,6 +1,6 @@
 //! Aligned memory for direct I/O.
 
-/// A buffer that begins at a multiple of a given number of bytes.
+/// A buffer whose memory address is a multiple of a given alignment.
 #[derive(Debug)]
 pub(crate) struct AlignedBuffer {
     memory: Vec<u8>,

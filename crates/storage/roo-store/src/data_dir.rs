@@ -22,7 +22,7 @@ pub const FORCE_FILE: &str = "roo.recover";
 /// Locked while a server runs; Apache ignores it.
 pub(crate) const LOCK_FILE: &str = "roo.lock";
 /// Maximum length of `myid`.
-const SMALL: usize = 64;
+const MAX_MY_ID_BYTES: usize = 64;
 /// With this much free space, [`has_disk_space`] trusts a write without syncing it.
 const AMPLE_FREE_BYTES: u64 = 1 << 30;
 
@@ -33,7 +33,7 @@ pub struct DataDir {
     pub snapshots: PathBuf,
     /// The directory of the logs.
     pub logs: PathBuf,
-    /// Other servers can't use the directories until these are dropped.
+    /// The locks that keep other servers out of the directories until they are dropped.
     pub locks: Vec<DiskLock>,
 }
 
@@ -53,14 +53,14 @@ impl DataDir {
         let snapshots = data_dir.join(VERSION_DIR);
         let logs = data_log_dir.join(VERSION_DIR);
         for dir in [&snapshots, &logs] {
-            prepare(disk, dir, create)?;
+            ensure_dir_exists(disk, dir, create)?;
         }
         let mut locks = vec![lock(disk, data_dir)?];
         if disk.canonical(data_dir).at("resolve", data_dir)?
             != disk.canonical(data_log_dir).at("resolve", data_log_dir)?
         {
             locks.push(lock(disk, data_log_dir)?);
-            refuse_mix_up(disk, &snapshots, &logs)?;
+            reject_misplaced_files(disk, &snapshots, &logs)?;
         }
         remove_temporary(disk, &snapshots)?;
         if logs != snapshots {
@@ -73,7 +73,7 @@ impl DataDir {
         })
     }
 
-    /// The same directories, for a user that doesn't hold their locks.
+    /// A copy of this `DataDir` that has the paths but doesn't hold the locks.
     #[must_use]
     pub fn without_locks(&self) -> Self {
         Self {
@@ -83,7 +83,7 @@ impl DataDir {
         }
     }
 
-    /// `dataDir`.
+    /// The configured `dataDir`: the parent of the snapshot directory.
     #[must_use]
     pub fn root(&self) -> &Path {
         self.snapshots.parent().unwrap_or(&self.snapshots)
@@ -107,7 +107,7 @@ impl DataDir {
 
     // Compat: C-55 Apache's server looks only in dataLogDir, but its own script creates the file
     // elsewhere.
-    fn initialize_marks(&self) -> impl Iterator<Item = PathBuf> {
+    fn initialize_file_paths(&self) -> impl Iterator<Item = PathBuf> {
         let logs = (self.logs != self.snapshots).then_some(&self.logs);
         [Some(&self.snapshots), logs]
             .into_iter()
@@ -121,7 +121,7 @@ impl DataDir {
     /// # Errors
     /// If this can't be determined.
     pub fn has_initialize(&self, disk: &dyn Disk) -> Result<bool, StoreError> {
-        for path in self.initialize_marks() {
+        for path in self.initialize_file_paths() {
             match disk.open(&path, OpenMode::Read) {
                 Ok(_) => return Ok(true),
                 Err(error) if error.kind() == io::ErrorKind::NotFound => {}
@@ -137,7 +137,7 @@ impl DataDir {
     /// # Errors
     /// If it cannot be removed.
     pub fn remove_initialize(&self, disk: &dyn Disk) -> Result<(), StoreError> {
-        self.initialize_marks()
+        self.initialize_file_paths()
             .try_for_each(|path| small_file::remove(disk, &path))
     }
 
@@ -158,7 +158,7 @@ impl DataDir {
         Ok(())
     }
 
-    /// The total size in bytes of all files in the snapshot directory, and in the log directory.
+    /// The total size of the files in bytes, as (snapshot directory, log directory).
     ///
     /// # Errors
     /// If a directory cannot be listed.
@@ -181,7 +181,7 @@ impl DataDir {
 /// If this can't be determined.
 pub fn is_in_use(disk: &dyn Disk, data_dir: &Path) -> Result<bool, StoreError> {
     let path = data_dir.join(LOCK_FILE);
-    // Locking would create the file, perhaps for another user than the server's.
+    // Locking would create the file, perhaps with an owner other than the server's user.
     let exists = small_file::read(disk, &path, 1)?.is_some();
     Ok(exists && disk.lock(&path).at("lock", &path)?.is_none())
 }
@@ -193,7 +193,7 @@ pub fn is_in_use(disk: &dyn Disk, data_dir: &Path) -> Result<bool, StoreError> {
 /// If it cannot be created.
 pub fn create_force_mark(data_dir: &Path) -> Result<(), StoreError> {
     let path = data_dir.join(FORCE_FILE);
-    // This doesn't follow a link that the server's user may have put there.
+    // `create_new` doesn't follow a symbolic link that the server's user may have put there.
     let file = match fs::File::create_new(&path) {
         Err(error) if error.kind() == io::ErrorKind::AlreadyExists => return Ok(()),
         created => created.at("create", &path)?,
@@ -201,7 +201,8 @@ pub fn create_force_mark(data_dir: &Path) -> Result<(), StoreError> {
     let readable = Permissions::from_mode(0o644);
     file.set_permissions(readable).at("create", &path)?;
     if let Ok(dir) = fs::metadata(data_dir.join(VERSION_DIR)) {
-        // Only root may do this, and it only matters in a directory with the sticky bit.
+        // Ignore a failure: only root may change the owner, and the owner only matters in a
+        // directory with the sticky bit.
         let _ = fchown(&file, Some(dir.uid()), Some(dir.gid()));
     }
     Ok(())
@@ -240,15 +241,16 @@ pub fn has_disk_space(disk: &dyn Disk, dir: &Path, bytes: u64) -> Result<bool, S
 }
 
 fn write_zeros(disk: &dyn Disk, path: &Path, bytes: u64) -> io::Result<()> {
-    const PIECE: usize = 1 << 20;
-    let zeros = vec![0; PIECE];
+    const CHUNK_BYTES: usize = 1 << 20;
+    let zeros = vec![0; CHUNK_BYTES];
     let mut file = disk.open(path, OpenMode::Create)?;
     let mut end = 0;
     while end < bytes {
         file.write_at(end, &zeros)?;
-        end += PIECE as u64;
+        end += CHUNK_BYTES as u64;
     }
-    // Some file systems only report at the sync that they are full, but that wait delays every start.
+    // Some file systems only report that they are full when the file is synced. But a sync would
+    // delay every start, so skip it if there is plenty of free space.
     let space = disk.space(path).ok().flatten();
     if space.is_some_and(|space| space.free >= AMPLE_FREE_BYTES) {
         return Ok(());
@@ -262,7 +264,7 @@ const PERMISSION_ADVICE: &str = "make it writable for the server's user (under s
 
 /// Whether the error means a wrong path or wrong permissions rather than a failing disk. Java:
 /// `DatadirException`.
-fn is_about_the_directory(error: &io::Error) -> bool {
+fn is_path_or_permission_error(error: &io::Error) -> bool {
     matches!(
         error.kind(),
         io::ErrorKind::NotADirectory
@@ -271,7 +273,7 @@ fn is_about_the_directory(error: &io::Error) -> bool {
     )
 }
 
-fn prepare(disk: &dyn Disk, dir: &Path, create: bool) -> Result<(), StoreError> {
+fn ensure_dir_exists(disk: &dyn Disk, dir: &Path, create: bool) -> Result<(), StoreError> {
     match disk.list(dir) {
         Ok(_) => Ok(()),
         Err(error) if error.kind() == io::ErrorKind::NotFound && create => {
@@ -300,9 +302,9 @@ fn prepare(disk: &dyn Disk, dir: &Path, create: bool) -> Result<(), StoreError> 
             "the directory does not exist",
             "create it, or set zookeeper.datadir.autocreate=true",
         )),
-        // The server knows whose directory it is.
+        // Return the plain I/O error, so that the caller can report who owns the directory.
         Err(error) if error.kind() == io::ErrorKind::PermissionDenied => Err(error).at("list", dir),
-        Err(error) if is_about_the_directory(&error) => Err(StoreError::layout(
+        Err(error) if is_path_or_permission_error(&error) => Err(StoreError::layout(
             dir,
             format!("cannot use the directory: {error}"),
             PERMISSION_ADVICE,
@@ -320,7 +322,7 @@ fn lock(disk: &dyn Disk, dir: &Path) -> Result<DiskLock, StoreError> {
         {
             Err(error).at("lock", &path)
         }
-        Err(error) if is_about_the_directory(&error) => Err(StoreError::layout(
+        Err(error) if is_path_or_permission_error(&error) => Err(StoreError::layout(
             dir,
             format!("cannot write to the directory: {error}"),
             PERMISSION_ADVICE,
@@ -333,7 +335,11 @@ fn lock(disk: &dyn Disk, dir: &Path) -> Result<DiskLock, StoreError> {
     })
 }
 
-fn refuse_mix_up(disk: &dyn Disk, snapshots: &Path, logs: &Path) -> Result<(), StoreError> {
+fn reject_misplaced_files(
+    disk: &dyn Disk,
+    snapshots: &Path,
+    logs: &Path,
+) -> Result<(), StoreError> {
     let advice = "snapshots belong in dataDir and logs in dataLogDir: move the files, or correct \
                   the keys";
     if !list_snapshots(disk, logs)?.is_empty() {
@@ -369,7 +375,7 @@ fn remove_temporary(disk: &dyn Disk, dir: &Path) -> Result<(), StoreError> {
 /// If it isn't a number.
 pub fn read_my_id(disk: &dyn Disk, data_dir: &Path) -> Result<Option<i64>, StoreError> {
     let path = data_dir.join("myid");
-    let Some(bytes) = small_file::read(disk, &path, SMALL)? else {
+    let Some(bytes) = small_file::read(disk, &path, MAX_MY_ID_BYTES)? else {
         return Ok(None);
     };
     let text = String::from_utf8_lossy(&bytes);

@@ -50,9 +50,9 @@ pub struct DirEntry {
 /// The space of a file system, in bytes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Space {
-    /// What this process can still write.
+    /// The bytes that this process can still write.
     pub free: u64,
-    /// What's used and what's free, without what is reserved for others, as `df` counts it.
+    /// Used plus free space, excluding blocks that are reserved for root, as `df` counts it.
     pub total: u64,
 }
 
@@ -74,7 +74,7 @@ pub type DiskLock = Box<dyn Any + Send + Sync>;
 /// The file system operations that the store needs. Only the owner can read the files that they
 /// create; existing files keep their permissions.
 pub trait Disk: Send + Sync {
-    /// The keys for logs and snapshots; `None` if they are plain.
+    /// The encryption keys for logs and snapshots; `None` if encryption is off.
     fn keys(&self) -> Option<&Keys> {
         None
     }
@@ -128,7 +128,7 @@ pub trait DiskFile: Send {
     fn data_from(&self, offset: u64) -> io::Result<u64> {
         Ok(offset)
     }
-    /// Hints that this part will be read soon.
+    /// Hints that `len` bytes at `offset` will be read soon.
     fn will_read(&self, _offset: u64, _len: u64) {}
     /// Asks the system to drop the file from the page cache, so that the next reads reach the disk.
     fn drop_cache(&self) {}
@@ -192,17 +192,19 @@ const READ_AHEAD_STEP: u64 = 128 << 10;
 /// 1,000,000 records took 1.4 s without it and 0.95 s with it.
 #[derive(Debug, Default)]
 pub(crate) struct ReadAhead {
-    asked: u64,
+    /// The file offset up to which prefetching has been requested.
+    prefetched_upto: u64,
 }
 
 impl ReadAhead {
-    /// Called before each read, with its offset.
-    pub(crate) fn reads(&mut self, file: &dyn DiskFile, offset: u64) {
-        if offset + READ_AHEAD / 2 >= self.asked {
-            self.asked = self.asked.max(offset);
-            while self.asked < offset + READ_AHEAD {
-                file.will_read(self.asked, READ_AHEAD_STEP);
-                self.asked += READ_AHEAD_STEP;
+    /// Prefetches more of the file if a read at `offset` is close to the end of the prefetched
+    /// range.
+    pub(crate) fn before_read(&mut self, file: &dyn DiskFile, offset: u64) {
+        if offset + READ_AHEAD / 2 >= self.prefetched_upto {
+            self.prefetched_upto = self.prefetched_upto.max(offset);
+            while self.prefetched_upto < offset + READ_AHEAD {
+                file.will_read(self.prefetched_upto, READ_AHEAD_STEP);
+                self.prefetched_upto += READ_AHEAD_STEP;
             }
         }
     }
@@ -250,7 +252,7 @@ pub fn read_small(disk: &dyn Disk, path: &Path, limit: usize) -> io::Result<Opti
 /// other users of the machine.
 // Compat: C-112 all users can read Apache's files, unless the umask prevents it.
 const FILE_MODE: u32 = 0o600;
-/// The same for directories.
+/// Only the owner can access the directories that we create.
 const DIR_MODE: u32 = 0o700;
 
 /// The operating system's file system.
@@ -262,7 +264,7 @@ impl Disk for OsDisk {
         let mut second_result = None;
         std::thread::scope(|scope| {
             let thread = std::thread::Builder::new().name("sync".into());
-            // If no thread can be started, this one runs the task afterwards.
+            // If no thread can be started, the current thread runs `second` after `first`.
             let _ = thread.spawn_scoped(scope, || second_result = Some(second()));
             first()
         })?;
@@ -337,11 +339,11 @@ impl Disk for OsDisk {
 
     fn file_id(&self, dir: &Path) -> io::Result<String> {
         let metadata = fs::metadata(dir)?;
-        let born = metadata.created().ok();
-        let born = born.and_then(|time| time.duration_since(UNIX_EPOCH).ok());
-        let born = born.unwrap_or_default().as_nanos();
+        let created = metadata.created().ok();
+        let created = created.and_then(|time| time.duration_since(UNIX_EPOCH).ok());
+        let created = created.unwrap_or_default().as_nanos();
         Ok(format!(
-            "{:x}-{born:x}-{:x}",
+            "{:x}-{created:x}-{:x}",
             metadata.ino(),
             roo_os::disk::file_system_id(dir)
         ))
@@ -354,12 +356,12 @@ impl Disk for OsDisk {
     }
 
     fn space(&self, dir: &Path) -> io::Result<Option<Space>> {
-        let found = rustix::fs::statvfs(dir)?;
-        let bytes = |blocks: u64| blocks.saturating_mul(found.f_frsize);
+        let stats = rustix::fs::statvfs(dir)?;
+        let bytes = |blocks: u64| blocks.saturating_mul(stats.f_frsize);
         // Some network file systems don't know their size.
-        Ok((found.f_blocks > 0).then(|| Space {
-            free: bytes(found.f_bavail),
-            total: bytes((found.f_blocks - found.f_bfree.min(found.f_blocks)) + found.f_bavail),
+        Ok((stats.f_blocks > 0).then(|| Space {
+            free: bytes(stats.f_bavail),
+            total: bytes((stats.f_blocks - stats.f_bfree.min(stats.f_blocks)) + stats.f_bavail),
         }))
     }
 
@@ -398,11 +400,11 @@ impl DiskFile for OsFile {
     }
 
     fn data_from(&self, offset: u64) -> io::Result<u64> {
-        roo_os::disk::data_from(&self.file, offset)
+        roo_os::disk::next_data_offset(&self.file, offset)
     }
 
     fn will_read(&self, offset: u64, len: u64) {
-        roo_os::disk::will_read(&self.file, offset, len);
+        roo_os::disk::prefetch(&self.file, offset, len);
     }
 
     fn drop_cache(&self) {

@@ -8,8 +8,10 @@
 //!
 //! Every file has a key of its own, so nothing can be moved from one file to another. It's derived
 //! from the server's key, the random salt and the other fields of the header; so is the check
-//! value, which shows that the header is intact. After the header, a log has records like those of
-//! a plain log, but their payloads are sealed. A snapshot has a sequence of sealed parts.
+//! value, which shows that the header is intact.
+//!
+//! To *seal* data is to encrypt and authenticate it. After the header, a log has records like those
+//! of a plain log, but their payloads are sealed. A snapshot has a sequence of sealed parts.
 
 pub(crate) mod encrypted_disk;
 
@@ -30,15 +32,15 @@ use crate::keys::{ID_LEN, KEY_LEN, Key, KeyId, Keys, Length};
 
 /// What an encrypted file begins with. The last character is the version of the format.
 const MAGIC: [u8; 8] = *b"ROOCRYP1";
-const SALT: usize = MAGIC.len() + ID_LEN + 8;
-const CHECK: usize = SALT + 32;
+const SALT_OFFSET: usize = MAGIC.len() + ID_LEN + 8;
+const CHECK_OFFSET: usize = SALT_OFFSET + 32;
 const CHECK_LEN: usize = 16;
 const TAG_LEN: usize = 16;
 
 /// Length of the header of an encrypted file.
-pub(crate) const HEADER_LEN: usize = CHECK + CHECK_LEN;
-/// Where the data begins in a sealed piece.
-pub(crate) const DATA: usize = NONCE_LEN;
+pub(crate) const HEADER_LEN: usize = CHECK_OFFSET + CHECK_LEN;
+/// The offset of the data within a sealed message, after the nonce.
+pub(crate) const DATA_OFFSET: usize = NONCE_LEN;
 /// How many bytes sealing adds.
 pub(crate) const OVERHEAD: usize = NONCE_LEN + TAG_LEN;
 
@@ -58,12 +60,13 @@ impl Content {
     }
 }
 
-/// Numbers that are used once: random at first, then counted up. Random numbers are drawn for every
-/// write, not once for a file, because a virtual machine may be resumed twice from the same memory.
+/// A source of nonces: a counter that starts at a random value. A new start is chosen for every
+/// write, not once per file, because a virtual machine that is resumed twice from the same memory
+/// would otherwise reuse nonces.
 pub(crate) struct Nonces(u128);
 
 impl Nonces {
-    pub(crate) fn draw() -> io::Result<Self> {
+    pub(crate) fn random() -> io::Result<Self> {
         let mut random = [0; 16];
         getrandom::fill(&mut random)?;
         Ok(Self(u128::from_be_bytes(random)))
@@ -81,7 +84,8 @@ impl Nonces {
 pub(crate) struct FileCipher(LessSafeKey);
 
 impl FileCipher {
-    /// Chooses a key for a new file, and returns its header, too.
+    /// Derives the cipher for a new file from `key` and a random salt. Returns it with the file's
+    /// header.
     pub(crate) fn create(
         key: &Key,
         content: Content,
@@ -90,14 +94,14 @@ impl FileCipher {
         let mut header = [0; HEADER_LEN];
         header[..MAGIC.len()].copy_from_slice(&MAGIC);
         header[MAGIC.len()..][..ID_LEN].copy_from_slice(&key.id.0);
-        header[MAGIC.len() + ID_LEN..SALT].copy_from_slice(&zxid.0.to_be_bytes());
-        getrandom::fill(&mut header[SALT..CHECK])?;
-        let (cipher, check) = Self::derive(key, content, &header).map_err(failed)?;
-        header[CHECK..].copy_from_slice(&check);
+        header[MAGIC.len() + ID_LEN..SALT_OFFSET].copy_from_slice(&zxid.0.to_be_bytes());
+        getrandom::fill(&mut header[SALT_OFFSET..CHECK_OFFSET])?;
+        let (cipher, check) = Self::derive(key, content, &header).map_err(cipher_error)?;
+        header[CHECK_OFFSET..].copy_from_slice(&check);
         Ok((cipher, header))
     }
 
-    /// Finds the key of an existing file.
+    /// Verifies the header of an existing file, and derives the file's cipher from it.
     pub(crate) fn open(
         keys: Option<&Keys>,
         content: Content,
@@ -113,14 +117,15 @@ impl FileCipher {
                     "the id of the key in this encrypted file was changed",
                 ));
             }
-            return Err(no_key(path, id, keys));
+            return Err(missing_key_error(path, id, keys));
         };
         let derived = Self::derive(key, content, header).ok();
-        let Some((cipher, _)) = derived.filter(|(_, check)| header[CHECK..] == *check) else {
+        let Some((cipher, _)) = derived.filter(|(_, check)| header[CHECK_OFFSET..] == *check)
+        else {
             return Err(damaged("the header of this encrypted file was changed"));
         };
         let mut zxid = [0; 8];
-        zxid.copy_from_slice(&header[MAGIC.len() + ID_LEN..SALT]);
+        zxid.copy_from_slice(&header[MAGIC.len() + ID_LEN..SALT_OFFSET]);
         let zxid = Zxid(i64::from_be_bytes(zxid));
         if zxid_in_name(path).is_some_and(|named| named != zxid) {
             let what = format!("it was written for {zxid} and was renamed since");
@@ -136,7 +141,8 @@ impl FileCipher {
             .any(|(id, key)| {
                 let mut header = *header;
                 header[MAGIC.len()..][..ID_LEN].copy_from_slice(&id.0);
-                Self::derive(key, content, &header).is_ok_and(|(_, check)| header[CHECK..] == check)
+                Self::derive(key, content, &header)
+                    .is_ok_and(|(_, check)| header[CHECK_OFFSET..] == check)
             })
     }
 
@@ -145,8 +151,9 @@ impl FileCipher {
         content: Content,
         header: &[u8; HEADER_LEN],
     ) -> Result<(Self, [u8; CHECK_LEN]), Unspecified> {
-        let secret = Salt::new(HKDF_SHA256, &header[SALT..CHECK]).extract(&key.secret);
-        let info = [content.label(), &header[..SALT]];
+        let secret =
+            Salt::new(HKDF_SHA256, &header[SALT_OFFSET..CHECK_OFFSET]).extract(&key.secret);
+        let info = [content.label(), &header[..SALT_OFFSET]];
         let mut derived = [0; KEY_LEN + CHECK_LEN];
         let length = Length(derived.len());
         secret.expand(&info, length)?.fill(&mut derived)?;
@@ -157,7 +164,8 @@ impl FileCipher {
         Ok((Self(LessSafeKey::new(key)), check))
     }
 
-    /// Appends sealed `data` to `out`. It can only be opened for the same `position`.
+    /// Encrypts `data` and appends the sealed message to `out`. Its `position` in the file is
+    /// authenticated too, so decryption fails at any other position.
     pub(crate) fn seal(
         &self,
         nonces: &mut Nonces,
@@ -173,12 +181,12 @@ impl FileCipher {
         let position = Aad::from(position.to_be_bytes());
         let sealed = &mut out[start..];
         let tag = self.0.seal_in_place_separate_tag(nonce, position, sealed);
-        out.extend_from_slice(tag.map_err(failed)?.as_ref());
+        out.extend_from_slice(tag.map_err(cipher_error)?.as_ref());
         Ok(())
     }
 
-    /// Decrypts a sealed piece in place: the data is then at [`DATA`]. Returns `None` if the piece
-    /// is not authentic.
+    /// Decrypts a sealed message in place, which leaves the data at [`DATA_OFFSET`]. Returns `None`
+    /// if authentication fails.
     pub(crate) fn open_in_place<'s>(
         &self,
         position: u64,
@@ -192,36 +200,36 @@ impl FileCipher {
     }
 }
 
-fn failed(_: Unspecified) -> io::Error {
+fn cipher_error(_: Unspecified) -> io::Error {
     io::Error::other("the cipher failed")
 }
 
-fn no_key(path: &Path, id: KeyId, keys: Option<&Keys>) -> StoreError {
-    let known: Vec<String> = keys
+fn missing_key_error(path: &Path, id: KeyId, keys: Option<&Keys>) -> StoreError {
+    let ids: Vec<String> = keys
         .into_iter()
         .flat_map(Keys::ids)
         .map(|id| id.to_string())
         .collect();
-    let known = if known.is_empty() {
+    let advice = if ids.is_empty() {
         "no key is given: name the file with the keys in encryption.keyFile, or for a `roo` \
          command in --key-file"
             .to_owned()
     } else {
         format!(
             "the only keys given are {}; add the missing one below them",
-            known.join(", ")
+            ids.join(", ")
         )
     };
     StoreError::NoKey {
         file: path.to_path_buf(),
         key: id,
-        known,
+        advice,
     }
 }
 
-/// Checks that a plain file may be read.
-pub(crate) fn accept_plain(disk: &dyn Disk, path: &Path) -> Result<(), StoreError> {
-    if !disk.keys().is_some_and(Keys::refuse_plain_files) {
+/// Returns an error for the unencrypted file at `path` if encryption is required.
+pub(crate) fn check_unencrypted_allowed(disk: &dyn Disk, path: &Path) -> Result<(), StoreError> {
+    if !disk.keys().is_some_and(Keys::requires_encryption) {
         return Ok(());
     }
     Err(StoreError::layout(
@@ -238,7 +246,7 @@ pub(crate) fn is_encrypted(beginning: &[u8]) -> bool {
 }
 
 /// Whether these bytes are an incomplete header, after which nothing was written.
-pub(crate) fn is_cut_header(content: &[u8]) -> bool {
+pub(crate) fn is_truncated_header(content: &[u8]) -> bool {
     let magic = content.get(..MAGIC.len()).unwrap_or(content);
     content.len() < HEADER_LEN && MAGIC.starts_with(magic)
 }

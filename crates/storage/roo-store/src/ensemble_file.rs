@@ -14,10 +14,10 @@ use crate::small_file;
 pub const NAME: &str = "roo.ensemble";
 /// Maximum length of the file.
 const MAX_TEXT: usize = 1 << 20;
-const HEAD: &str =
+const HEADER_COMMENT: &str =
     "# The servers of the ensemble in which this server last served. RooKeeper keeps this file.\n";
 const CONFIGURED: &str = "configured=";
-const IN_FORCE: &str = "[in force]";
+const ACTIVE: &str = "[in force]";
 const PROPOSED: &str = "[proposed]";
 const ADVICE: &str = "restore it from a backup of this server, or remove it if the configuration \
                       lists the servers that made up the ensemble when this server last ran";
@@ -25,19 +25,20 @@ const ADVICE: &str = "restore it from a backup of this server, or remove it if t
 /// The content of the file.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct RememberedEnsembles {
-    /// The ensemble in force when this server last served; `None` if it never has.
-    pub in_force: Option<Ensemble>,
-    /// An ensemble proposed by a leader, which may be in force on other servers.
+    /// The ensemble that was active when this server last served; `None` if it has never served.
+    pub active: Option<Ensemble>,
+    /// An ensemble proposed by a leader, which may already be active on other servers.
     pub proposed: Option<Ensemble>,
-    /// The addresses in the configuration at the last start. They can differ from the ensemble's for
-    /// good, for example behind proxies.
+    /// The addresses in the configuration at the last start. They can differ from the ensemble's
+    /// permanently, for example behind proxies.
     pub configured: Endpoints,
 }
 
-/// The versions of [`RememberedEnsembles`]. Only forgetting a proposed ensemble lowers them.
+/// The configuration versions of the active and the proposed ensemble. As a pair, they only
+/// decrease when a proposed ensemble is discarded.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Versions {
-    pub in_force: Option<i64>,
+    pub active: Option<i64>,
     pub proposed: Option<i64>,
 }
 
@@ -45,33 +46,37 @@ impl RememberedEnsembles {
     pub(crate) fn versions(&self) -> Versions {
         let version = |ensemble: &Ensemble| ensemble.version;
         Versions {
-            in_force: self.in_force.as_ref().map(version),
+            active: self.active.as_ref().map(version),
             proposed: self.proposed.as_ref().map(version),
         }
     }
 
-    /// All addresses under which this server has known its ensemble.
+    /// All addresses of the active, the proposed and the configured ensemble.
     #[must_use]
     pub fn endpoints(&self) -> Endpoints {
-        let ensembles = self.in_force.iter().chain(&self.proposed);
+        let ensembles = self.active.iter().chain(&self.proposed);
         ensembles
             .flat_map(Ensemble::endpoints)
             .chain(self.configured.clone())
             .collect()
     }
 
-    /// Whether there is an ensemble with addresses, and a configuration names none of them.
+    /// Whether the stored ensembles have no address in common with `configured`, which suggests
+    /// that the file belongs to another cluster. False if no ensemble is stored.
     #[must_use]
     pub fn is_foreign_to(&self, configured: &Endpoints) -> bool {
-        let known = self.endpoints();
-        self.versions() != Versions::default() && !known.is_empty() && known.is_disjoint(configured)
+        let stored = self.endpoints();
+        self.versions() != Versions::default()
+            && !stored.is_empty()
+            && stored.is_disjoint(configured)
     }
 
-    /// Notes which ensemble is in force now. A later one may already be proposed, and its
-    /// transaction on disk.
+    /// Records `ensemble` as the active one. A proposed ensemble with a higher version is kept,
+    /// because its transaction may already be on disk.
     pub fn activate(&mut self, ensemble: &Ensemble) {
-        if let Some(before) = self.in_force.replace(ensemble.clone()) {
-            // A clone may get the host of a removed member, and must not take it for a known one.
+        if let Some(before) = self.active.replace(ensemble.clone()) {
+            // Forget the addresses of removed members. A cluster that starts from a copy of this
+            // directory may reuse them, and must still be recognised as a different cluster.
             for retired in before.endpoints().difference(&ensemble.endpoints()) {
                 self.configured.remove(retired);
             }
@@ -107,12 +112,12 @@ pub fn load(disk: &dyn Disk, data_dir: &Path) -> Result<RememberedEnsembles, Sto
 /// # Errors
 /// If the text is invalid.
 pub fn parse(text: &str) -> Result<RememberedEnsembles, String> {
-    let (mut in_force, mut proposed) = (String::new(), String::new());
+    let (mut active, mut proposed) = (String::new(), String::new());
     let mut section = None;
     let mut configured = Endpoints::new();
     for line in text.lines() {
         match (line.trim(), &mut section) {
-            (IN_FORCE, _) => section = Some(&mut in_force),
+            (ACTIVE, _) => section = Some(&mut active),
             (PROPOSED, _) => section = Some(&mut proposed),
             (line, _) if line.is_empty() || line.starts_with('#') => {}
             (line, Some(section)) => {
@@ -127,11 +132,11 @@ pub fn parse(text: &str) -> Result<RememberedEnsembles, String> {
         }
     }
     let ensemble = |text: String| {
-        let known = (!text.is_empty()).then(|| Ensemble::parse(&text));
-        known.transpose().map_err(|error| error.to_string())
+        let parsed = (!text.is_empty()).then(|| Ensemble::parse(&text));
+        parsed.transpose().map_err(|error| error.to_string())
     };
     Ok(RememberedEnsembles {
-        in_force: ensemble(in_force)?,
+        active: ensemble(active)?,
         proposed: ensemble(proposed)?,
         configured,
     })
@@ -149,13 +154,13 @@ fn parse_endpoint(line: &str) -> Option<(String, u16)> {
 pub fn store(
     disk: &dyn Disk,
     data_dir: &Path,
-    known: &RememberedEnsembles,
+    ensembles: &RememberedEnsembles,
 ) -> Result<(), StoreError> {
-    let mut text = HEAD.to_owned();
-    for (host, port) in &known.configured {
+    let mut text = HEADER_COMMENT.to_owned();
+    for (host, port) in &ensembles.configured {
         text.push_str(&format!("{CONFIGURED}{host}:{port}\n"));
     }
-    for (section, ensemble) in [(IN_FORCE, &known.in_force), (PROPOSED, &known.proposed)] {
+    for (section, ensemble) in [(ACTIVE, &ensembles.active), (PROPOSED, &ensembles.proposed)] {
         if let Some(ensemble) = ensemble {
             text.push_str(&format!("{section}\n{}\n", ensemble.to_text()));
         }
@@ -193,7 +198,7 @@ mod tests {
         assert_eq!(load(&disk, dir).unwrap(), RememberedEnsembles::default());
         let ensemble = |text: &str| Some(Ensemble::parse(text).unwrap());
         let mut known = RememberedEnsembles {
-            in_force: ensemble("server.1=a:1:2;3\nserver.2=b:1:2\ngroup.1=1\ngroup.2=2\nversion=7"),
+            active: ensemble("server.1=a:1:2;3\nserver.2=b:1:2\ngroup.1=1\ngroup.2=2\nversion=7"),
             proposed: ensemble("server.1=a:1:2"),
             configured: [("0:0:0:0:0:0:0:1".into(), 2888)].into(),
         };
@@ -203,10 +208,10 @@ mod tests {
         let found = load(&disk, dir).unwrap();
         assert!(
             found
-                .in_force
+                .active
                 .as_ref()
                 .unwrap()
-                .counts_like(known.in_force.as_ref().unwrap())
+                .has_same_quorums(known.active.as_ref().unwrap())
         );
         assert_eq!(found.proposed, known.proposed);
         assert_eq!(found.configured, known.configured);

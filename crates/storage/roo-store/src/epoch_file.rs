@@ -12,10 +12,10 @@ use crate::disk::{Disk, DiskTask};
 use crate::error::StoreError;
 use crate::small_file;
 
-/// Longer files are invalid.
+/// The size limit of an epoch file, in bytes.
 const MAX_TEXT: usize = 64;
 
-/// One of the two files.
+/// Selects one of the two epoch files.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum EpochFile {
     /// `acceptedEpoch`
@@ -38,20 +38,20 @@ impl EpochFile {
 /// The content of both files.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Epochs {
-    /// The highest epoch promised.
+    /// The highest epoch that this server has accepted from a prospective leader.
     pub accepted: u32,
     /// The epoch whose leader's history this server has adopted; never above `accepted`.
     pub current: u32,
 }
 
 impl Epochs {
-    /// The epochs of a server whose history ends with `last`.
+    /// Raises `current` to the epoch of `last`, the last zxid of the history.
     ///
     /// Compat: C-50 if the history reaches into an accepted epoch that isn't in `currentEpoch` yet, a
     /// learner stopped between the two writes. It has everything its leader started the epoch with,
     /// so it adopts the epoch. The exception is a `currentEpoch` of 0: that learner had no history of
     /// its own, and may have received only a part of its leader's.
-    pub(crate) fn reaching(self, last: Zxid) -> Self {
+    pub(crate) fn advanced_to(self, last: Zxid) -> Self {
         let current = if self.current == 0 {
             0
         } else {
@@ -85,10 +85,10 @@ pub fn infer(disk: &dyn Disk, dir: &Path, last: Zxid) -> Result<Epochs, StoreErr
             ADVICE,
         ));
     }
-    Ok(Epochs { accepted, current }.reaching(last))
+    Ok(Epochs { accepted, current }.advanced_to(last))
 }
 
-/// Durably replaces the files that are missing, damaged or different.
+/// Durably rewrites each epoch file that is missing, damaged or differs from `epochs`.
 ///
 /// # Errors
 /// If a disk operation fails.
@@ -141,8 +141,9 @@ pub fn store(disk: &dyn Disk, dir: &Path, file: EpochFile, epoch: u32) -> Result
     small_file::replace(disk, &dir.join(file.name()), epoch.to_string().as_bytes())
 }
 
-/// Replaces the epoch in a file once `first` has succeeded, without waiting for a sync of its own.
-/// Like Apache's server, this doesn't sync the directory, so a power failure can undo it.
+/// Runs the task `first`, and replaces the epoch in a file only if that task succeeds. The new
+/// content is synced under a temporary name while `first` runs, so the two syncs overlap. Like
+/// Apache's server, this doesn't sync the directory, so a power failure can undo it.
 pub(crate) fn store_after(
     disk: &dyn Disk,
     dir: &Path,

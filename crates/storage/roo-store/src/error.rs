@@ -8,7 +8,8 @@ use thiserror::Error;
 
 use crate::keys::KeyId;
 
-/// What to do about damaged data. Server and tools say it, so it fits every kind of server.
+/// Advice on damaged data. Both the server and the tools print it, so it covers ensemble members as
+/// well as standalone servers.
 pub const REPAIR: &str = "a member of an ensemble repairs itself from the others when it starts; \
                           for a standalone server, restore a backup, or run `roo recover` to \
                           continue with the remaining changes";
@@ -40,14 +41,14 @@ pub enum StoreError {
         advice: String,
     },
     /// A file is encrypted with a key that wasn't given.
-    #[error("{} is encrypted with the key {key}, but {known}", file.display())]
+    #[error("{} is encrypted with the key {key}, but {advice}", file.display())]
     NoKey {
         /// The encrypted file.
         file: PathBuf,
         /// The key that it needs.
         key: KeyId,
-        /// The keys that were given, and what to do.
-        known: String,
+        /// The end of the message: which keys were given, and what the operator can do.
+        advice: String,
     },
     /// Another process has locked the directory.
     #[error("{} is locked by another running server; {advice}", path.display())]
@@ -70,7 +71,7 @@ pub enum StoreError {
 }
 
 impl StoreError {
-    /// A [`Self::Corrupt`].
+    /// Creates a [`Self::Corrupt`] error.
     pub fn corrupt(file: &Path, offset: u64, what: impl Into<String>, advice: &str) -> Self {
         Self::Corrupt {
             file: file.to_path_buf(),
@@ -80,7 +81,7 @@ impl StoreError {
         }
     }
 
-    /// Records are missing before this offset of a log.
+    /// Creates the error for records that are missing before `offset` in a log.
     pub(crate) fn gap(log: &Path, offset: u64, what: String) -> Self {
         let advice =
             format!("put the missing log or a newer snapshot back; if you can't: {REPAIR}");
@@ -105,12 +106,12 @@ impl StoreError {
     #[must_use]
     pub fn is_damage(&self) -> bool {
         match self {
-            Self::Io { source, .. } => roo_os::disk::is_damage(source),
+            Self::Io { source, .. } => roo_os::disk::is_corruption(source),
             other => other.is_corrupt(),
         }
     }
 
-    /// The file or directory.
+    /// The file or directory that the error is about.
     #[must_use]
     pub fn path(&self) -> &Path {
         match self {

@@ -26,7 +26,7 @@ pub enum Compression {
 }
 
 impl Compression {
-    /// What the names of such snapshots end with.
+    /// The file name extension for this compression, including the dot.
     #[must_use]
     pub const fn extension(self) -> &'static str {
         match self {
@@ -55,14 +55,14 @@ pub struct SnapshotFile {
     pub path: PathBuf,
     /// Length in bytes on disk.
     pub len: u64,
-    /// According to its extension.
+    /// The compression, according to the file name's extension.
     pub compression: Compression,
     /// Its name ends in `.tmp`: Apache was writing it for a sync with a learner that didn't
     /// complete.
     pub temporary: bool,
 }
 
-/// `log.<zxid>`
+/// The name of a log whose first record has the zxid `first`: `log.<zxid>`.
 #[must_use]
 pub fn log_name(first: Zxid) -> String {
     format!("log.{:x}", first.0)
@@ -87,6 +87,7 @@ fn parse_log_name(name: &str) -> Option<Zxid> {
     parse_zxid(name.strip_prefix("log.")?)
 }
 
+/// Returns the zxid, the compression, and whether the name ends in `.tmp`.
 fn parse_snapshot_name(name: &str) -> Option<(Zxid, Compression, bool)> {
     let rest = name.strip_prefix("snapshot.")?;
     let (digits, extension) = rest.split_once('.').unwrap_or((rest, ""));
@@ -140,7 +141,7 @@ pub fn list_snapshots(disk: &dyn Disk, dir: &Path) -> Result<Vec<SnapshotFile>, 
     Ok(files)
 }
 
-/// The files that `parse` recognises by their name; it also gets their path and length.
+/// Calls `parse` with the name, path and length of each file in `dir`, and collects the results.
 fn list<T>(
     disk: &dyn Disk,
     dir: &Path,

@@ -1,4 +1,5 @@
-//! What has gone wrong with a data directory lately.
+//! The health of a data directory: whether the server is recovering its data from the ensemble, and
+//! the damage that it has found recently. It's stored in `roo.state`, so it survives restarts.
 
 use roo_proto::ids::WallTime;
 use roo_proto::recovery::Recovering;
@@ -16,18 +17,18 @@ const MAX_TEXT: usize = 600;
 pub struct Finding {
     /// When it was found, in ms since 1970.
     pub time: WallTime,
-    /// What it was, as one line.
+    /// A one-line description of the damage.
     pub what: String,
 }
 
-/// See the module's documentation.
+/// The recovery status and the recent damage of a data directory.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Health {
-    /// Set until the server has adopted a leader's history.
+    /// Why the server can't trust its data, if so. Cleared once it has adopted a leader's history.
     pub recovering: Option<Recovering>,
     /// The last [`MAX_FINDINGS`], oldest first.
     pub findings: Vec<Finding>,
-    /// When `roo recover` last made the server go on with the data that was left.
+    /// When an operator last used `roo recover` to force a start with the remaining data.
     pub forced_at: Option<WallTime>,
 }
 
@@ -53,13 +54,14 @@ impl Health {
         self.recent_findings(now) >= FAILING_FINDINGS
     }
 
-    /// Whether the server needs another repair, although many have just failed to help.
+    /// Whether the server needs another repair after [`MAX_FINDINGS`] findings within an hour.
     pub(crate) fn is_beyond_repair(&self, now: WallTime) -> bool {
         self.recovering.is_some_and(|it| it.cause.is_fault())
             && self.findings_within(HOUR_MS, now) >= MAX_FINDINGS
     }
 
-    /// The clock may have been set back, so later times count too.
+    /// Counts the findings within `ms` of `now`. Those in the future count too, because the clock
+    /// may have been set back.
     fn findings_within(&self, ms: i64, now: WallTime) -> usize {
         let is_recent = |finding: &&Finding| finding.time.0.abs_diff(now.0) < ms.unsigned_abs();
         self.findings.iter().filter(is_recent).count()

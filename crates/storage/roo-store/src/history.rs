@@ -19,18 +19,20 @@ use crate::predecessors::{Continuity, Predecessors};
 use crate::state_file::StoredState;
 
 /// Up to this many bytes, always send the log rather than a snapshot.
-pub const ALWAYS_WORTH_READING: u64 = 16 << 20;
+pub const MIN_LOG_TRANSFER_LIMIT: u64 = 16 << 20;
 
 /// How many bytes of records are in memory at once while the log is checked.
-const CHECKED_AT_ONCE: usize = 1 << 20;
+const CHECK_BATCH_BYTES: usize = 1 << 20;
 
 /// A record's zxid and payload.
 pub type HistoryRecord = (Zxid, Vec<u8>);
 
+/// Reads a range of log records in batches.
 pub struct HistoryReader {
     log: LogReader,
     upto: Zxid,
-    /// The last record at or before `from`, until it has been returned.
+    /// The last record at or before the requested start, which the other server should also have.
+    /// `None` once it has been returned.
     anchor: Option<HistoryRecord>,
     /// The first record after the anchor.
     pending: Option<HistoryRecord>,
@@ -38,10 +40,10 @@ pub struct HistoryReader {
 }
 
 impl HistoryReader {
-    // Compat: C-233
-    /// Like [`Self::open_checked`], but reads all records in advance. Returns `None` unless the log
-    /// certainly has them, and `is_worthwhile` accepts their size so far after each part. The other
-    /// server needs a snapshot then.
+    // Compat: C-233 Apache's leader sends its log even if some transactions are only in snapshots.
+    /// Opens a reader after verifying the whole range in a first pass. `is_worthwhile` is called
+    /// after each batch with the bytes read so far. Returns `None` if it returns false, or if a
+    /// record may be missing: the other server then needs a snapshot.
     ///
     /// # Errors
     /// If a log cannot be read or is damaged.
@@ -65,7 +67,8 @@ impl HistoryReader {
         }
     }
 
-    /// Like [`Self::open`], for another server: the reader stops where a record may be missing.
+    /// Like [`Self::open`], but the reader stops where a record may be missing, so its records are
+    /// safe to send to another server.
     ///
     /// # Errors
     /// If a log cannot be read or is damaged.
@@ -159,7 +162,7 @@ impl HistoryReader {
     }
 }
 
-/// Returns only records that have their known predecessors.
+/// A [`HistoryReader`] that verifies that no record is missing, even between two epochs.
 pub struct CheckedReader {
     reader: HistoryReader,
     predecessors: Predecessors,
@@ -170,21 +173,22 @@ pub struct CheckedReader {
 /// The result of [`CheckedReader::check_part`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Check {
-    /// More parts follow.
+    /// More batches remain to be checked.
     Unfinished,
     /// The log has all records.
     Passed,
-    /// The other server needs a snapshot.
+    /// A record may be missing, or the range is too large: the other server needs a snapshot.
     Failed,
 }
 
 impl CheckedReader {
-    /// One step of [`HistoryReader::open_complete`]: reads the next part, and discards it.
+    /// Verifies and discards the next batch of records. `is_worthwhile` gets the number of bytes
+    /// read so far, and returns whether sending them is still cheaper than a snapshot.
     ///
     /// # Errors
     /// If a log cannot be read or is damaged.
     pub fn check_part(&mut self, is_worthwhile: impl Fn(u64) -> bool) -> Result<Check, StoreError> {
-        let Some((records, is_end)) = self.next_records(CHECKED_AT_ONCE)? else {
+        let Some((records, is_end)) = self.next_records(CHECK_BATCH_BYTES)? else {
             return Ok(Check::Failed);
         };
         self.checked_bytes += records.iter().map(|it| it.1.len() as u64).sum::<u64>();
@@ -221,7 +225,7 @@ impl CheckedReader {
 ///
 /// # Errors
 /// If the directory cannot be listed.
-pub fn worth_reading(
+pub fn log_transfer_limit(
     disk: &dyn Disk,
     snapshots: &Path,
     snapshot_size_factor: f64,
@@ -241,7 +245,7 @@ pub fn worth_reading(
         clippy::cast_sign_loss
     )]
     let share = (newest.len as f64 * snapshot_size_factor) as u64;
-    Ok(share.max(ALWAYS_WORTH_READING))
+    Ok(share.max(MIN_LOG_TRANSFER_LIMIT))
 }
 
 #[cfg(test)]

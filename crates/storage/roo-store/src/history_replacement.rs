@@ -1,7 +1,8 @@
-//! Moves logs and snapshots out of the history, into [`ReplacedFiles`].
+//! Moves logs and snapshots out of the data directory into [`ReplacedFiles`], when they are damaged
+//! or a leader's history replaces them.
 //!
-//! While the files are the history, the newest goes first, and each step is durable before the next.
-//! So if the machine stops halfway, the remaining files are the beginning of the old ones.
+//! Files that a restart would still load are moved newest first, and each move is durable before
+//! the next. So a crash halfway leaves a prefix of the old history, without gaps.
 
 use std::path::Path;
 
@@ -11,41 +12,42 @@ use crate::error::StoreError;
 use crate::file_name::{LogFile, SnapshotFile, list_logs, list_snapshots};
 use crate::replaced_files::ReplacedFiles;
 
-/// Moves the snapshots that `is_taken` selects.
+/// Moves the snapshots that `should_move` selects to `replaced`, newest first.
 ///
 /// # Errors
 /// If a disk operation fails.
-pub fn take_snapshots(
+pub fn move_snapshots(
     disk: &dyn Disk,
     dir: &DataDir,
-    is_taken: impl FnMut(&SnapshotFile) -> bool,
+    should_move: impl FnMut(&SnapshotFile) -> bool,
     replaced: &mut ReplacedFiles,
 ) -> Result<(), StoreError> {
     let mut files = list_snapshots(disk, &dir.snapshots)?
         .into_iter()
-        .filter(is_taken);
-    files.try_for_each(|file| replaced.snapshots.take(disk, &dir.snapshots, &file.path))
+        .filter(should_move);
+    files.try_for_each(|file| replaced.snapshots.move_in(disk, &dir.snapshots, &file.path))
 }
 
-/// Moves the logs that `is_taken` selects.
+/// Moves the logs that `should_move` selects to `replaced`, newest first.
 ///
 /// # Errors
 /// If a disk operation fails.
-pub fn take_logs(
+pub fn move_logs(
     disk: &dyn Disk,
     dir: &DataDir,
-    is_taken: impl FnMut(&LogFile) -> bool,
+    should_move: impl FnMut(&LogFile) -> bool,
     replaced: &mut ReplacedFiles,
 ) -> Result<(), StoreError> {
     let mut files = list_logs(disk, &dir.logs)?
         .into_iter()
         .rev()
-        .filter(is_taken);
-    files.try_for_each(|file| replaced.logs.take(disk, &dir.logs, &file.path))
+        .filter(should_move);
+    files.try_for_each(|file| replaced.logs.move_in(disk, &dir.logs, &file.path))
 }
 
-/// Moves everything except a new snapshot, which must be durable and later than all of it. A start
-/// needs none of the old files then, so they share one sync.
+/// Moves all logs and snapshots to `replaced`, except `snapshot`, which must be durable and newer
+/// than all of them. A restart then needs none of the old files, so their order doesn't matter, and
+/// one sync at the end is enough.
 ///
 /// # Errors
 /// If a disk operation fails.
@@ -57,11 +59,11 @@ pub fn keep_only(
 ) -> Result<(), StoreError> {
     for file in list_snapshots(disk, &dir.snapshots)? {
         if file.path != snapshot {
-            replaced.snapshots.take_unsynced(disk, &file.path)?;
+            replaced.snapshots.move_in_unsynced(disk, &file.path)?;
         }
     }
     for file in list_logs(disk, &dir.logs)?.iter().rev() {
-        replaced.logs.take_unsynced(disk, &file.path)?;
+        replaced.logs.move_in_unsynced(disk, &file.path)?;
     }
     let sources = [SyncTarget::Dir(&dir.snapshots), SyncTarget::Dir(&dir.logs)];
     let targets = replaced

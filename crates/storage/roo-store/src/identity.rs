@@ -1,10 +1,10 @@
-//! The file `roo.identity`: which history a data directory holds, and which directories belong
+//! The file `roo.identity`: which cluster a data directory belongs to, and which directories belong
 //! together. It is stored in `dataDir`, next to `myid`. If the logs are in another directory, there
 //! is a second one next to them, in `version-2`, which may be a mount point. Apache's server
 //! ignores the file.
 //!
-//! Without it, an unmounted log disk looks like an empty log, and a copy of a directory looks like
-//! the original. [`check`] distinguishes them; ADR 0025 has the reasons.
+//! Without the file, an unmounted log disk looks like an empty log, and a copy of a directory looks
+//! like the original. [`check`] distinguishes them; ADR 0025 has the reasons.
 
 use std::fmt::Write as _;
 use std::io;
@@ -33,62 +33,72 @@ const CLOCK_SET_MS: i64 = 1_704_067_200_000;
 /// The content of `roo.identity`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Identity {
-    /// A random number that identifies the history in this directory.
-    pub history: u64,
-    /// Whether all later leaders of this history will use the same number. Until then, a server
-    /// adopts its leader's number.
+    /// The cluster id: a random number that identifies the cluster whose data this directory holds.
+    pub cluster_id: u64,
+    /// Whether the cluster id is final, which means that all later leaders will use it. Until then,
+    /// a server adopts its leader's cluster id.
     pub is_settled: bool,
-    /// Whether the number was chosen while the history was empty, and isn't settled yet.
+    /// Whether the cluster id was chosen while the history was empty, and isn't final yet.
     pub is_original: bool,
-    /// The last server here ran standalone, and the number isn't settled.
-    pub is_alone: bool,
+    /// Whether the last server in this directory ran standalone, and the cluster id isn't final
+    /// yet.
+    pub was_standalone: bool,
     /// When a server first started in this directory, in ms since 1970. Copying the directory
     /// resets it.
     pub since_ms: i64,
-    /// The newest file at that time, by the zxid in its name.
-    pub found: Option<Zxid>,
+    /// The highest zxid in the name of a log or snapshot that already existed at `since_ms`.
+    pub newest_inherited_file: Option<Zxid>,
     /// Whether the directory has had a `roo.state`.
     pub has_state: bool,
-    /// The same number is stored in `dataDir` and next to the logs. It changes when the logs move,
-    /// so that logs left behind no longer match.
-    pair: u64,
-    logs: Logs,
+    /// A random number that is stored both in `dataDir` and next to the logs, to show that the two
+    /// belong together. It changes when the logs move, so that the old log directory no longer
+    /// matches.
+    pair_id: u64,
+    logs: LogLocation,
+    /// The [`Disk::file_id`] of the snapshot directory at the last start. A copy has a different
+    /// one.
     file_id: String,
+    /// At how many consecutive starts `file_id` has changed; at most [`MAX_MOVES`].
     moves: u32,
 }
 
 /// Where the logs are.
 #[derive(Clone, Debug, PartialEq, Eq)]
-enum Logs {
+enum LogLocation {
     /// In `dataDir`.
-    Here,
-    /// In another directory, whose file hasn't been written yet.
+    InDataDir,
+    /// In a separate directory, whose `roo.identity` may not have been written yet.
     Pending,
-    /// In this directory, whose file has the same number.
+    /// In the given directory, whose `roo.identity` has the same pair id.
     At(PathBuf),
 }
 
-/// What the file says about a directory, in case `roo.state` is missing.
+/// What `roo.identity` showed before this start updated it. Recovery uses it to tell a lost
+/// `roo.state` from one that never existed.
 #[derive(Clone, Debug, Default)]
 pub struct Evidence {
-    /// There is no such file.
+    /// Whether `roo.identity` is missing from `dataDir`.
     pub is_missing: bool,
-    /// The file, or the one beside the logs, was damaged.
+    /// The error, if `roo.identity` in `dataDir` or next to the logs is damaged.
     pub damage: Option<StoreError>,
     /// The directory isn't the one that the last server used.
     pub is_copy: bool,
-    /// See [`Identity::has_state`].
+    /// Whether the directory has had a `roo.state`.
     pub had_state: bool,
 }
 
-/// Reads the evidence, before [`check`] renews the files.
+/// Reads the [`Evidence`]. Call this before [`check`], which rewrites the identity files.
 ///
 /// # Errors
-/// If a disk operation fails, or a file is damaged and `repairs` isn't set.
-pub fn evidence(disk: &dyn Disk, dir: &DataDir, repairs: bool) -> Result<Evidence, StoreError> {
+/// If a disk operation fails, or a file is damaged and `tolerates_damage` isn't set.
+pub fn evidence(
+    disk: &dyn Disk,
+    dir: &DataDir,
+    tolerates_damage: bool,
+) -> Result<Evidence, StoreError> {
     let mut evidence = Evidence::default();
-    let mut note = |error: StoreError| {
-        if !repairs || !error.is_damage() {
+    let mut record_damage = |error: StoreError| {
+        if !tolerates_damage || !error.is_damage() {
             return Err(error);
         }
 
@@ -98,7 +108,7 @@ pub fn evidence(disk: &dyn Disk, dir: &DataDir, repairs: bool) -> Result<Evidenc
     if Roots::of(disk, dir)?.logs.is_some()
         && let Err(error) = read_pair(disk, &dir.logs)
     {
-        note(error)?;
+        record_damage(error)?;
     }
     match read(disk, dir.root()) {
         Ok(Some(identity)) => {
@@ -107,13 +117,14 @@ pub fn evidence(disk: &dyn Disk, dir: &DataDir, repairs: bool) -> Result<Evidenc
             evidence.had_state = identity.has_state;
         }
         Ok(None) => evidence.is_missing = true,
-        Err(error) => note(error)?,
+        Err(error) => record_damage(error)?,
     }
     Ok(evidence)
 }
 
-/// Whether a RooKeeper server has served in an ensemble with this very directory. Call this before
-/// [`check`] renews the file. Files that can't be read prove nothing.
+/// Whether a RooKeeper server has served in an ensemble from this directory, rather than from one
+/// that it was copied from. Returns false if the files can't be read. Call this before [`check`],
+/// which rewrites `roo.identity`.
 #[must_use]
 pub fn has_served(disk: &dyn Disk, data_dir: &Path) -> bool {
     let files = data_dir.join(VERSION_DIR);
@@ -121,18 +132,19 @@ pub fn has_served(disk: &dyn Disk, data_dir: &Path) -> bool {
     let (Ok(Some(identity)), Ok(Some(epoch @ 1..))) = (read(disk, data_dir), epoch) else {
         return false;
     };
-    // A restored directory is settled from the beginning, and takes its epoch from the snapshot.
-    let is_only_restored = identity.found == Some(Zxid::new(epoch, 0));
+    // A directory restored from a backup has a final cluster id from the beginning, and takes its
+    // epoch from the snapshot. It would otherwise be mistaken for one that has served.
+    let is_only_restored = identity.newest_inherited_file == Some(Zxid::new(epoch, 0));
     let is_own = disk
         .file_id(&files)
         .is_ok_and(|file_id| file_id == identity.file_id);
     identity.is_settled && is_own && !is_only_restored
 }
 
-/// Inputs from the environment.
+/// The randomness and the time that a start needs, passed in so that this module is deterministic.
 #[derive(Clone, Copy, Debug)]
 pub struct Start {
-    /// Random numbers.
+    /// Random numbers for a new cluster id and a new pair id.
     pub random: [u64; 2],
     /// The current time, in ms since 1970.
     pub now_ms: i64,
@@ -169,7 +181,7 @@ struct Files {
     has_logs: bool,
     newest: Option<Zxid>,
     /// The log directory of the last start, if it holds newer logs than the current one.
-    left_behind: Option<PathBuf>,
+    newer_log_dir: Option<PathBuf>,
 }
 
 impl Files {
@@ -177,40 +189,40 @@ impl Files {
         disk: &dyn Disk,
         dir: &DataDir,
         roots: &Roots<'_>,
-        found: Option<&Identity>,
+        stored: Option<&Identity>,
     ) -> Result<Self, StoreError> {
         let mut snapshots = list_snapshots(disk, &dir.snapshots)?;
         snapshots.retain(|file| !file.temporary);
         let logs = list_logs(disk, &dir.logs)?;
         let zxids = snapshots.iter().map(|file| file.zxid);
         let newest = zxids.chain(logs.iter().map(|file| file.zxid)).max();
-        let known = match found.map(|identity| &identity.logs) {
-            Some(Logs::At(path)) if *path != roots.canonical => Some(path),
-            Some(Logs::Here) if roots.logs.is_some() => Some(&dir.snapshots),
+        let previous_dir = match stored.map(|identity| &identity.logs) {
+            Some(LogLocation::At(path)) if *path != roots.canonical => Some(path),
+            Some(LogLocation::InDataDir) if roots.logs.is_some() => Some(&dir.snapshots),
             _ => None,
         };
-        let left_behind = known.filter(|path| {
+        let left_behind = previous_dir.filter(|path| {
             // Ignore a directory that is gone or unreadable.
-            let there = list_logs(disk, path).unwrap_or_default();
-            is_newer(disk, there.last(), logs.last())
+            let previous_logs = list_logs(disk, path).unwrap_or_default();
+            is_newer(disk, previous_logs.last(), logs.last())
         });
         Ok(Self {
             has_snapshots: !snapshots.is_empty(),
             has_logs: !logs.is_empty(),
             newest,
-            left_behind: left_behind.cloned(),
+            newer_log_dir: left_behind.cloned(),
         })
     }
 }
 
-/// Whether the log `there` is newer than `here`. A copy made while a server was running has the
-/// same file names, so compare the last records too.
-fn is_newer(disk: &dyn Disk, there: Option<&LogFile>, here: Option<&LogFile>) -> bool {
-    match (there, here) {
-        (Some(there), Some(here)) if there.zxid == here.zxid => {
-            last_zxid(disk, there) > last_zxid(disk, here)
+/// Whether the log `previous` is newer than `current`. A copy made while a server was running has
+/// the same file names, so compare the last records too.
+fn is_newer(disk: &dyn Disk, previous: Option<&LogFile>, current: Option<&LogFile>) -> bool {
+    match (previous, current) {
+        (Some(previous), Some(current)) if previous.zxid == current.zxid => {
+            last_zxid(disk, previous) > last_zxid(disk, current)
         }
-        _ => there.map(|file| file.zxid) > here.map(|file| file.zxid),
+        _ => previous.map(|file| file.zxid) > current.map(|file| file.zxid),
     }
 }
 
@@ -219,11 +231,11 @@ fn is_newer(disk: &dyn Disk, there: Option<&LogFile>, here: Option<&LogFile>) ->
 /// latest changes.
 ///
 /// Call this before [`DataDir::open`], whose lock file marks the directory as one of ours. Our own
-/// servers may rightly have no log.
+/// servers may legitimately have no log.
 ///
 /// # Errors
 /// If the logs are missing.
-// Compat: C-110
+// Compat: C-110 Apache's server starts from its last snapshot if the logs are missing.
 pub fn require_apaches_logs(
     disk: &dyn Disk,
     data_dir: &Path,
@@ -266,12 +278,13 @@ pub fn require_apaches_logs(
 /// fails.
 pub fn check(disk: &dyn Disk, dir: &DataDir, start: Start) -> Result<Identity, StoreError> {
     let roots = Roots::of(disk, dir)?;
-    // `evidence` has reported damage, or refused it.
-    let (found, is_damaged) = match read(disk, roots.data) {
+    // If damage isn't tolerated, `evidence` has already failed. Otherwise it has recorded the
+    // damage, and the file is replaced here.
+    let (stored, is_damaged) = match read(disk, roots.data) {
         Err(error) if error.is_damage() => (None, true),
-        found => (found?, false),
+        stored => (stored?, false),
     };
-    let files = Files::of(disk, dir, &roots, found.as_ref())?;
+    let files = Files::of(disk, dir, &roots, stored.as_ref())?;
     let pair = match roots.logs {
         Some(_) => match read_pair(disk, &dir.logs) {
             Err(error) if error.is_damage() => None,
@@ -279,77 +292,82 @@ pub fn check(disk: &dyn Disk, dir: &DataDir, start: Start) -> Result<Identity, S
         },
         None => None,
     };
+    // A damaged file can't show which directories belong together. Refusing to start would keep a
+    // member from repairing itself.
     if !is_damaged {
-        refuse_missing(&roots, &files, found.as_ref(), pair)?;
+        refuse_missing(&roots, &files, stored.as_ref(), pair)?;
     }
-    let mut identity = found.clone().unwrap_or_else(|| Identity {
-        history: start.random[0],
+    let mut identity = stored.clone().unwrap_or_else(|| Identity {
+        cluster_id: start.random[0],
         is_settled: false,
         is_original: false,
-        is_alone: false,
+        was_standalone: false,
         since_ms: start.now_ms,
-        found: files.newest,
-        // If this start is interrupted, the next one must still miss a lost `roo.state`.
+        newest_inherited_file: files.newest,
+        // A damaged file may have said that `roo.state` existed. Assume so: if this start is
+        // interrupted, the next one would otherwise trust a directory that has lost `roo.state`.
         has_state: is_damaged,
-        pair: start.random[1],
-        logs: Logs::Here,
+        pair_id: start.random[1],
+        logs: LogLocation::InDataDir,
         file_id: String::new(),
         moves: 0,
     });
     let file_id = disk.file_id(&dir.snapshots).at("examine", &dir.snapshots)?;
-    identity.arrive(file_id, found.is_none(), files.newest, start.now_ms);
-    // The directory may have been emptied, or its files replaced with a leader's history.
-    identity.found = identity.found.min(files.newest);
+    identity.record_location(file_id, stored.is_none(), files.newest, start.now_ms);
+    // The directory may have been emptied, or its files replaced with a leader's history. Without
+    // lowering this zxid, files that the server writes later would count as inherited.
+    identity.newest_inherited_file = identity.newest_inherited_file.min(files.newest);
     if roots.logs.is_none() {
-        identity.logs = Logs::Here;
-        if found.as_ref() != Some(&identity) {
-            unless_full(write(disk, roots.data, &identity))?;
+        identity.logs = LogLocation::InDataDir;
+        if stored.as_ref() != Some(&identity) {
+            tolerate_full_disk(write(disk, roots.data, &identity))?;
         }
         return Ok(identity);
     }
     if !identity.has_logs_at(&roots.canonical, pair) {
-        identity.pair = start.random[1];
-        // If the server stops between the two writes, the next start must know why one file is
-        // missing.
-        identity.logs = Logs::Pending;
-        if !unless_full(write(disk, roots.data, &identity))? {
+        identity.pair_id = start.random[1];
+        // Write `Pending` first. After a crash between the two writes, the next start would
+        // otherwise find different pair ids, and reject the logs as another server's.
+        identity.logs = LogLocation::Pending;
+        if !tolerate_full_disk(write(disk, roots.data, &identity))? {
             return Ok(identity);
         }
-        if !unless_full(write_pair(disk, &dir.logs, identity.pair))? {
+        if !tolerate_full_disk(write_pair(disk, &dir.logs, identity.pair_id))? {
             return Ok(identity);
         }
     }
-    identity.logs = Logs::At(roots.canonical);
-    if found.as_ref() != Some(&identity) {
-        unless_full(write(disk, roots.data, &identity))?;
+    identity.logs = LogLocation::At(roots.canonical);
+    if stored.as_ref() != Some(&identity) {
+        tolerate_full_disk(write(disk, roots.data, &identity))?;
     }
     Ok(identity)
 }
 
-/// Gives a restored `dataDir` the identity of a new history, so that servers with the old one refuse
-/// it instead of replacing its data. Its `version-2` must contain the snapshot, and no logs.
+/// Gives a restored `dataDir` a new cluster id, so that servers with the old id reject it instead
+/// of replacing its data. Its `version-2` must contain the snapshot, and no logs.
 ///
 /// # Errors
 /// If a disk operation fails.
-pub fn begin_history(
+pub fn assign_cluster_id(
     disk: &dyn Disk,
     data_dir: &Path,
     snapshot: Zxid,
-    history: u64,
+    cluster_id: u64,
     start: Start,
 ) -> Result<(), StoreError> {
     let files = data_dir.join(VERSION_DIR);
     let identity = Identity {
-        history,
+        cluster_id,
         is_settled: true,
         is_original: false,
-        is_alone: false,
+        was_standalone: false,
         since_ms: start.now_ms,
-        found: Some(snapshot),
+        newest_inherited_file: Some(snapshot),
         has_state: false,
-        pair: start.random[0],
-        // The server may have another directory for its logs.
-        logs: Logs::Pending,
+        pair_id: start.random[0],
+        // The server may be configured with a separate log directory. With `InDataDir`, its first
+        // start would fail because that directory has no logs.
+        logs: LogLocation::Pending,
         file_id: disk.file_id(&files).at("examine", &files)?,
         moves: 0,
     };
@@ -358,7 +376,7 @@ pub fn begin_history(
 
 /// Tolerates a full disk: the server can still serve reads, and the next start writes the file.
 /// Returns whether the file was written.
-fn unless_full(written: Result<(), StoreError>) -> Result<bool, StoreError> {
+fn tolerate_full_disk(written: Result<(), StoreError>) -> Result<bool, StoreError> {
     match written {
         Err(error) if error.is_full() => Ok(false),
         written => written.map(|()| true),
@@ -366,8 +384,15 @@ fn unless_full(written: Result<(), StoreError>) -> Result<bool, StoreError> {
 }
 
 impl Identity {
-    /// Records the current location of the directory.
-    fn arrive(&mut self, file_id: String, is_new: bool, newest: Option<Zxid>, now_ms: i64) {
+    /// Records the directory's current `file_id`. If it has changed, the directory is a copy: its
+    /// age is reset, and all files up to `newest` count as inherited.
+    fn record_location(
+        &mut self,
+        file_id: String,
+        is_new: bool,
+        newest: Option<Zxid>,
+        now_ms: i64,
+    ) {
         if is_new {
             self.file_id = file_id;
         } else if file_id == self.file_id {
@@ -377,10 +402,11 @@ impl Identity {
             if self.moves < MAX_MOVES {
                 self.moves += 1;
                 self.since_ms = now_ms;
-                self.found = newest;
+                self.newest_inherited_file = newest;
             }
         }
-        // Correct a time that was recorded while the clock was ahead or not yet set.
+        // Correct a time that was recorded while the clock was ahead or not yet set, which would
+        // make the directory's age wrong.
         if now_ms >= CLOCK_SET_MS && !(CLOCK_SET_MS..=now_ms).contains(&self.since_ms) {
             self.since_ms = now_ms;
         }
@@ -395,31 +421,31 @@ impl Identity {
         now_ms.saturating_sub(self.since_ms).max(0)
     }
 
-    /// Whether these are the logs that this server used last, according to their number.
+    /// Whether `logs` is the log directory that this server used last, by its path and its pair id.
     fn has_logs_at(&self, logs: &Path, pair: Option<u64>) -> bool {
-        let is_there = match &self.logs {
-            Logs::At(known) => known == logs,
-            Logs::Pending => true,
-            Logs::Here => false,
+        let path_matches = match &self.logs {
+            LogLocation::At(stored) => stored == logs,
+            LogLocation::Pending => true,
+            LogLocation::InDataDir => false,
         };
-        is_there && pair == Some(self.pair)
+        path_matches && pair == Some(self.pair_id)
     }
 
     fn text(&self) -> String {
         let mut text = HEADING.to_owned();
         let logs = match &self.logs {
-            Logs::Here => "here".into(),
-            Logs::Pending => "pending".into(),
-            Logs::At(path) => path.to_string_lossy(),
+            LogLocation::InDataDir => "here".into(),
+            LogLocation::Pending => "pending".into(),
+            LogLocation::At(path) => path.to_string_lossy(),
         };
         // Writing to a string can't fail.
         let _ = write!(
             text,
             "history={:016x}\nsettled={}\nalone={}\npair={:016x}\nlogs={logs}\nplace={}\nmoves={}\nsince={}\n",
-            self.history,
+            self.cluster_id,
             self.is_settled,
-            self.is_alone,
-            self.pair,
+            self.was_standalone,
+            self.pair_id,
             self.file_id,
             self.moves,
             self.since_ms,
@@ -430,7 +456,7 @@ impl Identity {
         if self.has_state {
             text.push_str("state=true\n");
         }
-        if let Some(zxid) = self.found {
+        if let Some(zxid) = self.newest_inherited_file {
             let _ = writeln!(text, "found={:x}", zxid.0);
         }
         text
@@ -447,18 +473,18 @@ impl Identity {
             None => None,
         };
         Some(Self {
-            history: number("history")?,
+            cluster_id: number("history")?,
             is_settled: value("settled")?.parse().ok()?,
-            is_alone: value("alone")?.parse().ok()?,
+            was_standalone: value("alone")?.parse().ok()?,
             is_original: value("original").is_some(),
             since_ms: value("since")?.parse().ok()?,
-            found,
+            newest_inherited_file: found,
             has_state: value("state").is_some(),
-            pair: number("pair")?,
+            pair_id: number("pair")?,
             logs: match value("logs")? {
-                "here" => Logs::Here,
-                "pending" => Logs::Pending,
-                path => Logs::At(path.into()),
+                "here" => LogLocation::InDataDir,
+                "pending" => LogLocation::Pending,
+                path => LogLocation::At(path.into()),
             },
             file_id: value("place")?.to_owned(),
             moves: value("moves")?.parse().ok()?,
@@ -513,8 +539,8 @@ pub fn write(disk: &dyn Disk, data_dir: &Path, identity: &Identity) -> Result<()
     )
 }
 
-/// Writes the files of a running server again if they are damaged or missing, and adds what was
-/// wrong to `found`.
+/// Rewrites the identity files of a running server if they are damaged or missing, and describes
+/// each problem in `findings`.
 ///
 /// # Errors
 /// If a file is inaccessible or can't be written.
@@ -522,18 +548,20 @@ pub fn repair(
     disk: &dyn Disk,
     dir: &DataDir,
     identity: &Identity,
-    found: &mut Vec<String>,
+    findings: &mut Vec<String>,
 ) -> Result<(), StoreError> {
-    // The other values may be old, because a full disk is tolerated when they change.
-    let own = |it: &Identity| (it.history, it.is_settled);
-    let matches = read(disk, dir.root()).map(|it| it.as_ref().map(own) == Some(own(identity)));
-    if small_file::needs_repair(&dir.root().join(FILE), matches, found)? {
+    // Compare only the cluster id and whether it's final. The other fields on disk may be outdated
+    // without any damage, because their update is skipped on a full disk.
+    let key_fields = |it: &Identity| (it.cluster_id, it.is_settled);
+    let matches =
+        read(disk, dir.root()).map(|it| it.as_ref().map(key_fields) == Some(key_fields(identity)));
+    if small_file::needs_repair(&dir.root().join(FILE), matches, findings)? {
         write(disk, dir.root(), identity)?;
     }
-    if matches!(identity.logs, Logs::At(_)) {
-        let matches = read_pair(disk, &dir.logs).map(|pair| pair == Some(identity.pair));
-        if small_file::needs_repair(&dir.logs.join(FILE), matches, found)? {
-            write_pair(disk, &dir.logs, identity.pair)?;
+    if matches!(identity.logs, LogLocation::At(_)) {
+        let matches = read_pair(disk, &dir.logs).map(|pair| pair == Some(identity.pair_id));
+        if small_file::needs_repair(&dir.logs.join(FILE), matches, findings)? {
+            write_pair(disk, &dir.logs, identity.pair_id)?;
         }
     }
     Ok(())
@@ -546,15 +574,16 @@ fn write_pair(disk: &dyn Disk, logs: &Path, pair: u64) -> Result<(), StoreError>
 
 /// Refuses to start if files are missing: the directory of an unmounted disk looks empty, and
 /// starting without its files would lose changes.
-// Compat: C-110 Apache's server treats it as a log without records.
+// Compat: C-110 Apache's server treats an empty log directory as a log without records.
 fn refuse_missing(
     roots: &Roots<'_>,
     files: &Files,
-    found: Option<&Identity>,
+    stored: Option<&Identity>,
     pair: Option<u64>,
 ) -> Result<(), StoreError> {
     let data = roots.data.join(FILE);
-    if let Some(old) = &files.left_behind
+    // `dataLogDir` has changed, but the newest logs weren't moved: their changes would be lost.
+    if let Some(old) = &files.newer_log_dir
         && files.has_snapshots
     {
         return Err(logs_left_behind(
@@ -563,15 +592,18 @@ fn refuse_missing(
             &data,
         ));
     }
+    // If `dataLogDir` was removed from the configuration, the server would start from its last
+    // snapshot alone.
     let Some(logs) = roots.logs else {
-        return match found.map(|identity| &identity.logs) {
-            Some(Logs::At(old)) if files.has_snapshots && !files.has_logs => {
+        return match stored.map(|identity| &identity.logs) {
+            Some(LogLocation::At(old)) if files.has_snapshots && !files.has_logs => {
                 Err(logs_left_behind(roots.data, old, &data))
             }
             _ => Ok(()),
         };
     };
-    let Some(found) = found else {
+    // Logs with a pair id, but an empty `dataDir`: the snapshot disk may not be mounted.
+    let Some(stored) = stored else {
         let is_missing = pair.is_some() && files.has_logs && !files.has_snapshots;
         return if is_missing {
             Err(snapshots_missing(roots.data, logs))
@@ -579,33 +611,38 @@ fn refuse_missing(
             Ok(())
         };
     };
-    if found.has_logs_at(&roots.canonical, pair) {
+    if stored.has_logs_at(&roots.canonical, pair) {
         return Ok(());
     }
     if pair.is_some() && files.has_logs {
-        // The whole directory may have moved, or its disk.
-        let has_moved = pair == Some(found.pair) && matches!(found.logs, Logs::At(_));
-        // The last start may have stopped between writing the two files.
-        return if has_moved || found.logs == Logs::Pending {
+        // A matching pair id at another path means that the log directory was moved as a whole.
+        let has_moved = pair == Some(stored.pair_id) && matches!(stored.logs, LogLocation::At(_));
+        // With `Pending`, the last start may have stopped between writing the two files. In any
+        // other case, the server would replay outdated logs, or those of another server.
+        return if has_moved || stored.logs == LogLocation::Pending {
             Ok(())
         } else {
-            Err(mixed_up(logs, &data))
+            Err(mismatched_logs_error(logs, &data))
         };
     }
-    match &found.logs {
+    match &stored.logs {
+        // A new or emptied directory has no snapshot from which it could serve outdated data.
         _ if !files.has_snapshots => Ok(()),
-        // If there are logs, `roo.state` shows whether they are complete.
-        Logs::At(old) if *old == roots.canonical && !files.has_logs => Err(StoreError::layout(
-            logs,
-            format!(
-                "the logs that belong to the snapshots in {} are missing (there is no {FILE})",
-                roots.data.display()
-            ),
-            format!("is the disk mounted? {}", without_logs(&data)),
-        )),
-        Logs::At(old) if !files.has_logs => Err(logs_left_behind(logs, old, &data)),
-        Logs::Here if !files.has_logs => Err(logs_left_behind(logs, roots.data, &data)),
-        Logs::At(_) | Logs::Here | Logs::Pending => Ok(()),
+        // Snapshots without logs would silently lose the latest changes. If there are logs,
+        // `roo.state` shows whether they are complete.
+        LogLocation::At(old) if *old == roots.canonical && !files.has_logs => {
+            Err(StoreError::layout(
+                logs,
+                format!(
+                    "the logs that belong to the snapshots in {} are missing (there is no {FILE})",
+                    roots.data.display()
+                ),
+                format!("is the disk mounted? {}", lost_logs_advice(&data)),
+            ))
+        }
+        LogLocation::At(old) if !files.has_logs => Err(logs_left_behind(logs, old, &data)),
+        LogLocation::InDataDir if !files.has_logs => Err(logs_left_behind(logs, roots.data, &data)),
+        LogLocation::At(_) | LogLocation::InDataDir | LogLocation::Pending => Ok(()),
     }
 }
 
@@ -621,7 +658,7 @@ fn snapshots_missing(data: &Path, logs: &Path) -> StoreError {
     )
 }
 
-fn mixed_up(logs: &Path, identity: &Path) -> StoreError {
+fn mismatched_logs_error(logs: &Path, identity: &Path) -> StoreError {
     StoreError::layout(
         logs,
         "these logs are an old copy, or belong to the snapshots of another server",
@@ -642,13 +679,13 @@ fn logs_left_behind(logs: &Path, old: &Path, identity: &Path) -> StoreError {
         ),
         format!(
             "move the log.* files from there, or correct dataLogDir. {}",
-            without_logs(identity)
+            lost_logs_advice(identity)
         ),
     )
 }
 
 /// Advice for an operator who removed the logs on purpose.
-fn without_logs(identity: &Path) -> String {
+fn lost_logs_advice(identity: &Path) -> String {
     format!(
         "If the logs are gone for good, delete {}: a member of an ensemble then copies what it \
          lacks from the others, and a standalone server needs `roo recover`",

@@ -1,4 +1,5 @@
-//! The keys that encrypt files.
+//! The keys that encrypt logs and snapshots: parsing a key file, deriving key ids, and generating
+//! new keys.
 
 use std::fmt;
 use std::io;
@@ -8,11 +9,12 @@ use aws_lc_rs::hkdf::{HKDF_SHA256, KeyType, Salt};
 pub(crate) const ID_LEN: usize = 8;
 pub(crate) const KEY_LEN: usize = 32;
 
-/// More keys than this must be a mistake.
+/// A key file with more keys than this is rejected as a likely mistake.
 const MAX_KEYS: usize = 100;
 const EXPECTED: &str = "expected 64 hexadecimal digits, as `roo encryption key` prints";
 
-/// The name of a key, derived from it. Each file has the one of its key.
+/// The public identifier of a key, derived from its secret. The header of each encrypted file
+/// contains the id of the key that it needs.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub struct KeyId(pub(crate) [u8; ID_LEN]);
 
@@ -34,11 +36,13 @@ pub(crate) struct Key {
     pub(crate) secret: [u8; KEY_LEN],
 }
 
-/// Keys, the newest first. It encrypts new files; all of them decrypt.
+/// A list of keys, newest first. The first key encrypts new files; any of them can decrypt.
 #[derive(Clone)]
 pub struct Keys {
     keys: Vec<Key>,
+    /// Whether new files are encrypted.
     encrypts: bool,
+    /// Whether reading an unencrypted file is an error.
     refuses_plain: bool,
 }
 
@@ -77,7 +81,7 @@ impl Keys {
         }
     }
 
-    /// The same keys, but new files are plain.
+    /// Uses the keys only to decrypt: new files are written unencrypted.
     #[must_use]
     pub fn only_for_reading(self) -> Self {
         Self {
@@ -86,7 +90,7 @@ impl Keys {
         }
     }
 
-    /// The same keys, but plain files can't be read: somebody could have forged them.
+    /// Makes reading an unencrypted file an error, because somebody could have forged it.
     #[must_use]
     pub fn refusing_plain_files(self) -> Self {
         Self {
@@ -95,7 +99,7 @@ impl Keys {
         }
     }
 
-    pub(crate) const fn refuse_plain_files(&self) -> bool {
+    pub(crate) const fn requires_encryption(&self) -> bool {
         self.refuses_plain
     }
 
@@ -104,7 +108,7 @@ impl Keys {
         self.keys.iter().map(|key| key.id)
     }
 
-    /// The id of the key for new files; `None` if they are plain.
+    /// The id of the key for new files; `None` if they are unencrypted.
     #[must_use]
     pub fn newest(&self) -> Option<KeyId> {
         self.for_new_files().map(|key| key.id)
@@ -131,7 +135,7 @@ impl Key {
     }
 }
 
-/// The length of derived bytes.
+/// The number of bytes to derive with HKDF.
 pub(crate) struct Length(pub(crate) usize);
 
 impl KeyType for Length {

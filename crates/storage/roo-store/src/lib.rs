@@ -6,24 +6,25 @@
 //! The modules, in reading order:
 //!
 //! - [`disk`][]: the interface to the file system; [`sim_disk`]: a simulated one that loses unsynced
-//!   data; [`overlay_disk`]: one that changes nothing
+//!   data; [`overlay_disk`]: one that keeps all changes in memory
 //! - [`unsynced_disk`][]: the file system without syncs, for temporary servers
 //! - [`file_name`][]: the names of logs and snapshots
-//! - [`log`] and [`snapshot_file`]: their formats; [`encryption`]: both encrypted, with [`keys`]
+//! - [`log`] and [`snapshot_file`]: their formats; [`encryption`]: encrypting them with [`keys`]
 //! - [`data_dir`][]: opening and locking the directories
-//! - [`state_file`][]: what the other files must contain, with [`predecessors`] and [`health`]
-//! - [`recovery`][]: what a server starts from, and whether it can trust that
-//! - [`store`][]: the changes of a running server; [`scrub`]: checking its files
-//! - [`history_replacement`][]: giving up a part of the history; [`replaced_files`]: keeping its
-//!   files
+//! - [`state_file`][]: `roo.state`, against which a start verifies the other files. It includes
+//!   [`predecessors`] (the last zxid before each epoch) and [`health`] (recent damage)
+//! - [`recovery`][]: loading and verifying the files when a server starts
+//! - [`store`][]: all writes of a running server; [`scrub`]: checking its files for damage
+//! - [`history_replacement`][]: moving obsolete or damaged files aside; [`replaced_files`]: the
+//!   directories that keep them
 //! - [`history`][]: reading the log for another server
 //! - [`epoch_file`][]: the accepted and the current epoch
 //! - [`ensemble_file`][]: the ensemble in which this server last served
-//! - [`identity`][]: which history a directory holds, and which directories belong together
+//! - [`identity`][]: the cluster id of a directory, and which directories belong together
 //! - [`retention`][]: purging old files; [`rewriting`]: encrypting or decrypting existing ones
 //! - [`small_file`][]: replacing small files atomically
 //! - `aligned_buffer`: memory for direct I/O
-//! - [`error`][]: the errors; [`rebreak`][]: known bugs, for the simulator
+//! - [`error`][]: the errors; [`injected_bugs`][]: bugs that the simulator must find
 
 mod aligned_buffer;
 pub mod data_dir;
@@ -37,11 +38,11 @@ pub mod health;
 pub mod history;
 pub mod history_replacement;
 pub mod identity;
+pub mod injected_bugs;
 pub mod keys;
 pub mod log;
 pub mod overlay_disk;
 pub mod predecessors;
-pub mod rebreak;
 pub mod recovery;
 pub mod replaced_files;
 pub mod retention;

@@ -25,7 +25,7 @@ pub(crate) const VERSION: i32 = 2;
 /// Length of the file header.
 pub const FILE_HEADER_LEN: usize = 16;
 
-/// No record is longer, in bytes.
+/// The maximum length of a record's payload, in bytes.
 pub const MAX_PAYLOAD: usize = i32::MAX as usize;
 
 /// The header that every log file begins with.

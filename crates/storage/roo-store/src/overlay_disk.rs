@@ -1,5 +1,4 @@
-//! A disk for trying something out: it reads the files of another disk but keeps all changes in
-//! memory.
+//! A disk for dry runs: it reads the files of an underlying disk, but keeps all changes in memory.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -11,10 +10,11 @@ use crate::keys::Keys;
 
 type Content = Arc<Mutex<Vec<u8>>>;
 
-/// See the module's documentation.
+/// A copy-on-write view of a disk, which never modifies the underlying files.
 pub struct OverlayDisk {
     disk: Arc<dyn Disk>,
     changes: Mutex<BTreeMap<PathBuf, Change>>,
+    /// The directories that were created in the overlay.
     dirs: Mutex<Vec<PathBuf>>,
 }
 
@@ -22,7 +22,8 @@ pub struct OverlayDisk {
 #[derive(Clone)]
 enum Change {
     Written(Content),
-    /// Its path on the other disk, and its length. It isn't copied: it may be large, or unreadable.
+    /// The file's original path on the underlying disk, and its length. The content isn't copied,
+    /// because it may be large or unreadable.
     Renamed(PathBuf, u64),
     Removed,
 }
@@ -42,16 +43,16 @@ impl OverlayDisk {
         }
     }
 
-    fn change(&self, path: &Path, change: Change) {
+    fn record_change(&self, path: &Path, change: Change) {
         locked(&self.changes).insert(path.to_owned(), change);
     }
 
-    fn changed(&self, path: &Path) -> Option<Change> {
+    fn change_at(&self, path: &Path) -> Option<Change> {
         locked(&self.changes).get(path).cloned()
     }
 
     fn read(&self, path: &Path) -> io::Result<Box<dyn DiskFile>> {
-        match self.changed(path) {
+        match self.change_at(path) {
             None => self.disk.open(path, OpenMode::Read),
             Some(Change::Renamed(original, _)) => self.disk.open(&original, OpenMode::Read),
             Some(Change::Written(content)) => Ok(Box::new(MemoryFile(content))),
@@ -62,7 +63,7 @@ impl OverlayDisk {
     fn was_created(&self, dir: &Path) -> bool {
         locked(&self.dirs)
             .iter()
-            .any(|known| known.starts_with(dir))
+            .any(|created| created.starts_with(dir))
     }
 }
 
@@ -97,7 +98,7 @@ impl Disk for OverlayDisk {
 
     fn open(&self, path: &Path, mode: OpenMode) -> io::Result<Box<dyn DiskFile>> {
         let mut bytes = Vec::new();
-        match (mode, self.changed(path)) {
+        match (mode, self.change_at(path)) {
             (OpenMode::Read, _) | (OpenMode::Modify, Some(Change::Written(_))) => {
                 return self.read(path);
             }
@@ -109,20 +110,20 @@ impl Disk for OverlayDisk {
             }
             (OpenMode::Create | OpenMode::CreateDirect, _) => {}
         }
-        self.change(path, Change::Written(Content::new(Mutex::new(bytes))));
+        self.record_change(path, Change::Written(Content::new(Mutex::new(bytes))));
         self.read(path)
     }
 
     fn rename(&self, from: &Path, to: &Path) -> io::Result<()> {
         let len = self.read(from)?.size()?;
         let renamed = Change::Renamed(from.to_owned(), len);
-        self.change(to, self.changed(from).unwrap_or(renamed));
+        self.record_change(to, self.change_at(from).unwrap_or(renamed));
         self.remove(from)
     }
 
     fn remove(&self, path: &Path) -> io::Result<()> {
         self.read(path)?;
-        self.change(path, Change::Removed);
+        self.record_change(path, Change::Removed);
         Ok(())
     }
 
@@ -136,12 +137,12 @@ impl Disk for OverlayDisk {
     }
 
     fn remove_dir(&self, dir: &Path) -> io::Result<()> {
-        locked(&self.dirs).retain(|known| known != dir);
+        locked(&self.dirs).retain(|created| created != dir);
         Ok(())
     }
 
     fn file_id(&self, dir: &Path) -> io::Result<String> {
-        match self.changed(dir) {
+        match self.change_at(dir) {
             None if !self.was_created(dir) => self.disk.file_id(dir),
             Some(Change::Renamed(original, _)) => self.disk.file_id(&original),
             Some(Change::Removed) => Err(io::ErrorKind::NotFound.into()),

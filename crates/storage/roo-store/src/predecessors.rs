@@ -8,49 +8,52 @@ use std::collections::BTreeMap;
 
 use roo_proto::ids::Zxid;
 
-use crate::rebreak::{self, Bug};
+use crate::injected_bugs::{self, Bug};
 
 /// How many epochs are remembered. Older parts of the log aren't sent to other servers.
 const MAX_EPOCHS: usize = 256;
 
-/// See the module's documentation.
+/// Maps each epoch to its predecessor: the last zxid of the history before the epoch's first
+/// record.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Predecessors(BTreeMap<u32, Zxid>);
 
-/// Whether records are missing between two neighbours in a log.
+/// Whether records are missing between two adjacent records of a log.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Continuity {
     Complete,
-    /// The history goes on to this zxid before the next epoch begins.
+    /// Records are missing: the history continued up to this zxid before the next epoch began.
     Gap(Zxid),
     /// The table doesn't have this epoch: another program has written that part of the log.
     Unknown,
 }
 
 impl Predecessors {
-    /// Checks two neighbours whose counters fit, as [`crate::log::reader::LogReader`] ensures.
+    /// Checks for a gap between the adjacent records `before` and `next`. Only gaps between epochs
+    /// are detected; [`crate::log::reader::LogReader`] detects those within an epoch.
     #[must_use]
     pub fn check(&self, before: Zxid, next: Zxid) -> Continuity {
         let is_same_epoch = before.epoch() == next.epoch() && before.counter() > 0;
-        if is_same_epoch || rebreak::has(Bug::UnchainedEpochs) {
+        if is_same_epoch || injected_bugs::has(Bug::UnchainedEpochs) {
             return Continuity::Complete;
         }
         match self.0.get(&next.epoch()) {
-            // `before` is later if it's the first zxid of an epoch, which only a snapshot can have.
+            // `before` may also exceed the predecessor, if it's the zxid of a snapshot taken at the
+            // start of an epoch (counter 0).
             Some(predecessor) if before < *predecessor => Continuity::Gap(*predecessor),
             Some(_) => Continuity::Complete,
             None => Continuity::Unknown,
         }
     }
 
-    /// Whether a later epoch has begun without this record. It was truncated, and has come back
-    /// with an old copy of its file.
+    /// Whether the record `zxid` isn't part of the history, because a later epoch began from an
+    /// earlier zxid. Such a record was truncated, and has reappeared with an old copy of its file.
     pub(crate) fn excludes(&self, zxid: Zxid) -> bool {
         let mut later = self.0.range(zxid.epoch().saturating_add(1)..);
-        // No record has the first zxid of an epoch. It stands for the history before that epoch.
+        // A zxid with the counter 0 isn't a record: it marks the state at the start of its epoch.
         zxid.counter() > 0
             && later.any(|(_, predecessor)| *predecessor < zxid)
-            && !rebreak::has(Bug::RevivedChanges)
+            && !injected_bugs::has(Bug::RevivedChanges)
     }
 
     /// Whether the predecessor of an epoch is known.
@@ -58,7 +61,7 @@ impl Predecessors {
         self.0.contains_key(&epoch)
     }
 
-    /// Notes where an epoch begins. Returns whether that is new.
+    /// Sets the predecessor of `epoch`. Returns whether that changed its entry.
     pub(crate) fn insert(&mut self, epoch: u32, predecessor: Zxid) -> bool {
         let is_new = self.0.insert(epoch, predecessor) != Some(predecessor);
         if self.0.len() > MAX_EPOCHS {

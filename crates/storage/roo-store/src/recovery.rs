@@ -1,4 +1,4 @@
-//! Finds what a server starts from, and whether it can trust that.
+//! Loads a server's snapshot and logs at startup, and verifies that they are complete.
 //!
 //! [`open()`] loads the newest usable snapshot and the records after it, compares them with
 //! `roo.state`, and returns the [`crate::store::Store`] that continues the history. Tools that only
@@ -22,9 +22,9 @@ use crate::identity::Evidence;
 use crate::log::reader::{FileReader, LogWarning, Record};
 use crate::log::writer::LogOptions;
 use crate::replaced_files::ReplacedFiles;
-use crate::snapshot_file::looks_whole;
+use crate::snapshot_file::looks_complete;
 
-/// Maximum number of candidates. Java: `FileSnap.findNValidSnapshots(100)`.
+/// Maximum number of snapshots to try. Java: `FileSnap.findNValidSnapshots(100)`.
 const MAX_CANDIDATES: usize = 100;
 
 /// Builds a state from snapshots and records, which the store doesn't interpret. It begins with the
@@ -40,7 +40,7 @@ pub trait Loader {
     /// Applies the next record.
     ///
     /// # Errors
-    /// Why it can't be decoded.
+    /// If the record can't be decoded.
     fn apply(&mut self, zxid: Zxid, payload: &[u8]) -> Result<(), String>;
 
     /// Completes the state. Returns false if it doesn't match the last digest in the files.
@@ -55,14 +55,15 @@ pub struct Settings {
     pub log: LogOptions,
     /// The longest record, in bytes.
     pub max_payload: usize,
-    /// How many bytes of records after the commit mark may stay unapplied; 0 applies all.
+    /// How many bytes of records may stay unapplied because they aren't known to be committed; 0
+    /// applies all.
     pub max_unapplied_bytes: usize,
     /// Whether to accept logs without a snapshot (`snapshot.trust.empty`).
     pub trust_empty: bool,
     /// What `roo.identity` says.
     pub evidence: Evidence,
     pub now: WallTime,
-    /// The same time for the name of a directory, as in `2026-12-26T120000Z`.
+    /// `now`, formatted for use in directory names, as in `2026-12-26T120000Z`.
     pub date: String,
 }
 
@@ -76,25 +77,28 @@ pub struct OpenReport {
     pub unfinished: Vec<PathBuf>,
     /// The records after the snapshot, applied or not.
     pub replayed: ReplayReport,
-    /// The zxid of the state.
+    /// The last zxid that the loaded state includes.
     pub applied: Zxid,
-    /// The records after it.
+    /// The logged records after `applied`, which aren't known to be committed.
     pub unapplied: Vec<HistoryRecord>,
-    /// Zeros for a standalone server.
+    /// The accepted and the current epoch; both 0 for a standalone server.
     pub epochs: Epochs,
     /// The history is committed up to here; at most `applied`.
     pub commit_mark: Zxid,
+    /// The zxids that this server has seen other voters acknowledge.
     pub witnessed: WitnessedZxids,
-    /// Also set if an earlier recovery isn't complete.
+    /// Set if the server must recover its data from the ensemble, because of what this start has
+    /// found or because an earlier recovery isn't complete.
     pub recovering: Option<Recovering>,
-    /// Whether an operator has ended a recovery, and no epoch has been adopted since.
+    /// Whether an operator has ended a recovery with `roo recover`, and no epoch has been adopted
+    /// since.
     pub is_forced: bool,
     /// The reasons for not trusting the files that this start has found.
-    pub doubts: Vec<(Cause, String)>,
-    /// Damage that other files have made up for.
+    pub recovery_reasons: Vec<(Cause, String)>,
+    /// Descriptions of damage that lost no data, because other files had the same information.
     pub repaired: Vec<String>,
-    /// Where damaged files have gone.
-    pub kept: Option<ReplacedFiles>,
+    /// The directories to which damaged files were moved.
+    pub moved_aside: Option<ReplacedFiles>,
 }
 
 /// The snapshots of a directory.
@@ -107,13 +111,15 @@ pub struct Snapshots {
 }
 
 impl Snapshots {
-    /// The snapshot that shows that the log, whose last record is `last`, has lost its end, and its
-    /// zxid. A snapshot is only started after its transactions are in the log. So an unfinished one
-    /// is harmless, unless it's newer than the end of the log. Then it was complete, perhaps a
-    /// leader's, and has been damaged.
-    fn lost_end(&self, last: Zxid) -> Option<(Zxid, StoreError)> {
-        // No record has the first zxid of an epoch. Apache's server may have been stopped while it
-        // wrote a snapshot with this zxid, but then it has an older one.
+    /// Looks for an incomplete snapshot that is newer than `last`, the end of the log, and returns
+    /// its zxid and an error.
+    ///
+    /// A snapshot is only started after its transactions are in the log, so an interrupted one is
+    /// never newer than the log. A newer one proves that changes were lost: it was probably
+    /// complete, perhaps received from a leader, and has been damaged since.
+    fn find_proof_of_loss(&self, last: Zxid) -> Option<(Zxid, StoreError)> {
+        // A zxid with the counter 0 belongs to no record, so it may be ahead of the log. Apache's
+        // server may have been stopped while it wrote such a snapshot, but then it has older data.
         let is_empty = self.candidates.is_empty() && last == Zxid::ZERO;
         let lost = |file: &&SnapshotFile| {
             !file.temporary && file.zxid > last && (is_empty || file.zxid.counter() > 0)
@@ -134,8 +140,9 @@ impl Snapshots {
 pub fn snapshots(disk: &dyn Disk, dir: &Path) -> Result<Snapshots, StoreError> {
     let mut found = Snapshots::default();
     for file in list_snapshots(disk, dir)? {
-        // Loading it reports what is wrong with an unreadable file.
-        let is_candidate = looks_whole(disk, &file).or_else(|error| {
+        // Keep an unreadable file as a candidate, so that the attempt to load it reports the
+        // damage.
+        let is_candidate = looks_complete(disk, &file).or_else(|error| {
             if error.is_damage() {
                 Ok(true)
             } else {
@@ -185,7 +192,8 @@ pub struct ReplayReport {
     pub warnings: Vec<LogWarning>,
 }
 
-/// The checksum of such a record is right, so a later version may have written it.
+/// The error for a record that has a valid checksum but can't be decoded. A later version of the
+/// server may have written it.
 fn undecodable(record: &Record<'_>, what: &str) -> StoreError {
     let advice = "nothing was changed; `roo log dump` shows the records. If a later version wrote \
                   them, use that; otherwise restore a backup, or in an ensemble whose other servers \
@@ -205,7 +213,7 @@ fn undecodable(record: &Record<'_>, what: &str) -> StoreError {
 ///
 /// # Errors
 /// If a disk operation fails; the server must not start then.
-pub fn settle(
+pub fn make_durable(
     disk: &dyn Disk,
     dir: &Path,
     snapshot: Option<&Path>,

@@ -1,7 +1,7 @@
 //! Keeps the files that a leader's history replaces. They are moved to a directory next to
 //! `version-2`, which takes no time and lets an operator restore them. If `version-2` is a mount
 //! point, or its parent isn't writable, the directory is created inside it. Only the newest few of
-//! these directories are kept, except of those with lost writes.
+//! these directories are kept, but those with lost writes are never removed.
 
 use std::collections::BTreeSet;
 use std::io;
@@ -30,7 +30,7 @@ pub enum Reason {
 impl Reason {
     const ALL: [Self; 4] = [Self::Replaced, Self::Cut, Self::Damaged, Self::Lost];
 
-    const fn word(self) -> &'static str {
+    const fn label(self) -> &'static str {
         match self {
             Self::Replaced => "replaced",
             Self::Cut => "cut",
@@ -39,7 +39,7 @@ impl Reason {
         }
     }
 
-    /// How many of these directories to keep; `None` if the server never removes one.
+    /// How many directories with this reason to keep; `None` if the server never removes one.
     const fn limit(self) -> Option<usize> {
         match self {
             Self::Replaced | Self::Damaged => Some(3),
@@ -50,17 +50,18 @@ impl Reason {
 }
 
 /// Maximum total size of the older directories, in bytes; the newest one is kept whatever its size.
-const OLDER_BYTES: u64 = 4 << 30;
+const MAX_OLDER_BYTES: u64 = 4 << 30;
 
 /// The format of the date in a name; 0 stands for any digit.
-const DATE: &str = "0000-00-00T000000Z";
+const DATE_PATTERN: &str = "0000-00-00T000000Z";
 
 /// The name of a file that is moved to test whether files can leave `version-2`.
-fn probe() -> String {
+fn probe_file_name() -> String {
     format!("{TEMPORARY_PREFIX}aside")
 }
 
-/// Where the directories for the files of a `version-2` may be, the preferred place first.
+/// The two possible parents of a directory with replaced files: preferably the parent of `dir` (a
+/// `version-2`), otherwise `dir` itself.
 fn parents(dir: &Path) -> [&Path; 2] {
     [dir.parent().unwrap_or(dir), dir]
 }
@@ -69,20 +70,21 @@ fn parents(dir: &Path) -> [&Path; 2] {
 /// keep it.
 fn date_of(name: &str, reason: Reason) -> Option<&str> {
     let rest = name.strip_prefix(VERSION_DIR)?.strip_prefix('.')?;
-    let rest = rest.strip_prefix(reason.word())?.strip_prefix('-')?;
-    let (date, number) = rest.split_at_checked(DATE.len())?;
-    let fits = |(byte, like): (u8, u8)| byte == like || like == b'0' && byte.is_ascii_digit();
+    let rest = rest.strip_prefix(reason.label())?.strip_prefix('-')?;
+    let (date, number) = rest.split_at_checked(DATE_PATTERN.len())?;
+    let matches_pattern =
+        |(byte, pattern): (u8, u8)| byte == pattern || pattern == b'0' && byte.is_ascii_digit();
     let is_number = |text: &str| text.parse::<u32>().is_ok();
-    let is_ours = date.bytes().zip(DATE.bytes()).all(fits)
+    let is_ours = date.bytes().zip(DATE_PATTERN.bytes()).all(matches_pattern)
         && (number.is_empty() || number.strip_prefix('-').is_some_and(is_number));
     is_ours.then_some(date)
 }
 
 /// The directories that servers created for files of `dir`, oldest first.
-fn kept(disk: &dyn Disk, dir: &Path, reason: Reason) -> Vec<PathBuf> {
+fn list_directories(disk: &dyn Disk, dir: &Path, reason: Reason) -> Vec<PathBuf> {
     let mut kept = Vec::new();
     for parent in parents(dir) {
-        // An unreadable directory can't contain any.
+        // Skip a parent that can't be listed.
         for entry in disk.list(parent).unwrap_or_default() {
             if entry.is_dir && date_of(&entry.name, reason).is_some() {
                 kept.push(parent.join(entry.name));
@@ -96,7 +98,9 @@ fn kept(disk: &dyn Disk, dir: &Path, reason: Reason) -> Vec<PathBuf> {
 /// All directories that servers created for files of `dir`.
 pub(crate) fn directories(disk: &dyn Disk, dir: &Path) -> Vec<PathBuf> {
     let dir = disk.canonical(dir).unwrap_or_else(|_| dir.to_path_buf());
-    Reason::ALL.map(|kind| kept(disk, &dir, kind)).concat()
+    Reason::ALL
+        .map(|kind| list_directories(disk, &dir, kind))
+        .concat()
 }
 
 /// The names of the directories with damaged or replaced files from `date` or later.
@@ -116,7 +120,7 @@ fn names(disk: &dyn Disk, dir: &DataDir, reasons: &[Reason], since: &str) -> Vec
     for dir in BTreeSet::from([&dir.snapshots, &dir.logs]) {
         let dir = disk.canonical(dir).unwrap_or_else(|_| dir.clone());
         for &reason in reasons {
-            let paths = kept(disk, &dir, reason);
+            let paths = list_directories(disk, &dir, reason);
             let found = paths.iter().filter_map(|path| path.file_name()?.to_str());
             let wanted = found.filter(|name| date_of(name, reason) >= Some(since));
             names.extend(wanted.map(str::to_owned));
@@ -149,11 +153,14 @@ pub fn remove_before(disk: &dyn Disk, dir: &DataDir, date: &str) -> Vec<PathBuf>
         for reason in Reason::ALL.into_iter().filter(|it| it.limit().is_some()) {
             let is_old = |path: &PathBuf| {
                 let name = path.file_name().and_then(|name| name.to_str());
-                let made = name.and_then(|name| date_of(name, reason));
-                // An earlier date means that the clock wasn't set.
-                made.is_some_and(|made| ("2024"..date).contains(&made))
+                let created = name.and_then(|name| date_of(name, reason));
+                // A date before 2024 means that the clock wasn't set, so the directory's age is
+                // unknown.
+                created.is_some_and(|created| ("2024"..date).contains(&created))
             };
-            let old = kept(disk, &dir, reason).into_iter().filter(is_old);
+            let old = list_directories(disk, &dir, reason)
+                .into_iter()
+                .filter(is_old);
             // Ignore failures: removing the others may free enough space.
             removed.extend(old.filter(|path| remove_with_files(disk, path).is_ok()));
         }
@@ -161,7 +168,7 @@ pub fn remove_before(disk: &dyn Disk, dir: &DataDir, date: &str) -> Vec<PathBuf>
     removed
 }
 
-/// Takes the replaced files of one `version-2`.
+/// The destination for the replaced files of one `version-2` directory.
 #[derive(Debug)]
 pub struct ReplacedDir {
     /// `None` if the files are deleted instead.
@@ -172,63 +179,67 @@ pub struct ReplacedDir {
 struct Target {
     /// The `version-2` directory.
     dir: PathBuf,
-    /// The name of the directory for its files.
+    /// The name of the destination directory.
     name: String,
-    /// The path of that directory, once it exists.
-    made: Option<PathBuf>,
+    /// The path of the destination directory, once it has been created.
+    created: Option<PathBuf>,
 }
 
 impl ReplacedDir {
-    /// Deletes the files instead of keeping them.
+    /// A destination that deletes the files instead of keeping them.
     #[must_use]
-    pub const fn nowhere() -> Self {
+    pub const fn deleting() -> Self {
         Self { target: None }
     }
 
     /// The directory, if it was created.
     #[must_use]
-    pub fn made(&self) -> Option<&Path> {
-        self.target.as_ref()?.made.as_deref()
+    pub fn created_dir(&self) -> Option<&Path> {
+        self.target.as_ref()?.created.as_deref()
     }
 
-    fn make(&mut self, disk: &dyn Disk) -> Result<Option<&Path>, StoreError> {
+    fn ensure_created(&mut self, disk: &dyn Disk) -> Result<Option<&Path>, StoreError> {
         let Some(target) = &mut self.target else {
             return Ok(None);
         };
-        if target.made.is_none() {
-            let [beside, inside] = parents(&target.dir).map(|parent| parent.join(&target.name));
-            let made = if prepare(disk, &target.dir, &beside).is_ok() {
-                beside
+        if target.created.is_none() {
+            let [sibling, child] = parents(&target.dir).map(|parent| parent.join(&target.name));
+            let created = if create_and_probe(disk, &target.dir, &sibling).is_ok() {
+                sibling
             } else {
-                prepare(disk, &target.dir, &inside).at("create", &inside)?;
-                inside
+                create_and_probe(disk, &target.dir, &child).at("create", &child)?;
+                child
             };
-            target.made = Some(made);
+            target.created = Some(created);
         }
-        Ok(target.made.as_deref())
+        Ok(target.created.as_deref())
     }
 
-    /// Durably moves a file out of `dir`.
-    pub(crate) fn take(
+    /// Durably moves the file at `path` from `dir` to this destination.
+    pub(crate) fn move_in(
         &mut self,
         disk: &dyn Disk,
         dir: &Path,
         path: &Path,
     ) -> Result<(), StoreError> {
-        self.take_unsynced(disk, path)?;
+        self.move_in_unsynced(disk, path)?;
         sync_all(disk, self.changed_dirs().chain([SyncTarget::Dir(dir)]))
     }
 
     /// The directories to sync so that the files that were moved here are durable.
     pub(crate) fn changed_dirs(&self) -> impl Iterator<Item = SyncTarget<'_>> {
-        let made = self.made().into_iter();
+        let made = self.created_dir().into_iter();
         made.flat_map(|dir| dir.ancestors().take(2))
             .map(SyncTarget::Dir)
     }
 
     /// Moves a file here. The file may be gone already: purged, or removed by its writer.
-    pub(crate) fn take_unsynced(&mut self, disk: &dyn Disk, path: &Path) -> Result<(), StoreError> {
-        let target = self.make(disk)?;
+    pub(crate) fn move_in_unsynced(
+        &mut self,
+        disk: &dyn Disk,
+        path: &Path,
+    ) -> Result<(), StoreError> {
+        let target = self.ensure_created(disk)?;
         let taken = match (target, path.file_name()) {
             (Some(target), Some(name)) => disk.rename(path, &target.join(name)),
             _ => disk.remove(path),
@@ -239,14 +250,14 @@ impl ReplacedDir {
         }
     }
 
-    /// Keeps a file with this name, which `write` writes to the given path.
-    pub(crate) fn keep(
+    /// Creates the file `name` in this destination, by calling `write` with its path.
+    pub(crate) fn write_file(
         &mut self,
         disk: &dyn Disk,
         name: &str,
         write: impl FnOnce(&Path) -> Result<(), StoreError>,
     ) -> Result<(), StoreError> {
-        let Some(target) = self.make(disk)? else {
+        let Some(target) = self.ensure_created(disk)? else {
             return Ok(());
         };
         write(&target.join(name))?;
@@ -255,9 +266,9 @@ impl ReplacedDir {
 }
 
 /// Creates `target` and checks that files of `dir` can be moved there.
-fn prepare(disk: &dyn Disk, dir: &Path, target: &Path) -> io::Result<()> {
+fn create_and_probe(disk: &dyn Disk, dir: &Path, target: &Path) -> io::Result<()> {
     disk.create_dir_all(target)?;
-    let [from, to] = [dir, target].map(|dir| dir.join(probe()));
+    let [from, to] = [dir, target].map(|dir| dir.join(probe_file_name()));
     let moved = disk
         .open(&from, OpenMode::Create)
         .and_then(|_| disk.rename(&from, &to));
@@ -269,23 +280,23 @@ fn prepare(disk: &dyn Disk, dir: &Path, target: &Path) -> io::Result<()> {
     moved
 }
 
-/// Takes the replaced files of a data directory.
+/// The destinations for the replaced snapshots and logs of a data directory.
 #[derive(Debug)]
 pub struct ReplacedFiles {
-    /// For the snapshots.
+    /// The destination for snapshots.
     pub snapshots: ReplacedDir,
-    /// For the logs.
+    /// The destination for logs.
     pub logs: ReplacedDir,
     reason: Reason,
 }
 
 impl ReplacedFiles {
-    /// Deletes the files, because the leader has everything in them.
+    /// Destinations that delete the files. Use this if the leader has everything in them.
     #[must_use]
-    pub const fn nowhere() -> Self {
+    pub const fn deleting() -> Self {
         Self {
-            snapshots: ReplacedDir::nowhere(),
-            logs: ReplacedDir::nowhere(),
+            snapshots: ReplacedDir::deleting(),
+            logs: ReplacedDir::deleting(),
             reason: Reason::Replaced,
         }
     }
@@ -306,7 +317,7 @@ impl ReplacedFiles {
         let entries = dirs.iter().flat_map(|dir| parents(dir));
         let entries = entries.flat_map(|parent| disk.list(parent).unwrap_or_default());
         let taken: BTreeSet<String> = entries.map(|entry| entry.name).collect();
-        let first = format!("{VERSION_DIR}.{}-{date}", reason.word());
+        let first = format!("{VERSION_DIR}.{}-{date}", reason.label());
         let mut name = first.clone();
         let mut number = 1;
         while taken.contains(&name) {
@@ -317,7 +328,7 @@ impl ReplacedFiles {
             target: Some(Target {
                 dir,
                 name: name.clone(),
-                made: None,
+                created: None,
             }),
         });
         Ok(Self {
@@ -329,17 +340,17 @@ impl ReplacedFiles {
 
     /// The directories that were created.
     #[must_use]
-    pub fn made(&self) -> Vec<&Path> {
+    pub fn created_dirs(&self) -> Vec<&Path> {
         let mut made: Vec<&Path> = [&self.snapshots, &self.logs]
             .into_iter()
-            .filter_map(ReplacedDir::made)
+            .filter_map(ReplacedDir::created_dir)
             .collect();
         made.dedup();
         made
     }
 
     /// Removes the oldest directories of this kind if there are too many or they take too much
-    /// space, and tells `on_removed` about each.
+    /// space, and calls `on_removed` for each.
     ///
     /// # Errors
     /// If a directory can't be removed. The others are removed anyway.
@@ -353,15 +364,19 @@ impl ReplacedFiles {
         };
         let mut outcome = Ok(());
         for replaced_files in [&self.snapshots, &self.logs] {
-            let (Some(target), Some(made)) = (&replaced_files.target, replaced_files.made()) else {
+            let (Some(target), Some(created)) =
+                (&replaced_files.target, replaced_files.created_dir())
+            else {
                 continue;
             };
-            let older = kept(disk, &target.dir, self.reason).into_iter().rev();
+            let older = list_directories(disk, &target.dir, self.reason)
+                .into_iter()
+                .rev();
             let mut bytes = 0;
-            for (index, path) in older.filter(|path| path != made).enumerate() {
+            for (index, path) in older.filter(|path| path != created).enumerate() {
                 let files = disk.list(&path).unwrap_or_default();
                 bytes += files.iter().map(|file| file.len).sum::<u64>();
-                if index + 1 >= limit || bytes > OLDER_BYTES {
+                if index + 1 >= limit || bytes > MAX_OLDER_BYTES {
                     let removed = remove_with_files(disk, &path).map(|()| on_removed(&path));
                     outcome = outcome.and(removed);
                 }

@@ -1,4 +1,4 @@
-//! Purges files that are no longer needed. Java: `PurgeTxnLog`.
+//! Purges old snapshots and logs that are no longer needed. Java: `PurgeTxnLog`.
 
 use std::io::ErrorKind;
 use std::path::PathBuf;
@@ -9,7 +9,7 @@ use crate::data_dir::DataDir;
 use crate::disk::Disk;
 use crate::error::{IoContext, StoreError};
 use crate::file_name::{LogFile, SnapshotFile, list_logs, list_snapshots};
-use crate::snapshot_file::looks_whole;
+use crate::snapshot_file::looks_complete;
 
 /// The minimum number of snapshots to keep.
 pub const MIN_RETAINED: usize = 3;
@@ -17,16 +17,16 @@ pub const MIN_RETAINED: usize = 3;
 /// Old files that mustn't be removed yet.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Exemptions {
-    /// Files whose names contain a zxid up to this one.
+    /// Keep all files whose names contain a zxid up to this one.
     pub upto: Option<Zxid>,
-    /// Logs that aren't saved elsewhere.
+    /// Keep logs that haven't been backed up yet.
     pub unsaved: Option<UnsavedLogs>,
 }
 
-/// Logs that aren't saved elsewhere.
+/// Which logs to keep because they haven't been backed up yet.
 #[derive(Clone, Copy, Debug)]
 pub struct UnsavedLogs {
-    /// Everything up to this zxid is saved.
+    /// Everything up to this zxid has been backed up.
     pub after: Zxid,
     /// How many bytes of old logs may be kept. The oldest ones are removed first.
     pub max_bytes: u64,
@@ -36,7 +36,7 @@ pub struct UnsavedLogs {
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct PurgeReport {
     pub files: Vec<PathBuf>,
-    /// The number of logs that weren't saved.
+    /// How many of the removed logs hadn't been backed up.
     pub unsaved: usize,
 }
 
@@ -48,24 +48,28 @@ pub fn purge(
     disk: &dyn Disk,
     dir: &DataDir,
     retain: usize,
-    spared: Exemptions,
+    exemptions: Exemptions,
 ) -> Result<PurgeReport, StoreError> {
     let mut snapshots = list_snapshots(disk, &dir.snapshots)?;
     let mut logs = list_logs(disk, &dir.logs)?;
-    let kept = needed(disk, &snapshots, &logs, retain)?;
-    let is_old = |zxid: Zxid, first_kept: Zxid| zxid < first_kept && Some(zxid) > spared.upto;
+    let kept = purge_limits(disk, &snapshots, &logs, retain)?;
+    let is_old = |zxid: Zxid, first_kept: Zxid| zxid < first_kept && Some(zxid) > exemptions.upto;
     snapshots.retain(|file| is_old(file.zxid, kept.snapshot));
-    let (saved, removable) = match spared.unsaved {
-        Some(unsaved) => removable(&logs, kept.log, unsaved),
+    let (saved, removable) = match exemptions.unsaved {
+        Some(unsaved) => count_removable_logs(&logs, kept.log, unsaved),
         None => (logs.len(), logs.len()),
     };
-    let after_saved = logs.get(saved).map(|log| log.zxid);
-    let old = logs.partition_point(|log| log.zxid < kept.log);
-    // The oldest logs come first.
-    let spared_logs = logs.partition_point(|log| Some(log.zxid) <= spared.upto);
-    logs.truncate(visible_gap(&logs, spared_logs, removable.min(old)));
-    logs.drain(..spared_logs.min(logs.len()));
-    let is_unsaved = |log: &&LogFile| after_saved.is_some_and(|first| log.zxid >= first);
+    let first_unsaved = logs.get(saved).map(|log| log.zxid);
+    let old_logs = logs.partition_point(|log| log.zxid < kept.log);
+    // `logs` is sorted oldest first, so the exempt logs are a prefix of it.
+    let exempt_logs = logs.partition_point(|log| Some(log.zxid) <= exemptions.upto);
+    logs.truncate(end_of_detectable_gap(
+        &logs,
+        exempt_logs,
+        removable.min(old_logs),
+    ));
+    logs.drain(..exempt_logs.min(logs.len()));
+    let is_unsaved = |log: &&LogFile| first_unsaved.is_some_and(|first| log.zxid >= first);
     let unsaved = logs.iter().filter(is_unsaved).count();
     let snapshots = snapshots.into_iter().map(|file| file.path);
     let logs = logs.into_iter().map(|file| file.path);
@@ -73,18 +77,20 @@ pub fn purge(
     Ok(PurgeReport { files, unsaved })
 }
 
-/// Lowers `end` until readers notice that the logs `spared..end` are missing: the log behind them
-/// must not begin an epoch, because its first record could follow any earlier one.
-fn visible_gap(logs: &[LogFile], spared: usize, mut end: usize) -> usize {
+/// Shrinks the range `exempt..end` of logs to remove until a reader can detect the resulting gap,
+/// and returns the new end. The first log after the gap must not begin an epoch, because the first
+/// record of an epoch could follow any earlier record.
+fn end_of_detectable_gap(logs: &[LogFile], exempt: usize, mut end: usize) -> usize {
     let begins_epoch = |log: &LogFile| log.zxid.counter() <= 1;
-    while spared > 0 && end > spared && logs.get(end).is_some_and(begins_epoch) {
+    while exempt > 0 && end > exempt && logs.get(end).is_some_and(begins_epoch) {
         end -= 1;
     }
     end
 }
 
-/// How many of the oldest logs are saved, and how many may be removed. None of these is needed.
-fn removable(logs: &[LogFile], needed: Zxid, unsaved: UnsavedLogs) -> (usize, usize) {
+/// Of the logs before the one that begins at `needed`, returns how many are backed up, and how many
+/// may be removed. Both are counted from the oldest log.
+fn count_removable_logs(logs: &[LogFile], needed: Zxid, unsaved: UnsavedLogs) -> (usize, usize) {
     let old = logs.partition_point(|log| log.zxid < needed);
     // A log ends where the next one begins.
     let is_saved = |index: usize| {
@@ -124,7 +130,7 @@ struct PurgeLimits {
     log: Zxid,
 }
 
-fn needed(
+fn purge_limits(
     disk: &dyn Disk,
     snapshots: &[SnapshotFile],
     logs: &[LogFile],
@@ -133,25 +139,25 @@ fn needed(
     let mut kept = Vec::new();
     for snapshot in snapshots {
         let wanted = kept.len() < retain.max(MIN_RETAINED) && !snapshot.temporary;
-        if wanted && is_whole(disk, snapshot)? {
+        if wanted && is_complete(disk, snapshot)? {
             kept.push(snapshot);
         }
     }
-    let oldest = kept.last().map_or(NOTHING, |snapshot| snapshot.zxid);
+    let oldest = kept.last().map_or(PURGE_NOTHING, |snapshot| snapshot.zxid);
     // The last log that begins at or before the oldest snapshot may also contain records after it.
     let before = logs.iter().rev().find(|log| log.zxid <= oldest);
     Ok(PurgeLimits {
         snapshot: oldest,
-        log: before.map_or(NOTHING, |log| log.zxid),
+        log: before.map_or(PURGE_NOTHING, |log| log.zxid),
     })
 }
 
 /// Below every zxid, so nothing is purged.
-const NOTHING: Zxid = Zxid(i64::MIN);
+const PURGE_NOTHING: Zxid = Zxid(i64::MIN);
 
 /// Whether a snapshot exists and looks complete.
-fn is_whole(disk: &dyn Disk, snapshot: &SnapshotFile) -> Result<bool, StoreError> {
-    match looks_whole(disk, snapshot) {
+fn is_complete(disk: &dyn Disk, snapshot: &SnapshotFile) -> Result<bool, StoreError> {
+    match looks_complete(disk, snapshot) {
         Err(error) if error.is_missing() => Ok(false),
         looks => looks,
     }
@@ -190,7 +196,7 @@ mod tests {
         for file in listed.iter().filter(|file| file.path != *gone) {
             put(&disk, &file.path);
         }
-        let found = needed(&disk, &listed, &[], 3).unwrap();
+        let found = purge_limits(&disk, &listed, &[], 3).unwrap();
         assert_eq!(found.snapshot, Zxid(2), "three that are there stay");
         let old = listed[4].path.clone();
         let removed = remove(&disk, &dir, vec![gone.clone(), old.clone()]).unwrap();
@@ -266,7 +272,7 @@ mod tests {
         let logs: Vec<LogFile> = [1, 11, 21, 31, 41, 51].map(log).into();
         let removable = |after, max_bytes| {
             let after = Zxid(after);
-            removable(&logs, Zxid(41), UnsavedLogs { after, max_bytes })
+            count_removable_logs(&logs, Zxid(41), UnsavedLogs { after, max_bytes })
         };
         assert_eq!(removable(0, 1000), (0, 0));
         assert_eq!(removable(9, 1000), (0, 0));

@@ -1,6 +1,6 @@
-//! Rewrites existing logs and snapshots as new ones are written: encrypted with the newest key, or
-//! plain. Servers don't need this, because they read all of them, but it removes what is left of a
-//! lost key or of plain files.
+//! Re-encrypts existing logs and snapshots with the newest key, or decrypts them if encryption is
+//! off. A server can read a mix of files without this. Operators use it to retire a key, or to
+//! remove the remaining unencrypted data.
 
 use std::path::{Path, PathBuf};
 
@@ -21,12 +21,12 @@ use crate::{replaced_files, snapshot_file};
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct StoredFile {
     pub path: PathBuf,
-    /// The key that it's encrypted with; `None` if it's plain.
+    /// The key that it's encrypted with; `None` if it's unencrypted.
     pub key: Option<KeyId>,
 }
 
-/// The logs and snapshots in these `version-2` directories, and those of them that a leader's
-/// history replaced. Doesn't need any keys.
+/// Lists the logs and snapshots in the `version-2` directories `dirs`, including the files that
+/// were moved aside from them. Doesn't need any keys.
 ///
 /// # Errors
 /// If a directory or file can't be read.
@@ -37,7 +37,7 @@ pub fn stored_files(disk: &dyn Disk, dirs: &[PathBuf]) -> Result<Vec<StoredFile>
         let snapshots = list_snapshots(disk, &dir)?.into_iter();
         for path in logs.chain(snapshots.map(|file| file.path)) {
             match key_of(disk, &path) {
-                // Purged meanwhile.
+                // The file was purged after the directory was listed.
                 Err(error) if error.is_missing() => {}
                 key => files.push(StoredFile {
                     key: key.map_err(with_advice)?,
@@ -49,6 +49,7 @@ pub fn stored_files(disk: &dyn Disk, dirs: &[PathBuf]) -> Result<Vec<StoredFile>
     Ok(files)
 }
 
+/// `dirs`, and the directories with the files that were moved aside from them.
 fn with_replaced(disk: &dyn Disk, dirs: &[PathBuf]) -> Vec<PathBuf> {
     let replaced = dirs
         .iter()
@@ -59,9 +60,9 @@ fn with_replaced(disk: &dyn Disk, dirs: &[PathBuf]) -> Vec<PathBuf> {
     all
 }
 
-/// Rewrites the logs and snapshots of a stopped server that differ from new ones. Each file is
-/// replaced atomically, so this can be interrupted and repeated. Incomplete snapshots stay as they
-/// are. Returns the rewritten files.
+/// Rewrites the logs and snapshots of a stopped server whose encryption differs from that of new
+/// files. Each file is replaced atomically, so this can be interrupted and repeated. Incomplete
+/// snapshots stay as they are. Returns the rewritten files.
 ///
 /// # Errors
 /// If a file is damaged, its key is missing, or a disk operation fails. That file is unchanged.
@@ -69,8 +70,9 @@ pub fn rewrite(disk: &dyn Disk, dir: &DataDir) -> Result<Vec<PathBuf>, StoreErro
     rewrite_all(disk, dir).map_err(with_advice)
 }
 
-/// Files that a server has moved aside as damaged need no repair. Skipping them would leave data
-/// in plain text, or encrypted with a key that is being retired.
+/// If the error is about a file that the server has already moved aside as damaged, advises
+/// deleting the file instead of repairing it. It stays an error, because skipping the file would
+/// leave data unencrypted, or encrypted with a key that is being retired.
 fn with_advice(error: StoreError) -> StoreError {
     if !error.is_damage() || !replaced_files::is_known_as_damaged(error.path()) {
         return error;
@@ -96,7 +98,7 @@ fn rewrite_all(disk: &dyn Disk, dir: &DataDir) -> Result<Vec<PathBuf>, StoreErro
         }
         for snapshot in list_snapshots(disk, &dir)? {
             // The copy of an incomplete snapshot would look complete, and purging would rely on it.
-            let is_whole = snapshot_file::looks_whole(disk, &snapshot)?;
+            let is_whole = snapshot_file::looks_complete(disk, &snapshot)?;
             if is_whole && key_of(disk, &snapshot.path)? != newest {
                 let copied =
                     |target: &Path| snapshot_file::copy(disk, &snapshot, target).map(|()| true);
@@ -108,7 +110,8 @@ fn rewrite_all(disk: &dyn Disk, dir: &DataDir) -> Result<Vec<PathBuf>, StoreErro
     Ok(rewritten)
 }
 
-/// Replaces a file with the one that `copy` writes to the given path, if it returns true.
+/// Atomically replaces `path` with the file that `copy` writes to a temporary path. If `copy`
+/// returns false, `path` stays unchanged. Returns whether it was replaced.
 fn replace(
     disk: &dyn Disk,
     path: &Path,
@@ -129,7 +132,7 @@ fn replace(
 }
 
 /// Copies the records of a log, but not an unfinished one at its end. Returns false for a log that
-/// hasn't even a header.
+/// doesn't even have a header.
 fn copy_log(disk: &dyn Disk, log: &LogFile, target: &Path) -> Result<bool, StoreError> {
     let mut reader = FileReader::open(disk, &log.path, MAX_PAYLOAD)?;
     if reader.ending() == Some(&FileEnd::Blank) {

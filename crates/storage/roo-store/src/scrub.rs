@@ -1,7 +1,7 @@
 //! Checks the logs and snapshots of a running server, so that damage is found before they are
 //! needed.
 //!
-//! The files change during the check, which must never look like damage:
+//! The server changes the files during the check, and that must never be reported as damage:
 //!
 //! - Records after the [`Baseline`] aren't read, because they may be half written.
 //! - A file may be purged at any time. So the logs only have to continue from the snapshot that is
@@ -28,17 +28,19 @@ pub use uncached_disk::UncachedDisk;
 /// What the files contained when a check began; from [`crate::store::Store::baseline`].
 #[derive(Clone, Debug)]
 pub struct Baseline {
+    /// How often the history had been truncated or replaced.
     pub(crate) revision: u64,
     /// The last zxid that was written.
     pub(crate) last: Zxid,
     pub(crate) predecessors: Predecessors,
     pub(crate) is_member: bool,
-    /// See [`crate::store::Store::unverified_snapshots`].
+    /// The snapshots that existed at startup but weren't loaded. They may be incomplete without
+    /// being damaged, because Apache's server leaves unfinished snapshots.
     pub(crate) unverified_snapshots: Vec<PathBuf>,
     pub(crate) max_payload: usize,
 }
 
-/// Reads a snapshot to its end, which only a caller that knows its content can do.
+/// A callback that reads and verifies a whole snapshot. This crate can't parse the content itself.
 pub type ReadSnapshot<'a> = dyn Fn(&dyn Disk, &SnapshotFile) -> Result<(), StoreError> + 'a;
 
 /// Reads all logs and snapshots, and returns the damage: an error for each damaged file, or one for
@@ -54,7 +56,7 @@ pub fn check(
 ) -> Result<Vec<StoreError>, StoreError> {
     let disk = disk.as_ref();
     let mut damage = Vec::new();
-    let mut note = |result: Result<(), StoreError>| match result {
+    let mut collect_damage = |result: Result<(), StoreError>| match result {
         Err(error) if error.is_missing() => Ok(()),
         Err(error) if error.is_damage() => {
             damage.push(error);
@@ -72,16 +74,17 @@ pub fn check(
         if read.is_err() && is_unverified && ends_early(disk, &file) {
             unfinished.push(file.path);
         } else {
-            note(read)?;
+            collect_damage(read)?;
         }
     }
     let mut runs = Vec::new();
     for log in list_logs(disk, &dir.logs)? {
         if log.zxid <= baseline.last {
-            note(read_log(disk, &log, baseline, &mut runs))?;
+            collect_damage(read_log(disk, &log, baseline, &mut runs))?;
         }
     }
-    // The repair of a damaged file also covers every gap.
+    // Only look for gaps if no file is damaged: a repair writes a new snapshot, which covers them
+    // too.
     if damage.is_empty() {
         let mut snapshots = list_snapshots(disk, &dir.snapshots)?.into_iter();
         let newest = snapshots.find(|file| !file.temporary && !unfinished.contains(&file.path));
@@ -127,7 +130,8 @@ fn read_log(
     Ok(())
 }
 
-/// Checks that a start would find everything up to the baseline.
+/// Checks that `snapshot` and the log records in `runs` cover the history up to the baseline
+/// without a gap, so that a restart would succeed.
 fn check_chain(
     dir: &DataDir,
     baseline: &Baseline,

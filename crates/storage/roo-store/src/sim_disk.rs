@@ -68,7 +68,7 @@ impl Inode {
     }
 
     /// How many leading bytes of the last write match the previous content.
-    fn known(&self) -> usize {
+    fn unchanged_prefix_len(&self) -> usize {
         let Some((Change::Write(offset, bytes), earlier)) = self.pending.split_last() else {
             return 0;
         };
@@ -121,7 +121,7 @@ impl Inode {
         self.sync_first(self.changes);
     }
 
-    /// Makes the first `changes` of all changes durable.
+    /// Makes the file's first `changes` changes durable, counted from its creation.
     fn sync_first(&mut self, changes: usize) {
         let later = self.changes.saturating_sub(changes);
         let count = self.pending.len().saturating_sub(later);
@@ -134,22 +134,27 @@ impl Inode {
 /// A change to a file name since its directory was synced.
 #[derive(Clone, Debug)]
 struct NameChange {
-    gone: Option<PathBuf>,
-    new: Option<(PathBuf, usize)>,
+    /// The name that disappears.
+    removed: Option<PathBuf>,
+    /// The name that appears, and the index of its inode.
+    added: Option<(PathBuf, usize)>,
 }
 
 impl NameChange {
     fn apply(&self, names: &mut BTreeMap<PathBuf, usize>) {
-        if let Some(path) = &self.gone {
+        if let Some(path) = &self.removed {
             names.remove(path);
         }
-        if let Some((path, inode)) = &self.new {
+        if let Some((path, inode)) = &self.added {
             names.insert(path.clone(), *inode);
         }
     }
 
     fn is_in(&self, dir: &Path) -> bool {
-        let path = self.gone.as_ref().or(self.new.as_ref().map(|new| &new.0));
+        let path = self
+            .removed
+            .as_ref()
+            .or(self.added.as_ref().map(|new| &new.0));
         path.is_some_and(|path| path.parent() == Some(dir))
     }
 }
@@ -164,9 +169,11 @@ struct DiskState {
     /// The changes that lead from `durable_names` to `names`, in order.
     name_changes: Vec<NameChange>,
     dirs: Vec<PathBuf>,
+    /// The number of writes, syncs, renames and removals so far.
     steps: u64,
     /// See [`SimDisk::sequential_syncs`].
     sequential_syncs: u64,
+    /// The step from which all operations fail, and the error that they return.
     fail_at: Option<(u64, io::ErrorKind)>,
     /// Direct I/O fails, because the device's blocks are larger than ours.
     has_large_blocks: bool,
@@ -203,7 +210,7 @@ impl SimDisk {
         disk
     }
 
-    /// The same disk with these keys.
+    /// Another handle to this disk that uses the given encryption keys.
     #[must_use]
     pub fn with_keys(&self, keys: Option<Keys>) -> Self {
         let state = Arc::clone(&self.state);
@@ -226,7 +233,7 @@ impl SimDisk {
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// The present moment, for [`Self::sync_as_of`].
+    /// Captures how often each file has been changed so far, for [`Self::sync_as_of`].
     #[must_use]
     pub fn write_counts(&self) -> WriteCounts {
         WriteCounts(self.state().inodes.iter().map(|it| it.changes).collect())
@@ -257,7 +264,7 @@ impl SimDisk {
         self.state().fail_at = Some((step, kind));
     }
 
-    /// Sets the space that the disk reports. Writes succeed all the same.
+    /// Sets the space that the disk reports. Writes succeed regardless of it.
     pub fn set_space(&self, space: Space) {
         self.state().space = Some(space);
     }
@@ -286,7 +293,10 @@ impl SimDisk {
         state.crash(&mut |inode: &Inode| match (crash, inode.pending.len()) {
             (Crash::Lost, _) => (0, 0),
             (Crash::Kept, changes) => (changes, 0),
-            (Crash::Torn(bytes), changes) => (changes.saturating_sub(1), inode.known() + bytes),
+            (Crash::Torn(bytes), changes) => (
+                changes.saturating_sub(1),
+                inode.unchanged_prefix_len() + bytes,
+            ),
         });
         if crash == Crash::Lost {
             state.keep_names(0);
@@ -296,18 +306,19 @@ impl SimDisk {
         self.with_state(state)
     }
 
-    /// Simulates a power failure in place. Each file keeps any of its unsynced sectors, and the names
-    /// keep a prefix of their changes. `below` returns a number below its argument; zeros lose
-    /// everything. Clears injected failures.
-    pub fn crash(&self, below: &mut dyn FnMut(usize) -> usize) {
+    /// Simulates a power failure in place. Each file keeps a random subset of its unsynced sectors,
+    /// and a random prefix of the unsynced name changes survives. `random_below` returns a number
+    /// below its argument; if it always returns 0, everything unsynced is lost. Clears injected
+    /// failures.
+    pub fn crash(&self, random_below: &mut dyn FnMut(usize) -> usize) {
         let mut state = self.state();
         for inode in &mut state.inodes {
             if !inode.pending.is_empty() {
-                let tenths = [0, 5, 8, 10][below(4)];
-                inode.lose_sectors(&mut || below(10) < tenths);
+                let survival_tenths = [0, 5, 8, 10][random_below(4)];
+                inode.lose_sectors(&mut || random_below(10) < survival_tenths);
             }
         }
-        let kept = below(state.name_changes.len() + 1);
+        let kept = random_below(state.name_changes.len() + 1);
         state.keep_names(kept);
         (state.steps, state.fail_at) = (0, None);
     }
@@ -403,6 +414,7 @@ impl DiskState {
         }
     }
 
+    /// Makes the first `count` unsynced name changes durable, and undoes the others.
     fn keep_names(&mut self, count: usize) {
         for change in std::mem::take(&mut self.name_changes).iter().take(count) {
             change.apply(&mut self.durable_names);
@@ -411,7 +423,10 @@ impl DiskState {
     }
 
     fn rename(&mut self, gone: Option<PathBuf>, new: Option<(PathBuf, usize)>) {
-        let change = NameChange { gone, new };
+        let change = NameChange {
+            removed: gone,
+            added: new,
+        };
         change.apply(&mut self.names);
         self.name_changes.push(change);
     }
@@ -436,7 +451,7 @@ impl Disk for SimDisk {
 
     fn list(&self, dir: &Path) -> io::Result<Vec<DirEntry>> {
         let state = self.state();
-        if !state.dirs.iter().any(|known| known == dir) {
+        if !state.dirs.iter().any(|existing| existing == dir) {
             return Err(io::ErrorKind::NotFound.into());
         }
         let len = |inode: &usize| state.inodes.get(*inode).map_or(0, |it| it.content.len());
@@ -455,8 +470,8 @@ impl Disk for SimDisk {
 
     fn open(&self, path: &Path, mode: OpenMode) -> io::Result<Box<dyn DiskFile>> {
         let mut state = self.state();
-        let known = state.names.get(path).copied();
-        let inode = match (known, mode) {
+        let existing = state.names.get(path).copied();
+        let inode = match (existing, mode) {
             (Some(inode), OpenMode::Read | OpenMode::Modify) => inode,
             (None, OpenMode::Read | OpenMode::Modify) => return Err(io::ErrorKind::NotFound.into()),
             (_, OpenMode::Create | OpenMode::CreateDirect) => {
@@ -520,7 +535,7 @@ impl Disk for SimDisk {
     fn create_dir_all(&self, dir: &Path) -> io::Result<()> {
         let mut state = self.state();
         for dir in dir.ancestors() {
-            if !state.dirs.iter().any(|known| known == dir) {
+            if !state.dirs.iter().any(|existing| existing == dir) {
                 state.dirs.push(dir.to_path_buf());
             }
         }
@@ -533,7 +548,7 @@ impl Disk for SimDisk {
         if state.names.keys().any(|path| path.parent() == Some(dir)) {
             return Err(io::ErrorKind::DirectoryNotEmpty.into());
         }
-        state.dirs.retain(|known| known != dir);
+        state.dirs.retain(|existing| existing != dir);
         Ok(())
     }
 
@@ -553,7 +568,8 @@ impl Disk for SimDisk {
     }
 }
 
-/// Smaller than a real block, so that small tests use several.
+/// The block size for direct I/O. It's smaller than a real one, so that small tests span several
+/// blocks.
 const BLOCK: usize = 512;
 
 struct SimFile {
@@ -621,12 +637,12 @@ impl DiskFile for SimFile {
 
     fn write_at(&mut self, offset: u64, bytes: &[u8]) -> io::Result<()> {
         if let Some(block) = self.block {
-            let is_whole = |at: usize| at.is_multiple_of(block);
+            let is_aligned = |at: usize| at.is_multiple_of(block);
             let begin = usize::try_from(offset).unwrap_or(1);
             if self.disk.state().has_large_blocks
-                || !is_whole(begin)
-                || !is_whole(bytes.len())
-                || !is_whole(bytes.as_ptr().addr())
+                || !is_aligned(begin)
+                || !is_aligned(bytes.len())
+                || !is_aligned(bytes.as_ptr().addr())
             {
                 return Err(io::ErrorKind::InvalidInput.into());
             }

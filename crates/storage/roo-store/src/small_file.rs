@@ -5,12 +5,12 @@ use std::path::{Path, PathBuf};
 use crate::disk::{Disk, OpenMode, read_small};
 use crate::error::{IoContext, StoreError};
 
-/// Java: `AtomicFileOutputStream.TMP_EXTENSION`.
+/// The suffix of a file's temporary name. Java: `AtomicFileOutputStream.TMP_EXTENSION`.
 const TEMPORARY: &str = ".tmp";
 
 /// The beginning of a line with the CRC-32 of everything after it.
 const CHECKSUM: &[u8] = b"# checksum ";
-/// The length of that line.
+/// The length of the checksum line: its prefix, eight hexadecimal digits and a line break.
 pub(crate) const CHECKSUM_LEN: usize = CHECKSUM.len() + 9;
 
 /// Fills `digits` with a number in hexadecimal.
@@ -31,12 +31,12 @@ pub(crate) fn checksum_line(content: &[u8]) -> [u8; CHECKSUM_LEN] {
     line
 }
 
-/// A text behind a line with its checksum.
+/// Prepends a checksum line to `text`.
 pub(crate) fn with_checksum(text: &str) -> Vec<u8> {
     [&checksum_line(text.as_bytes()), text.as_bytes()].concat()
 }
 
-/// The text from [`with_checksum`]; `None` if it's damaged.
+/// Verifies and strips the line that [`with_checksum`] has added; `None` if the content is damaged.
 pub(crate) fn without_checksum(bytes: &[u8]) -> Option<&str> {
     let (line, text) = bytes.split_at_checked(CHECKSUM_LEN)?;
     str::from_utf8(text)
@@ -52,15 +52,15 @@ pub fn read(disk: &dyn Disk, path: &Path, limit: usize) -> Result<Option<Vec<u8>
     read_small(disk, path, limit).at("read", path)
 }
 
-/// Whether a file must be written again, given whether it `matches` what was written. If so, adds
-/// the reason to `found`.
+/// Whether the file at `path` must be rewritten. `matches` is the result of comparing it with its
+/// expected content. If it differs or is damaged, the reason is added to `findings`.
 pub(crate) fn needs_repair(
     path: &Path,
     matches: Result<bool, StoreError>,
-    found: &mut Vec<String>,
+    findings: &mut Vec<String>,
 ) -> Result<bool, StoreError> {
     let path = path.display();
-    found.push(match matches {
+    findings.push(match matches {
         Ok(true) => return Ok(false),
         Ok(false) => format!("{path} is missing, or isn't what the server has written"),
         Err(error) if error.is_damage() => error.problem(),

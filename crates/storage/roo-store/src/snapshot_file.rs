@@ -21,7 +21,9 @@ use crate::encryption::{self, Content, FileCipher};
 use crate::error::{IoContext, REPAIR, StoreError};
 use crate::file_name::{Compression, SnapshotFile, TEMPORARY_PREFIX, snapshot_name};
 use crate::keys::Keys;
-use crate::snapshot_file::sealed::{OpeningReader, SealingWriter, has_end, opened_len};
+use crate::snapshot_file::sealed::{
+    DecryptingReader, EncryptingWriter, decrypted_len, has_last_part,
+};
 use crate::snapshot_file::snappy::{SnappyReader, SnappyWriter};
 
 /// The header of every snapshot: `ZKSN`, version 2, database id -1.
@@ -80,7 +82,7 @@ impl FileStream {
 
 impl Read for FileStream {
     fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
-        self.read_ahead.reads(self.file.as_ref(), self.offset);
+        self.read_ahead.before_read(self.file.as_ref(), self.offset);
         let n = self.file.read_at(self.offset, buffer)?;
         self.offset += n as u64;
         Ok(n)
@@ -106,7 +108,7 @@ impl Write for FileStream {
 /// Where the compressed data goes.
 enum Output {
     Plain(FileStream),
-    Encrypted(SealingWriter<FileStream>),
+    Encrypted(EncryptingWriter<FileStream>),
 }
 
 impl Output {
@@ -117,7 +119,7 @@ impl Output {
         };
         let (cipher, header) = FileCipher::create(key, Content::Snapshot, zxid)?;
         file.write_all(&header)?;
-        Ok(Self::Encrypted(SealingWriter::new(file, cipher)))
+        Ok(Self::Encrypted(EncryptingWriter::new(file, cipher)))
     }
 
     fn finish(self) -> io::Result<FileStream> {
@@ -266,7 +268,7 @@ impl SnapshotWriter {
         out.write_all(bytes).at("write", &self.path)
     }
 
-    fn seal(&mut self) -> Result<(), StoreError> {
+    fn write_seal(&mut self) -> Result<(), StoreError> {
         let checksum = u64::from(self.checksum.finish()).to_be_bytes();
         self.write(&checksum)?;
         self.write(&SEAL_END)
@@ -277,16 +279,16 @@ impl SnapshotWriter {
     /// # Errors
     /// If a disk operation fails; the file is removed then.
     pub fn finish(mut self, trailer: Trailer) -> Result<SnapshotFile, StoreError> {
-        self.seal()?;
+        self.write_seal()?;
         if let Some(digest) = trailer.digest {
             self.write(&digest.zxid.0.to_be_bytes())?;
             self.write(&digest.version.to_be_bytes())?;
             self.write(&digest.digest.to_be_bytes())?;
-            self.seal()?;
+            self.write_seal()?;
         }
         if let Some(zxid) = trailer.last_zxid {
             self.write(&zxid.0.to_be_bytes())?;
-            self.seal()?;
+            self.write_seal()?;
         }
         let path = self.dir.join(snapshot_name(self.zxid, self.compression));
         let published = self
@@ -306,7 +308,7 @@ impl SnapshotWriter {
         })
     }
 
-    /// Returns the length of the file.
+    /// Flushes and syncs the file, and renames it to `target`. Returns its length.
     fn publish(&self, out: Compressor, target: &Path) -> Result<u64, StoreError> {
         let mut stream = out.finish().at("write", &self.path)?;
         stream.file.sync_data().at("sync", &self.path)?;
@@ -321,13 +323,13 @@ impl SnapshotWriter {
 ///
 /// # Errors
 /// If the file can't be read.
-pub fn looks_whole(disk: &dyn Disk, snapshot: &SnapshotFile) -> Result<bool, StoreError> {
+pub fn looks_complete(disk: &dyn Disk, snapshot: &SnapshotFile) -> Result<bool, StoreError> {
     let path = &snapshot.path;
     let file = disk.open(path, OpenMode::Read).at("open", path)?;
     let read = |offset: u64, buffer: &mut [u8]| {
         read_full_at(file.as_ref(), offset, buffer).at("read", path)
     };
-    let looks_whole = match snapshot.compression {
+    let looks_complete = match snapshot.compression {
         Compression::Plain => {
             let mut end = [0; SEAL_END.len()];
             snapshot.len >= 10
@@ -343,11 +345,11 @@ pub fn looks_whole(disk: &dyn Disk, snapshot: &SnapshotFile) -> Result<bool, Sto
             read(0, &mut magic)? == magic.len() && magic == SNAPPY_MAGIC
         }
     };
-    if looks_whole {
+    if looks_complete {
         return Ok(true);
     }
     match cipher_of(disk, file.as_ref(), path) {
-        Ok(Some(cipher)) => has_end(file.as_ref(), &cipher).at("read", path),
+        Ok(Some(cipher)) => has_last_part(file.as_ref(), &cipher).at("read", path),
         Ok(None) => Ok(false),
         // Reading the file will report the missing key or the damage.
         Err(StoreError::NoKey { .. } | StoreError::Corrupt { .. }) => Ok(true),
@@ -385,7 +387,7 @@ pub fn content(disk: &dyn Disk, snapshot: &SnapshotFile) -> Result<SnapshotConte
     let file = disk.open(path, OpenMode::Read).at("open", path)?;
     let cipher = cipher_of(disk, file.as_ref(), path)?;
     if cipher.is_none() {
-        encryption::accept_plain(disk, path)?;
+        encryption::check_unencrypted_allowed(disk, path)?;
     }
     let len = file.size().at("read the size of", path)?;
     let mut stream = FileStream::new(file);
@@ -397,8 +399,8 @@ pub fn content(disk: &dyn Disk, snapshot: &SnapshotFile) -> Result<SnapshotConte
         Some(cipher) => {
             stream.offset = encryption::HEADER_LEN as u64;
             SnapshotContent {
-                reader: Box::new(OpeningReader::new(stream, cipher, len)),
-                len: opened_len(len),
+                reader: Box::new(DecryptingReader::new(stream, cipher, len)),
+                len: decrypted_len(len),
             }
         }
     })
@@ -413,8 +415,8 @@ fn decompress(input: Box<dyn Read + Send>, compression: Compression) -> Box<dyn 
     }
 }
 
-/// Whether a snapshot's content breaks off, as if its writer had been stopped. Unlike
-/// [`looks_whole`], this reads all of it, so it also works for compressed ones.
+/// Whether a snapshot's content is truncated, as if its writer had been stopped. Unlike
+/// [`looks_complete`], this reads all of it, so it also works for compressed ones.
 pub(crate) fn ends_early(disk: &dyn Disk, snapshot: &SnapshotFile) -> bool {
     let Ok(content) = content(disk, snapshot) else {
         return false;
@@ -455,7 +457,7 @@ pub(crate) fn copy(
 pub struct SnapshotReader {
     path: PathBuf,
     input: Box<dyn Read + Send>,
-    /// Contains the bytes that were read but not consumed.
+    /// The read buffer; `unread` is the range in it that hasn't been consumed yet.
     buffer: Vec<u8>,
     unread: Range<usize>,
     checksum: Adler32,
@@ -503,20 +505,20 @@ impl SnapshotReader {
         StoreError::corrupt(&self.path, self.offset, what, &advice)
     }
 
-    /// Returns all bytes that have been read but not consumed. Reads more if there are less than
-    /// `least`.
+    /// Returns all bytes that have been read but not consumed. Reads more if there are fewer than
+    /// `min_len`.
     ///
     /// # Errors
     /// If the file ends early or can't be read or decompressed, or a record of an upload is too long.
-    pub fn peek(&mut self, least: usize) -> Result<&[u8], StoreError> {
-        let most = self.max_record;
-        if least > most {
+    pub fn peek(&mut self, min_len: usize) -> Result<&[u8], StoreError> {
+        let max_len = self.max_record;
+        if min_len > max_len {
             return Err(self.corrupt(format!(
-                "a record has at least {least} bytes, but the limit is {most}: if a node is really \
+                "a record has at least {min_len} bytes, but the limit is {max_len}: if a node is really \
                  that large, raise jute.maxbuffer"
             )));
         }
-        while self.unread.len() < least {
+        while self.unread.len() < min_len {
             if !self.read_more()? {
                 return Err(self.corrupt("it ends early"));
             }
@@ -564,15 +566,15 @@ impl SnapshotReader {
         Ok(())
     }
 
-    fn i64(&mut self) -> Result<i64, StoreError> {
+    fn read_i64(&mut self) -> Result<i64, StoreError> {
         let mut bytes = [0; 8];
         self.read_exact(&mut bytes)?;
         Ok(i64::from_be_bytes(bytes))
     }
 
-    fn seal(&mut self) -> Result<(), StoreError> {
+    fn verify_seal(&mut self) -> Result<(), StoreError> {
         let expected = i64::from(self.checksum.finish());
-        let found = self.i64()?;
+        let found = self.read_i64()?;
         let mut end = [0; SEAL_END.len()];
         self.read_exact(&mut end)?;
         if found != expected || end != SEAL_END {
@@ -586,23 +588,24 @@ impl SnapshotReader {
     /// # Errors
     /// If a checksum doesn't match or there is unexpected data.
     pub fn finish(mut self) -> Result<Trailer, StoreError> {
-        self.seal()?;
+        self.verify_seal()?;
         while self.unread.len() <= MAX_TRAILER && self.read_more()? {}
         let rest = self.unread.len();
         let mut trailer = Trailer::default();
         if rest > MAX_TRAILER {
             return Err(self.corrupt("there is data after its end"));
         }
-        // Exactly 21 bytes are the last zxid alone; anything longer begins with the digest.
+        // With their seals, the section with the last zxid has 21 bytes, and the digest section,
+        // which comes first, has 33. Both are optional.
         let has_digest = rest > 21;
         let has_zxid = rest == 21 || rest >= 54;
         if has_digest {
             trailer.digest = self.digest_section()?;
-            self.seal()?;
+            self.verify_seal()?;
         }
         if has_zxid {
-            trailer.last_zxid = Some(Zxid(self.i64()?));
-            self.seal()?;
+            trailer.last_zxid = Some(Zxid(self.read_i64()?));
+            self.verify_seal()?;
         }
         if !self.unread.is_empty() {
             return Err(self.corrupt("there is data after its end"));
@@ -611,12 +614,12 @@ impl SnapshotReader {
     }
 
     fn digest_section(&mut self) -> Result<Option<SnapshotDigest>, StoreError> {
-        let zxid = Zxid(self.i64()?);
+        let zxid = Zxid(self.read_i64()?);
         let mut version = [0; 4];
         self.read_exact(&mut version)?;
         let version = i32::from_be_bytes(version);
         if version >= 2 {
-            let digest = self.i64()?.cast_unsigned();
+            let digest = self.read_i64()?.cast_unsigned();
             return Ok(Some(SnapshotDigest {
                 zxid,
                 version,

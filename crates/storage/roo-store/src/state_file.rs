@@ -1,4 +1,5 @@
-//! `version-2/roo.state`: what the other files of a data directory must contain. Apache's server
+//! `version-2/roo.state`: records how far the log was synced and committed, the epochs, and more,
+//! so that a start can detect that other files are missing, truncated or outdated. Apache's server
 //! ignores it.
 //!
 //! The file is text in three parts, each with a checksum in its first line:
@@ -6,11 +7,12 @@
 //! | offset | content | written |
 //! |---|---|---|
 //! | 0 | the durable mark | in place, after each sync of the log |
-//! | 512 | the commit mark, what was witnessed of other voters, and a new epoch | in place, with each ping |
+//! | 512 | the commit mark, other voters' acknowledged zxids, and a new epoch | in place, with each ping |
 //! | 1024 | everything else | by replacing the file |
 //!
 //! The first two parts are one sector each and aren't synced. A power failure leaves an older
-//! version of them, which is still true. Only a new epoch is synced there (ADR 0051).
+//! version of them, which is safe, because the marks are lower bounds. Only a new epoch is synced
+//! there (ADR 0051).
 
 use std::fmt::Write as _;
 use std::path::{Path, PathBuf};
@@ -29,31 +31,48 @@ use crate::small_file::{self, CHECKSUM_LEN, put_hex, with_checksum, without_chec
 
 /// The name of the file.
 pub const NAME: &str = "roo.state";
-/// Longer files are invalid.
+/// The size limit of the file, in bytes.
 const MAX_CONTENT: usize = 64 << 10;
 const DURABLE: &[u8] = b"durable=";
 
 /// The content of the file.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct StoredState {
-    /// The log was synced up to here.
+    /// The zxid up to which the log is known to be synced. It's raised only after a sync, and
+    /// durably lowered before records are removed. So a history that ends before it has lost
+    /// records that may have been acknowledged. With `forceSync=no`, it's never raised.
     pub durable_mark: Zxid,
-    /// The history is committed up to here.
+    /// The zxid up to which the history is known to be committed. It's never raised beyond the
+    /// synced records, but may exceed `durable_mark`: with `forceSync=no`, or if a power failure
+    /// keeps only one of their two sectors.
     pub commit_mark: Zxid,
+    /// The zxids that this server has seen other voters acknowledge. A voter that comes back with
+    /// less has lost data. Entries that don't fit into the sector aren't stored.
     pub witnessed: WitnessedZxids,
-    /// The file's own [`Disk::file_id`], which a copy doesn't have.
+    /// The file's own [`Disk::file_id`], which a copy doesn't have. It's renewed whenever the file
+    /// is replaced.
     pub file_id: String,
-    /// The server that wrote the file, and its epochs; `None` for a standalone server.
+    /// The server that wrote the file, and its epochs; `None` for a standalone server. An epoch is
+    /// raised here before it's raised in `acceptedEpoch` or `currentEpoch`, so a higher epoch in
+    /// those files wasn't written by this server.
     pub member: Option<(ServerId, Epochs)>,
-    /// What `roo.ensemble` contains.
+    /// The versions of the ensembles in `roo.ensemble`. On disk, they are never ahead of that file,
+    /// so a `roo.ensemble` with lower versions is an old copy.
     pub ensembles: Versions,
+    /// The last zxid before each epoch. An entry is saved before the epoch's first record is
+    /// written.
     pub predecessors: Predecessors,
+    /// The recovery status and recent damage. A recovery is saved here before any part of the
+    /// history is moved aside for it.
     pub health: Health,
-    /// Whether an operator has ended a recovery, and no epoch has been adopted since.
+    /// Whether an operator has ended a recovery with `roo recover`, and no epoch has been adopted
+    /// since.
     pub is_forced: bool,
-    /// Digests up to here may be wrong: another program wrote them, or an operator accepted them.
+    /// The zxid up to which the tree digests in the log may be wrong: another program, such as
+    /// Apache's server, wrote them, or an operator accepted them with `roo recover`.
     pub inherited: Zxid,
-    /// A change that this state includes, but the file's last part doesn't.
+    /// An epoch change that is already applied to the other fields, but is stored in the file's
+    /// second part instead of its third. Only members have one, and replacing the file clears it.
     amendment: Option<EpochChange>,
 }
 
@@ -74,7 +93,8 @@ impl StoredState {
         Self::read_parts(disk, dir, 3)
     }
 
-    /// Whether this content was read from a copy of the file, or by another `member` than its own.
+    /// Whether this state was read from a copy of the file, or was written by a server other than
+    /// `member`.
     ///
     /// # Errors
     /// If the file in `dir` can't be examined.
@@ -108,7 +128,8 @@ impl StoredState {
             EpochChange::Accepted(epoch) => epochs.accepted = epoch,
             EpochChange::Adopted(epoch, last) => {
                 epochs.current = epoch;
-                // Noting the predecessor now saves the epoch's first write from replacing the file.
+                // Record the predecessor now, so that the epoch's first write needn't replace the
+                // file.
                 if last.epoch() < epoch {
                     self.predecessors.forget_after(last);
                     self.predecessors.insert(epoch, last);
@@ -147,7 +168,8 @@ impl StoredState {
         Ok(state)
     }
 
-    /// Takes over one line. Unknown keys are from a later version.
+    /// Applies one `key=value` line; `None` if it's invalid. Unknown keys are ignored, because a
+    /// later version may have written them.
     fn parse(&mut self, line: &str) -> Option<()> {
         let (key, value) = line.split_once('=')?;
         let zxid = |text: &str| Some(Zxid(u64::from_str_radix(text, 16).ok()?.cast_signed()));
@@ -171,17 +193,20 @@ impl StoredState {
                 let (accepted, current) = (field()?.parse().ok()?, field()?.parse().ok()?);
                 self.member = Some((id, Epochs { accepted, current }));
             }
-            "ensemble" => self.ensembles.in_force = Some(zxid(value)?.0),
+            "ensemble" => self.ensembles.active = Some(zxid(value)?.0),
             "proposed" => self.ensembles.proposed = Some(zxid(value)?.0),
             "predecessor" => {
                 let epoch = field()?.parse().ok()?;
                 self.predecessors.insert(epoch, zxid(field()?)?);
             }
             "recovering" => {
-                let cause = Cause::named(field()?).unwrap_or(Cause::Divergence);
+                let cause = Cause::from_name(field()?).unwrap_or(Cause::Divergence);
                 let (epoch, zxid) = (field()?.parse().ok()?, zxid(field()?)?);
-                let had = Position { epoch, zxid };
-                self.health.recovering = Some(Recovering { cause, had });
+                let highest_known = Position { epoch, zxid };
+                self.health.recovering = Some(Recovering {
+                    cause,
+                    highest_known_position: highest_known,
+                });
             }
             "finding" => {
                 let (time, what) = value.split_once(' ')?;
@@ -199,12 +224,13 @@ impl StoredState {
         [self.sectors(), self.last_part()].concat()
     }
 
-    /// The first two parts.
+    /// Encodes the first two parts of the file, one sector each.
     fn sectors(&self) -> Vec<u8> {
-        [sector(&self.durable_part()), self.progress_part()].concat()
+        [pad_to_sector(&self.durable_part()), self.progress_part()].concat()
     }
 
-    /// The beginning of the first part. This is on the path of every write.
+    /// Encodes the durable mark, without padding. It doesn't allocate, because it runs after every
+    /// sync.
     fn durable_part(&self) -> [u8; CHECKSUM_LEN + DURABLE.len() + 17] {
         let mut part = [b'\n'; CHECKSUM_LEN + DURABLE.len() + 17];
         let (checksum, text) = part.split_at_mut(CHECKSUM_LEN);
@@ -215,7 +241,8 @@ impl StoredState {
         part
     }
 
-    /// The second part, with as many voters as fit.
+    /// Encodes the second part: the commit mark, any epoch change, and as many witnessed zxids as
+    /// fit.
     fn progress_part(&self) -> Vec<u8> {
         let mut text = format!("committed={:x}\n", self.commit_mark.0);
         text.extend(self.amendment.map(|change| match change {
@@ -228,7 +255,7 @@ impl StoredState {
                 text.push_str(&line);
             }
         }
-        sector(&with_checksum(&text))
+        pad_to_sector(&with_checksum(&text))
     }
 
     fn last_part(&self) -> Vec<u8> {
@@ -238,14 +265,18 @@ impl StoredState {
         if let Some((id, Epochs { accepted, current })) = self.member {
             line(format_args!("member={} {accepted} {current}", id.0));
         }
-        if let Some(version) = self.ensembles.in_force {
+        if let Some(version) = self.ensembles.active {
             line(format_args!("ensemble={version:x}"));
         }
         if let Some(version) = self.ensembles.proposed {
             line(format_args!("proposed={version:x}"));
         }
-        if let Some(Recovering { cause, had }) = self.health.recovering {
-            let (cause, epoch, zxid) = (cause.name(), had.epoch, had.zxid.0);
+        if let Some(Recovering {
+            cause,
+            highest_known_position: highest_known,
+        }) = self.health.recovering
+        {
+            let (cause, epoch, zxid) = (cause.name(), highest_known.epoch, highest_known.zxid.0);
             line(format_args!("recovering={cause} {epoch} {zxid:x}"));
         }
         if self.is_forced {
@@ -264,14 +295,14 @@ impl StoredState {
     }
 }
 
-fn sector(content: &[u8]) -> Vec<u8> {
+fn pad_to_sector(content: &[u8]) -> Vec<u8> {
     let mut sector = content.to_vec();
     sector.resize(SECTOR - 1, b' ');
     sector.push(b'\n');
     sector
 }
 
-/// Writes the file.
+/// The open `roo.state`, which can be updated in place or replaced.
 pub(crate) struct StateFile {
     path: PathBuf,
     /// `None` until the file has been written, which may fail on a full disk.
@@ -331,9 +362,10 @@ impl StateFile {
         Ok(())
     }
 
-    /// Like [`Self::save`], but in the time of one sync if only the first two parts have changed. The
-    /// old file gets the change in place, so it doesn't matter when the new one's name is durable.
-    /// The file is replaced all the same: its new id gives away an older copy that is written over it.
+    /// Durably stores `state`, like [`Self::save`], but waits for only one sync if the change fits
+    /// into the first two parts. The old file is then updated in place while the new one is
+    /// written, so the rename needn't be durable. The file is still replaced, because the new file
+    /// id makes it detectable if somebody overwrites it with an older copy.
     pub(crate) fn update(
         &mut self,
         disk: &dyn Disk,
@@ -350,8 +382,8 @@ impl StateFile {
         Ok(())
     }
 
-    /// Whether the open file is still in its place, and overwriting its first two parts would make it
-    /// contain `state`.
+    /// Whether the open file is still the one at `path`, and overwriting its first two parts would
+    /// make it contain `state`.
     fn can_amend(&self, disk: &dyn Disk, state: &StoredState) -> bool {
         let Ok(Some(found)) = small_file::read(disk, &self.path, MAX_CONTENT) else {
             return false;
@@ -364,7 +396,7 @@ impl StateFile {
             && disk.file_id(&self.path).is_ok_and(|id| id == state.file_id)
     }
 
-    /// Continues with a new file, and returns its content.
+    /// Renames the staged file to `roo.state`, keeps it open, and returns its content.
     fn publish(&mut self, disk: &dyn Disk, staged: StagedFile) -> Result<StoredState, StoreError> {
         disk.rename(&staged.path, &self.path)
             .at("rename", &staged.path)?;

@@ -1,8 +1,11 @@
 //! The files of a running server, and the order in which they change.
 //!
-//! The server and the simulator do everything to their history through a [`Store`].
-//! [`crate::recovery::open`] creates one. At every moment, a crash leaves files that the next start
-//! either trusts rightly or knows that it can't trust.
+//! The server and the simulator make all changes to their history through a [`Store`], which
+//! [`crate::recovery::open`] creates. The writes are ordered so that after a crash at any moment,
+//! the next start either finds a complete history or detects that it's incomplete.
+//!
+//! For that, `roo.state` records the *durable mark* (how far the log is synced), the *commit mark*
+//! (how far it's committed) and each epoch's *predecessor* (the last zxid before it).
 //!
 //! After an error, nothing is known about the files, and the process must end.
 
@@ -12,7 +15,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use roo_proto::ids::{WallTime, Zxid};
-use roo_proto::recovery::{Cause, Position, Recovering, WitnessedZxids, is_doubtful_snapshot};
+use roo_proto::recovery::{Cause, Position, Recovering, WitnessedZxids, snapshot_may_lose_records};
 
 use crate::data_dir::DataDir;
 use crate::disk::Disk;
@@ -28,29 +31,37 @@ use crate::log::writer::{LogOptions, LogWriter};
 use crate::replaced_files::ReplacedFiles;
 use crate::state_file::{EpochChange, StateFile, StoredState};
 
-/// See the module's documentation.
+/// Writes the log, the epochs, `roo.state` and `roo.ensemble` of a running server.
 pub struct Store {
     disk: Arc<dyn Disk>,
     dir: DataDir,
     log: LogWriter,
+    /// Whether the log is synced (`forceSync`). If not, the durable mark is never raised.
     force_sync: bool,
     max_payload: usize,
+    /// The open `roo.state`.
     pub(crate) file: StateFile,
+    /// The content of `roo.state`. It's changed here first, and then written to `file`.
     pub(crate) state: StoredState,
-    /// The last zxid that was appended.
+    /// The end of the history, including records that aren't written or synced yet. Never below the
+    /// durable mark. Only [`Self::truncate`] and [`Self::install`] lower it.
     last: Zxid,
-    /// The records that aren't written yet, and the zxid of the first one.
+    /// The zxid of the first record that is appended but not yet written, and the encoded bytes of
+    /// all such records. If there is a zxid, the bytes aren't empty.
     unwritten: (Option<Zxid>, Vec<u8>),
-    /// Whether the predecessors have changed. They are saved before the records that rely on them.
+    /// Whether [`Self::append`] has changed the predecessors since the last save. If so, they are
+    /// saved before the records are written; otherwise a start couldn't verify those records.
     has_new_predecessor: bool,
-    /// What `roo.ensemble` contains.
+    /// The content of `roo.ensemble`. Between operations, its versions equal `state.ensembles`.
     pub(crate) ensembles: RememberedEnsembles,
-    /// The snapshots that the start has found but not loaded. Apache's server leaves unfinished
-    /// ones.
+    /// The snapshots that existed at startup but weren't loaded. They may be incomplete without
+    /// being damaged, because Apache's server leaves unfinished snapshots.
     pub(crate) unverified_snapshots: Vec<PathBuf>,
-    /// How often the history has been truncated or replaced.
+    /// How often the history has been truncated or replaced. It only grows, so a scrub can tell
+    /// that its result is outdated.
     revision: u64,
-    /// A commit mark that is written when the syncs in progress have reached it.
+    /// A commit mark that is ahead of the synced records, and is written as the syncs in progress
+    /// reach it. Always above `state.commit_mark`.
     deferred_commit_mark: Option<Zxid>,
 }
 
@@ -90,7 +101,7 @@ impl Store {
         }
     }
 
-    /// Whether this server is recovering, and what damage it has found lately.
+    /// Whether this server is recovering, and what damage it has found recently.
     #[must_use]
     pub const fn health(&self) -> &Health {
         &self.state.health
@@ -118,7 +129,8 @@ impl Store {
     pub fn append(&mut self, zxid: Zxid, payload: &[u8]) {
         let predecessors = &mut self.state.predecessors;
         if self.unwritten.0.is_none() {
-            // An epoch that this server has adopted may never have been established.
+            // This server may have adopted a later epoch that was never established. Its
+            // predecessor would make the next start reject this record as truncated.
             self.has_new_predecessor |= predecessors.forget_after(zxid);
         }
         if zxid.counter() == 1 {
@@ -127,6 +139,7 @@ impl Store {
         self.last = zxid;
         self.unwritten.0.get_or_insert(zxid);
         encode_record(&mut self.unwritten.1, payload);
+        self.check_in_debug_builds();
     }
 
     /// Writes the appended records, without a sync.
@@ -142,6 +155,7 @@ impl Store {
             self.log.append(first, bytes)?;
             bytes.clear();
         }
+        self.check_in_debug_builds();
         Ok(())
     }
 
@@ -156,7 +170,7 @@ impl Store {
         }
     }
 
-    /// See [`LogWriter::syncs_zeros`].
+    /// Whether the next sync includes zero padding, which makes it unusually slow.
     #[must_use]
     pub fn syncs_zeros(&self) -> bool {
         self.log.syncs_zeros()
@@ -174,23 +188,27 @@ impl Store {
         self.raise_durable_mark();
 
         self.write_marks()?;
-        // Otherwise a power failure could hide the loss of a whole file.
+        // Sync the mark once per new log. Otherwise a power failure could reset it to before that
+        // log, and the loss of the whole file would go unnoticed.
         if is_new_log {
-            self.file.sync(self.disk.as_ref())
-        } else {
-            Ok(())
+            self.file.sync(self.disk.as_ref())?;
         }
+        self.check_in_debug_builds();
+        Ok(())
     }
 
-    /// Writes the appended records, and returns a sync for them that another thread can run. Until all
-    /// such syncs have ended, the caller may only add records, begin more syncs and record progress.
-    /// With `None`, it must wait for that, and call [`Self::sync`].
+    /// Writes the appended records, and returns a sync for them that another thread can run. Until
+    /// all such syncs have ended, the caller may only add records, begin more syncs and record
+    /// progress. If this returns `None`, the caller must wait for the pending syncs to end, and
+    /// then call [`Self::sync`].
     ///
     /// # Errors
     /// If the disk fails.
     pub fn begin_sync(&mut self) -> Result<Option<PendingSync>, StoreError> {
         self.write()?;
-        Ok(self.log.begin_sync(self.last))
+        let sync = self.log.begin_sync(self.last);
+        self.check_in_debug_builds();
+        Ok(sync)
     }
 
     /// Ends a sync; they may end in any order. Returns the new durable mark if it has risen. The
@@ -204,10 +222,11 @@ impl Store {
             self.state.durable_mark = durable;
             self.write_marks()?;
         }
+        self.check_in_debug_builds();
         Ok(durable)
     }
 
-    /// Writes the durable mark, and lets a deferred commit mark follow it.
+    /// Writes the durable mark, and advances a deferred commit mark up to it.
     fn write_marks(&mut self) -> Result<(), StoreError> {
         self.file.write_durable_mark(&self.state)?;
         match self.deferred_commit_mark {
@@ -222,7 +241,8 @@ impl Store {
         self.file.write_progress(&self.state)
     }
 
-    /// Without syncs, a power failure may lose any record.
+    /// Raises the durable mark in memory to the end of the history, except with `forceSync=no`,
+    /// where a power failure may lose any record.
     const fn raise_durable_mark(&mut self) {
         if self.force_sync {
             self.state.durable_mark = self.last;
@@ -236,6 +256,7 @@ impl Store {
     pub fn roll(&mut self) -> Result<(), StoreError> {
         self.write()?;
         self.log.roll();
+        self.check_in_debug_builds();
         Ok(())
     }
 
@@ -244,11 +265,14 @@ impl Store {
     /// # Errors
     /// If the disk fails.
     pub fn close(&mut self) -> Result<(), StoreError> {
-        self.file.sync(self.disk.as_ref())
+        self.file.sync(self.disk.as_ref())?;
+        self.check_in_debug_builds();
+        Ok(())
     }
 
-    /// Writes down how far the ensemble has come, without a sync. The appended records must be
-    /// durable, or their sync must have begun; the commit mark then rises as the syncs end.
+    /// Stores the commit mark and the zxids that other voters have acknowledged (`witnessed`),
+    /// without a sync. The appended records must be durable, or their sync must have begun; the
+    /// commit mark then rises as the syncs end.
     ///
     /// # Errors
     /// If the disk fails.
@@ -262,15 +286,17 @@ impl Store {
         } else {
             self.last
         };
-        // Servers that don't sync are expected to lose records.
+        // With `forceSync=no`, losing acknowledged records is expected, so keep no evidence of it.
         if self.force_sync {
             self.state.witnessed = witnessed;
         }
-        self.write_commit_mark(commit_mark.min(self.last), durable)
+        self.write_commit_mark(commit_mark.min(self.last), durable)?;
+        self.check_in_debug_builds();
+        Ok(())
     }
 
-    /// Durably raises an epoch. The current one also ends a recovery. A standalone server only
-    /// raises the epochs that it has from its time in an ensemble.
+    /// Durably raises an epoch. Storing the current epoch also ends a recovery. A standalone server
+    /// only updates epoch files that remain from its time in an ensemble.
     ///
     /// # Errors
     /// If the disk fails.
@@ -290,9 +316,12 @@ impl Store {
                 self.state.is_forced = false;
             }
         }
-        // Apache's file comes second: a start takes it for another program's work if it's ahead.
+        // Update `roo.state` before the epoch file. If the epoch file were ahead after a crash, the
+        // next start would conclude that another program has used the directory.
         let mut update = || self.file.update(disk, &mut self.state);
-        epoch_file::store_after(disk, dir, which, epoch, &mut update)
+        epoch_file::store_after(disk, dir, which, epoch, &mut update)?;
+        self.check_in_debug_builds();
+        Ok(())
     }
 
     /// Durably changes `roo.ensemble`.
@@ -304,17 +333,23 @@ impl Store {
         change: impl FnOnce(&mut RememberedEnsembles),
     ) -> Result<(), StoreError> {
         change(&mut self.ensembles);
-        // A start distrusts a file that is behind `roo.state`.
+        // A start treats `roo.ensemble` as outdated if its versions are lower than those in
+        // `roo.state`. So `roo.state` is written first if they fall, and last if they rise.
         let is_lowered = self.ensembles.versions() < self.state.ensembles;
         self.state.ensembles = self.ensembles.versions();
         if is_lowered {
             self.save()?;
         }
         ensemble_file::store(self.disk.as_ref(), self.dir.root(), &self.ensembles)?;
-        if is_lowered { Ok(()) } else { self.save() }
+        if !is_lowered {
+            self.save()?;
+        }
+        self.check_in_debug_builds();
+        Ok(())
     }
 
-    /// Durably stops vouching for the history. `finding` says why, for operators.
+    /// Durably marks the server as recovering, so that its history isn't trusted even after a
+    /// restart. `finding` describes the reason for operators.
     ///
     /// # Errors
     /// If the disk fails, or has needed too many repairs.
@@ -325,19 +360,22 @@ impl Store {
         now: WallTime,
     ) -> Result<(), StoreError> {
         let health = &mut self.state.health;
-        // An operator may empty a directory. A witness then only adds how far the server had come.
+        // An operator may have emptied the directory on purpose. A peer's report that this server
+        // once had more data then isn't damage; it only raises the highest known position.
         if let Some(empty) = &mut health.recovering
             && (empty.cause, recovering.cause) == (Cause::Empty, Cause::Rollback)
         {
-            empty.had = empty.had.max(recovering.had);
+            empty.highest_known_position = empty
+                .highest_known_position
+                .max(recovering.highest_known_position);
             return self.save();
         }
-        health.recovering = Some(recovering.after(health.recovering));
+        health.recovering = Some(recovering.merged_with(health.recovering));
         self.add_finding(finding, now)?;
         refuse_endless_repairs(self.health(), self.dir.root(), now)
     }
 
-    /// Durably notes damage that was found.
+    /// Durably records damage that was found.
     ///
     /// # Errors
     /// If the disk fails.
@@ -359,13 +397,17 @@ impl Store {
         self.revision += 1;
         self.last = self.last.min(after);
         self.state.durable_mark = self.state.durable_mark.min(after);
-        // The predecessors stay true, and the records need them until they are gone.
+        // Lower the durable mark first, or a crash would look like a loss of records. Keep the
+        // predecessors: after a crash, they are needed to verify the records that are still there.
         self.file.update(self.disk.as_ref(), &mut self.state)?;
         self.log
             .truncate(after, self.max_payload, &mut replaced.logs)?;
-        // These are unfinished. The first zxid of an epoch stands for the history before it.
+        // Snapshots after the cut can only be unfinished ones. Keep those whose zxid has the
+        // counter 0: they only contain the history before their epoch.
         let is_later = |file: &SnapshotFile| file.zxid > after && file.zxid.counter() > 0;
-        history_replacement::take_snapshots(self.disk.as_ref(), &self.dir, is_later, replaced)
+        history_replacement::move_snapshots(self.disk.as_ref(), &self.dir, is_later, replaced)?;
+        self.check_in_debug_builds();
+        Ok(())
     }
 
     /// Replaces the history with a leader's snapshot at `zxid`, and passes the old files to
@@ -380,14 +422,16 @@ impl Store {
         publish: impl FnOnce() -> Result<SnapshotFile, StoreError>,
     ) -> Result<SnapshotFile, StoreError> {
         self.revision += 1;
-        self.log.forget()?;
+        self.log.close_without_sync()?;
         let recovering = self.state.health.recovering;
-        let is_doubtful = is_doubtful_snapshot(zxid, self.last, self.state.ensembles.proposed);
-        // A start would prefer later records to the snapshot, and a wrong tree must not come back.
+        let is_doubtful = snapshot_may_lose_records(zxid, self.last, self.state.ensembles.proposed);
+        // Discard the old history first if it must not survive a crash: a start would replay its
+        // later records on top of the snapshot, or load a tree that is known to be wrong.
         if is_doubtful || recovering.is_some_and(|it| it.cause.needs_snapshot()) {
-            self.give_up_history(replaced)?;
+            self.discard_history(replaced)?;
         }
-        // A start would take the snapshot for an old copy if an abandoned epoch began before it.
+        // Forget later epochs that were abandoned. If the predecessor of one is below `zxid`, a
+        // start would reject the snapshot as containing truncated records.
         if self.state.predecessors.forget_after(zxid) {
             self.save()?;
         }
@@ -399,31 +443,72 @@ impl Store {
             &mut || history_replacement::keep_only(disk, &self.dir, &file.path, replaced),
             &mut || self.file.update(disk, &mut self.state),
         )?;
+        self.check_in_debug_builds();
         Ok(file)
     }
 
-    fn give_up_history(&mut self, replaced: &mut ReplacedFiles) -> Result<(), StoreError> {
+    /// Durably marks the server as recovering, and then moves all logs and snapshots to `replaced`.
+    fn discard_history(&mut self, replaced: &mut ReplacedFiles) -> Result<(), StoreError> {
         let disk = Arc::clone(&self.disk);
-        let mut had = Position::of(self.last);
+        let mut highest_known = Position::of(self.last);
         if let Some((_, epochs)) = &mut self.state.member {
-            had.epoch = had.epoch.max(std::mem::take(&mut epochs.current));
+            highest_known.epoch = highest_known.epoch.max(std::mem::take(&mut epochs.current));
             epoch_file::store(disk.as_ref(), &self.dir.snapshots, EpochFile::Current, 0)?;
         }
         let (cause, health) = (Cause::OldSnapshot, &mut self.state.health);
-        health.recovering = Some(Recovering { cause, had }.after(health.recovering));
+        health.recovering = Some(
+            Recovering {
+                cause,
+                highest_known_position: highest_known,
+            }
+            .merged_with(health.recovering),
+        );
         (self.state.durable_mark, self.state.commit_mark) = (Zxid::ZERO, Zxid::ZERO);
         self.save()?;
-        history_replacement::take_logs(disk.as_ref(), &self.dir, |_| true, replaced)?;
-        history_replacement::take_snapshots(disk.as_ref(), &self.dir, |_| true, replaced)
+        history_replacement::move_logs(disk.as_ref(), &self.dir, |_| true, replaced)?;
+        history_replacement::move_snapshots(disk.as_ref(), &self.dir, |_| true, replaced)
     }
 
+    /// Durably replaces `roo.state` with the state in memory.
     pub(crate) fn save(&mut self) -> Result<(), StoreError> {
         self.has_new_predecessor = false;
-        self.file.save(self.disk.as_ref(), &mut self.state)
+        self.file.save(self.disk.as_ref(), &mut self.state)?;
+        self.check_in_debug_builds();
+        Ok(())
+    }
+
+    fn check_in_debug_builds(&self) {
+        if cfg!(debug_assertions) {
+            self.check();
+        }
+    }
+
+    /// Checks the invariants that hold whatever peers send and whatever the files contain.
+    fn check(&self) {
+        let state = &self.state;
+        // A durable mark of zero claims nothing, even after a snapshot with a negative zxid.
+        assert!(
+            state.durable_mark <= self.last.max(Zxid::ZERO),
+            "durable mark beyond the end"
+        );
+        assert!(
+            self.deferred_commit_mark
+                .is_none_or(|mark| mark > state.commit_mark),
+            "deferred commit mark already reached"
+        );
+        assert!(
+            self.unwritten.0.is_none() || !self.unwritten.1.is_empty(),
+            "unwritten record without bytes"
+        );
+        assert!(
+            state.health.findings.len() <= MAX_FINDINGS,
+            "too many findings"
+        );
     }
 }
 
-/// Ends the loop of damage and repair on a machine that keeps damaging its data.
+/// Returns an error if the server has needed too many repairs within an hour. Otherwise a machine
+/// that keeps damaging its data would repair itself forever.
 pub(crate) fn refuse_endless_repairs(
     health: &Health,
     dir: &Path,

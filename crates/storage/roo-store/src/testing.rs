@@ -1,4 +1,4 @@
-//! What the tests of several modules need.
+//! Helpers that the tests of several modules share.
 
 pub(crate) mod faults;
 pub(crate) mod hooked_disk;
@@ -41,7 +41,7 @@ pub(crate) fn payload(zxid: i64, body: &[u8]) -> Vec<u8> {
     payload
 }
 
-/// A framed record with that payload.
+/// A framed record whose payload has the given zxid and body.
 pub(crate) fn record(zxid: i64, body: &[u8]) -> Vec<u8> {
     let mut record = Vec::new();
     encode_record(&mut record, &payload(zxid, body));

@@ -14,7 +14,7 @@ use roo_proto::ids::{ServerId, Zxid};
 use roo_replica::peer_message::PeerMessage;
 use roo_testkit::wait::wait_until;
 use roo_zab::message::{LinkId, PeerKind, PeerState, Vote};
-use roo_zab::{Message, Notification, Standing};
+use roo_zab::{Message, Notification, RecoveryStatus};
 
 use super::{Fixture, GOOD, WRONG};
 
@@ -41,7 +41,7 @@ pub(super) fn silent_connections(fixture: &mut Fixture) -> Result<()> {
         silent.len()
     );
     // An election that waited for them would take a whole timeout longer.
-    let timeout = Parameters::of_server(ServerId(1)).handshake_timeout;
+    let timeout = Parameters::with_defaults(ServerId(1)).handshake_timeout;
     ensure!(took < control * 2 + timeout / 2, "{summary}");
     println!("     {summary}");
     Ok(())
@@ -104,8 +104,8 @@ fn outsider(fixture: &Fixture, secret: Option<&str>) -> Result<(PeerLinks, Arc<E
         members,
         ..Ensemble::default()
     };
-    let mut parameters = Parameters::of_server(ServerId(WRONG.into()));
-    parameters.trust = match secret {
+    let mut parameters = Parameters::with_defaults(ServerId(WRONG.into()));
+    parameters.shared_secret = match secret {
         Some(text) => Some(SecretConfig {
             secret: Secret::parse(text)?,
             proven: ProvenServers::default(),
@@ -195,10 +195,10 @@ pub(super) fn outsider_without_a_secret(fixture: &mut Fixture) -> Result<()> {
             accepted_epoch,
             config_version: 0,
             observer: false,
-            standing: Standing::Intact,
+            recovery_status: RecoveryStatus::Intact,
             kind: PeerKind::RooKeeper,
             priority: 1,
-            listed: None,
+            configured: None,
         };
         links.send(link, PeerMessage::Zab(message));
         log.await_close(link)?;
@@ -220,7 +220,7 @@ pub(super) fn outsider_without_a_secret(fixture: &mut Fixture) -> Result<()> {
                 round: 1,
                 state: PeerState::Looking,
                 ensemble: Arc::new(empty),
-                had: None,
+                highest_known_position: None,
                 witnessed: Zxid::ZERO,
                 report: None,
             },

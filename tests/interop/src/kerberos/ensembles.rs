@@ -49,7 +49,7 @@ struct Fixture {
     cluster: Cluster,
     kdc: Kdc,
     directory: PathBuf,
-    key_tabs: Vec<PathBuf>,
+    keytabs: Vec<PathBuf>,
     writes: usize,
 }
 
@@ -69,9 +69,9 @@ impl Fixture {
             }
         }
         let kdc = Kdc::start(&directory.join("kdc"))?;
-        let key_tab = |server| kdc.key_tab(&format!("{server}.keytab"), &[&principal(server)]);
+        let keytab = |server| kdc.keytab(&format!("{server}.keytab"), &[&principal(server)]);
         Ok(Self {
-            key_tabs: (0..kinds.len()).map(key_tab).collect::<Result<_>>()?,
+            keytabs: (0..kinds.len()).map(keytab).collect::<Result<_>>()?,
             cluster,
             kdc,
             directory: directory.to_owned(),
@@ -80,20 +80,20 @@ impl Fixture {
     }
 
     fn launch(&mut self, server: usize) -> Result<()> {
-        let key_tab = self.key_tabs[server].clone();
-        self.launch_as(server, &principal(server), &key_tab)
+        let keytab = self.keytabs[server].clone();
+        self.launch_as(server, &principal(server), &keytab)
     }
 
     /// Starts a server at a member's address, but with the keys of another principal.
     fn launch_stranger(&mut self, server: usize, name: &str) -> Result<()> {
         let file = format!("{}.keytab", name.replace('/', "-"));
-        let key_tab = self.kdc.key_tab(&file, &[name])?;
-        self.launch_as(server, name, &key_tab)
+        let keytab = self.kdc.keytab(&file, &[name])?;
+        self.launch_as(server, name, &keytab)
     }
 
-    fn launch_as(&mut self, server: usize, name: &str, key_tab: &Path) -> Result<()> {
+    fn launch_as(&mut self, server: usize, name: &str, keytab: &Path) -> Result<()> {
         let jaas = self.directory.join(format!("{server}.jaas"));
-        let sections = ["QuorumServer", "QuorumLearner"].map(|it| section(it, name, key_tab));
+        let sections = ["QuorumServer", "QuorumLearner"].map(|it| section(it, name, keytab));
         fs::write(&jaas, sections.concat())?;
         self.cluster[server].launch(&[
             &format!("java.security.auth.login.config={}", jaas.display()),
@@ -182,9 +182,9 @@ impl Fixture {
         let leader = self.cluster.await_leader()?;
         let server = (leader + 1) % 3;
         self.cluster[server].kill()?;
-        let (key_tab, name) = (&self.key_tabs[server], principal(server));
-        fs::remove_file(key_tab)?;
-        let command = format!("ktadd -k {} {name}\n", key_tab.display());
+        let (keytab, name) = (&self.keytabs[server], principal(server));
+        fs::remove_file(keytab)?;
+        let command = format!("ktadd -k {} {name}\n", keytab.display());
         self.kdc.admin(&command)?;
         self.launch(server)?;
         self.await_audit(leader, "ticketRenewal", "success", 1);

@@ -82,9 +82,9 @@ pub(super) fn kerberos(fixture: &mut Fixture) -> Result<()> {
     let dir = fixture.dir.clone();
     let kdc = Kdc::start(&dir.join("kdc"))?;
     let (service, learner) = ("zkquorum/127.0.0.1", "learner/127.0.0.1");
-    let key_tab = kdc.key_tab("servers.keytab", &[service, learner])?;
+    let keytab = kdc.keytab("servers.keytab", &[service, learner])?;
     let sections = [("QuorumServer", service), ("QuorumLearner", learner)];
-    let sections = sections.map(|(name, principal)| section(name, principal, &key_tab));
+    let sections = sections.map(|(name, principal)| section(name, principal, &keytab));
     let jaas = dir.join("jaas.conf");
     fs::write(&jaas, sections.concat())?;
     change(fixture, LOGINS, |_, _| {

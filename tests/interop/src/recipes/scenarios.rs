@@ -12,7 +12,7 @@ use roo_client::recipes::Encoding::{Decimal, Int};
 use roo_client::recipes::QueueLayout::{Curator, CuratorSimple, Kazoo, KazooLocking};
 use roo_client::recipes::{
     Barrier, Candidate, ContenderOptions, Counter, DoubleBarrier, Encoding, Group, Latch, Layout,
-    Lock, Queue, QueueLayout, Reign, RwLock, Semaphore,
+    LeadershipOutcome, Lock, Queue, QueueLayout, RwLock, Semaphore,
 };
 
 use super::{Scenario, SharedState};
@@ -169,8 +169,8 @@ async fn latch(client: Client, state: SharedState) -> Result<()> {
 async fn select(client: Client, state: SharedState) -> Result<()> {
     let candidate = Candidate::new(&client, "/select", NAME);
     for _ in 0..state.number {
-        let reign = candidate.reign(async |_| hold(&state, 0)).await?;
-        let Reign::Finished(outcome) = reign else {
+        let leadership = candidate.run_as_leader(async |_| hold(&state, 0)).await?;
+        let LeadershipOutcome::Finished(outcome) = leadership else {
             anyhow::bail!("the leadership was lost");
         };
         outcome?;

@@ -68,7 +68,7 @@ impl Subscriber {
             } else {
                 again.persistent.extend(WATCHED.map(Into::into));
             }
-            let history = server.state.history();
+            let history = server.state.change_buffer();
             let mut paths = again.persistent.iter().chain(&again.persistent_recursive);
             may_lack = paths.any(|path| !history.is_complete(path, self.seen));
             self.checked = if self.seen > Zxid::ZERO {

@@ -12,7 +12,7 @@ use roo_replica::event::{ConnId, Event, OrderedRequest};
 use roo_replica::read_index::ReadIndexState;
 use roo_state::read::Reader;
 
-use crate::rebreak::BugLocation;
+use crate::injected_bugs::BugLocation;
 
 use super::{Action, FullServer, MAX_FIELD, watcher};
 
@@ -95,9 +95,9 @@ impl FullServer {
             });
         }
         if needs_read_index && !known.read_index.covers(end) {
-            if !known.read_index.waits() {
+            if !known.read_index.is_waiting() {
                 known.read_index = ReadIndexState::Waiting;
-                self.read_indexes.wait(conn);
+                self.read_indexes.add_waiter(conn);
             }
             return Disposition::Waits;
         }

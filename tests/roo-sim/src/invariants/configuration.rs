@@ -19,7 +19,7 @@ pub struct Configuration {
     /// By version, without version 0: that is each server's own configuration.
     known: BTreeMap<i64, Arc<Ensemble>>,
     /// The run of each server's process, and the version in force there.
-    in_force: BTreeMap<ServerId, (u64, i64)>,
+    active: BTreeMap<ServerId, (u64, i64)>,
     leading: BTreeMap<ServerId, Leadership>,
     promised: BTreeMap<ServerId, u32>,
     /// The ensemble of the very first leader, if no transaction made it.
@@ -42,7 +42,7 @@ impl Configuration {
                 server,
                 life,
                 ensemble,
-            } => self.put_in_force(*server, *life, ensemble),
+            } => self.make_active(*server, *life, ensemble),
             Fact::Leads {
                 server,
                 epoch,
@@ -66,7 +66,7 @@ impl Configuration {
         }
     }
 
-    fn put_in_force(
+    fn make_active(
         &mut self,
         server: ServerId,
         life: u64,
@@ -83,7 +83,7 @@ impl Configuration {
                 ));
             }
         }
-        match self.in_force.insert(server, (life, version)) {
+        match self.active.insert(server, (life, version)) {
             Some((same, newer)) if same == life && newer > version => Err(format!(
                 "server {} goes from version {newer:x} back to {version:x}",
                 server.0
@@ -108,7 +108,7 @@ impl Configuration {
             return Ok(());
         };
         let first = self.first.get_or_insert_with(|| Arc::clone(led));
-        if led.counts_like(first) {
+        if led.has_same_quorums(first) {
             return Ok(());
         }
         Err(format!(
@@ -157,7 +157,7 @@ mod tests {
         }
     }
 
-    fn in_force(server: i64, life: u64, ensemble: Arc<Ensemble>) -> Fact {
+    fn active(server: i64, life: u64, ensemble: Arc<Ensemble>) -> Fact {
         Fact::InForce {
             server: ServerId(server),
             life,
@@ -169,9 +169,9 @@ mod tests {
     fn fires_when_a_version_is_ambiguous_or_differs_from_its_transaction() {
         let mut invariant = Configuration::default();
         invariant
-            .observe(&in_force(1, 0, ensemble(5, &[1, 2])))
+            .observe(&active(1, 0, ensemble(5, &[1, 2])))
             .unwrap();
-        let other = in_force(2, 0, ensemble(5, &[1, 3]));
+        let other = active(2, 0, ensemble(5, &[1, 3]));
         assert!(invariant.observe(&other).is_err());
         let change = |version| Fact::Reconfigures {
             entry: Entry::new(0, 7, 1),
@@ -197,9 +197,9 @@ mod tests {
     fn fires_when_a_running_server_reverts_to_an_older_ensemble() {
         let mut invariant = Configuration::default();
         invariant
-            .observe(&in_force(1, 0, ensemble(5, &[1, 2])))
+            .observe(&active(1, 0, ensemble(5, &[1, 2])))
             .unwrap();
-        let back = |life| in_force(1, life, ensemble(4, &[1]));
+        let back = |life| active(1, life, ensemble(4, &[1]));
         assert!(invariant.clone().observe(&back(0)).is_err());
         assert!(invariant.observe(&back(1)).is_ok());
     }

@@ -14,7 +14,7 @@ use crate::fact::{Entry, EntryMap, Fact};
 #[derive(Clone, Debug, Default)]
 pub struct Durability {
     /// The ensemble in force after the last transaction that was checked.
-    in_force: Arc<Ensemble>,
+    active: Arc<Ensemble>,
     /// Each change of the ensemble: the old one and the new one.
     changes: EntryMap<(Arc<Ensemble>, Arc<Ensemble>)>,
     /// Changes that have been in force somewhere. Servers that had them on disk may lose those
@@ -35,14 +35,14 @@ impl Durability {
     /// A checker for runs that begin with this ensemble.
     pub fn new(first: &Arc<Ensemble>) -> Self {
         Self {
-            in_force: Arc::clone(first),
+            active: Arc::clone(first),
             ..Self::default()
         }
     }
 
     /// The ensemble in force after the last committed transaction.
-    pub const fn in_force(&self) -> &Arc<Ensemble> {
-        &self.in_force
+    pub const fn active(&self) -> &Arc<Ensemble> {
+        &self.active
     }
 
     pub fn observe(&mut self, fact: &Fact) -> Result<(), String> {
@@ -51,7 +51,7 @@ impl Durability {
             // changed every configuration before any server served.
             Fact::Leads { ensembles, .. } if self.checked == 0 && self.changes.is_empty() => {
                 if let Some(first) = ensembles.first().filter(|first| first.version == 0) {
-                    self.in_force = Arc::clone(first);
+                    self.active = Arc::clone(first);
                 }
                 Ok(())
             }
@@ -98,7 +98,7 @@ impl Durability {
             }
             Fact::InForce {
                 server, ensemble, ..
-            } => self.put_in_force(*server, ensemble),
+            } => self.make_active(*server, ensemble),
             _ => Ok(()),
         }
     }
@@ -116,11 +116,11 @@ impl Durability {
             disk.is_some_and(|disk| disk.get(place) == Some(&entry))
                 || self.lost.contains(&(id, entry))
         };
-        require(&self.in_force, has)
+        require(&self.active, has)
             .and_then(|()| match self.changes.get(&entry) {
                 None => Ok(()),
                 Some((_, after)) => {
-                    self.in_force = Arc::clone(after);
+                    self.active = Arc::clone(after);
                     require(after, has)
                 }
             })
@@ -128,7 +128,7 @@ impl Durability {
     }
 
     /// Checks an ensemble that has come into force, if a transaction made it.
-    fn put_in_force(&mut self, server: ServerId, ensemble: &Ensemble) -> Result<(), String> {
+    fn make_active(&mut self, server: ServerId, ensemble: &Ensemble) -> Result<(), String> {
         let zxid = Zxid(ensemble.version);
         if zxid.counter() == 0 || self.settled.contains(&zxid) {
             return Ok(());

@@ -7,7 +7,7 @@ mod following;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use roo_client::recipes::{
-    Candidate, Counter, Encoding, Ids, Lock, Queue, Reign, RwLock, Semaphore,
+    Candidate, Counter, Encoding, Ids, LeadershipOutcome, Lock, Queue, RwLock, Semaphore,
 };
 use roo_client::{Bytes, Client, ErrorKind, Multi, NodeKind, Result, Version, Zxid};
 
@@ -403,7 +403,7 @@ async fn lead(life: &UserProcess) -> Result<()> {
     if life.runtime.chance(300) {
         candidate.ask_to_hand_over().await?;
     }
-    let reign = candidate.reign(async |leadership| {
+    let leadership = candidate.run_as_leader(async |leadership| {
         let claimed = claim(
             life,
             ClaimKind::Leader,
@@ -415,8 +415,8 @@ async fn lead(life: &UserProcess) -> Result<()> {
         drop(claimed);
         wrote
     });
-    match Box::pin(with_random_timeout(life, reign)).await? {
-        Some(Reign::Finished(wrote)) => wrote,
+    match Box::pin(with_random_timeout(life, leadership)).await? {
+        Some(LeadershipOutcome::Finished(wrote)) => wrote,
         _ => Ok(()),
     }
 }

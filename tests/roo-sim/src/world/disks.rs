@@ -10,7 +10,7 @@ use roo_zab::{Event, Message};
 
 use crate::fact::{Entry, Fact};
 use crate::full_server::FullServer;
-use crate::rebreak::BugLocation;
+use crate::injected_bugs::BugLocation;
 use crate::storage::{self, Job, JobResult, LANES, LoadedHistory, SNAPSHOT_LANE};
 
 use super::{SimEvent, World};

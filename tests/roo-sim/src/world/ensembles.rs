@@ -275,7 +275,7 @@ impl World {
     /// disk gets it after it has recovered the data. Until then it needs the list in force, or it
     /// may not know its leader.
     pub(crate) fn settle_lists(&mut self) {
-        let in_force = Arc::clone(self.invariants.durability.in_force());
+        let active = Arc::clone(self.invariants.durability.active());
         let has_begun = self.invariants.configuration.has_begun();
         if has_begun
             && self
@@ -285,7 +285,7 @@ impl World {
         {
             self.plan = Some(Ensemble {
                 version: 0,
-                ..Ensemble::clone(&in_force)
+                ..Ensemble::clone(&active)
             });
         }
         let Some(plan) = self.plan.clone().map(Arc::new) else {
@@ -295,7 +295,7 @@ impl World {
             let process = &self.servers[server];
             let listed = &process.storage.listed;
             let is_settled = if process.health.lacks_ensemble() {
-                listed.counts_like(&in_force)
+                listed.has_same_quorums(&active)
             } else {
                 *listed == plan
             };
@@ -307,9 +307,9 @@ impl World {
     }
 
     /// A server that has lost its `roo.ensemble` starts with the list that is in force.
-    pub(super) fn list_in_force(&mut self, server: usize) {
+    pub(super) fn active_list(&mut self, server: usize) {
         if self.servers[server].health.needs_list {
-            let mut list = Ensemble::clone(self.invariants.durability.in_force());
+            let mut list = Ensemble::clone(self.invariants.durability.active());
             list.version = 0;
             self.servers[server].storage.listed = Arc::new(list);
         }
@@ -318,13 +318,13 @@ impl World {
     /// Whether the ensemble in force is the one that the operator wants.
     pub fn is_as_listed(&self) -> bool {
         let plan = self.plan.as_ref();
-        plan.is_none_or(|plan| self.in_force().is_some_and(|e| e.counts_like(plan)))
+        plan.is_none_or(|plan| self.active().is_some_and(|e| e.has_same_quorums(plan)))
     }
 
     /// Proposes the ensemble that enough configurations list.
     pub(super) fn obey_lists(&mut self, leader: usize) {
         let zab = self.servers[leader].zab();
-        if let Some(next) = zab.and_then(Zab::demanded_ensemble) {
+        if let Some(next) = zab.and_then(Zab::desired_ensemble) {
             self.propose_change(leader, next);
         }
     }
@@ -342,7 +342,7 @@ impl World {
         }
         for _ in 0..ATTEMPTS {
             let next = wish(&mut self.rng, known, &all, id);
-            if let Some(next) = next.filter(|next| !is_strict || zab.is_in_step(next)) {
+            if let Some(next) = next.filter(|next| !is_strict || zab.is_quorum_synced(next)) {
                 return Some(next);
             }
         }
@@ -385,14 +385,14 @@ impl World {
             Role::Leading { epoch } => Some(epoch),
             Role::Looking | Role::Learning { .. } => None,
         };
-        let in_force = zab.recorded_ensemble();
-        let (version, seen) = (in_force.version, zab.last_seen_ensemble().version);
+        let active = zab.recorded_ensemble();
+        let (version, seen) = (active.version, zab.last_seen_ensemble().version);
         let now = Some((process.life, version, seen, epoch));
         if process.told == now {
             return;
         }
-        let in_force = Arc::new(in_force.clone());
-        let ensembles = counting(zab, &in_force);
+        let active = Arc::new(active.clone());
+        let ensembles = counting(zab, &active);
         let is_new = process
             .told
             .is_none_or(|told| (told.0, told.1) != (process.life, version));
@@ -402,7 +402,7 @@ impl World {
             self.observe(&Fact::InForce {
                 server: id,
                 life,
-                ensemble: in_force,
+                ensemble: active,
             });
         }
         self.observe(&Fact::Leads {
@@ -429,7 +429,7 @@ impl World {
     }
 
     /// The ensemble in force at the leader.
-    pub fn in_force(&self) -> Option<&Ensemble> {
+    pub fn active(&self) -> Option<&Ensemble> {
         Some(self.servers[self.leader()?].zab()?.ensemble())
     }
 }
@@ -464,9 +464,9 @@ pub(crate) fn request(rng: &mut Rng, known: &Ensemble, next: &Ensemble) -> Vec<u
     body
 }
 
-fn counting(zab: &Zab, in_force: &Arc<Ensemble>) -> Vec<Arc<Ensemble>> {
-    let mut ensembles = vec![Arc::clone(in_force)];
-    if zab.last_seen_ensemble().version != in_force.version {
+fn counting(zab: &Zab, active: &Arc<Ensemble>) -> Vec<Arc<Ensemble>> {
+    let mut ensembles = vec![Arc::clone(active)];
+    if zab.last_seen_ensemble().version != active.version {
         ensembles.push(Arc::new(zab.last_seen_ensemble().clone()));
     }
     ensembles

@@ -10,14 +10,14 @@ use roo_replica::event::{ConnId, Event as ReplicaEvent};
 use roo_replica::peer_message::PeerMessage;
 use roo_state::state::State;
 use roo_zab::effect::{FileEffect, LinkEffect, Role};
-use roo_zab::rebreak::Bug;
+use roo_zab::injected_bugs::Bug;
 use roo_zab::{Effect, Event, Message, Proposal};
 
 use crate::fact::{Entry, Fact};
 use crate::full_server::{self, Action, FullServer};
+use crate::injected_bugs::BugLocation;
 use crate::invariants::conduct;
 use crate::process::{OutgoingSnapshot, Subject};
-use crate::rebreak::BugLocation;
 use crate::storage::{self, Job, LoadedHistory, SNAPSHOT_LANE};
 
 use super::{SimEvent, World};

@@ -25,16 +25,16 @@ impl World {
             let us = back_at - self.now;
             return self.after(us, SimEvent::Fault(Fault::Start { server }));
         }
-        self.list_in_force(server);
+        self.active_list(server);
         let Some(found) = self.open_files(server) else {
             return;
         };
         self.count_branches(&found);
-        for (_, doubt) in &found.opened.doubts {
+        for (_, doubt) in &found.opened.recovery_reasons {
             self.say(|_| format!("server {} finds: {doubt}", server + 1));
         }
         let health = &mut self.servers[server].health;
-        health.is_damaged |= health.was_damaged && found.opened.kept.is_some();
+        health.is_damaged |= health.was_damaged && found.opened.moved_aside.is_some();
         let history = found.history();
         self.check_found(server, &found, &history);
         let id = self.servers[server].id;

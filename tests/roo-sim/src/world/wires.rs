@@ -3,16 +3,16 @@
 use std::sync::Arc;
 
 use roo_proto::ids::ServerId;
-use roo_replica::backlog::brings_record;
+use roo_replica::backlog::contains_record;
 use roo_replica::event::Event as ReplicaEvent;
 use roo_replica::peer_message::{PeerMessage, SnapshotPart, ToLeader};
 use roo_zab::message::LinkId;
-use roo_zab::{Event, Message, Standing};
+use roo_zab::{Event, Message, RecoveryStatus};
 
 use crate::apache_link::{self, ApacheLink};
+use crate::injected_bugs::BugLocation;
 use crate::network::{End, Packet};
 use crate::process::IncomingSnapshot;
-use crate::rebreak::BugLocation;
 use crate::storage::{self, Job};
 
 use super::{SimEvent, World};
@@ -313,10 +313,12 @@ impl World {
         match apache.receive(side, bytes) {
             Ok(messages) => {
                 for mut message in messages {
-                    if let PeerMessage::Zab(Message::FollowerInfo { standing, .. }) = &mut message
+                    if let PeerMessage::Zab(Message::FollowerInfo {
+                        recovery_status, ..
+                    }) = &mut message
                         && self.options.leaders_trust_blanks
                     {
-                        *standing = Standing::Intact;
+                        *recovery_status = RecoveryStatus::Intact;
                     }
                     // An earlier message may have ended the link, or the server.
                     if self.network.find(end.server, end.id).is_some() {
@@ -368,18 +370,21 @@ impl World {
 
     /// Delivers a message, and keeps its permit if it has a record for a disk that is behind.
     fn receive_zab(&mut self, server: usize, link: LinkId, message: Message) {
-        if let Message::FollowerInfo { standing, .. } = message {
-            match standing {
-                Standing::Intact => {}
-                Standing::MayHavePromised => self.counts.reach("admission by all voters"),
-                Standing::Recovering => self.counts.reach("admission by a quorum"),
+        if let Message::FollowerInfo {
+            recovery_status, ..
+        } = message
+        {
+            match recovery_status {
+                RecoveryStatus::Intact => {}
+                RecoveryStatus::MayHavePromised => self.counts.reach("admission by all voters"),
+                RecoveryStatus::Recovering => self.counts.reach("admission by a quorum"),
             }
         }
         if matches!(message, Message::Fetch { .. }) {
             self.counts.reach("fetch");
         }
         let event = ReplicaEvent::Zab(Event::Received { link, message });
-        let has_record = brings_record(&event);
+        let has_record = contains_record(&event);
         if let ReplicaEvent::Zab(event) = event {
             self.give(server, event);
         }
@@ -389,7 +394,7 @@ impl World {
                 process.budget = (link, Arc::default());
             }
             let (permit, queue) = (Arc::clone(&process.budget.1), process.storage_queue());
-            process.backlog.keep(permit, queue);
+            process.backlog.hold_if_full(permit, queue);
         }
     }
 

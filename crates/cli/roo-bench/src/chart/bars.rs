@@ -1,4 +1,4 @@
-//! Small bar charts side by side, which compare two contenders by several figures.
+//! Small SVG bar charts side by side, which compare two systems on several metrics.
 
 use std::fmt::Write as _;
 
@@ -7,22 +7,22 @@ use super::escaped;
 /// A grid of panels with a legend above and a note below.
 #[derive(Clone, Debug)]
 pub struct Comparison {
-    /// The contenders' names. The first one is highlighted.
+    /// The names of the two systems. The first one is highlighted.
     pub names: [String; 2],
     /// The panels, row by row.
     pub panels: Vec<Panel>,
-    /// How the figures were measured, in one line.
+    /// How the metrics were measured, in one line.
     pub note: String,
 }
 
-/// One figure for both contenders. Each panel has its own scale, which begins at zero.
+/// One metric for both systems. Each panel has its own scale, which begins at zero.
 #[derive(Clone, Debug)]
 pub struct Panel {
     /// What was measured.
     pub title: String,
     /// A smaller line below the title, such as which direction is better.
     pub detail: String,
-    /// Each contender's value, and the text beside its bar.
+    /// Each system's value, and the label of its bar.
     pub bars: [(f64, String); 2],
 }
 
@@ -34,11 +34,11 @@ const PANEL_WIDTH: u32 = 272;
 const PANEL_HEIGHT: u32 = 104;
 const LONGEST_BAR: f64 = 176.0;
 
-/// The styles of the two contenders.
+/// The CSS classes for the bars of the two systems.
 const CLASSES: [&str; 2] = ["first", "second"];
 
-/// The chart has its own background, so that it's legible even if the page's theme differs from the
-/// browser's colour scheme.
+/// The style sheet. The chart has its own background, so that it's legible even if the page's theme
+/// differs from the browser's colour scheme.
 const STYLE: &str = "<style>
 text { fill: #1f2328; font-family: system-ui, sans-serif; font-size: 13px }
 .title { font-weight: 600; font-size: 14px }
@@ -68,14 +68,14 @@ impl Comparison {
         {
             bar(&mut body, (x, 18), 16.0, class, name);
         }
-        let mut floor = TOP;
+        let mut bottom = TOP;
         for (index, panel) in (0_u32..).zip(&self.panels) {
             let top = TOP + index / COLUMNS * PANEL_HEIGHT;
             panel.draw(&mut body, MARGIN + index % COLUMNS * PANEL_WIDTH, top);
-            floor = top + PANEL_HEIGHT;
+            bottom = top + PANEL_HEIGHT;
         }
-        label(&mut body, (MARGIN, floor + 10), "detail", &self.note);
-        let (width, height) = (MARGIN + COLUMNS * PANEL_WIDTH, floor + BOTTOM);
+        label(&mut body, (MARGIN, bottom + 10), "detail", &self.note);
+        let (width, height) = (MARGIN + COLUMNS * PANEL_WIDTH, bottom + BOTTOM);
         format!(
             "<svg xmlns=\"http://www.w3.org/2000/svg\" width=\"{width}\" height=\"{height}\" \
              viewBox=\"0 0 {width} {height}\">\n{STYLE}\
@@ -103,9 +103,9 @@ impl Panel {
     }
 }
 
-/// Draws a bar with a text behind it.
+/// Draws a bar with a label to its right.
 fn bar(out: &mut String, (x, y): (u32, u32), length: f64, class: &str, text: &str) {
-    // Writing to a string can't fail, here and below.
+    // Writing to a `String` can't fail.
     let _ = writeln!(
         out,
         "<rect class=\"{class}\" x=\"{x}\" y=\"{y}\" width=\"{length:.1}\" height=\"16\" \

@@ -1,5 +1,6 @@
-//! The null server's log: requests as they arrived, without checksums. It's written in the cheapest
-//! way that we know, with one copy, direct I/O, and one write and sync for each batch.
+//! The log of the null server, the benchmark's baseline that only sends fixed replies. It stores
+//! requests as they arrived, without checksums, and as cheaply as possible: with one copy in
+//! memory, direct I/O, and one write and sync per batch.
 
 use std::fs::{File, OpenOptions};
 use std::io;
@@ -10,15 +11,17 @@ use anyhow::{Context as _, Result};
 use roo_os::disk::{DIRECT_BLOCK, open_direct};
 
 /// How much the file grows at a time, so that most syncs don't have to record its length.
-const GROWTH: u64 = 64 << 20;
+const GROWTH_BYTES: u64 = 64 << 20;
 
 pub(super) struct Log {
     file: File,
     file_len: u64,
-    /// Where the next write begins: at the last block, if that is partly filled.
+    /// The file offset of the next write. A partly filled last block is written again, so this is
+    /// always a block boundary.
     offset: u64,
-    /// The next write begins at `start`, which is aligned.
+    /// Alignment padding up to `start`, followed by the bytes of the next write.
     buffer: Vec<u8>,
+    /// The index in `buffer` whose address is block-aligned, as direct I/O requires.
     start: usize,
 }
 
@@ -37,7 +40,8 @@ impl Log {
     }
 
     pub(super) fn append(&mut self, request: &[u8]) {
-        // The buffer mustn't move, not even when the last block is padded.
+        // An automatic reallocation would break the alignment. So grow the buffer by hand, with
+        // room for the alignment and for padding the last block in `sync`.
         let needed = self.buffer.len() + request.len() + 2 * DIRECT_BLOCK;
         if needed > self.buffer.capacity() {
             let mut larger: Vec<u8> = Vec::with_capacity(2 * needed);
@@ -55,16 +59,16 @@ impl Log {
         let padded = len.next_multiple_of(DIRECT_BLOCK);
         let end = self.offset + padded as u64;
         if end > self.file_len {
-            self.file_len = end.next_multiple_of(GROWTH);
+            self.file_len = end.next_multiple_of(GROWTH_BYTES);
             self.file.set_len(self.file_len)?;
         }
         self.buffer.resize(self.start + padded, 0);
         self.file
             .write_all_at(&self.buffer[self.start..], self.offset)?;
-        let whole = len - len % DIRECT_BLOCK;
+        let full_blocks_len = len - len % DIRECT_BLOCK;
         self.buffer.truncate(self.start + len);
-        self.buffer.drain(self.start..self.start + whole);
-        self.offset += whole as u64;
+        self.buffer.drain(self.start..self.start + full_blocks_len);
+        self.offset += full_blocks_len as u64;
         self.file.sync_data()
     }
 }

@@ -1,9 +1,9 @@
-//! `roo server --container`: the variables and directories of the official `zookeeper` image and of
-//! Bitnami's.
+//! `roo server --container`: configures the server from the environment variables and directories
+//! of the official `zookeeper` image and of Bitnami's, so that RooKeeper can replace either image.
 //!
-//! As in those images, most are only used while there is no `zoo.cfg` and no `myid`, so a mounted
-//! file takes precedence, and the server can change the file when the ensemble changes. A variable
-//! that asks for TLS or a login either takes effect or stops the start.
+//! As in those images, most variables are only used to create a missing `zoo.cfg` or `myid`. So a
+//! mounted file takes precedence, and the server can update the file when the ensemble changes. A
+//! variable for TLS or authentication is never ignored: if it can't take effect, the start fails.
 
 mod bitnami;
 
@@ -23,8 +23,8 @@ use roo_store::file_name::list_logs;
 use rustix::fs::{Access, access};
 use rustix::system::uname;
 
-/// Variables, the keys that they set, and the image's defaults. Without a default, the server's
-/// own one applies.
+/// The official image's `(variable, zoo.cfg key, default)`. Without a default, the server's
+/// applies.
 const KEYS: [(&str, &str, Option<&str>); 11] = [
     ("ZOO_DATA_DIR", "dataDir", Some("/data")),
     ("ZOO_DATA_LOG_DIR", "dataLogDir", Some("/datalog")),
@@ -48,7 +48,7 @@ const KEYS: [(&str, &str, Option<&str>); 11] = [
 ];
 
 /// Variables of the official image that aren't in [`KEYS`]. The last two only matter to Java.
-const OTHERS: [&str; 6] = [
+const OTHER_VARIABLES: [&str; 6] = [
     "ZOO_MY_ID",
     "ZOO_SERVERS",
     "ZOO_CFG_EXTRA",
@@ -57,8 +57,9 @@ const OTHERS: [&str; 6] = [
     "ZOO_LOG4J_PROP",
 ];
 
-/// Parts of the names of unknown variables that stop the start, because they ask for TLS or a login.
-const PROTECTING: [&str; 11] = [
+/// An unsupported variable with one of these words in its name makes the start fail, because
+/// ignoring it could turn off TLS or authentication.
+const SECURITY_KEYWORDS: [&str; 11] = [
     "AUTH",
     "TLS",
     "SSL",
@@ -71,24 +72,24 @@ const PROTECTING: [&str; 11] = [
     "TRUSTSTORE",
     "PASSWORD",
 ];
-/// The same for those without which the server would be alone instead of a member of its ensemble,
-/// or listen on all addresses.
-const NEEDED: [&str; 2] = ["SERVERS", "ADDRESS"];
+/// An unsupported server variable with one of these words in its name makes the start fail, because
+/// ignoring it could leave the server standalone, or listening on all addresses.
+const NETWORK_KEYWORDS: [&str; 2] = ["SERVERS", "ADDRESS"];
 
 /// The environment of a container.
 pub(super) struct Container {
     pub(super) variables: BTreeMap<String, String>,
     pub(super) host_name: String,
-    /// Where to look for the images' directories.
+    /// The root of the file system: `/`, except in tests.
     pub(super) root: PathBuf,
-    /// Whether this process only asks the server. Then it writes no files, since the server may be
-    /// reading them, or may have been started without them.
+    /// Whether this process is a health check (`--status` or `--alive`). A health check writes no
+    /// files, since the server may be reading them, or may have been started without them.
     pub(super) is_probe: bool,
 }
 
 impl Container {
     /// The environment of this process.
-    pub(super) fn here(is_probe: bool) -> Self {
+    pub(super) fn from_environment(is_probe: bool) -> Self {
         let text = |text: OsString| text.to_string_lossy().into_owned();
         let variables = std::env::vars_os().map(|(name, value)| (text(name), text(value)));
         Self {
@@ -109,30 +110,30 @@ impl Container {
         settings.java_variables(variables.map(|(name, value)| (name.into(), value.into())));
         settings.use_kafka_variables();
         self.apply_bitnami(&self.conf_dir(), settings)?;
-        let file = self.prepare(&mut settings.warnings)?;
+        let file = self.create_missing_files(&mut settings.warnings)?;
         settings.read_file(&file)
     }
 
     /// The directory for files that the server writes.
     fn conf_dir(&self) -> PathBuf {
-        let bitnamis = Some(self.root.join(bitnami::CONF_DIR));
-        let bitnamis = bitnamis.filter(|dir| access(dir, Access::WRITE_OK).is_ok());
-        let given = self.value("ZOO_CONF_DIR").map(PathBuf::from);
-        given.or(bitnamis).unwrap_or("/conf".into())
+        let bitnami_dir = Some(self.root.join(bitnami::CONF_DIR));
+        let bitnami_dir = bitnami_dir.filter(|dir| access(dir, Access::WRITE_OK).is_ok());
+        let explicit = self.value("ZOO_CONF_DIR").map(PathBuf::from);
+        explicit.or(bitnami_dir).unwrap_or("/conf".into())
     }
 
     fn conf_file(&self) -> PathBuf {
-        let bitnamis = Some(self.root.join(bitnami::CONF_DIR));
-        let bitnamis = bitnamis.filter(|dir| dir.join("zoo.cfg").exists());
+        let bitnami_dir = Some(self.root.join(bitnami::CONF_DIR));
+        let bitnami_dir = bitnami_dir.filter(|dir| dir.join("zoo.cfg").exists());
         // Apache's scripts, which the official image runs, have variables of their own.
-        let given = self.value("ZOOCFGDIR").or(self.value("ZOO_CONF_DIR"));
-        let dir = given.map(PathBuf::from).or(bitnamis);
+        let explicit = self.value("ZOOCFGDIR").or(self.value("ZOO_CONF_DIR"));
+        let dir = explicit.map(PathBuf::from).or(bitnami_dir);
         let name = self.value("ZOOCFG").unwrap_or("zoo.cfg".into());
         dir.unwrap_or_else(|| self.conf_dir()).join(name)
     }
 
-    /// The data directory in the volume of Bitnami's image, if that is mounted and no other is named.
-    fn bitnamis_data_dir(&self) -> Option<PathBuf> {
+    /// The data directory in Bitnami's volume, if that is mounted and `ZOO_DATA_DIR` isn't set.
+    fn bitnami_data_dir(&self) -> Option<PathBuf> {
         let volume = self.root.join(bitnami::VOLUME);
         let is_mounted = volume.parent().is_some_and(Path::is_dir);
         (is_mounted && self.value("ZOO_DATA_DIR").is_none()).then(|| volume.join("data"))
@@ -146,13 +147,13 @@ impl Container {
         let data = self.value("ZOO_DATA_DIR").unwrap_or("data".into());
         match logs_in("datalog") {
             Ok(logs) => !logs.is_empty() || logs_in(&data).unwrap_or_default().is_empty(),
-            // The start reports a directory that can't be read.
+            // Keep using an unreadable directory, so that the server's start reports the error.
             Err(error) => !error.is_missing(),
         }
     }
 
     /// Writes `zoo.cfg` and `myid` unless they exist, and returns the path of `zoo.cfg`.
-    fn prepare(&self, warnings: &mut Vec<String>) -> Result<PathBuf, ConfigError> {
+    fn create_missing_files(&self, warnings: &mut Vec<String>) -> Result<PathBuf, ConfigError> {
         self.check_variables(warnings)?;
         let file = self.conf_file();
         if self.is_probe {
@@ -160,10 +161,10 @@ impl Container {
         }
         let configuration = match fs::read(&file) {
             Ok(text) => {
-                self.check_extra(&file, &text)?;
+                self.check_cfg_extra(&file, &text)?;
                 String::from_utf8_lossy(&text).into_owned()
             }
-            // The operator has named a file, and reading it will fail.
+            // Don't generate a file that the operator has named: the caller reports the read error.
             Err(_) if self.value("ZOOCFG").or(self.value("ZOOCFGDIR")).is_some() => {
                 return Ok(file);
             }
@@ -173,10 +174,10 @@ impl Container {
                 text
             }
         };
-        let data = match self.bitnamis_data_dir() {
+        let data = match self.bitnami_data_dir() {
             Some(dir) => {
                 let created = DirBuilder::new().recursive(true).mode(0o700).create(&dir);
-                created.map_err(|error| unwritten(&dir, &error))?;
+                created.map_err(|error| write_error(&dir, &error))?;
                 dir
             }
             None => self.value("ZOO_DATA_DIR").unwrap_or("/data".into()).into(),
@@ -197,7 +198,7 @@ impl Container {
                 }
             }
             Err(_) => {
-                if let Some(id) = given.or_else(|| self.own_id(&configuration)) {
+                if let Some(id) = given.or_else(|| self.infer_server_id(&configuration)) {
                     write_new(&my_id, &format!("{id}\n"))?;
                 }
             }
@@ -205,34 +206,40 @@ impl Container {
         Ok(file)
     }
 
+    /// A variable's trimmed value; `None` if it's unset or empty.
     fn value(&self, variable: &str) -> Option<String> {
         let value = self.variables.get(variable)?.trim();
         (!value.is_empty()).then(|| value.to_owned())
     }
 
-    /// Checks for variables without effect, such as those of Confluent's image.
+    /// Warns about unsupported variables, such as those of Confluent's image, and fails for those
+    /// that would be dangerous to ignore.
     fn check_variables(&self, warnings: &mut Vec<String>) -> Result<(), ConfigError> {
         // Every container of Confluent's image has one of these.
         let ports = ["ZOOKEEPER_CLIENT_PORT", "ZOOKEEPER_SECURE_CLIENT_PORT"];
         let mut ports = ports.iter().filter_map(|name| self.value(name));
-        let is_confluents = ports.any(|port| port.parse::<u16>().is_ok());
+        let is_confluent = ports.any(|port| port.parse::<u16>().is_ok());
         for (name, value) in &self.variables {
-            let is_known = OTHERS.contains(&name.as_str())
+            let is_supported = OTHER_VARIABLES.contains(&name.as_str())
                 || KEYS.iter().any(|key| key.0 == name)
                 || bitnami::is_variable(name);
-            let is_ours = name.starts_with("ZOO_") || name.starts_with("ZOOKEEPER_");
-            if !is_ours || is_known || is_kubernetes_variable(name, value) {
+            let has_zookeeper_prefix = name.starts_with("ZOO_") || name.starts_with("ZOOKEEPER_");
+            if !has_zookeeper_prefix || is_supported || is_kubernetes_variable(name, value) {
                 continue;
             }
-            // Applications use such names, too, to find their servers.
-            let is_for_server = is_confluents || name.starts_with("ZOO_");
+            // Outside Confluent's image, `ZOOKEEPER_*` variables may be meant for client
+            // applications.
+            let is_for_server = is_confluent || name.starts_with("ZOO_");
             let text = format!(
                 "{name} has no effect: the official image and Bitnami's have no such variable; use \
                  ZOO_SERVERS, ZOO_CFG_EXTRA or zoo.cfg instead"
             );
-            let has = |words: &[&str]| words.iter().any(|word| name.contains(word));
+            let name_has_any = |words: &[&str]| words.iter().any(|word| name.contains(word));
             let is_off = ["", "0", "no", "false"].contains(&value.to_ascii_lowercase().as_str());
-            if !is_off && (has(&PROTECTING) || (is_for_server && has(&NEEDED))) {
+            if !is_off
+                && (name_has_any(&SECURITY_KEYWORDS)
+                    || (is_for_server && name_has_any(&NETWORK_KEYWORDS)))
+            {
                 return Err(ConfigError::at("environment", text));
             }
             if is_for_server {
@@ -242,8 +249,9 @@ impl Container {
         Ok(())
     }
 
-    /// Refuses lines for TLS or logins in `ZOO_CFG_EXTRA` that an existing file lacks.
-    fn check_extra(&self, file: &Path, text: &[u8]) -> Result<(), ConfigError> {
+    /// Fails if `ZOO_CFG_EXTRA` has a TLS or authentication setting that the existing `zoo.cfg`
+    /// lacks.
+    fn check_cfg_extra(&self, file: &Path, text: &[u8]) -> Result<(), ConfigError> {
         let extra = self.value("ZOO_CFG_EXTRA").unwrap_or_default();
         let extra = extra.split_whitespace().collect::<Vec<_>>().join("\n");
         let [extra, lines] = [extra.as_bytes(), text].map(|text| {
@@ -251,14 +259,14 @@ impl Container {
             let found = found.map(|line| (line.key, line.value));
             found.collect::<BTreeMap<_, _>>()
         });
-        let protects = |key: &str| {
+        let is_security_key = |key: &str| {
             let key = key.strip_prefix("zookeeper.").unwrap_or(key);
             keys::find(key).is_some_and(|key| key.protects)
                 || key.starts_with("ssl.")
                 || key.starts_with("authProvider.")
         };
-        let mut ignored = extra.iter();
-        match ignored.find(|(key, value)| protects(key) && lines.get(*key) != Some(*value)) {
+        let mut entries = extra.iter();
+        match entries.find(|(key, value)| is_security_key(key) && lines.get(*key) != Some(*value)) {
             None => Ok(()),
             Some((key, _)) => Err(ConfigError::at(
                 "environment",
@@ -271,18 +279,19 @@ impl Container {
         }
     }
 
-    /// The keys that variables set, and the defaults of the image that they were written for.
+    /// The `zoo.cfg` entries from the variables. Defaults are those of the official image, or those
+    /// of Bitnami's if its variables are in use.
     fn keys(&self) -> Result<Vec<(&'static str, String)>, ConfigError> {
-        let (is_bitnamis, data_dir) = (self.is_bitnamis(), self.bitnamis_data_dir());
+        let (is_bitnami, data_dir) = (self.uses_bitnami_variables(), self.bitnami_data_dir());
         let mut keys = self.bitnami_keys()?;
         for (variable, key, default) in KEYS {
             let default = match (key, &data_dir) {
                 ("dataDir", Some(dir)) => dir.to_str(),
                 ("dataLogDir", Some(_)) => None,
                 ("dataLogDir", None) if !self.has_separate_logs() => None,
-                ("initLimit", _) if is_bitnamis => Some("10"),
-                ("syncLimit", _) if is_bitnamis => Some("5"),
-                ("4lw.commands.whitelist", _) if is_bitnamis => Some("srvr, mntr, peer"),
+                ("initLimit", _) if is_bitnami => Some("10"),
+                ("syncLimit", _) if is_bitnami => Some("5"),
+                ("4lw.commands.whitelist", _) if is_bitnami => Some("srvr, mntr, peer"),
                 _ => default,
             };
             let value = self.value(variable).or(default.map(str::to_owned));
@@ -295,20 +304,20 @@ impl Container {
     fn configuration(&self) -> Result<String, ConfigError> {
         let mut text = String::from("# Written by `roo server --container`.\n");
         let extra = self.value("ZOO_CFG_EXTRA").unwrap_or_default();
-        let is_extra = |key: &str| {
+        let is_overridden = |key: &str| {
             let mut entries = extra
                 .split_whitespace()
                 .filter_map(|entry| entry.split_once('='));
             entries.any(|(extra, _)| extra == key) || self.overrides(key)
         };
-        for (key, value) in self.keys()?.iter().filter(|row| !is_extra(row.0)) {
+        for (key, value) in self.keys()?.iter().filter(|row| !is_overridden(row.0)) {
             let _ = writeln!(text, "{key}={value}");
         }
-        // By default, only programs in the same container could reach it.
+        // The admin port defaults to loopback, which isn't reachable from outside the container.
         text.push_str("admin.serverAddress=0.0.0.0\n");
         let servers = self.servers()?;
-        if !servers.contains(';') && !is_extra("clientPort") {
-            // As for the image of version 3.4, which had no port for clients in these entries.
+        if !servers.contains(';') && !is_overridden("clientPort") {
+            // Entries written for ZooKeeper 3.4 have no `;CLIENT_PORT`, so set the port separately.
             text.push_str("clientPort=2181\n");
         }
         for entry in servers.split_whitespace().chain(extra.split_whitespace()) {
@@ -317,10 +326,9 @@ impl Container {
         Ok(text)
     }
 
-    /// This server's number according to the `server.N` lines: that of the only server, that of the
-    /// server on this host or at 0.0.0.0, or the one that follows from the name in a StatefulSet,
-    /// whose first pod is `NAME-0`.
-    fn own_id(&self, configuration: &str) -> Option<String> {
+    /// Infers this server's id from the `server.N` lines. It tries, in order: the only entry, the
+    /// entry with this host name, the entry with 0.0.0.0, and the StatefulSet ordinal plus one.
+    fn infer_server_id(&self, configuration: &str) -> Option<String> {
         let servers = configuration.lines().filter_map(|line| {
             let (id, address) = line.trim().strip_prefix("server.")?.split_once('=')?;
             Some((id.trim(), address.trim()))
@@ -329,18 +337,21 @@ impl Container {
         if let [(id, _)] = servers.as_slice() {
             return Some((*id).to_owned());
         }
-        let label = |host: &str| host.split(['.', ':']).next().map(str::to_ascii_lowercase);
-        let own = label(&self.host_name);
-        let named = servers.iter().find(|(_, address)| label(address) == own);
+        let short_name = |host: &str| host.split(['.', ':']).next().map(str::to_ascii_lowercase);
+        let own_name = short_name(&self.host_name);
+        let matching = servers
+            .iter()
+            .find(|(_, address)| short_name(address) == own_name);
         // Only this server can list itself as 0.0.0.0.
-        let is_everywhere = |address: &str| address.starts_with("0.0.0.0:");
-        let named = named.or_else(|| servers.iter().find(|(_, address)| is_everywhere(address)));
-        let by_name = named.map(|(id, _)| (*id).to_owned());
+        let is_wildcard = |address: &str| address.starts_with("0.0.0.0:");
+        let matching =
+            matching.or_else(|| servers.iter().find(|(_, address)| is_wildcard(address)));
+        let by_name = matching.map(|(id, _)| (*id).to_owned());
         by_name.or_else(|| {
             let (_, ordinal) = self.host_name.rsplit_once('-')?;
             let id = (ordinal.parse::<u32>().ok()?.checked_add(1)?).to_string();
-            let is_listed = servers.iter().any(|(listed, _)| *listed == id);
-            is_listed.then_some(id)
+            let is_configured = servers.iter().any(|(member_id, _)| *member_id == id);
+            is_configured.then_some(id)
         })
     }
 }
@@ -350,10 +361,10 @@ fn write_new(path: &Path, text: &str) -> Result<(), ConfigError> {
     let mut options = OpenOptions::new();
     let done = options.write(true).create_new(true).open(path);
     let done = done.and_then(|mut file| file.write_all(text.as_bytes()));
-    done.map_err(|error| unwritten(path, &error))
+    done.map_err(|error| write_error(path, &error))
 }
 
-fn unwritten(path: &Path, error: &io::Error) -> ConfigError {
+fn write_error(path: &Path, error: &io::Error) -> ConfigError {
     let advice = match error.kind() {
         ErrorKind::NotFound => "; mount a volume there",
         ErrorKind::PermissionDenied => "; the volume must belong to the container's user",
@@ -449,7 +460,7 @@ mod tests {
             ),
         ];
         for (host, servers, id) in cases {
-            let found = container(host, &[]).own_id(servers);
+            let found = container(host, &[]).infer_server_id(servers);
             assert_eq!(found.as_deref(), id, "{host}");
         }
     }
@@ -511,7 +522,7 @@ mod tests {
                 ("ZOO_DATA_DIR", path),
                 (name, value),
             ];
-            let prepared = container("zk", &variables).prepare(&mut Vec::new());
+            let prepared = container("zk", &variables).create_missing_files(&mut Vec::new());
             prepared.map_err(|error| error.to_string())
         };
         prepare("ZOO_CFG_EXTRA", "ssl.clientAuth=want").unwrap();
@@ -538,7 +549,9 @@ mod tests {
             let directories = [("ZOO_CONF_DIR", path.as_str()), ("ZOO_DATA_DIR", &path)];
             let variables = [&directories[..], &[("ZOO_MY_ID", id)]].concat();
             let mut warnings = Vec::new();
-            container("zk", &variables).prepare(&mut warnings).unwrap();
+            container("zk", &variables)
+                .create_missing_files(&mut warnings)
+                .unwrap();
             warnings
         };
         assert_eq!(prepare("2"), Vec::<String>::new());
@@ -554,7 +567,7 @@ mod tests {
     fn a_directory_that_cannot_be_written_is_named_with_advice() {
         let missing = [("ZOO_CONF_DIR", "/nonexistent")];
         let error = container("zk", &missing)
-            .prepare(&mut Vec::new())
+            .create_missing_files(&mut Vec::new())
             .unwrap_err();
         let text = error.to_string();
         assert!(

@@ -34,10 +34,11 @@ const MESSAGE_BYTES: usize = 2000;
 /// Maximum length of a field's value in bytes.
 const FIELD_BYTES: usize = 200;
 /// Maximum number of lines per log statement and period. Debug and trace levels aren't limited.
-const LINES: u32 = 50;
+const MAX_LINES_PER_PERIOD: u32 = 50;
 const PERIOD: Duration = Duration::from_secs(60);
 
-/// Set once the log has started, unless the system refuses a thread.
+/// The background writer for stderr. It's unset before `start`, or if its thread couldn't be
+/// spawned.
 static STDERR: OnceLock<Arc<Writer>> = OnceLock::new();
 
 /// Changes the level of a running log.
@@ -46,7 +47,7 @@ pub(super) struct LogLevel(reload::Handle<EnvFilter, Registry>);
 impl LogLevel {
     /// Applies a new value of `logLevel`.
     pub(super) fn set(&self, level: &str) {
-        // It fails only without a log.
+        // Reloading only fails if the subscriber no longer exists.
         let _ = match filter(level) {
             Ok(filter) => self.0.reload(filter),
             Err(error) => {
@@ -57,9 +58,8 @@ impl LogLevel {
     }
 }
 
-/// The filter for a value of `logLevel`. The library for object storage reports each attempt that it
-/// repeats; the server itself says what fails for longer. At the level `debug`, the libraries for HTTP
-/// report each frame between two servers, which hides everything else.
+/// The filter for a value of `logLevel`, with noisy libraries turned down: `object_store` logs
+/// every retry, and at `debug`, `h2` and `hyper` log every frame between servers.
 fn filter(level: &str) -> Result<EnvFilter, ParseError> {
     EnvFilter::try_new(format!("object_store=warn,h2=info,hyper=info,{level}"))
 }
@@ -70,19 +70,19 @@ pub(super) fn start(format: LogFormat, level: &str, problems: Arc<RecentProblems
     let inner = Arc::new(Inner {
         format,
         colors: format == LogFormat::Text && io::stderr().is_terminal(),
-        kinds: Mutex::default(),
+        rate_limits: Mutex::default(),
         problems,
     });
-    let own = Arc::clone(&inner);
-    if let Ok(writer) = Writer::start(io::stderr(), move |count| own.report_dropped(count)) {
+    let reporter = Arc::clone(&inner);
+    if let Ok(writer) = Writer::start(io::stderr(), move |count| reporter.report_dropped(count)) {
         STDERR.get_or_init(|| writer);
         roo_base::fatal::before_exit(flush);
     }
-    let valid = filter.as_ref().err().map(ToString::to_string);
+    let filter_error = filter.as_ref().err().map(ToString::to_string);
     let filter = filter.unwrap_or_else(|_| EnvFilter::new("info"));
     let (filter, handle) = reload::Layer::new(filter);
     registry().with(filter).with(Log(inner)).init();
-    if let Some(error) = valid {
+    if let Some(error) = filter_error {
         tracing::warn!("logLevel={level}: {error}; using info");
     }
     LogLevel(handle)
@@ -93,7 +93,7 @@ pub(super) fn fail(format: LogFormat, error: &dyn fmt::Display) {
     match format {
         LogFormat::Text => write(format!(
             "roo: {}\n",
-            terminal::visible_lines(&error.to_string())
+            terminal::escape_multiline(&error.to_string())
         )),
         LogFormat::Json => tracing::error!("{error}"),
     }
@@ -119,16 +119,16 @@ struct Log(Arc<Inner>);
 struct Inner {
     format: LogFormat,
     colors: bool,
-    kinds: Mutex<HashMap<Identifier, Kind>>,
-    /// Gets warnings and errors, too.
+    rate_limits: Mutex<HashMap<Identifier, CallsiteLimit>>,
+    /// Keeps recent warnings and errors, for `roo doctor` and the web console.
     problems: Arc<RecentProblems>,
 }
 
 /// The lines that one log statement has written in the current period.
-struct Kind {
-    began: Instant,
+struct CallsiteLimit {
+    period_start: Instant,
     lines: u32,
-    left_out: u64,
+    suppressed: u64,
     /// The first message that was dropped.
     example: String,
 }
@@ -146,32 +146,35 @@ impl<S: Subscriber> Layer<S> for Log {
 }
 
 impl Inner {
-    fn kinds(&self) -> MutexGuard<'_, HashMap<Identifier, Kind>> {
-        self.kinds.lock().unwrap_or_else(PoisonError::into_inner)
+    fn lock_rate_limits(&self) -> MutexGuard<'_, HashMap<Identifier, CallsiteLimit>> {
+        self.rate_limits
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner)
     }
 
     /// Counts an event; returns false if it must be dropped.
     fn admit(self: &Arc<Self>, event: &Event<'_>) -> bool {
-        let mut kinds = self.kinds();
-        let kind = kinds
+        let mut limits = self.lock_rate_limits();
+        let limit = limits
             .entry(event.metadata().callsite())
-            .or_insert_with(Kind::new);
-        if kind.left_out == 0 && kind.began.elapsed() >= PERIOD {
-            *kind = Kind::new();
+            .or_insert_with(CallsiteLimit::new);
+        if limit.suppressed == 0 && limit.period_start.elapsed() >= PERIOD {
+            *limit = CallsiteLimit::new();
         }
-        kind.lines = kind.lines.saturating_add(1);
-        if kind.lines <= LINES {
+        limit.lines = limit.lines.saturating_add(1);
+        if limit.lines <= MAX_LINES_PER_PERIOD {
             return true;
         }
-        kind.left_out += 1;
-        if kind.left_out == 1 {
+        limit.suppressed += 1;
+        if limit.suppressed == 1 {
             let mut line = Line::default();
             event.record(&mut line);
-            kind.example = line.message;
+            limit.example = line.message;
             let (inner, id) = (Arc::clone(self), event.metadata().callsite());
-            let rest = PERIOD.saturating_sub(kind.began.elapsed());
-            let summary = move || inner.summarise(&id, Instant::now() + rest);
-            // If there is no thread for the summary, this log statement stays silent.
+            let remaining = PERIOD.saturating_sub(limit.period_start.elapsed());
+            let summary = move || inner.summarise(&id, Instant::now() + remaining);
+            // If the thread can't be spawned, the limit is never reset, and the statement stays
+            // muted.
             let _ = thread::Builder::new().name("roo-log".into()).spawn(summary);
         }
         false
@@ -184,11 +187,13 @@ impl Inner {
         {
             thread::park_timeout(left);
         }
-        if let Some(Kind {
-            left_out, example, ..
-        }) = self.kinds().remove(id)
+        if let Some(CallsiteLimit {
+            suppressed,
+            example,
+            ..
+        }) = self.lock_rate_limits().remove(id)
         {
-            let message = format!("{left_out} more lines like this one left out: {example}");
+            let message = format!("{suppressed} more lines like this one left out: {example}");
             let line = Line {
                 message,
                 fields: Vec::new(),
@@ -205,7 +210,7 @@ impl Inner {
         self.record(Level::WARN, &line)
     }
 
-    /// Formats a line, and keeps it for `roo doctor` if it's a problem.
+    /// Formats a line. Warnings and errors are also kept for `roo doctor`.
     fn record(&self, level: Level, line: &Line) -> String {
         let now = jiff::Timestamp::now();
         if level <= Level::WARN {
@@ -225,12 +230,12 @@ impl Inner {
     }
 }
 
-impl Kind {
+impl CallsiteLimit {
     fn new() -> Self {
         Self {
-            began: Instant::now(),
+            period_start: Instant::now(),
             lines: 0,
-            left_out: 0,
+            suppressed: 0,
             example: String::new(),
         }
     }
@@ -286,9 +291,9 @@ impl Line {
 impl Visit for Line {
     fn record_debug(&mut self, field: &Field, value: &dyn Debug) {
         if field.name() == "message" {
-            self.message = clean(MESSAGE_BYTES, format_args!("{value:?}"));
+            self.message = sanitise(MESSAGE_BYTES, format_args!("{value:?}"));
         } else {
-            let value = clean(FIELD_BYTES, format_args!("{value:?}"));
+            let value = sanitise(FIELD_BYTES, format_args!("{value:?}"));
             self.fields.push((field.name(), value.into()));
         }
     }
@@ -310,31 +315,31 @@ impl Visit for Line {
     }
 }
 
-/// The first bytes of a text as a single line without control characters.
-fn clean(limit: usize, text: fmt::Arguments<'_>) -> String {
-    let mut clean = Clean {
+/// Formats `text` as one line: escapes control characters, and truncates it after `limit` bytes.
+fn sanitise(limit: usize, text: fmt::Arguments<'_>) -> String {
+    let mut writer = SanitisingWriter {
         text: String::new(),
         limit,
     };
     // An error means that the text was truncated.
-    if clean.write_fmt(text).is_err() {
-        clean.text.push_str("...");
+    if writer.write_fmt(text).is_err() {
+        writer.text.push_str("...");
     }
-    clean.text
+    writer.text
 }
 
-struct Clean {
+struct SanitisingWriter {
     text: String,
     limit: usize,
 }
 
-impl fmt::Write for Clean {
+impl fmt::Write for SanitisingWriter {
     fn write_str(&mut self, part: &str) -> fmt::Result {
         for character in part.chars() {
             if self.text.len() >= self.limit {
                 return Err(fmt::Error);
             }
-            // These characters change the writing direction of the rest of the line.
+            // Also escape Unicode's bidirectional controls, which can reorder the rest of the line.
             if character.is_control()
                 || matches!(character, '\u{202a}'..='\u{202e}' | '\u{2066}'..='\u{2069}')
             {
@@ -353,7 +358,7 @@ mod tests {
 
     #[test]
     fn texts_are_cut_and_cannot_control_a_terminal_or_forge_a_line() {
-        let of = |text: &str| clean(20, format_args!("{text}"));
+        let of = |text: &str| sanitise(20, format_args!("{text}"));
         assert_eq!(of("digest"), "digest");
         assert_eq!(of("a\x1b[2J\nb\u{9b}"), r"a\u{1b}[2J\nb\u{9b}");
         assert_eq!(of(&"x".repeat(1_000_000)), format!("{}...", "x".repeat(20)));

@@ -1,5 +1,5 @@
-//! Handles signals while the server is running. SIGINT and SIGTERM stop it, at once if they are
-//! repeated, and SIGHUP reloads its configuration and certificates.
+//! Handles signals while the server is running. SIGINT or SIGTERM starts a graceful shutdown, and a
+//! second one exits immediately. SIGHUP reloads the configuration and certificates.
 
 use std::{io, process, thread};
 
@@ -16,26 +16,26 @@ pub(super) fn listen() -> io::Result<Signals> {
     Signals::new([SIGINT, SIGTERM, SIGHUP, SIGQUIT, SIGUSR1, SIGUSR2])
 }
 
-/// What is needed to read the configuration again.
+/// The state needed to reload the configuration on SIGHUP.
 pub(super) struct ConfigSource<'a> {
     pub(super) arguments: &'a ServerArguments,
-    /// The settings in force.
+    /// The active settings.
     pub(super) settings: Settings,
     pub(super) log_level: LogLevel,
 }
 
 /// Handles a signal. Returns whether the server must stop.
-pub(super) fn stops(
+pub(super) fn handle_signal(
     signal: i32,
     server: &RunningServer,
-    configured: &mut ConfigSource<'_>,
+    config_source: &mut ConfigSource<'_>,
 ) -> bool {
     match signal {
         SIGINT | SIGTERM => {
             tracing::info!(signal, "stopping");
             return true;
         }
-        SIGHUP => configured.reload(server),
+        SIGHUP => config_source.reload(server),
         // Java servers print the stack traces of all threads on this signal.
         SIGQUIT => tracing::warn!(
             "ignored SIGQUIT: there is no JVM, so there is no thread dump; use the four-letter \
@@ -46,9 +46,9 @@ pub(super) fn stops(
     false
 }
 
-/// Ends the process at the next signal to stop. That's as safe as a crash: acknowledged writes are
-/// already on disk.
-pub(super) fn exit_at_next_stop(mut signals: Signals) {
+/// Exits immediately if another SIGINT or SIGTERM arrives. That's as safe as a crash: acknowledged
+/// writes are already on disk.
+pub(super) fn exit_on_second_signal(mut signals: Signals) {
     let watch = move || {
         if let Some(signal) = signals.forever().find(|it| matches!(*it, SIGINT | SIGTERM)) {
             tracing::warn!(signal, "received a second signal: stopping at once");
@@ -75,15 +75,15 @@ impl ConfigSource<'_> {
         for warning in &settings.warnings {
             tracing::warn!("{warning}");
         }
-        let (reloaded, others) = self.settings.reload(&settings);
+        let (reloaded, need_restart) = self.settings.reload(&settings);
         server.reload(&config);
         self.log_level.set(&config.log_level);
         match reloaded.as_slice() {
             [] => tracing::info!("received SIGHUP: no setting that can be reloaded has changed"),
             names => tracing::info!("received SIGHUP: new values for {}", names.join(", ")),
         }
-        if !others.is_empty() {
-            let names = others.join(", ");
+        if !need_restart.is_empty() {
+            let names = need_restart.join(", ");
             tracing::warn!("changed, but without effect until the server restarts: {names}");
         }
         if server.reload_certificates() {

@@ -1,5 +1,5 @@
-//! `roo server --status` and `--alive`: ask the server that runs with a configuration for its mode,
-//! in the words of `zkServer.sh status`.
+//! `roo server --status` and `--alive`: health checks that send `srvr` to the local server with the
+//! given configuration, and print its mode in the format of `zkServer.sh status`.
 
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::time::Duration;
@@ -13,12 +13,13 @@ use roo_shell::terminal;
 use roo_status::probe::parse_srvr;
 use serde_json::json;
 
-/// As in Apache's `FourLetterWordMain`. Health checks restart a server that doesn't answer in time,
-/// so this is longer than the timeout of interactive commands.
+/// The timeout of Apache's `FourLetterWordMain`. It's longer than that of interactive commands,
+/// because a failed health check can get the server restarted.
 const TIMEOUT: Duration = Duration::from_secs(5);
 
-/// Prints the mode of the server; fails if it doesn't answer, or if it must serve and doesn't.
-pub(super) fn run(config: &ServerConfig, must_serve: bool, json: bool) -> Result<(), Failure> {
+/// Prints the server's mode, such as `leader`. Fails if the server doesn't answer or, with
+/// `require_serving`, if it isn't serving clients.
+pub(super) fn run(config: &ServerConfig, require_serving: bool, json: bool) -> Result<(), Failure> {
     let secure = config.client_tls.secure_address;
     let (address, is_secure) = match (config.client_address, secure) {
         (Some(address), _) => (address, false),
@@ -29,14 +30,14 @@ pub(super) fn run(config: &ServerConfig, must_serve: bool, json: bool) -> Result
         }
     };
     connect::block_on(async move {
-        let address = reachable(address);
-        let words = match &config.client_tls.certificates {
+        let address = connect_address(address);
+        let client = match &config.client_tls.certificates {
             Some(tls) if is_secure => {
                 FourLetterClient::encrypted(SecurityArguments::local_tls(tls.settings())?)
             }
             _ => FourLetterClient::plain(),
         };
-        let words = words.with_timeout(TIMEOUT);
+        let client = client.with_timeout(TIMEOUT);
         if !json {
             terminal::print(format_args!(
                 "Client port found: {}. Client address: {}. Client SSL: {is_secure}.",
@@ -48,11 +49,11 @@ pub(super) fn run(config: &ServerConfig, must_serve: bool, json: bool) -> Result
             let object = json!({ "address": address, "tls": is_secure, "mode": mode });
             Output::new(json).result(text, &object)
         };
-        let answer = words.ask(&address.to_string(), "srvr").await;
-        let answer = answer.map_err(|error| with_variables(&error.message));
+        let answer = client.ask(&address.to_string(), "srvr").await;
+        let answer = answer.map_err(|error| adapt_tls_advice(&error.message));
         let answer = answer.map_err(|why| Failure::failed(format!("{address}: {why}")))?;
         let Some(mode) = answer.lines().find(|line| line.starts_with("Mode: ")) else {
-            if !must_serve && parse_srvr(&answer).is_ok() {
+            if !require_serving && parse_srvr(&answer).is_ok() {
                 return print(answer.trim(), None);
             }
             return Err(Failure::failed(format!("{address}: {}", answer.trim())));
@@ -61,16 +62,18 @@ pub(super) fn run(config: &ServerConfig, must_serve: bool, json: bool) -> Result
     })
 }
 
-/// Adapts the advice in an error to this command, which has no options for TLS.
-fn with_variables(why: &str) -> String {
-    let other = "its log says why. To use a different certificate, set ROO_CERT";
-    why.replace("with roo: --ca FILE", "set ROO_CA")
+/// Rewrites the advice in a TLS error to name environment variables, because this command has no
+/// `--ca` or `--cert` option.
+fn adapt_tls_advice(message: &str) -> String {
+    let certificate_hint = "its log says why. To use a different certificate, set ROO_CERT";
+    message
+        .replace("with roo: --ca FILE", "set ROO_CA")
         .replace("with roo: --cert FILE", "set ROO_CERT")
-        .replace("its log says why", other)
+        .replace("its log says why", certificate_hint)
 }
 
 /// The address under which this machine reaches a server that listens on `address`.
-fn reachable(address: SocketAddr) -> SocketAddr {
+fn connect_address(address: SocketAddr) -> SocketAddr {
     if address.ip().is_unspecified() {
         SocketAddr::new(IpAddr::V4(Ipv4Addr::LOCALHOST), address.port())
     } else {

@@ -1,4 +1,5 @@
-//! `roo server --temporary`, and the part that its child process plays.
+//! `roo server --temporary`: runs a throwaway server for tests. This process supervises the actual
+//! server, which runs as a child process with `--supervised`.
 
 use std::{io, process, thread};
 
@@ -11,8 +12,8 @@ use super::ServerArguments;
 pub(super) fn run(arguments: &ServerArguments) -> Result<(), Failure> {
     let port = |option: &str, text: &Option<String>| {
         let parse = |text: &String| {
-            let wrong = format!("{option} {text}: expected a port from 0 to 65535");
-            text.parse().map_err(|_| Failure::usage(wrong))
+            let message = format!("{option} {text}: expected a port from 0 to 65535");
+            text.parse().map_err(|_| Failure::usage(message))
         };
         text.as_ref().map(parse).transpose()
     };
@@ -40,7 +41,8 @@ pub(super) fn run(arguments: &ServerArguments) -> Result<(), Failure> {
     temporary::run(1, &options)
 }
 
-/// Ends the process at the end of stdin, which is a pipe from the process that has started it.
+/// Makes a supervised server exit when its supervisor does. Stdin is a pipe from the supervisor, so
+/// a background thread waits for its end.
 pub(super) fn exit_with_supervisor() -> Result<(), Failure> {
     let watch = || {
         // An error also means that the supervisor is gone.

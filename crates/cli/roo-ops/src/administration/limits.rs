@@ -1,4 +1,5 @@
-//! `roo client limits`: what tenants use on each server.
+//! `roo client limits`: shows the usage and limits of each tenant on each server. A tenant is a set
+//! of clients or a subtree for which limits are configured.
 
 use futures_util::future::join_all;
 use roo_shell::connect::ConnectArguments;
@@ -9,9 +10,9 @@ use serde::Serialize;
 
 use super::link::EnsembleLinks;
 
-/// A tenant with its server, in JSON.
+/// A tenant and the name of the server that reported it: one entry of the output.
 #[derive(Serialize)]
-struct TenantOf<'a> {
+struct TenantRow<'a> {
     server: &'a str,
     #[serde(flatten)]
     tenant: Tenant,
@@ -19,19 +20,19 @@ struct TenantOf<'a> {
 
 pub(super) async fn show(connect: ConnectArguments, json: bool) -> Result<(), Failure> {
     let servers = EnsembleLinks::open(&connect).await?;
-    let asked = servers
+    let requests = servers
         .links
         .iter()
-        .map(|link| link.ask("tenant_list", &[]));
-    let (answers, refused) = servers.partition(join_all(asked).await)?;
+        .map(|link| link.send_command("tenant_list", &[]));
+    let (answers, refused) = servers.partition(join_all(requests).await)?;
     let all = answers.into_iter().flat_map(|(server, answer)| {
         let Tenants { tenants, .. } = answer;
         let tenants = tenants.into_iter();
-        tenants.map(move |tenant| TenantOf { server, tenant })
+        tenants.map(move |tenant| TenantRow { server, tenant })
     });
     let all: Vec<_> = all.collect();
 
-    let head = [
+    let headers = [
         "limits of",
         "server",
         "requests",
@@ -41,23 +42,23 @@ pub(super) async fn show(connect: ConnectArguments, json: bool) -> Result<(), Fa
         "refused",
         "clients",
     ];
-    Output::new(json).table(head, all.iter().map(row), &all)?;
+    Output::new(json).table(headers, all.iter().map(row), &all)?;
     servers.close(refused).await
 }
 
-fn row(one: &TenantOf<'_>) -> [String; 8] {
-    let tenant = &one.tenant;
-    let of = |used: u64, limit: Option<u64>| match limit {
+fn row(entry: &TenantRow<'_>) -> [String; 8] {
+    let tenant = &entry.tenant;
+    let usage_cell = |used: u64, limit: Option<u64>| match limit {
         Some(limit) => format!("{used} ({limit})"),
         None => used.to_string(),
     };
     [
         tenant.name.clone(),
-        one.server.to_owned(),
-        of(tenant.requests, tenant.requests_per_second),
+        entry.server.to_owned(),
+        usage_cell(tenant.requests, tenant.requests_per_second),
         tenant.delayed.to_string(),
-        of(tenant.bytes, tenant.bytes_per_second),
-        of(tenant.watches, tenant.max_watches),
+        usage_cell(tenant.bytes, tenant.bytes_per_second),
+        usage_cell(tenant.watches, tenant.max_watches),
         tenant.watches_refused.to_string(),
         tenant.client.clone().unwrap_or_else(|| "all".to_owned()),
     ]

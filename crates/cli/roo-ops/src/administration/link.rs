@@ -1,4 +1,5 @@
-//! A session with one server, to send it commands.
+//! Sends admin commands over the client port, to one server (`ServerLink`) or to all servers of an
+//! ensemble (`EnsembleLinks`).
 
 use std::net::IpAddr;
 
@@ -14,7 +15,7 @@ use crate::servers::{self, FourLetterClient, NamedServer};
 
 /// A session with one server.
 pub(crate) struct ServerLink {
-    pub place: NamedServer,
+    pub server: NamedServer,
     pub client: Client,
 }
 
@@ -22,41 +23,42 @@ impl ServerLink {
     /// Connects to this server and no other.
     pub(crate) async fn open(
         connect: &ConnectArguments,
-        place: NamedServer,
+        server: NamedServer,
     ) -> Result<Self, Failure> {
-        let place = nearest(connect, place).await;
+        let server = prefer_loopback(connect, server).await;
         let mut connect = connect.clone();
-        connect.server = Some(place.address.clone());
+        connect.server = Some(server.address.clone());
         let client = connect.connect().await?;
-        Ok(Self { place, client })
+        Ok(Self { server, client })
     }
 
     /// Sends a command, and returns its answer.
-    pub(crate) async fn ask<T: DeserializeOwned>(
+    pub(crate) async fn send_command<T: DeserializeOwned>(
         &self,
         command: &str,
         arguments: &[(&str, &str)],
     ) -> Result<T, Failure> {
         match self.client.admin(command, arguments).await {
-            Ok(answer) => self.read(&answer.json),
-            Err(error) => Err(self.explain(command, &error).await),
+            Ok(answer) => self.parse_answer(&answer.json),
+            Err(error) => Err(self.explain_error(command, &error).await),
         }
     }
 
-    pub(crate) fn read<T: DeserializeOwned>(&self, json: &str) -> Result<T, Failure> {
-        let name = &self.place.address;
-        let wrong =
+    /// Parses the JSON answer to an admin command. An `error` field in it becomes a failure.
+    pub(crate) fn parse_answer<T: DeserializeOwned>(&self, json: &str) -> Result<T, Failure> {
+        let name = &self.server.address;
+        let parse_error =
             |error| Failure::failed(format!("cannot parse the response of {name}: {error}"));
-        let value: Value = serde_json::from_str(json).map_err(wrong)?;
+        let value: Value = serde_json::from_str(json).map_err(parse_error)?;
         if let Some(error) = value.get("error").and_then(Value::as_str) {
             return Err(Failure::failed(error));
         }
-        serde_json::from_value(value).map_err(wrong)
+        serde_json::from_value(value).map_err(parse_error)
     }
 
     /// Says why a command has failed, and what to do.
-    pub(crate) async fn explain(&self, command: &str, error: &roo_client::Error) -> Failure {
-        let name = &self.place.address;
+    pub(crate) async fn explain_error(&self, command: &str, error: &roo_client::Error) -> Failure {
+        let name = &self.server.address;
         match error.kind() {
             ErrorKind::Unimplemented => Failure::failed(format!(
                 "{name} doesn't accept admin commands on the client port: it runs Apache \
@@ -85,8 +87,8 @@ impl ServerLink {
         Some(answer.get("error")?.as_str()?.to_owned())
     }
 
-    /// Whether the server sees that the client is on the same machine.
-    fn is_here(&self) -> bool {
+    /// Whether the connection uses a loopback address, so the server regards the client as local.
+    fn is_local(&self) -> bool {
         let server = self.client.server();
         server.is_some_and(|server| server.ip().is_loopback())
     }
@@ -97,25 +99,29 @@ impl ServerLink {
     }
 }
 
-/// The server at the loopback address that the user has given, if it's the same one. Servers trust
-/// clients that use this address, but their list contains addresses for other machines.
-async fn nearest(connect: &ConnectArguments, place: NamedServer) -> NamedServer {
-    if is_loopback(&place.address) {
-        return place;
+/// Replaces the address of `server` with a loopback address from the command line, if that reaches
+/// the same server. Servers trust loopback clients more, but the ensemble's configuration usually
+/// contains their external addresses.
+async fn prefer_loopback(connect: &ConnectArguments, server: NamedServer) -> NamedServer {
+    if is_loopback(&server.address) {
+        return server;
     }
-    let (Ok(given), Ok(words)) = (servers::given(connect), FourLetterClient::new(connect)) else {
-        return place;
+    let (Ok(given), Ok(four_letter)) = (
+        servers::from_options(connect),
+        FourLetterClient::new(connect),
+    ) else {
+        return server;
     };
-    let near = given.into_iter().filter(|it| is_loopback(&it.address));
-    for near in near {
-        let probed = words.probe(&near.address).await;
+    let candidate = given.into_iter().filter(|it| is_loopback(&it.address));
+    for candidate in candidate {
+        let probed = four_letter.probe(&candidate.address).await;
         let id = probed.ok().and_then(|probed| probed.status.id);
-        if id.is_some_and(|id| id.to_string() == place.name) {
-            let address = near.address;
-            return NamedServer { address, ..place };
+        if id.is_some_and(|id| id.to_string() == server.name) {
+            let address = candidate.address;
+            return NamedServer { address, ..server };
         }
     }
-    place
+    server
 }
 
 /// Whether a server's host is `localhost` or a loopback address.
@@ -125,22 +131,24 @@ fn is_loopback(server: &str) -> bool {
     host == "localhost" || address.is_ok_and(|address| address.is_loopback())
 }
 
-/// The servers of an ensemble, from one or more addresses.
-pub(crate) async fn places(connect: &ConnectArguments) -> Result<Vec<NamedServer>, Failure> {
-    let words = FourLetterClient::new(connect)?;
-    let given = servers::given(connect)?;
-    let (places, note) = servers::ensemble(connect, &words, given).await?;
+/// Finds all servers of the ensemble, starting from the addresses that the user has given.
+pub(crate) async fn discover_servers(
+    connect: &ConnectArguments,
+) -> Result<Vec<NamedServer>, Failure> {
+    let four_letter = FourLetterClient::new(connect)?;
+    let given = servers::from_options(connect)?;
+    let (members, note) = servers::discover(connect, &four_letter, given).await?;
     if let Some(note) = note {
-        terminal::complain(format_args!("roo: {note}"));
+        terminal::print_stderr(format_args!("roo: {note}"));
     }
-    Ok(servers::by_id(places, &words).await)
+    Ok(servers::name_by_id(members, &four_letter).await)
 }
 
 /// Sends the same command to each server of the ensemble, in its own session.
 pub(crate) struct EnsembleLinks {
     pub links: Vec<ServerLink>,
     /// Why some servers couldn't be reached.
-    pub missing: Vec<Failure>,
+    pub connect_failures: Vec<Failure>,
 }
 
 /// Answers with the names of their servers.
@@ -152,8 +160,8 @@ impl EnsembleLinks {
     /// # Errors
     /// If none can be reached.
     pub(crate) async fn open(connect: &ConnectArguments) -> Result<Self, Failure> {
-        let places = places(connect).await?.into_iter();
-        let opened = join_all(places.map(|place| ServerLink::open(connect, place))).await;
+        let members = discover_servers(connect).await?.into_iter();
+        let opened = join_all(members.map(|server| ServerLink::open(connect, server))).await;
         let (mut links, mut missing) = (Vec::new(), Vec::new());
         for link in opened {
             match link {
@@ -161,11 +169,14 @@ impl EnsembleLinks {
                 Err(failure) => missing.push(failure),
             }
         }
-        // Without a login, this is the only server that answers.
-        links.sort_by_key(|link| !link.is_here());
+        // Put the local server first: without a login, no other server accepts admin commands.
+        links.sort_by_key(|link| !link.is_local());
         match missing.first() {
             Some(failure) if links.is_empty() => Err(failure.clone()),
-            _ => Ok(Self { links, missing }),
+            _ => Ok(Self {
+                links,
+                connect_failures: missing,
+            }),
         }
     }
 
@@ -177,36 +188,36 @@ impl EnsembleLinks {
         &self,
         answers: Vec<Result<T, Failure>>,
     ) -> Result<(Replies<'_, T>, Vec<Failure>), Failure> {
-        let (mut given, mut refused) = (Vec::new(), Vec::new());
+        let (mut replies, mut refused) = (Vec::new(), Vec::new());
         for (link, answer) in self.links.iter().zip(answers) {
             match answer {
-                Ok(answer) => given.push((link.place.name.as_str(), answer)),
+                Ok(answer) => replies.push((link.server.name.as_str(), answer)),
                 Err(failure) => refused.push(failure),
             }
         }
         match refused.first() {
-            Some(failure) if given.is_empty() => Err(failure.clone()),
-            _ => Ok((given, refused)),
+            Some(failure) if replies.is_empty() => Err(failure.clone()),
+            _ => Ok((replies, refused)),
         }
     }
 
     /// Whether a session is one of this command's own.
-    pub(crate) fn owns(&self, session: Option<&str>) -> bool {
+    pub(crate) fn owns_session(&self, session: Option<&str>) -> bool {
         let ids = self.links.iter().map(|link| link.client.session_id());
         session.is_some_and(|session| ids.map(|id| id.to_string()).any(|id| id == session))
     }
 
-    /// Closes the sessions. Fails if a server is missing or has refused a command, after everything
-    /// else has been shown.
+    /// Closes the sessions. Fails if a server was unreachable or `refused` isn't empty, so call it
+    /// after printing the results of the other servers.
     pub(crate) async fn close(self, refused: Vec<Failure>) -> Result<(), Failure> {
         join_all(self.links.into_iter().map(ServerLink::close)).await;
-        let missing = self.missing.iter().chain(&refused);
+        let missing = self.connect_failures.iter().chain(&refused);
         let texts: Vec<String> = missing.map(ToString::to_string).collect();
         match texts.as_slice() {
             [] => Ok(()),
             texts => {
                 let text = format!("not all servers are included: {}", texts.join("; "));
-                Err(Failure::new(Exit::HalfDone, text))
+                Err(Failure::new(Exit::PartiallyDone, text))
             }
         }
     }

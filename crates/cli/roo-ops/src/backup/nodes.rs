@@ -1,18 +1,19 @@
-//! The nodes of a backup as a tree to compare, and nodes and their differences as text.
+//! Makes the nodes of a backup comparable with other trees, and formats nodes and their differences
+//! as text and JSON.
 
 use std::borrow::Cow;
 
 use roo_client::subtree::{self, ChangedParts, Difference, EntryRef, Source, Subtree};
 use roo_client::{Client, NodeKind};
 use roo_proto::path::{QUOTA_LIMITS, ZOOKEEPER, is_under};
-use roo_shell::errors::refused_node;
+use roo_shell::errors::node_failure;
 use roo_shell::failure::Failure;
 use roo_shell::shell::{kind_name, ttl_ms};
 use roo_state::state::State;
 use roo_state::tree::NodeId;
 use serde_json::{Value, json};
 
-use crate::files::text::shown;
+use crate::files::text::data_preview;
 use crate::files::{json as as_json, text};
 
 /// The nodes of a backup.
@@ -29,23 +30,24 @@ impl Source for BackupTree {
     }
 
     fn entry(&self, path: &str) -> Option<EntryRef<'_>> {
-        self.0.tree.find(path).map(|node| view(&self.0, node))
+        self.0.tree.find(path).map(|node| node_entry(&self.0, node))
     }
 }
 
-/// Reads a subtree of a running server, with all changes that were made before.
-pub(crate) async fn read_live(client: &Client, top: &str) -> Result<Subtree, Failure> {
-    client.sync(top).await?;
-    subtree::read(client, top).await.map_err(refused_node)
+/// Reads a subtree of a running server. Syncs first, so that all earlier writes are included.
+pub(crate) async fn read_live(client: &Client, root: &str) -> Result<Subtree, Failure> {
+    client.sync(root).await?;
+    subtree::read(client, root).await.map_err(node_failure)
 }
 
-/// Whether clients write this node. The server writes the others itself.
-pub(crate) fn is_clients(path: &str) -> bool {
+/// Whether clients write this node, rather than the server: it's outside of `/zookeeper`, or
+/// contains the limits of a quota.
+pub(crate) fn is_user_node(path: &str) -> bool {
     !is_under(path, ZOOKEEPER) || path.ends_with(QUOTA_LIMITS)
 }
 
-/// A node of a backup.
-pub(crate) fn view(state: &State, node: NodeId) -> EntryRef<'_> {
+/// Returns the data, ACL, kind and stat of a node in a backup.
+pub(crate) fn node_entry(state: &State, node: NodeId) -> EntryRef<'_> {
     let tree = &state.tree;
     EntryRef {
         data: tree.data(node),
@@ -64,7 +66,7 @@ pub(crate) fn kind_text(node: &EntryRef<'_>) -> String {
     }
 }
 
-/// A difference as a line.
+/// Formats a difference as a line that begins with `+` (added), `-` (removed) or `~` (changed).
 pub(crate) fn difference_text(difference: &Difference<'_>) -> String {
     let path = text::path(&difference.path);
     match (&difference.before, &difference.after) {
@@ -90,8 +92,8 @@ pub(crate) fn difference_json(difference: &Difference<'_>) -> Value {
 /// A node's data, and its kind unless it's persistent.
 pub(crate) fn node_text(node: &EntryRef<'_>) -> String {
     match node.kind_or_persistent() {
-        NodeKind::Persistent => shown(node.data),
-        _ => format!("{} ({})", shown(node.data), kind_text(node)),
+        NodeKind::Persistent => data_preview(node.data),
+        _ => format!("{} ({})", data_preview(node.data), kind_text(node)),
     }
 }
 
@@ -100,7 +102,11 @@ pub(crate) fn change_text(before: &EntryRef<'_>, after: &EntryRef<'_>) -> String
     let parts = ChangedParts::between(before, after);
     let mut text = String::new();
     if parts.data {
-        text += &format!(" {} -> {}", shown(before.data), shown(after.data));
+        text += &format!(
+            " {} -> {}",
+            data_preview(before.data),
+            data_preview(after.data)
+        );
     }
     if parts.acl {
         let acl = roo_client::acls::format;

@@ -1,5 +1,6 @@
-//! `roo backup save`: a snapshot of a running ensemble. The least busy server takes it, and it's read
-//! and compared with its digest here before it gets its name.
+//! `roo backup save`: downloads a snapshot from the least busy server of a running ensemble. The
+//! snapshot goes to a temporary file, and is only renamed or uploaded once its digest has been
+//! verified.
 
 use std::fs::{self, File, OpenOptions};
 use std::io::{BufWriter, Seek, SeekFrom, Write};
@@ -16,19 +17,19 @@ use roo_proto::ids::Zxid;
 use roo_shell::connect::{self, ConnectArguments};
 use roo_shell::failure::{Exit, Failure};
 use roo_shell::output::Output;
-use roo_shell::shell::{appear, beside, is_folder};
+use roo_shell::shell::{commit_file, is_folder, temp_path};
 use roo_shell::terminal;
 use roo_status::probe::parse_srvr;
 use roo_status::responses::SnapshotInfo;
 use roo_status::status::{Role, ServerStatus};
 
-use crate::administration::link::{ServerLink, places};
+use crate::administration::link::{ServerLink, discover_servers};
 use crate::administration::snapshot;
 use crate::backup_source::{BackupSource, continuous, summary, summary_json};
 use crate::servers::{FourLetterClient, NamedServer};
 
-/// A server that lacks more changes than this is only used if there is no other.
-const BEHIND_MAX: i64 = 1000;
+/// A server that lags by more transactions than this is tried after the up-to-date ones.
+const LAG_MAX: i64 = 1000;
 
 /// Arguments of `roo backup save`.
 #[derive(Args, Debug)]
@@ -48,7 +49,7 @@ pub(super) struct SaveArguments {
     connect: ConnectArguments,
 }
 
-/// A snapshot that has arrived and is sound.
+/// A snapshot that has been downloaded and verified.
 struct SavedSnapshot {
     info: SnapshotInfo,
     replay: Replay,
@@ -57,8 +58,8 @@ struct SavedSnapshot {
 
 impl SaveArguments {
     /// Saves a snapshot.
-    pub(super) fn run(&self, before: &ConnectArguments, json: bool) -> Result<()> {
-        let connect = self.connect.clone().or(before);
+    pub(super) fn run(&self, global_options: &ConnectArguments, json: bool) -> Result<()> {
+        let connect = self.connect.clone().merge(global_options);
         let name = self.target.to_string_lossy();
         let saved = if name.contains("://") {
             let store = continuous::create(&name, self.credentials.as_deref())?;
@@ -69,7 +70,7 @@ impl SaveArguments {
             continuous::upload(&store, &file, compression, &saved.replay)?;
             saved
         } else {
-            self.to_file(&connect, is_folder(&name))?
+            self.save_to_file(&connect, is_folder(&name))?
         };
         let (server, summary) = (&saved.server, summary(&saved.replay));
         let object = serde_json::json!({ "server": server, "saved": summary_json(&saved.replay) });
@@ -77,9 +78,9 @@ impl SaveArguments {
         Ok(())
     }
 
-    fn to_file(&self, connect: &ConnectArguments, is_folder: bool) -> Result<SavedSnapshot> {
+    fn save_to_file(&self, connect: &ConnectArguments, is_folder: bool) -> Result<SavedSnapshot> {
         let target = &self.target;
-        let refuse = |path: &Path| {
+        let check_overwrite = |path: &Path| {
             ensure!(
                 self.overwrite || !path.exists(),
                 "{} already exists; choose another file, or use --overwrite",
@@ -88,44 +89,44 @@ impl SaveArguments {
             Ok(())
         };
         if !is_folder {
-            refuse(target)?;
+            check_overwrite(target)?;
         }
-        let unfinished = beside(&if is_folder {
+        let temp_file = temp_path(&if is_folder {
             target.join("snapshot")
         } else {
             target.clone()
         });
-        let done = download(connect, &unfinished).and_then(|saved| {
+        let result = download(connect, &temp_file).and_then(|saved| {
             let path = if is_folder {
                 target.join(&saved.info.name)
             } else {
                 target.clone()
             };
-            refuse(&path)?;
-            appear(&unfinished, &path)
+            check_overwrite(&path)?;
+            commit_file(&temp_file, &path)
                 .with_context(|| format!("cannot write {}", path.display()))?;
             Ok(saved)
         });
-        if done.is_err() {
+        if result.is_err() {
             // If this fails, the name still shows that the file is incomplete.
-            let _ = fs::remove_file(&unfinished);
+            let _ = fs::remove_file(&temp_file);
         }
-        done
+        result
     }
 }
 
 /// Saves a snapshot as `path`, and reads it again to verify it.
 fn download(connect: &ConnectArguments, path: &Path) -> Result<SavedSnapshot> {
-    let failed = || format!("cannot write {}", path.display());
+    let write_error = || format!("cannot write {}", path.display());
     let mut options = OpenOptions::new();
-    // In the file, no ACLs protect the data.
+    // Only the owner may read the file, because it exposes all nodes regardless of their ACLs.
     options.write(true).create(true).truncate(true).mode(0o600);
-    let mut out = BufWriter::new(options.open(path).with_context(failed)?);
+    let mut out = BufWriter::new(options.open(path).with_context(write_error)?);
     let (info, server) = connect::block_on(fetch(connect, &mut out))?;
-    out.flush().with_context(failed)?;
-    out.get_ref().sync_all().with_context(failed)?;
-    let replay = BackupSource::at(path).read(Moment::Latest)?;
-    replay.require_sound()?;
+    out.flush().with_context(write_error)?;
+    out.get_ref().sync_all().with_context(write_error)?;
+    let replay = BackupSource::trusted(path).read(Moment::Latest)?;
+    replay.require_matching_digests()?;
     let zxid = replay.state.last_zxid().to_string();
     ensure!(
         zxid == info.zxid,
@@ -139,53 +140,62 @@ fn download(connect: &ConnectArguments, path: &Path) -> Result<SavedSnapshot> {
     })
 }
 
-/// Gets a snapshot from the least busy server. If that fails, tries the others.
+/// Writes a snapshot from the least busy server to `out`; if that fails, tries the others. Returns
+/// the snapshot's description and the server's address.
 async fn fetch(
     connect: &ConnectArguments,
     out: &mut BufWriter<File>,
 ) -> Result<(SnapshotInfo, String), Failure> {
-    let words = FourLetterClient::new(connect)?;
-    let places = places(connect).await?;
-    let answers = places.iter().map(|place| words.ask(&place.address, "srvr"));
+    let four_letter = FourLetterClient::new(connect)?;
+    let servers = discover_servers(connect).await?;
+    let answers = servers
+        .iter()
+        .map(|server| four_letter.ask(&server.address, "srvr"));
     let answers = join_all(answers).await.into_iter();
-    let loads: Vec<_> = answers.map(|answer| serving(&answer.ok()?)).collect();
-    let newest = loads.iter().flatten().filter_map(|load| load.zxid).max();
+    let statuses: Vec<_> = answers
+        .map(|answer| parse_serving_status(&answer.ok()?))
+        .collect();
+    let newest = statuses
+        .iter()
+        .flatten()
+        .filter_map(|status| status.zxid)
+        .max();
     let newest = newest.unwrap_or_default();
-    let mut ranked: Vec<_> = loads.into_iter().zip(places).collect();
-    // Try those that don't answer last: the word may only be forbidden.
-    ranked.sort_by_key(|(load, _)| {
-        let rank = load.as_ref().map(|load| rank(load, newest));
+    let mut ranked: Vec<_> = statuses.into_iter().zip(servers).collect();
+    // Servers without a status are still tried, but last: `srvr` may just not be whitelisted.
+    ranked.sort_by_key(|(status, _)| {
+        let rank = status.as_ref().map(|status| rank(status, newest));
         (rank.is_none(), rank)
     });
-    let mut last = Failure::new(Exit::NoConnection, "no server answers");
-    for (_, place) in ranked {
-        let name = place.address.clone();
+    let mut last_failure = Failure::new(Exit::NoConnection, "no server answers");
+    for (_, server) in ranked {
+        let name = server.address.clone();
         // Remove what an earlier server has sent.
         out.seek(SeekFrom::Start(0))
             .and_then(|_| out.get_ref().set_len(0))
-            .map_err(|error| terminal::unwritten(&error))?;
-        match fetch_from(connect, place, out).await {
+            .map_err(|error| terminal::output_failure(&error))?;
+        match fetch_from(connect, server, out).await {
             Ok(info) => return Ok((info, name)),
             Err(failure) => {
                 if matches!(failure.exit, Exit::Lost | Exit::NoConnection) {
-                    terminal::complain(format_args!("roo: {name}: {failure}"));
+                    terminal::print_stderr(format_args!("roo: {name}: {failure}"));
                 }
-                last = failure;
+                last_failure = failure;
             }
         }
     }
-    Err(last)
+    Err(last_failure)
 }
 
 async fn fetch_from(
     connect: &ConnectArguments,
-    place: NamedServer,
+    server: NamedServer,
     out: &mut dyn Write,
 ) -> Result<SnapshotInfo, Failure> {
-    let link = ServerLink::open(connect, place).await?;
+    let link = ServerLink::open(connect, server).await?;
     // The snapshot includes everything that was written before this command.
     link.client.sync("/").await?;
-    // Without a terminal, it stays invisible.
+    // The progress bar is only drawn on a terminal.
     let bar = ProgressBar::new(0);
     if let Ok(style) = ProgressStyle::with_template("{wide_bar} {bytes}/{total_bytes} {eta}") {
         bar.set_style(style);
@@ -201,17 +211,17 @@ async fn fetch_from(
 }
 
 /// Parses the answer to `srvr`; `None` if the server has no leader.
-fn serving(answer: &str) -> Option<ServerStatus> {
+fn parse_serving_status(answer: &str) -> Option<ServerStatus> {
     let status = parse_srvr(answer).ok();
     status.filter(|status| !matches!(status.role, Role::Looking | Role::ReadOnly))
 }
 
-/// Sorts servers: first those that aren't behind, followers before the leader, and those with little
-/// to do before busy ones. `newest` is the highest zxid of all.
+/// The sort key for choosing a server, lowest first: (lags too far, is the leader, outstanding
+/// requests, connections). `newest` is the highest zxid of all servers.
 fn rank(server: &ServerStatus, newest: Zxid) -> (bool, bool, Option<u64>, Option<u64>) {
     let zxid = server.zxid.unwrap_or_default();
     (
-        newest.0.saturating_sub(zxid.0) > BEHIND_MAX,
+        newest.0.saturating_sub(zxid.0) > LAG_MAX,
         server.role == Role::Leader,
         server.outstanding_requests,
         server.connections,
@@ -225,7 +235,7 @@ mod tests {
     #[test]
     fn idle_followers_in_sync_are_asked_first() {
         let load = |mode: &str, zxid: u64, connections: u64| {
-            serving(&format!(
+            parse_serving_status(&format!(
                 "Zookeeper version: 3.9.5\nConnections: {connections}\nOutstanding: 0\n\
                  Zxid: {zxid:#x}\nMode: {mode}\nNode count: 5\n"
             ))
@@ -240,6 +250,6 @@ mod tests {
         assert!(ranks.is_sorted(), "{ranks:?}");
         assert_eq!(load("read-only", 1, 1), None);
         let looking = "This ZooKeeper instance is not currently serving requests\n";
-        assert_eq!(serving(looking), None);
+        assert_eq!(parse_serving_status(looking), None);
     }
 }

@@ -1,5 +1,5 @@
-//! Reads continuous backups, which servers write to a directory or object storage. What is needed is
-//! downloaded into a temporary directory with the usual snapshots and logs.
+//! Reads continuous backups, which servers write to a directory or object storage. The required
+//! snapshots and logs are downloaded into a temporary directory, and read from there.
 
 use std::fs;
 use std::path::Path;
@@ -9,7 +9,7 @@ use anyhow::{Context, Result, ensure};
 use roo_backup::catalogue::{Catalogue, Span};
 use roo_backup::error::BackupError;
 use roo_backup::location::{Credentials, Location};
-use roo_backup::object::SAVED;
+use roo_backup::object::MANUAL_CLUSTER_ID;
 use roo_backup::plan::Plan;
 use roo_backup::store::{SourceFile, Store};
 use roo_history::history::History;
@@ -29,21 +29,22 @@ pub(crate) struct ContinuousBackup {
     pub(crate) catalogue: Catalogue,
 }
 
-fn wait<T>(work: impl Future<Output = Result<T, BackupError>>) -> Result<T> {
+/// Runs an operation on the backup's storage to completion.
+fn block_on_storage<T>(work: impl Future<Output = Result<T, BackupError>>) -> Result<T> {
     match connect::block_on(async { Ok(work.await) })? {
-        // Its message already contains its causes.
+        // A storage error's message already includes its causes, so don't print them again.
         Err(error @ BackupError::Storage { .. }) => Err(Failure::failed(error.to_string()).into()),
         result => Ok(result?),
     }
 }
 
-/// Whether a directory has logs or snapshots, as a server's has.
+/// Whether `dir` looks like a server's data directory: it contains `version-2` or a snapshot.
 fn is_data_dir(dir: &Path) -> bool {
-    let is_one = |name: &str| name == VERSION_DIR || name.starts_with("snapshot.");
+    let is_data_entry = |name: &str| name == VERSION_DIR || name.starts_with("snapshot.");
     let names = fs::read_dir(dir).into_iter().flatten().flatten();
     names
         .map(|entry| entry.file_name())
-        .any(|name| name.to_str().is_some_and(is_one))
+        .any(|name| name.to_str().is_some_and(is_data_entry))
 }
 
 impl ContinuousBackup {
@@ -60,16 +61,16 @@ impl ContinuousBackup {
         let text = path.to_string_lossy();
         if !text.contains("://") && (!path.is_dir() || is_data_dir(path)) {
             if !path.exists() {
-                // A URL with a mistake looks like a path.
+                // The path may be a mistyped URL, in which case parsing it gives the better error.
                 Location::parse(&text)?;
             }
             return Ok(None);
         }
         let location = Location::parse(&text)?;
-        let store = Store::open(&location, &with_variables(credentials)?)?;
-        let mut catalogue = wait(store.catalogue())?;
+        let store = Store::open(&location, &load_credentials(credentials)?)?;
+        let mut catalogue = block_on_storage(store.catalogue())?;
         if let Some(id) = ensemble {
-            catalogue = catalogue.beginning_with(id);
+            catalogue = catalogue.filter_by_id_prefix(id);
             ensure!(
                 !catalogue.histories.is_empty(),
                 "{text} has no ensemble whose id begins with {id}; `roo backup check` lists them"
@@ -78,17 +79,17 @@ impl ContinuousBackup {
         Ok(Some(Self { store, catalogue }))
     }
 
-    /// Each ensemble alone, oldest first, with its number.
+    /// Splits the backup into one view per ensemble, each with its cluster id, oldest first.
     pub(crate) fn ensembles(&self) -> Vec<(u64, Self)> {
         let histories = self.catalogue.histories.iter();
-        let mut found: Vec<_> = histories.filter_map(|it| it.span()).collect();
-        found.sort_by_key(|span| span.from.time);
-        let only = |span: Span| {
-            let catalogue = self.catalogue.clone().only(span.history);
+        let mut spans: Vec<_> = histories.filter_map(|it| it.span()).collect();
+        spans.sort_by_key(|span| span.from.time);
+        let view_of = |span: Span| {
+            let catalogue = self.catalogue.clone().filter_by_cluster(span.cluster_id);
             let store = self.store.clone();
-            (span.history, Self { store, catalogue })
+            (span.cluster_id, Self { store, catalogue })
         };
-        found.into_iter().map(only).collect()
+        spans.into_iter().map(view_of).collect()
     }
 
     /// Downloads the files of a plan, and passes them to `work`.
@@ -100,7 +101,7 @@ impl ContinuousBackup {
     ) -> Result<T> {
         let dir = tempfile::tempdir().context("cannot create a temporary directory")?;
         let settings = LoadSettings::for_tools();
-        work(&wait(History::download(
+        work(&block_on_storage(History::download(
             &self.store,
             plan,
             disk,
@@ -113,10 +114,11 @@ impl ContinuousBackup {
 /// Opens a continuous backup for writing.
 pub(crate) fn create(url: &str, credentials: Option<&Path>) -> Result<Store> {
     let location = Location::parse(url)?;
-    Ok(Store::create(&location, &with_variables(credentials)?)?)
+    Ok(Store::create(&location, &load_credentials(credentials)?)?)
 }
 
-/// Saves a snapshot in a continuous backup, beside what servers write there.
+/// Uploads a snapshot file to a continuous backup. It's stored under the id `SAVED`, separately
+/// from the data that servers upload.
 pub(crate) fn upload(
     store: &Store,
     file: &Path,
@@ -131,14 +133,15 @@ pub(crate) fn upload(
     };
     let (zxid, time) = (replay.state.last_zxid(), WallTime(replay.changed_ms()));
     let snapshot = source.describe(zxid, time, compression)?;
-    wait(store.put_snapshot(SAVED, &snapshot, source))
+    block_on_storage(store.put_snapshot(MANUAL_CLUSTER_ID, &snapshot, source))
 }
 
-fn with_variables(file: Option<&Path>) -> Result<Credentials, BackupError> {
-    let found = Credentials::from_env();
+/// Reads the credentials for object storage from the environment and, if given, from `file`.
+fn load_credentials(file: Option<&Path>) -> Result<Credentials, BackupError> {
+    let from_env = Credentials::from_env();
     match file {
-        Some(file) => found.with_file(file),
-        None => Ok(found),
+        Some(file) => from_env.with_file(file),
+        None => Ok(from_env),
     }
 }
 
@@ -204,7 +207,7 @@ mod tests {
     fn unrelated_ensembles_must_be_chosen_for_a_restore_but_not_to_list_changes() {
         let (one, two) = (0x1111_1111 << 32, 0x2222_2222 << 32);
         let dir = backup(&[one, two]);
-        let mut source = BackupSource::at(dir.path());
+        let mut source = BackupSource::trusted(dir.path());
         let error = source.read(Moment::Latest).unwrap_err().to_string();
         assert!(
             error.contains("11111111 from") && error.contains("22222222 from"),
@@ -219,7 +222,7 @@ mod tests {
             ends.push(history.state_at(range.to)?.state.last_zxid());
             Ok(())
         };
-        source.histories(range, None, &mut work).unwrap();
+        source.for_each_history(range, None, &mut work).unwrap();
         assert_eq!(ends.len(), 2);
         source.ensemble = Some("2222".into());
         let contents = source.read(Moment::Latest).unwrap();
@@ -238,8 +241,8 @@ mod tests {
             Moment::Zxid(Zxid(0x10)),
             Moment::Zxid(Zxid(0x40)),
         ] {
-            let expected = BackupSource::at(&server).read(moment).unwrap();
-            let found = BackupSource::at(dir.path()).read(moment).unwrap();
+            let expected = BackupSource::trusted(&server).read(moment).unwrap();
+            let found = BackupSource::trusted(dir.path()).read(moment).unwrap();
             assert_eq!(summary(&found), summary(&expected), "{moment}");
             assert_eq!(found.state.digest(), expected.state.digest());
         }
@@ -255,8 +258,10 @@ mod tests {
                 assert_eq!(end, Zxid(0x50));
                 Ok(())
             };
-            let source = BackupSource::at(dir.path());
-            source.histories(range(from), None, &mut check).unwrap();
+            let source = BackupSource::trusted(dir.path());
+            source
+                .for_each_history(range(from), None, &mut check)
+                .unwrap();
         }
     }
 }

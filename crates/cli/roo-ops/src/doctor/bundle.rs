@@ -9,12 +9,12 @@ use std::path::Path;
 use flate2::Compression;
 use flate2::write::GzEncoder;
 use roo_shell::failure::Failure;
-use roo_shell::terminal::visible_lines;
+use roo_shell::terminal::escape_multiline;
 use roo_status::health::EnsembleHealth;
 use serde::Serialize;
 use tar::{Builder, Header};
 
-use super::text;
+use super::report_text;
 
 /// Writes the archive. It's only readable by its owner, because it names hosts and paths. An existing
 /// file could belong to others or be a link, so it's refused.
@@ -24,18 +24,18 @@ pub(super) fn write(path: &Path, health: &EnsembleHealth) -> Result<(), Failure>
         .create_new(true)
         .mode(0o600)
         .open(path);
-    let failed = |error: io::Error| {
+    let write_error = |error: io::Error| {
         let advice = match error.kind() {
             io::ErrorKind::AlreadyExists => "; remove it, or choose another name",
             _ => "",
         };
         Failure::failed(format!("cannot write {}: {error}{advice}", path.display()))
     };
-    let file = open.map_err(failed)?;
+    let file = open.map_err(write_error)?;
     pack(file, health).map_err(|error| {
-        // Otherwise, the next attempt would find it in the way.
+        // Remove the partial archive, or the next attempt would fail because the file exists.
         let _ = fs::remove_file(path);
-        failed(error)
+        write_error(error)
     })
 }
 
@@ -48,8 +48,11 @@ fn pack(out: impl Write, health: &EnsembleHealth) -> io::Result<()> {
         header.set_mtime(u64::try_from(jiff::Timestamp::now().as_second()).unwrap_or(0));
         archive.append_data(&mut header, format!("roo-doctor/{name}"), content)
     };
-    let found = text(health);
-    add("findings.txt".into(), visible_lines(&found).as_bytes())?;
+    let findings = report_text(health);
+    add(
+        "findings.txt".into(),
+        escape_multiline(&findings).as_bytes(),
+    )?;
     add("findings.json".into(), &json(&health.findings)?)?;
     for server in health.servers.iter().filter(|it| it.address.is_some()) {
         // A server without an id has its address as a name.
@@ -57,7 +60,7 @@ fn pack(out: impl Write, health: &EnsembleHealth) -> io::Result<()> {
         match &server.result {
             Ok(it) => add(format!("server-{name}/status.json"), &json(&it.status)?)?,
             Err(why) => {
-                let why = visible_lines(&why.message);
+                let why = escape_multiline(&why.message);
                 add(format!("server-{name}/unreachable.txt"), why.as_bytes())?;
             }
         }

@@ -1,4 +1,4 @@
-//! Fetches what servers only tell operators.
+//! Fetches each server's diagnosis and metrics for `roo doctor`, with admin commands.
 
 use futures_util::future::join_all;
 use roo_config::keys;
@@ -13,36 +13,40 @@ use crate::administration::link::ServerLink;
 use crate::ensemble::survey;
 use crate::servers::NamedServer;
 
-/// Checks all servers, with their details. They are found as for `roo status`, which needs no quorum.
+/// Fetches the details of all servers, and applies the health rules. The servers are discovered in
+/// the same way as by `roo status`, so no quorum is needed.
 ///
 /// # Errors
 /// If the servers can't be found.
 pub(super) async fn check_with_details(
     connect: &ConnectArguments,
 ) -> Result<EnsembleHealth, Failure> {
-    let mut health = survey::of_servers(connect).await?;
-    let are_all_blocked =
+    let mut health = survey::query_ensemble(connect).await?;
+    let is_ensemble_stalled =
         !health.is_serving() && health.servers.iter().any(ServerReport::is_stalled);
     let requests = health.servers.iter_mut().map(async |report| {
-        let Some((role, server)) = report.role().zip(NamedServer::of(report)) else {
+        let Some((role, server)) = report.role().zip(NamedServer::from_report(report)) else {
             return;
         };
         report.details = Some(match role {
             Role::Looking | Role::ReadOnly => Err(NoDetails::NoLeader),
-            _ if are_all_blocked || report.is_stalled() => Err(NoDetails::StalledDisk),
+            _ if is_ensemble_stalled || report.is_stalled() => Err(NoDetails::StalledDisk),
             _ => (fetch(connect, server).await).map_err(|it| NoDetails::Refused(it.text)),
         });
     });
     join_all(requests).await;
-    Ok(check(health.servers, ProbeScope::Listed(health.ensemble)))
+    Ok(check(
+        health.servers,
+        ProbeScope::Discovered(health.ensemble),
+    ))
 }
 
 async fn fetch(connect: &ConnectArguments, server: NamedServer) -> Result<Details, Failure> {
     let link = ServerLink::open(connect, server).await?;
     let before = jiff::Timestamp::now().as_millisecond();
-    let diagnosis = link.ask::<Diagnosis>("diagnosis", &[]).await;
+    let diagnosis = link.send_command::<Diagnosis>("diagnosis", &[]).await;
     let after = jiff::Timestamp::now().as_millisecond();
-    let metrics = link.ask::<Value>("monitor", &[]).await;
+    let metrics = link.send_command::<Value>("monitor", &[]).await;
     link.close().await;
     Ok(Details {
         metrics: metrics.unwrap_or_default(),

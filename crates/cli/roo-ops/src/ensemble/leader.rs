@@ -1,4 +1,5 @@
-//! `roo leader`: shows who leads, and hands leadership over.
+//! `roo leader transfer`: hands leadership to another server, and waits until the new leader
+//! serves.
 
 use std::time::{Duration, Instant};
 
@@ -19,10 +20,10 @@ use super::survey;
 use crate::administration::link::ServerLink;
 use crate::servers::{FourLetterClient, NamedServer};
 
-/// How long the next leader may take to serve.
+/// How long to wait for the new leader to start serving.
 const TIMEOUT: Duration = Duration::from_secs(20);
-/// Time between two questions whether it does.
-const INTERVAL: Duration = Duration::from_millis(5);
+/// How often each server is polled while waiting for the new leader.
+const POLL_INTERVAL: Duration = Duration::from_millis(5);
 
 /// Arguments of `roo leader`.
 #[derive(Args, Debug)]
@@ -53,11 +54,11 @@ enum Command {
 /// With a one-line message about what failed and what to do.
 pub fn run(
     arguments: LeaderArguments,
-    before: &ConnectArguments,
+    global_options: &ConnectArguments,
     json: bool,
 ) -> Result<(), Failure> {
     let Command::Transfer { id, connect } = arguments.command;
-    let connect = connect.or(before);
+    let connect = connect.merge(global_options);
     let (name, ms) = connect::block_on(transfer(id, &connect))?;
     let text = match ms {
         Some(ms) => format!("server {name} is now the leader, after {ms} ms"),
@@ -71,7 +72,7 @@ async fn transfer(
     to: Option<i64>,
     connect: &ConnectArguments,
 ) -> Result<(String, Option<u128>), Failure> {
-    let status = survey::of_servers(connect).await?;
+    let status = survey::query_ensemble(connect).await?;
     let leader = leader_of(&status)?;
     let name = leader.name.clone();
     if to.is_some() && leader.probed().and_then(|probed| probed.status.id) == to {
@@ -80,14 +81,16 @@ async fn transfer(
     let address = leader.address.clone();
     let address =
         address.ok_or_else(|| Failure::failed(format!("server {name} has no address")))?;
-    let place = NamedServer { name, address };
-    let link = ServerLink::open(connect, place).await?;
-    let outcome = transfer_by(&link, to, &status, connect).await;
+    let server = NamedServer { name, address };
+    let link = ServerLink::open(connect, server).await?;
+    let outcome = request_transfer(&link, to, &status, connect).await;
     link.close().await;
     outcome
 }
 
-async fn transfer_by(
+/// Asks the leader at `link` to hand over to server `to`, or to one of its choice. Returns the new
+/// leader's name, and the duration in milliseconds.
+async fn request_transfer(
     link: &ServerLink,
     to: Option<i64>,
     status: &EnsembleHealth,
@@ -96,13 +99,13 @@ async fn transfer_by(
     let argument = to.map(|to| to.to_string());
     let arguments: Vec<(&str, &str)> = argument.iter().map(|to| ("to", to.as_str())).collect();
     let began = Instant::now();
-    let next = match link.client.admin("leader_transfer", &arguments).await {
-        Ok(answer) => Some(link.read::<Transfer>(&answer.json)?.to),
+    let successor_id = match link.client.admin("leader_transfer", &arguments).await {
+        Ok(answer) => Some(link.parse_answer::<Transfer>(&answer.json)?.to),
         // The old leader closes its connections if its successor runs Apache ZooKeeper.
         Err(error) if *error.kind() == ErrorKind::ConnectionLoss => to,
-        Err(error) => return Err(link.explain("leader_transfer", &error).await),
+        Err(error) => return Err(link.explain_error("leader_transfer", &error).await),
     };
-    let words = FourLetterClient::new(connect)?;
+    let four_letter = FourLetterClient::new(connect)?;
     let old_epoch = leader_of(status)?.probed().and_then(epoch);
     // All servers are asked at the same time, so that a frozen one doesn't delay the result.
     let waits = status.servers.iter().filter_map(|server| {
@@ -110,20 +113,20 @@ async fn transfer_by(
             status,
             server,
             server.address.as_deref()?,
-            &words,
+            &four_letter,
             old_epoch,
         );
         Some(Box::pin(wait))
     });
-    let (new, ..) = timeout(TIMEOUT, select_all(waits)).await.map_err(|_| {
+    let (new_leader, ..) = timeout(TIMEOUT, select_all(waits)).await.map_err(|_| {
         Failure::failed(
             "the leader has stepped down, but no successor is reachable: see `roo status`",
         )
     })?;
-    let (name, ms) = (&new.name, began.elapsed().as_millis());
-    let is_intended = match next {
-        Some(next) => new.id().is_some_and(|id| id.0 == next),
-        None => *name != link.place.name,
+    let (name, ms) = (&new_leader.name, began.elapsed().as_millis());
+    let is_intended = match successor_id {
+        Some(successor_id) => new_leader.id().is_some_and(|id| id.0 == successor_id),
+        None => *name != link.server.name,
     };
     if !is_intended {
         return Err(Failure::failed(format!(
@@ -133,34 +136,38 @@ async fn transfer_by(
     Ok((name.clone(), Some(ms)))
 }
 
-/// Waits until a server leads in a later epoch, or follows a leader that can't be asked itself.
-/// Returns that leader.
+/// Polls `server` until it has become the leader, or follows a new leader that we can't reach
+/// directly. Returns the new leader's entry in `before`, the status from before the transfer.
 async fn await_successor<'a>(
     before: &'a EnsembleHealth,
     server: &'a ServerReport,
     address: &str,
-    words: &FourLetterClient,
+    four_letter: &FourLetterClient,
     old_epoch: Option<u64>,
 ) -> &'a ServerReport {
-    let has_led = before.leader.as_ref() == Some(&server.name);
+    let was_leader = before.leader.as_ref() == Some(&server.name);
     loop {
-        if let Ok(probed) = words.probe(address).await
+        if let Ok(probed) = four_letter.probe(address).await
             && probed.is_serving()
         {
-            let is_later = epoch(&probed) > old_epoch;
-            if probed.status.role == Role::Leader && (is_later || !has_led || old_epoch.is_none()) {
+            let is_new_epoch = epoch(&probed) > old_epoch;
+            if probed.status.role == Role::Leader
+                && (is_new_epoch || !was_leader || old_epoch.is_none())
+            {
                 return server;
             }
             let id = probed
-                .member()
+                .ensemble_status()
                 .and_then(|member| member.leader)
                 .map(ServerId);
-            let mut silent = before.servers.iter().filter(|it| it.probed().is_none());
-            if is_later && let Some(leader) = silent.find(|it| id.is_some() && it.id() == id) {
+            let mut unreachable = before.servers.iter().filter(|it| it.probed().is_none());
+            if is_new_epoch
+                && let Some(leader) = unreachable.find(|it| id.is_some() && it.id() == id)
+            {
                 return leader;
             }
         }
-        sleep(INTERVAL).await;
+        sleep(POLL_INTERVAL).await;
     }
 }
 

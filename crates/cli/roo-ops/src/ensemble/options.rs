@@ -7,11 +7,11 @@ use roo_shell::failure::Failure;
 /// The number of servers, unless the user chooses it.
 pub(super) const DEFAULT_SERVERS: u16 = 3;
 
-/// A larger number is probably a mistake.
-const MOST_SERVERS: u16 = 15;
+/// The maximum number of local servers. A request for more is probably a mistake.
+const SERVERS_MAX: u16 = 15;
 
-/// Keys that `roo` sets for each server, and what to do instead.
-const OWN_KEYS: [(&str, &str); 8] = [
+/// Configuration keys that `-D` can't set because `roo` sets them, each with a hint for the user.
+const RESERVED_KEYS: [(&str, &str); 8] = [
     ("clientPort", "use --client-port"),
     ("admin.serverPort", "use --admin-port"),
     ("clientPortAddress", "they listen only on 127.0.0.1"),
@@ -22,7 +22,8 @@ const OWN_KEYS: [(&str, &str); 8] = [
     ("peers", "use --peer-port of roo ensemble up"),
 ];
 
-/// Keys that open another port, and the key for its address, whose default is all addresses.
+/// Pairs of a key that makes the server open another port, and the key for that port's bind
+/// address. These ports listen on all interfaces by default, so `roo` restricts them to loopback.
 const ADDRESS_KEYS: [(&str, &str); 2] = [
     ("secureClientPort", "secureClientPortAddress"),
     ("metricsProvider.className", "metricsProvider.httpHost"),
@@ -59,11 +60,11 @@ impl ServerOptions {
             "an ensemble needs at least one server; use 1, 3, 5, ..."
         );
         ensure!(
-            servers.is_none_or(|servers| servers <= MOST_SERVERS),
-            "at most {MOST_SERVERS} servers are supported here, because each one slows down every write"
+            servers.is_none_or(|servers| servers <= SERVERS_MAX),
+            "at most {SERVERS_MAX} servers are supported here, because each one slows down every write"
         );
         for key in self.keys() {
-            if let Some((_, advice)) = OWN_KEYS.iter().find(|(own, _)| *own == key) {
+            if let Some((_, advice)) = RESERVED_KEYS.iter().find(|(reserved, _)| *reserved == key) {
                 bail!("-D{key} cannot be set for these servers: {advice}");
             }
         }
@@ -86,7 +87,8 @@ impl ServerOptions {
     }
 }
 
-/// A server's port, given that of server 1. Port 0, which means any free one, applies to all.
+/// Returns the port of server `id`, counting up from `first`, the port of server 1. If `first` is 0
+/// (any free port), the result is 0 for every server.
 pub(super) fn port_of(id: u16, first: u16) -> Result<u16> {
     if first == 0 {
         return Ok(0);

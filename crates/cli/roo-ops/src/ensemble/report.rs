@@ -12,11 +12,11 @@ use roo_shell::terminal;
 use roo_status::health::EnsembleHealth;
 use tokio::time::{MissedTickBehavior, interval};
 
-use super::state_file::{self, Folder};
+use super::state_file::{self, EnsembleDir};
 use super::{survey, view};
 
 /// How often `--watch` updates.
-const REFRESH: Duration = Duration::from_secs(1);
+const REFRESH_INTERVAL: Duration = Duration::from_secs(1);
 
 pub(super) const EXAMPLES: &str = "The first line says whether the ensemble is serving and how \
 many failures it can tolerate. Columns:
@@ -71,102 +71,107 @@ pub struct ShortArguments {
 ///
 /// # Errors
 /// With a one-line message about what failed and what to do.
-pub fn run_short(arguments: ShortArguments, before: &ConnectArguments) -> Result<(), Failure> {
+pub fn run_status(
+    arguments: ShortArguments,
+    global_options: &ConnectArguments,
+) -> Result<(), Failure> {
     let dir = arguments.dir.as_deref();
-    run(dir, arguments.status, before)
+    run(dir, arguments.status, global_options)
 }
 
 /// Shows the status; the exit code sums it up.
 pub(super) fn run(
     dir: Option<&Path>,
     arguments: StatusArguments,
-    before: &ConnectArguments,
+    global_options: &ConnectArguments,
 ) -> Result<(), Failure> {
-    let folder = Folder::new(dir.unwrap_or(Path::new("ensemble")))?;
-    let mut connect = arguments.connect.or(before);
+    let folder = EnsembleDir::new(dir.unwrap_or(Path::new("ensemble")))?;
+    let mut connect = arguments.connect.merge(global_options);
     connect.server = connect.server.or(arguments.servers);
-    let subject = match of_folder(&folder, dir.is_some(), &connect)? {
-        Some(state) => Subject::Folder(folder, state),
-        None => Subject::Servers(Box::new(connect)),
+    let target = match local_ensemble(&folder, dir.is_some(), &connect)? {
+        Some(state) => Target::Folder(folder, state),
+        None => Target::Servers(Box::new(connect)),
     };
-    let (is_json, watches) = (arguments.json, arguments.watch);
+    let (is_json, is_watching) = (arguments.json, arguments.watch);
     let status = connect::block_on(async {
-        if watches {
-            return watch(&subject, is_json).await;
+        if is_watching {
+            return watch(&target, is_json).await;
         }
-        let status = subject.survey().await?;
-        terminal::print_text(&shown(&status, is_json))?;
+        let status = target.survey().await?;
+        terminal::print_text(&format_status(&status, is_json))?;
         Ok(status)
     })?;
     exit_with(status.verdict.exit_code())
 }
 
 /// What to show the status of.
-enum Subject {
+enum Target {
     /// The servers of `roo ensemble up`.
-    Folder(Folder, state_file::Ensemble),
+    Folder(EnsembleDir, state_file::Ensemble),
     Servers(Box<ConnectArguments>),
 }
 
-impl Subject {
+impl Target {
+    /// Queries all servers, and evaluates the ensemble's health.
     async fn survey(&self) -> Result<EnsembleHealth, Failure> {
         match self {
             Self::Folder(folder, state) => {
                 // The servers may have been restarted since the last time.
                 let state = folder.load().unwrap_or_else(|_| state.clone());
-                Ok(survey::of_folder(folder, &state).await)
+                Ok(survey::query_local_ensemble(folder, &state).await)
             }
-            Self::Servers(connect) => survey::of_servers(connect).await,
+            Self::Servers(connect) => survey::query_ensemble(connect).await,
         }
     }
 }
 
-/// The file of `roo ensemble up`, if that is what the user asks about.
-fn of_folder(
-    folder: &Folder,
-    is_given: bool,
+/// Returns the state file of `roo ensemble up` if the user means that local ensemble, or `None` if
+/// the options name other servers.
+fn local_ensemble(
+    folder: &EnsembleDir,
+    has_dir_option: bool,
     connect: &ConnectArguments,
 ) -> Result<Option<state_file::Ensemble>> {
-    let state = match folder.find() {
+    let state = match folder.load_if_present() {
         // Without --dir, this directory may have nothing to do with an ensemble.
-        Err(_) if !is_given => None,
-        Ok(None) if is_given => Some(folder.load()?),
+        Err(_) if !has_dir_option => None,
+        Ok(None) if has_dir_option => Some(folder.load()?),
         found => found?,
     };
     let asks_for_folder = match &connect.server {
         Some(_) => false,
-        None => is_given || !connect.names_servers(),
+        None => has_dir_option || !connect.specifies_servers(),
     };
-    // The file also knows servers that are down, so prefer it if all given servers are in it.
+    // The state file also lists stopped servers, so prefer it if it contains all given servers.
     Ok(state.filter(|state| {
-        let is_own = |address: &String| {
-            let mut own = state.servers.iter().map(survey::address);
-            own.any(|own| own == *address)
+        let is_local = |address: &String| {
+            let mut local = state.servers.iter().map(survey::address);
+            local.any(|local| local == *address)
         };
         let given = connect.addresses();
-        asks_for_folder || given.is_ok_and(|given| given.iter().all(is_own))
+        asks_for_folder || given.is_ok_and(|given| given.iter().all(is_local))
     }))
 }
 
-fn shown(status: &EnsembleHealth, is_json: bool) -> String {
+fn format_status(status: &EnsembleHealth, is_json: bool) -> String {
     if is_json {
-        let object = view::object(status).to_string();
-        terminal::visible_json(&object).into_owned() + "\n"
+        let object = view::to_json(status).to_string();
+        terminal::escape_json(&object).into_owned() + "\n"
     } else {
         view::text(status)
     }
 }
 
 /// Shows the status until ctrl-C. On a terminal, each update replaces the last one.
-async fn watch(subject: &Subject, is_json: bool) -> Result<EnsembleHealth, Failure> {
-    let is_screen = io::stdout().is_terminal() && !is_json;
-    let mut ticks = interval(REFRESH);
+async fn watch(target: &Target, is_json: bool) -> Result<EnsembleHealth, Failure> {
+    let redraws = io::stdout().is_terminal() && !is_json;
+    let mut ticks = interval(REFRESH_INTERVAL);
     ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
     let mut last = None;
     loop {
         let status = async {
             ticks.tick().await;
-            subject.survey().await
+            target.survey().await
         };
         let status = tokio::select! {
             status = status => status?,
@@ -175,11 +180,12 @@ async fn watch(subject: &Subject, is_json: bool) -> Result<EnsembleHealth, Failu
                 None => return Err(Failure::new(Exit::Interrupted, "")),
             },
         };
-        let text = shown(&status, is_json);
-        if is_screen {
-            // Each line clears its own rest, and the last one everything below it.
-            let lines = terminal::visible_lines(&text).replace('\n', "\x1b[K\n");
-            terminal::draw(&format!("\x1b[H{lines}\x1b[J"))?;
+        let text = format_status(&status, is_json);
+        if redraws {
+            // ANSI codes: `H` moves to the top left, `K` clears the rest of a line, and `J` the
+            // rest of the screen.
+            let lines = terminal::escape_multiline(&text).replace('\n', "\x1b[K\n");
+            terminal::print_raw(&format!("\x1b[H{lines}\x1b[J"))?;
         } else {
             let gap = if is_json || last.is_none() { "" } else { "\n" };
             terminal::print_text(&format!("{gap}{text}"))?;

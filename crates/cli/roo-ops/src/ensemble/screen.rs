@@ -4,7 +4,7 @@
 
 use std::io::IsTerminal;
 
-use roo_shell::terminal::{draw, print_json, visible};
+use roo_shell::terminal::{escape, print_json, print_raw};
 use serde_json::json;
 
 #[derive(Debug)]
@@ -14,7 +14,7 @@ pub(super) struct Screen {
     status: String,
 }
 
-/// Colours that are readable on dark and on light backgrounds.
+/// ANSI codes of colours that are readable on dark and on light backgrounds.
 const COLOURS: [u8; 6] = [36, 33, 35, 32, 34, 31];
 
 impl Screen {
@@ -26,22 +26,22 @@ impl Screen {
         }
     }
 
-    pub(super) fn server(&mut self, id: u16, line: &str) {
+    pub(super) fn print_server_log(&mut self, id: u16, line: &str) {
         if self.is_json {
             let _ = print_json(&json!({ "server": id, "log": line }));
             return;
         }
         let colour = COLOURS[usize::from(id.saturating_sub(1)) % COLOURS.len()];
-        self.line(&self.label(&id.to_string(), colour), &visible(line));
+        self.print_line(&self.label(&id.to_string(), colour), &escape(line));
     }
 
-    /// Prints a line of `roo` itself.
-    pub(super) fn say(&mut self, line: &str) {
+    /// Prints a message from `roo ensemble up` itself, as opposed to a server's log line.
+    pub(super) fn print_message(&mut self, line: &str) {
         if self.is_json {
             let _ = print_json(&json!({ "message": line }));
             return;
         }
-        self.line(&self.label("-", 1), line);
+        self.print_line(&self.label("-", 1), line);
     }
 
     fn label(&self, name: &str, colour: u8) -> String {
@@ -52,10 +52,10 @@ impl Screen {
         }
     }
 
-    fn line(&mut self, label: &str, line: &str) {
+    fn print_line(&mut self, label: &str, line: &str) {
         let status = &self.status;
-        // The servers must go on even if the terminal has gone.
-        let _ = draw(&if self.is_terminal {
+        // Ignore errors: the servers must keep running even if the terminal was closed.
+        let _ = print_raw(&if self.is_terminal {
             format!("\r\x1b[2K{label} {line}\r\n\x1b[7m{status}\x1b[0m")
         } else {
             format!("{label} {line}\n")
@@ -63,24 +63,24 @@ impl Screen {
     }
 
     /// Updates the status line.
-    pub(super) fn status(&mut self, status: String) {
+    pub(super) fn update_status(&mut self, status: String) {
         if status == self.status {
             return;
         }
         self.status = status;
         if self.is_terminal {
-            let _ = draw(&format!("\r\x1b[2K\x1b[7m{}\x1b[0m", self.status));
+            let _ = print_raw(&format!("\r\x1b[2K\x1b[7m{}\x1b[0m", self.status));
         } else {
             let status = self.status.clone();
-            self.say(&status);
+            self.print_message(&status);
         }
     }
 
     /// Removes the status line.
-    pub(super) fn end(&mut self) {
+    pub(super) fn clear_status(&mut self) {
         self.status.clear();
         if self.is_terminal {
-            let _ = draw("\r\x1b[2K");
+            let _ = print_raw("\r\x1b[2K");
         }
     }
 }

@@ -15,7 +15,7 @@ use serde::{Deserialize, Serialize};
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct Process {
     pub(super) pid: i32,
-    /// The start time, in a unit of the system's.
+    /// The start time of the process. The unit depends on the operating system.
     pub(super) began: u64,
 }
 
@@ -50,14 +50,15 @@ impl Ensemble {
     }
 }
 
+/// The directory of a local ensemble, with `ensemble.json` and each server's data directory.
 #[derive(Clone, Debug)]
-pub(super) struct Folder {
+pub(super) struct EnsembleDir {
     path: PathBuf,
 }
 
-const FILE: &str = "ensemble.json";
+const STATE_FILE: &str = "ensemble.json";
 
-impl Folder {
+impl EnsembleDir {
     /// A directory that may not exist yet.
     pub(super) fn new(path: &Path) -> Result<Self> {
         let path = std::path::absolute(path).with_context(|| path.display().to_string())?;
@@ -74,22 +75,22 @@ impl Folder {
     }
 
     /// The directory of the certificates.
-    pub(super) fn pki(&self) -> PathBuf {
+    pub(super) fn certificate_dir(&self) -> PathBuf {
         self.path.join("pki")
     }
 
-    /// Reads the file.
+    /// Reads `ensemble.json`; fails if there is none.
     pub(super) fn load(&self) -> Result<Ensemble> {
-        let found = self.find()?;
+        let found = self.load_if_present()?;
         found.with_context(|| {
             let path = self.display();
             format!("there is no ensemble in {path}; create one with roo ensemble up, or choose another directory with --dir")
         })
     }
 
-    /// Reads the file; `None` if the directory is missing or empty.
-    pub(super) fn find(&self) -> Result<Option<Ensemble>> {
-        let file = self.path.join(FILE);
+    /// Reads `ensemble.json`; `None` if the directory is missing or empty.
+    pub(super) fn load_if_present(&self) -> Result<Option<Ensemble>> {
+        let file = self.path.join(STATE_FILE);
         match fs::read_to_string(&file) {
             Ok(text) => {
                 let state = serde_json::from_str(&text);
@@ -114,10 +115,13 @@ impl Folder {
         }
     }
 
-    /// Replaces the file atomically.
+    /// Replaces `ensemble.json` atomically.
     pub(super) fn save(&self, state: &Ensemble) -> Result<()> {
         fs::create_dir_all(&self.path).with_context(|| self.display().to_string())?;
-        let (file, new) = (self.path.join(FILE), self.path.join("ensemble.json.new"));
+        let (file, new) = (
+            self.path.join(STATE_FILE),
+            self.path.join("ensemble.json.new"),
+        );
         let text = serde_json::to_string_pretty(state)?;
         fs::write(&new, text + "\n").with_context(|| new.display().to_string())?;
         fs::rename(&new, &file).with_context(|| file.display().to_string())
@@ -125,16 +129,16 @@ impl Folder {
 
     /// Leaves a request for `roo ensemble up` to start a server.
     pub(super) fn ask_to_start(&self, id: u16) -> Result<()> {
-        let file = self.request(id);
+        let file = self.start_request_path(id);
         fs::write(&file, "").with_context(|| file.display().to_string())
     }
 
     /// Whether there was a request to start this server; deletes the request.
     pub(super) fn take_request(&self, id: u16) -> bool {
-        fs::remove_file(self.request(id)).is_ok()
+        fs::remove_file(self.start_request_path(id)).is_ok()
     }
 
-    fn request(&self, id: u16) -> PathBuf {
+    fn start_request_path(&self, id: u16) -> PathBuf {
         self.path.join(format!("start.{id}"))
     }
 
@@ -160,19 +164,19 @@ pub(super) fn is_runner(process: Process) -> bool {
 /// A running process by its id.
 pub(super) fn process(pid: u32) -> Option<Process> {
     let pid = i32::try_from(pid).ok()?;
-    let began = began(pid)?;
+    let began = start_time(pid)?;
     Some(Process { pid, began })
 }
 
 /// The start time of a process; `None` if it doesn't exist or is a zombie.
-fn began(pid: i32) -> Option<u64> {
+fn start_time(pid: i32) -> Option<u64> {
     let status = roo_os::process::status(pid.cast_unsigned())?;
     (status.state != roo_os::process::State::Zombie).then_some(status.started)
 }
 
 /// The arguments of a process; empty if its id now belongs to another process.
 fn arguments_of(process: Process) -> Vec<String> {
-    if began(process.pid) != Some(process.began) {
+    if start_time(process.pid) != Some(process.began) {
         return Vec::new();
     }
     roo_os::process::arguments(process.pid.cast_unsigned())
@@ -202,7 +206,7 @@ mod tests {
 
     #[test]
     fn reused_process_ids_are_not_taken_for_servers() {
-        let folder = Folder::new(Path::new("nowhere")).unwrap();
+        let folder = EnsembleDir::new(Path::new("nowhere")).unwrap();
         let me = process(std::process::id()).unwrap();
         assert!(!folder.is_running(&server(Some(me))), "no server");
         assert!(!is_runner(me));
@@ -218,21 +222,21 @@ mod tests {
     #[test]
     fn directories_of_other_users_are_not_used() {
         let dir = std::env::temp_dir().join(format!("roo-ensemble-{}", std::process::id()));
-        let folder = Folder::new(&dir).unwrap();
-        assert_eq!(folder.find().unwrap(), None, "not there yet");
+        let folder = EnsembleDir::new(&dir).unwrap();
+        assert_eq!(folder.load_if_present().unwrap(), None, "not there yet");
         fs::create_dir_all(&dir).unwrap();
         fs::write(dir.join("thesis.txt"), "precious").unwrap();
-        let error = folder.find().unwrap_err().to_string();
+        let error = folder.load_if_present().unwrap_err().to_string();
         assert!(error.contains("contains other files"), "{error}");
-        fs::write(dir.join(FILE), "{\"servers\": 3}").unwrap();
-        let error = folder.find().unwrap_err().to_string();
+        fs::write(dir.join(STATE_FILE), "{\"servers\": 3}").unwrap();
+        let error = folder.load_if_present().unwrap_err().to_string();
         assert!(error.contains("was not written by"), "{error}");
         let state = Ensemble {
             runner: None,
             servers: vec![server(None)],
         };
         folder.save(&state).unwrap();
-        assert_eq!(folder.find().unwrap(), Some(state));
+        assert_eq!(folder.load_if_present().unwrap(), Some(state));
         fs::remove_dir_all(&dir).unwrap();
     }
 }

@@ -1,5 +1,6 @@
-//! Finds and queries all servers of an ensemble: those of `roo ensemble up` through the file in its
-//! directory, others starting from a single address.
+//! Discovers and queries all servers of an ensemble. The servers of `roo ensemble up` are listed in
+//! its state file; those of any other ensemble are discovered from the addresses that the user
+//! gives.
 
 use std::io;
 
@@ -13,18 +14,23 @@ use roo_status::status::Role;
 use tokio::net::{TcpStream, lookup_host};
 use tokio::time::timeout;
 
-use super::state_file::{self, Folder, Server};
-use crate::servers::{FourLetterClient, NamedServer, REPLY_TIMEOUT, configuration, given, members};
+use super::state_file::{self, EnsembleDir, Server};
+use crate::servers::{
+    FourLetterClient, NamedServer, REPLY_TIMEOUT, from_options, members, read_ensemble_config,
+};
 
-/// Queries every server of the directory.
-pub(super) async fn of_folder(folder: &Folder, state: &state_file::Ensemble) -> EnsembleHealth {
-    let words = FourLetterClient::plain();
+/// Queries every server that `roo ensemble up` has recorded in its state file.
+pub(super) async fn query_local_ensemble(
+    folder: &EnsembleDir,
+    state: &state_file::Ensemble,
+) -> EnsembleHealth {
+    let four_letter = FourLetterClient::plain();
     let reports = state.servers.iter().map(async |server: &Server| {
-        let place = NamedServer {
+        let target = NamedServer {
             name: server.id.to_string(),
             address: address(server),
         };
-        let mut report = report_on(place, &words).await;
+        let mut report = query_server(target, &four_letter).await;
         if !folder.is_running(server) {
             let why = match (&report.result, server.process) {
                 (Ok(_), _) => "another program answers at its port".to_owned(),
@@ -37,111 +43,120 @@ pub(super) async fn of_folder(folder: &Folder, state: &state_file::Ensemble) -> 
         }
         report
     });
-    let reports = with_current_leader(join_all(reports).await, &words).await;
+    let reports = refresh_leader_report(join_all(reports).await, &four_letter).await;
     check(reports, ProbeScope::All)
 }
 
-/// The client address of one of the directory's servers.
+/// The client address of a server of `roo ensemble up`.
 pub(super) fn address(server: &Server) -> String {
     format!("127.0.0.1:{}", server.client_port)
 }
 
-/// Queries the given servers and all others that they know.
-pub(crate) async fn of_servers(connect: &ConnectArguments) -> Result<EnsembleHealth, Failure> {
-    let words = FourLetterClient::new(connect)?;
-    let mut places = given(connect)?;
+/// Queries the given servers, and all other members of their ensemble.
+pub(crate) async fn query_ensemble(connect: &ConnectArguments) -> Result<EnsembleHealth, Failure> {
+    let four_letter = FourLetterClient::new(connect)?;
+    let mut seeds = from_options(connect)?;
     let mut ensemble = None;
-    if places.is_empty() {
+    if seeds.is_empty() {
         // SRV records name the servers, so find one by opening a session.
-        let (list, server) = configuration(connect).await?;
-        (ensemble, places) = (list, server.into_iter().collect());
+        let (config, server) = read_ensemble_config(connect).await?;
+        (ensemble, seeds) = (config, server.into_iter().collect());
     }
-    let reports = join_all(places.into_iter().map(|place| report_on(place, &words))).await;
-    let lists = reports.iter().filter_map(ServerReport::probed);
-    let lists = lists.filter_map(|probed| probed.ensemble.as_ref());
-    let newest = lists.max_by_key(|list| list.version).cloned();
+    let reports = join_all(
+        seeds
+            .into_iter()
+            .map(|seed| query_server(seed, &four_letter)),
+    )
+    .await;
+    let configs = reports.iter().filter_map(ServerReport::probed);
+    let configs = configs.filter_map(|probed| probed.ensemble.as_ref());
+    let newest = configs.max_by_key(|config| config.version).cloned();
     ensemble = newest.or(ensemble);
     let is_replicated =
         |report: &ServerReport| report.role().is_some_and(|role| role != Role::Standalone);
     if ensemble.is_none() && reports.iter().any(is_replicated) {
-        // Servers that only answer `srvr` still have the list for clients. If this fails, show only
-        // the given servers.
-        ensemble = configuration(connect).await.ok().and_then(|(list, _)| list);
+        // If the servers only allow `srvr`, a session can still read the members from
+        // `/zookeeper/config`. If that fails too, show only the given servers.
+        ensemble = read_ensemble_config(connect)
+            .await
+            .ok()
+            .and_then(|(config, _)| config);
     }
     let reports = match &ensemble {
-        Some(ensemble) => with_members(reports, ensemble, &words).await,
+        Some(ensemble) => add_member_reports(reports, ensemble, &four_letter).await,
         None => reports,
     };
-    let reports = with_current_leader(reports, &words).await;
-    Ok(check(reports, ProbeScope::Listed(ensemble)))
+    let reports = refresh_leader_report(reports, &four_letter).await;
+    Ok(check(reports, ProbeScope::Discovered(ensemble)))
 }
 
-/// Asks the leader again if a server hasn't answered. While we waited for it, the leader has had time
-/// to notice whether it's frozen.
-async fn with_current_leader(
+/// Queries the leader again if another server hasn't answered. While that query timed out, the
+/// leader has had time to notice whether the server is frozen.
+async fn refresh_leader_report(
     mut reports: Vec<ServerReport>,
-    words: &FourLetterClient,
+    four_letter: &FourLetterClient,
 ) -> Vec<ServerReport> {
-    let is_silent = |it: &ServerReport| it.result.is_err() && !it.is_stopped();
-    if reports.iter().any(is_silent)
+    let is_unresponsive = |it: &ServerReport| it.result.is_err() && !it.is_stopped();
+    if reports.iter().any(is_unresponsive)
         && let Some(leader) = reports
             .iter_mut()
             .find(|it| it.role() == Some(Role::Leader))
         && let Some(address) = &leader.address
-        && let Ok(current) = words.probe(address).await
+        && let Ok(current) = four_letter.probe(address).await
     {
         leader.result = Ok(current);
     }
     reports
 }
 
-/// All members, then the given servers that aren't members or whose ids are unknown.
-async fn with_members(
+/// Completes `given`, the reports of the servers that the user has named, by querying the other
+/// members. Returns the members in order of id, then the non-members and unidentified servers.
+async fn add_member_reports(
     mut given: Vec<ServerReport>,
     ensemble: &Ensemble,
-    words: &FourLetterClient,
+    four_letter: &FourLetterClient,
 ) -> Vec<ServerReport> {
-    let known = given.iter().filter_map(|report| report.address.clone());
-    let known: Vec<NamedServer> = known.map(NamedServer::at).collect();
+    let seeds = given.iter().filter_map(|report| report.address.clone());
+    let seeds: Vec<NamedServer> = seeds.map(NamedServer::from_address).collect();
     let statuses = given.iter().filter_map(|it| Some(&it.probed()?.status));
     let ensemble = with_reported_ports(ensemble, statuses);
-    let (mut reports, mut elsewhere, mut lost) = (Vec::new(), Vec::new(), Vec::new());
-    for (id, address) in members(&ensemble, &known, words) {
+    let (mut reports, mut to_query, mut addressless) = (Vec::new(), Vec::new(), Vec::new());
+    for (id, address) in members(&ensemble, &seeds, four_letter) {
         let (id, name) = (Some(id.0), id.0.to_string());
         match (given.iter().position(|it| reported_id(it) == id), address) {
-            (Some(at), _) => reports.push(ServerReport {
+            (Some(index), _) => reports.push(ServerReport {
                 name,
-                ..given.remove(at)
+                ..given.remove(index)
             }),
-            (None, Some(address)) => elsewhere.push(NamedServer { name, address }),
+            (None, Some(address)) => to_query.push(NamedServer { name, address }),
             (None, None) => {
                 let error = ProbeErrorKind::Unreachable.error("its client port is unknown");
-                lost.push(ServerReport::new(name, None, Err(error)));
+                addressless.push(ServerReport::new(name, None, Err(error)));
             }
         }
     }
-    for place in elsewhere {
+    for member in to_query {
         // Servers that didn't report an id are identified by their addresses.
-        let mut same = None;
-        for (at, report) in given.iter().enumerate() {
+        let mut matching = None;
+        for (index, report) in given.iter().enumerate() {
             let address = report.address.as_deref().unwrap_or_default();
-            if reported_id(report).is_none() && is_same(address, &place.address).await {
-                same = Some(at);
+            if reported_id(report).is_none() && is_same_server(address, &member.address).await {
+                matching = Some(index);
                 break;
             }
         }
-        reports.push(match same {
-            Some(at) => ServerReport {
-                name: place.name,
-                ..given.remove(at)
+        reports.push(match matching {
+            Some(index) => ServerReport {
+                name: member.name,
+                ..given.remove(index)
             },
-            None => report_on(place, words).await,
+            None => query_server(member, four_letter).await,
         });
     }
-    reports.extend(identify(&mut given, &mut lost));
-    let is_nameless = |it: &&ServerReport| it.result.is_ok() && reported_id(it).is_none();
-    if given.iter().filter(is_nameless).count() < lost.len() {
-        reports.append(&mut lost);
+    reports.extend(match_by_elimination(&mut given, &mut addressless));
+    let lacks_id = |it: &&ServerReport| it.result.is_ok() && reported_id(it).is_none();
+    if given.iter().filter(lacks_id).count() < addressless.len() {
+        reports.append(&mut addressless);
     }
     reports.sort_by_key(|report| report.name.parse::<i64>().unwrap_or(i64::MAX));
     for mut report in given {
@@ -157,33 +172,40 @@ fn reported_id(report: &ServerReport) -> Option<i64> {
     report.probed()?.status.id
 }
 
-/// Finds the members whose addresses aren't known among the given servers that don't answer. With
-/// TLS, this happens if several servers run on one host, because the list has no ports for TLS.
-fn identify(given: &mut Vec<ServerReport>, lost: &mut Vec<ServerReport>) -> Option<ServerReport> {
+/// Matches members whose client address is unknown with given servers that don't answer. If there
+/// is exactly one of each, removes both and returns their combined report. Addresses are unknown if
+/// several TLS servers share a host, because the ensemble's configuration has no TLS ports.
+fn match_by_elimination(
+    given: &mut Vec<ServerReport>,
+    addressless: &mut Vec<ServerReport>,
+) -> Option<ServerReport> {
     let failed = given.iter().filter(|report| report.result.is_err());
-    if failed.clone().count() != lost.len() {
+    if failed.clone().count() != addressless.len() {
         return None;
     }
-    if lost.len() > 1 {
-        // It isn't known which is which, but if nothing listens at any of the addresses, then none of
-        // them runs.
+    if addressless.len() > 1 {
+        // The members can't be matched individually, but if nothing listens at any of the
+        // addresses, all of them must be stopped.
         if failed.clone().all(ServerReport::is_stopped) {
-            for error in lost.iter_mut().filter_map(|it| it.result.as_mut().err()) {
+            for error in addressless
+                .iter_mut()
+                .filter_map(|it| it.result.as_mut().err())
+            {
                 error.kind = ProbeErrorKind::Stopped;
             }
         }
         return None;
     }
-    let ServerReport { name, .. } = lost.pop()?;
-    let at = given.iter().position(|report| report.result.is_err())?;
+    let ServerReport { name, .. } = addressless.pop()?;
+    let index = given.iter().position(|report| report.result.is_err())?;
     Some(ServerReport {
         name,
-        ..given.remove(at)
+        ..given.remove(index)
     })
 }
 
 /// Whether two addresses resolve to the same server.
-async fn is_same(one: &str, other: &str) -> bool {
+async fn is_same_server(one: &str, other: &str) -> bool {
     if one == other {
         return true;
     }
@@ -194,14 +216,14 @@ async fn is_same(one: &str, other: &str) -> bool {
     one.into_iter().any(|address| other.contains(&address))
 }
 
-async fn report_on(place: NamedServer, words: &FourLetterClient) -> ServerReport {
-    let mut result = words.probe(&place.address).await;
+async fn query_server(server: NamedServer, four_letter: &FourLetterClient) -> ServerReport {
+    let mut result = four_letter.probe(&server.address).await;
     if let Err(error) = &mut result
-        && is_refused(&place.address).await
+        && is_refused(&server.address).await
     {
         error.kind = ProbeErrorKind::Stopped;
     }
-    ServerReport::new(place.name, Some(place.address), result)
+    ServerReport::new(server.name, Some(server.address), result)
 }
 
 /// Whether nothing listens at an address.
@@ -227,17 +249,17 @@ mod tests {
     fn members_are_found_among_the_given_servers_that_do_not_answer() {
         let mut given = vec![failed("a:1", true)];
         let mut lost = vec![failed("2", false)];
-        let found = identify(&mut given, &mut lost).unwrap();
+        let found = match_by_elimination(&mut given, &mut lost).unwrap();
         assert_eq!((found.name.as_str(), found.is_stopped()), ("2", true));
         assert!(given.is_empty() && lost.is_empty());
         for are_stopped in [true, false] {
             let mut given = vec![failed("a:1", true), failed("a:2", are_stopped)];
             let mut lost = vec![failed("2", false), failed("3", false)];
-            assert!(identify(&mut given, &mut lost).is_none());
+            assert!(match_by_elimination(&mut given, &mut lost).is_none());
             assert!(lost.iter().all(|member| member.is_stopped() == are_stopped));
         }
         let mut lost = vec![failed("2", false), failed("3", false)];
-        assert!(identify(&mut vec![failed("a:1", true)], &mut lost).is_none());
+        assert!(match_by_elimination(&mut vec![failed("a:1", true)], &mut lost).is_none());
         assert!(lost.iter().all(|member| !member.is_stopped()));
     }
 }

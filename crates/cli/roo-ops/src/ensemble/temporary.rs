@@ -1,7 +1,7 @@
-//! `--temporary`: servers for tests, which leave nothing behind, and faults on command.
+//! `--temporary`: runs throwaway servers for tests, and injects faults when the test asks for them.
 //!
-//! This process only controls them. Each server is an ordinary `roo server` in a child process, and
-//! contains no code for faults.
+//! This process only supervises the servers. Each is an ordinary `roo server` in a child process,
+//! and contains no code for fault injection.
 //!
 //! - `servers`: the processes, their ports and their directory.
 //! - `proxy`: relays the clients' connections, and can break them.
@@ -25,7 +25,7 @@ use tokio::time::{sleep, timeout};
 
 pub use super::options::ServerOptions;
 use super::options::port_of;
-use control::{Controller, Ending};
+use control::{Controller, ShutdownReason};
 use proxy::Proxy;
 use servers::Servers;
 
@@ -33,7 +33,7 @@ use servers::Servers;
 const TIMEOUT: Duration = Duration::from_secs(60);
 
 /// How often to check whether the parent process has ended.
-const PARENT_INTERVAL: Duration = Duration::from_millis(100);
+const PARENT_POLL_INTERVAL: Duration = Duration::from_millis(100);
 
 /// Runs `count` temporary servers until a command, a signal or the end of the parent process stops
 /// them.
@@ -55,16 +55,16 @@ async fn supervise(count: u16, options: &ServerOptions, parent: Option<Pid>) -> 
             _ = interrupt.recv() => {}
             _ = terminate.recv() => {}
             _ = hangup.recv() => {}
-            () = orphaned(parent) => {}
+            () = wait_for_parent_exit(parent) => {}
         }
     });
     let mut servers = Servers::prepare(count, options)?;
-    let ending = tokio::select! {
-        ending = serve(&mut servers, options) => ending,
-        () = &mut stopped => Ok(Ending::Silent),
+    let reason = tokio::select! {
+        reason = serve(&mut servers, options) => reason,
+        () = &mut stopped => Ok(ShutdownReason::Implicit),
     };
     let removed = servers.remove().await;
-    if ending? == Ending::Silent {
+    if reason? == ShutdownReason::Implicit {
         return removed;
     }
     tokio::select! {
@@ -73,16 +73,18 @@ async fn supervise(count: u16, options: &ServerOptions, parent: Option<Pid>) -> 
     }
 }
 
-/// Waits until the process has another parent. Linux's `PR_SET_PDEATHSIG` isn't portable, and also
-/// fires when only the thread that has started this process ends.
-async fn orphaned(parent: Option<Pid>) {
+/// Waits until the parent process has exited, by polling the parent's id. Linux's
+/// `PR_SET_PDEATHSIG` isn't portable, and also fires when only the thread that has started this
+/// process ends.
+async fn wait_for_parent_exit(parent: Option<Pid>) {
     while getppid() == parent {
-        sleep(PARENT_INTERVAL).await;
+        sleep(PARENT_POLL_INTERVAL).await;
     }
 }
 
-/// Starts the servers, prints the ready line, and carries out commands.
-async fn serve(servers: &mut Servers, options: &ServerOptions) -> Result<Ending> {
+/// Starts the servers, prints a line of JSON with their addresses once they are ready, and then
+/// executes the commands on stdin.
+async fn serve(servers: &mut Servers, options: &ServerOptions) -> Result<ShutdownReason> {
     let proxy = Proxy::default();
     let (mut addresses, mut list) = (Vec::new(), Vec::<Value>::new());
     for id in servers.ids() {
@@ -102,7 +104,7 @@ async fn serve(servers: &mut Servers, options: &ServerOptions) -> Result<Ending>
     for id in servers.ids() {
         servers.start(id)?;
     }
-    let started = timeout(TIMEOUT, servers.settle()).await;
+    let started = timeout(TIMEOUT, servers.await_stable()).await;
     started.with_context(|| format!("the servers did not start within {TIMEOUT:?}"))??;
     control::print(json!({
         "connect": addresses.join(","),
@@ -112,7 +114,7 @@ async fn serve(servers: &mut Servers, options: &ServerOptions) -> Result<Ending>
     }))
     .await?;
     match (Controller { servers, proxy }).run().await? {
-        Some(ending) => Ok(ending),
+        Some(reason) => Ok(reason),
         None => pending().await,
     }
 }

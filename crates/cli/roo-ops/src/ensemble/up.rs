@@ -23,36 +23,38 @@ use signal_hook::iterator::Signals;
 
 use super::options::{DEFAULT_SERVERS, ServerOptions, port_of};
 use super::screen::Screen;
-use super::state_file::{self, Ensemble, Folder, Server};
+use super::state_file::{self, Ensemble, EnsembleDir, Server};
 use super::{START_STOP_TIMEOUT, survey, view};
 use crate::cert;
 
-/// The first port to try: ZooKeeper's default.
+/// The first client port to try: ZooKeeper's default.
 const CLIENT_PORT: u16 = 2181;
 const PEER_PORT: u16 = 2888;
 const ADMIN_PORT: u16 = 8080;
 
 /// Maximum number of log lines that wait to be printed.
-const LINES: usize = 1024;
+const EVENT_QUEUE_CAPACITY: usize = 1024;
 
-/// Something to print or do.
+/// A message from a background thread to the main loop.
 enum Event {
+    /// A server's id, and a line of its output.
     Line(u16, String),
+    /// The new text of the status line.
     Status(String),
     Signal(i32),
 }
 
 /// Runs the servers until a signal says to stop.
 pub(super) fn run(
-    folder: &Folder,
-    wanted: Option<u16>,
+    folder: &EnsembleDir,
+    server_count: Option<u16>,
     wants_tls: bool,
     options: &ServerOptions,
     json: bool,
 ) -> Result<()> {
-    options.check(wanted)?;
-    let mut state = prepare(folder, wanted, options)?;
-    let pki = folder.pki();
+    options.check(server_count)?;
+    let mut state = prepare(folder, server_count, options)?;
+    let pki = folder.certificate_dir();
     let [ca, ..] = cert::DEVELOPMENT_FILES;
     // Once an ensemble has certificates, it keeps using them.
     let has_tls = pki.join(ca).exists();
@@ -61,7 +63,7 @@ pub(super) fn run(
     }
     let dirs = state.servers.iter().map(|it| folder.data_dir(it.id));
     share_secret(&Vec::from_iter(dirs))?;
-    let (events, inbox) = mpsc::sync_channel(LINES);
+    let (events, inbox) = mpsc::sync_channel(EVENT_QUEUE_CAPACITY);
     watch_signals(events.clone())?;
     state.runner = state_file::process(std::process::id());
     folder.save(&state)?;
@@ -74,23 +76,29 @@ pub(super) fn run(
         screen: Screen::new(json),
         pki: (wants_tls || has_tls).then_some(pki),
     };
-    runner.introduce(json);
-    let done = runner.start_all().and_then(|()| runner.watch(&inbox));
+    runner.print_banner(json);
+    let result = runner
+        .start_all()
+        .and_then(|()| runner.run_event_loop(&inbox));
     let stopped = runner.stop_all(&inbox);
-    done.and(stopped)
+    result.and(stopped)
 }
 
 /// Loads the directory's ensemble or creates a new one. None of its servers may be running.
-fn prepare(folder: &Folder, wanted: Option<u16>, options: &ServerOptions) -> Result<Ensemble> {
-    let Some(state) = folder.find()? else {
-        let servers = wanted.unwrap_or(DEFAULT_SERVERS);
+fn prepare(
+    folder: &EnsembleDir,
+    server_count: Option<u16>,
+    options: &ServerOptions,
+) -> Result<Ensemble> {
+    let Some(state) = folder.load_if_present()? else {
+        let servers = server_count.unwrap_or(DEFAULT_SERVERS);
         if servers.is_multiple_of(2) {
-            terminal::complain(format_args!(
+            terminal::print_stderr(format_args!(
                 "roo: {servers} servers tolerate no more failures than {} do",
                 servers - 1
             ));
         }
-        return plan(servers, options);
+        return assign_ports(servers, options);
     };
     if let Some(runner) = state.runner.filter(|runner| state_file::is_runner(*runner)) {
         bail!(
@@ -98,21 +106,21 @@ fn prepare(folder: &Folder, wanted: Option<u16>, options: &ServerOptions) -> Res
             runner.pid
         );
     }
-    let left: Vec<String> = state
+    let orphans: Vec<String> = state
         .servers
         .iter()
         .filter(|server| folder.is_running(server))
         .map(|server| server.id.to_string())
         .collect();
     ensure!(
-        left.is_empty(),
+        orphans.is_empty(),
         "servers {} are still running, but the roo ensemble up that started them is not; stop them with roo ensemble stop",
-        left.join(", ")
+        orphans.join(", ")
     );
-    let there = state.servers.len();
+    let existing = state.servers.len();
     ensure!(
-        wanted.is_none_or(|servers| usize::from(servers) == there),
-        "the ensemble in {} has {there} servers; remove the directory to start over, or choose another with --dir",
+        server_count.is_none_or(|servers| usize::from(servers) == existing),
+        "the ensemble in {} has {existing} servers; remove the directory to start over, or choose another with --dir",
         folder.display()
     );
     if let Some(first) = state.servers.first() {
@@ -144,14 +152,14 @@ fn prepare(folder: &Folder, wanted: Option<u16>, options: &ServerOptions) -> Res
 /// Gives all servers the same secret, so that they accept only each other.
 pub(super) fn share_secret(dirs: &[PathBuf]) -> Result<()> {
     let files = dirs.iter().map(|dir| dir.join(SECRET_FILE));
-    let known = files.clone().find_map(|file| fs::read_to_string(file).ok());
-    let secret = match known {
+    let existing = files.clone().find_map(|file| fs::read_to_string(file).ok());
+    let secret = match existing {
         Some(secret) => secret,
         None => Secret::generate().context("get random numbers")?,
     };
     for (dir, file) in dirs.iter().zip(files) {
-        let made = DirBuilder::new().recursive(true).mode(0o700).create(dir);
-        made.with_context(|| dir.display().to_string())?;
+        let created = DirBuilder::new().recursive(true).mode(0o700).create(dir);
+        created.with_context(|| dir.display().to_string())?;
         let options = OpenOptions::new()
             .write(true)
             .create_new(true)
@@ -167,7 +175,8 @@ pub(super) fn share_secret(dirs: &[PathBuf]) -> Result<()> {
     Ok(())
 }
 
-/// Gives each server its own port for HTTP. If another program has the default one, it gets none.
+/// Returns the setting for the admin port of server `id`, counting up from `first`. If the user has
+/// chosen no port and the default one is in use, the setting disables the admin server.
 fn admin_setting(id: u16, first: Option<u16>) -> Result<String> {
     let port = port_of(id, first.unwrap_or(ADMIN_PORT))?;
     Ok(if first.is_some() || is_free(port) {
@@ -181,13 +190,13 @@ fn is_free(port: u16) -> bool {
     TcpListener::bind(("127.0.0.1", port)).is_ok()
 }
 
-/// Takes the given ports, or chooses the first free ones, starting with the defaults.
-fn plan(servers: u16, options: &ServerOptions) -> Result<Ensemble> {
+/// Describes a new ensemble, with the given ports or the first free ones from the defaults upwards.
+fn assign_ports(servers: u16, options: &ServerOptions) -> Result<Ensemble> {
     let mut defaults = (CLIENT_PORT..).take(servers.into());
     if options.client_port.is_none()
         && let Some(port) = defaults.find(|port| !is_free(*port))
     {
-        terminal::complain(format_args!(
+        terminal::print_stderr(format_args!(
             "roo: port {port} is in use by another program; the ensemble uses other ports"
         ));
     }
@@ -206,7 +215,7 @@ fn plan(servers: u16, options: &ServerOptions) -> Result<Ensemble> {
         );
         Ok(port)
     };
-    let one = |id| {
+    let new_server = |id| {
         Ok(Server {
             id,
             client_port: choose(id, "--client-port", options.client_port, CLIENT_PORT)?,
@@ -214,7 +223,7 @@ fn plan(servers: u16, options: &ServerOptions) -> Result<Ensemble> {
             process: None,
         })
     };
-    let servers: Result<Vec<Server>> = (1..=servers).map(one).collect();
+    let servers: Result<Vec<Server>> = (1..=servers).map(new_server).collect();
     Ok(Ensemble {
         runner: None,
         servers: servers?,
@@ -235,8 +244,9 @@ fn watch_signals(events: SyncSender<Event>) -> Result<()> {
     Ok(())
 }
 
+/// Supervises the servers' processes.
 struct Runner<'a> {
-    folder: &'a Folder,
+    folder: &'a EnsembleDir,
     options: &'a ServerOptions,
     state: Ensemble,
     children: BTreeMap<u16, Child>,
@@ -247,7 +257,7 @@ struct Runner<'a> {
 }
 
 impl Runner<'_> {
-    fn introduce(&mut self, json: bool) {
+    fn print_banner(&mut self, json: bool) {
         let ports = self.state.servers.iter();
         let hosts: Vec<String> = ports
             .map(|server| format!("127.0.0.1:{}", server.client_port))
@@ -293,7 +303,7 @@ impl Runner<'_> {
     fn start_all(&mut self) -> Result<()> {
         let ids: Vec<u16> = self.state.servers.iter().map(|server| server.id).collect();
         for id in ids {
-            // Discard requests for an earlier process.
+            // Discard start requests left over from an earlier `roo ensemble up`.
             self.folder.take_request(id);
             self.start(id)?;
         }
@@ -326,16 +336,17 @@ impl Runner<'_> {
             .args(self.options.arguments())
             .arg("--data-dir")
             .arg(self.folder.data_dir(id))
-            // While a server restarts to set this, `Folder::is_running` can't see its arguments.
-            .envs(roo_os::allocator::variable())
+            // Without the allocator's variable, the server would re-execute itself to set it, and
+            // `is_running` couldn't read its arguments in the meantime.
+            .envs(roo_os::allocator::tunables_variable())
             .stdin(Stdio::null())
             .stdout(Stdio::piped())
             .stderr(Stdio::piped())
             .process_group(0)
             .spawn()
             .with_context(|| format!("cannot start server {id}"))?;
-        self.forward(id, child.stdout.take())?;
-        self.forward(id, child.stderr.take())?;
+        self.forward_output(id, child.stdout.take())?;
+        self.forward_output(id, child.stderr.take())?;
         let process = state_file::process(child.id());
         for server in &mut self.state.servers {
             if server.id == id {
@@ -347,7 +358,7 @@ impl Runner<'_> {
     }
 
     /// Starts a thread that prints a server's output line by line, even if it isn't valid UTF-8.
-    fn forward(&self, id: u16, output: Option<impl Read + Send + 'static>) -> Result<()> {
+    fn forward_output(&self, id: u16, output: Option<impl Read + Send + 'static>) -> Result<()> {
         let (output, events) = (
             output.context("the output of a server")?,
             self.events.clone(),
@@ -388,21 +399,21 @@ impl Runner<'_> {
 
     /// Handles events until a signal says to stop, or until the last server has ended after a
     /// failure.
-    fn watch(&mut self, inbox: &Receiver<Event>) -> Result<()> {
+    fn run_event_loop(&mut self, inbox: &Receiver<Event>) -> Result<()> {
         let _status = self.watch_status()?;
         let mut failed = 0;
         loop {
             match inbox.recv()? {
-                Event::Line(id, line) => self.screen.server(id, &line),
-                Event::Status(status) => self.screen.status(status),
+                Event::Line(id, line) => self.screen.print_server_log(id, &line),
+                Event::Status(status) => self.screen.update_status(status),
                 // A request to start a server may come before or after the end of its last process.
                 Event::Signal(SIGUSR1 | SIGCHLD) => {
                     failed += self.reap()?;
                     self.start_requested();
                     if self.children.is_empty() && failed > 0 {
                         self.drain(inbox);
-                        self.screen.end();
-                        self.screen.say("no server is running any more");
+                        self.screen.clear_status();
+                        self.screen.print_message("no server is running any more");
                         return Ok(exit_with(1)?);
                     }
                 }
@@ -418,8 +429,8 @@ impl Runner<'_> {
         thread::Builder::new().spawn(move || {
             while stopped.recv_timeout(Duration::from_secs(1)) == Err(RecvTimeoutError::Timeout) {
                 if let Ok(state) = folder.load() {
-                    let look = async { Ok(survey::of_folder(&folder, &state).await) };
-                    let Ok(status) = connect::block_on(look) else {
+                    let query = async { Ok(survey::query_local_ensemble(&folder, &state).await) };
+                    let Ok(status) = connect::block_on(query) else {
                         return;
                     };
                     let status = view::summary(&status);
@@ -432,8 +443,10 @@ impl Runner<'_> {
         Ok(stop)
     }
 
+    /// Starts the servers for which `roo ensemble start` has left a request.
     fn start_requested(&mut self) {
-        // A process stops running before it can be reaped. Its request stays until then.
+        // If a server's process is exiting but hasn't been reaped, keep its start request for
+        // later.
         let is_ending = |server: &&Server| {
             self.children.contains_key(&server.id) && !self.folder.is_running(server)
         };
@@ -441,9 +454,9 @@ impl Runner<'_> {
         let ids: Vec<u16> = others.map(|server| server.id).collect();
         for id in ids {
             if self.folder.take_request(id) && !self.children.contains_key(&id) {
-                self.screen.say(&format!("starting server {id}"));
+                self.screen.print_message(&format!("starting server {id}"));
                 if let Err(error) = self.start(id) {
-                    self.screen.say(&format!("{error:#}"));
+                    self.screen.print_message(&format!("{error:#}"));
                 }
             }
         }
@@ -464,29 +477,29 @@ impl Runner<'_> {
                 |signal| format!("was killed by signal {signal}"),
             );
             let hint = format!("server {id} {how}; restart it with roo ensemble start {id}");
-            self.screen.say(&hint);
+            self.screen.print_message(&hint);
         }
-        let by_itself = |(_, status): &&(u16, ExitStatus)| status.signal().is_none();
-        Ok(ended.iter().filter(by_itself).count())
+        let has_exit_code = |(_, status): &&(u16, ExitStatus)| status.signal().is_none();
+        Ok(ended.iter().filter(has_exit_code).count())
     }
 
     /// Prints the remaining log lines of servers that have ended.
     fn drain(&mut self, inbox: &Receiver<Event>) {
         while let Ok(event) = inbox.recv_timeout(Duration::from_millis(100)) {
             if let Event::Line(id, line) = event {
-                self.screen.server(id, &line);
+                self.screen.print_server_log(id, &line);
             }
         }
     }
 
     /// Stops all servers while printing their logs. Kills them after a second ctrl-C or a timeout.
     fn stop_all(&mut self, inbox: &Receiver<Event>) -> Result<()> {
-        self.screen.end();
+        self.screen.clear_status();
         self.signal_all(Signal::TERM)?;
         let began = Instant::now();
         while !self.children.is_empty() {
             match inbox.recv_timeout(Duration::from_millis(100)) {
-                Ok(Event::Line(id, line)) => self.screen.server(id, &line),
+                Ok(Event::Line(id, line)) => self.screen.print_server_log(id, &line),
                 Ok(Event::Signal(SIGINT | SIGTERM)) => self.signal_all(Signal::KILL)?,
                 Ok(Event::Signal(_) | Event::Status(_)) | Err(_) => {}
             }
@@ -502,7 +515,7 @@ impl Runner<'_> {
         }
         self.state.runner = None;
         self.folder.save(&self.state)?;
-        self.screen.say("stopped");
+        self.screen.print_message("stopped");
         Ok(())
     }
 

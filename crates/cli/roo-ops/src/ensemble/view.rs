@@ -16,7 +16,7 @@ pub(crate) fn text(status: &EnsembleHealth) -> String {
     out
 }
 
-const HEADS: [&str; COLUMNS] = [
+const HEADERS: [&str; COLUMNS] = [
     "server", "role", "epoch", "zxid", "lag", "sessions", "uptime", "version", "disk", "sync",
     "address",
 ];
@@ -25,7 +25,7 @@ const COLUMNS: usize = 11;
 /// A row for each server.
 pub(crate) fn table(status: &EnsembleHealth) -> String {
     let rows = status.servers.iter().map(|it| cells(it, status));
-    terminal::table(HEADS, rows, 0..0)
+    terminal::table(HEADERS, rows, 0..0)
 }
 
 fn cells(report: &ServerReport, health: &EnsembleHealth) -> [String; COLUMNS] {
@@ -51,8 +51,10 @@ fn cells(report: &ServerReport, health: &EnsembleHealth) -> [String; COLUMNS] {
         number(status.sessions),
         status.uptime_ms.map_or_else(dash, duration),
         version(status).unwrap_or_else(dash),
-        free(status).map_or_else(dash, size).replace(' ', ""),
-        sync(status).map_or_else(dash, |ms| format!("{ms}ms")),
+        free_disk_bytes(status)
+            .map_or_else(dash, size)
+            .replace(' ', ""),
+        sync_p99_ms(status).map_or_else(dash, |ms| format!("{ms}ms")),
         address,
     ]
 }
@@ -65,17 +67,18 @@ fn version(status: &ServerStatus) -> Option<String> {
     })
 }
 
-/// Free space on the fuller of the two disks.
-fn free(status: &ServerStatus) -> Option<u64> {
+/// Free space on the disk for logs or the disk for snapshots, whichever is fuller.
+fn free_disk_bytes(status: &ServerStatus) -> Option<u64> {
     Some(status.fullest_disk()?.free_bytes)
 }
 
 /// The 99th percentile of the time that the disk takes to make a write durable.
-fn sync(status: &ServerStatus) -> Option<f64> {
+fn sync_p99_ms(status: &ServerStatus) -> Option<f64> {
     status.syncs?.p99_ms
 }
 
-/// A server that doesn't answer is down, unless its address is unknown.
+/// The text in the `role` column. A server without a role is "down", or "unknown" if there is no
+/// address to query.
 fn role(report: &ServerReport, health: &EnsembleHealth) -> &'static str {
     health.shown_role(report).unwrap_or(match report.address {
         Some(_) => "down",
@@ -84,7 +87,7 @@ fn role(report: &ServerReport, health: &EnsembleHealth) -> &'static str {
 }
 
 /// The status as JSON.
-pub(crate) fn object(status: &EnsembleHealth) -> Value {
+pub(crate) fn to_json(status: &EnsembleHealth) -> Value {
     let server = |report: &ServerReport| {
         let mut object = json!({
             "server": report.name,
@@ -106,8 +109,8 @@ pub(crate) fn object(status: &EnsembleHealth) -> Value {
                 object["sessions"] = probed.status.sessions.into();
                 object["uptime_ms"] = probed.status.uptime_ms.into();
                 object["version"] = probed.status.version.as_str().into();
-                object["free_disk_bytes"] = free(&probed.status).into();
-                object["sync_p99_ms"] = sync(&probed.status).into();
+                object["free_disk_bytes"] = free_disk_bytes(&probed.status).into();
+                object["sync_p99_ms"] = sync_p99_ms(&probed.status).into();
                 object["status"] = serde_json::to_value(&probed.status).unwrap_or_default();
             }
         }
@@ -118,11 +121,11 @@ pub(crate) fn object(status: &EnsembleHealth) -> Value {
         "verdict": status.verdict.name(),
         "summary": verdict(status),
         "serving": is_known.then(|| status.is_serving()),
-        "may_fail": status.may_fail,
+        "may_fail": status.tolerated_failures,
         "leader": status.leader,
         "voters": status.voters,
         "in_sync": status.in_sync,
-        "needed": status.needed,
+        "needed": status.majority,
         "servers": status.servers.iter().map(server).collect::<Vec<_>>(),
         "problems": status.problems().collect::<Vec<_>>(),
     })
@@ -130,11 +133,11 @@ pub(crate) fn object(status: &EnsembleHealth) -> Value {
 
 /// The status in one line.
 pub(super) fn summary(status: &EnsembleHealth) -> String {
-    let one = |report: &ServerReport| {
+    let name_and_role = |report: &ServerReport| {
         let role = report.role().map_or("down", Role::name);
         format!("{}: {role}", report.name)
     };
-    let roles: Vec<String> = status.servers.iter().map(one).collect();
+    let roles: Vec<String> = status.servers.iter().map(name_and_role).collect();
     let state = if status.is_serving() {
         "serving"
     } else {
@@ -183,7 +186,7 @@ mod tests {
             "! server 2 doesn't answer at h:2: gone",
         ];
         assert_eq!(Vec::from_iter(text(&health).lines().map(squeeze)), expected);
-        let object = object(&health);
+        let object = to_json(&health);
         assert_eq!(object["serving"], true);
         assert_eq!(object["may_fail"], 0);
         assert_eq!(object["verdict"], "degraded");

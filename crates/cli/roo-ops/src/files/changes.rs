@@ -26,7 +26,7 @@ use crate::encryption::KeyArguments;
 /// The server's audit log, in its data directory.
 const AUDIT_LOG: &str = "audit.log";
 
-/// The size of the changes to keep; older ones are dropped.
+/// The memory limit for the collected changes. Beyond it, the oldest ones are dropped.
 const BYTES_MAX: usize = 256 << 20;
 
 /// Arguments of `roo log show`.
@@ -73,6 +73,7 @@ const ALL: Range = Range {
 /// Which changes to show.
 #[derive(Clone, Copy, Debug)]
 enum Span {
+    /// The last change up to this point in time, and the first one after it.
     Around(Moment),
     Within(Range),
 }
@@ -85,7 +86,8 @@ fn parse_span(text: &str) -> Result<Span, String> {
 }
 
 impl ShowArguments {
-    /// Prints the changes.
+    /// Prints the changes. The result is always `true`, which tells the caller that no damage was
+    /// found.
     pub(super) fn run(&self, out: &mut dyn Write) -> Result<bool> {
         let mut report = Report::new(out, self.json, self.keys.disk()?);
         check_path(&self.node)?;
@@ -103,15 +105,15 @@ impl ShowArguments {
             Some(Span::Within(range)) => (range, None),
         };
         let mut selection = Selection::default();
-        let mut begin = None;
-        source.histories(range, zxid, &mut |history, range| {
+        let mut logs_start = None;
+        source.for_each_history(range, zxid, &mut |history, range| {
             if let Some(start) = history.start()? {
-                begin.get_or_insert(start.zxid);
+                logs_start.get_or_insert(start.zxid);
                 self.find(history, start.zxid, range, &mut selection)?;
             }
             Ok(())
         })?;
-        let Some(oldest) = begin else {
+        let Some(oldest) = logs_start else {
             let when = self.at.map_or("", |_| " from that time");
             bail!("there are no changes{when} in {}", source.path.display());
         };
@@ -129,7 +131,7 @@ impl ShowArguments {
         }
         if found.is_empty() {
             let below = if self.recursive { " or below it" } else { "" };
-            terminal::complain(format_args!(
+            terminal::print_stderr(format_args!(
                 "no changes of {}{below}; the logs begin after {oldest}",
                 self.node
             ));
@@ -137,7 +139,8 @@ impl ShowArguments {
         Ok(true)
     }
 
-    /// Searches the changes of a range, the first of which comes after `oldest`.
+    /// Adds the node's changes within `range` to `selection`. The logs begin after the zxid
+    /// `oldest`.
     fn find(
         &self,
         history: &History,
@@ -145,41 +148,44 @@ impl ShowArguments {
         range: Range,
         selection: &mut Selection,
     ) -> Result<()> {
-        let until = |moment| match history.zxid_at(moment) {
+        let zxid_at = |moment| match history.zxid_at(moment) {
             // The logs may begin later than the range.
             Err(HistoryError::BeforeLogs { .. }) => Ok(oldest),
             other => other,
         };
-        let from = range.from.map(|from| until(from.previous())).transpose()?;
-        let middle = match self.at {
-            Some(Span::Around(moment)) => Some(until(moment)?),
+        let from = range
+            .from
+            .map(|from| zxid_at(from.previous()))
+            .transpose()?;
+        let pivot = match self.at {
+            Some(Span::Around(moment)) => Some(zxid_at(moment)?),
             _ => None,
         };
         let is_wanted =
             |path: &str| path == self.node || (self.recursive && is_under(path, &self.node));
-        let (start, end) = (from.unwrap_or(oldest).max(oldest), until(range.to)?);
+        let (start, end) = (from.unwrap_or(oldest).max(oldest), zxid_at(range.to)?);
         Ok(history.changes(start, end, &is_wanted, &mut |change| {
-            selection.add(change, middle)
+            selection.add(change, pivot)
         })?)
     }
 
-    /// Describes the clients of the sessions, as far as audit logs know them.
+    /// Looks up the user and address of each change's session in the audit logs.
     fn clients(&self, found: &VecDeque<(NodeChange, bool)>) -> Result<BTreeMap<SessionId, String>> {
         let mut wanted: BTreeMap<String, SessionId> = found
             .iter()
             .map(|(change, _)| (session(change).to_string(), session(change)))
             .collect();
         let mut clients = BTreeMap::new();
-        let usual = self.data_dir.join(AUDIT_LOG);
-        let files = if self.audit.is_empty() && usual.is_file() {
-            std::slice::from_ref(&usual)
+        let default_log = self.data_dir.join(AUDIT_LOG);
+        let files = if self.audit.is_empty() && default_log.is_file() {
+            std::slice::from_ref(&default_log)
         } else {
             self.audit.as_slice()
         };
         for path in files {
-            let unread = || format!("cannot read {}", path.display());
-            for line in BufReader::new(File::open(path).with_context(unread)?).lines() {
-                let line = line.with_context(unread)?;
+            let read_error = || format!("cannot read {}", path.display());
+            for line in BufReader::new(File::open(path).with_context(read_error)?).lines() {
+                let line = line.with_context(read_error)?;
                 let session = field(&line, "session").and_then(|id| wanted.remove(&id));
                 if let Some(session) = session {
                     let user = field(&line, "user").unwrap_or_default();
@@ -196,7 +202,7 @@ impl ShowArguments {
     }
 }
 
-/// A field of a line in an audit log, in either format.
+/// Extracts a field from a line of an audit log, which is either JSON or `key=value` pairs.
 fn field(line: &str, name: &str) -> Option<String> {
     if line.starts_with('{') {
         let line: Value = serde_json::from_str(line).ok()?;
@@ -210,37 +216,39 @@ fn field(line: &str, name: &str) -> Option<String> {
 /// The changes to show.
 #[derive(Default)]
 struct Selection {
-    /// Each with whether it was made after the moment around which changes are wanted.
+    /// The changes, each with a flag that is true if it came after the moment of `Span::Around`.
     changes: VecDeque<(NodeChange, bool)>,
-    /// Their size.
+    /// The approximate size of `changes` in memory.
     bytes: usize,
 }
 
 impl Selection {
-    /// If `middle` is given, only the last change until then and the first one after it are kept.
-    fn add(&mut self, change: NodeChange, middle: Option<Zxid>) {
+    /// Adds a change. With a `pivot`, only the changes of two transactions are kept: the last one
+    /// up to that zxid, and the first one after it.
+    fn add(&mut self, change: NodeChange, pivot: Option<Zxid>) {
         let zxid = change.header.zxid;
-        let is_later = middle.is_some_and(|middle| zxid > middle);
-        let is_rival =
+        let is_later = pivot.is_some_and(|pivot| zxid > pivot);
+        // Matches the changes of other transactions on the same side of the pivot.
+        let is_same_side =
             |(other, later): &(NodeChange, bool)| *later == is_later && other.header.zxid != zxid;
-        if is_later && self.changes.iter().any(is_rival) {
+        if is_later && self.changes.iter().any(is_same_side) {
             return;
         }
-        if middle.is_some() && !is_later {
-            self.changes.retain(|other| !is_rival(other));
+        if pivot.is_some() && !is_later {
+            self.changes.retain(|other| !is_same_side(other));
         }
-        self.bytes += bytes(&change);
+        self.bytes += memory_size(&change);
         self.changes.push_back((change, is_later));
         while self.bytes > BYTES_MAX
             && let Some((oldest, _)) = self.changes.pop_front()
         {
-            self.bytes -= bytes(&oldest).min(self.bytes);
+            self.bytes -= memory_size(&oldest).min(self.bytes);
         }
     }
 }
 
 /// The approximate size in memory.
-fn bytes(change: &NodeChange) -> usize {
+fn memory_size(change: &NodeChange) -> usize {
     let nodes = change.before.iter().chain(&change.after);
     512 + nodes
         .flat_map(|node| &node.data)
@@ -265,23 +273,23 @@ const fn operation(change: &NodeChange) -> &'static str {
 }
 
 fn to_text(change: &NodeChange, client: Option<&str>) -> String {
-    let mut by = match session(change) {
+    let mut author = match session(change) {
         SessionId(0) => "the server itself".to_owned(),
         session => format!("session {session}"),
     };
     if let Some(opened) = change.session_opened {
-        by += &format!(", opened {}", terminal::utc(opened));
+        author += &format!(", opened {}", terminal::utc(opened));
     }
     if let Some(client) = client {
-        by += &format!(", {}", client.escape_debug());
+        author += &format!(", {}", client.escape_debug());
     }
     let node = |node: &Node| {
-        let data = text::shown(node.data.as_deref());
+        let data = text::data_preview(node.data.as_deref());
         format!("{data} (version {})", node.stat.version)
     };
     let (before, after) = (change.before.as_ref(), change.after.as_ref());
     let mut text = format!(
-        "{}  {}  {}  {}\n  by      {by}\n  before  {}\n  after   {}\n",
+        "{}  {}  {}  {}\n  by      {author}\n  before  {}\n  after   {}\n",
         terminal::utc(change.header.time),
         change.header.zxid,
         text::path(&change.path),

@@ -56,7 +56,7 @@ fn create(kind: &str, op: i32, node: &CreateTxn) -> Value {
 
 fn txn(txn: &Txn) -> Value {
     let op = txn.op();
-    let with = |mut object: Value, key: &str, value: Value| {
+    let with_field = |mut object: Value, key: &str, value: Value| {
         object[key] = value;
         object
     };
@@ -67,9 +67,11 @@ fn txn(txn: &Txn) -> Value {
         Txn::CloseSession { paths } => json!({ "type": "closeSession", "op": op, "paths": paths }),
         Txn::Create {
             node, ephemeral, ..
-        } => with(create("create", op, node), "ephemeral", (*ephemeral).into()),
+        } => with_field(create("create", op, node), "ephemeral", (*ephemeral).into()),
         Txn::CreateContainer(node) => create("createContainer", op, node),
-        Txn::CreateTtl { node, ttl } => with(create("createTTL", op, node), "ttl", (*ttl).into()),
+        Txn::CreateTtl { node, ttl } => {
+            with_field(create("createTTL", op, node), "ttl", (*ttl).into())
+        }
         Txn::Delete { path } => json!({ "type": "delete", "op": op, "path": path }),
         Txn::DeleteContainer { path } => {
             json!({ "type": "deleteContainer", "op": op, "path": path })

@@ -17,26 +17,26 @@ use roo_store::log::MAX_PAYLOAD;
 use roo_store::log::reader::{FileEnd, FileReader, LogReader, last_zxid};
 use serde_json::json;
 
-use super::{Report, damage, directory, json as as_json, text};
+use super::{Report, directory, fail_on_missing_key, json as as_json, text};
 
 /// Prints every record; returns whether all could be read.
 pub(super) fn dump(path: &Path, report: &mut Report<'_>) -> Result<bool> {
     for file in files(path)? {
         read_file(&file, report, true)?;
     }
-    Ok(report.sound)
+    Ok(report.is_intact)
 }
 
 /// Reads every record, and replays them if there is a suitable snapshot; returns whether everything
 /// is valid.
 pub(super) fn check(path: &Path, snapshot: Option<&Path>, report: &mut Report<'_>) -> Result<bool> {
     let files = files(path)?;
-    let reach = check_records(path, &files, report)?;
+    let resume_zxid = check_records(path, &files, report)?;
     // A replay of unreadable records would only repeat the same errors.
-    if report.sound {
-        check_digests(path, &files, snapshot, reach, report)?;
+    if report.is_intact {
+        check_digests(path, &files, snapshot, resume_zxid, report)?;
     }
-    Ok(report.sound)
+    Ok(report.is_intact)
 }
 
 /// Checks all logs in a directory, but not their digests.
@@ -45,12 +45,14 @@ pub(super) fn check_without_digests(dir: &Path, report: &mut Report<'_>) -> Resu
     Ok(())
 }
 
-/// Reads every record. Returns the first one after a gap that a snapshot covers.
+/// Checks that every record is readable and, for a directory, that none is missing. If the logs
+/// have gaps whose changes are in a snapshot, returns the zxid at which they resume after the last
+/// gap.
 fn check_records(path: &Path, files: &[LogFile], report: &mut Report<'_>) -> Result<Option<Zxid>> {
     for file in files {
         read_file(file, report, false)?;
     }
-    if report.sound && path.is_dir() {
+    if report.is_intact && path.is_dir() {
         return check_sequence(path, files, report);
     }
     Ok(None)
@@ -81,24 +83,24 @@ fn files(path: &Path) -> Result<Vec<LogFile>> {
     }])
 }
 
-fn read_file(file: &LogFile, report: &mut Report<'_>, shows: bool) -> Result<()> {
-    match read_records(file, report, shows) {
+fn read_file(file: &LogFile, report: &mut Report<'_>, print_records: bool) -> Result<()> {
+    match read_records(file, report, print_records) {
         Ok(()) => Ok(()),
         Err(error) => match error.downcast::<StoreError>() {
-            Ok(error) => report.unsound(&file.path, &damage(error)?),
+            Ok(error) => report.record_damage(&file.path, &fail_on_missing_key(error)?),
             Err(other) => Err(other),
         },
     }
 }
 
-fn read_records(file: &LogFile, report: &mut Report<'_>, shows: bool) -> Result<()> {
+fn read_records(file: &LogFile, report: &mut Report<'_>, print_records: bool) -> Result<()> {
     let path = &file.path;
     let mut reader = FileReader::open(report.disk.as_ref(), path, MAX_PAYLOAD)?;
     let mut records = 0_u64;
     while let Some(record) = reader.next_record()? {
         records += 1;
         let (header, txn, digest) = decode(&record)?;
-        if shows {
+        if print_records {
             let offset = record.offset;
             report.line(
                 || text(offset, &header, &txn, digest),
@@ -148,35 +150,35 @@ fn text(offset: u64, header: &TxnHeader, txn: &Txn, digest: Option<TxnDigest>) -
     )
 }
 
-/// Looks for missing records within and between files. Returns the first record after a gap that a
-/// snapshot covers. Such gaps are normal: a server that keeps the files from before its first start
-/// deletes newer ones first.
+/// Looks for missing records within and between files. A gap isn't damage if a snapshot contains
+/// its changes: a server may keep the files from before its first start while it purges newer ones.
+/// Returns the zxid at which the logs resume after the last such gap.
 fn check_sequence(dir: &Path, files: &[LogFile], report: &mut Report<'_>) -> Result<Option<Zxid>> {
     let first = files.first().map_or(0, |file| file.zxid.0);
     let disk = Arc::clone(&report.disk);
-    let after = |zxid: Zxid| {
+    let reader_from = |zxid: Zxid| {
         let base = Zxid(zxid.0.saturating_sub(1));
         LogReader::after(Arc::clone(&disk), dir, base, MAX_PAYLOAD)
     };
     let snapshots = list_snapshots(disk.as_ref(), dir)?;
     let newest = snapshots.iter().find(|file| !file.temporary);
-    let mut reach = None;
+    let mut resume_zxid = None;
     let mut records = 0;
-    let mut all = after(Zxid(first))?;
+    let mut reader = reader_from(Zxid(first))?;
     loop {
-        match all.next_record() {
+        match reader.next_record() {
             Ok(Some(_)) => records += 1,
             Ok(None) => break,
             Err(error) => {
-                let behind = all.behind_gap();
-                let covered = behind
+                let after_gap = reader.after_gap();
+                let covered = after_gap
                     .zip(newest)
                     .filter(|(zxid, newest)| newest.zxid.0 >= zxid.0 - 1);
                 let Some((zxid, newest)) = covered else {
-                    report.unsound(dir, &error)?;
+                    report.record_damage(dir, &error)?;
                     return Ok(None);
                 };
-                let last = all.last_zxid();
+                let last = reader.last_zxid();
                 report.line(
                     || {
                         format!(
@@ -187,13 +189,13 @@ fn check_sequence(dir: &Path, files: &[LogFile], report: &mut Report<'_>) -> Res
                     },
                     || json!({ "directory": dir, "gapAfter": last.to_string(), "gapBefore": zxid.to_string() }),
                 )?;
-                reach = Some(zxid);
-                all = after(zxid)?;
+                resume_zxid = Some(zxid);
+                reader = reader_from(zxid)?;
             }
         }
     }
-    let last = all.last_zxid();
-    let missing = if reach.is_some() {
+    let last = reader.last_zxid();
+    let missing = if resume_zxid.is_some() {
         ""
     } else {
         ", none missing"
@@ -208,7 +210,7 @@ fn check_sequence(dir: &Path, files: &[LogFile], report: &mut Report<'_>) -> Res
         },
         || json!({ "directory": dir, "records": records, "last": last.to_string() }),
     )?;
-    Ok(reach)
+    Ok(resume_zxid)
 }
 
 /// Replays the records and compares each one's digest with that of the tree.
@@ -216,23 +218,24 @@ fn check_digests(
     path: &Path,
     files: &[LogFile],
     snapshot: Option<&Path>,
-    reach: Option<Zxid>,
+    resume_zxid: Option<Zxid>,
     report: &mut Report<'_>,
 ) -> Result<()> {
-    let mut replay = match base(report.disk.as_ref(), path, files, snapshot, reach)? {
-        Ok(replay) => replay,
-        Err(why) => return not_checked(path, &why, report),
-    };
+    let mut replay =
+        match load_base_snapshot(report.disk.as_ref(), path, files, snapshot, resume_zxid)? {
+            Ok(replay) => replay,
+            Err(why) => return not_checked(path, &why, report),
+        };
     if let Err(error) = compare_digests(path, files, &mut replay, report) {
         return not_checked(path, &error.downcast::<StoreError>()?.to_string(), report);
     }
     let (digests, snapshot) = (replay.digests, &replay.origin);
-    let (compared, differing, without) =
+    let (compared, differing, not_comparable) =
         (digests.compared, digests.differing, digests.not_comparable);
     report.line(
         || {
             format!(
-                "digests: replayed onto {}: {compared} compared, {differing} differ, {without} not \
+                "digests: replayed onto {}: {compared} compared, {differing} differ, {not_comparable} not \
                  comparable (missing in the record, or not after {}, which the snapshot may \
                  already contain)",
                 snapshot.display(),
@@ -243,14 +246,15 @@ fn check_digests(
             json!({
                 "digests": {
                     "snapshot": snapshot, "compared": compared, "differing": differing,
-                    "notCompared": without,
+                    "notCompared": not_comparable,
                 }
             })
         },
     )
 }
 
-/// Counts only the digests in `files`, and reports those that differ.
+/// Replays the logs, and reports each record in `files` whose digest differs from the tree's.
+/// Records in earlier files are applied, but not counted.
 fn compare_digests(
     path: &Path,
     files: &[LogFile],
@@ -260,9 +264,9 @@ fn compare_digests(
     let dir = directory(path);
     let history = History::open(&report.disk, dir, dir, LoadSettings::for_tools());
     let mut end = END;
-    if let Some(only) = files.first().filter(|_| !path.is_dir()) {
-        history.replay(replay, Zxid(only.zxid.0 - 1), |_| anyhow::Ok(()))?;
-        end = last_zxid(report.disk.as_ref(), only).unwrap_or_default();
+    if let Some(single_file) = files.first().filter(|_| !path.is_dir()) {
+        history.replay(replay, Zxid(single_file.zxid.0 - 1), |_| anyhow::Ok(()))?;
+        end = last_zxid(report.disk.as_ref(), single_file).unwrap_or_default();
     }
     replay.digests = Digests::default();
     history.replay(replay, end, |step| {
@@ -270,11 +274,11 @@ fn compare_digests(
             && let Some(expected) = replay.unmatched_digest()
         {
             let (file, offset, zxid) = (record.file.display(), record.offset, record.zxid);
-            let what = format!(
+            let problem = format!(
                 "{file} at byte {offset}: record {zxid} has the digest {expected}, but the tree has {}",
                 replay.state.digest()
             );
-            report.unsound(record.file, &what)?;
+            report.record_damage(record.file, &problem)?;
         }
         Ok(())
     })
@@ -287,14 +291,14 @@ fn not_checked(path: &Path, why: &str, report: &mut Report<'_>) -> Result<()> {
     )
 }
 
-/// The snapshot to start the replay from, or why there is none. `reach` is the first record after
-/// the last gap, if there is a gap.
-fn base(
+/// Loads the snapshot to start the replay from; the inner `Err` says why there is none.
+/// `resume_zxid` is the first record after the last gap in the logs, if there is a gap.
+fn load_base_snapshot(
     disk: &dyn Disk,
     path: &Path,
     files: &[LogFile],
     snapshot: Option<&Path>,
-    reach: Option<Zxid>,
+    resume_zxid: Option<Zxid>,
 ) -> Result<std::result::Result<Replay, String>> {
     let first = files.first().map_or(Zxid(-1), |file| file.zxid);
     if first.0 < 0 {
@@ -304,35 +308,35 @@ fn base(
         )));
     }
     let dir = snapshot.map_or_else(|| directory(path), directory);
-    let mut found = list_snapshots(disk, dir)?;
-    found.reverse();
+    let mut snapshots = list_snapshots(disk, dir)?;
+    snapshots.reverse();
     if let Some(named) = snapshot {
-        found.retain(|file| file.path.file_name() == named.file_name());
+        snapshots.retain(|file| file.path.file_name() == named.file_name());
         anyhow::ensure!(
-            !found.is_empty(),
+            !snapshots.is_empty(),
             "{} is not a snapshot (snapshot.ZXID)",
             named.display()
         );
     }
     // Use the first log of the directory, even if only one file is being checked.
     let logs = list_logs(disk, directory(path))?;
-    let reach = reach.unwrap_or_else(|| logs.first().map_or(first, |log| log.zxid));
+    let resume_zxid = resume_zxid.unwrap_or_else(|| logs.first().map_or(first, |log| log.zxid));
     let mut why = String::new();
-    for file in found {
-        let reaches = file.zxid.0 >= reach.0 - 1;
-        let covers = path.is_dir() || file.zxid < first;
-        if !reaches || (!covers && snapshot.is_none()) {
+    for file in snapshots {
+        let joins_log = file.zxid.0 >= resume_zxid.0 - 1;
+        let precedes_file = path.is_dir() || file.zxid < first;
+        if !joins_log || (!precedes_file && snapshot.is_none()) {
             continue;
         }
         match read_snapshot(disk, &file, &LoadSettings::for_tools()) {
             Ok(read) => return Ok(Ok(Replay::new(read, &file.path))),
-            Err(error) => why = format!("; {}", damage(error)?),
+            Err(error) => why = format!("; {}", fail_on_missing_key(error)?),
         }
     }
     Ok(Err(format!(
         "{} has no snapshot that the log continues (the log begins at {}){why}; give one with \
          --snapshot",
         dir.display(),
-        reach
+        resume_zxid
     )))
 }

@@ -9,19 +9,21 @@ use roo_state::state::State;
 use roo_store::file_name::{SnapshotFile, list_snapshots};
 use serde_json::json;
 
-use super::{Report, damage, directory, json as as_json, text};
+use super::{Report, directory, fail_on_missing_key, json as as_json, text};
 
 /// Prints sessions and nodes; returns whether everything could be read.
 pub(super) fn dump(path: &Path, report: &mut Report<'_>) -> Result<bool> {
-    read(path, report, true)
+    read_snapshots(path, report, true)
 }
 
 /// Reads the whole file; returns whether it's valid.
 pub(super) fn check(path: &Path, report: &mut Report<'_>) -> Result<bool> {
-    read(path, report, false)
+    read_snapshots(path, report, false)
 }
 
-fn read(path: &Path, report: &mut Report<'_>, shows: bool) -> Result<bool> {
+/// Reads the snapshot at `path`, or all in that directory, and prints a summary of each. Returns
+/// whether all are intact.
+fn read_snapshots(path: &Path, report: &mut Report<'_>, print_nodes: bool) -> Result<bool> {
     let mut files = list_snapshots(report.disk.as_ref(), directory(path))?;
     if !path.is_dir() {
         files.retain(|file| file.path.file_name() == path.file_name());
@@ -33,20 +35,20 @@ fn read(path: &Path, report: &mut Report<'_>, shows: bool) -> Result<bool> {
     );
     for file in &files {
         match read_snapshot(report.disk.as_ref(), file, &LoadSettings::for_tools()) {
-            Ok(read) => {
-                if shows {
-                    content(&read.state, report)?;
+            Ok(loaded) => {
+                if print_nodes {
+                    print_content(&loaded.state, report)?;
                 }
-                summary(file, &read, report)?;
+                print_summary(file, &loaded, report)?;
             }
-            Err(error) => report.unsound(&file.path, &damage(error)?)?,
+            Err(error) => report.record_damage(&file.path, &fail_on_missing_key(error)?)?,
         }
     }
-    Ok(report.sound)
+    Ok(report.is_intact)
 }
 
 /// Prints a line for each session and node.
-pub(super) fn content(state: &State, report: &mut Report<'_>) -> Result<()> {
+pub(super) fn print_content(state: &State, report: &mut Report<'_>) -> Result<()> {
     for (session, timeout_ms) in state.sessions() {
         report.line(
             || format!("session {session} timeout {timeout_ms}"),
@@ -73,11 +75,15 @@ pub(super) fn content(state: &State, report: &mut Report<'_>) -> Result<()> {
     Ok(())
 }
 
-fn summary(file: &SnapshotFile, read: &LoadedSnapshot, report: &mut Report<'_>) -> Result<()> {
-    let state = &read.state;
+fn print_summary(
+    file: &SnapshotFile,
+    loaded: &LoadedSnapshot,
+    report: &mut Report<'_>,
+) -> Result<()> {
+    let state = &loaded.state;
     let (nodes, sessions) = (state.tree.node_count(), state.sessions().len());
-    let (digest, matches) = (state.digest(), read.digest_matches());
-    let stored = read.trailer.digest;
+    let (digest, matches) = (state.digest(), loaded.digest_matches());
+    let stored = loaded.trailer.digest;
     report.line(
         || {
             let verdict = match (matches, stored) {
@@ -105,7 +111,7 @@ fn summary(file: &SnapshotFile, read: &LoadedSnapshot, report: &mut Report<'_>) 
         },
     )?;
     if matches == Some(false) {
-        report.unsound(&file.path, &"the digest does not match the tree")?;
+        report.record_damage(&file.path, &"the digest does not match the tree")?;
     }
     Ok(())
 }

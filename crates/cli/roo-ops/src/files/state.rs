@@ -13,7 +13,7 @@ use roo_store::data_dir::files_dir;
 use serde_json::json;
 
 use super::Report;
-use super::snapshot::content;
+use super::snapshot::print_content;
 use crate::encryption::KeyArguments;
 
 /// Arguments of `roo snapshot state`.
@@ -32,7 +32,7 @@ pub(super) struct StateArguments {
 }
 
 impl StateArguments {
-    /// Prints the data.
+    /// Prints the data. Returns `false` if a damaged snapshot had to be skipped.
     pub(super) fn run(&self, out: &mut dyn Write) -> Result<bool> {
         let logs = self.logs.as_ref().unwrap_or(&self.dir);
         let mut report = Report::new(out, self.json, self.keys.disk()?);
@@ -40,11 +40,12 @@ impl StateArguments {
     }
 }
 
-/// Prints the newest valid snapshot with the later changes from the logs.
+/// Prints the newest valid snapshot with the later changes from the logs applied. Returns `false`
+/// if a damaged snapshot had to be skipped.
 pub(super) fn show(snapshots: &Path, logs: &Path, report: &mut Report<'_>) -> Result<bool> {
     let history = History::open(&report.disk, snapshots, logs, LoadSettings::for_tools());
     let replay = history.state_at(Moment::Latest)?;
-    content(&replay.state, report)?;
+    print_content(&replay.state, report)?;
     let (path, records, last) = (&replay.origin, replay.records, replay.state.last_zxid());
     report.line(
         || {
@@ -55,7 +56,7 @@ pub(super) fn show(snapshots: &Path, logs: &Path, report: &mut Report<'_>) -> Re
         || json!({ "snapshot": path, "records": records, "last": last.to_string() }),
     )?;
     if let Some(error) = &replay.skipped {
-        report.unsound(path, error)?;
+        report.record_damage(path, error)?;
     }
-    Ok(report.sound)
+    Ok(report.is_intact)
 }

@@ -173,11 +173,11 @@ fn a_data_directory_selects_the_files_in_it() {
         keys: KeyArguments::default(),
     };
     let data = files.parent().unwrap();
-    assert_eq!(place(data).files("log."), files);
-    assert_eq!(place(data).files("snapshot."), files);
-    assert_eq!(place(&files).files("log."), files);
+    assert_eq!(place(data).resolve_path("log."), files);
+    assert_eq!(place(data).resolve_path("snapshot."), files);
+    assert_eq!(place(&files).resolve_path("log."), files);
     assert_eq!(
-        place(&files.join("log.1")).files("log."),
+        place(&files.join("log.1")).resolve_path("log."),
         files.join("log.1")
     );
 }

@@ -1,5 +1,5 @@
-//! Transactions and nodes as text. Data is shown as text if possible, otherwise in base64, and ACLs
-//! as in all other commands.
+//! Formats transactions and nodes as text. Data is shown as a string if possible, otherwise in
+//! base64.
 
 use roo_client::acls;
 use roo_proto::op_code;
@@ -9,7 +9,7 @@ use roo_shell::shell::base64;
 use roo_shell::terminal;
 
 /// Maximum length of data in a line, in characters.
-const SHOWN_MAX: usize = 60;
+const PREVIEW_CHARS_MAX: usize = 60;
 
 /// Data in an unambiguous form: `null`, a quoted string, or `base64:` and the encoded bytes.
 pub(crate) fn data(data: Option<&[u8]>) -> String {
@@ -29,15 +29,15 @@ pub(crate) fn data(data: Option<&[u8]>) -> String {
     }
 }
 
-/// Data as it fits into a line.
-pub(crate) fn shown(data: Option<&[u8]>) -> String {
+/// Formats a node's data, truncated to `PREVIEW_CHARS_MAX` characters.
+pub(crate) fn data_preview(data: Option<&[u8]>) -> String {
     let text = self::data(data);
-    match text.char_indices().nth(SHOWN_MAX) {
+    match text.char_indices().nth(PREVIEW_CHARS_MAX) {
         None => text,
         Some((end, _)) => {
             let bytes = data.map_or(0, <[u8]>::len);
-            let begin = text.get(..end).unwrap_or_default();
-            format!("{begin}... ({bytes} bytes)")
+            let prefix = text.get(..end).unwrap_or_default();
+            format!("{prefix}... ({bytes} bytes)")
         }
     }
 }
@@ -46,7 +46,7 @@ pub(crate) fn path(path: &str) -> impl std::fmt::Display {
     path.escape_debug()
 }
 
-/// The other fields of a node in a snapshot.
+/// Formats a node's metadata as it's stored in a snapshot.
 pub(crate) fn stat(stat: &StatPersisted) -> String {
     format!(
         "czxid {:#x} mzxid {:#x} pzxid {:#x} ctime {} mtime {} version {} cversion {} aversion {} \
@@ -79,7 +79,7 @@ pub(crate) fn txn(txn: &Txn) -> String {
         Txn::CreateSession { timeout_ms } => format!("createSession timeout {timeout_ms} ms"),
         Txn::CloseSession { paths: None } => "closeSession".to_owned(),
         Txn::CloseSession { paths: Some(paths) } => {
-            let paths = paths.iter().map(|gone| format!(" {}", path(gone)));
+            let paths = paths.iter().map(|deleted| format!(" {}", path(deleted)));
             format!("closeSession{}", paths.collect::<String>())
         }
         Txn::Create {
@@ -87,33 +87,36 @@ pub(crate) fn txn(txn: &Txn) -> String {
         } => create(if *ephemeral { "create -e" } else { "create" }, node),
         Txn::CreateContainer(node) => create("createContainer", node),
         Txn::CreateTtl { node, ttl } => create(&format!("createTTL {ttl} ms"), node),
-        Txn::Delete { path: gone } => format!("delete {}", path(gone)),
-        Txn::DeleteContainer { path: gone } => format!("deleteContainer {}", path(gone)),
+        Txn::Delete { path: deleted } => format!("delete {}", path(deleted)),
+        Txn::DeleteContainer { path: deleted } => format!("deleteContainer {}", path(deleted)),
         Txn::SetData {
-            path: at,
+            path: node_path,
             data: bytes,
             version,
         }
         | Txn::Reconfig {
-            path: at,
+            path: node_path,
             data: bytes,
             version,
         } => format!(
             "{} {} {} version {version}",
             op_code::name(txn.op()),
-            path(at),
+            path(node_path),
             data(bytes.as_deref())
         ),
         Txn::SetAcl {
-            path: at,
+            path: node_path,
             acl,
             version,
         } => format!(
             "setACL {} {} aversion {version}",
-            path(at),
+            path(node_path),
             acls::format(acl)
         ),
-        Txn::Check { path: at, version } => format!("check {} version {version}", path(at)),
+        Txn::Check {
+            path: node_path,
+            version,
+        } => format!("check {} version {version}", path(node_path)),
         Txn::Multi(ops) => {
             let ops: Vec<String> = ops.iter().map(self::txn).collect();
             format!("multi [{}]", ops.join("; "))

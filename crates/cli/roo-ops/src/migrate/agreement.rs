@@ -1,5 +1,6 @@
-//! Whether the servers of a running ensemble keep up with each other, and count the same sessions.
-//! Clients go on working meanwhile, so a single look isn't enough.
+//! Checks for `roo migrate verify` that no server lags, and that all report the same numbers of
+//! sessions and ephemeral nodes. Clients keep writing meanwhile, so the servers are sampled
+//! repeatedly.
 
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
@@ -14,23 +15,26 @@ use crate::servers::FourLetterClient;
 
 /// How long a server may take to apply what another one had applied before.
 const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(10);
-/// How long counts may differ.
-const COUNTING: Duration = Duration::from_secs(5);
-/// Time between two questions.
-const INTERVAL: Duration = Duration::from_millis(100);
+/// How long to wait for the servers' counts of sessions and ephemeral nodes to agree.
+const COUNT_TIMEOUT: Duration = Duration::from_secs(5);
+/// The time between two queries of a server.
+const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
-/// Finds servers that don't reach the transactions which others have applied already.
-pub(super) async fn behind(words: &FourLetterClient, servers: &[ServerReport]) -> Vec<Finding> {
+/// Reports the servers that don't reach the ensemble's newest zxid within `CATCH_UP_TIMEOUT`.
+pub(super) async fn find_lagging(
+    four_letter: &FourLetterClient,
+    servers: &[ServerReport],
+) -> Vec<Finding> {
     let probed = servers.iter().filter_map(ServerReport::probed);
     let target = newest(probed.filter_map(ProbedStatus::zxid));
-    let late = servers.iter().filter_map(|report| {
-        let is_late = report.probed()?.zxid().is_none_or(|zxid| zxid < target);
-        Some((report, report.address.as_deref()?)).filter(|_| is_late)
+    let lagging = servers.iter().filter_map(|report| {
+        let is_lagging = report.probed()?.zxid().is_none_or(|zxid| zxid < target);
+        Some((report, report.address.as_deref()?)).filter(|_| is_lagging)
     });
-    let waited = late.map(|(report, address)| async move {
+    let waits = lagging.map(|(report, address)| async move {
         let began = Instant::now();
         loop {
-            let answer = words.ask(address, "srvr").await;
+            let answer = four_letter.ask(address, "srvr").await;
             let reached = answer.and_then(|answer| parse_srvr(&answer));
             let reached = reached.ok().and_then(|status| status.zxid);
             let reached = reached.map_or(0, |zxid| zxid.0.cast_unsigned());
@@ -49,43 +53,43 @@ pub(super) async fn behind(words: &FourLetterClient, servers: &[ServerReport]) -
                     "wait until it has caught up; if it doesn't, its log says why",
                 ));
             }
-            sleep(INTERVAL).await;
+            sleep(POLL_INTERVAL).await;
         }
     });
-    join_all(waited).await.into_iter().flatten().collect()
+    join_all(waits).await.into_iter().flatten().collect()
 }
 
-/// The newest transaction. A new leader begins with a number that belongs to no transaction, and its
-/// learners may not show it.
+/// The highest zxid of a real transaction. Zxids whose counter (the low 32 bits) is 0 are ignored:
+/// a new leader starts its epoch with one, and its learners may never report it.
 fn newest(zxids: impl Iterator<Item = u64>) -> u64 {
     let real = zxids.filter(|zxid| zxid & u64::from(u32::MAX) != 0);
     real.max().unwrap_or(0)
 }
 
-/// Asks all servers for their facts until they count the same sessions and ephemeral nodes. Returns
-/// the latest facts, and the counts that have differed all the time.
-pub(super) async fn counts(
-    words: &FourLetterClient,
+/// Polls all servers until their counts of sessions and ephemeral nodes agree, or `COUNT_TIMEOUT`
+/// passes. Returns the latest statistics, and findings for the remaining differences.
+pub(super) async fn compare_counts(
+    four_letter: &FourLetterClient,
     servers: &[ServerReport],
 ) -> (Vec<ServerStats>, Vec<Finding>) {
     let began = Instant::now();
-    let mut seen = CountSamples::default();
+    let mut samples = CountSamples::default();
     loop {
-        let facts = ServerStats::of_all(words, servers).await;
-        seen.add(&facts);
-        let mut findings = seen.findings();
-        if findings.is_empty() || began.elapsed() >= COUNTING {
-            findings.extend(uncounted(&facts));
-            return (facts, findings);
+        let stats = ServerStats::fetch_all(four_letter, servers).await;
+        samples.add(&stats);
+        let mut findings = samples.findings();
+        if findings.is_empty() || began.elapsed() >= COUNT_TIMEOUT {
+            findings.extend(missing_counts_note(&stats));
+            return (stats, findings);
         }
-        sleep(INTERVAL).await;
+        sleep(POLL_INTERVAL).await;
     }
 }
 
-/// Says which servers don't count their sessions for us.
-fn uncounted(facts: &[ServerStats]) -> Option<Finding> {
-    let silent = facts.iter().filter(|server| server.sessions.is_none());
-    let names: Vec<&str> = silent.map(|server| server.name.as_str()).collect();
+/// Returns a note that names the servers which don't report their number of sessions.
+fn missing_counts_note(stats: &[ServerStats]) -> Option<Finding> {
+    let without_count = stats.iter().filter(|server| server.sessions.is_none());
+    let names: Vec<&str> = without_count.map(|server| server.name.as_str()).collect();
     let servers = (!names.is_empty()).then(|| roo_units::server_list(&names))?;
     Some(note(
         format!("the sessions on {servers} weren't counted"),
@@ -94,24 +98,24 @@ fn uncounted(facts: &[ServerStats]) -> Option<Finding> {
     ))
 }
 
-/// The lowest and the highest count of each server.
+/// The minimum and maximum sampled value of a counter, by server name.
 type Ranges = BTreeMap<String, (u64, u64)>;
 
-/// The counts of several looks.
+/// The range of values that each server has reported over several polls.
 #[derive(Debug, Default)]
 struct CountSamples {
     sessions: Ranges,
     ephemerals: Ranges,
-    mismatches: Ranges,
+    digest_mismatches: Ranges,
 }
 
 impl CountSamples {
-    fn add(&mut self, facts: &[ServerStats]) {
-        for server in facts {
+    fn add(&mut self, stats: &[ServerStats]) {
+        for server in stats {
             let counts = [
                 (&mut self.sessions, server.sessions),
                 (&mut self.ephemerals, server.ephemerals),
-                (&mut self.mismatches, server.mismatches),
+                (&mut self.digest_mismatches, server.digest_mismatches),
             ];
             for (ranges, count) in counts {
                 let Some(count) = count else { continue };
@@ -128,10 +132,10 @@ impl CountSamples {
         ];
         let mut findings = Vec::new();
         for (what, ranges) in counts {
-            // While clients come and go, ranges that overlap are all that can be expected.
-            let lowest = ranges.values().map(|(_, high)| high).min();
-            let highest = ranges.values().map(|(low, _)| low).max();
-            if lowest >= highest {
+            // Counts fluctuate as clients come and go, so servers agree if their ranges overlap.
+            let lowest_max = ranges.values().map(|(_, high)| high).min();
+            let highest_min = ranges.values().map(|(low, _)| low).max();
+            if lowest_max >= highest_min {
                 continue;
             }
             let counted = ranges.iter();
@@ -145,8 +149,11 @@ impl CountSamples {
                  `roo doctor --bundle`",
             ));
         }
-        let wrong = self.mismatches.iter().filter(|(_, (_, count))| *count > 0);
-        findings.extend(wrong.map(|(name, (_, count))| {
+        let mismatching = self
+            .digest_mismatches
+            .iter()
+            .filter(|(_, (_, count))| *count > 0);
+        findings.extend(mismatching.map(|(name, (_, count))| {
             error(
                 format!(
                     "the tree of server {name} had a different digest from the log, {count} times"
@@ -170,7 +177,7 @@ mod tests {
             name: name.into(),
             sessions: Some(sessions),
             ephemerals: Some(ephemerals),
-            mismatches: Some(0),
+            digest_mismatches: Some(0),
             ..ServerStats::default()
         }
     }
@@ -196,22 +203,22 @@ mod tests {
             name: "2".into(),
             ..ServerStats::default()
         };
-        let found = uncounted(&[counted("1", 1, 1), silent]).unwrap();
+        let found = missing_counts_note(&[counted("1", 1, 1), silent]).unwrap();
         assert_eq!(found.problem, "the sessions on server 2 weren't counted");
         let silent = ["1", "2", "3"].map(|name| ServerStats {
             name: name.into(),
             ..ServerStats::default()
         });
-        let found = uncounted(&silent).unwrap();
+        let found = missing_counts_note(&silent).unwrap();
         assert!(found.problem.contains("on servers 1, 2 and 3"), "{found:?}");
-        assert_eq!(uncounted(&[counted("1", 1, 1)]), None);
+        assert_eq!(missing_counts_note(&[counted("1", 1, 1)]), None);
     }
 
     #[test]
     fn mismatches_are_reported() {
         let mut seen = CountSamples::default();
         seen.add(&[ServerStats {
-            mismatches: Some(3),
+            digest_mismatches: Some(3),
             ..counted("2", 1, 1)
         }]);
         let found = seen.findings();

@@ -1,5 +1,5 @@
-//! What the configuration of an Apache server means to RooKeeper. The file is read as `roo server`
-//! would read it.
+//! Checks an Apache ZooKeeper server's configuration for settings that prevent a migration, or
+//! behave differently in RooKeeper. The files are parsed as `roo server` would parse them.
 
 use std::path::{Path, PathBuf};
 
@@ -13,7 +13,7 @@ use roo_shell::connect::ConnectArguments;
 use roo_shell::failure::Failure;
 use roo_status::health::{Finding, error, note, warning};
 
-use super::running;
+use super::jvm_flags;
 use crate::servers::{FourLetterClient, NamedServer, members};
 
 /// The files of an Apache server.
@@ -35,14 +35,14 @@ pub(super) struct OldFiles {
     jaas: Option<PathBuf>,
 }
 
-/// What is known from the files.
+/// The parsed configuration of an Apache server, and the findings about it.
 #[derive(Debug, Default)]
 pub(super) struct OldConfig {
     pub(super) config: Option<ServerConfig>,
-    /// The server on this machine, if there is a file.
-    own: Option<NamedServer>,
-    /// The servers in the file, even if it has errors.
-    listed: Option<Ensemble>,
+    /// `localhost` with the configured client port; `None` if no zoo.cfg was given.
+    local_server: Option<NamedServer>,
+    /// The servers in zoo.cfg. Available even if other settings are invalid.
+    configured_ensemble: Option<Ensemble>,
     pub(super) findings: Vec<Finding>,
 }
 
@@ -55,31 +55,36 @@ impl OldFiles {
         let Some(conf) = &self.conf else {
             return Ok(OldConfig::default());
         };
-        let arguments = running::java_arguments(conf).unwrap_or_default();
-        let configured = self.configured(conf, self.id.as_deref(), &arguments)?;
-        let listed = configured.listed.as_ref();
-        let first = listed.and_then(|it| it.members.keys().next().copied());
+        let arguments = jvm_flags::java_arguments(conf).unwrap_or_default();
+        let parsed = self.parse_as_server(conf, self.id.as_deref(), &arguments)?;
+        let configured = parsed.configured_ensemble.as_ref();
+        let first = configured.and_then(|it| it.members.keys().next().copied());
         let Some(ServerId(first)) = first.filter(|_| self.id.is_none()) else {
-            return Ok(configured);
+            return Ok(parsed);
         };
-        if configured.config.is_some() {
-            return Ok(configured);
+        if parsed.config.is_some() {
+            return Ok(parsed);
         }
-        // On another machine, it isn't known whose file this is.
-        let mut copy = self.configured(conf, Some(&first.to_string()), &arguments)?;
-        if copy.config.as_ref().is_none_or(|it| it.data_dir.exists()) {
-            return Ok(configured);
+        // The file may have been copied from another machine, without `myid`. Retry with the id of
+        // the first server in it.
+        let mut as_first = self.parse_as_server(conf, Some(&first.to_string()), &arguments)?;
+        if as_first
+            .config
+            .as_ref()
+            .is_none_or(|it| it.data_dir.exists())
+        {
+            return Ok(parsed);
         }
-        copy.findings.push(note(
+        as_first.findings.push(note(
             format!("the file was checked as that of server {first}"),
             "its data directory isn't on this machine, so it isn't known whose it is",
             "if it's another server's, add --id and its number",
         ));
-        Ok(copy)
+        Ok(as_first)
     }
 
-    /// What is known about a server with this number and these arguments for Java.
-    fn configured(
+    /// Parses and checks `conf` for the server with this `id` and these JVM `arguments`.
+    fn parse_as_server(
         &self,
         conf: &Path,
         id: Option<&str>,
@@ -87,17 +92,17 @@ impl OldFiles {
     ) -> Result<OldConfig, Failure> {
         let settings = self.settings(conf, id, arguments)?;
         let files = Self::default().settings(conf, None, &[])?;
-        let lost = settings.java_flags_missing_in(&files).join(", ");
-        let mut configured = OldConfig::of(settings);
-        if !lost.is_empty() {
-            configured.findings.push(warning(
-                format!("these Java flags are neither in zoo.cfg nor in a file beside it: {lost}"),
+        let missing_flags = settings.java_flags_missing_in(&files).join(", ");
+        let mut parsed = OldConfig::from_settings(settings);
+        if !missing_flags.is_empty() {
+            parsed.findings.push(warning(
+                format!("these Java flags are neither in zoo.cfg nor in a file beside it: {missing_flags}"),
                 "RooKeeper doesn't run Apache's start script, and loses them unless its own \
                  environment has them",
                 "set them in java.env beside zoo.cfg, or in zoo.cfg without the prefix zookeeper",
             ));
         }
-        Ok(configured)
+        Ok(parsed)
     }
 
     fn settings(
@@ -128,9 +133,9 @@ impl OldFiles {
 }
 
 impl OldConfig {
-    fn of(mut settings: Settings) -> Self {
+    fn from_settings(mut settings: Settings) -> Self {
         let port = settings.client_port().unwrap_or(DEFAULT_PORT);
-        let listed = settings.listed_servers();
+        let configured = settings.configured_ensemble();
         let config = settings.config();
         let warnings = settings.warnings.into_iter().map(|text| {
             warning(
@@ -142,7 +147,7 @@ impl OldConfig {
         let mut findings: Vec<Finding> = warnings.collect();
         let config = match config {
             Ok(config) => {
-                findings.extend(obstacles(&config));
+                findings.extend(compatibility_problems(&config));
                 findings.extend(differences(&config));
                 Some(config)
             }
@@ -156,40 +161,47 @@ impl OldConfig {
                 None
             }
         };
-        let known = config
+        let client_address = config
             .as_ref()
             .and_then(|config| config.client_address.or(config.client_tls.secure_address));
-        let port = known.map_or(port, |address| address.port());
+        let port = client_address.map_or(port, |address| address.port());
         Self {
-            own: Some(NamedServer::at(format!("localhost:{port}"))),
-            listed,
+            local_server: Some(NamedServer::from_address(format!("localhost:{port}"))),
+            configured_ensemble: configured,
             config,
             findings,
         }
     }
 
-    /// Adds the servers in the configuration, unless others are given.
+    /// Returns `connect` with the addresses of the servers in zoo.cfg, unless `--server` was given.
     ///
     /// # Errors
     /// If a connection option is unusable.
-    pub(super) fn complete(&self, connect: ConnectArguments) -> Result<ConnectArguments, Failure> {
-        let Some(own) = self.own.as_ref().filter(|_| connect.server.is_none()) else {
+    pub(super) fn with_default_servers(
+        &self,
+        connect: ConnectArguments,
+    ) -> Result<ConnectArguments, Failure> {
+        let Some(local) = self
+            .local_server
+            .as_ref()
+            .filter(|_| connect.server.is_none())
+        else {
             return Ok(connect);
         };
-        let in_force = self.config.as_ref().and_then(|it| it.ensemble.as_ref());
-        let in_force = in_force.map(|it| &it.ensemble);
-        let listed = match in_force.or(self.listed.as_ref()) {
+        let active = self.config.as_ref().and_then(|it| it.ensemble.as_ref());
+        let active = active.map(|it| &it.ensemble);
+        let configured = match active.or(self.configured_ensemble.as_ref()) {
             None => Vec::new(),
             Some(ensemble) => members(
                 ensemble,
-                std::slice::from_ref(own),
+                std::slice::from_ref(local),
                 &FourLetterClient::new(&connect)?,
             ),
         };
-        let listed = listed.into_iter().filter_map(|(_, address)| address);
-        let mut addresses: Vec<String> = listed.collect();
+        let configured = configured.into_iter().filter_map(|(_, address)| address);
+        let mut addresses: Vec<String> = configured.collect();
         if addresses.is_empty() {
-            addresses.push(own.address.clone());
+            addresses.push(local.address.clone());
         }
         Ok(ConnectArguments {
             server: Some(addresses.join(",")),
@@ -198,8 +210,8 @@ impl OldConfig {
     }
 }
 
-/// Settings with which servers of both kinds can't form an ensemble.
-fn obstacles(config: &ServerConfig) -> Vec<Finding> {
+/// Finds settings that keep Apache and RooKeeper servers from working together in one ensemble.
+fn compatibility_problems(config: &ServerConfig) -> Vec<Finding> {
     let Some(ensemble) = &config.ensemble else {
         return vec![error(
             "the configuration lists no other server",
@@ -240,7 +252,8 @@ fn obstacles(config: &ServerConfig) -> Vec<Finding> {
     findings
 }
 
-/// What operators will notice.
+/// Returns notes on how RooKeeper behaves differently from Apache ZooKeeper with this
+/// configuration.
 fn differences(config: &ServerConfig) -> Vec<Finding> {
     let all = [
         (
@@ -287,8 +300,8 @@ fn differences(config: &ServerConfig) -> Vec<Finding> {
             ),
         ),
     ];
-    let noticed = all.into_iter().filter(|(is_noticed, _)| *is_noticed);
-    noticed.map(|(_, finding)| finding).collect()
+    let applicable = all.into_iter().filter(|(applies, _)| *applies);
+    applicable.map(|(_, finding)| finding).collect()
 }
 
 pub(super) fn is_set(config: &ServerConfig, key: &str) -> bool {
@@ -341,7 +354,9 @@ mod tests {
         let notes = problems(&found, Severity::Note);
         assert_eq!(notes.len(), 1, "{notes:?}");
         assert!(notes[0].contains("admin server (port 9090)"), "{notes:?}");
-        let connect = found.complete(ConnectArguments::default()).unwrap();
+        let connect = found
+            .with_default_servers(ConnectArguments::default())
+            .unwrap();
         assert_eq!(
             connect.server.as_deref(),
             Some("zk1:2181,zk2:2181,zk3:2181")
@@ -355,12 +370,16 @@ mod tests {
         assert_eq!(problems(&found, Severity::Error), [""; 0]);
         let notes = problems(&found, Severity::Note).join("\n");
         assert!(notes.contains("checked as that of server 1"), "{notes}");
-        let connect = found.complete(ConnectArguments::default()).unwrap();
+        let connect = found
+            .with_default_servers(ConnectArguments::default())
+            .unwrap();
         assert_eq!(connect.server.as_deref(), listed);
         // They are also asked if the file has an error.
         let found = copied(None, "authProvider.1=com.example.Ours\n", "");
         assert_eq!(problems(&found, Severity::Error).len(), 1);
-        let connect = found.complete(ConnectArguments::default()).unwrap();
+        let connect = found
+            .with_default_servers(ConnectArguments::default())
+            .unwrap();
         assert_eq!(connect.server.as_deref(), listed);
     }
 
@@ -388,7 +407,7 @@ mod tests {
             server: Some("elsewhere:2181".into()),
             ..ConnectArguments::default()
         };
-        let connect = configured("", "").complete(given).unwrap();
+        let connect = configured("", "").with_default_servers(given).unwrap();
         assert_eq!(connect.server.as_deref(), Some("elsewhere:2181"));
     }
 

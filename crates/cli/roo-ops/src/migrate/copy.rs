@@ -23,10 +23,10 @@ use serde_json::json;
 use changes::ChangeFeed;
 use writer::{Chroots, Copier};
 
-/// How often both sides are compared before the copy gives up on a source that keeps changing.
+/// The maximum number of compare-and-copy rounds with `--once`, if the source keeps changing.
 const ROUNDS_MAX: u32 = 10;
 
-/// How often the copy says how much has changed.
+/// The minimum time between two progress messages while following changes.
 const REPORT_INTERVAL: Duration = Duration::from_secs(10);
 
 /// What to copy, and where.
@@ -52,7 +52,7 @@ pub(super) struct CopyArguments {
     target_configuration: Option<PathBuf>,
 }
 
-/// Copies until both sides are equal, and then whatever changes.
+/// Copies until source and target are equal. Without `--once`, then keeps copying new changes.
 pub(super) async fn run(
     arguments: CopyArguments,
     connect: ConnectArguments,
@@ -63,18 +63,19 @@ pub(super) async fn run(
         return Err(Failure::usage(text));
     }
     let task = Task::new(arguments, &connect)?;
-    let mut has_begun = false;
+    let mut has_copied_once = false;
     loop {
-        match task.attempt(&mut has_begun, json).await {
-            Err(failure) if has_begun && !task.once && is_temporary(&failure) => {
-                terminal::complain(format_args!("roo: {failure}; trying again"));
+        match task.attempt(&mut has_copied_once, json).await {
+            Err(failure) if has_copied_once && !task.once && is_temporary(&failure) => {
+                terminal::print_stderr(format_args!("roo: {failure}; trying again"));
             }
-            done => return done,
+            result => return result,
         }
     }
 }
 
-/// Connecting waits, so the next attempt may follow at once.
+/// Whether the failure is a connection problem. A retry needs no delay, because connecting already
+/// waits for the servers.
 fn is_temporary(failure: &Failure) -> bool {
     matches!(failure.exit, Exit::Lost | Exit::NoConnection)
 }
@@ -112,24 +113,25 @@ impl Task {
     }
 
     /// Copies until the connection to one of the sides is lost, or everything is done.
-    async fn attempt(&self, has_begun: &mut bool, json: bool) -> Result<(), Failure> {
+    async fn attempt(&self, has_copied_once: &mut bool, json: bool) -> Result<(), Failure> {
         let source = self.source.connect().await?;
         let target = self.target.connect().await?;
-        // Creates the chroot.
+        // Creates the target's chroot, which is the parent of any top-level path.
         target.create_parents("/any").await?;
         let feed = if self.once {
             None
         } else {
-            Some(ChangeFeed::of(&source, self.chroots.source.is_empty()).await?)
+            Some(ChangeFeed::start(&source, self.chroots.source.is_empty()).await?)
         };
         let mut copier = Copier::new(source, target, self.chroots.clone());
-        copier.require_other_tree().await?;
-        // Later attempts don't know what the source had before. It may even have lost its data.
-        let mut round = copier.round(self.delete && !*has_begun).await?;
-        *has_begun = true;
+        copier.require_distinct_trees().await?;
+        // `--delete` only applies to the first round. After a reconnection, a node may be missing
+        // from the source because the source has lost its data.
+        let mut round = copier.run_round(self.delete && !*has_copied_once).await?;
+        *has_copied_once = true;
         if let Some(feed) = feed {
             let text = format!("{round}. Following changes; stop with Ctrl-C.");
-            Output::new(json).result(text, &round.object())?;
+            Output::new(json).result(text, &round.to_json())?;
             return follow(&mut copier, feed, json).await;
         }
         for _ in 1..ROUNDS_MAX {
@@ -137,11 +139,11 @@ impl Task {
                 break;
             }
             if json {
-                terminal::print_json(&round.object())?;
+                terminal::print_json(&round.to_json())?;
             } else {
-                terminal::complain(format_args!("{round}; comparing again"));
+                terminal::print_stderr(format_args!("{round}; comparing again"));
             }
-            round = copier.round(false).await?;
+            round = copier.run_round(false).await?;
         }
         copier.close().await;
         finish(&round, json)
@@ -153,8 +155,8 @@ async fn follow(copier: &mut Copier, feed: ChangeFeed, json: bool) -> Result<(),
     let (mut copied, mut reported) = (0, Instant::now());
     loop {
         copied += match feed.next().await? {
-            Some(paths) => copier.follow(paths).await?,
-            None => copier.round(false).await?.changed,
+            Some(paths) => copier.copy_changed(paths).await?,
+            None => copier.run_round(false).await?.changed,
         };
         if copied > 0 && reported.elapsed() >= REPORT_INTERVAL {
             let text = format!("Copied {} more", roo_units::count(copied, "node"));
@@ -170,7 +172,7 @@ fn finish(round: &writer::Round, json: bool) -> Result<(), Failure> {
                     it, and run this command again";
         return Err(Failure::failed(text));
     }
-    Output::new(json).result(format_args!("{round}."), &round.object())
+    Output::new(json).result(format_args!("{round}."), &round.to_json())
 }
 
 #[cfg(test)]

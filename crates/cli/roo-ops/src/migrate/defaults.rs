@@ -1,5 +1,6 @@
-//! What clients will notice because the release of Apache ZooKeeper that is being replaced has other
-//! defaults, or ignores keys that it doesn't know yet.
+//! Warnings of `roo migrate check` about changes in behaviour that clients will notice: the Apache
+//! ZooKeeper release being replaced may have other defaults than RooKeeper, or ignore keys that
+//! RooKeeper enforces.
 
 use std::collections::BTreeSet;
 use std::ops::Range;
@@ -14,22 +15,23 @@ use super::server_stats::ServerStats;
 /// Major, minor and patch version.
 pub(super) type Release = (u32, u32, u32);
 
-const FIRST: Release = (0, 0, 0);
-const LAST: Release = (u32::MAX, 0, 0);
+const MIN_RELEASE: Release = (0, 0, 0);
+const MAX_RELEASE: Release = (u32::MAX, 0, 0);
 const V3_10: Release = (3, 10, 0);
-const NEVER_USED: &str = "znode.container.maxNeverUsedIntervalMs";
+const UNUSED_CONTAINER_KEY: &str = "znode.container.maxNeverUsedIntervalMs";
 
-/// Keys, releases, the value that these releases behave like, and what clients notice otherwise.
+/// Defaults that depend on the Apache release. Each row is (key, affected releases, the value that
+/// matches their behaviour, what clients notice if RooKeeper's default differs).
 const DEFAULTS: [(&str, Range<Release>, &str, &str); 4] = [
     (
-        NEVER_USED,
-        FIRST..V3_10,
+        UNUSED_CONTAINER_KEY,
+        MIN_RELEASE..V3_10,
         "0",
         "containers that never had a child will be deleted",
     ),
     (
-        NEVER_USED,
-        V3_10..LAST,
+        UNUSED_CONTAINER_KEY,
+        V3_10..MAX_RELEASE,
         "300000",
         "containers that never had a child will stay longer",
     ),
@@ -41,13 +43,13 @@ const DEFAULTS: [(&str, Range<Release>, &str, &str); 4] = [
     ),
     (
         "admin.enableServer",
-        FIRST..V3_10,
+        MIN_RELEASE..V3_10,
         "true",
         "programs that use the admin server will fail",
     ),
 ];
 
-/// Keys that restrict clients, and the first releases that know them.
+/// Keys that restrict clients, each with the first Apache release that supports it.
 const INTRODUCED: [(&str, Release); 11] = [
     ("maxCnxns", (3, 6, 0)),
     ("ensembleAuthName", (3, 6, 0)),
@@ -63,7 +65,7 @@ const INTRODUCED: [(&str, Release); 11] = [
 ];
 
 /// Parses a version such as `3.8.4` or `3.5.4-beta`.
-pub(super) fn release(version: &str) -> Option<Release> {
+pub(super) fn parse_release(version: &str) -> Option<Release> {
     let mut parts = version.split(['.', '-']).map(str::parse);
     let (major, minor) = (parts.next()?.ok()?, parts.next()?.ok()?);
     Some((major, minor, parts.next().and_then(Result::ok).unwrap_or(0)))
@@ -72,13 +74,13 @@ pub(super) fn release(version: &str) -> Option<Release> {
 /// The findings for each release that a server still runs.
 pub(super) fn findings(
     status: &EnsembleHealth,
-    facts: &[ServerStats],
+    stats: &[ServerStats],
     config: Option<&ServerConfig>,
 ) -> Vec<Finding> {
     let servers = status.servers.iter().filter_map(|report| report.probed());
-    let apaches = servers.filter(|probed| probed.status.product == Product::Apache);
-    let releases = apaches.filter_map(|probed| release(&probed.status.version));
-    let uses_tls = facts.iter().any(|facts| facts.has_secure_port)
+    let apache_servers = servers.filter(|probed| probed.status.product == Product::Apache);
+    let releases = apache_servers.filter_map(|probed| parse_release(&probed.status.version));
+    let uses_tls = stats.iter().any(|stats| stats.has_secure_port)
         || config.is_some_and(|config| config.client_tls.is_used());
     let mut findings = Vec::new();
     for release in releases.collect::<BTreeSet<_>>() {
@@ -99,9 +101,9 @@ pub(super) fn findings(
 struct OldServer<'c> {
     release: Release,
     name: String,
-    /// `None` if the file wasn't given.
+    /// The server's configuration; `None` if no zoo.cfg was given.
     config: Option<&'c ServerConfig>,
-    /// RooKeeper's default for a key, as the book shows it.
+    /// Looks up RooKeeper's default for a key, as text from the configuration reference.
     our_default: fn(&str) -> Option<&'static str>,
 }
 
@@ -124,8 +126,8 @@ impl OldServer<'_> {
                 ));
             }
         }
-        for (key, first) in INTRODUCED {
-            if release < first && self.is_set(key) {
+        for (key, introduced_in) in INTRODUCED {
+            if release < introduced_in && self.is_set(key) {
                 findings.push(warning(
                     format!("{name} ignores {key}, but RooKeeper doesn't"),
                     "clients that work today may be refused",
@@ -146,12 +148,12 @@ impl OldServer<'_> {
     fn tls_findings(&self) -> Vec<Finding> {
         let name = &self.name;
         // Since 3.9.6, only `ssl.enabledProtocols` restricts the versions on the port for clients.
-        let accepts_old = self.release >= (3, 9, 6) && !self.is_set("ssl.enabledProtocols");
+        let accepts_tls12 = self.release >= (3, 9, 6) && !self.is_set("ssl.enabledProtocols");
         let protocol = self
             .config
             .and_then(|it| it.client_tls.ssl.protocol.as_deref());
         let mut findings = Vec::new();
-        if accepts_old && protocol == Some("TLSv1.3") {
+        if accepts_tls12 && protocol == Some("TLSv1.3") {
             let problem =
                 format!("{name} accepts TLS 1.2 despite ssl.protocol, but RooKeeper doesn't");
             let why = "clients that only offer TLS 1.2 will be locked out, such as Java clients \
@@ -187,11 +189,11 @@ mod tests {
 
     fn old<'c>(version: &str, config: &'c ServerConfig) -> OldServer<'c> {
         OldServer {
-            release: release(version).unwrap(),
+            release: parse_release(version).unwrap(),
             name: version.into(),
             config: Some(config),
             our_default: |key| match key {
-                NEVER_USED => Some("300000: five minutes"),
+                UNUSED_CONTAINER_KEY => Some("300000: five minutes"),
                 _ => None,
             },
         }
@@ -221,14 +223,14 @@ mod tests {
         assert_eq!(
             problems(&found),
             [
-                &format!("{NEVER_USED} defaults to 300000, but 3.6.4 behaves as with 0"),
+                &format!("{UNUSED_CONTAINER_KEY} defaults to 300000, but 3.6.4 behaves as with 0"),
                 "3.6.4 ignores enforceQuota, but RooKeeper doesn't",
                 "3.6.4 doesn't check ACLs for exists and for watch events"
             ]
         );
         for (version, lines) in [
             ("3.10.0", String::new()),
-            ("3.8.4", format!("{NEVER_USED}=0")),
+            ("3.8.4", format!("{UNUSED_CONTAINER_KEY}=0")),
         ] {
             let found = old(version, &config(&lines)).findings();
             assert_eq!(problems(&found), [""; 0], "{version}");
@@ -242,7 +244,7 @@ mod tests {
             ("secureClientPort=2281", true),
             ("secureClientPort=-1", false),
         ] {
-            let found = findings(&status, &[ServerStats::of("1", "", conf, "")], None);
+            let found = findings(&status, &[ServerStats::parse("1", "", conf, "")], None);
             let has_note = found.iter().any(|it| it.problem.contains("CBC"));
             assert_eq!(has_note, uses_tls);
             let found = problems(&found).join("\n");

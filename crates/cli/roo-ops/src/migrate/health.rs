@@ -1,4 +1,4 @@
-//! Whether an ensemble is healthy enough for the next step.
+//! Checks for `roo migrate` whether an ensemble is healthy enough to replace its next server.
 
 use std::collections::BTreeSet;
 
@@ -9,20 +9,21 @@ use roo_status::health::{
 use roo_status::probe::ProbedStatus;
 use roo_status::status::Product;
 
-use super::defaults::{Release, release};
+use super::defaults::{Release, parse_release};
 
 /// The oldest version of Apache ZooKeeper that can share an ensemble with RooKeeper.
-const OLDEST: Release = (3, 5, 0);
+const OLDEST_SUPPORTED: Release = (3, 5, 0);
 
-/// What a finding means for the replacement; `None` if it's expected.
-fn weigh(finding: &Finding) -> Option<Finding> {
+/// Gives a general health finding the severity that it has for a migration. Returns `None` if it
+/// doesn't matter then, such as for mixed versions.
+fn adjust_severity(finding: &Finding) -> Option<Finding> {
     let severity = match finding.rule? {
         Rule::Versions => return None,
-        // All servers are compared, and any of them may have to lead.
+        // Every server must be reachable: all are compared, and any may become the leader.
         Rule::Unreachable | Rule::UnknownAddress | Rule::PeerRefused | Rule::PeerUnreachable => {
             Severity::Error
         }
-        // These don't keep a server from being replaced. `resources` checks the disks for that.
+        // These don't block a migration. `resources` checks the disk space that it needs.
         Rule::ConfiguredServers | Rule::DiskSpace | Rule::Backup => Severity::Warning,
         _ => finding.severity,
     };
@@ -32,9 +33,9 @@ fn weigh(finding: &Finding) -> Option<Finding> {
     })
 }
 
-/// What is wrong at any time of the replacement.
+/// Returns the health problems that matter at every step of a migration.
 pub(super) fn findings(status: &EnsembleHealth) -> Vec<Finding> {
-    let mut findings: Vec<Finding> = status.findings.iter().filter_map(weigh).collect();
+    let mut findings: Vec<Finding> = status.findings.iter().filter_map(adjust_severity).collect();
     if status.is_standalone() {
         findings.push(error(
             "this server is standalone",
@@ -60,23 +61,23 @@ pub(super) fn findings(status: &EnsembleHealth) -> Vec<Finding> {
     findings
 }
 
-/// What else must be right before the first server is replaced.
-pub(super) fn before(status: &EnsembleHealth) -> Vec<Finding> {
+/// Returns the additional problems that must be solved before the first server is replaced.
+pub(super) fn preflight_findings(status: &EnsembleHealth) -> Vec<Finding> {
     let mut findings = Vec::new();
     let is_serving = status.is_serving() && !status.is_standalone();
-    if is_serving && spare(status) == Some(0) {
+    if is_serving && tolerated_failures(status) == Some(0) {
         findings.push(error(
             "the ensemble can't tolerate a failure",
             "each server is down for some seconds while it's replaced, and the others need a quorum",
             "start the servers that are down, or add one: an ensemble needs at least 3 voters",
         ));
     }
-    let apaches = status.servers.iter().filter_map(|report| {
+    let apache_versions = status.servers.iter().filter_map(|report| {
         let server = &report.probed()?.status;
-        let is_apaches = server.product == Product::Apache;
-        is_apaches.then_some((server.version.as_str(), report.name.as_str()))
+        let is_apache = server.product == Product::Apache;
+        is_apache.then_some((server.version.as_str(), report.name.as_str()))
     });
-    let versions = by_value(apaches.clone());
+    let versions = by_value(apache_versions.clone());
     if versions.len() > 1 {
         let versions = versions.join("; ");
         findings.push(warning(
@@ -85,8 +86,8 @@ pub(super) fn before(status: &EnsembleHealth) -> Vec<Finding> {
             "complete the upgrade first",
         ));
     }
-    let is_old = |version| release(version).is_some_and(|release| release < OLDEST);
-    for old in by_value(apaches.filter(|(version, _)| is_old(version))) {
+    let is_old = |version| parse_release(version).is_some_and(|release| release < OLDEST_SUPPORTED);
+    for old in by_value(apache_versions.filter(|(version, _)| is_old(version))) {
         findings.push(error(
             format!("Apache ZooKeeper {old} is too old"),
             "RooKeeper can join ensembles since version 3.5",
@@ -96,10 +97,11 @@ pub(super) fn before(status: &EnsembleHealth) -> Vec<Finding> {
     findings
 }
 
-/// How many servers may stop, whichever they are.
-fn spare(status: &EnsembleHealth) -> Option<usize> {
-    status.may_fail.or_else(|| {
-        // Apache's leader doesn't say which servers are in sync, but with groups, this matters.
+/// How many arbitrary servers may fail without losing the quorum; `None` if that's unknown.
+fn tolerated_failures(status: &EnsembleHealth) -> Option<usize> {
+    status.tolerated_failures.or_else(|| {
+        // With hierarchical quorums, the answer depends on which servers are in sync. An Apache
+        // leader doesn't report that, so assume that all serving voters are.
         let ensemble = status.ensemble.as_ref()?;
         let serving = status.servers.iter().filter(|report| {
             let probed = report.probed();
@@ -122,7 +124,7 @@ mod tests {
     fn a_healthy_ensemble_of_apaches_servers_is_ready() {
         let status = status(apaches());
         assert_eq!(problems(&findings(&status)), [""; 0]);
-        assert_eq!(problems(&before(&status)), [""; 0]);
+        assert_eq!(problems(&preflight_findings(&status)), [""; 0]);
     }
 
     #[test]
@@ -141,7 +143,7 @@ mod tests {
             ]
         );
         assert_eq!(
-            problems(&before(&status)),
+            problems(&preflight_findings(&status)),
             ["the ensemble can't tolerate a failure"]
         );
     }
@@ -152,7 +154,7 @@ mod tests {
         servers[1] = apache(2, "follower", "3.4.14");
         assert_eq!(findings(&status(servers.clone())), []);
         assert_eq!(
-            problems(&before(&status(servers))),
+            problems(&preflight_findings(&status(servers))),
             [
                 "Apache's servers have different versions: 3.4.14 on 2; 3.9.5 on 1, 3, 4",
                 "Apache ZooKeeper 3.4.14 on 2 is too old"
@@ -169,6 +171,6 @@ mod tests {
         }
         let status = status(vec![alone]);
         assert_eq!(problems(&findings(&status)), ["this server is standalone"]);
-        assert_eq!(problems(&before(&status)), [""; 0]);
+        assert_eq!(problems(&preflight_findings(&status)), [""; 0]);
     }
 }

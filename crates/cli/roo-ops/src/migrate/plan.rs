@@ -1,5 +1,6 @@
-//! The steps of a replacement, as text for a ticket. Servers tell their names and directories, and
-//! operators paste the commands into a shell, so [`quoted`] protects all of them.
+//! `roo migrate plan`: writes a runbook, in Markdown or JSON, for replacing each Apache server and
+//! for rolling back. Host names and directories come from the servers, and operators paste the
+//! commands into a shell, so such values go through `shell_quote`.
 
 use std::path::{Path, absolute};
 
@@ -13,9 +14,10 @@ use serde_json::{Value, json};
 use super::server_stats::ServerStats;
 
 const VERSION: &str = env!("CARGO_PKG_VERSION");
-/// Paths that are used if they aren't known.
-const CONF: &str = "/etc/zookeeper/zoo.cfg";
-const DATA_DIR: &str = "/var/lib/zookeeper";
+/// The path of zoo.cfg to print if the operator hasn't given one.
+const DEFAULT_CONF: &str = "/etc/zookeeper/zoo.cfg";
+/// The data directory to print if neither the server nor zoo.cfg names one.
+const DEFAULT_DATA_DIR: &str = "/var/lib/zookeeper";
 
 /// How the servers are run.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
@@ -35,8 +37,8 @@ pub(super) enum Platform {
 pub(super) struct Plan {
     /// The servers that run Apache ZooKeeper, in the order in which they're replaced.
     steps: Vec<Step>,
-    /// The servers that run RooKeeper already, in the order in which they can go back.
-    done: Vec<Step>,
+    /// The servers that already run RooKeeper, in the order in which to roll them back.
+    migrated: Vec<Step>,
     /// All servers, as a connection string.
     servers: String,
     conf: String,
@@ -61,7 +63,7 @@ impl Plan {
     /// If there is no leader or a server doesn't answer: then it isn't known what's left to do.
     pub(super) fn new(
         status: &EnsembleHealth,
-        facts: &[ServerStats],
+        stats: &[ServerStats],
         config: Option<&ServerConfig>,
         conf: Option<&Path>,
     ) -> Result<Self, Failure> {
@@ -74,24 +76,24 @@ impl Plan {
             return Err(Failure::new(exit, text));
         }
         let mut servers = status.servers.iter();
-        if let Some(silent) = servers.find(|report| report.result.is_err()) {
+        if let Some(unreachable) = servers.find(|report| report.result.is_err()) {
             return Err(Failure::failed(format!(
                 "server {} doesn't answer, so it isn't known what it runs: start it first",
-                silent.name
+                unreachable.name
             )));
         }
         let addresses = status.servers.iter();
         let addresses: Vec<&str> = addresses.filter_map(|it| it.address.as_deref()).collect();
         Ok(Self {
-            steps: steps(Product::Apache, status, facts, config),
-            done: steps(Product::RooKeeper, status, facts, config),
-            servers: quoted(&addresses.join(",")),
-            // Units need the whole path.
+            steps: steps(Product::Apache, status, stats, config),
+            migrated: steps(Product::RooKeeper, status, stats, config),
+            servers: shell_quote(&addresses.join(",")),
+            // systemd units need an absolute path.
             conf: conf.map_or_else(
-                || CONF.into(),
+                || DEFAULT_CONF.into(),
                 |path| {
-                    let whole = absolute(path).unwrap_or_else(|_| path.to_owned());
-                    whole.display().to_string()
+                    let full_path = absolute(path).unwrap_or_else(|_| path.to_owned());
+                    full_path.display().to_string()
                 },
             ),
             is_conf_known: conf.is_some(),
@@ -99,10 +101,10 @@ impl Plan {
     }
 
     /// The plan for `--json`.
-    pub(super) fn object(&self, on: Platform, service: &str) -> Value {
+    pub(super) fn to_json(&self, platform: Platform, service: &str) -> Value {
         let list = |steps: &[Step]| -> Value {
             let object = |step: &Step| {
-                let [replace, rollback] = self.commands(on, step, &quoted(service));
+                let [replace, rollback] = self.commands(platform, step, &shell_quote(service));
                 json!({
                     "server": step.name, "host": step.host, "role": step.role.to_string(),
                     "replace": replace, "rollback": rollback,
@@ -110,19 +112,19 @@ impl Plan {
             };
             steps.iter().map(object).collect()
         };
-        let markdown = self.text(on, service);
-        json!({ "steps": list(&self.steps), "done": list(&self.done), "markdown": markdown })
+        let markdown = self.text(platform, service);
+        json!({ "steps": list(&self.steps), "done": list(&self.migrated), "markdown": markdown })
     }
 
     /// The plan in Markdown.
-    pub(super) fn text(&self, on: Platform, service: &str) -> String {
-        let service = quoted(service);
+    pub(super) fn text(&self, platform: Platform, service: &str) -> String {
+        let service = shell_quote(service);
         let servers = &self.servers;
         if self.steps.is_empty() {
             return format!(
                 "All servers run RooKeeper already. Check them with `roo migrate verify -s \
                  {servers}`.\n{}",
-                self.rollback(on, &service)
+                self.rollback(platform, &service)
             );
         }
         let order: Vec<String> = self
@@ -141,14 +143,14 @@ impl Plan {
              - Copy dataDir and dataLogDir of one server to a safe place.\n\
              - Check the ensemble:\n\n{}",
             order.join(", "),
-            self.preparation(on, &service),
-            block(&format!(
+            self.preparation(platform, &service),
+            code_block(&format!(
                 "roo migrate check{} -s {servers}",
-                self.known_conf()
+                self.conf_argument()
             ))
         );
-        for (at, step) in self.steps.iter().enumerate() {
-            let [there, back] = self.commands(on, step, &service);
+        for (index, step) in self.steps.iter().enumerate() {
+            let [replace, rollback] = self.commands(platform, step, &service);
             let Step {
                 name, host, role, ..
             } = step;
@@ -156,20 +158,20 @@ impl Plan {
                 "\n## Step {}: server {name} on {host} ({role})\n\n{}\n\
                  Compare the servers, from any machine:\n\n{}\n\
                  To roll back:\n\n{}",
-                at + 1,
-                block(&there),
-                block(&format!("roo migrate verify --wait 10m -s {servers}")),
-                block(&back)
+                index + 1,
+                code_block(&replace),
+                code_block(&format!("roo migrate verify --wait 10m -s {servers}")),
+                code_block(&rollback)
             ));
         }
-        out.push_str(&self.rollback(on, &service));
-        out.push_str(&afterwards(on, &service));
+        out.push_str(&self.rollback(platform, &service));
+        out.push_str(&closing_section(platform, &service));
         out
     }
 
-    /// How to roll back the servers that are done.
-    fn rollback(&self, on: Platform, service: &str) -> String {
-        if self.done.is_empty() {
+    /// The Markdown section on rolling back the servers that already run RooKeeper.
+    fn rollback(&self, platform: Platform, service: &str) -> String {
+        if self.migrated.is_empty() {
             return String::new();
         }
         let mut out = String::from(
@@ -177,34 +179,34 @@ impl Plan {
              This works while Apache's program and its settings are still there. Roll back one server \
              at a time, and run `roo migrate verify` after each.\n",
         );
-        for step in &self.done {
-            let [_, back] = self.commands(on, step, service);
+        for step in &self.migrated {
+            let [_, rollback] = self.commands(platform, step, service);
             let Step {
                 name, host, role, ..
             } = step;
             out.push_str(&format!(
                 "\nServer {name} on {host} ({role}):\n\n{}",
-                block(&back)
+                code_block(&rollback)
             ));
         }
         out
     }
 
-    fn known_conf(&self) -> String {
+    fn conf_argument(&self) -> String {
         match self.is_conf_known {
-            true => format!(" {}", quoted(&self.conf)),
+            true => format!(" {}", shell_quote(&self.conf)),
             false => String::new(),
         }
     }
 
     /// What to do before the first step, as a list.
-    fn preparation(&self, on: Platform, service: &str) -> String {
+    fn preparation(&self, platform: Platform, service: &str) -> String {
         let conf = &self.conf;
         let conf = match self.is_conf_known {
             true => String::new(),
             false => format!("- If zoo.cfg isn't {conf}, replace this path below.\n"),
         };
-        match on {
+        match platform {
             Platform::Systemd => {
                 format!("- Install `roo` {VERSION} as /usr/local/bin/roo on each host.\n{conf}")
             }
@@ -222,44 +224,44 @@ impl Plan {
                  - In the StatefulSet, replace the image by rookeeper:{VERSION} from your registry, \
                  and probes that need a shell by `roo ping`. Remove `command` and `args`, unless they \
                  are for `roo`:\n\n{}\n",
-                block(&format!(
+                code_block(&format!(
                     "kubectl patch statefulset {service} --patch \
                      '{{\"spec\":{{\"updateStrategy\":{{\"type\":\"OnDelete\",\"rollingUpdate\":null}}}}}}'"
                 )),
-                block(&format!("kubectl edit statefulset {service}"))
+                code_block(&format!("kubectl edit statefulset {service}"))
             ),
         }
     }
 
     /// The commands that replace a server, and those that undo it.
-    fn commands(&self, on: Platform, step: &Step, service: &str) -> [String; 2] {
+    fn commands(&self, platform: Platform, step: &Step, service: &str) -> [String; 2] {
         let Step { host, data_dir, .. } = step;
-        let (conf, host) = (quoted(&self.conf), quoted(host));
-        match on {
+        let (conf, host) = (shell_quote(&self.conf), shell_quote(host));
+        match platform {
             Platform::Systemd => {
                 let dir = format!("/etc/systemd/system/{service}.service.d");
-                let data_dir = quoted(data_dir);
+                let data_dir = shell_quote(data_dir);
                 let restart = |change: &str| {
                     format!(
                         "sudo systemctl stop {service}\n{change}sudo systemctl daemon-reload\n\
                          sudo systemctl start {service}"
                     )
                 };
-                let there = format!(
+                let replace = format!(
                     "# on {host}\nsudo mkdir -p {dir}\n\
                      sudo tee {dir}/rookeeper.conf <<END\n{}END\n{}",
                     drop_in(&conf, &data_dir),
                     restart("")
                 );
-                let back = restart(&format!("sudo rm {dir}/rookeeper.conf\n"));
-                [there, format!("# on {host}\n{back}")]
+                let rollback = restart(&format!("sudo rm {dir}/rookeeper.conf\n"));
+                [replace, format!("# on {host}\n{rollback}")]
             }
             Platform::Scripts => {
                 let path = Path::new(&self.conf);
                 let dir = path.parent().unwrap_or(Path::new("."));
                 let (dir, file) = (dir.display().to_string(), path.file_name());
                 let file = file.unwrap_or_default().to_string_lossy();
-                let (dir, file) = (quoted(&dir), quoted(&file));
+                let (dir, file) = (shell_quote(&dir), shell_quote(&file));
                 let script = |product: &str, command: &str| {
                     format!("/opt/{product}/bin/zkServer.sh --config {dir} {command} {file}")
                 };
@@ -267,8 +269,8 @@ impl Plan {
                     let (stop, start) = (script(from, "stop"), script(to, "start"));
                     format!("# on {host}\n{stop}\n{start}")
                 };
-                let (ours, apaches) = ("rookeeper", "zookeeper");
-                [change(apaches, ours), change(ours, apaches)]
+                let (rookeeper, apache) = ("rookeeper", "zookeeper");
+                [change(apache, rookeeper), change(rookeeper, apache)]
             }
             Platform::Compose => {
                 let up = format!("docker compose up --detach --no-deps {host}");
@@ -280,8 +282,9 @@ impl Plan {
             Platform::Kubernetes => {
                 // The host is POD.SERVICE.NAMESPACE.svc.
                 let pod = step.host.split('.').next().unwrap_or_default();
-                let delete = format!("kubectl delete pod {}", quoted(pod));
-                // A second `undo` would bring back the new image.
+                let delete = format!("kubectl delete pod {}", shell_quote(pod));
+                // The command is conditional, because a second `rollout undo` would restore the new
+                // image.
                 let undo = format!(
                     "# only if the StatefulSet still has the new image\n\
                      kubectl rollout undo statefulset {service}"
@@ -296,10 +299,10 @@ impl Plan {
 fn steps(
     product: Product,
     status: &EnsembleHealth,
-    facts: &[ServerStats],
+    stats: &[ServerStats],
     config: Option<&ServerConfig>,
 ) -> Vec<Step> {
-    let runs_it = |report: &&ServerReport| {
+    let runs_product = |report: &&ServerReport| {
         let probed = report.probed();
         probed.is_some_and(|probed| probed.status.product == product)
     };
@@ -307,10 +310,10 @@ fn steps(
     let mut steps: Vec<Step> = status
         .servers
         .iter()
-        .filter(runs_it)
+        .filter(runs_product)
         .map(|report| {
-            let own = facts.iter().find(|facts| facts.name == report.name);
-            let data_dir = own.and_then(|facts| facts.data_dir.clone());
+            let server_stats = stats.iter().find(|stats| stats.name == report.name);
+            let data_dir = server_stats.and_then(|stats| stats.data_dir.clone());
             let address = report.address.as_ref().unwrap_or(&report.name);
             Step {
                 name: report.name.clone(),
@@ -318,7 +321,7 @@ fn steps(
                 role: report.role().unwrap_or_default(),
                 data_dir: data_dir
                     .or_else(|| configured.clone())
-                    .unwrap_or_else(|| DATA_DIR.into()),
+                    .unwrap_or_else(|| DEFAULT_DATA_DIR.into()),
             }
         })
         .collect();
@@ -330,8 +333,8 @@ fn steps(
     steps
 }
 
-/// Makes a unit for Apache's server run ours, with the same user, limits and dependencies. It may be
-/// made for a script that starts the server in the background.
+/// Returns a systemd drop-in that makes Apache's unit run RooKeeper, with the same user, limits and
+/// dependencies. It resets `Type` and `PIDFile`, in case the unit was written for a forking script.
 fn drop_in(conf: &str, data_dir: &str) -> String {
     format!(
         "[Service]\nType=notify\nRemainAfterExit=no\nPIDFile=\nUser=$(stat -c %U {data_dir})\n\
@@ -340,11 +343,11 @@ fn drop_in(conf: &str, data_dir: &str) -> String {
     )
 }
 
-fn afterwards(on: Platform, service: &str) -> String {
-    let last = match on {
+fn closing_section(platform: Platform, service: &str) -> String {
+    let cleanup = match platform {
         Platform::Kubernetes => format!(
             "Let Kubernetes restart pods by itself again:\n\n{}\n",
-            block(&format!(
+            code_block(&format!(
                 "kubectl patch statefulset {service} --patch \
                  '{{\"spec\":{{\"updateStrategy\":{{\"type\":\"RollingUpdate\"}}}}}}'"
             ))
@@ -352,7 +355,7 @@ fn afterwards(on: Platform, service: &str) -> String {
         Platform::Systemd | Platform::Scripts | Platform::Compose => String::new(),
     };
     format!(
-        "\n## After the last step\n\n{last}\
+        "\n## After the last step\n\n{cleanup}\
          Keep Apache's program and its settings for as long as you may want to go back: roll \
          back one server at a time, the leader last.\n\
          After that, set peer.apache=false in zoo.cfg on every server and restart them one by one, \
@@ -361,7 +364,7 @@ fn afterwards(on: Platform, service: &str) -> String {
     )
 }
 
-fn block(commands: &str) -> String {
+fn code_block(commands: &str) -> String {
     format!("```sh\n{commands}\n```\n")
 }
 
@@ -371,8 +374,8 @@ fn host(address: &str) -> &str {
     host.trim_matches(['[', ']'])
 }
 
-/// A word for a shell.
-fn quoted(word: &str) -> String {
+/// Quotes `word` for a POSIX shell, unless it consists only of safe characters.
+fn shell_quote(word: &str) -> String {
     let is_plain = |c: char| c.is_ascii_alphanumeric() || "/._-:,@%+=[]".contains(c);
     if !word.is_empty() && !word.starts_with(['-', '[']) && word.chars().all(is_plain) {
         return word.to_owned();
@@ -387,7 +390,7 @@ mod tests {
     use super::*;
 
     fn plan(servers: Vec<ServerReport>) -> Plan {
-        let facts = ServerStats::of("3", recorded::MNTR, recorded::CONF, recorded::HASH);
+        let facts = ServerStats::parse("3", recorded::MNTR, recorded::CONF, recorded::HASH);
         let conf = Some(Path::new("/etc/zk/zoo.cfg"));
         Plan::new(&status(servers), &[facts], None, conf).unwrap()
     }
@@ -471,9 +474,9 @@ mod tests {
 
     #[test]
     fn names_from_servers_run_no_commands() {
-        assert_eq!(quoted("zk1.example.com:2181"), "zk1.example.com:2181");
-        assert_eq!(quoted("$(reboot)"), "'$(reboot)'");
-        assert_eq!(quoted("a'; reboot; '"), "'a'\\''; reboot; '\\'''");
-        assert_eq!(quoted("-x"), "'-x'");
+        assert_eq!(shell_quote("zk1.example.com:2181"), "zk1.example.com:2181");
+        assert_eq!(shell_quote("$(reboot)"), "'$(reboot)'");
+        assert_eq!(shell_quote("a'; reboot; '"), "'a'\\''; reboot; '\\'''");
+        assert_eq!(shell_quote("-x"), "'-x'");
     }
 }

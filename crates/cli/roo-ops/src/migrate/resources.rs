@@ -1,4 +1,5 @@
-//! The memory and disk space that RooKeeper needs for the data of an ensemble.
+//! Estimates, for `roo migrate check`, the memory and disk space that RooKeeper needs for an
+//! ensemble's data.
 
 use roo_config::ServerConfig;
 use roo_status::health::{EnsembleHealth, Finding, error, note};
@@ -7,27 +8,27 @@ use roo_units::size;
 
 use super::server_stats::ServerStats;
 
-/// What a node takes besides its path and data.
+/// The memory overhead of a node, in addition to its path and data.
 const NODE_BYTES: u64 = 100;
-/// What an empty server takes.
+/// The memory that a server without data uses.
 const SERVER_BYTES: u64 = 32 << 20;
-/// A log file.
+/// The disk space for one transaction log file.
 const LOG_BYTES: u64 = 64 << 20;
 
-/// What one server needs.
+/// The memory and free disk space that one server needs, in bytes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 struct ResourceNeeds {
     memory: u64,
     disk: u64,
 }
 
-/// Says what each server needs, and which disks have less.
+/// Returns a note with the estimated needs, and an error for each disk with too little free space.
 pub(super) fn findings(
     status: &EnsembleHealth,
-    facts: &[ServerStats],
+    stats: &[ServerStats],
     config: Option<&ServerConfig>,
 ) -> Vec<Finding> {
-    let Some(needs) = needs(facts) else {
+    let Some(needs) = estimate_needs(stats) else {
         return vec![note(
             "the size of the data is unknown",
             "each server needs enough memory for all of it",
@@ -58,9 +59,9 @@ pub(super) fn findings(
         }
     }
     let full = disks.into_iter().filter(|(_, free)| *free < disk);
-    findings.extend(full.map(|(place, free)| {
+    findings.extend(full.map(|(location, free)| {
         error(
-            format!("{place}: only {} are free on the disk", size(free)),
+            format!("{location}: only {} are free on the disk", size(free)),
             "a server can't accept writes once its disk is full",
             "free some space, or enlarge the disk",
         )
@@ -68,14 +69,15 @@ pub(super) fn findings(
     findings
 }
 
-fn needs(facts: &[ServerStats]) -> Option<ResourceNeeds> {
-    let largest = |of: fn(&ServerStats) -> Option<u64>| facts.iter().filter_map(of).max();
-    let data = largest(|facts| facts.data_bytes)?;
-    let nodes = largest(|facts| facts.nodes)?;
+fn estimate_needs(stats: &[ServerStats]) -> Option<ResourceNeeds> {
+    let largest = |field: fn(&ServerStats) -> Option<u64>| stats.iter().filter_map(field).max();
+    let data = largest(|stats| stats.data_bytes)?;
+    let nodes = largest(|stats| stats.nodes)?;
     let tree = data.saturating_add(nodes.saturating_mul(NODE_BYTES));
-    let files = largest(|facts| facts.file_bytes).unwrap_or(0);
+    let files = largest(|stats| stats.file_bytes).unwrap_or(0);
     Some(ResourceNeeds {
-        // Nodes may take three quarters of the server's limit, which is four fifths of the memory.
+        // The tree may use 3/4 of the server's memory limit, and that limit is 4/5 of the available
+        // memory. So the memory must be 5/3 of the tree's size.
         memory: SERVER_BYTES.saturating_add(tree.saturating_mul(5) / 3),
         disk: LOG_BYTES.saturating_add(files.max(tree.saturating_mul(4))),
     })
@@ -97,7 +99,7 @@ mod tests {
 
     #[test]
     fn needs_grow_with_the_data() {
-        let needs = needs(&[ServerStats::default(), facts(120_000_000)]).unwrap();
+        let needs = estimate_needs(&[ServerStats::default(), facts(120_000_000)]).unwrap();
         assert_eq!(size(needs.memory), "381.7 MiB");
         assert_eq!(size(needs.disk), "903.2 MiB");
     }

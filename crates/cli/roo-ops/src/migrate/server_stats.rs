@@ -1,5 +1,5 @@
-//! What servers of both kinds tell about their data, as far as the words `mntr`, `conf` and `hash`
-//! are allowed.
+//! Collects statistics about the data of Apache and RooKeeper servers for `roo migrate`, with the
+//! four-letter words `mntr`, `conf` and `hash`.
 
 use std::collections::BTreeMap;
 
@@ -9,50 +9,54 @@ use roo_status::probe::metrics;
 
 use crate::servers::FourLetterClient;
 
-/// Facts about one server. What it doesn't tell is `None` or empty.
+/// One server's statistics. A field is `None` or empty if the server doesn't report it, for example
+/// because the four-letter word isn't whitelisted.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct ServerStats {
     /// The server's id, or its address.
     pub(super) name: String,
     pub(super) nodes: Option<u64>,
-    /// The length of all data and paths.
+    /// The total size of all nodes' data and paths.
     pub(super) data_bytes: Option<u64>,
-    /// The size of its logs and snapshots.
+    /// The total size of the server's logs and snapshots.
     pub(super) file_bytes: Option<u64>,
     pub(super) data_dir: Option<String>,
-    /// Whether it has a port for clients with TLS.
+    /// Whether the server has a TLS port for clients.
     pub(super) has_secure_port: bool,
     pub(super) sessions: Option<u64>,
     pub(super) ephemerals: Option<u64>,
-    /// How often the digest of its tree wasn't the one in the log.
-    pub(super) mismatches: Option<u64>,
-    /// The digests of its tree after some transactions, by zxid.
+    /// How many times the tree's digest has differed from the one in a transaction.
+    pub(super) digest_mismatches: Option<u64>,
+    /// The tree's digests at recent checkpoints, by zxid.
     pub(super) digests: BTreeMap<u64, String>,
 }
 
 impl ServerStats {
-    /// Asks all servers that have answered before.
-    pub(super) async fn of_all(words: &FourLetterClient, servers: &[ServerReport]) -> Vec<Self> {
+    /// Queries every server whose report in `servers` shows that it's reachable.
+    pub(super) async fn fetch_all(
+        four_letter: &FourLetterClient,
+        servers: &[ServerReport],
+    ) -> Vec<Self> {
         let probed = servers.iter().filter(|report| report.result.is_ok());
-        let asked = probed.filter_map(|report| {
+        let queries = probed.filter_map(|report| {
             let address = report.address.as_deref()?;
             Some(async move {
                 let (mntr, conf, hash) = futures_util::join!(
-                    words.ask(address, "mntr"),
-                    words.ask(address, "conf"),
-                    words.ask(address, "hash")
+                    four_letter.ask(address, "mntr"),
+                    four_letter.ask(address, "conf"),
+                    four_letter.ask(address, "hash")
                 );
                 let [mntr, conf, hash] = [mntr, conf, hash].map(Result::unwrap_or_default);
-                Self::of(&report.name, &mntr, &conf, &hash)
+                Self::parse(&report.name, &mntr, &conf, &hash)
             })
         });
-        join_all(asked).await
+        join_all(queries).await
     }
 
     /// Parses the answers to `mntr`, `conf` and `hash`.
-    pub(super) fn of(name: &str, mntr: &str, conf: &str, hash: &str) -> Self {
+    pub(super) fn parse(name: &str, mntr: &str, conf: &str, hash: &str) -> Self {
         let metrics = metrics(mntr);
-        // With Apache's provider for Prometheus, all numbers are fractions.
+        // With Apache's Prometheus metrics provider, integers are printed with a trailing `.0`.
         let number = |key: &str| {
             let value = metrics.get(key)?;
             value
@@ -63,7 +67,7 @@ impl ServerStats {
         };
         let lines = conf.lines().filter_map(|line| line.split_once('='));
         let settings: BTreeMap<&str, &str> = lines.collect();
-        let size = |key: &str| settings.get(key)?.trim().parse::<u64>().ok();
+        let numeric_setting = |key: &str| settings.get(key)?.trim().parse::<u64>().ok();
         let digest = |line: &str| {
             let (zxid, digest) = line.split_once(": ")?;
             let zxid = u64::from_str_radix(zxid.trim(), 16).ok()?;
@@ -73,21 +77,21 @@ impl ServerStats {
             name: name.to_owned(),
             nodes: number("znode_count"),
             data_bytes: number("approximate_data_size"),
-            // Both are the same if the logs have no directory of their own.
+            // If logs and snapshots share a directory, both sizes describe it, so don't add them.
             file_bytes: if settings.get("dataDir") == settings.get("dataLogDir") {
-                size("dataDirSize").max(size("dataLogSize"))
+                numeric_setting("dataDirSize").max(numeric_setting("dataLogSize"))
             } else {
-                size("dataDirSize")
-                    .zip(size("dataLogSize"))
+                numeric_setting("dataDirSize")
+                    .zip(numeric_setting("dataLogSize"))
                     .map(|(data, log)| data.saturating_add(log))
             },
             data_dir: settings
                 .get("dataDir")
                 .map(|dir| dir.trim().trim_end_matches("/version-2").to_owned()),
-            has_secure_port: size("secureClientPort").is_some(),
+            has_secure_port: numeric_setting("secureClientPort").is_some(),
             sessions: number("global_sessions"),
             ephemerals: number("ephemerals_count"),
-            mismatches: number("digest_mismatches_count"),
+            digest_mismatches: number("digest_mismatches_count"),
             digests: hash.lines().filter_map(digest).collect(),
         }
     }
@@ -125,7 +129,7 @@ mod tests {
 
     #[test]
     fn the_answers_of_apaches_server_are_understood() {
-        let facts = ServerStats::of("3", recorded::MNTR, recorded::CONF, recorded::HASH);
+        let facts = ServerStats::parse("3", recorded::MNTR, recorded::CONF, recorded::HASH);
         let expected = ServerStats {
             name: "3".into(),
             nodes: Some(23),
@@ -135,7 +139,7 @@ mod tests {
             has_secure_port: false,
             sessions: Some(7),
             ephemerals: Some(6),
-            mismatches: Some(0),
+            digest_mismatches: Some(0),
             digests: BTreeMap::from([
                 (0x1_0000_0080, "1371985504".into()),
                 (0x1_0000_0100, "1396583113".into()),
@@ -147,7 +151,7 @@ mod tests {
     #[test]
     fn refused_words_tell_nothing() {
         let refused = "mntr is not executed because it is not in the whitelist.\n";
-        let facts = ServerStats::of("1", refused, refused, refused);
+        let facts = ServerStats::parse("1", refused, refused, refused);
         let expected = ServerStats {
             name: "1".into(),
             ..ServerStats::default()

@@ -1,5 +1,6 @@
-//! Whether all servers have the same tree. Servers keep a digest of it for every 128th transaction.
-//! If the tree is small, or there's no digest that all of them have, each tree is read, node by node.
+//! Checks for `roo migrate verify` that all servers have the same tree. Servers record the tree's
+//! digest at every 128th transaction, and those are compared first. If the tree is small, or there
+//! is no zxid for which all servers have a digest, the trees are compared node by node.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::hash::{DefaultHasher, Hash, Hasher};
@@ -9,33 +10,34 @@ use futures_util::{StreamExt, TryStreamExt, stream};
 use roo_client::Client;
 use roo_client::subtree::{self, Entry};
 use roo_shell::connect::ConnectArguments;
-use roo_shell::errors::{list_readable, refused_node};
+use roo_shell::errors::{list_readable, node_failure};
 use roo_shell::failure::Failure;
 use roo_shell::terminal;
 use roo_status::health::{Finding, ServerReport, error, warning};
 
 use super::server_stats::ServerStats;
 use crate::administration::link::ServerLink;
-use crate::backup::nodes::is_clients;
+use crate::backup::nodes::is_user_node;
 use crate::servers::NamedServer;
 
-/// Larger trees are only read if there are no digests.
-const READ_MAX: u64 = 50_000;
-/// Reading this many may take a while, above all from Apache's servers.
-const MANY: u64 = 10_000;
-/// Nodes that are compared again at the same time.
-const WINDOW: usize = 32;
-/// Nodes that a finding names.
-const SHOWN: usize = 3;
-/// How often a node must differ while it doesn't change.
-const PROOFS: usize = 3;
-/// How often a node that changes all the time is compared.
-const ATTEMPTS: usize = 20;
+/// A tree with more nodes than this is only read if digests can't be compared.
+const FULL_READ_NODES_MAX: u64 = 50_000;
+/// Reading this many nodes or more takes a while, so a progress message is printed.
+const PROGRESS_NODES_MIN: u64 = 10_000;
+/// The number of apparently differing nodes that are rechecked concurrently.
+const RECHECK_CONCURRENCY: usize = 32;
+/// The maximum number of differing paths that a finding names.
+const EXAMPLE_PATHS_MAX: usize = 3;
+/// A difference is real once this many rechecks have seen it while the node wasn't being written.
+const CONFIRMATIONS: usize = 3;
+/// The maximum number of rechecks of a node that keeps changing. After that, it counts as equal.
+const RECHECKS_MAX: usize = 20;
 
 /// The result of a comparison.
 pub(super) struct TreeComparison {
-    /// The end of the sentence "All have the same data".
-    pub(super) how: String,
+    /// How equality was established, such as ": all 7 nodes are equal". It's appended to the
+    /// message "All have the same data".
+    pub(super) evidence: String,
     pub(super) findings: Vec<Finding>,
 }
 
@@ -43,45 +45,46 @@ pub(super) struct TreeComparison {
 pub(super) async fn compare(
     connect: &ConnectArguments,
     servers: &[ServerReport],
-    facts: &[ServerStats],
+    stats: &[ServerStats],
 ) -> TreeComparison {
-    let common = common(facts);
-    if let Some(finding) = common.as_ref().and_then(different) {
+    let common = latest_common_digests(stats);
+    if let Some(finding) = common.as_ref().and_then(digest_mismatch) {
         return TreeComparison {
-            how: String::new(),
+            evidence: String::new(),
             findings: vec![finding],
         };
     }
     let probed = servers.iter().filter_map(ServerReport::probed);
     let nodes = probed.filter_map(|probed| probed.status.nodes).max();
-    let is_small = nodes.is_none_or(|nodes| nodes <= READ_MAX);
+    let is_small = nodes.is_none_or(|nodes| nodes <= FULL_READ_NODES_MAX);
     let by_digest = common.map(|(zxid, _)| TreeComparison {
-        how: format!(": their digests agree at {zxid:#x}"),
+        evidence: format!(": their digests agree at {zxid:#x}"),
         findings: Vec::new(),
     });
     match by_digest {
         Some(compared) if !is_small => compared,
         by_digest => {
-            if let Some(nodes) = nodes.filter(|nodes| *nodes >= MANY) {
+            if let Some(nodes) = nodes.filter(|nodes| *nodes >= PROGRESS_NODES_MIN) {
                 let servers = servers.len();
                 terminal::report_progress(format_args!(
                     "Comparing {nodes} nodes on {servers} servers"
                 ));
             }
-            let places = servers.iter().filter_map(NamedServer::of);
-            let walked = walk(connect, places.collect()).await;
-            walked.unwrap_or_else(|failure| unread(by_digest, &failure))
+            let targets = servers.iter().filter_map(NamedServer::from_report);
+            let result = compare_nodes(connect, targets.collect()).await;
+            result.unwrap_or_else(|failure| fall_back_to_digests(by_digest, &failure))
         }
     }
 }
 
-/// The result if the nodes can't be read: digests leave out the latest changes.
-fn unread(by_digest: Option<TreeComparison>, failure: &Failure) -> TreeComparison {
+/// The result if the nodes can't be read: the comparison of digests with a warning that it misses
+/// the latest changes, or an error if there are no common digests either.
+fn fall_back_to_digests(by_digest: Option<TreeComparison>, failure: &Failure) -> TreeComparison {
     let advice = "if nodes are protected, log in as a superuser, for example with \
                   ROO_AUTH=digest:super:PASSWORD";
     let Some(by_digest) = by_digest else {
         return TreeComparison {
-            how: String::new(),
+            evidence: String::new(),
             findings: vec![error(
                 format!("the data can't be compared: {failure}"),
                 "the servers may have different data",
@@ -99,33 +102,33 @@ fn unread(by_digest: Option<TreeComparison>, failure: &Failure) -> TreeCompariso
     }
 }
 
-/// The servers with each digest.
+/// Maps each digest to the names of the servers that reported it.
 type Digests<'f> = BTreeMap<&'f str, Vec<&'f str>>;
 
-/// The digests after the newest transaction for which all servers have one.
-fn common(facts: &[ServerStats]) -> Option<(u64, Digests<'_>)> {
-    let (first, others) = facts.split_first()?;
+/// Returns the newest zxid for which all servers have a digest, and those digests.
+fn latest_common_digests(stats: &[ServerStats]) -> Option<(u64, Digests<'_>)> {
+    let (first, others) = stats.split_first()?;
     let mut zxids = first.digests.keys().rev();
     let zxid = zxids.find(|zxid| others.iter().all(|it| it.digests.contains_key(zxid)))?;
     let mut digests = Digests::new();
-    for server in facts {
+    for server in stats {
         let digest = server.digests.get(zxid)?;
         digests.entry(digest).or_default().push(&server.name);
     }
     Some((*zxid, digests))
 }
 
-fn different((zxid, digests): &(u64, Digests<'_>)) -> Option<Finding> {
+fn digest_mismatch((zxid, digests): &(u64, Digests<'_>)) -> Option<Finding> {
     let groups: Vec<String> = digests.values().map(|names| names.join(", ")).collect();
     (groups.len() > 1).then(|| {
-        differ(format!(
+        divergence_error(format!(
             "the data of these servers differs at {zxid:#x}: {}",
             groups.join(" | ")
         ))
     })
 }
 
-fn differ(problem: String) -> Finding {
+fn divergence_error(problem: String) -> Finding {
     error(
         problem,
         "clients see different data depending on the server",
@@ -134,14 +137,14 @@ fn differ(problem: String) -> Finding {
     )
 }
 
-/// Compares each server with the first one.
-async fn walk(
+/// Connects to all servers, and compares each one's nodes with those of the first.
+async fn compare_nodes(
     connect: &ConnectArguments,
-    places: Vec<NamedServer>,
+    targets: Vec<NamedServer>,
 ) -> Result<TreeComparison, Failure> {
     let mut links = Vec::new();
-    for place in places {
-        links.push(ServerLink::open(connect, place).await?);
+    for server in targets {
+        links.push(ServerLink::open(connect, server).await?);
     }
     let compared = compare_all(&links).await;
     for link in links {
@@ -152,18 +155,24 @@ async fn walk(
 
 async fn compare_all(links: &[ServerLink]) -> Result<TreeComparison, Failure> {
     let mut findings = Vec::new();
-    let prints = try_join_all(links.iter().map(|link| Fingerprints::of(&link.client))).await?;
-    let mut read = links.iter().zip(prints);
-    let Some((first, reference)) = read.next() else {
+    let fingerprints =
+        try_join_all(links.iter().map(|link| Fingerprints::of(&link.client))).await?;
+    let mut trees = links.iter().zip(fingerprints);
+    let Some((first, reference)) = trees.next() else {
         return Err(Failure::failed("no server answers"));
     };
-    for (other, prints) in read {
-        let paths = confirmed(&first.client, &other.client, reference.unlike(&prints)).await?;
+    for (other, fingerprints) in trees {
+        let paths = confirm_differences(
+            &first.client,
+            &other.client,
+            reference.differing_paths(&fingerprints),
+        )
+        .await?;
         if !paths.is_empty() {
-            findings.push(differ(format!(
+            findings.push(divergence_error(format!(
                 "servers {} and {} have different data, for example at {}",
-                first.place.name,
-                other.place.name,
+                first.server.name,
+                other.server.name,
                 paths.join(", ")
             )));
         }
@@ -179,13 +188,17 @@ async fn compare_all(links: &[ServerLink]) -> Result<TreeComparison, Failure> {
         1 => ": the only node is equal".to_owned(),
         count => format!(": all {count} nodes are equal"),
     };
-    Ok(TreeComparison { how, findings })
+    Ok(TreeComparison {
+        evidence: how,
+        findings,
+    })
 }
 
 /// A fingerprint of each node of a server.
 struct Fingerprints {
     nodes: BTreeMap<String, u64>,
-    /// Which nodes may not be read.
+    /// The error that names the nodes which the session had no permission to read, if there are
+    /// any.
     unreadable: Option<Failure>,
 }
 
@@ -193,23 +206,25 @@ impl Fingerprints {
     async fn of(client: &Client) -> Result<Self, Failure> {
         client.sync("/").await?;
         let (tree, completeness) = list_readable(client, "/", usize::MAX).await?;
-        let mut paths = tree.paths().map_err(refused_node)?;
-        paths.retain(|path| tree.stat(path).is_some() && is_clients(path));
-        let nodes = subtree::entries(client, &paths).map_ok(|(path, node)| (path, print(&node)));
-        let nodes = nodes.try_collect().await.map_err(refused_node)?;
+        let mut paths = tree.paths().map_err(node_failure)?;
+        paths.retain(|path| tree.stat(path).is_some() && is_user_node(path));
+        let nodes =
+            subtree::entries(client, &paths).map_ok(|(path, node)| (path, fingerprint(&node)));
+        let nodes = nodes.try_collect().await.map_err(node_failure)?;
         let unreadable = completeness.err();
         Ok(Self { nodes, unreadable })
     }
 
-    /// The paths that only one of the two has, or that differ.
-    fn unlike(&self, other: &Self) -> BTreeSet<String> {
+    /// The paths whose fingerprints differ between `self` and `other`, or that only one of them
+    /// has.
+    fn differing_paths(&self, other: &Self) -> BTreeSet<String> {
         let all = self.nodes.keys().chain(other.nodes.keys());
-        let unlike = all.filter(|path| self.nodes.get(*path) != other.nodes.get(*path));
-        unlike.cloned().collect()
+        let differing = all.filter(|path| self.nodes.get(*path) != other.nodes.get(*path));
+        differing.cloned().collect()
     }
 }
 
-fn print(node: &Entry) -> u64 {
+fn fingerprint(node: &Entry) -> u64 {
     let mut hasher = DefaultHasher::new();
     let stat = node.stat;
     node.data.hash(&mut hasher);
@@ -221,44 +236,46 @@ fn print(node: &Entry) -> u64 {
     hasher.finish()
 }
 
-/// The first of these nodes that really differ. The others changed while the trees were read.
-async fn confirmed(
+/// Rechecks `paths`, and returns up to `EXAMPLE_PATHS_MAX` that really differ between two servers.
+/// A node can also seem to differ because it was written while the trees were being read.
+async fn confirm_differences(
     first: &Client,
     other: &Client,
     paths: BTreeSet<String>,
 ) -> Result<Vec<String>, Failure> {
     let checks = stream::iter(paths).map(|path| async move {
-        let differs = differs(first, other, &path).await?;
+        let differs = differs_persistently(first, other, &path).await?;
         Ok::<_, Failure>((path, differs))
     });
-    let mut checks = std::pin::pin!(checks.buffered(WINDOW));
+    let mut checks = std::pin::pin!(checks.buffered(RECHECK_CONCURRENCY));
     let mut found = Vec::new();
     while let Some(check) = checks.next().await {
         let (path, differs) = check?;
         if differs {
             found.push(path);
         }
-        if found.len() == SHOWN {
+        if found.len() == EXAMPLE_PATHS_MAX {
             break;
         }
     }
     Ok(found)
 }
 
-/// Whether a node differs although it doesn't change.
-async fn differs(first: &Client, other: &Client, path: &str) -> Result<bool, Failure> {
-    let mut proofs = 0;
-    for _ in 0..ATTEMPTS {
-        let before = print_now(first, path).await?;
-        let theirs = print_now(other, path).await?;
-        let after = print_now(first, path).await?;
+/// Whether a node really differs between two servers. It's read on `first` before and after
+/// `other`, to rule out a concurrent write as the cause.
+async fn differs_persistently(first: &Client, other: &Client, path: &str) -> Result<bool, Failure> {
+    let mut confirmations = 0;
+    for _ in 0..RECHECKS_MAX {
+        let before = current_fingerprint(first, path).await?;
+        let theirs = current_fingerprint(other, path).await?;
+        let after = current_fingerprint(first, path).await?;
         if theirs == before || theirs == after {
             return Ok(false);
         }
         if before == after {
-            proofs += 1;
+            confirmations += 1;
         }
-        if proofs == PROOFS {
+        if confirmations == CONFIRMATIONS {
             return Ok(true);
         }
     }
@@ -266,10 +283,10 @@ async fn differs(first: &Client, other: &Client, path: &str) -> Result<bool, Fai
 }
 
 /// The fingerprint of a node as of now; `None` if it doesn't exist.
-async fn print_now(client: &Client, path: &str) -> Result<Option<u64>, Failure> {
+async fn current_fingerprint(client: &Client, path: &str) -> Result<Option<u64>, Failure> {
     client.sync(path).await?;
     let node = subtree::read_entry(client, path).await;
-    Ok(node.map_err(refused_node)?.as_ref().map(print))
+    Ok(node.map_err(node_failure)?.as_ref().map(fingerprint))
 }
 
 #[cfg(test)]
@@ -296,16 +313,18 @@ mod tests {
             server("2", &[(0x100, "b")]),
             server("3", &[(0x80, "x"), (0x100, "b")]),
         ];
-        let same = common(&servers).unwrap();
-        assert_eq!((same.0, different(&same)), (0x100, None));
+        let same = latest_common_digests(&servers).unwrap();
+        assert_eq!((same.0, digest_mismatch(&same)), (0x100, None));
         servers[1] = server("2", &[(0x100, "z")]);
-        let problem = different(&common(&servers).unwrap()).unwrap().problem;
+        let problem = digest_mismatch(&latest_common_digests(&servers).unwrap())
+            .unwrap()
+            .problem;
         assert_eq!(
             problem,
             "the data of these servers differs at 0x100: 1, 3 | 2"
         );
         servers.push(server("4", &[]));
-        assert!(common(&servers).is_none());
+        assert!(latest_common_digests(&servers).is_none());
     }
 
     #[test]
@@ -314,21 +333,21 @@ mod tests {
         let servers = [&dirs[0], &dirs[1]].map(|dir| serve(dir.path()));
         let places = servers.each_ref().map(|server| {
             let address = server.address().unwrap().to_string();
-            NamedServer::at(address)
+            NamedServer::from_address(address)
         });
         let connect = ConnectArguments::default();
         let walked = roo_shell::connect::block_on(async {
             let same = [places[0].clone(), places[0].clone()];
-            let same = walk(&connect, same.into()).await?;
+            let same = compare_nodes(&connect, same.into()).await?;
             let link = ServerLink::open(&connect, places[1].clone()).await?;
             link.client
                 .create("/only-here", b"x", NodeKind::Persistent)
                 .await?;
             link.close().await;
-            Ok([same, walk(&connect, places.to_vec()).await?])
+            Ok([same, compare_nodes(&connect, places.to_vec()).await?])
         });
         let [same, different] = walked.unwrap();
-        assert!(same.findings.is_empty() && same.how.contains("the only node is equal"));
+        assert!(same.findings.is_empty() && same.evidence.contains("the only node is equal"));
         let problem = &different.findings[0].problem;
         assert!(problem.contains("/only-here"), "{problem}");
         servers.into_iter().for_each(RunningServer::stop);

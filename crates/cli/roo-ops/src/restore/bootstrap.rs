@@ -1,9 +1,10 @@
 //! `roo restore --bootstrap`, which runs before every start of a server in a StatefulSet, and
 //! restores only for the first start of the ensemble.
 //!
-//! Only the first server gets the backup. The others start empty, and copy it from there: empty
-//! servers elect no leader until all voters take part. For the same reason, they can't get any data
-//! between our question and the start of this server.
+//! Only the first server gets the backup. The others start empty, and copy its data once it leads.
+//! This is safe because empty servers elect no leader until all voters take part. For the same
+//! reason, they can't acquire data between our check that they are empty and the first server's
+//! start.
 
 use std::path::{Path, PathBuf};
 use std::time::Duration;
@@ -16,9 +17,9 @@ use roo_proto::ids::Zxid;
 use roo_shell::connect::{self, ConnectArguments};
 use roo_shell::failure::Failure;
 use roo_shell::output::Output;
-use roo_shell::shell::appear;
+use roo_shell::shell::commit_file;
 use roo_shell::terminal;
-use roo_status::probe::{ProbedStatus, is_blank};
+use roo_status::probe::{ProbedStatus, has_no_data};
 use roo_store::data_dir::VERSION_DIR;
 use roo_store::identity;
 use serde_json::{Value, json};
@@ -29,7 +30,7 @@ use crate::servers::FourLetterClient;
 
 /// The directory in `dataDir` in which the files are prepared.
 const STAGING_DIR: &str = "roo.restoring";
-/// The time between two questions to the other servers.
+/// How often the other servers are polled until it's known whether they have data.
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
 
 /// Arguments of `roo restore --bootstrap`.
@@ -55,7 +56,7 @@ impl BootstrapArguments {
         self.bootstrap.first().map(PathBuf::as_path)
     }
 
-    /// Restores into `data_dir`, unless there is a reason not to.
+    /// Restores into `data_dir`, but only on the first pod, and only if no server has data yet.
     pub(super) fn run(
         &self,
         data_dir: &Path,
@@ -85,7 +86,7 @@ impl BootstrapArguments {
                 return Ok(Some(format!("{} already has data", dir.display())));
             }
         }
-        if !others.names_servers() {
+        if !others.specifies_servers() {
             return Ok(None);
         }
         let found = connect::block_on(server_with_data(others))?;
@@ -101,7 +102,8 @@ fn has_files(dir: &Path) -> Result<bool> {
     }
 }
 
-/// Waits until one of the servers has data, or all of them say at once that they have none.
+/// Polls the servers until one has data, and returns its address. Returns `None` once all report in
+/// the same round that they are empty.
 async fn server_with_data(servers: &ConnectArguments) -> Result<Option<String>, Failure> {
     let (words, addresses) = (FourLetterClient::new(servers)?, servers.addresses()?);
     let mut reported = Vec::new();
@@ -111,7 +113,7 @@ async fn server_with_data(servers: &ConnectArguments) -> Result<Option<String>, 
         for (address, answer) in addresses.iter().zip(answers) {
             match answer {
                 Ok(probed) if has_data(&probed) => return Ok(Some(address.clone())),
-                Ok(probed) if is_blank(&probed.status) => {}
+                Ok(probed) if has_no_data(&probed.status) => {}
                 Ok(_) => unknown.push(format!("{address} doesn't say")),
                 Err(error) => unknown.push(format!("{address}: {error}")),
             }
@@ -120,7 +122,7 @@ async fn server_with_data(servers: &ConnectArguments) -> Result<Option<String>, 
             return Ok(None);
         }
         if unknown != reported {
-            terminal::complain(format_args!(
+            terminal::print_stderr(format_args!(
                 "waiting to learn whether the other servers have data: {}",
                 unknown.join("; ")
             ));
@@ -131,32 +133,34 @@ async fn server_with_data(servers: &ConnectArguments) -> Result<Option<String>, 
 }
 
 fn has_data(probed: &ProbedStatus) -> bool {
-    let logged = probed.member().and_then(|member| member.logged);
+    let logged = probed.ensemble_status().and_then(|member| member.logged);
     probed.is_serving() || logged.max(probed.status.zxid) > Some(Zxid::ZERO)
 }
 
-/// Returns a summary of the data, as text and as JSON. If this is interrupted, the next run begins again.
+/// Restores the backup into `data_dir` through a staging directory, and returns a summary as text
+/// and as JSON. If this is interrupted, the next run starts over.
 fn restore(
     data_dir: &Path,
     source: &BackupSource,
     when: &MomentArguments,
 ) -> Result<(String, Value)> {
     let mut replay = source.read(when.moment())?;
-    replay.require_sound()?;
+    replay.require_matching_digests()?;
     let summary = (summary(&replay), summary_json(&replay));
     let staging = data_dir.join(STAGING_DIR);
-    let failed = || format!("cannot restore into {}", data_dir.display());
+    let error_context = || format!("cannot restore into {}", data_dir.display());
     if staging.exists() {
-        fs::remove_dir_all(&staging).with_context(failed)?;
+        fs::remove_dir_all(&staging).with_context(error_context)?;
     }
     let disk = source.keys.disk()?;
-    disk.create_dir_all(&staging).with_context(failed)?;
-    new_ensemble::require_room(&replay.state, &staging, 1, disk.as_ref())?;
+    disk.create_dir_all(&staging).with_context(error_context)?;
+    new_ensemble::require_disk_space(&replay.state, &staging, 1, disk.as_ref())?;
     new_ensemble::write(&mut replay.state, &staging, &[], &disk)?;
-    // The snapshot comes last, because it shows the next run that the work is done.
+    // Move the snapshot's directory last: its presence tells the next run that the restore is
+    // complete.
     for name in [identity::FILE, VERSION_DIR] {
-        appear(&staging.join(name), &data_dir.join(name)).with_context(failed)?;
+        commit_file(&staging.join(name), &data_dir.join(name)).with_context(error_context)?;
     }
-    fs::remove_dir_all(&staging).with_context(failed)?;
+    fs::remove_dir_all(&staging).with_context(error_context)?;
     Ok(summary)
 }

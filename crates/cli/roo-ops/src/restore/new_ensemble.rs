@@ -1,9 +1,9 @@
-//! Prepares data directories from a backup. Each gets the same snapshot and the same new history
-//! identity (ADR 0025), so that a server with the old history is refused instead of replacing the
-//! restored data.
+//! `roo restore --new-ensemble`: prepares data directories from a backup. Each gets the same
+//! snapshot and the same new cluster id (ADR 0025), so that a server of the old ensemble is
+//! rejected instead of overwriting the restored data.
 //!
-//! Clients refuse servers that are behind what they have already seen. So the new history begins in
-//! a later epoch than the old ensemble can have reached since the backup (ADR 0030).
+//! Clients refuse a server whose zxid is lower than one they have seen. So the restored data gets a
+//! later epoch than the old ensemble can have reached since the backup (ADR 0030).
 
 use std::fs;
 use std::hash::{BuildHasher, RandomState};
@@ -17,7 +17,7 @@ use roo_history::snapshot::{LoadSettings, read_snapshot, write_snapshot};
 use roo_proto::ensemble::Ensemble;
 use roo_proto::ids::{ServerId, Zxid};
 use roo_proto::path::CONFIG;
-use roo_shell::shell::{appear, beside};
+use roo_shell::shell::{commit_file, temp_path};
 use roo_shell::terminal;
 use roo_state::state::State;
 use roo_store::data_dir::VERSION_DIR;
@@ -29,8 +29,8 @@ use serde_json::json;
 
 use crate::backup_source::{summary, summary_json};
 
-/// By how many epochs the new history is ahead: far more than an ensemble has elections between two
-/// backups, and a small part of the 2^31 epochs that there are.
+/// How many epochs are added to that of the backup. This is far more than the number of elections
+/// between two backups, and only a small part of the 2^31 available epochs.
 const EPOCHS_AHEAD: u32 = 1000;
 
 /// The size of a node in a snapshot without its path and data, in bytes.
@@ -47,24 +47,24 @@ pub(super) fn prepare(
     let (summary, restored) = (summary(&replay), summary_json(&replay));
     let mut state = replay.state;
     let members = members(&state, ids);
-    let is_taken = fs::read_dir(target).is_ok_and(|mut found| found.next().is_some());
+    let has_files = fs::read_dir(target).is_ok_and(|mut found| found.next().is_some());
     ensure!(
-        !is_taken && !target.is_file(),
+        !has_files && !target.is_file(),
         "{} already exists; name a new directory, since nothing is overwritten",
         target.display()
     );
-    let unfinished = beside(target);
-    disk.create_dir_all(&unfinished)
-        .with_context(|| format!("cannot create {}", unfinished.display()))?;
-    let written = require_room(&state, &unfinished, members.len(), disk.as_ref())
-        .and_then(|()| write(&mut state, &unfinished, &members, disk))
+    let staging_dir = temp_path(target);
+    disk.create_dir_all(&staging_dir)
+        .with_context(|| format!("cannot create {}", staging_dir.display()))?;
+    let written = require_disk_space(&state, &staging_dir, members.len(), disk.as_ref())
+        .and_then(|()| write(&mut state, &staging_dir, &members, disk))
         .and_then(|()| {
-            appear(&unfinished, target)
+            commit_file(&staging_dir, target)
                 .with_context(|| format!("cannot create {}", target.display()))
         });
     if let Err(error) = written {
         // If this fails, the name still shows that the directory is incomplete.
-        let _ = fs::remove_dir_all(&unfinished);
+        let _ = fs::remove_dir_all(&staging_dir);
         return Err(error);
     }
     if json {
@@ -78,7 +78,7 @@ pub(super) fn prepare(
     }
     terminal::print_text(&format!(
         "restored {summary}\n{}",
-        advice(target, &members, &state)
+        next_steps(target, &members, &state)
     ))?;
     Ok(())
 }
@@ -91,19 +91,19 @@ fn members(state: &State, ids: &[u8]) -> Vec<(ServerId, Option<String>)> {
         .find(CONFIG)
         .and_then(|node| state.tree.data(node));
     let text = String::from_utf8_lossy(text.unwrap_or_default());
-    let known = Ensemble::parse(&text).unwrap_or_default().members;
+    let backup_members = Ensemble::parse(&text).unwrap_or_default().members;
     let host = |id| {
-        let member = known.get(&id)?;
+        let member = backup_members.get(&id)?;
         Some(member.addresses.first()?.host.clone())
     };
     if ids.is_empty() {
-        return known.keys().map(|id| (*id, host(*id))).collect();
+        return backup_members.keys().map(|id| (*id, host(*id))).collect();
     }
     let ids = ids.iter().map(|id| ServerId(i64::from(*id)));
     ids.map(|id| (id, host(id))).collect()
 }
 
-pub(super) fn require_room(
+pub(super) fn require_disk_space(
     state: &State,
     dir: &Path,
     servers: usize,
@@ -127,7 +127,8 @@ pub(super) fn require_room(
     Ok(())
 }
 
-/// Writes a data directory for each member below `dir`; without members, `dir` itself is one.
+/// Writes a data directory for each member below `dir`. Without members, `dir` itself becomes the
+/// data directory of a single server.
 pub(super) fn write(
     state: &mut State,
     dir: &Path,
@@ -135,7 +136,7 @@ pub(super) fn write(
     disk: &Arc<dyn Disk>,
 ) -> Result<()> {
     state.set_last_zxid(Zxid::new(state.last_zxid().epoch() + EPOCHS_AHEAD, 0));
-    let history = random();
+    let cluster_id = random();
     let dirs: Vec<PathBuf> = match members {
         [] => vec![dir.to_path_buf()],
         members => members
@@ -143,38 +144,37 @@ pub(super) fn write(
             .map(|(id, _)| dir.join(id.0.to_string()))
             .collect(),
     };
-    let mut first: Option<PathBuf> = None;
-    for (at, dir) in dirs.iter().enumerate() {
+    let mut first_snapshot: Option<PathBuf> = None;
+    for (index, dir) in dirs.iter().enumerate() {
         let files = dir.join(VERSION_DIR);
-        let failed = || format!("cannot write {}", files.display());
-        disk.create_dir_all(&files).with_context(failed)?;
-        match &first {
-            None => first = Some(write_verified(state, &files, disk)?),
-            Some(first) => {
-                let name = first.file_name().unwrap_or_default();
+        let write_error = || format!("cannot write {}", files.display());
+        disk.create_dir_all(&files).with_context(write_error)?;
+        match &first_snapshot {
+            None => first_snapshot = Some(write_verified(state, &files, disk)?),
+            Some(first_snapshot) => {
+                let name = first_snapshot.file_name().unwrap_or_default();
                 let copy = files.join(name);
-                fs::copy(first, &copy).with_context(failed)?;
+                fs::copy(first_snapshot, &copy).with_context(write_error)?;
                 fs::File::open(&copy)
                     .and_then(|file| file.sync_all())
-                    .with_context(failed)?;
-                disk.sync_dir(&files).with_context(failed)?;
+                    .with_context(write_error)?;
+                disk.sync_dir(&files).with_context(write_error)?;
             }
         }
         let start = Start {
             random: [random(), random()],
             now_ms: Timestamp::now().as_millisecond(),
         };
-        identity::begin_history(disk.as_ref(), dir, state.last_zxid(), history, start)?;
-        if let Some((id, _)) = members.get(at) {
-            fs::write(dir.join("myid"), format!("{}\n", id.0)).with_context(failed)?;
+        identity::assign_cluster_id(disk.as_ref(), dir, state.last_zxid(), cluster_id, start)?;
+        if let Some((id, _)) = members.get(index) {
+            fs::write(dir.join("myid"), format!("{}\n", id.0)).with_context(write_error)?;
         }
-        disk.sync_dir(dir).with_context(failed)?;
+        disk.sync_dir(dir).with_context(write_error)?;
     }
     Ok(disk.sync_dir(dir)?)
 }
 
-/// A random number; the system seeds each `RandomState` anew for every process, and each call
-/// differs.
+/// A random number, from the randomly seeded hasher of the standard library.
 fn random() -> u64 {
     RandomState::new().hash_one("roo restore")
 }
@@ -182,18 +182,18 @@ fn random() -> u64 {
 /// Writes the state as a snapshot, and reads it again to verify it.
 fn write_verified(state: &mut State, dir: &Path, disk: &Arc<dyn Disk>) -> Result<PathBuf> {
     let file = write_snapshot(disk, dir, state, Compression::Plain)?;
-    let read = read_snapshot(disk.as_ref(), &file, &LoadSettings::for_tools())?;
+    let loaded = read_snapshot(disk.as_ref(), &file, &LoadSettings::for_tools())?;
     ensure!(
-        read.state.digest() == state.digest()
-            && read.state.tree.node_count() == state.tree.node_count(),
+        loaded.state.digest() == state.digest()
+            && loaded.state.tree.node_count() == state.tree.node_count(),
         "{} does not contain what was written; check the disk",
         file.path.display()
     );
     Ok(file.path)
 }
 
-/// What to do with the directories.
-fn advice(target: &Path, members: &[(ServerId, Option<String>)], state: &State) -> String {
+/// The instructions that tell the operator how to install the new data directories.
+fn next_steps(target: &Path, members: &[(ServerId, Option<String>)], state: &State) -> String {
     let dir = target.display();
     let mut text = match members {
         [] => {
@@ -240,6 +240,6 @@ mod tests {
     #[test]
     fn a_file_system_that_does_not_know_its_size_is_not_full() {
         let state = State::new(LoadSettings::for_tools().rules, 1);
-        require_room(&state, Path::new("/"), 3, &SimDisk::new()).unwrap();
+        require_disk_space(&state, Path::new("/"), 3, &SimDisk::new()).unwrap();
     }
 }

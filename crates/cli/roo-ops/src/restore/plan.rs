@@ -1,5 +1,5 @@
-//! Decides how to bring back a subtree: compares the backup with the running ensemble. This module
-//! does no I/O.
+//! Plans the changes that restore a subtree, by comparing the backup with the running ensemble (the
+//! live tree). This module does no I/O.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -12,18 +12,19 @@ use roo_proto::path::{QUOTA, QUOTA_LIMITS, ZOOKEEPER, is_under, split};
 use roo_shell::terminal;
 
 use crate::backup::nodes::{change_text, kind_text, node_text};
-use crate::files::text::{self, shown};
+use crate::files::text::{self, data_preview};
 
-/// Maximum number of children that are created and deleted again to restore a counter.
-const COUNTS_MAX: u32 = 1_000_000;
+/// The maximum total number of dummy children that are created and deleted to restore the counters
+/// for sequential node names.
+const SEQUENCE_STEPS_MAX: u32 = 1_000_000;
 
-/// A child that is created and deleted again, to raise its parent's counter.
+/// The name of the dummy child that is created and deleted to raise its parent's sequence counter.
 const COUNTER_CHILD: &str = "roo-restore-counter";
 
 /// What may be overwritten.
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct Rules {
-    /// Also nodes that were changed after the backup.
+    /// Overwrite nodes even if they were changed after the backup.
     pub(super) overwrite: bool,
     /// Delete nodes that the backup doesn't have.
     pub(super) delete: bool,
@@ -33,28 +34,29 @@ pub(super) struct Rules {
 #[derive(Debug, Default)]
 pub(super) struct Plan {
     pub(super) changes: Vec<(String, Change)>,
-    /// Nodes with the text of the quota that they get after the changes.
+    /// The quotas to set after `changes`, as (path, limits in their stored text format).
     pub(super) quotas: Vec<(String, String)>,
-    /// A line for each node to create, change or delete.
+    /// A line of output for each planned change.
     pub(super) lines: Vec<String>,
-    /// A line for each node that differs and stays as it is.
+    /// A line of output for each difference that won't be restored.
     pub(super) notes: Vec<String>,
-    pub(super) ephemeral: usize,
+    /// The number of ephemeral nodes in the backup, which aren't restored.
+    pub(super) skipped_ephemerals: usize,
 }
 
-/// Compares everything below `top`, and its parents.
+/// Plans the restore of the subtree at `top`, including any of its ancestors that are missing.
 pub(super) fn compare(backup: &dyn Source, live: &dyn Source, top: &str, rules: Rules) -> Plan {
     let mut plan = Plan::default();
-    let mut above: Vec<&str> = parents(top).collect();
-    above.reverse();
-    for parent in above {
+    let mut ancestors: Vec<&str> = parents(top).collect();
+    ancestors.reverse();
+    for parent in ancestors {
         if let (Some(node), None) = (backup.entry(parent), live.entry(parent)) {
             plan.create(parent, &node);
         }
     }
-    let found = diff(live, backup, top);
+    let differences = diff(live, backup, top);
     // Ephemeral nodes belong to running clients, so the nodes above them can't be deleted.
-    let in_use: BTreeSet<&str> = found
+    let in_use: BTreeSet<&str> = differences
         .iter()
         .filter(|difference| difference.before.is_some_and(|live| live.is_ephemeral()))
         .flat_map(|difference| parents(&difference.path))
@@ -63,7 +65,7 @@ pub(super) fn compare(backup: &dyn Source, live: &dyn Source, top: &str, rules: 
         path,
         before,
         after,
-    } in &found
+    } in &differences
     {
         match (before, after) {
             _ if is_under(path, ZOOKEEPER) => {}
@@ -77,13 +79,13 @@ pub(super) fn compare(backup: &dyn Source, live: &dyn Source, top: &str, rules: 
                 "keep    {}  not in the backup, but clients have ephemeral nodes below it",
                 text::path(path)
             )),
-            (Some(live), None) => plan.surplus(path, live, rules),
+            (Some(live), None) => plan.plan_extra_node(path, live, rules),
             (None, None) => {}
         }
     }
-    plan.count(backup, live, top);
-    plan.quotas(backup, live, top, rules);
-    // Children are deleted before their parents, and everything before nodes are created.
+    plan.plan_sequence_counters(backup, live, top);
+    plan.plan_quotas(backup, live, top, rules);
+    // Deletions go first, in reverse order so that children are deleted before their parents.
     let is_deletion = |(_, change): &mut (String, Change)| matches!(change, Change::Delete { .. });
     let mut deletions: Vec<_> = plan.changes.extract_if(.., is_deletion).collect();
     deletions.reverse();
@@ -92,7 +94,7 @@ pub(super) fn compare(backup: &dyn Source, live: &dyn Source, top: &str, rules: 
     plan
 }
 
-/// The nodes above one, the nearest first, without the root.
+/// The ancestors of `path`, nearest first, without the root.
 pub(super) fn parents(path: &str) -> impl Iterator<Item = &str> {
     let pairs = std::iter::successors(split(path), |(parent, _)| split(parent));
     pairs
@@ -109,32 +111,33 @@ fn is_below_ephemeral(live: &dyn Source, path: &str) -> bool {
 /// Whether the differing data or ACL of a live node may be newer than the backup's.
 ///
 /// Times come from the clocks of different leaders, and zxids can only be compared within an
-/// ensemble and those restored from it (ADR 0030). So either of them is enough to keep a node.
-fn is_newer(live: &Stat, backup: &Stat, data: bool, acl: bool) -> bool {
-    // A node that was created again counts the versions of its ACL from 0.
-    let is_other = live.czxid != backup.czxid;
-    (data && (live.mzxid > backup.mzxid || live.mtime > backup.mtime))
-        || (acl && (is_other || live.aversion > backup.aversion))
+/// ensemble and those restored from it (ADR 0030). Neither is reliable alone, so the node counts as
+/// newer if either says so.
+fn is_newer(live: &Stat, backup: &Stat, data_differs: bool, acl_differs: bool) -> bool {
+    // The ACL version of a recreated node restarts at 0, so it can't be compared.
+    let was_recreated = live.czxid != backup.czxid;
+    (data_differs && (live.mzxid > backup.mzxid || live.mtime > backup.mtime))
+        || (acl_differs && (was_recreated || live.aversion > backup.aversion))
 }
 
 impl Plan {
-    fn put(&mut self, path: &str, change: Change) {
+    fn push_change(&mut self, path: &str, change: Change) {
         self.changes.push((path.to_owned(), change));
     }
 
     fn advance_sequence(&mut self, path: &str, count: u32) {
         let child = COUNTER_CHILD.to_owned();
-        self.put(path, Change::AdvanceSequence { child, count });
+        self.push_change(path, Change::AdvanceSequence { child, count });
     }
 
     fn create(&mut self, path: &str, node: &EntryRef<'_>) {
         let Some(create) = node.to_entry().into_create() else {
-            self.ephemeral += 1;
+            self.skipped_ephemerals += 1;
             return;
         };
         let line = format!("create  {}  {}", text::path(path), node_text(node));
         self.lines.push(line);
-        self.put(path, create);
+        self.push_change(path, create);
     }
 
     fn change(&mut self, path: &str, live: &EntryRef<'_>, node: &EntryRef<'_>, rules: Rules) {
@@ -168,15 +171,16 @@ impl Plan {
         if data {
             let data = Bytes::copy_from_slice(node.data.unwrap_or_default());
             let version = live.stat.version.into();
-            self.put(path, Change::Set { data, version });
+            self.push_change(path, Change::Set { data, version });
         }
         if parts.acl {
             let (acl, version) = (node.acl.to_vec(), live.stat.aversion.into());
-            self.put(path, Change::SetAcl { acl, version });
+            self.push_change(path, Change::SetAcl { acl, version });
         }
     }
 
-    fn surplus(&mut self, path: &str, live: &EntryRef<'_>, rules: Rules) {
+    /// Handles a live node that isn't in the backup: deletes it if `rules` allow that.
+    fn plan_extra_node(&mut self, path: &str, live: &EntryRef<'_>, rules: Rules) {
         let name = text::path(path);
         if live.is_ephemeral() {
             // It belongs to a client that is running now.
@@ -190,37 +194,40 @@ impl Plan {
             return;
         }
         self.lines
-            .push(format!("delete  {name}  {}", shown(live.data)));
+            .push(format!("delete  {name}  {}", data_preview(live.data)));
         let version = live.stat.version.into();
-        self.put(path, Change::Delete { version });
+        self.push_change(path, Change::Delete { version });
     }
 
     /// Restores the counters for sequential children, so that their names aren't used again.
-    fn count(&mut self, backup: &dyn Source, live: &dyn Source, top: &str) {
-        let mut made: BTreeMap<String, i64> = BTreeMap::new();
+    fn plan_sequence_counters(&mut self, backup: &dyn Source, live: &dyn Source, top: &str) {
+        let mut planned_children: BTreeMap<String, i64> = BTreeMap::new();
         for (path, change) in &self.changes {
             if let (Change::Create { .. }, Some((parent, _))) = (change, split(path)) {
-                *made.entry(parent.to_owned()).or_default() += 1;
+                *planned_children.entry(parent.to_owned()).or_default() += 1;
             }
         }
-        let mut missing = BTreeMap::new();
+        let mut deficits = BTreeMap::new();
         for path in backup.paths(top) {
             let Some(node) = backup.entry(&path).filter(|node| !node.is_ephemeral()) else {
                 continue;
             };
-            let there = live.entry(&path);
-            if there.is_some_and(|there| there.is_ephemeral()) || is_under(&path, ZOOKEEPER) {
+            let current = live.entry(&path);
+            if current.is_some_and(|current| current.is_ephemeral()) || is_under(&path, ZOOKEEPER) {
                 continue;
             }
-            let there = there.map_or(0, |node| next_sequence(&node.stat));
-            let later = made.get(path.as_ref()).copied().unwrap_or_default();
-            let count = next_sequence(&node.stat) - there - later;
+            let current = current.map_or(0, |node| next_sequence(&node.stat));
+            let planned = planned_children
+                .get(path.as_ref())
+                .copied()
+                .unwrap_or_default();
+            let count = next_sequence(&node.stat) - current - planned;
             if count > 0 && !is_below_ephemeral(live, &path) {
-                missing.insert(path.into_owned(), u32::try_from(count).unwrap_or(u32::MAX));
+                deficits.insert(path.into_owned(), u32::try_from(count).unwrap_or(u32::MAX));
             }
         }
-        let mut budget = COUNTS_MAX;
-        missing.retain(|path, count| {
+        let mut budget = SEQUENCE_STEPS_MAX;
+        deficits.retain(|path, count| {
             let fits = *count <= budget;
             if fits {
                 budget -= *count;
@@ -236,15 +243,15 @@ impl Plan {
         for (path, change) in std::mem::take(&mut self.changes) {
             // Restore the counter right after the node itself, before its children.
             let count = match change {
-                Change::Create { .. } => missing.remove(&path),
+                Change::Create { .. } => deficits.remove(&path),
                 _ => None,
             };
-            self.put(&path, change);
+            self.push_change(&path, change);
             if let Some(count) = count {
                 self.advance_sequence(&path, count);
             }
         }
-        for (path, count) in missing {
+        for (path, count) in deficits {
             self.lines.push(format!(
                 "count   {}  {count} behind the backup, for names of sequential children",
                 text::path(&path)
@@ -253,26 +260,26 @@ impl Plan {
         }
     }
 
-    fn quotas(&mut self, backup: &dyn Source, live: &dyn Source, top: &str, rules: Rules) {
-        let place = if top == "/" {
+    fn plan_quotas(&mut self, backup: &dyn Source, live: &dyn Source, top: &str, rules: Rules) {
+        let quota_root = if top == "/" {
             QUOTA.to_owned()
         } else {
             format!("{QUOTA}{top}")
         };
-        for limits in backup.paths(&place) {
+        for limits in backup.paths(&quota_root) {
             let node = limits
                 .strip_prefix(QUOTA)
                 .and_then(|path| path.strip_suffix(QUOTA_LIMITS)?.strip_suffix('/'));
             let (Some(path), Some(wanted)) = (node, backup.entry(&limits)) else {
                 continue;
             };
-            let there = live.entry(&limits);
-            if there.is_some_and(|there| there.data == wanted.data) {
+            let current = live.entry(&limits);
+            if current.is_some_and(|current| current.data == wanted.data) {
                 continue;
             }
             let text = String::from_utf8_lossy(wanted.data.unwrap_or_default()).into_owned();
             let name = text::path(path);
-            if there.is_some() && !rules.overwrite {
+            if current.is_some() && !rules.overwrite {
                 self.notes.push(format!(
                     "keep    {name}  another quota; --overwrite: {}",
                     text::path(&text)
@@ -285,7 +292,7 @@ impl Plan {
         }
     }
 
-    /// A short name for exactly these changes.
+    /// A short hash of the planned changes, which `--apply=PLAN` compares with that of the dry run.
     pub(super) fn id(&self) -> String {
         let digest = Digest::of(format!("{:?}", (&self.changes, &self.quotas)).as_bytes());
         digest.to_string().chars().take(8).collect()

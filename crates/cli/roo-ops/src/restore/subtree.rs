@@ -1,13 +1,13 @@
-//! Brings back a subtree into a running ensemble. The changes are made in transactions of limited
-//! size, and each fails if another client has changed its nodes since they were compared; then the
-//! rest is compared again.
+//! Restores a subtree from a backup into a running ensemble. The changes are made in transactions
+//! of limited size. A transaction fails if another client has changed its nodes since the
+//! comparison; then the subtree is compared again, and the restore continues with a new plan.
 
 use clap::Args;
 use roo_client::subtree::{self, Atomicity, Change, Source};
 use roo_client::{Client, Error, ErrorKind};
 use roo_proto::path::{QUOTA, ZOOKEEPER, is_under};
 use roo_shell::connect::ConnectArguments;
-use roo_shell::errors::{exit_after, refused, refused_node};
+use roo_shell::errors::{exit_after, node_failure, operation_failure};
 use roo_shell::failure::{Exit, Failure};
 use roo_shell::output::Output;
 use roo_shell::shell::put_quota;
@@ -20,7 +20,7 @@ use crate::backup::nodes::{BackupTree, read_live};
 /// Maximum number of operations in a transaction, so that other clients don't wait for long.
 const OPS_MAX: usize = 2000;
 
-/// How often to compare again after others have changed something.
+/// The maximum number of attempts, if other clients keep changing the subtree.
 const ROUNDS_MAX: usize = 10;
 
 /// Maximum number of changes to list while they are made; a dry run lists all.
@@ -44,7 +44,7 @@ pub(super) struct SubtreeArguments {
     delete: bool,
 }
 
-/// Compares the subtree and, if wanted, restores it.
+/// Compares the subtree at `top` with the backup, prints the plan, and with `--apply` executes it.
 pub(super) fn restore(
     backup: &BackupTree,
     top: &str,
@@ -61,10 +61,10 @@ pub(super) fn restore(
              earlier one, and roo log show says when it was deleted"
         )));
     }
-    connect.run(async |client| in_session(client, backup, top, arguments, json).await)
+    connect.run(async |client| plan_and_apply(client, backup, top, arguments, json).await)
 }
 
-async fn in_session(
+async fn plan_and_apply(
     client: &Client,
     backup: &BackupTree,
     top: &str,
@@ -95,9 +95,12 @@ async fn in_session(
             plan.id()
         ))),
         Some(_) => {
-            let done = apply(client, backup, top, rules, plan).await?;
-            object["applied"] = done.into();
-            Output::new(json).result(format_args!("restored {top}: {}", made(done)), &object)
+            let applied = apply(client, backup, top, rules, plan).await?;
+            object["applied"] = applied.into();
+            Output::new(json).result(
+                format_args!("restored {top}: {}", changes_made_text(applied)),
+                &object,
+            )
         }
     }
 }
@@ -119,29 +122,29 @@ fn plan_json(top: &str, plan: &Plan) -> Value {
     let changes = changes.map(|(action, path)| json!({ "action": action, "path": path }));
     json!({
         "path": top, "plan": plan.id(), "changes": changes.collect::<Value>(),
-        "notes": plan.notes, "skipped_ephemerals": plan.ephemeral, "applied": 0,
+        "notes": plan.notes, "skipped_ephemerals": plan.skipped_ephemerals, "applied": 0,
     })
 }
 
 fn print_plan(plan: &Plan, is_dry_run: bool) -> Result<(), Failure> {
-    let listed = if is_dry_run {
+    let lines_max = if is_dry_run {
         plan.lines.len()
     } else {
         LISTED_MAX
     };
-    for line in plan.lines.iter().take(listed) {
-        terminal::print(terminal::visible(line))?;
+    for line in plan.lines.iter().take(lines_max) {
+        terminal::print(terminal::escape(line))?;
     }
-    if plan.lines.len() > listed {
-        terminal::print(format_args!("and {} more", plan.lines.len() - listed))?;
+    if plan.lines.len() > lines_max {
+        terminal::print(format_args!("and {} more", plan.lines.len() - lines_max))?;
     }
     for line in &plan.notes {
-        terminal::print(terminal::visible(line))?;
+        terminal::print(terminal::escape(line))?;
     }
-    if plan.ephemeral > 0 {
+    if plan.skipped_ephemerals > 0 {
         terminal::print(format_args!(
             "skip    {}, which belonged to clients of that time",
-            roo_units::count(plan.ephemeral, "ephemeral node")
+            roo_units::count(plan.skipped_ephemerals, "ephemeral node")
         ))?;
     }
     Ok(())
@@ -161,14 +164,14 @@ fn print_dry_run(plan: &Plan) -> Result<(), Failure> {
     ))
 }
 
-fn made(changes: usize) -> String {
+fn changes_made_text(changes: usize) -> String {
     match changes {
         1 => "1 change was made".to_owned(),
         _ => format!("{changes} changes were made"),
     }
 }
 
-/// Reads the running ensemble, and compares.
+/// Reads the live subtree with its ancestors and quotas, and plans the changes that restore it.
 async fn read_and_compare(
     client: &Client,
     backup: &BackupTree,
@@ -179,7 +182,7 @@ async fn read_and_compare(
     for parent in parents(top) {
         let node = subtree::read_entry(client, parent).await;
         live.extend(
-            node.map_err(refused_node)?
+            node.map_err(node_failure)?
                 .map(|node| (parent.to_owned(), node)),
         );
     }
@@ -197,48 +200,49 @@ async fn apply(
     rules: Rules,
     mut plan: Plan,
 ) -> Result<usize, Failure> {
-    let mut done = 0;
+    let mut applied = 0;
     for _ in 0..ROUNDS_MAX {
-        let Err((path, error)) = execute(client, &plan, &mut done).await else {
-            return Ok(done);
+        let Err((path, error)) = execute(client, &plan, &mut applied).await else {
+            return Ok(applied);
         };
         // After a lost connection, it's unknown what was done.
         if !error.is_conflict() && *error.kind() != ErrorKind::ConnectionLoss {
-            let failure = refused(&error, &path);
+            let failure = operation_failure(&error, &path);
             let text = format!(
                 "{}, then it failed: {failure}; run the command again to continue",
-                made(done)
+                changes_made_text(applied)
             );
-            return Err(Failure::new(exit_after(done, &failure), text));
+            return Err(Failure::new(exit_after(applied, &failure), text));
         }
-        terminal::complain(format_args!(
+        terminal::print_stderr(format_args!(
             "roo: {path} was changed by someone else, or the connection was lost: comparing again"
         ));
         client.connected().await?;
         plan = read_and_compare(client, backup, top, rules).await?;
     }
     Err(Failure::new(
-        Exit::HalfDone,
+        Exit::PartiallyDone,
         format!(
             "{}, but others kept changing {top} during {ROUNDS_MAX} attempts; run the command \
              again to continue",
-            made(done)
+            changes_made_text(applied)
         ),
     ))
 }
 
-/// Makes the changes in order, and counts them in `done`. An error comes with its path.
-async fn execute(client: &Client, plan: &Plan, done: &mut usize) -> Result<(), (String, Error)> {
+/// Makes the changes in order, and adds their number to `applied`. On failure, returns the path of
+/// the failed change and the error.
+async fn execute(client: &Client, plan: &Plan, applied: &mut usize) -> Result<(), (String, Error)> {
     let mut rest = plan.changes.iter();
     let is_counted =
         |(_, change): &&(String, Change)| !matches!(change, Change::AdvanceSequence { .. });
-    let count = |count| *done += rest.by_ref().take(count).filter(is_counted).count();
+    let count = |count| *applied += rest.by_ref().take(count).filter(is_counted).count();
     let written = subtree::write(client, &plan.changes, Atomicity::split(OPS_MAX), count).await;
     written.map_err(|partial| (partial.path, partial.error))?;
     for (path, limits) in &plan.quotas {
         let put = put_quota(client, path, limits).await;
         put.map_err(|error| (path.clone(), error))?;
-        *done += 1;
+        *applied += 1;
     }
     Ok(())
 }

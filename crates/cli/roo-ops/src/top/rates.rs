@@ -1,4 +1,5 @@
-//! Rates, from two answers of a server.
+//! Computes the per-second rates that `roo top` shows, from two successive samples of a server's
+//! counters.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -11,7 +12,7 @@ pub(super) struct Rates {
     /// Packets received.
     pub received: f64,
     pub sent: f64,
-    /// Writes below each top-level node that has any.
+    /// Writes per second by top-level node. Nodes without writes are omitted.
     pub writes: BTreeMap<String, f64>,
 }
 
@@ -20,16 +21,16 @@ impl Rates {
     pub(super) fn between(
         before: &ServerStatus,
         now: &ServerStatus,
-        time: Duration,
+        elapsed: Duration,
     ) -> Option<Self> {
-        let seconds = time.as_secs_f64();
-        let rate = |now: Option<u64>, then: Option<u64>| {
-            let more = u32::try_from(now?.checked_sub(then?)?).ok()?;
-            (seconds > 0.0).then(|| f64::from(more) / seconds)
+        let seconds = elapsed.as_secs_f64();
+        let rate = |now: Option<u64>, earlier: Option<u64>| {
+            let increase = u32::try_from(now?.checked_sub(earlier?)?).ok()?;
+            (seconds > 0.0).then(|| f64::from(increase) / seconds)
         };
         let written = now.written.iter().filter_map(|(name, now)| {
-            let then = before.written.get(name).copied().unwrap_or(0);
-            let rate = rate(Some(*now), Some(then)).filter(|rate| *rate > 0.0)?;
+            let earlier = before.written.get(name).copied().unwrap_or(0);
+            let rate = rate(Some(*now), Some(earlier)).filter(|rate| *rate > 0.0)?;
             Some((name.clone(), rate))
         });
         Some(Self {

@@ -1,4 +1,4 @@
-//! The interactive display, which ratatui draws, and its keys.
+//! The full-screen display of `roo top`: draws it with ratatui, and handles key presses.
 
 use std::io::{self, IsTerminal};
 use std::mem::ManuallyDrop;
@@ -15,7 +15,7 @@ use tokio::sync::mpsc;
 use super::{Row, View, show};
 
 /// The terminal's alternate screen. Dropping this restores the terminal.
-// The terminal's own `drop` would panic if the terminal has gone.
+// `ManuallyDrop`, because ratatui's own `drop` would panic if the terminal has been closed.
 struct Screen(ManuallyDrop<DefaultTerminal>);
 
 impl Screen {
@@ -35,7 +35,7 @@ impl Screen {
 
 impl Drop for Screen {
     fn drop(&mut self) {
-        // If these fail, the terminal has gone.
+        // Errors mean that the terminal has been closed, so there is nothing left to restore.
         let _ = execute!(io::stdout(), cursor::Show);
         let _ = ratatui::try_restore();
     }
@@ -61,7 +61,7 @@ pub(super) async fn run(
                 true => continue,
                 false => rows = update,
             },
-            Some(event) = events.recv() => if !handle(&event, &mut view) {
+            Some(event) = events.recv() => if !handle_key(&event, &mut view) {
                 return Ok(());
             },
         }
@@ -72,8 +72,8 @@ pub(super) async fn run(
     }
 }
 
-/// Applies a key to the view. Returns `false` if it ends the display.
-fn handle(event: &Event, view: &mut View) -> bool {
+/// Applies a key press to the view. Returns `false` if the user wants to quit.
+fn handle_key(event: &Event, view: &mut View) -> bool {
     let Event::Key(key) = event else { return true };
     match key.code {
         // In raw mode, Ctrl-C sends no signal.

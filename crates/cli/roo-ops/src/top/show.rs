@@ -1,4 +1,4 @@
-//! Formats the servers as a table, with or without colours, or as JSON.
+//! Formats one update of `roo top` as a table, with or without colours, or as JSON.
 
 use std::collections::BTreeMap;
 use std::iter::repeat;
@@ -18,16 +18,16 @@ use super::{Row, Sort, View};
 
 const COLUMNS: usize = 15;
 
-const HEADS: [&str; COLUMNS] = [
+const HEADERS: [&str; COLUMNS] = [
     "SERVER", "ROLE", "ZXID", "LAG", "SESSIONS", "CONNS", "QUEUED", "IN/S", "OUT/S", "AVG", "MAX",
     "R99", "W99", "NODES", "ADDRESS",
 ];
 
 /// The columns with numbers.
-const NUMBERS: Range<usize> = 2..14;
+const NUMERIC_COLUMNS: Range<usize> = 2..14;
 
 /// Number of most-written top-level nodes to show.
-const HOTTEST: usize = 5;
+const HOTTEST_NODES_MAX: usize = 5;
 
 /// The table in colour, with the footer.
 pub(super) fn styled(rows: &[Row], note: Option<&str>, view: View) -> Text<'static> {
@@ -36,7 +36,7 @@ pub(super) fn styled(rows: &[Row], note: Option<&str>, view: View) -> Text<'stat
     let head = [Style::new().bold(), Style::new().reversed()];
     let styles = head.into_iter().chain(rows.iter().map(style));
     let styles = styles.chain(repeat(Style::new().yellow()));
-    let text = terminal::visible_lines(&text);
+    let text = terminal::escape_multiline(&text);
     let lines = text.lines().map(str::to_owned).zip(styles);
     lines
         .map(|(line, style)| Span::styled(line, style))
@@ -63,7 +63,7 @@ fn footer(view: View) -> String {
     lines
 }
 
-/// Sorts the servers. Those that are down come last, except in the order of the server list.
+/// Sorts the rows. Servers that are down come last, except with `Sort::Server`.
 fn sorted(rows: &[Row], sort: Sort) -> Vec<Row> {
     let mut rows = rows.to_vec();
     let probed = |row: &Row| row.report.result.clone().unwrap_or_default();
@@ -85,13 +85,13 @@ fn style(row: &Row) -> Style {
     match &row.report.result {
         Err(_) => Style::new().red(),
         Ok(probed) if probed.status.role == Role::Looking => Style::new().yellow(),
-        Ok(probed) if leads(probed) => Style::new().green(),
+        Ok(probed) if is_leader(probed) => Style::new().green(),
         Ok(_) => Style::new(),
     }
 }
 
-/// Whether it decides writes, according to itself.
-const fn leads(probed: &ProbedStatus) -> bool {
+/// Whether the server reports that it's the leader, or standalone.
+const fn is_leader(probed: &ProbedStatus) -> bool {
     matches!(probed.status.role, Role::Leader | Role::Standalone)
 }
 
@@ -99,7 +99,7 @@ const fn leads(probed: &ProbedStatus) -> bool {
 pub(super) fn table(rows: &[Row], note: Option<&str>) -> String {
     let health = health(rows);
     let cells = rows.iter().map(|row| cells(row, health.lag(&row.report)));
-    let mut out = summary(rows) + &terminal::table(HEADS, cells, NUMBERS);
+    let mut out = summary(rows) + &terminal::table(HEADERS, cells, NUMERIC_COLUMNS);
     if let Some(line) = hottest(rows) {
         out.push_str(&line);
     }
@@ -118,16 +118,16 @@ fn hottest(rows: &[Row]) -> Option<String> {
         .filter_map(|row| row.rates.as_ref())
         .flat_map(|r| &r.writes)
     {
-        let most = rates.entry(name).or_default();
-        *most = most.max(*rate);
+        let highest = rates.entry(name).or_default();
+        *highest = highest.max(*rate);
     }
     let mut rates: Vec<(&str, f64)> = rates.into_iter().collect();
     rates.sort_by(|a, b| b.1.total_cmp(&a.1));
-    let named = rates.iter().take(HOTTEST);
-    let named: Vec<String> = named
+    let entries = rates.iter().take(HOTTEST_NODES_MAX);
+    let entries: Vec<String> = entries
         .map(|(name, rate)| format!("/{name} {rate:.0}/s"))
         .collect();
-    (!named.is_empty()).then(|| format!("most written: {}\n", named.join(", ")))
+    (!entries.is_empty()).then(|| format!("most written: {}\n", entries.join(", ")))
 }
 
 fn summary(rows: &[Row]) -> String {
@@ -136,7 +136,7 @@ fn summary(rows: &[Row]) -> String {
             .filter_map(|row| Some((row, row.report.probed()?)))
     };
     let leaders: Vec<&str> = probed()
-        .filter(|(_, probed)| leads(probed))
+        .filter(|(_, probed)| is_leader(probed))
         .map(|(row, _)| row.report.name.as_str())
         .collect();
     let leaders = match leaders.as_slice() {
@@ -156,7 +156,7 @@ fn summary(rows: &[Row]) -> String {
 
 fn health(rows: &[Row]) -> EnsembleHealth {
     let reports = rows.iter().map(|row| row.report.clone());
-    check(reports.collect(), ProbeScope::Listed(None))
+    check(reports.collect(), ProbeScope::Discovered(None))
 }
 
 fn cells(row: &Row, lag: Option<Lag>) -> [String; COLUMNS] {
@@ -203,7 +203,7 @@ fn latencies(status: &ServerStatus) -> [Option<f64>; 4] {
 }
 
 /// The status as JSON.
-pub(super) fn object(rows: &[Row]) -> Value {
+pub(super) fn to_json(rows: &[Row]) -> Value {
     let health = health(rows);
     let servers: Vec<Value> = rows
         .iter()
@@ -214,14 +214,14 @@ pub(super) fn object(rows: &[Row]) -> Value {
                 "role": "down",
                 "error": why.message,
             }),
-            Ok(probed) => of_server(row, probed, health.lag(&row.report)),
+            Ok(probed) => server_json(row, probed, health.lag(&row.report)),
         })
         .collect();
     json!({ "time": Timestamp::now().to_string(), "servers": servers })
 }
 
-fn of_server(row: &Row, probed: &ProbedStatus, lag: Option<Lag>) -> Value {
-    let (behind, epochs_behind) = match lag {
+fn server_json(row: &Row, probed: &ProbedStatus, lag: Option<Lag>) -> Value {
+    let (txns_behind, epochs_behind) = match lag {
         Some(Lag::Transactions(count)) => (Some(count), Some(0)),
         Some(Lag::Epochs(count)) => (None, Some(count)),
         None => (None, None),
@@ -235,7 +235,7 @@ fn of_server(row: &Row, probed: &ProbedStatus, lag: Option<Lag>) -> Value {
         "role": status.role.name(),
         "version": status.version,
         "zxid": probed.zxid().map(|zxid| format!("{zxid:#x}")),
-        "lag": behind,
+        "lag": txns_behind,
         "epochs_behind": epochs_behind,
         "sessions": status.sessions,
         "connections": status.connections,
@@ -333,7 +333,7 @@ mod tests {
 
     #[test]
     fn programs_get_numbers() {
-        let object = object(&rows());
+        let object = to_json(&rows());
         assert_eq!(object["servers"][1]["lag"], 2);
         assert_eq!(object["servers"][2]["epochs_behind"], 1);
         assert_eq!(object["servers"][3]["role"], "down");

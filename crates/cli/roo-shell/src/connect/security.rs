@@ -17,8 +17,8 @@ use crate::terminal;
 
 /// The variable whose Java flags zkCli.sh passes to its client.
 const JAVA_FLAGS: &str = "CLIENT_JVMFLAGS";
-const CONFIGURATION: &str = "ROO_CLIENT_CONFIGURATION";
-/// Variables, and the keys that they set.
+const CONFIGURATION_VARIABLE: &str = "ROO_CLIENT_CONFIGURATION";
+/// Pairs of an environment variable and the key of the setting that it provides.
 pub(crate) const VARIABLES: [(&str, &str); 10] = [
     ("ROO_TLS", "tls"),
     ("ROO_CA", "ca"),
@@ -74,7 +74,7 @@ impl SecurityArguments {
         "--client-configuration",
     ];
 
-    /// Sets an option of [`Self::WITH_VALUE`]. Returns whether it is one.
+    /// Sets the option `name`. Returns `false` if it isn't one of [`Self::WITH_VALUE`].
     pub(crate) fn set(&mut self, name: &str, value: &str) -> bool {
         let file = match name {
             "--ca" => &mut self.ca,
@@ -92,8 +92,8 @@ impl SecurityArguments {
         true
     }
 
-    /// These options, completed with those before the command's name.
-    pub(crate) fn or(self, before: &Self) -> Self {
+    /// Fills in unset options from `global_options`, those given before the subcommand's name.
+    pub(crate) fn merge(self, global_options: &Self) -> Self {
         let Self {
             tls,
             ca,
@@ -103,7 +103,7 @@ impl SecurityArguments {
             password_file,
             kerberos,
             client_configuration,
-        } = before.clone();
+        } = global_options.clone();
         Self {
             tls: self.tls || tls,
             ca: self.ca.or(ca),
@@ -121,21 +121,23 @@ impl SecurityArguments {
         self.settings(&variable)?.apply(options)
     }
 
-    /// TLS for connections to the server on this machine that has the settings `server`. They supply
-    /// what the environment doesn't.
+    /// Builds the TLS configuration for connecting to a server on this machine. Key and trust
+    /// stores that the environment doesn't provide are taken from `server`, that server's own
+    /// settings.
     pub fn local_tls(server: &TlsSettings) -> Result<ClientTls, Failure> {
         let mut tls = Self::default().settings(&variable)?.ssl.into_settings();
-        // Few certificates contain the address on which their server listens.
+        // The connection goes to the listening address, which certificates rarely name.
         tls.checks_server_names = false;
-        // For a few seconds after a renewal, the server still has its old certificate.
+        // Use the trust store as well as the server's certificate file: for a few seconds after a
+        // renewal, the server still presents its old certificate.
         tls.trust_store = tls.trust_store.or_else(|| server.trust_store.clone());
         tls.local_server.clone_from(&server.key_store);
         if server.client_auth == ClientAuth::Need {
-            let own = server
+            let server_keys = server
                 .client_key_store
                 .as_ref()
                 .or(server.key_store.as_ref());
-            tls.key_store = tls.key_store.or_else(|| own.cloned());
+            tls.key_store = tls.key_store.or_else(|| server_keys.cloned());
         }
         load_tls(tls)
     }
@@ -143,11 +145,11 @@ impl SecurityArguments {
     fn settings(&self, variable: &dyn Fn(&str) -> Option<String>) -> Result<Settings, Failure> {
         let mut settings = Settings::default();
         if let Some(flags) = variable(JAVA_FLAGS) {
-            settings.java_flags(&flags)?;
+            settings.read_java_flags(&flags)?;
         }
-        let file = variable(CONFIGURATION).map(PathBuf::from);
+        let file = variable(CONFIGURATION_VARIABLE).map(PathBuf::from);
         if let Some(file) = self.client_configuration.clone().or(file) {
-            settings.file(&file)?;
+            settings.read_file(&file)?;
         }
         for (name, key) in VARIABLES {
             if let Some(value) = variable(name) {
@@ -186,12 +188,12 @@ fn load_tls(settings: TlsSettings) -> Result<ClientTls, Failure> {
     let loaded = ClientTls::load(settings).map_err(|error| Failure::usage(error.to_string()))?;
     let (tls, warnings) = loaded;
     for warning in warnings {
-        terminal::complain(format_args!("roo: {warning}"));
+        terminal::print_stderr(format_args!("roo: {warning}"));
     }
     Ok(tls)
 }
 
-/// What all sources say together.
+/// The security settings, merged from Java flags, the configuration file, variables and options.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 struct Settings {
     is_secure: Option<bool>,
@@ -202,27 +204,28 @@ struct Settings {
     is_kerberos: bool,
     /// The first part of the servers' Kerberos principal; `None` is `zookeeper`.
     service: Option<String>,
-    /// The servers' Kerberos principal, if it isn't made of their names.
+    /// The servers' Kerberos principal; `None` derives it from `service` and the host name.
     server_principal: Option<String>,
     /// The servers' realm, if it isn't the client's.
     server_realm: Option<String>,
-    /// Java's `sasl.client`.
+    /// Whether Java's `zookeeper.sasl.client` is false, which disables the login from the JAAS
+    /// file.
     is_sasl_off: bool,
     /// The location of the JAAS file.
     jaas: Option<String>,
-    /// Java's properties, which that file may use.
+    /// Java's system properties, to which the JAAS file can refer.
     properties: BTreeMap<String, String>,
     /// The section of the JAAS file; `None` is Java's default.
     section: Option<String>,
     auth: Vec<(String, Vec<u8>)>,
 }
 
-/// The names of Java's properties that begin with `zookeeper.`.
+/// The prefix of the Java client's properties.
 const JAVA_PREFIX: &str = "zookeeper.";
 const JAAS: &str = "java.security.auth.login.config";
 
 impl Settings {
-    fn java_flags(&mut self, flags: &str) -> Result<(), Failure> {
+    fn read_java_flags(&mut self, flags: &str) -> Result<(), Failure> {
         // As in zkCli.sh, quotes in the variable are ordinary characters.
         for word in flags.split_ascii_whitespace() {
             if word.starts_with(['"', '\'']) && word.contains("-D") {
@@ -242,19 +245,19 @@ impl Settings {
     }
 
     /// Reads a file in Java's format for properties, such as one for `-client-configuration`.
-    fn file(&mut self, path: &Path) -> Result<(), Failure> {
-        let shown = path.display();
+    fn read_file(&mut self, path: &Path) -> Result<(), Failure> {
+        let display_path = path.display();
         let bytes = std::fs::read(path)
-            .map_err(|error| Failure::usage(format!("cannot read {shown}: {error}")))?;
+            .map_err(|error| Failure::usage(format!("cannot read {display_path}: {error}")))?;
         let text = roo_config::properties::text(&bytes);
         let properties = roo_proto::properties::parse(&text).map_err(|(line, expected)| {
-            Failure::usage(format!("{shown}:{line}: expected {expected}"))
+            Failure::usage(format!("{display_path}:{line}: expected {expected}"))
         })?;
         for property in properties {
-            let place = format!("{shown}:{}", property.line);
-            if !self.set(&property.key, &property.value, &place)? {
-                let text = format!("roo: {place}: {} is unknown and ignored", property.key);
-                terminal::complain(text);
+            let origin = format!("{display_path}:{}", property.line);
+            if !self.set(&property.key, &property.value, &origin)? {
+                let text = format!("roo: {origin}: {} is unknown and ignored", property.key);
+                terminal::print_stderr(text);
             }
         }
         Ok(())
@@ -262,11 +265,11 @@ impl Settings {
 
     /// Sets a value by the name of our option or of Java's property. Returns whether the name is
     /// known.
-    fn set(&mut self, key: &str, value: &str, place: &dyn Display) -> Result<bool, Failure> {
-        let wrong = |what: &str| Failure::usage(format!("{place}: {key}: {what}"));
-        let truth = || is_true(value).ok_or_else(|| wrong("expected true or false"));
+    fn set(&mut self, key: &str, value: &str, origin: &dyn Display) -> Result<bool, Failure> {
+        let invalid = |problem: &str| Failure::usage(format!("{origin}: {key}: {problem}"));
+        let as_bool = || parse_bool(value).ok_or_else(|| invalid("expected true or false"));
         match key {
-            "tls" => self.is_secure = Some(truth()?),
+            "tls" => self.is_secure = Some(as_bool()?),
             "ca" => {
                 self.ssl.trust_store = StoreKeys::at(value);
                 self.is_secure = Some(true);
@@ -283,23 +286,23 @@ impl Settings {
                 self.is_kerberos = false;
             }
             "kerberos" => {
-                self.is_kerberos = truth()?;
+                self.is_kerberos = as_bool()?;
                 if self.is_kerberos {
                     self.user = None;
                 }
             }
             "password" => self.password = Some(PasswordSource::Text(value.to_owned())),
             "password-file" => self.password = Some(PasswordSource::File(value.into())),
-            "scram" => self.is_scram = truth()?,
+            "scram" => self.is_scram = as_bool()?,
             "auth" => self
                 .auth
-                .push(parse_auth(value).map_err(|what| wrong(&what))?),
+                .push(parse_auth(value).map_err(|problem| invalid(&problem))?),
             JAAS => self.jaas = Some(value.into()),
             _ => match key.strip_prefix(JAVA_PREFIX) {
                 Some(java) => {
                     return self
                         .set_java(java, value)
-                        .map_err(|values| wrong(&format!("expected {values}")));
+                        .map_err(|values| invalid(&format!("expected {values}")));
                 }
                 None => return Ok(false),
             },
@@ -307,22 +310,23 @@ impl Settings {
         Ok(true)
     }
 
-    /// Sets one of Java's properties, without its prefix `zookeeper.`.
+    /// Sets one of Java's properties, given without the prefix `zookeeper.`. Returns whether the
+    /// key is known. The error describes the valid values.
     fn set_java(&mut self, key: &str, value: &str) -> Result<bool, &'static str> {
         // Java takes everything but `true` for false.
-        let truth = value.eq_ignore_ascii_case("true");
+        let is_on = value.eq_ignore_ascii_case("true");
         match key {
-            "client.secure" => self.is_secure = Some(truth),
-            "ssl.hostnameVerification" => self.ssl.other.checks_server_names = truth,
-            "ssl.allowReverseDnsLookup" => self.ssl.other.allows_reverse_lookup = truth,
-            "ssl.crl" => self.ssl.other.crl = truth,
-            "ssl.ocsp" => self.ssl.other.ocsp = truth,
-            "sasl.client" => self.is_sasl_off = !truth,
+            "client.secure" => self.is_secure = Some(is_on),
+            "ssl.hostnameVerification" => self.ssl.other.checks_server_names = is_on,
+            "ssl.allowReverseDnsLookup" => self.ssl.other.allows_reverse_lookup = is_on,
+            "ssl.crl" => self.ssl.other.crl = is_on,
+            "ssl.ocsp" => self.ssl.other.ocsp = is_on,
+            "sasl.client" => self.is_sasl_off = !is_on,
             "sasl.clientconfig" => self.section = Some(value.to_owned()),
             "sasl.client.username" => self.service = Some(value.to_owned()),
             "server.principal" => self.server_principal = Some(value.to_owned()),
             "server.realm" => self.server_realm = Some(value.to_owned()),
-            // Without a meaning here: Java's choice of libraries, and what only a library can use.
+            // Accepted and ignored: these only concern the internals of the Java client.
             "clientCnxnSocket"
             | "disableAutoWatchReset"
             | "fips-mode"
@@ -343,7 +347,7 @@ impl Settings {
 
     fn apply(mut self, options: &mut Options) -> Result<(), Failure> {
         options.login = self.login()?;
-        // Those from the command line come last.
+        // Credentials from `--auth`, which are already in `options`, go after the others.
         self.auth.append(&mut options.auth);
         options.auth = std::mem::take(&mut self.auth);
         if self.is_secure == Some(true) {
@@ -354,7 +358,7 @@ impl Settings {
 
     fn login(&self) -> Result<Option<Login>, Failure> {
         if self.is_kerberos {
-            return Ok(Some(self.at_server(Login::kerberos(None))));
+            return Ok(Some(self.with_server_principal(Login::kerberos(None))));
         }
         let Some(user) = &self.user else {
             return match &self.jaas {
@@ -386,51 +390,52 @@ impl Settings {
 
     /// The login in a JAAS file, as Java's clients use it.
     fn login_of_jaas(&self, location: &str) -> Result<Option<Login>, Failure> {
-        let wrong = |error: &dyn Display| Failure::usage(format!("{location}: {error}"));
+        let invalid = |error: &dyn Display| Failure::usage(format!("{location}: {error}"));
         let property = |name: &str| {
             let given = self.properties.get(name).cloned();
             given.or_else(|| jaas_location::system_property(name, &variable))
         };
-        let path = jaas_location::path(location, &property).map_err(|error| wrong(&error))?;
+        let path = jaas_location::path(location, &property).map_err(|error| invalid(&error))?;
         let bytes = std::fs::read(&path)
             .map_err(|error| Failure::usage(format!("cannot read {}: {error}", path.display())))?;
         let text = roo_config::properties::text(&bytes);
-        let file = JaasFile::parse(&text, &property).map_err(|error| wrong(&error))?;
+        let file = JaasFile::parse(&text, &property).map_err(|error| invalid(&error))?;
         let section = self.section.as_deref().unwrap_or("Client");
-        let login = file.login(section).map_err(|error| wrong(&error))?;
+        let login = file.login(section).map_err(|error| invalid(&error))?;
         let Some(login) = login else {
             // Java connects without a login if its default section is missing.
             return match &self.section {
                 None => Ok(None),
-                Some(_) => Err(wrong(&format_args!("there is no section {section}"))),
+                Some(_) => Err(invalid(&format_args!("there is no section {section}"))),
             };
         };
         if let Some(found) = login.credentials {
             return Ok(Some(Login::digest_md5(&found.user, &found.password)));
         }
         let kerberos = login.kerberos.as_ref().ok_or_else(|| {
-            wrong(&format_args!(
+            invalid(&format_args!(
                 "the section {section} has no username and password"
             ))
         })?;
         let option = |name: &str| kerberos.get(name).filter(|value| !value.is_empty());
-        let has = |name| option(name).is_some_and(|value| value.eq_ignore_ascii_case("true"));
-        let login = if has("useKeyTab") {
+        let is_enabled =
+            |name| option(name).is_some_and(|value| value.eq_ignore_ascii_case("true"));
+        let login = if is_enabled("useKeyTab") {
             match (option("keyTab"), option("principal")) {
-                (Some(file), Some(principal)) => Login::kerberos_key_tab(file, principal),
+                (Some(file), Some(principal)) => Login::kerberos_keytab(file, principal),
                 _ => {
                     let text = format_args!("the section {section} needs keyTab and principal");
-                    return Err(wrong(&text));
+                    return Err(invalid(&text));
                 }
             }
         } else {
             Login::kerberos(option("ticketCache").map(Into::into))
         };
-        Ok(Some(self.at_server(login)))
+        Ok(Some(self.with_server_principal(login)))
     }
 
     /// Adds the servers' Kerberos principal to a login.
-    fn at_server(&self, login: Login) -> Login {
+    fn with_server_principal(&self, login: Login) -> Login {
         let service = self.service.as_deref().unwrap_or("zookeeper");
         let server = self.server_principal.clone();
         let mut server = server.unwrap_or_else(|| format!("{service}/_HOST"));
@@ -441,7 +446,7 @@ impl Settings {
     }
 }
 
-fn is_true(text: &str) -> Option<bool> {
+fn parse_bool(text: &str) -> Option<bool> {
     match text {
         "true" | "1" | "yes" => Some(true),
         "false" | "0" | "no" => Some(false),

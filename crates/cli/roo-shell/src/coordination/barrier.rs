@@ -1,4 +1,5 @@
-//! `roo barrier`.
+//! `roo barrier`: waits at a double barrier until enough processes have arrived, optionally runs a
+//! program, and waits until all have left.
 
 use std::time::Duration;
 
@@ -29,32 +30,41 @@ pub struct BarrierArguments {
     connect: ConnectArguments,
 }
 
-pub(super) async fn run(arguments: BarrierArguments, before: &ConnectArguments) -> Result<()> {
-    let connect = arguments.connect.clone().or(before);
-    let work =
-        async |client: &Client, signals: &mut Signals| with(client, &arguments, signals).await;
+pub(super) async fn run(
+    arguments: BarrierArguments,
+    global_options: &ConnectArguments,
+) -> Result<()> {
+    let connect = arguments.connect.clone().merge(global_options);
+    let work = async |client: &Client, signals: &mut Signals| {
+        run_in_barrier(client, &arguments, signals).await
+    };
     super::in_session(&connect, work).await
 }
 
-async fn with(client: &Client, arguments: &BarrierArguments, signals: &mut Signals) -> Result<()> {
+async fn run_in_barrier(
+    client: &Client,
+    arguments: &BarrierArguments,
+    signals: &mut Signals,
+) -> Result<()> {
     let path = &arguments.path;
-    let what = format!("barrier {}", path.escape_debug());
+    let label = format!("barrier {}", path.escape_debug());
     let size = usize::try_from(arguments.size).unwrap_or(usize::MAX);
     let barrier = DoubleBarrier::new(client, path, size);
 
-    let entered = super::wait(&what, arguments.timeout, signals, barrier.enter()).await?;
+    let entered =
+        super::wait_interruptibly(&label, arguments.timeout, signals, barrier.enter()).await?;
     if arguments.program.command.is_empty() {
-        return super::wait(&what, None, signals, entered.leave()).await;
+        return super::wait_interruptibly(&label, None, signals, entered.leave()).await;
     }
     let supervisor = Supervisor { client, node: path };
     let (name, lost) = (("barrier", path.as_str()), session_ends(client));
     let status = supervisor.run_irrevocable(name, &arguments.program, &[], signals, lost);
     let status = status.await?;
-    super::wait(&what, None, signals, entered.leave()).await?;
-    exit_with(program::code(status))
+    super::wait_interruptibly(&label, None, signals, entered.leave()).await?;
+    exit_with(program::exit_code(status))
 }
 
-/// Waits until the session ends, since that also ends the membership.
+/// Waits until the session ends, which removes this process from the barrier.
 async fn session_ends(client: &Client) -> Lost {
     let mut events = client.session_events();
     while !client.state().is_final() && events.next().await.is_some() {}

@@ -4,7 +4,7 @@ use std::ffi::OsString;
 use std::time::Duration;
 
 use clap::Args;
-use roo_client::recipes::inspect::{Claim, Entry, Recipe, Standing, directories};
+use roo_client::recipes::inspect::{Claim, Entry, LockState, Recipe, directories};
 use roo_client::{Client, ErrorKind};
 use roo_proto::path::join;
 use roo_units::parse_duration;
@@ -53,16 +53,16 @@ fn default_id() -> String {
 
 /// Prints who holds the lock, election or semaphore at a path, and then who waits, in order.
 pub(super) async fn list(client: &Client, path: &str, json: bool) -> Result<()> {
-    let standing = Standing::of(read(client, path).await?);
-    let holders = standing.holders.iter().map(|entry| (entry, true));
-    let all = holders.chain(standing.waiting.iter().map(|entry| (entry, false)));
+    let queue = LockState::of(read(client, path).await?);
+    let holders = queue.holders.iter().map(|entry| (entry, true));
+    let all = holders.chain(queue.waiting.iter().map(|entry| (entry, false)));
     let mut out = Output::new(json);
     for (entry, holds) in all {
-        let mode = standing.mode(entry);
+        let mode = queue.mode(entry);
         let state = match (mode, holds) {
             (Some(mode), true) => format!("holding {mode:<5}"),
             (Some(mode), false) => format!("waiting {mode:<5}"),
-            (None, true) if standing.recipe == Recipe::Election => "leading".to_owned(),
+            (None, true) if queue.recipe == Recipe::Election => "leading".to_owned(),
             (None, true) => "holding".to_owned(),
             (None, false) => "waiting".to_owned(),
         };
@@ -72,33 +72,34 @@ pub(super) async fn list(client: &Client, path: &str, json: bool) -> Result<()> 
         let object = json!({
             "id": id,
             "holds": holds,
-            "recipe": standing.recipe.name(),
+            "recipe": queue.recipe.name(),
             "mode": mode,
             "path": node,
             "token": entry.czxid,
             "session": session,
         });
-        out.result(format!("{state}  {}", terminal::visible(name)), &object)?;
+        out.result(format!("{state}  {}", terminal::escape(name)), &object)?;
     }
     Ok(())
 }
 
-/// The contenders of the lock at a path, with their paths and names.
+/// Reads the contenders for the lock at `path`. Each entry's value is (node path, contender's id).
 async fn read(client: &Client, path: &str) -> Result<Vec<Entry<(String, String)>>> {
     client.sync(path).await?;
-    let mut listed = Vec::new();
+    let mut listings = Vec::new();
     for directory in directories(path) {
         match client.children(&directory).await {
-            Ok(children) => listed.push((directory, children.names)),
+            Ok(children) => listings.push((directory, children.names)),
             Err(error) if *error.kind() == ErrorKind::NoNode => {}
             Err(error) => return Err(error.into()),
         }
     }
-    let exists = |path: &str| listed.iter().any(|(directory, _)| directory == path);
+    let exists = |path: &str| listings.iter().any(|(directory, _)| directory == path);
     let mut entries = Vec::new();
-    for (directory, names) in &listed {
+    for (directory, names) in &listings {
         for node in names.iter().map(|name| join(directory, name)) {
             let claim = Claim::of_path(&node, exists);
+            // Keep nodes that compete for the lock at `path`, or are its direct children.
             let Some((_, claim)) = claim.filter(|(lock, _)| *lock == path || directory == path)
             else {
                 continue;

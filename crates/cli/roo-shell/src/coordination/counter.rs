@@ -1,4 +1,4 @@
-//! `roo counter`.
+//! `roo counter`: reads, adds to or sets a shared counter that is stored in a node.
 
 use clap::{Args, ValueEnum};
 use roo_client::Client;
@@ -53,40 +53,46 @@ enum EncodingName {
 }
 
 fn parse(text: &str) -> Result<Change, String> {
-    let wrong =
+    let invalid =
         || format!("{text:?} is not a valid change; write +N, -N or =N with a 64-bit number");
-    let is_plain = |digits: &str| digits.starts_with(|c: char| c.is_ascii_digit());
+    let starts_with_digit = |digits: &str| digits.starts_with(|c: char| c.is_ascii_digit());
     match text.strip_prefix('=') {
-        Some(number) => number.parse().map(Change::Set).map_err(|_| wrong()),
+        Some(number) => number.parse().map(Change::Set).map_err(|_| invalid()),
         None => match text.strip_prefix(['+', '-']) {
-            Some(digits) if is_plain(digits) => text.parse().map(Change::Add).map_err(|_| wrong()),
-            _ => Err(wrong()),
+            Some(digits) if starts_with_digit(digits) => {
+                text.parse().map(Change::Add).map_err(|_| invalid())
+            }
+            _ => Err(invalid()),
         },
     }
 }
 
-pub(super) async fn run(arguments: CounterArguments, before: &ConnectArguments) -> Result<()> {
-    let connect = arguments.connect.clone().or(before);
+pub(super) async fn run(
+    arguments: CounterArguments,
+    global_options: &ConnectArguments,
+) -> Result<()> {
+    let connect = arguments.connect.clone().merge(global_options);
     let work = async |client: &Client, signals: &mut Signals| {
-        super::wait("counter", None, signals, value(client, &arguments)).await
+        super::wait_interruptibly("counter", None, signals, apply_change(client, &arguments)).await
     };
     let value = super::in_session(&connect, work).await?;
     let object = json!({ "path": arguments.path, "value": value });
     Output::new(arguments.json).result(value, &object)
 }
 
-async fn value(client: &Client, arguments: &CounterArguments) -> Result<i64> {
+/// Makes the requested change, if any, and returns the counter's value afterwards.
+async fn apply_change(client: &Client, arguments: &CounterArguments) -> Result<i64> {
     let encoding = match arguments.encoding {
         EncodingName::Long => Encoding::Long,
         EncodingName::Int => Encoding::Int,
         EncodingName::Decimal => Encoding::Decimal,
     };
     let path = &arguments.path;
-    let once = arguments
+    let idempotency_key = arguments
         .writer
         .as_ref()
         .zip(arguments.change_name.as_ref());
-    let Some((writer, name)) = once else {
+    let Some((writer, name)) = idempotency_key else {
         let counter = Counter::with_encoding(client, path, encoding);
         return Ok(match arguments.change {
             None => counter.get_latest().await?,

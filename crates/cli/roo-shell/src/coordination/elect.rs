@@ -1,4 +1,5 @@
-//! `roo elect`.
+//! `roo elect`: takes part in a leader election, and runs a program while this process leads. It
+//! can also list the candidates, or ask the leader to resign.
 
 use std::time::Duration;
 
@@ -33,21 +34,25 @@ pub struct ElectArguments {
     hand_over: bool,
 }
 
-pub(super) async fn run(arguments: ElectArguments, before: &ConnectArguments) -> Result<()> {
+pub(super) async fn run(
+    arguments: ElectArguments,
+    global_options: &ConnectArguments,
+) -> Result<()> {
     let is_query = arguments.contender.list || arguments.hand_over;
     if arguments.contender.program.command.is_empty() && !is_query {
         return Err(Failure::usage("elect: no program given; write it after --"));
     }
     let mut signals = Signals::listen()?;
-    let connect = arguments.contender.connect.clone().or(before);
-    let mut client = super::session(&connect, &mut signals).await?;
+    let connect = arguments.contender.connect.clone().merge(global_options);
+    let mut client = super::open_session(&connect, &mut signals).await?;
     if is_query {
-        let done = list_or_revoke(&client, &arguments).await;
+        let result = list_or_revoke(&client, &arguments).await;
         super::close(&client).await;
-        return done;
+        return result;
     }
     loop {
         match lead_once(&client, &arguments, &mut signals).await {
+            // The program has ended and `roo` got no signal, so rejoin the election.
             Ok((_, false)) if arguments.again => {}
             Ok((code, _)) => {
                 super::close(&client).await;
@@ -58,23 +63,23 @@ pub(super) async fn run(arguments: ElectArguments, before: &ConnectArguments) ->
                 if failure.exit != Exit::Lost || !arguments.again {
                     return Err(failure);
                 }
-                terminal::complain(format_args!("roo: {failure}; rejoining the election"));
+                terminal::print_stderr(format_args!("roo: {failure}; rejoining the election"));
             }
         }
         let pause = async {
             tokio::time::sleep(arguments.pause).await;
             Ok::<_, Failure>(())
         };
-        let paused = super::wait("elect", None, &mut signals, pause).await;
+        let paused = super::wait_interruptibly("elect", None, &mut signals, pause).await;
         if paused.is_err() {
             super::close(&client).await;
         }
         paused?;
         while client.state().is_final() {
-            match super::session(&connect, &mut signals).await {
+            match super::open_session(&connect, &mut signals).await {
                 Ok(next) => client = next,
                 Err(failure) if failure.exit == Exit::NoConnection => {
-                    terminal::complain(format_args!("roo: {failure}; retrying"));
+                    terminal::print_stderr(format_args!("roo: {failure}; retrying"));
                 }
                 Err(failure) => return Err(failure),
             }
@@ -91,33 +96,37 @@ async fn lead_once(
 ) -> Result<(u8, bool)> {
     let path = &arguments.contender.path;
     let latch = Latch::new(client, path, &arguments.contender.id);
-    let what = format!("elect {}", path.escape_debug());
+    let label = format!("elect {}", path.escape_debug());
 
-    let leadership = super::wait(&what, arguments.contender.timeout, signals, latch.lead()).await?;
+    let leadership =
+        super::wait_interruptibly(&label, arguments.contender.timeout, signals, latch.lead())
+            .await?;
     let node = &leadership.path();
-    let environment =
-        supervisor::fencing(arguments.contender.fencing_env.as_ref(), leadership.term());
+    let environment = supervisor::fencing_environment(
+        arguments.contender.fencing_env.as_ref(),
+        leadership.term(),
+    );
     let supervisor = Supervisor { client, node };
-    let held = supervisor.run(
+    let outcome = supervisor.run(
         &arguments.contender.program,
         &environment,
         signals,
         leadership.lost(),
-        revoked(&leadership),
+        wait_for_revocation(&leadership),
     );
-    let (status, signalled) = match held.await? {
-        Outcome::Lost(why) => return Err(supervisor::lost("elect", path, &why)),
+    let (status, signalled) = match outcome.await? {
+        Outcome::Lost(why) => return Err(supervisor::lost_failure("elect", path, &why)),
         Outcome::Revoked(status) => (status, false),
         Outcome::Ended { status, signalled } => (status, signalled),
     };
-    supervisor::release(&what, client, leadership.resign()).await;
-    Ok((program::code(status), signalled))
+    supervisor::release(&label, client, leadership.resign()).await;
+    Ok((program::exit_code(status), signalled))
 }
 
 /// Waits until another client asks for the leadership.
-async fn revoked(leadership: &Leadership) {
+async fn wait_for_revocation(leadership: &Leadership) {
     if leadership.asked_to_hand_over().await.is_err() {
-        // `leadership.lost()` reports that the leadership is lost.
+        // An error isn't a revocation. Wait forever, and let `leadership.lost()` report it.
         supervisor::never_revoked().await;
     }
 }

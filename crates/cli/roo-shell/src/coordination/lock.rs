@@ -1,4 +1,4 @@
-//! `roo lock`.
+//! `roo lock`: runs a program while holding a distributed lock, or lists the lock's contenders.
 
 use roo_client::Client;
 use roo_client::recipes::{ContenderOptions, Lock, LockGuard};
@@ -10,17 +10,21 @@ use crate::connect::ConnectArguments;
 use crate::failure::{Exit, Failure, Result, exit_with};
 use crate::signals::Signals;
 
-pub(super) async fn run(arguments: ContenderArguments, before: &ConnectArguments) -> Result<()> {
+pub(super) async fn run(
+    arguments: ContenderArguments,
+    global_options: &ConnectArguments,
+) -> Result<()> {
     if arguments.program.command.is_empty() && !arguments.list {
         return Err(Failure::usage("lock: no program given; write it after --"));
     }
-    let connect = arguments.connect.clone().or(before);
-    let work =
-        async |client: &Client, signals: &mut Signals| with(client, &arguments, signals).await;
+    let connect = arguments.connect.clone().merge(global_options);
+    let work = async |client: &Client, signals: &mut Signals| {
+        run_with_lock(client, &arguments, signals).await
+    };
     super::in_session(&connect, work).await
 }
 
-async fn with(
+async fn run_with_lock(
     client: &Client,
     arguments: &ContenderArguments,
     signals: &mut Signals,
@@ -36,13 +40,14 @@ async fn with(
     }
     let guard = acquire(&lock, arguments, signals).await?;
     let node = &guard.path();
-    let environment = supervisor::fencing(arguments.fencing_env.as_ref(), guard.fencing_token());
+    let environment =
+        supervisor::fencing_environment(arguments.fencing_env.as_ref(), guard.fencing_token());
     let supervisor = Supervisor { client, node };
     let (name, lost) = (("lock", path.as_str()), guard.lost());
     let status = supervisor.run_irrevocable(name, &arguments.program, &environment, signals, lost);
     let status = status.await?;
     supervisor::release(&format!("lock {path}"), client, guard.release()).await;
-    exit_with(program::code(status))
+    exit_with(program::exit_code(status))
 }
 
 async fn acquire(
@@ -50,12 +55,12 @@ async fn acquire(
     arguments: &ContenderArguments,
     signals: &mut Signals,
 ) -> Result<LockGuard> {
-    let what = format!("lock {}", arguments.path.escape_debug());
-    if supervisor::is_once(arguments.timeout) {
-        let taken = super::wait(&what, None, signals, lock.try_acquire()).await?;
-        let text = format!("{what}: another client holds the lock");
-        return taken.ok_or_else(|| Failure::new(Exit::TimedOut, text));
+    let label = format!("lock {}", arguments.path.escape_debug());
+    if supervisor::is_zero_timeout(arguments.timeout) {
+        let acquired = super::wait_interruptibly(&label, None, signals, lock.try_acquire()).await?;
+        let text = format!("{label}: another client holds the lock");
+        return acquired.ok_or_else(|| Failure::new(Exit::TimedOut, text));
     }
 
-    super::wait(&what, arguments.timeout, signals, lock.acquire()).await
+    super::wait_interruptibly(&label, arguments.timeout, signals, lock.acquire()).await
 }

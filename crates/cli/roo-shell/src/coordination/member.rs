@@ -1,4 +1,5 @@
-//! `roo member`.
+//! `roo member`: registers this process in a group while a program runs, or lists a group's
+//! members.
 
 use clap::Args;
 use roo_client::Client;
@@ -43,7 +44,8 @@ pub struct MemberArguments {
     connect: ConnectArguments,
 }
 
-/// Recognises the subcommands of `etcdctl member`.
+/// Parses the group's path. Rejects the subcommands of `etcdctl member` with a hint, because users
+/// of etcd expect this command to manage servers.
 fn parse_group(word: &str) -> Result<String, &'static str> {
     match word {
         "list" | "add" | "remove" | "update" | "promote" => Err(
@@ -54,33 +56,36 @@ fn parse_group(word: &str) -> Result<String, &'static str> {
     }
 }
 
-pub(super) async fn run(arguments: MemberArguments, before: &ConnectArguments) -> Result<()> {
+pub(super) async fn run(
+    arguments: MemberArguments,
+    global_options: &ConnectArguments,
+) -> Result<()> {
     if arguments.name.is_none() && !arguments.program.command.is_empty() {
         let text = "member: no name given; write it after the path";
         return Err(Failure::usage(text));
     }
-    let connect = arguments.connect.clone().or(before);
+    let connect = arguments.connect.clone().merge(global_options);
     let work = async |client: &Client, signals: &mut Signals| match &arguments.name {
-        Some(name) => stay(client, name, &arguments, signals).await,
+        Some(name) => run_as_member(client, name, &arguments, signals).await,
         None => list(client, &arguments).await,
     };
     super::in_session(&connect, work).await
 }
 
-async fn stay(
+async fn run_as_member(
     client: &Client,
     name: &str,
     arguments: &MemberArguments,
     signals: &mut Signals,
 ) -> Result<()> {
     let path = &arguments.path;
-    let what = format!("member {} {}", path.escape_debug(), name.escape_debug());
+    let label = format!("member {} {}", path.escape_debug(), name.escape_debug());
     if name.is_empty() || name.contains('/') {
-        let text = format!("{what}: the name must not be empty or contain a slash");
+        let text = format!("{label}: the name must not be empty or contain a slash");
         return Err(Failure::failed(text));
     }
     if !path.starts_with('/') {
-        let text = format!("{what}: the path must start with a slash");
+        let text = format!("{label}: the path must start with a slash");
         return Err(Failure::failed(text));
     }
     let group = Group::new(client, path);
@@ -91,14 +96,14 @@ async fn stay(
             group.join(name, &arguments.data).await
         }
     };
-    let membership: Membership = super::wait(&what, None, signals, joined).await?;
+    let membership: Membership = super::wait_interruptibly(&label, None, signals, joined).await?;
     let node = &join(path, name);
     let supervisor = Supervisor { client, node };
     let (name, lost) = (("member", node.as_str()), membership.lost());
     let status = supervisor.run_irrevocable(name, &arguments.program, &[], signals, lost);
     let status = status.await?;
-    supervisor::release(&what, client, membership.leave()).await;
-    exit_with(program::code(status))
+    supervisor::release(&label, client, membership.leave()).await;
+    exit_with(program::exit_code(status))
 }
 
 async fn list(client: &Client, arguments: &MemberArguments) -> Result<()> {
@@ -111,7 +116,7 @@ async fn list(client: &Client, arguments: &MemberArguments) -> Result<()> {
             "joined": member.joined.0,
             "session": format!("{:#x}", member.session.0),
         });
-        let (id, data) = (terminal::visible(&member.id), data.escape_debug());
+        let (id, data) = (terminal::escape(&member.id), data.escape_debug());
         out.result(format_args!("{id}\t{data}"), &object)?;
     }
     Ok(())

@@ -1,4 +1,5 @@
-//! Starts, signals and stops the program and its child processes.
+//! Starts, signals and stops the user's program (CMD in `roo lock PATH -- CMD` and similar
+//! commands), along with its child processes.
 
 use std::ffi::{OsStr, OsString};
 use std::io::{self, ErrorKind, IsTerminal as _};
@@ -18,9 +19,9 @@ use super::watchdog::Watchdog;
 use crate::failure::{Exit, Failure, Result};
 use crate::signals::{self, SignalName};
 
-/// Poll interval for the end of a stopped process group, since the system only reports the end of
-/// our own children.
-const LOOKING: Duration = Duration::from_millis(20);
+/// How often to check whether a signalled process group has exited. Polling is necessary because
+/// the system only reports the exit of our direct children.
+const EXIT_POLL_INTERVAL: Duration = Duration::from_millis(20);
 
 // What to run and how to stop it. (No doc comment: clap would show it as the description of each
 // command.)
@@ -60,7 +61,7 @@ impl Target {
         };
     }
 
-    fn is_there(self) -> bool {
+    fn is_alive(self) -> bool {
         let tested = match self {
             Self::Group(pid) => test_kill_process_group(pid),
             Self::Single(pid) => test_kill_process(pid),
@@ -70,16 +71,16 @@ impl Target {
 
     /// Sends the signal, then KILL if the target hasn't ended after `grace`.
     pub(super) async fn stop(self, signal: Signal, grace: Duration) {
-        let until = Instant::now() + grace;
+        let deadline = Instant::now() + grace;
         self.send(signal);
         // A suspended process handles the signal only after CONT.
         self.send(Signal::CONT);
-        while self.is_there() {
-            if Instant::now() >= until {
+        while self.is_alive() {
+            if Instant::now() >= deadline {
                 self.send(Signal::KILL);
                 return;
             }
-            sleep_until(until.min(Instant::now() + LOOKING)).await;
+            sleep_until(deadline.min(Instant::now() + EXIT_POLL_INTERVAL)).await;
         }
     }
 }
@@ -110,18 +111,20 @@ impl Program {
         command.envs(environment.iter().map(|(name, value)| (name, value)));
         // In a process group of its own, the program couldn't read from the terminal or receive its
         // ctrl-C.
-        let is_alone = io::stdin().is_terminal();
-        if !is_alone {
+        let shares_our_group = io::stdin().is_terminal();
+        if !shares_our_group {
             command.process_group(0);
         }
-        let child = command.spawn().map_err(|error| unstarted(name, &error))?;
+        let child = command
+            .spawn()
+            .map_err(|error| spawn_failure(name, &error))?;
         let pid = child
             .id()
             .and_then(|id| Pid::from_raw(i32::try_from(id).ok()?));
         let Some(pid) = pid else {
             return Err(Failure::failed("the program has no process id"));
         };
-        let target = if is_alone {
+        let target = if shares_our_group {
             Target::Single(pid)
         } else {
             Target::Group(pid)
@@ -135,7 +138,7 @@ impl Program {
     }
 
     /// Waits until the program ends. Cancel-safe.
-    pub(super) async fn ended(&mut self) -> ExitStatus {
+    pub(super) async fn wait(&mut self) -> ExitStatus {
         let status = match self.child.wait().await {
             Ok(status) => status,
             // This fails only if the process has already been waited for, so it has ended.
@@ -147,9 +150,10 @@ impl Program {
 
     /// Forwards a signal that `roo` has received, unless the terminal has also sent it to the
     /// program.
-    pub(super) fn pass_on(&self, signal: SignalName) {
-        let has_it = matches!(self.target, Target::Single(_)) && signal.is_from_a_terminal();
-        if !has_it {
+    pub(super) fn forward_signal(&self, signal: SignalName) {
+        let got_it_from_terminal =
+            matches!(self.target, Target::Single(_)) && signal.is_from_a_terminal();
+        if !got_it_from_terminal {
             self.target.send(signal.0);
         }
     }
@@ -157,12 +161,12 @@ impl Program {
     /// Stops the program and its child processes, and waits until it has ended.
     pub(super) async fn stop(&mut self, signal: SignalName, grace: Duration) -> ExitStatus {
         let target = self.target;
-        let (status, ()) = tokio::join!(self.ended(), target.stop(signal.0, grace));
+        let (status, ()) = tokio::join!(self.wait(), target.stop(signal.0, grace));
         status
     }
 }
 
-fn unstarted(name: &OsStr, error: &io::Error) -> Failure {
+fn spawn_failure(name: &OsStr, error: &io::Error) -> Failure {
     let name = name.to_string_lossy();
     let exit = match error.kind() {
         ErrorKind::NotFound => Exit::NoCommand,
@@ -172,7 +176,7 @@ fn unstarted(name: &OsStr, error: &io::Error) -> Failure {
 }
 
 /// The exit code for the program's exit status.
-pub(super) fn code(status: ExitStatus) -> u8 {
+pub(super) fn exit_code(status: ExitStatus) -> u8 {
     let number = status
         .code()
         .or_else(|| status.signal().map(|signal| 128 + signal));

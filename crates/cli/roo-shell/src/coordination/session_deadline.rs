@@ -1,30 +1,30 @@
-//! Determines how long the session is certain to exist. The client's own state isn't enough: it
-//! reports an expired session only when the servers have definitely expired it, not when they may
-//! have.
+//! Detects that a session is about to expire, so that a program which holds a lock can be stopped
+//! in time. The client's own state isn't enough: it only reports an expiry after the fact.
 
 use std::time::Duration;
 
 use roo_client::Client;
 use tokio::time::{Instant, sleep_until, timeout_at};
 
-/// Returns when the session may expire within `reserve`. If a server answers a request, the session
-/// exists for at least its timeout from the time when the request was sent.
-pub(super) async fn nearly_expired(client: &Client, path: &str, reserve: Duration) {
+/// Completes when the session is lost, or may expire within `margin`. Sends `exists` requests for
+/// `path` as heartbeats: each answer proves that the session lives for at least its timeout from
+/// the time when the request was sent.
+pub(super) async fn nearly_expired(client: &Client, path: &str, margin: Duration) {
     let timeout = client.session_timeout();
-    let mut certain_from = Instant::now();
+    let mut last_confirmed = Instant::now();
     loop {
-        let until = certain_from + timeout.saturating_sub(reserve);
-        let revoked = Instant::now();
-        match timeout_at(until, client.exists(path)).await {
-            Ok(Ok(_)) => certain_from = revoked,
+        let deadline = last_confirmed + timeout.saturating_sub(margin);
+        let sent_at = Instant::now();
+        match timeout_at(deadline, client.exists(path)).await {
+            Ok(Ok(_)) => last_confirmed = sent_at,
             Ok(Err(error)) if error.session_lost() => return,
             Ok(Err(_)) => {}
             Err(_) => return,
         }
-        let until = certain_from + timeout.saturating_sub(reserve);
-        if until <= Instant::now() {
+        let deadline = last_confirmed + timeout.saturating_sub(margin);
+        if deadline <= Instant::now() {
             return;
         }
-        sleep_until(until.min(revoked + timeout / 6)).await;
+        sleep_until(deadline.min(sent_at + timeout / 6)).await;
     }
 }

@@ -28,7 +28,8 @@ pub(super) enum Outcome {
     Lost(String),
 }
 
-/// The node that represents the held lock, and its client.
+/// Runs a program, and stops it if the lock, leadership or membership that `node` represents is
+/// lost.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Supervisor<'a> {
     pub(super) client: &'a Client,
@@ -47,7 +48,7 @@ impl Supervisor<'_> {
         revoked: impl Future<Output = ()>,
     ) -> Result<Outcome> {
         let timeout = self.client.session_timeout();
-        let (grace, reserve) = grace_and_reserve(arguments.grace, timeout);
+        let (grace, margin) = grace_and_margin(arguments.grace, timeout);
         let mut program = Program::start(arguments, environment)?;
         let mut signalled = false;
         let mut lost = std::pin::pin!(lost);
@@ -55,19 +56,19 @@ impl Supervisor<'_> {
         let mut nearly_expired = std::pin::pin!(session_deadline::nearly_expired(
             self.client,
             self.node,
-            reserve
+            margin
         ));
         loop {
             let why = tokio::select! {
                 biased;
-                status = program.ended() => return Ok(Outcome::Ended { status, signalled }),
+                status = program.wait() => return Ok(Outcome::Ended { status, signalled }),
                 lost = &mut lost => describe(&lost),
                 () = &mut nearly_expired => {
                     "no server answers, and the session is about to expire".to_owned()
                 }
                 signal = signals.next() => {
                     signalled = true;
-                    program.pass_on(signal);
+                    program.forward_signal(signal);
                     continue;
                 }
                 () = &mut revoked => {
@@ -80,8 +81,8 @@ impl Supervisor<'_> {
         }
     }
 
-    /// Like [`Self::run`], for what no client can ask to give back. If it's lost, the error names
-    /// the command and the path.
+    /// Like [`Self::run`], for a lock or membership that other clients can't revoke. Losing it is
+    /// an error, whose message names `command` and `path`.
     pub(super) async fn run_irrevocable(
         self,
         (command, path): (&str, &str),
@@ -90,16 +91,17 @@ impl Supervisor<'_> {
         signals: &mut Signals,
         lost: impl Future<Output = Lost>,
     ) -> Result<ExitStatus> {
-        let held = self.run(arguments, environment, signals, lost, never_revoked());
-        match held.await? {
-            Outcome::Lost(why) => Err(self::lost(command, path, &why)),
+        let outcome = self.run(arguments, environment, signals, lost, never_revoked());
+        match outcome.await? {
+            Outcome::Lost(why) => Err(lost_failure(command, path, &why)),
             Outcome::Ended { status, .. } | Outcome::Revoked(status) => Ok(status),
         }
     }
 }
 
-/// How long a program gets to end by itself, and how long before the session can expire that begins.
-fn grace_and_reserve(wanted: Duration, session_timeout: Duration) -> (Duration, Duration) {
+/// Returns (grace, margin): how long the program gets between the stop signal and KILL, and how
+/// long before the session's possible expiry that signal must be sent.
+fn grace_and_margin(wanted: Duration, session_timeout: Duration) -> (Duration, Duration) {
     let grace = wanted.min(session_timeout / 2);
     // A killed process needs a moment to end.
     (grace, grace + session_timeout / 20)
@@ -120,9 +122,9 @@ fn describe(lost: &Lost) -> String {
 }
 
 /// The error when the program was stopped because the lock was lost.
-pub(super) fn lost(what: &str, path: &str, why: &str) -> Failure {
+pub(super) fn lost_failure(label: &str, path: &str, why: &str) -> Failure {
     let text = format!(
-        "{what} {}: {why}; the program was stopped",
+        "{label} {}: {why}; the program was stopped",
         path.escape_debug()
     );
     Failure::new(Exit::Lost, text)
@@ -131,7 +133,7 @@ pub(super) fn lost(what: &str, path: &str, why: &str) -> Failure {
 /// Releases the lock, with a short timeout. If that fails, prints that the lock is only released
 /// when the session expires.
 pub(super) async fn release(
-    what: &str,
+    label: &str,
     client: &Client,
     work: impl Future<Output = roo_client::Result<()>>,
 ) {
@@ -140,15 +142,19 @@ pub(super) async fn release(
         Ok(Ok(()))
     ) {
         let timeout = client.session_timeout();
-        terminal::complain(format_args!(
-            "roo: {what}: no server answers; it will be released when the session expires, in about \
+        terminal::print_stderr(format_args!(
+            "roo: {label}: no server answers; it will be released when the session expires, in about \
              {timeout:?}"
         ));
     }
 }
 
-/// The environment variable with the fencing token, in decimal for `test -gt`.
-pub(super) fn fencing(variable: Option<&OsString>, token: Zxid) -> Vec<(OsString, OsString)> {
+/// Returns the environment variable with the fencing token, if the user has named one. The token is
+/// decimal, so that shell scripts can compare it.
+pub(super) fn fencing_environment(
+    variable: Option<&OsString>,
+    token: Zxid,
+) -> Vec<(OsString, OsString)> {
     let variable = variable.cloned();
     variable
         .map(|name| (name, token.0.to_string().into()))
@@ -165,7 +171,7 @@ pub(super) fn parse_variable(text: &str) -> Result<OsString, String> {
 }
 
 /// Whether the timeout is zero, which means to check only once.
-pub(super) fn is_once(timeout: Option<Duration>) -> bool {
+pub(super) fn is_zero_timeout(timeout: Option<Duration>) -> bool {
     timeout == Some(Duration::ZERO)
 }
 
@@ -176,7 +182,7 @@ mod tests {
     #[test]
     fn a_program_is_killed_before_the_session_can_expire() {
         let ms = Duration::from_millis;
-        assert_eq!(grace_and_reserve(ms(1000), ms(4000)), (ms(1000), ms(1200)));
-        assert_eq!(grace_and_reserve(ms(9000), ms(4000)), (ms(2000), ms(2200)));
+        assert_eq!(grace_and_margin(ms(1000), ms(4000)), (ms(1000), ms(1200)));
+        assert_eq!(grace_and_margin(ms(9000), ms(4000)), (ms(2000), ms(2200)));
     }
 }

@@ -1,4 +1,4 @@
-//! `roo wait-for`.
+//! `roo wait-for`: blocks until a node exists, has a given value, or is deleted.
 
 use std::time::Duration;
 
@@ -43,17 +43,26 @@ enum Condition {
     Met(Option<i32>),
     /// The condition doesn't hold; check again when this watch fires.
     Unmet(OneWatch),
-    /// The node changed during the check.
-    Unclear,
+    /// The node was created between two requests of the check, so check again at once.
+    Retry,
 }
 
-pub(super) async fn run(arguments: WaitForArguments, before: &ConnectArguments) -> Result<()> {
-    let connect = arguments.connect.clone().or(before);
-    let is_once = super::supervisor::is_once(arguments.timeout);
-    let timeout = arguments.timeout.filter(|_| !is_once);
-    let what = format!("wait-for {}", arguments.path.escape_debug());
+pub(super) async fn run(
+    arguments: WaitForArguments,
+    global_options: &ConnectArguments,
+) -> Result<()> {
+    let connect = arguments.connect.clone().merge(global_options);
+    let check_once = super::supervisor::is_zero_timeout(arguments.timeout);
+    let timeout = arguments.timeout.filter(|_| !check_once);
+    let label = format!("wait-for {}", arguments.path.escape_debug());
     let work = async |client: &Client, signals: &mut Signals| {
-        super::wait(&what, timeout, signals, until(client, &arguments, is_once)).await
+        super::wait_interruptibly(
+            &label,
+            timeout,
+            signals,
+            wait_for_condition(client, &arguments, check_once),
+        )
+        .await
     };
     let version = super::in_session(&connect, work).await?;
     if arguments.json {
@@ -62,17 +71,19 @@ pub(super) async fn run(arguments: WaitForArguments, before: &ConnectArguments) 
     Ok(())
 }
 
-async fn until(
+/// Waits until the condition holds, and returns the node's version if it exists. With `check_once`,
+/// fails instead of waiting.
+async fn wait_for_condition(
     client: &Client,
     arguments: &WaitForArguments,
-    is_once: bool,
+    check_once: bool,
 ) -> Result<Option<i32>> {
     let path = &arguments.path;
     loop {
         match check(client, arguments).await? {
             Condition::Met(version) => return Ok(version),
-            Condition::Unclear => {}
-            Condition::Unmet(_) if is_once => {
+            Condition::Retry => {}
+            Condition::Unmet(_) if check_once => {
                 let text = format!("wait-for {}: not yet", path.escape_debug());
                 return Err(Failure::new(Exit::TimedOut, text));
             }
@@ -103,7 +114,7 @@ async fn check(client: &Client, arguments: &WaitForArguments) -> Result<Conditio
     Ok(match present {
         None if arguments.gone => Condition::Met(None),
         None => Condition::Unmet(watch),
-        Some(_) if arguments.value.is_some() => Condition::Unclear,
+        Some(_) if arguments.value.is_some() => Condition::Retry,
         Some(_) if arguments.gone => Condition::Unmet(watch),
         Some(stat) => Condition::Met(Some(stat.version)),
     })

@@ -1,5 +1,5 @@
-//! A helper process that stops the program if `roo` is killed. It notices that because the system
-//! closes the pipe to its stdin.
+//! A watchdog process that stops the user's program if `roo lock` or a similar command is killed.
+//! The watchdog's stdin is a pipe from `roo`, so end of input tells it that `roo` has exited.
 
 use std::io::{Read as _, Write as _};
 use std::os::unix::process::CommandExt as _;
@@ -22,22 +22,22 @@ const DISMISSED: &str = "dismissed";
 #[derive(Debug)]
 pub(super) struct Watchdog {
     child: Child,
-    orders: Option<ChildStdin>,
+    stdin: Option<ChildStdin>,
 }
 
 impl Watchdog {
     pub(super) fn start() -> Result<Self> {
-        let failed = |error| Failure::failed(format!("cannot start the watchdog: {error}"));
-        let own = roo_os::process::own_program().map_err(failed)?;
-        let mut command = Command::new(own);
+        let start_error = |error| Failure::failed(format!("cannot start the watchdog: {error}"));
+        let executable = roo_os::process::own_program().map_err(start_error)?;
+        let mut command = Command::new(executable);
         command
             .arg(NAME)
             .stdin(Stdio::piped())
             .stdout(Stdio::null());
         // Signals to `roo`'s process group must not reach the watchdog.
-        let mut child = command.process_group(0).spawn().map_err(failed)?;
-        let orders = child.stdin.take();
-        Ok(Self { child, orders })
+        let mut child = command.process_group(0).spawn().map_err(start_error)?;
+        let stdin = child.stdin.take();
+        Ok(Self { child, stdin })
     }
 
     /// Tells the watchdog which processes to stop, and how.
@@ -48,17 +48,17 @@ impl Watchdog {
         };
         let (pid, signal) = (pid.as_raw_nonzero(), signal.as_raw());
         let grace_ms = grace.as_millis();
-        if let Some(orders) = &mut self.orders {
+        if let Some(stdin) = &mut self.stdin {
             // This fails only if the watchdog was killed.
-            let _ = writeln!(orders, "{kind} {pid} {signal} {grace_ms}");
+            let _ = writeln!(stdin, "{kind} {pid} {signal} {grace_ms}");
         }
     }
 
     /// Ends the watchdog, because the program has ended.
     pub(super) fn dismiss(&mut self) {
-        if let Some(mut orders) = self.orders.take() {
-            let _ = writeln!(orders, "{DISMISSED}");
-            drop(orders);
+        if let Some(mut stdin) = self.stdin.take() {
+            let _ = writeln!(stdin, "{DISMISSED}");
+            drop(stdin);
             let _ = self.child.wait();
         }
     }
@@ -67,7 +67,7 @@ impl Watchdog {
 impl Drop for Watchdog {
     fn drop(&mut self) {
         // Without `DISMISSED`, the watchdog stops the remaining processes.
-        drop(self.orders.take());
+        drop(self.stdin.take());
     }
 }
 
@@ -77,9 +77,9 @@ pub(super) fn run() -> Result<()> {
     // Use whatever was received before an error.
     let _ = std::io::stdin().read_to_string(&mut text);
     let mut lines = text.lines();
-    let order = lines.next().and_then(parse);
+    let instruction = lines.next().and_then(parse);
     let is_dismissed = lines.next() == Some(DISMISSED);
-    let Some((target, signal, grace)) = order.filter(|_| !is_dismissed) else {
+    let Some((target, signal, grace)) = instruction.filter(|_| !is_dismissed) else {
         return Ok(());
     };
     connect::block_on(async move {

@@ -1,9 +1,11 @@
-//! Access to a directory that other users may change meanwhile, without ever leaving it.
+//! File access that is confined to one directory, even if other users add symbolic links to it
+//! concurrently.
 //!
 //! Links are resolved first. The resulting path is then opened one name at a time, without following
 //! links, so a link that appears after the check causes an error.
 //!
-//! Changes use `nix`, because `rustix` bypasses the C library, where tests make them fail.
+//! Modifications use `nix` rather than `rustix`: tests inject failures into the C library, which
+//! `rustix` bypasses.
 
 use std::ffi::{OsStr, OsString};
 use std::fs::{self, File, OpenOptions};
@@ -19,16 +21,16 @@ use nix::unistd::{UnlinkatFlags, unlinkat};
 use rustix::fs::{AtFlags, FileType, OFlags, RawMode, Stat};
 
 /// How often to read a file that keeps changing.
-const READS_MAX: usize = 20;
+const READ_ATTEMPTS_MAX: usize = 20;
 
 /// Flags that neither follow a link nor wait for a named pipe.
-const CAUTIOUS: OFlags = OFlags::NOFOLLOW.union(OFlags::NONBLOCK);
+const SAFE_OPEN_FLAGS: OFlags = OFlags::NOFOLLOW.union(OFlags::NONBLOCK);
 
-/// An open directory. Its entries stay the same if its path comes to lead elsewhere.
+/// An open directory. The handle keeps referring to it even if its path is renamed or replaced.
 #[derive(Debug)]
 pub(super) struct Dir {
     file: File,
-    /// Its path without links, when it was opened.
+    /// The directory's canonical path at the time when it was opened.
     path: PathBuf,
 }
 
@@ -97,8 +99,8 @@ impl Dir {
 
     /// Follows the links in a relative path. Returns the directory and the name that they lead to, or
     /// `None` if that is outside of this directory.
-    pub(super) fn resolve(&self, below: &str) -> io::Result<Option<(Self, PathBuf)>> {
-        let real = fs::canonicalize(self.path.join(below))?;
+    pub(super) fn resolve(&self, relative: &str) -> io::Result<Option<(Self, PathBuf)>> {
+        let real = fs::canonicalize(self.path.join(relative))?;
         let Ok(inside) = real.strip_prefix(&self.path) else {
             return Ok(None);
         };
@@ -108,29 +110,30 @@ impl Dir {
         Ok(Some((parent, last.into())))
     }
 
-    /// Opens the directory at a relative path, through links that stay inside.
-    pub(super) fn descend(&self, below: &str) -> io::Result<Self> {
-        let (parent, name) = self.resolve(below)?.ok_or_else(outside)?;
+    /// Opens the directory at a relative path. Follows links, unless they lead out of this
+    /// directory.
+    pub(super) fn open_subdir(&self, relative: &str) -> io::Result<Self> {
+        let (parent, name) = self.resolve(relative)?.ok_or_else(escape_error)?;
         parent.child(name)
     }
 
-    /// The same, but creates missing directories.
-    pub(super) fn create_all(&self, below: &str) -> io::Result<Self> {
-        let (mut dir, mut done) = (self.duplicate()?, String::new());
-        for name in below.split('/').filter(|name| !name.is_empty()) {
+    /// Opens the directory at a relative path like `open_subdir`, creating any missing directories.
+    pub(super) fn create_all(&self, relative: &str) -> io::Result<Self> {
+        let (mut dir, mut created) = (self.duplicate()?, String::new());
+        for name in relative.split('/').filter(|name| !name.is_empty()) {
             match mkdirat(&dir.file, name, Mode::from_bits_truncate(0o777)) {
-                Ok(()) | Err(Errno::EEXIST) => done = super::plan::join(&done, name),
+                Ok(()) | Err(Errno::EEXIST) => created = super::plan::join(&created, name),
                 Err(error) => return Err(error.into()),
             }
-            dir = self.descend(&done)?;
+            dir = self.open_subdir(&created)?;
         }
         Ok(dir)
     }
 
-    /// Reads a regular file that isn't a link, again if it changes meanwhile.
+    /// Reads a regular file without following a link. Retries if the file changes during the read.
     pub(super) fn read(&self, name: impl AsRef<OsStr>, bytes_max: u64) -> io::Result<Vec<u8>> {
         let version = |it: &Stat| (it.st_ino, it.st_size, it.st_mtime, it.st_mtime_nsec);
-        for _ in 0..READS_MAX {
+        for _ in 0..READ_ATTEMPTS_MAX {
             let file = self.open_entry(name.as_ref(), OFlags::RDONLY)?;
             let before = rustix::fs::fstat(&file)?;
             let size = before.st_size.cast_unsigned();
@@ -153,7 +156,7 @@ impl Dir {
     }
 
     fn open_entry(&self, name: &OsStr, flags: OFlags) -> io::Result<File> {
-        let flags = flags | CAUTIOUS | OFlags::CLOEXEC;
+        let flags = flags | SAFE_OPEN_FLAGS | OFlags::CLOEXEC;
         Ok(rustix::fs::openat(&self.file, name, flags, rustix::fs::Mode::empty())?.into())
     }
 
@@ -166,8 +169,8 @@ impl Dir {
 }
 
 /// Options that neither follow a link nor wait for a named pipe.
-pub(super) fn options(more: OFlags) -> OpenOptions {
-    let flags = more | CAUTIOUS;
+pub(super) fn options(extra_flags: OFlags) -> OpenOptions {
+    let flags = extra_flags | SAFE_OPEN_FLAGS;
     let mut options = File::options();
     options.custom_flags(flags.bits().cast_signed());
     options
@@ -178,7 +181,7 @@ pub(super) const fn kind(stat: &Stat) -> FileType {
 }
 
 /// The error for a link that leaves the directory.
-pub(super) fn outside() -> io::Error {
+pub(super) fn escape_error() -> io::Error {
     io::Error::other("it is outside of the directory because of a link")
 }
 

@@ -1,4 +1,4 @@
-//! `--follow`: synchronises again whenever one of the sides changes.
+//! `roo mirror --follow`: synchronises again whenever the directory or the subtree changes.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -16,20 +16,20 @@ use super::step::{Outcome, SyncStep};
 use crate::failure::{Exit, Failure, Result};
 use crate::terminal;
 
-/// If the directory never stops changing, it's read after this many settle times.
-const SETTLE_PERIODS_MAX: u32 = 20;
+/// If the directory never stops changing, it's read anyway after this many debounce periods.
+const DEBOUNCE_PERIODS_MAX: u32 = 20;
 
 /// Synchronises until an error or a signal.
 pub(super) async fn run(task: &Task, client: &mut Client, report: &mut Report) -> Result<()> {
-    let directory = Directory::watch(task)?;
-    let mut is_first = true;
+    let directory = DirWatcher::watch(task)?;
+    let mut is_first_sync = true;
     loop {
-        let ended = session(task, client, report, &directory, &mut is_first).await;
+        let ended = follow_in_session(task, client, report, &directory, &mut is_first_sync).await;
         let Err(failure) = ended else { continue };
         if failure.exit != Exit::Lost {
             return Err(failure);
         }
-        terminal::complain(format_args!("roo: {failure}; continuing"));
+        terminal::print_stderr(format_args!("roo: {failure}; continuing"));
         let state = client.state();
         if matches!(
             state,
@@ -48,20 +48,21 @@ async fn reconnect(task: &Task) -> Result<Client> {
             // `connect` has already waited for its timeout, so retry immediately.
             Err(failure) if failure.exit == Exit::NoConnection => {
                 if !std::mem::replace(&mut is_reported, true) {
-                    terminal::complain(format_args!("roo: {failure}; retrying"));
+                    terminal::print_stderr(format_args!("roo: {failure}; retrying"));
                 }
             }
-            done => return done,
+            result => return result,
         }
     }
 }
 
-async fn session(
+/// Synchronises after every change, until the connection is lost or a fatal error occurs.
+async fn follow_in_session(
     task: &Task,
     client: &Client,
     report: &mut Report,
-    directory: &Directory,
-    is_first: &mut bool,
+    directory: &DirWatcher,
+    is_first_sync: &mut bool,
 ) -> Result<()> {
     client.connected().await?;
     let mut step = SyncStep::new(task, client);
@@ -78,15 +79,15 @@ async fn session(
                 );
             }
             // At the start, an error is probably a mistake by the user. Later it may be temporary.
-            Err(failure) if failure.exit == Exit::Failed && !*is_first => {
+            Err(failure) if failure.exit == Exit::Failed && !*is_first_sync => {
                 report_once(&mut last_message, failure.text);
             }
-            Err(failure) if failure.exit == Exit::HalfDone => {
+            Err(failure) if failure.exit == Exit::PartiallyDone => {
                 report_once(&mut last_message, failure.text)
             }
             Err(failure) => return Err(failure),
         }
-        *is_first = false;
+        *is_first_sync = false;
         tokio::select! {
             changed = subtree.changed() => changed?,
             () = directory.changed() => {}
@@ -97,23 +98,24 @@ async fn session(
 
 fn report_once(last_message: &mut String, text: String) {
     if *last_message != text {
-        terminal::complain(format_args!("roo: {text}"));
+        terminal::print_stderr(format_args!("roo: {text}"));
         *last_message = text;
     }
 }
 
 /// Watches the directory for changes.
-struct Directory {
+struct DirWatcher {
     notify: Arc<Notify>,
-    settle: Duration,
+    /// How long the directory must stay unchanged before it's read (`--settle`).
+    debounce: Duration,
     _watcher: RecommendedWatcher,
 }
 
-impl Directory {
+impl DirWatcher {
     fn watch(task: &Task) -> Result<Self> {
         let notify = Arc::new(Notify::new());
         let notifier = Arc::clone(&notify);
-        let failed = |error: notify::Error| {
+        let watch_error = |error: notify::Error| {
             let dir = task.dir.display();
             Failure::failed(format!("cannot watch {dir}: {error}"))
         };
@@ -124,12 +126,12 @@ impl Directory {
             }
             notifier.notify_one();
         })
-        .map_err(failed)?;
+        .map_err(watch_error)?;
         let watched = watcher.watch(&task.dir, RecursiveMode::Recursive);
-        watched.map_err(failed)?;
+        watched.map_err(watch_error)?;
         Ok(Self {
             notify,
-            settle: task.common.settle,
+            debounce: task.common.settle,
             _watcher: watcher,
         })
     }
@@ -137,23 +139,26 @@ impl Directory {
     /// Waits for a change and then until no more changes follow.
     async fn changed(&self) {
         self.notify.notified().await;
-        let last = Instant::now() + self.settle * SETTLE_PERIODS_MAX;
-        while Instant::now() < last && timeout(self.settle, self.notify.notified()).await.is_ok() {}
+        let deadline = Instant::now() + self.debounce * DEBOUNCE_PERIODS_MAX;
+        while Instant::now() < deadline
+            && timeout(self.debounce, self.notify.notified()).await.is_ok()
+        {}
     }
 }
 
-/// Whether an event may be a change of the files. Reads and our own files don't count.
+/// Whether an event may be a change of the mirrored files. Reads don't count, nor do the mirror's
+/// own state, lock and temporary files.
 fn is_change(event: &Event) -> bool {
     if let EventKind::Access(access) = event.kind
         && access != AccessKind::Close(AccessMode::Write)
     {
         return false;
     }
-    let is_ours = |path: &std::path::PathBuf| {
+    let is_bookkeeping = |path: &std::path::PathBuf| {
         let name = path.file_name().unwrap_or_default();
         name.to_string_lossy().starts_with(PREFIX)
     };
-    event.need_rescan() || !event.paths.iter().all(is_ours) || event.paths.is_empty()
+    event.need_rescan() || !event.paths.iter().all(is_bookkeeping) || event.paths.is_empty()
 }
 
 #[cfg(test)]

@@ -1,4 +1,4 @@
-//! Reads the directory's files, and replaces them one by one and atomically.
+//! The local side of `roo mirror`: reads a directory's files, and replaces each of them atomically.
 
 use std::collections::BTreeMap;
 use std::fs::{self, File};
@@ -7,7 +7,7 @@ use std::path::{Path, PathBuf};
 
 use rustix::fs::{Mode, RawMode, Stat};
 
-use super::dir::{Dir, kind, outside};
+use super::dir::{Dir, escape_error, kind};
 use super::plan::{Action, Files, Plan, is_ignored, join, parents};
 use super::state::PREFIX;
 use crate::failure::{Failure, Result};
@@ -15,7 +15,8 @@ use crate::failure::{Failure, Result};
 /// Maximum depth of directories, because symbolic links may form a cycle.
 const DEPTH_MAX: usize = 64;
 
-/// Maximum number of paths to one directory, because each level of links can double it.
+/// The maximum number of paths by which a scan may reach the same directory. Without a limit,
+/// nested symbolic links could make the scan take exponential time.
 const PATHS_MAX: usize = 64;
 
 /// Maximum size of a node's data: a reply with it must fit into a packet of 1 MiB.
@@ -26,13 +27,13 @@ pub(super) const FILE_BYTES_MAX: u64 = 0xF_FFFF - 2048;
 pub(super) struct DirContents {
     pub files: Files,
     /// Skipped files and the reasons, one line each.
-    pub left_out: Vec<String>,
+    pub skipped: Vec<String>,
 }
 
 /// Reads a directory.
 #[derive(Debug)]
 pub(super) struct Scan<'a> {
-    /// The directory, or the set of files that it currently shows.
+    /// The directory to scan: the mirrored one, or the current set of files that `..data` links to.
     pub root: &'a Dir,
     pub ignore: &'a [String],
 }
@@ -53,9 +54,9 @@ impl Scan<'_> {
                     "{dir} is more than {DEPTH_MAX} directories deep; is there a link to a parent directory?"
                 )));
             }
-            let at = self.root.path().join(&dir);
-            let unread = |error| failed("cannot read", &at, &error);
-            let opened = self.root.descend(&dir).map_err(unread)?;
+            let dir_path = self.root.path().join(&dir);
+            let read_error = |error| io_failure("cannot read", &dir_path, &error);
+            let opened = self.root.open_subdir(&dir).map_err(read_error)?;
             let count = visits.entry(opened.path().to_owned()).or_default();
             *count += 1;
             if *count > PATHS_MAX {
@@ -64,66 +65,71 @@ impl Scan<'_> {
                      links, or skip them with --ignore"
                 )));
             }
-            for name in opened.names().map_err(unread)? {
-                let path = at.join(&name);
+            for name in opened.names().map_err(read_error)? {
+                let path = dir_path.join(&name);
                 let Ok(name) = name.into_string() else {
-                    return Err(unfit(&path, "because it is not UTF-8"));
+                    return Err(invalid_name(&path, "because it is not UTF-8"));
                 };
                 if is_ignored(&name, self.ignore) {
                     continue;
                 }
                 if !roo_proto::path::is_valid(&format!("/{name}")) {
-                    return Err(unfit(&path, "because it contains control characters"));
+                    return Err(invalid_name(
+                        &path,
+                        "because it contains control characters",
+                    ));
                 }
-                let below = join(&dir, &name);
-                if self.entry(&below, &mut found)? {
-                    pending.push(below);
+                let relative = join(&dir, &name);
+                if self.scan_entry(&relative, &mut found)? {
+                    pending.push(relative);
                 }
             }
         }
         Ok(found)
     }
 
-    /// Reads a file; returns true if it's a directory.
-    fn entry(&self, below: &str, found: &mut DirContents) -> Result<bool> {
-        let path = self.root.path().join(below);
-        let unread = |error| failed("cannot read", &path, &error);
-        let Some(resolved) = existing(self.root.resolve(below)).map_err(unread)? else {
+    /// Adds the file at `relative` to `found`. Returns `true` if it's a directory, still to be
+    /// scanned.
+    fn scan_entry(&self, relative: &str, found: &mut DirContents) -> Result<bool> {
+        let path = self.root.path().join(relative);
+        let read_error = |error| io_failure("cannot read", &path, &error);
+        let Some(resolved) = none_if_missing(self.root.resolve(relative)).map_err(read_error)?
+        else {
             return Ok(false);
         };
-        // A link to a file outside of the directory would publish it.
+        // Following a link out of the directory would copy an unrelated, possibly secret file.
         let Some((dir, name)) = resolved else {
-            let line = format!("{below}: skipped, the link leads out of the directory");
-            found.left_out.push(line);
+            let line = format!("{relative}: skipped, the link leads out of the directory");
+            found.skipped.push(line);
             return Ok(false);
         };
-        let Some(facts) = existing(dir.stat(&name)).map_err(unread)? else {
+        let Some(stat) = none_if_missing(dir.stat(&name)).map_err(read_error)? else {
             return Ok(false);
         };
-        if kind(&facts).is_dir() {
+        if kind(&stat).is_dir() {
             return Ok(true);
         }
-        if !kind(&facts).is_file() {
-            let line = format!("{below}: skipped, it is neither a file nor a directory");
-            found.left_out.push(line);
+        if !kind(&stat).is_file() {
+            let line = format!("{relative}: skipped, it is neither a file nor a directory");
+            found.skipped.push(line);
             return Ok(false);
         }
-        if facts.st_size.cast_unsigned() > FILE_BYTES_MAX {
+        if stat.st_size.cast_unsigned() > FILE_BYTES_MAX {
             return Err(Failure::failed(format!(
                 "{} is too large: {} bytes, but a node holds at most {FILE_BYTES_MAX}; split it, or skip \
                  it with --ignore",
                 path.display(),
-                facts.st_size
+                stat.st_size
             )));
         }
-        if let Some(data) = existing(dir.read(&name, FILE_BYTES_MAX)).map_err(unread)? {
-            found.files.insert(below.to_owned(), data);
+        if let Some(data) = none_if_missing(dir.read(&name, FILE_BYTES_MAX)).map_err(read_error)? {
+            found.files.insert(relative.to_owned(), data);
         }
         Ok(false)
     }
 }
 
-fn unfit(path: &Path, why: &str) -> Failure {
+fn invalid_name(path: &Path, why: &str) -> Failure {
     Failure::failed(format!(
         "{:?} cannot be a node's name {why}; rename it, or skip it with --ignore",
         path.display().to_string()
@@ -131,7 +137,7 @@ fn unfit(path: &Path, why: &str) -> Failure {
 }
 
 /// Turns the error for a missing file into `None`.
-pub(super) fn existing<T>(result: io::Result<T>) -> io::Result<Option<T>> {
+pub(super) fn none_if_missing<T>(result: io::Result<T>) -> io::Result<Option<T>> {
     match result {
         Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
         result => result.map(Some),
@@ -139,8 +145,8 @@ pub(super) fn existing<T>(result: io::Result<T>) -> io::Result<Option<T>> {
 }
 
 /// The directory and the name in a relative path.
-fn split(below: &str) -> (&str, &str) {
-    below.rsplit_once('/').unwrap_or(("", below))
+fn split(relative: &str) -> (&str, &str) {
+    relative.rsplit_once('/').unwrap_or(("", relative))
 }
 
 /// Replaces files one by one.
@@ -154,35 +160,36 @@ impl FileWriter<'_> {
     /// Applies the plan. Deletions come first, so that a file can be replaced by a directory.
     ///
     /// # Errors
-    /// With the file that caused it. Earlier files have been changed; another run continues from
-    /// there.
-    pub(super) fn apply(&self, plan: &Plan, source: &Files, seen: &Files) -> Result<()> {
-        for (below, action) in &plan.actions {
+    /// If a file can't be changed; the message names it. Earlier files stay changed, and another
+    /// run continues from there.
+    pub(super) fn apply(&self, plan: &Plan, source: &Files, scanned: &Files) -> Result<()> {
+        for (relative, action) in &plan.actions {
             if *action == Action::Delete {
-                self.untouched(below, seen)?;
-                self.delete(below)?;
+                self.require_unchanged(relative, scanned)?;
+                self.delete(relative)?;
             }
         }
-        for (below, action) in &plan.actions {
-            let Some(data) = source.get(below).filter(|_| *action != Action::Delete) else {
+        for (relative, action) in &plan.actions {
+            let Some(data) = source.get(relative).filter(|_| *action != Action::Delete) else {
                 continue;
             };
-            self.untouched(below, seen)?;
-            write(self.dir, below, data, self.mode)?;
+            self.require_unchanged(relative, scanned)?;
+            write(self.dir, relative, data, self.mode)?;
         }
         Ok(())
     }
 
     /// Checks that a file hasn't changed since the comparison.
-    fn untouched(&self, below: &str, seen: &Files) -> Result<()> {
-        let path = self.dir.path().join(below);
+    fn require_unchanged(&self, relative: &str, scanned: &Files) -> Result<()> {
+        let path = self.dir.path().join(relative);
         let read = || -> io::Result<Option<Vec<u8>>> {
-            let (dir, name) = self.dir.resolve(below)?.ok_or_else(outside)?;
+            let (dir, name) = self.dir.resolve(relative)?.ok_or_else(escape_error)?;
             let is_file = kind(&dir.stat(&name)?).is_file();
             is_file.then(|| dir.read(&name, FILE_BYTES_MAX)).transpose()
         };
-        let now = existing(read()).map_err(|error| failed("cannot replace", &path, &error))?;
-        if now.flatten().as_ref() == seen.get(below) {
+        let current =
+            none_if_missing(read()).map_err(|error| io_failure("cannot replace", &path, &error))?;
+        if current.flatten().as_ref() == scanned.get(relative) {
             return Ok(());
         }
         Err(Failure::failed(format!(
@@ -191,15 +198,16 @@ impl FileWriter<'_> {
         )))
     }
 
-    fn delete(&self, below: &str) -> Result<()> {
-        let remove = |below: &str, remove: fn(&Dir, &Path) -> io::Result<()>| {
-            let (parent, name) = split(below);
-            let parent = self.dir.descend(parent)?;
+    fn delete(&self, relative: &str) -> Result<()> {
+        let remove = |relative: &str, remove: fn(&Dir, &Path) -> io::Result<()>| {
+            let (parent, name) = split(relative);
+            let parent = self.dir.open_subdir(parent)?;
             remove(&parent, Path::new(name))
         };
-        existing(remove(below, Dir::remove_file))
-            .map_err(|error| failed("cannot delete", &self.dir.path().join(below), &error))?;
-        for parent in parents(below) {
+        none_if_missing(remove(relative, Dir::remove_file)).map_err(|error| {
+            io_failure("cannot delete", &self.dir.path().join(relative), &error)
+        })?;
+        for parent in parents(relative) {
             // This only removes empty directories.
             if remove(parent, Dir::remove_dir).is_err() {
                 break;
@@ -210,56 +218,58 @@ impl FileWriter<'_> {
 }
 
 /// Writes a file under a temporary name, syncs it, and renames it. Creates missing directories.
-pub(super) fn write(root: &Dir, below: &str, data: &[u8], mode: Option<u32>) -> Result<()> {
-    let (parent, name) = split(below);
+pub(super) fn write(root: &Dir, relative: &str, data: &[u8], mode: Option<u32>) -> Result<()> {
+    let (parent, name) = split(relative);
     let dir = root.create_all(parent);
-    let dir = dir.map_err(|error| failed("cannot create", &root.path().join(parent), &error))?;
+    let dir =
+        dir.map_err(|error| io_failure("cannot create", &root.path().join(parent), &error))?;
     // No other mirror uses this name, since we hold the directory's lock.
-    let beside = temporary(name);
-    // Bits such as setuid would apply to other contents, and perhaps to another owner.
-    let permissions = |facts: Stat| facts.st_mode & 0o777;
-    let me = rustix::process::geteuid().as_raw();
-    let own = dir.stat(name).ok();
-    let own = own.filter(|facts| kind(facts).is_file() && facts.st_uid == me);
+    let temp_name = temp_file_name(name);
+    // Drop special bits such as setuid: the new file has other contents, and perhaps another owner.
+    let permissions = |stat: Stat| stat.st_mode & 0o777;
+    let current_user = rustix::process::geteuid().as_raw();
+    let own_file = dir.stat(name).ok();
+    let own_file = own_file.filter(|stat| kind(stat).is_file() && stat.st_uid == current_user);
     // On macOS, a mode has 16 bits.
     #[allow(clippy::useless_conversion)]
     let mode = mode.map(|mode| RawMode::try_from(mode).unwrap_or(0));
-    let exact = mode.or(own.map(permissions));
-    // Another user's file, or a link, can only make the new one less accessible than the umask does.
-    let limit = exact.or_else(|| dir.stat_target(name).ok().map(permissions));
-    let put = || -> io::Result<()> {
-        existing(dir.remove_file(&beside))?;
-        let mut file = dir.create(&beside, limit.unwrap_or(0o666))?;
+    let exact_mode = mode.or(own_file.map(permissions));
+    // When replacing a link or another user's file, its mode is only an upper bound: the umask
+    // still applies.
+    let create_mode = exact_mode.or_else(|| dir.stat_target(name).ok().map(permissions));
+    let replace = || -> io::Result<()> {
+        none_if_missing(dir.remove_file(&temp_name))?;
+        let mut file = dir.create(&temp_name, create_mode.unwrap_or(0o666))?;
         file.write_all(data)?;
-        if let Some(mode) = exact {
+        if let Some(mode) = exact_mode {
             rustix::fs::fchmod(&file, Mode::from_raw_mode(mode))?;
         }
         file.sync_all()?;
-        dir.rename(&beside, name)?;
+        dir.rename(&temp_name, name)?;
         dir.sync()
     };
-    put().map_err(|error| {
+    replace().map_err(|error| {
         // Delete the incomplete file.
-        let _ = dir.remove_file(&beside);
-        failed("cannot write", &root.path().join(below), &error)
+        let _ = dir.remove_file(&temp_name);
+        io_failure("cannot write", &root.path().join(relative), &error)
     })
 }
 
 /// Opens the directory that the user has named.
 pub(super) fn open(dir: &Path) -> Result<Dir> {
-    Dir::open(dir).map_err(|error| failed("cannot read", dir, &error))
+    Dir::open(dir).map_err(|error| io_failure("cannot read", dir, &error))
 }
 
 /// The temporary name for a file. It's a digest, since the name itself may have the maximum length
 /// already.
-pub(super) fn temporary(name: &str) -> PathBuf {
+pub(super) fn temp_file_name(name: &str) -> PathBuf {
     let digest = super::plan::digest(name.as_bytes());
     PathBuf::from(format!("{PREFIX}.{}", digest.get(..16).unwrap_or_default()))
 }
 
 /// Removes a file if it exists.
 pub(super) fn remove(path: &Path) -> io::Result<()> {
-    existing(fs::remove_file(path)).map(drop)
+    none_if_missing(fs::remove_file(path)).map(drop)
 }
 
 /// Syncs a directory, so that renames survive a power failure.
@@ -268,7 +278,7 @@ pub(super) fn sync_dir(dir: &Path) -> io::Result<()> {
 }
 
 /// A one-line error message for a file.
-pub(super) fn failed(what: &str, path: &Path, error: &io::Error) -> Failure {
+pub(super) fn io_failure(what: &str, path: &Path, error: &io::Error) -> Failure {
     Failure::failed(format!("{what} {}: {error}", path.display()))
 }
 
@@ -308,7 +318,7 @@ pub(super) mod tests {
             found.files,
             files(&[("a", "1"), ("link", "1"), ("sub/b", "2")])
         );
-        assert_eq!(found.left_out.len(), 1, "{:?}", found.left_out);
+        assert_eq!(found.skipped.len(), 1, "{:?}", found.skipped);
         symlink(".", root.join("circle")).unwrap();
         assert!(scan(&root).unwrap_err().text.contains("circle"));
     }

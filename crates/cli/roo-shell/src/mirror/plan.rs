@@ -1,5 +1,5 @@
-//! Decides what a mirror must do: compares the two sides with their contents when they were last
-//! equal. This module does no I/O.
+//! Decides what `roo mirror` must do, by a three-way comparison of the source, the target, and
+//! their contents when they were last equal (the base). This module does no I/O.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -38,25 +38,25 @@ impl Action {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Difference {
     /// Both sides have changed the file since they were last equal, or they never were equal.
-    Both,
+    BothChanged,
     /// The source has deleted the file, but the target has changed it.
     DeletedAndChanged,
     /// The source has changed the file, but the target has deleted it.
     ChangedAndDeleted,
     /// The path is a file on one side and a directory on the other.
-    Shape,
+    FileVsDirectory,
     /// Only the target has changed or deleted the file, so the change should go in the other
     /// direction.
-    TargetOnly,
+    ChangedInTarget,
     /// Only the target has the file, and the sides never were equal. It may be new on the target or
     /// deleted on the source.
-    Unknown,
+    Untracked,
 }
 
 impl Difference {
     /// Whether the user must resolve this before anything is changed.
     pub(super) const fn is_conflict(self) -> bool {
-        !matches!(self, Self::TargetOnly | Self::Unknown)
+        !matches!(self, Self::ChangedInTarget | Self::Untracked)
     }
 }
 
@@ -110,6 +110,9 @@ pub(super) fn compare(source: &Files, target: &Files, base: &Base, rules: Rules)
     plan
 }
 
+/// Decides about a file whose contents differ between source (`from`) and target (`to`). Returns
+/// `Ok` with the action to take, `Err` with the difference to report instead, or `None` to ignore
+/// it.
 fn decide(
     from: Option<&Vec<u8>>,
     to: Option<&Vec<u8>>,
@@ -117,7 +120,7 @@ fn decide(
     rules: Rules,
 ) -> Option<Result<Action, Difference>> {
     let is_base = |data: &[u8]| base.is_some_and(|base| *base == digest(data));
-    let otherwise = |action, difference| {
+    let if_forced = |action, difference| {
         Some(if rules.force {
             Ok(action)
         } else {
@@ -126,15 +129,19 @@ fn decide(
     };
     match (from, to) {
         (Some(_), None) if base.is_none() => Some(Ok(Action::Create)),
-        (Some(from), None) if is_base(from) => otherwise(Action::Create, Difference::TargetOnly),
-        (Some(_), None) => otherwise(Action::Create, Difference::ChangedAndDeleted),
+        (Some(from), None) if is_base(from) => {
+            if_forced(Action::Create, Difference::ChangedInTarget)
+        }
+        (Some(_), None) => if_forced(Action::Create, Difference::ChangedAndDeleted),
         (Some(_), Some(to)) if is_base(to) => Some(Ok(Action::Change)),
-        (Some(from), Some(_)) if is_base(from) => otherwise(Action::Change, Difference::TargetOnly),
-        (Some(_), Some(_)) => otherwise(Action::Change, Difference::Both),
+        (Some(from), Some(_)) if is_base(from) => {
+            if_forced(Action::Change, Difference::ChangedInTarget)
+        }
+        (Some(_), Some(_)) => if_forced(Action::Change, Difference::BothChanged),
         (None, Some(_)) if !rules.delete => None,
         (None, Some(to)) if is_base(to) => Some(Ok(Action::Delete)),
-        (None, Some(_)) if base.is_none() => otherwise(Action::Delete, Difference::Unknown),
-        (None, Some(_)) => otherwise(Action::Delete, Difference::DeletedAndChanged),
+        (None, Some(_)) if base.is_none() => if_forced(Action::Delete, Difference::Untracked),
+        (None, Some(_)) => if_forced(Action::Delete, Difference::DeletedAndChanged),
         (None, None) => None,
     }
 }
@@ -154,11 +161,11 @@ fn find_clashes(plan: &mut Plan, target: &Files) {
         .filter(|parent| after.contains(parent))
         .collect();
     for path in clashes {
-        plan.differences.insert(path, Difference::Shape);
+        plan.differences.insert(path, Difference::FileVsDirectory);
     }
 }
 
-/// The path of a file in a directory, whose own path is empty at the top.
+/// Joins a relative directory path and a name. An empty `dir` stands for the mirror's root.
 pub(super) fn join(dir: &str, name: &str) -> String {
     match dir {
         "" => name.to_owned(),

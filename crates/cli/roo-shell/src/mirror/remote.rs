@@ -1,4 +1,5 @@
-//! Reads a consistent state of the subtree, and changes it in a single transaction.
+//! The server side of `roo mirror`: reads a consistent state of the subtree, and changes it, by
+//! default in a single transaction.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -17,8 +18,8 @@ pub(super) struct Tree {
     pub files: Files,
     /// The data version of each node except the top one.
     pub versions: BTreeMap<String, i32>,
-    /// Directories that contain ignored children.
-    pub kept: BTreeSet<String>,
+    /// Directories that contain ignored children, and so must not be deleted.
+    pub with_ignored_children: BTreeSet<String>,
     /// Directories with data, which cannot be stored in the local directory.
     pub with_data: Vec<String>,
 }
@@ -30,28 +31,29 @@ impl Tree {
             ..Self::default()
         };
         let all = nodes.keys().chain(skipped);
-        let all = all.filter_map(|path| below(top, path));
+        let all = all.filter_map(|path| relative_path(top, path));
         let directories: BTreeSet<&str> = all.flat_map(parents).collect();
-        for below in skipped.iter().filter_map(|path| below(top, path)) {
-            let parent = parents(below).next().unwrap_or_default();
-            tree.kept.insert(parent.to_owned());
+        for relative in skipped.iter().filter_map(|path| relative_path(top, path)) {
+            let parent = parents(relative).next().unwrap_or_default();
+            tree.with_ignored_children.insert(parent.to_owned());
         }
         for (path, node) in nodes {
-            let Some(below) = below(top, path).filter(|below| !below.is_empty()) else {
+            let Some(relative) = relative_path(top, path).filter(|relative| !relative.is_empty())
+            else {
                 continue;
             };
-            tree.versions.insert(below.to_owned(), node.stat.version);
-            if !directories.contains(below) {
-                tree.files.insert(below.to_owned(), node.data.to_vec());
+            tree.versions.insert(relative.to_owned(), node.stat.version);
+            if !directories.contains(relative) {
+                tree.files.insert(relative.to_owned(), node.data.to_vec());
             } else if !node.data.is_empty() {
-                tree.with_data.push(below.to_owned());
+                tree.with_data.push(relative.to_owned());
             }
         }
         tree
     }
 }
 
-/// A subtree, and a copy of it that follows its changes.
+/// A subtree on the server, with a cached copy that a watch keeps up to date.
 #[derive(Debug)]
 pub(super) struct WatchedSubtree<'a> {
     client: &'a Client,
@@ -88,9 +90,10 @@ impl<'a> WatchedSubtree<'a> {
         Ok(self.follower.wait().await?)
     }
 
-    /// Takes the pending changes, so that a step that fails before its read isn't repeated at once.
+    /// Consumes the pending change events. Otherwise, a synchronisation that fails before it reads
+    /// the subtree would be triggered again at once by the same events.
     pub(super) async fn take_changes(&mut self) {
-        // The step's own read reports any error.
+        // The next call of `read` reports any error.
         let _ = self.follower.update(|_| Ok(())).await;
     }
 
@@ -114,7 +117,7 @@ impl<'a> WatchedSubtree<'a> {
         tree: &Tree,
         in_parts: bool,
     ) -> Result<Option<Error>> {
-        let mut ops = self.above(tree, changes.acl).await?;
+        let mut ops = self.create_top_changes(tree, changes.acl).await?;
         ops.extend(changes.ops(self.path, tree));
         let atomicity = match in_parts {
             true => Atomicity::split(usize::MAX),
@@ -135,7 +138,7 @@ impl<'a> WatchedSubtree<'a> {
             }
             _ if done == 0 => Err(error.into()),
             _ => Err(Failure::new(
-                Exit::HalfDone,
+                Exit::PartiallyDone,
                 format!(
                     "{done} of {total} changes were made, then it failed: {error}; run it again to continue"
                 ),
@@ -144,7 +147,7 @@ impl<'a> WatchedSubtree<'a> {
     }
 
     /// Changes that create the missing parents of the top node, and the top node itself.
-    async fn above(&self, tree: &Tree, acl: &[Acl]) -> Result<Vec<(String, Change)>> {
+    async fn create_top_changes(&self, tree: &Tree, acl: &[Acl]) -> Result<Vec<(String, Change)>> {
         if tree.exists {
             return Ok(Vec::new());
         }
@@ -169,20 +172,20 @@ fn create(data: Option<&[u8]>, acl: &[Acl]) -> Change {
     }
 }
 
-/// The inverse of [`full`].
-fn below<'p>(top: &str, path: &'p str) -> Option<&'p str> {
+/// Returns `path` relative to `top`; `None` if it's outside of that subtree.
+fn relative_path<'p>(top: &str, path: &'p str) -> Option<&'p str> {
     match (top, path.strip_prefix(top)?) {
         (_, "") => Some(""),
-        ("/", below) => Some(below),
-        (_, below) => below.strip_prefix('/'),
+        ("/", relative) => Some(relative),
+        (_, relative) => relative.strip_prefix('/'),
     }
 }
 
-fn full(top: &str, below: &str) -> String {
-    match (top, below) {
+fn absolute_path(top: &str, relative: &str) -> String {
+    match (top, relative) {
         (top, "") => top.to_owned(),
-        ("/", below) => format!("/{below}"),
-        (top, below) => format!("{top}/{below}"),
+        ("/", relative) => format!("/{relative}"),
+        (top, relative) => format!("{top}/{relative}"),
     }
 }
 
@@ -197,47 +200,51 @@ pub(super) struct Changes<'a> {
 impl Changes<'_> {
     /// The operations, ordered so that each one's preconditions are met.
     fn ops(&self, top: &str, tree: &Tree) -> Vec<(String, Change)> {
-        let version = |below: &str| tree.versions.get(below).copied().unwrap_or(-1).into();
-        let delete = |below: &str| Change::Delete {
-            version: version(below),
+        let version = |relative: &str| tree.versions.get(relative).copied().unwrap_or(-1).into();
+        let delete = |relative: &str| Change::Delete {
+            version: version(relative),
         };
         let mut ops = Vec::new();
         let mut nodes: BTreeSet<&str> = tree.versions.keys().map(String::as_str).collect();
         let planned = |wanted| {
             let actions = self.plan.actions.iter();
-            actions.filter_map(move |(below, action)| (*action == wanted).then_some(below.as_str()))
+            actions.filter_map(move |(relative, action)| {
+                (*action == wanted).then_some(relative.as_str())
+            })
         };
         // Paths sort before their children, so the reverse order deletes children first.
         let mut emptied = BTreeSet::new();
-        for below in planned(Action::Delete) {
-            ops.push((full(top, below), delete(below)));
-            nodes.remove(below);
-            emptied.extend(parents(below));
+        for relative in planned(Action::Delete) {
+            ops.push((absolute_path(top, relative), delete(relative)));
+            nodes.remove(relative);
+            emptied.extend(parents(relative));
         }
         for dir in emptied.iter().rev() {
-            let inside = format!("{dir}/");
-            let next = nodes.range(inside.as_str()..).next();
-            if next.is_some_and(|node| node.starts_with(&inside)) || tree.kept.contains(*dir) {
+            let prefix = format!("{dir}/");
+            let next = nodes.range(prefix.as_str()..).next();
+            if next.is_some_and(|node| node.starts_with(&prefix))
+                || tree.with_ignored_children.contains(*dir)
+            {
                 continue;
             }
-            ops.push((full(top, dir), delete(dir)));
+            ops.push((absolute_path(top, dir), delete(dir)));
             nodes.remove(dir);
         }
-        for (below, data) in self.source {
-            match self.plan.actions.get(below) {
+        for (relative, data) in self.source {
+            match self.plan.actions.get(relative) {
                 Some(Action::Create) => {
-                    let above: Vec<&str> = parents(below).collect();
-                    for dir in above.into_iter().rev() {
+                    let ancestors: Vec<&str> = parents(relative).collect();
+                    for dir in ancestors.into_iter().rev() {
                         if nodes.insert(dir) {
-                            ops.push((full(top, dir), create(None, self.acl)));
+                            ops.push((absolute_path(top, dir), create(None, self.acl)));
                         }
                     }
-                    ops.push((full(top, below), create(Some(data), self.acl)));
-                    nodes.insert(below);
+                    ops.push((absolute_path(top, relative), create(Some(data), self.acl)));
+                    nodes.insert(relative);
                 }
                 Some(Action::Change) => {
-                    let (data, version) = (data.clone().into(), version(below));
-                    ops.push((full(top, below), Change::Set { data, version }));
+                    let (data, version) = (data.clone().into(), version(relative));
+                    ops.push((absolute_path(top, relative), Change::Set { data, version }));
                 }
                 Some(Action::Delete) | None => {}
             }
@@ -312,7 +319,7 @@ mod tests {
         assert!(tree.exists);
         let files: Vec<&str> = tree.files.keys().map(String::as_str).collect();
         assert_eq!(files, ["d/a", "f"]);
-        assert_eq!(tree.kept, BTreeSet::from(["e".to_owned()]));
+        assert_eq!(tree.with_ignored_children, BTreeSet::from(["e".to_owned()]));
         assert_eq!(tree.with_data, ["e"]);
         assert_eq!(tree.versions.len(), 4);
         assert!(!Tree::new("/t", &Nodes::new(), &BTreeSet::new()).exists);
@@ -321,9 +328,12 @@ mod tests {
     #[test]
     fn splitting_reverses_joining_of_paths() {
         for (top, below_it) in [("/", ""), ("/", "a/b"), ("/t", ""), ("/t", "a/b")] {
-            assert_eq!(below(top, &full(top, below_it)), Some(below_it));
+            assert_eq!(
+                relative_path(top, &absolute_path(top, below_it)),
+                Some(below_it)
+            );
         }
-        assert_eq!(below("/t", "/tx"), None);
+        assert_eq!(relative_path("/t", "/tx"), None);
     }
 
     #[test]

@@ -14,16 +14,19 @@ use crate::terminal;
 #[derive(Debug)]
 pub(super) struct Report {
     is_json: bool,
-    is_dry: bool,
-    /// What was printed last, to avoid repeating it.
+    is_dry_run: bool,
+    /// The differences and the notes on skipped files that were printed last, to avoid repeating
+    /// them.
     reported: Option<(BTreeMap<String, Difference>, Vec<String>)>,
 }
 
-/// Files that cannot be mirrored (one line each), and the versions of the nodes.
+/// The details that a report shows in addition to the plan.
 #[derive(Debug)]
 pub(super) struct Context<'a> {
     pub source: &'a Files,
-    pub left_out: Vec<String>,
+    /// One line for each file or node that can't be mirrored.
+    pub skipped: Vec<String>,
+    /// The data version of each node, by relative path.
     pub versions: &'a BTreeMap<String, i32>,
 }
 
@@ -31,28 +34,33 @@ impl Report {
     pub(super) fn new(common: &CommonArguments) -> Self {
         Self {
             is_json: common.json,
-            is_dry: common.dry_run,
+            is_dry_run: common.dry_run,
             reported: None,
         }
     }
 
     /// Prints what was changed or, after a conflict or in a dry run, what would be.
-    pub(super) fn step(&mut self, plan: &Plan, is_done: bool, context: Context<'_>) -> Result<()> {
-        let reported = (plan.differences.clone(), context.left_out.clone());
+    pub(super) fn print_plan(
+        &mut self,
+        plan: &Plan,
+        is_applied: bool,
+        context: Context<'_>,
+    ) -> Result<()> {
+        let reported = (plan.differences.clone(), context.skipped.clone());
         let is_new = self.reported.as_ref() != Some(&reported);
-        let has_done = !plan.actions.is_empty() && (is_done || self.is_dry);
-        if !is_new && !has_done {
+        let shows_actions = !plan.actions.is_empty() && (is_applied || self.is_dry_run);
+        if !is_new && !shows_actions {
             return Ok(());
         }
         self.reported = Some(reported);
         if self.is_json {
-            return terminal::print_json(&self.object(plan, is_done, &context));
+            return terminal::print_json(&self.to_json(plan, is_applied, &context));
         }
-        if has_done {
+        if shows_actions {
             for (path, action) in &plan.actions {
                 let data = context.source.get(path);
                 let bytes = data.map(|data| format!("  {} bytes", data.len()));
-                line(&format!(
+                print_line(&format!(
                     "{}  {path}{}",
                     action.name(),
                     bytes.unwrap_or_default()
@@ -69,22 +77,22 @@ impl Report {
                 let version = context.versions.get(path);
                 let version = version.map(|version| format!(" (node version {version})"));
                 let version = version.unwrap_or_default();
-                line(&format!("{name}  {path}  {}{version}", explain(*why)))?;
+                print_line(&format!("{name}  {path}  {}{version}", explain(*why)))?;
             }
-            for text in &context.left_out {
-                line(&format!("note  {text}"))?;
+            for text in &context.skipped {
+                print_line(&format!("note  {text}"))?;
             }
         }
-        if self.is_dry {
-            return line("dry run: nothing was changed");
+        if self.is_dry_run {
+            return print_line("dry run: nothing was changed");
         }
         if plan.differences.is_empty() {
-            return line(&format!("in sync  {}", count(context.source.len(), "file")));
+            return print_line(&format!("in sync  {}", count(context.source.len(), "file")));
         }
         Ok(())
     }
 
-    fn object(&self, plan: &Plan, is_done: bool, context: &Context<'_>) -> serde_json::Value {
+    fn to_json(&self, plan: &Plan, is_applied: bool, context: &Context<'_>) -> serde_json::Value {
         let changes = plan.actions.iter().map(|(path, action)| {
             let bytes = context.source.get(path).map(Vec::len);
             json!({ "action": action.name(), "path": path, "bytes": bytes })
@@ -99,11 +107,11 @@ impl Report {
         });
         json!({
             "changes": changes.collect::<Vec<_>>(),
-            "done": is_done && !self.is_dry,
+            "done": is_applied && !self.is_dry_run,
             "differences": differences.collect::<Vec<_>>(),
-            "notes": context.left_out,
+            "notes": context.skipped,
             "files": context.source.len(),
-            "equal": plan.differences.is_empty() && is_done,
+            "equal": plan.differences.is_empty() && is_applied,
         })
     }
 }
@@ -111,19 +119,19 @@ impl Report {
 /// Explains why a file is left alone.
 const fn explain(why: Difference) -> &'static str {
     match why {
-        Difference::Both => "changed on both sides",
+        Difference::BothChanged => "changed on both sides",
         Difference::DeletedAndChanged => "deleted in the source, changed in the target",
         Difference::ChangedAndDeleted => "changed in the source, deleted in the target",
-        Difference::Shape => "a file on one side, a directory on the other",
-        Difference::TargetOnly => "changed only in the target",
-        Difference::Unknown => "only in the target, and never in the source",
+        Difference::FileVsDirectory => "a file on one side, a directory on the other",
+        Difference::ChangedInTarget => "changed only in the target",
+        Difference::Untracked => "only in the target, and never in the source",
     }
 }
 
 /// One line of advice about the differences.
-pub(super) fn advice(plan: &Plan, is_done: bool) -> String {
+pub(super) fn advice(plan: &Plan, is_applied: bool) -> String {
     let number = count(plan.differences.len(), "file");
-    if is_done {
+    if is_applied {
         return format!(
             "{number} not overwritten because they changed in the target; copy them in the other \
              direction, or use --force to overwrite them"
@@ -136,6 +144,6 @@ pub(super) fn advice(plan: &Plan, is_done: bool) -> String {
 }
 
 /// Prints a line and flushes it, since the output may be read through a pipe.
-fn line(text: &str) -> Result<()> {
-    terminal::print(terminal::visible(text))
+fn print_line(text: &str) -> Result<()> {
+    terminal::print(terminal::escape(text))
 }

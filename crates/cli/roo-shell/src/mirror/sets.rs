@@ -10,38 +10,38 @@ use std::os::unix::fs::symlink;
 use std::path::{Path, PathBuf};
 
 use super::dir::Dir;
-use super::local::{self, failed};
+use super::local::{self, io_failure};
 use super::plan::Files;
 use super::state::PREFIX;
 use crate::failure::{Failure, Result};
 
 /// The link to the current set.
-const DATA: &str = "..data";
+const DATA_LINK: &str = "..data";
 
 /// The prefix of a set's directory, followed by its number.
-const SET: &str = "..set-";
+const SET_PREFIX: &str = "..set-";
 
-/// Whether a directory contains sets.
-pub(super) fn is_shown(dir: &Path) -> bool {
-    fs::symlink_metadata(dir.join(DATA)).is_ok_and(|facts| facts.is_symlink())
+/// Whether `dir` is managed with sets, which the link `..data` indicates.
+pub(super) fn uses_sets(dir: &Path) -> bool {
+    fs::symlink_metadata(dir.join(DATA_LINK)).is_ok_and(|metadata| metadata.is_symlink())
 }
 
-/// The directory with the current files: the set, or `dir` itself.
+/// Opens the directory with the current files: the current set, or `dir` itself if there is none.
 ///
 /// # Errors
-/// If `..data` leads anywhere else. Otherwise, anyone who can write to `dir` could publish any
-/// directory.
-pub(super) fn shown(dir: &Path) -> Result<Dir> {
+/// If `..data` points anywhere but to a direct subdirectory of `dir`. Following it would let anyone
+/// who can write to `dir` make the mirror copy an arbitrary directory.
+pub(super) fn open_current(dir: &Path) -> Result<Dir> {
     let top = local::open(dir)?;
-    let Ok(link) = fs::read_link(dir.join(DATA)) else {
+    let Ok(link) = fs::read_link(dir.join(DATA_LINK)) else {
         return Ok(top);
     };
     let set = match link.file_name().filter(|name| *name == link.as_os_str()) {
-        Some(name) => local::existing(top.child(name)),
-        None => Err(super::dir::outside()),
+        Some(name) => local::none_if_missing(top.child(name)),
+        None => Err(super::dir::escape_error()),
     };
     set.map(|set| set.unwrap_or(top)).map_err(|error| {
-        let link = dir.join(DATA);
+        let link = dir.join(DATA_LINK);
         Failure::failed(format!(
             "{} must be a link to a directory beside it ({error}); remove it",
             link.display()
@@ -49,16 +49,17 @@ pub(super) fn shown(dir: &Path) -> Result<Dir> {
     })
 }
 
-/// Refuses a directory that contains anything but our links, since it would be replaced.
+/// Refuses a directory with visible entries other than the mirror's links, since they would be
+/// lost.
 ///
 /// # Errors
-/// With the first other name.
-pub(super) fn check(dir: &Path) -> Result<()> {
+/// If there is such an entry. The message names the first one.
+pub(super) fn require_only_links(dir: &Path) -> Result<()> {
     for name in names(dir)? {
         if name.starts_with('.') {
             continue;
         }
-        if fs::read_link(dir.join(&name)).ok() != Some(through(&name)) {
+        if fs::read_link(dir.join(&name)).ok() != Some(link_target(&name)) {
             return Err(Failure::failed(format!(
                 "{} was not created by roo mirror; use an empty directory, or --plain to write ordinary \
                  files",
@@ -69,8 +70,8 @@ pub(super) fn check(dir: &Path) -> Result<()> {
     Ok(())
 }
 
-fn through(name: &str) -> PathBuf {
-    Path::new(DATA).join(name)
+fn link_target(name: &str) -> PathBuf {
+    Path::new(DATA_LINK).join(name)
 }
 
 fn names(dir: &Path) -> Result<BTreeSet<String>> {
@@ -81,17 +82,17 @@ fn names(dir: &Path) -> Result<BTreeSet<String>> {
         }
         Ok(names)
     };
-    read().map_err(|error| failed("cannot read", dir, &error))
+    read().map_err(|error| io_failure("cannot read", dir, &error))
 }
 
 /// The number of a set.
-fn number(name: &str) -> Option<u64> {
-    name.strip_prefix(SET)?.parse().ok()
+fn set_number(name: &str) -> Option<u64> {
+    name.strip_prefix(SET_PREFIX)?.parse().ok()
 }
 
 /// The name of the current set.
-fn set_of(dir: &Path) -> Option<String> {
-    let link = fs::read_link(dir.join(DATA)).ok()?;
+fn current_set_name(dir: &Path) -> Option<String> {
+    let link = fs::read_link(dir.join(DATA_LINK)).ok()?;
     link.to_str().map(str::to_owned)
 }
 
@@ -99,48 +100,51 @@ fn set_of(dir: &Path) -> Option<String> {
 ///
 /// # Errors
 /// If the set cannot be written. The old set remains the current one.
-pub(super) fn show(dir: &Path, files: &Files, mode: Option<u32>) -> Result<()> {
-    check(dir)?;
+pub(super) fn publish(dir: &Path, files: &Files, mode: Option<u32>) -> Result<()> {
+    require_only_links(dir)?;
     // Delete what a killed mirror may have left, to free disk space.
-    tidy(dir)?;
-    let last = set_of(dir).as_deref().and_then(number).unwrap_or(0);
-    let set = format!("{SET}{}", last.saturating_add(1));
+    clean_up(dir)?;
+    let previous = current_set_name(dir)
+        .as_deref()
+        .and_then(set_number)
+        .unwrap_or(0);
+    let set = format!("{SET_PREFIX}{}", previous.saturating_add(1));
     let written = write_set(dir, &set, files, mode);
     if written.is_err() {
         // Nobody uses this set yet, and it may have filled the disk.
         let _ = fs::remove_dir_all(dir.join(&set));
     }
     written?;
-    let put = || -> io::Result<()> {
+    let switch = || -> io::Result<()> {
         local::sync_dir(dir)?;
-        link(dir, Path::new(&set), DATA)
+        link(dir, Path::new(&set), DATA_LINK)
     };
-    put().map_err(|error| failed("cannot write", &dir.join(DATA), &error))?;
-    tidy(dir)
+    switch().map_err(|error| io_failure("cannot write", &dir.join(DATA_LINK), &error))?;
+    clean_up(dir)
 }
 
 fn write_set(dir: &Path, name: &str, files: &Files, mode: Option<u32>) -> Result<()> {
     let (top, path) = (local::open(dir)?, dir.join(name));
     let set = fs::create_dir(&path).and_then(|()| top.child(name));
-    let set = set.map_err(|error| failed("cannot create", &path, &error))?;
-    for (below, data) in files {
-        if path.join(below).exists() {
+    let set = set.map_err(|error| io_failure("cannot create", &path, &error))?;
+    for (relative, data) in files {
+        if path.join(relative).exists() {
             return Err(Failure::failed(format!(
-                "cannot write {below}: this file system takes it for another node's name; use one \
+                "cannot write {relative}: this file system takes it for another node's name; use one \
                  that distinguishes upper and lower case"
             )));
         }
-        local::write(&set, below, data, mode)?;
+        local::write(&set, relative, data, mode)?;
     }
     Ok(())
 }
 
 /// Creates or replaces a link atomically.
 fn link(dir: &Path, to: &Path, name: &str) -> io::Result<()> {
-    let beside = dir.join(local::temporary(name));
-    local::remove(&beside)?;
-    symlink(to, &beside)?;
-    fs::rename(&beside, dir.join(name))?;
+    let temp_link = dir.join(local::temp_file_name(name));
+    local::remove(&temp_link)?;
+    symlink(to, &temp_link)?;
+    fs::rename(&temp_link, dir.join(name))?;
     local::sync_dir(dir)
 }
 
@@ -149,14 +153,14 @@ fn link(dir: &Path, to: &Path, name: &str) -> io::Result<()> {
 ///
 /// # Errors
 /// If something cannot be written or deleted.
-pub(super) fn tidy(dir: &Path) -> Result<()> {
-    let set = set_of(dir);
-    let tops = match &set {
-        Some(_) if !dir.join(DATA).exists() => BTreeSet::new(),
+pub(super) fn clean_up(dir: &Path) -> Result<()> {
+    let set = current_set_name(dir);
+    let top_names = match &set {
+        Some(_) if !dir.join(DATA_LINK).exists() => BTreeSet::new(),
         Some(_) => {
-            let current = shown(dir)?;
+            let current = open_current(dir)?;
             let names = current.names();
-            let names = names.map_err(|error| failed("cannot read", current.path(), &error))?;
+            let names = names.map_err(|error| io_failure("cannot read", current.path(), &error))?;
             names
                 .iter()
                 .map(|name| name.to_string_lossy().into_owned())
@@ -164,25 +168,25 @@ pub(super) fn tidy(dir: &Path) -> Result<()> {
         }
         None => BTreeSet::new(),
     };
-    let put = || -> io::Result<()> {
-        for name in &tops {
-            if fs::read_link(dir.join(name)).ok() != Some(through(name)) {
-                link(dir, &through(name), name)?;
+    let write_links = || -> io::Result<()> {
+        for name in &top_names {
+            if fs::read_link(dir.join(name)).ok() != Some(link_target(name)) {
+                link(dir, &link_target(name), name)?;
             }
         }
         Ok(())
     };
-    put().map_err(|error| failed("cannot write the links in", dir, &error))?;
+    write_links().map_err(|error| io_failure("cannot write the links in", dir, &error))?;
     let all = names(dir)?;
-    let current = set.as_deref().and_then(number);
-    let numbers = all.iter().filter_map(|name| number(name));
-    let last = numbers.filter(|number| Some(*number) < current).max();
+    let current = set.as_deref().and_then(set_number);
+    let numbers = all.iter().filter_map(|name| set_number(name));
+    let previous = numbers.filter(|number| Some(*number) < current).max();
     for name in &all {
         let path = dir.join(name);
-        let is_set = number(name);
-        let done = if is_set.is_some() && is_set != current && is_set != last {
+        let serial = set_number(name);
+        let removed = if serial.is_some() && serial != current && serial != previous {
             fs::remove_dir_all(&path)
-        } else if !name.starts_with('.') && !tops.contains(name) {
+        } else if !name.starts_with('.') && !top_names.contains(name) {
             fs::remove_file(&path)
         } else if name.starts_with(PREFIX)
             && fs::symlink_metadata(&path).is_ok_and(|f| f.is_symlink())
@@ -192,7 +196,7 @@ pub(super) fn tidy(dir: &Path) -> Result<()> {
         } else {
             Ok(())
         };
-        done.map_err(|error| failed("cannot delete", &path, &error))?;
+        removed.map_err(|error| io_failure("cannot delete", &path, &error))?;
     }
     Ok(())
 }
@@ -207,7 +211,7 @@ mod tests {
         let dir = tempfile::tempdir().unwrap();
         // These are the same on every file system, as `a` and `A` are on a Mac.
         let same = files(&[("d/./a", "1"), ("d/a", "2")]);
-        let message = show(dir.path(), &same, None).unwrap_err().text;
+        let message = publish(dir.path(), &same, None).unwrap_err().text;
         assert!(message.contains("another node's name"), "{message}");
     }
 
@@ -215,21 +219,21 @@ mod tests {
     fn sets_appear_atomically_and_the_previous_one_stays_readable() {
         let dir = tempfile::tempdir().unwrap();
         let dir = dir.path();
-        show(
+        publish(
             dir,
             &files(&[("a", "1"), ("d/b", "1"), ("gone", "1")]),
             None,
         )
         .unwrap();
         assert_eq!(fs::read_to_string(dir.join("d/b")).unwrap(), "1");
-        let held = shown(dir).unwrap().path().to_owned();
-        show(dir, &files(&[("a", "2"), ("d/b", "2"), ("new", "2")]), None).unwrap();
+        let held = open_current(dir).unwrap().path().to_owned();
+        publish(dir, &files(&[("a", "2"), ("d/b", "2"), ("new", "2")]), None).unwrap();
         for name in ["a", "d/b", "new"] {
             assert_eq!(fs::read_to_string(dir.join(name)).unwrap(), "2");
         }
         assert!(fs::symlink_metadata(dir.join("gone")).is_err());
         assert_eq!(fs::read_to_string(held.join("a")).unwrap(), "1");
-        show(dir, &files(&[("a", "3")]), None).unwrap();
+        publish(dir, &files(&[("a", "3")]), None).unwrap();
         assert!(!held.exists());
         assert_eq!(fs::read_to_string(dir.join("a")).unwrap(), "3");
     }
@@ -238,13 +242,13 @@ mod tests {
     fn foreign_files_are_not_replaced() {
         let dir = tempfile::tempdir().unwrap();
         fs::write(dir.path().join("mine"), "1").unwrap();
-        let message = show(dir.path(), &files(&[("a", "1")]), None)
+        let message = publish(dir.path(), &files(&[("a", "1")]), None)
             .unwrap_err()
             .text;
         assert!(
             message.contains("mine was not created by roo mirror"),
             "{message}"
         );
-        assert!(!is_shown(dir.path()));
+        assert!(!uses_sets(dir.path()));
     }
 }

@@ -14,9 +14,9 @@ use super::dir::{Dir, options};
 use super::local;
 use super::plan::Base;
 use crate::failure::{Failure, Result};
-use crate::terminal::visible;
+use crate::terminal::escape;
 
-/// The prefix of all our files.
+/// The prefix of the mirror's own files: the state, the lock, and temporary files.
 pub(super) const PREFIX: &str = ".roo-mirror";
 const STATE: &str = ".roo-mirror.json";
 const LOCK: &str = ".roo-mirror.lock";
@@ -54,11 +54,11 @@ impl State {
         let text = match Dir::open(dir).and_then(|dir| dir.read(STATE, STATE_BYTES_MAX)) {
             Ok(text) => text,
             Err(error) if error.kind() == ErrorKind::NotFound => return Ok(fresh),
-            Err(error) => return Err(local::failed("cannot read", &path, &error)),
+            Err(error) => return Err(local::io_failure("cannot read", &path, &error)),
         };
         let state: Self = serde_json::from_slice(&text).map_err(|error| {
             let why = error.to_string();
-            let why = visible(&why);
+            let why = escape(&why);
             Failure::failed(format!(
                 "{} is damaged ({why}); remove it, and differing files will be reported as conflicts",
                 path.display()
@@ -85,12 +85,12 @@ impl State {
         local::write(&local::open(dir)?, STATE, text.as_bytes(), Some(0o600))
     }
 
-    /// The contents when both sides were last equal, including changes in progress that have taken
-    /// effect. `found` returns the other side's current digests.
-    pub(super) fn base_given(&self, found: impl Fn(&str) -> Option<String>) -> Base {
+    /// Returns `base`, updated with those changes in `intent` that have taken effect.
+    /// `target_digest` returns the digest that a file currently has on the target side.
+    pub(super) fn effective_base(&self, target_digest: impl Fn(&str) -> Option<String>) -> Base {
         let mut base = self.base.clone();
         for (path, digest) in &self.intent {
-            if found(path) != *digest {
+            if target_digest(path) != *digest {
                 continue;
             }
             match digest {
@@ -102,7 +102,7 @@ impl State {
     }
 }
 
-/// Locks the directory during a step.
+/// An exclusive lock on the mirrored directory, held during one synchronisation.
 #[derive(Debug)]
 pub(super) struct Lock(#[allow(dead_code)] File);
 
@@ -114,14 +114,14 @@ impl Lock {
             .create(true)
             .append(true)
             .open(&path);
-        let file = file.map_err(|error| local::failed("cannot write", &path, &error))?;
+        let file = file.map_err(|error| local::io_failure("cannot write", &path, &error))?;
         let locked = tokio::task::spawn_blocking(move || file.lock().map(|()| file));
         let locked = locked
             .await
             .map_err(|error| Failure::failed(error.to_string()))?;
         locked
             .map(Self)
-            .map_err(|error| local::failed("cannot lock", &path, &error))
+            .map_err(|error| local::io_failure("cannot lock", &path, &error))
     }
 }
 
@@ -139,9 +139,9 @@ mod tests {
             intent: BTreeMap::from([("x".into(), Some("2".into())), ("y".into(), None)]),
             exec_due: false,
         };
-        let done = state.base_given(|path| (path == "x").then(|| "2".to_owned()));
+        let done = state.effective_base(|path| (path == "x").then(|| "2".to_owned()));
         assert_eq!(done, Base::from([("x".into(), "2".into())]));
-        let not_done = state.base_given(|_| Some("1".to_owned()));
+        let not_done = state.effective_base(|_| Some("1".to_owned()));
         assert_eq!(not_done, state.base);
     }
 

@@ -1,4 +1,5 @@
-//! Compares both sides once and makes the resulting changes.
+//! One synchronisation (a step) of `roo mirror`: compares the directory with the subtree, and
+//! updates whichever of them is the target.
 
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -14,8 +15,8 @@ use super::state::{Lock, State};
 use super::{Direction, Task, sets};
 use crate::failure::{Failure, Result};
 
-/// How often to try again if another client changes the nodes meanwhile.
-const RACES_MAX: usize = 20;
+/// The maximum number of attempts if other clients change the nodes concurrently.
+const ATTEMPTS_MAX: usize = 20;
 
 /// The result of a step.
 #[derive(Debug)]
@@ -33,7 +34,8 @@ pub(super) struct SyncStep<'a> {
     task: &'a Task,
     client: &'a Client,
     subtree: String,
-    /// Whether this is the first step, which also runs `--exec` if an earlier run still owes it.
+    /// Whether this is the first step, which also runs an `--exec` that is pending from an earlier
+    /// run.
     is_first: bool,
 }
 
@@ -86,14 +88,14 @@ impl<'a> SyncStep<'a> {
             false => Some(Lock::take(dir).await?),
         };
         let mut last_error = String::new();
-        for _ in 0..RACES_MAX {
+        for _ in 0..ATTEMPTS_MAX {
             let mut state = State::load(dir, &self.subtree, common.force)?;
             let before = state.clone();
-            let sides = self.sides(subtree).await?;
+            let sides = self.read_sides(subtree).await?;
             if !sides.tree.exists && matches!(task.direction, Direction::Pull { .. }) {
                 return Ok(Outcome::NoSource);
             }
-            let base = state.base_given(|path| sides.target.get(path).map(|data| digest(data)));
+            let base = state.effective_base(|path| sides.target.get(path).map(|data| digest(data)));
             let rules = Rules {
                 delete: common.delete,
                 force: common.force,
@@ -101,7 +103,7 @@ impl<'a> SyncStep<'a> {
             let plan = compare(&sides.source, &sides.target, &base, rules);
             let is_refused = self.is_refused(&plan);
             if is_refused || common.dry_run {
-                report.step(&plan, false, sides.context())?;
+                report.print_plan(&plan, false, sides.context())?;
                 return Ok(if plan.differences.is_empty() {
                     Outcome::Equal
                 } else {
@@ -125,7 +127,7 @@ impl<'a> SyncStep<'a> {
             if state != before {
                 state.save(dir)?;
             }
-            report.step(&plan, true, sides.context())?;
+            report.print_plan(&plan, true, sides.context())?;
             self.exec(&mut state, &plan).await?;
             return Ok(if plan.differences.is_empty() {
                 Outcome::Equal
@@ -134,27 +136,28 @@ impl<'a> SyncStep<'a> {
             });
         }
         Err(Failure::failed(format!(
-            "nothing was changed: another client changed the nodes in each of {RACES_MAX} \
+            "nothing was changed: another client changed the nodes in each of {ATTEMPTS_MAX} \
              attempts: {last_error}"
         )))
     }
 
-    /// Checks that `--plain` isn't mixed with sets in one directory.
+    /// Checks that the directory's layout matches the mode: ordinary files with `--plain`,
+    /// otherwise links into a set of files (see the module `sets`).
     fn check_layout(&self) -> Result<()> {
         let dir = self.task.dir.as_path();
         match self.task.direction {
-            Direction::Pull { is_plain: true, .. } if sets::is_shown(dir) => {
+            Direction::Pull { is_plain: true, .. } if sets::uses_sets(dir) => {
                 Err(Failure::failed(format!(
                     "{} was created without --plain; pull without --plain, or into another directory",
                     dir.display()
                 )))
             }
-            _ if self.writes_sets() => sets::check(dir),
+            _ if self.writes_sets() => sets::require_only_links(dir),
             _ => Ok(()),
         }
     }
 
-    /// Whether the files are replaced as a whole.
+    /// Whether all files are replaced at once, as a set: a pull without `--plain`.
     const fn writes_sets(&self) -> bool {
         matches!(
             self.task.direction,
@@ -168,16 +171,16 @@ impl<'a> SyncStep<'a> {
     /// Completes the update of the links if an earlier mirror was killed during it.
     fn repair_links(&self) -> Result<()> {
         let dir = self.task.dir.as_path();
-        if self.writes_sets() && sets::is_shown(dir) {
-            sets::tidy(dir)?;
+        if self.writes_sets() && sets::uses_sets(dir) {
+            sets::clean_up(dir)?;
         }
         Ok(())
     }
 
-    async fn sides(&self, subtree: &mut WatchedSubtree<'_>) -> Result<Sides> {
+    async fn read_sides(&self, subtree: &mut WatchedSubtree<'_>) -> Result<Sides> {
         let (dir, common) = (self.task.dir.as_path(), &self.task.common);
         let found = if dir.is_dir() {
-            let root = sets::shown(dir)?;
+            let root = sets::open_current(dir)?;
             let scan = Scan {
                 root: &root,
                 ignore: &common.ignore,
@@ -188,7 +191,7 @@ impl<'a> SyncStep<'a> {
         };
         let mut tree = subtree.read().await?;
         let nodes = std::mem::take(&mut tree.files);
-        let mut notes = found.left_out;
+        let mut notes = found.skipped;
         Ok(match self.task.direction {
             Direction::Push { .. } => Sides {
                 tree,
@@ -197,8 +200,8 @@ impl<'a> SyncStep<'a> {
                 notes,
             },
             Direction::Pull { .. } => {
-                let lost = tree.with_data.iter();
-                notes.extend(lost.map(|path| {
+                let dirs_with_data = tree.with_data.iter();
+                notes.extend(dirs_with_data.map(|path| {
                     format!("{path}: data skipped, because it has children and becomes a directory")
                 }));
                 Sides {
@@ -211,12 +214,14 @@ impl<'a> SyncStep<'a> {
         })
     }
 
-    /// Whether the plan must not be applied. Sets are replaced as a whole, so there even a change
-    /// that was only made locally prevents that.
+    /// Whether the plan must not be applied: if it has a conflict or, when all files are replaced
+    /// at once, if any file was changed locally.
     fn is_refused(&self, plan: &Plan) -> bool {
         plan.has_conflict() || (self.writes_sets() && !plan.differences.is_empty())
     }
 
+    /// Makes the planned changes. Returns `Ok(Some(_))` if a push has conflicted with another
+    /// client's write, and must be planned again.
     async fn apply(
         &self,
         subtree: &WatchedSubtree<'_>,
@@ -253,7 +258,7 @@ impl<'a> SyncStep<'a> {
                         }
                     }
                 }
-                sets::show(dir, &set, *mode)?;
+                sets::publish(dir, &set, *mode)?;
             }
         }
         Ok(None)
@@ -276,12 +281,12 @@ impl<'a> SyncStep<'a> {
         shell.env("ROO_MIRROR_DIR", &self.task.dir);
         shell.env("ROO_MIRROR_PATH", &self.task.path);
         // On another thread, so that the session stays alive.
-        let ended = tokio::task::spawn_blocking(move || shell.status()).await;
-        let ended = ended.map_err(|error| Failure::failed(error.to_string()))?;
-        let ended = ended.map_err(|error| Failure::failed(format!("cannot run sh: {error}")))?;
-        if !ended.success() {
+        let status = tokio::task::spawn_blocking(move || shell.status()).await;
+        let status = status.map_err(|error| Failure::failed(error.to_string()))?;
+        let status = status.map_err(|error| Failure::failed(format!("cannot run sh: {error}")))?;
+        if !status.success() {
             return Err(Failure::failed(format!(
-                "the files are up to date, but the --exec command failed ({ended}); it will run again \
+                "the files are up to date, but the --exec command failed ({status}); it will run again \
                  after the next change or start"
             )));
         }
@@ -294,12 +299,13 @@ impl Sides {
     fn context(&self) -> Context<'_> {
         Context {
             source: &self.source,
-            left_out: self.notes.clone(),
+            skipped: self.notes.clone(),
             versions: &self.tree.versions,
         }
     }
 }
 
+/// The planned changes for the state file: each path with its new digest, or `None` for a deletion.
 fn intent(plan: &Plan, source: &Files) -> BTreeMap<String, Option<String>> {
     let digest = |path: &String| source.get(path).map(|data| digest(data));
     let actions = plan.actions.keys();

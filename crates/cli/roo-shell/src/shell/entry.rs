@@ -25,7 +25,8 @@ pub struct Request {
 enum Mode {
     /// A single command of zkCli.
     OneShot(Vec<String>),
-    /// The shell, or a command that runs as in zkCli.
+    /// `roo shell`: with the words of a single command to run as zkCli would, or `None` to read
+    /// commands from stdin.
     Shell(Option<Vec<String>>, Parsing),
     /// The command line is invalid.
     Invalid(Failure),
@@ -36,8 +37,8 @@ pub fn augment(command: Command) -> Command {
     let mut command = command.subcommand(shell_command());
     for spec in table::SPECS.iter().filter(|spec| spec.one_shot) {
         // The help only lists `roo quota`, which has more kinds of limits.
-        let own = table::clap_command(spec).hide(spec.name.ends_with("quota"));
-        command = command.subcommand(with_connection(own));
+        let subcommand = table::clap_command(spec).hide(spec.name.ends_with("quota"));
+        command = command.subcommand(with_connection(subcommand));
     }
     for ours in extra::commands() {
         let name = ours.get_name().to_owned();
@@ -49,11 +50,11 @@ pub fn augment(command: Command) -> Command {
 /// Adds the connection options to a command. If the command already has a `-s`, only `--server`
 /// selects the servers.
 fn with_connection(command: Command) -> Command {
-    let taken = command
+    let has_short_s = command
         .get_arguments()
         .any(|arg| arg.get_short() == Some('s'));
     let command = ConnectArguments::augment_args(command);
-    if taken {
+    if has_short_s {
         command.mut_arg("server", |arg| arg.short(None))
     } else {
         command
@@ -129,7 +130,10 @@ pub fn recognise(words: &[String]) -> Option<Request> {
             json = true;
         } else if !word.starts_with('-') {
             break word;
-        } else if !matches!(take(&mut connect, word, &mut rest, true), Ok(true)) {
+        } else if !matches!(
+            parse_connect_option(&mut connect, word, &mut rest, true),
+            Ok(true)
+        ) {
             return None;
         }
     };
@@ -138,42 +142,45 @@ pub fn recognise(words: &[String]) -> Option<Request> {
         return shell(connect, json, rest);
     }
     let spec = table::find(name).filter(|spec| spec.one_shot)?;
-    let own_s = spec.by_name("s").is_some();
-    let mut kept = vec![name.clone()];
+    let has_own_s_flag = spec.by_name("s").is_some();
+    let mut command_words = vec![name.clone()];
     let mut iter = rest.iter();
     while let Some(word) = iter.next() {
-        if let Err(failure) = refuse_server(spec, word, iter.as_slice().first()) {
+        if let Err(failure) = reject_ambiguous_server_flag(spec, word, iter.as_slice().first()) {
             return Some(invalid(failure));
         }
         if word == "--" {
-            kept.push(word.clone());
-            kept.extend(iter.cloned());
+            command_words.push(word.clone());
+            command_words.extend(iter.cloned());
             break;
         }
-        match (word.as_str(), take(&mut connect, word, &mut iter, !own_s)) {
+        match (
+            word.as_str(),
+            parse_connect_option(&mut connect, word, &mut iter, !has_own_s_flag),
+        ) {
             ("--help" | "-h", _) => return None,
             ("--json", _) => json = true,
             (_, Ok(true)) => {}
-            (_, Ok(false)) => kept.push(word.clone()),
+            (_, Ok(false)) => command_words.push(word.clone()),
             (_, Err(failure)) => return Some(invalid(failure)),
         }
     }
     // Check the arguments before connecting.
-    let given = options::read(spec, kept.get(1..).unwrap_or_default());
-    if let Err(failure) = given.and_then(|given| check_words(&given)) {
+    let args = options::read(spec, command_words.get(1..).unwrap_or_default());
+    if let Err(failure) = args.and_then(|args| check_words(&args)) {
         return Some(invalid(failure));
     }
     Some(Request {
         connect,
         json,
-        mode: Mode::OneShot(kept),
+        mode: Mode::OneShot(command_words),
     })
 }
 
 /// Refuses `-s HOST:PORT` if the command has another `-s` option. Otherwise the command would use
 /// the default server, and might even change data there.
-fn refuse_server(spec: &Spec, word: &str, next: Option<&String>) -> Result<()> {
-    let Some(stat) = spec.by_name("s") else {
+fn reject_ambiguous_server_flag(spec: &Spec, word: &str, next: Option<&String>) -> Result<()> {
+    let Some(s_option) = spec.by_name("s") else {
         return Ok(());
     };
     let letters = word.strip_prefix('-').unwrap_or_default();
@@ -184,25 +191,25 @@ fn refuse_server(spec: &Spec, word: &str, next: Option<&String>) -> Result<()> {
     let server = if letters.ends_with('s') && letters.chars().all(is_flag) {
         // A path begins with a slash, so only data and ACLs can be mistaken for a server.
         next.filter(|next| !next.starts_with(['/', '-']))
-            .filter(|next| spec.words < 2 || is_address(next))
+            .filter(|next| spec.positionals_max < 2 || is_address(next))
             .map(String::as_str)
     } else {
-        let glued = letters.strip_prefix('s');
-        glued
-            .map(|glued| glued.trim_start_matches('='))
-            .filter(|glued| is_address(glued))
+        let attached = letters.strip_prefix('s');
+        attached
+            .map(|attached| attached.trim_start_matches('='))
+            .filter(|attached| is_address(attached))
     };
     let Some(server) = server else {
         return Ok(());
     };
-    let (name, long) = (spec.name, stat.long);
-    let data = if spec.words > 1 {
+    let (name, long) = (spec.name, s_option.long);
+    let hint = if spec.positionals_max > 1 {
         format!("; if {server} is not a server, put -s in front of the path")
     } else {
         String::new()
     };
     Err(Failure::usage(format!(
-        "{name}: -s means --{long} here; to name a server, use --server {server}{data}"
+        "{name}: -s means --{long} here; to name a server, use --server {server}{hint}"
     )))
 }
 
@@ -229,27 +236,27 @@ fn is_address(word: &str) -> bool {
 
 /// Refuses a missing path, and extra arguments that the command would ignore, such as a server
 /// without `--server`.
-fn check_words(given: &ParsedArguments) -> Result<()> {
-    let spec = given.spec;
-    if spec.words > 0 && given.words.is_empty() && !given.has("?") {
-        return Err(given.usage("no path given"));
+fn check_words(args: &ParsedArguments) -> Result<()> {
+    let spec = args.spec;
+    if spec.positionals_max > 0 && args.positionals.is_empty() && !args.has("?") {
+        return Err(args.usage("no path given"));
     }
-    match given.word(spec.words) {
+    match args.positional(spec.positionals_max) {
         Some(word) if is_address(word) => Err(Failure::usage(format!(
             "{}: unexpected argument {word}; to name a server, use --server {word}",
             spec.name
         ))),
-        _ => check_surplus(given),
+        _ => check_surplus(args),
     }
 }
 
 /// Refuses arguments that the command would ignore.
-pub(super) fn check_surplus(given: &ParsedArguments) -> Result<()> {
-    let spec = given.spec;
-    if let Some(option) = given.repeated() {
-        return Err(given.usage(&format!("-{option} can have only one value")));
+pub(super) fn check_surplus(args: &ParsedArguments) -> Result<()> {
+    let spec = args.spec;
+    if let Some(option) = args.repeated() {
+        return Err(args.usage(&format!("-{option} can have only one value")));
     }
-    let Some(word) = given.word(spec.words) else {
+    let Some(word) = args.positional(spec.positionals_max) else {
         return Ok(());
     };
     // Don't print a part of a password.
@@ -258,7 +265,7 @@ pub(super) fn check_surplus(given: &ParsedArguments) -> Result<()> {
     } else {
         word
     };
-    let advice = if spec.words > 1 {
+    let advice = if spec.positionals_max > 1 {
         "put quotes around a value that contains spaces: '...'".to_owned()
     } else if spec.name == "delete" {
         format!("to delete the node only if it has this version, use -v {word}")
@@ -310,7 +317,7 @@ fn shell(mut connect: ConnectArguments, mut json: bool, words: &[String]) -> Opt
                 });
             }
         };
-        match take(&mut connect, option, &mut rest, true) {
+        match parse_connect_option(&mut connect, option, &mut rest, true) {
             Ok(true) => {}
             Ok(false) => return None,
             Err(failure) => return Some(invalid(failure)),
@@ -323,12 +330,13 @@ fn shell(mut connect: ConnectArguments, mut json: bool, words: &[String]) -> Opt
     })
 }
 
-/// Parses a connection option in any of its forms. Returns `false` if the word isn't one.
-fn take<'w>(
+/// Parses `word` as a connection option, taking its value from `rest` if necessary. Returns `false`
+/// if it isn't one. `accepts_short_s` says whether `-s` means `--server`.
+fn parse_connect_option<'w>(
     connect: &mut ConnectArguments,
     word: &str,
     rest: &mut impl Iterator<Item = &'w String>,
-    short: bool,
+    accepts_short_s: bool,
 ) -> Result<bool> {
     if word == "--read-only" {
         connect.read_only = true;
@@ -350,19 +358,19 @@ fn take<'w>(
         "--auth",
     ];
     let names = [&names[..], &SecurityArguments::WITH_VALUE].concat();
-    let (name, given) = match word.split_once('=') {
+    let (name, inline_value) = match word.split_once('=') {
         Some((name, value)) if names.contains(&name) => (name, Some(value.to_owned())),
         _ if names.contains(&word) => (word, None),
         _ => match word.strip_prefix("-s") {
-            Some("") if short => ("--server", None),
+            Some("") if accepts_short_s => ("--server", None),
             // `-sHOSTS`, but not zkCli's options such as -server.
-            Some(hosts) if short && hosts.contains(['.', ':']) => {
+            Some(hosts) if accepts_short_s && hosts.contains(['.', ':']) => {
                 ("--server", Some(hosts.trim_start_matches('=').to_owned()))
             }
             _ => return Ok(false),
         },
     };
-    let value = given.or_else(|| rest.next().cloned());
+    let value = inline_value.or_else(|| rest.next().cloned());
     let value = value.ok_or_else(|| Failure::usage(format!("{name} needs a value")))?;
     let time = |text: &str| parse_duration(text).map_err(Failure::usage);
     match name {
@@ -383,7 +391,7 @@ impl Request {
     pub fn run(self) -> Result<()> {
         let (connect, json) = (self.connect, self.json);
         let once = |mut shell: Shell, words: Vec<String>| {
-            block_on(shell.once(async |shell| shell.command(&words).await))
+            block_on(shell.run_in_session(async |shell| shell.command(&words).await))
         };
         match self.mode {
             Mode::Invalid(failure) => Err(failure),
@@ -395,7 +403,7 @@ impl Request {
                 };
                 once(shell, words).or_else(|failure| {
                     let code = zkcli_code(failure.exit);
-                    failure.in_zkcli().report("");
+                    failure.into_zkcli_wording().report("");
                     exit_with(code)
                 })
             }
@@ -404,19 +412,19 @@ impl Request {
     }
 }
 
-/// zkCli's exit code, since it distinguishes fewer errors.
+/// Maps an exit code to that of zkCli, which distinguishes fewer kinds of errors.
 pub(super) const fn zkcli_code(exit: Exit) -> u8 {
     match exit {
         Exit::BrokenPipe | Exit::Code(_) => exit.code(),
         Exit::NoCommand | Exit::Interrupted | Exit::NoConnection | Exit::Signal(_) => exit.code(),
-        Exit::Failed | Exit::Usage | Exit::Lost | Exit::HalfDone => 1,
+        Exit::Failed | Exit::Usage | Exit::Lost | Exit::PartiallyDone => 1,
         Exit::Problems | Exit::TimedOut | Exit::CannotRun => 1,
     }
 }
 
 /// Runs one of our additional commands.
 pub fn run_extra(extra: Extra, connect: ConnectArguments, json: bool) -> Result<()> {
-    block_on(Shell::new(connect, json).once(async |shell| {
+    block_on(Shell::new(connect, json).run_in_session(async |shell| {
         extra::run(shell, extra).await?;
         Ok(Flow::Continue)
     }))
@@ -424,17 +432,17 @@ pub fn run_extra(extra: Extra, connect: ConnectArguments, json: bool) -> Result<
 
 impl Shell {
     /// Opens a session, runs `work`, and closes the session even if that failed.
-    pub(super) async fn once(
+    pub(super) async fn run_in_session(
         &mut self,
         work: impl AsyncFnOnce(&mut Self) -> Result<Flow>,
     ) -> Result<()> {
-        let done = match self.connect().await {
+        let result = match self.connect().await {
             Ok(()) => self.unless_interrupted(work).await,
             Err(failure) => Err(failure.formatted(self.out.json)),
         };
         let flushed = self.out.flush();
         self.close().await;
-        done?;
+        result?;
         flushed
     }
 
@@ -443,12 +451,12 @@ impl Shell {
         &mut self,
         work: impl AsyncFnOnce(&mut Self) -> Result<Flow>,
     ) -> Result<Flow> {
-        let doing = self.doing.clone();
-        doing.clear();
+        let running = self.running.clone();
+        running.clear();
         tokio::select! {
-            done = work(self) => done,
+            result = work(self) => result,
             () = interrupt() => {
-                let text = doing.sentence().unwrap_or_else(|| "interrupted".to_owned());
+                let text = running.interruption_message().unwrap_or_else(|| "interrupted".to_owned());
                 Err(Failure::new(Exit::Interrupted, text))
             }
         }

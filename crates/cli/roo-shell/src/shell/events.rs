@@ -7,9 +7,9 @@ use roo_client::{Client, EventKind, OneWatch, SessionState, WatchEnd, WatchEvent
 use tokio::sync::mpsc;
 
 /// Maximum number of events that wait to be printed. More events wait in the client.
-const WAITING_MAX: usize = 1000;
+const QUEUE_CAPACITY: usize = 1000;
 /// How many printed events to remember, to detect duplicates from a second watch.
-const REMEMBERED: usize = 64;
+const DEDUP_WINDOW: usize = 64;
 
 /// The kind of a watch, for zkCli's message about its removal.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
@@ -34,32 +34,33 @@ pub(super) enum Event {
 
 /// The events of a shell, across all of its sessions.
 pub(super) struct Events {
+    /// Each event travels with the id of the watch that reported it, or 0 for a session event.
     sender: mpsc::Sender<(Event, u64)>,
     receiver: mpsc::Receiver<(Event, u64)>,
     printed: VecDeque<(Event, u64)>,
-    /// The number for the next watch.
-    next: Cell<u64>,
+    /// The id that the next watch gets.
+    next_watch_id: Cell<u64>,
 }
 
 impl Events {
     /// Creates an empty queue.
     pub(super) fn new() -> Self {
-        let (sender, receiver) = mpsc::channel(WAITING_MAX);
+        let (sender, receiver) = mpsc::channel(QUEUE_CAPACITY);
         Self {
             sender,
             receiver,
             printed: VecDeque::new(),
-            next: Cell::new(1),
+            next_watch_id: Cell::new(1),
         }
     }
 
-    fn number(&self) -> u64 {
-        self.next.replace(self.next.get() + 1)
+    fn new_watch_id(&self) -> u64 {
+        self.next_watch_id.replace(self.next_watch_id.get() + 1)
     }
 
     /// Forwards the event of a one-shot watch.
-    pub(super) fn once(&self, watch: OneWatch, source: Source, path: &str) {
-        let (sender, path, number) = (self.sender.clone(), path.to_owned(), self.number());
+    pub(super) fn forward_one_shot(&self, watch: OneWatch, source: Source, path: &str) {
+        let (sender, path, watch_id) = (self.sender.clone(), path.to_owned(), self.new_watch_id());
         tokio::spawn(async move {
             let event = match watch.await {
                 Ok(event) => Event::Changed(event),
@@ -68,32 +69,36 @@ impl Events {
                 Err(_) => return,
             };
             // If this fails, the shell has ended.
-            let _ = sender.send((event, number)).await;
+            let _ = sender.send((event, watch_id)).await;
         });
     }
 
     /// Forwards all events of a persistent watch.
-    pub(super) fn all(&self, mut watch: WatchStream, path: &str) {
-        let (sender, path, number) = (self.sender.clone(), path.to_owned(), self.number());
+    pub(super) fn forward_persistent(&self, mut watch: WatchStream, path: &str) {
+        let (sender, path, watch_id) = (self.sender.clone(), path.to_owned(), self.new_watch_id());
         tokio::spawn(async move {
             while let Some(event) = watch.next().await {
                 if event.kind == EventKind::Gap {
                     continue;
                 }
-                if sender.send((Event::Changed(event), number)).await.is_err() {
+                if sender
+                    .send((Event::Changed(event), watch_id))
+                    .await
+                    .is_err()
+                {
                     return;
                 }
             }
             if watch.end() == Some(WatchEnd::Removed) {
                 let removed = Event::Removed(Source::Persistent, path);
                 // If this fails, the shell has ended.
-                let _ = sender.send((removed, number)).await;
+                let _ = sender.send((removed, watch_id)).await;
             }
         });
     }
 
     /// Forwards the changes of a session's state.
-    pub(super) fn session(&self, client: &Client) {
+    pub(super) fn forward_session(&self, client: &Client) {
         let sender = self.sender.clone();
         let mut states = client.session_events();
         tokio::spawn(async move {
@@ -109,8 +114,8 @@ impl Events {
     pub(super) async fn next(&mut self) -> String {
         loop {
             // `self` also owns a sender, so the channel is never closed.
-            if let Some((event, number)) = self.receiver.recv().await
-                && let Some(text) = self.first_time(event, number)
+            if let Some((event, watch_id)) = self.receiver.recv().await
+                && let Some(text) = self.format_unless_duplicate(event, watch_id)
             {
                 return text;
             }
@@ -118,9 +123,9 @@ impl Events {
     }
 
     /// The text of a pending event, if there is one.
-    pub(super) fn ready(&mut self) -> Option<String> {
-        while let Ok((event, number)) = self.receiver.try_recv() {
-            if let Some(text) = self.first_time(event, number) {
+    pub(super) fn try_next(&mut self) -> Option<String> {
+        while let Ok((event, watch_id)) = self.receiver.try_recv() {
+            if let Some(text) = self.format_unless_duplicate(event, watch_id) {
                 return Some(text);
             }
         }
@@ -129,20 +134,22 @@ impl Events {
 
     /// Returns an event's text unless another watch has already reported the same change, with the
     /// same zxid. If the same watch reports it twice, the change has happened twice.
-    fn first_time(&mut self, event: Event, number: u64) -> Option<String> {
+    fn format_unless_duplicate(&mut self, event: Event, watch_id: u64) -> Option<String> {
         let mut printed = self.printed.iter();
-        let is_known = match &event {
+        let is_duplicate = match &event {
             Event::Changed(change) if change.zxid.is_none() => false,
-            Event::Changed(_) => printed.any(|(other, by)| *other == event && *by != number),
+            Event::Changed(_) => {
+                printed.any(|(other, reporter)| *other == event && *reporter != watch_id)
+            }
             Event::Removed(..) => printed.next_back().is_some_and(|(last, _)| *last == event),
             Event::Session(_) => false,
         };
-        if is_known {
+        if is_duplicate {
             return None;
         }
         let text = text(&event);
-        self.printed.push_back((event, number));
-        if self.printed.len() > REMEMBERED {
+        self.printed.push_back((event, watch_id));
+        if self.printed.len() > DEDUP_WINDOW {
             self.printed.pop_front();
         }
         text
@@ -227,13 +234,29 @@ mod tests {
     #[test]
     fn a_change_seen_by_several_watches_is_printed_once() {
         let mut events = Events::new();
-        assert!(events.first_time(changed(Some(8)), 1).is_some());
-        assert!(events.first_time(changed(Some(8)), 2).is_none());
-        assert!(events.first_time(changed(Some(9)), 2).is_some());
+        assert!(
+            events
+                .format_unless_duplicate(changed(Some(8)), 1)
+                .is_some()
+        );
+        assert!(
+            events
+                .format_unless_duplicate(changed(Some(8)), 2)
+                .is_none()
+        );
+        assert!(
+            events
+                .format_unless_duplicate(changed(Some(9)), 2)
+                .is_some()
+        );
         // A transaction may make the same change twice.
-        assert!(events.first_time(changed(Some(9)), 2).is_some());
+        assert!(
+            events
+                .format_unless_duplicate(changed(Some(9)), 2)
+                .is_some()
+        );
         // Old servers don't send the zxid.
-        assert!(events.first_time(changed(None), 1).is_some());
-        assert!(events.first_time(changed(None), 1).is_some());
+        assert!(events.format_unless_duplicate(changed(None), 1).is_some());
+        assert!(events.format_unless_duplicate(changed(None), 1).is_some());
     }
 }

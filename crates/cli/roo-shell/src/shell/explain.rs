@@ -8,7 +8,7 @@ use roo_proto::ids::Zxid;
 use roo_proto::path::CONFIG;
 use roo_proto::request;
 
-use crate::errors::refused;
+use crate::errors::operation_failure;
 use crate::failure::Failure;
 
 /// The error for a change that was refused because of the node's version.
@@ -18,21 +18,21 @@ pub(super) async fn version(
     path: &str,
     wanted: Version,
 ) -> Failure {
-    let failure = refused(error, path);
+    let failure = operation_failure(error, path);
     let (ErrorKind::BadVersion, Version::Exactly(wanted)) = (error.kind(), wanted) else {
         return failure;
     };
     let is_acl = error.operation() == "set_acl";
-    let what = if is_acl { "the ACL of " } else { "" };
-    let what = format!("{what}{path}");
+    let subject = if is_acl { "the ACL of " } else { "" };
+    let subject = format!("{subject}{path}");
     let text = match client.exists(path).await {
         Ok(Some(stat)) => {
             let found = if is_acl { stat.aversion } else { stat.version };
-            format!("{what} has version {found}, not {wanted}")
+            format!("{subject} has version {found}, not {wanted}")
         }
-        _ => format!("{what} does not have version {wanted}"),
+        _ => format!("{subject} does not have version {wanted}"),
     };
-    failure.reworded(text)
+    failure.with_message(text)
 }
 
 /// The error for a reconfiguration, which servers refuse without giving a reason.
@@ -40,10 +40,10 @@ pub(super) async fn reconfig(
     client: &Client,
     error: &Error,
     change: &Reconfig,
-    from: Option<i64>,
+    from_version: Option<i64>,
 ) -> Failure {
-    // Java reports no path here.
-    let failure = refused(error, "");
+    // zkCli's message for a failed `reconfig` contains no path.
+    let failure = operation_failure(error, "");
     let why = match error.kind() {
         ErrorKind::NoAuth => format!(
             "this session must not write {CONFIG}; give an administrator's credentials with --auth \
@@ -53,43 +53,49 @@ pub(super) async fn reconfig(
             "the server is standalone, or too old for reconfiguration".to_owned()
         }
         ErrorKind::BadVersion | ErrorKind::BadArguments(_) | ErrorKind::Server(_) => {
-            let reason = reason(client, change, from).await;
+            let reason = reason(client, change, from_version).await;
             reason.unwrap_or_else(|| {
                 format!("{}; the leader's log may give the reason", error.reason())
             })
         }
         _ => return failure,
     };
-    failure.reworded(format!("the ensemble was not changed: {why}"))
+    failure.with_message(format!("the ensemble was not changed: {why}"))
 }
 
 /// Why a server refuses this change, according to RooKeeper's own checks.
-async fn reason(client: &Client, change: &Reconfig, from: Option<i64>) -> Option<String> {
+async fn reason(client: &Client, change: &Reconfig, from_version: Option<i64>) -> Option<String> {
     let node = client.config().await.ok()?;
-    let now = Ensemble::parse(&String::from_utf8_lossy(&node.data)).ok()?;
-    objection(&now, change, from)
+    let current = Ensemble::parse(&String::from_utf8_lossy(&node.data)).ok()?;
+    validate_reconfig(&current, change, from_version)
 }
 
-fn objection(now: &Ensemble, change: &Reconfig, from: Option<i64>) -> Option<String> {
+/// Runs the server's checks on `change`, and returns the reason if they reject it.
+fn validate_reconfig(
+    current: &Ensemble,
+    change: &Reconfig,
+    from_version: Option<i64>,
+) -> Option<String> {
     let (joining, leaving, members) = match change {
         Reconfig::Incremental { joining, leaving } => (Some(joining), Some(leaving), None),
         Reconfig::Members(members) => (None, None, Some(members)),
     };
-    let given = |text: Option<&String>| text.filter(|text| !text.is_empty()).cloned();
+    let non_empty = |text: Option<&String>| text.filter(|text| !text.is_empty()).cloned();
     let request = request::Reconfig {
-        joining_servers: given(joining).map(Into::into),
-        leaving_servers: given(leaving).map(Into::into),
-        new_members: given(members).map(Into::into),
-        config_id: from.unwrap_or(-1),
+        joining_servers: non_empty(joining).map(Into::into),
+        leaving_servers: non_empty(leaving).map(Into::into),
+        new_members: non_empty(members).map(Into::into),
+        config_id: from_version.unwrap_or(-1),
     };
-    // Clients cannot know whether the server's settings allow an ensemble with a single server.
+    // A client can't know whether the server's settings require at least 1 or 2 voters, so try
+    // both.
     [1, 2].into_iter().find_map(|fewest_voters| {
-        let standing = ReconfigContext {
-            committed: now,
-            last_seen: now,
-            fewest_voters,
+        let context = ReconfigContext {
+            committed: current,
+            last_seen: current,
+            min_voters: fewest_voters,
         };
-        let refusal = plan(&request, &standing, Zxid(0)).err()?;
+        let refusal = plan(&request, &context, Zxid(0)).err()?;
         Some(refusal.why)
     })
 }
@@ -131,9 +137,12 @@ mod tests {
             ),
         ];
         for (change, from, expected) in cases {
-            let said = objection(&now, &change, from).unwrap();
+            let said = validate_reconfig(&now, &change, from).unwrap();
             assert!(said.contains(expected), "{change:?}: {said}");
         }
-        assert_eq!(objection(&now, &change("server.3=c:1:2;3", ""), None), None);
+        assert_eq!(
+            validate_reconfig(&now, &change("server.3=c:1:2;3", ""), None),
+            None
+        );
     }
 }

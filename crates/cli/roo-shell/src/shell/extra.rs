@@ -1,4 +1,4 @@
-//! Commands that zkCli doesn't have.
+//! The shell commands that RooKeeper adds to those of zkCli, ZooKeeper's own shell.
 //!
 //! [`tree`], [`find`] and [`du`] read the tree; [`copy`] contains `cp` and `mv`; [`export`] and
 //! [`import`] save and restore a subtree in the format of [`archive`]; [`watch`] prints changes as

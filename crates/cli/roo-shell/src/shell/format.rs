@@ -67,7 +67,7 @@ pub(crate) fn is_ephemeral(stat: &Stat) -> bool {
     NodeKind::of_owner(stat.ephemeral_owner) == NodeKind::Ephemeral
 }
 
-/// The name of the kind of a node with this owner.
+/// Returns the name of a node's kind, which is encoded in the `ephemeral_owner` of its stat.
 pub(crate) const fn kind(owner: i64) -> &'static str {
     kind_name(NodeKind::of_owner(owner))
 }

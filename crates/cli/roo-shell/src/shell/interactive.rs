@@ -19,7 +19,7 @@ use super::entry::zkcli_code;
 use super::{Flow, Parsing, Shell};
 use crate::connect::ConnectArguments;
 use crate::failure::{Failure, Result, exit_with};
-use crate::terminal::visible_lines;
+use crate::terminal::escape_multiline;
 use completion::LineHelper;
 
 /// Maximum number of lines in the history.
@@ -42,11 +42,11 @@ pub(super) async fn run(connect: ConnectArguments, json: bool, parsing: Parsing)
     if is_terminal {
         shell = Shell::new(connect, json);
         shell.parsing = parsing;
-        code = on_terminal(&mut shell).await?;
+        code = run_on_terminal(&mut shell).await?;
     } else {
         shell = Shell::for_zkcli(connect, json);
         shell.parsing = parsing;
-        code = on_script(&mut shell).await?;
+        code = run_script(&mut shell).await?;
     }
     shell.close().await;
     shell.print_events().await?;
@@ -55,7 +55,7 @@ pub(super) async fn run(connect: ConnectArguments, json: bool, parsing: Parsing)
 
 /// Runs a script. The output is the same as zkCli's, including the prompts, since other scripts may
 /// parse it.
-async fn on_script(shell: &mut Shell) -> Result<u8> {
+async fn run_script(shell: &mut Shell) -> Result<u8> {
     let host = shell.arguments.servers();
     shell.out.line(format!("Connecting to {host}"))?;
     shell.connect().await?;
@@ -108,7 +108,7 @@ async fn on_script(shell: &mut Shell) -> Result<u8> {
 }
 
 /// Runs an interactive shell.
-async fn on_terminal(shell: &mut Shell) -> Result<u8> {
+async fn run_on_terminal(shell: &mut Shell) -> Result<u8> {
     let host = shell.arguments.servers();
     match shell.connect().await {
         Ok(()) => {
@@ -121,14 +121,14 @@ async fn on_terminal(shell: &mut Shell) -> Result<u8> {
         Err(failure) => shell.out.note(failure),
     }
     // Discard the events of this connection; the message above covers them.
-    while shell.events.ready().is_some() {}
+    while shell.events.try_next().is_some() {}
     shell.out.flush()?;
     let (inputs, mut input) = mpsc::channel(1);
     let helper = LineHelper::new(inputs.clone());
-    let unusable =
+    let terminal_error =
         |error: ReadlineError| Failure::failed(format!("cannot use the terminal: {error}"));
-    let mut editor = editor(helper).map_err(unusable)?;
-    let mut printer = editor.create_external_printer().map_err(unusable)?;
+    let mut editor = editor(helper).map_err(terminal_error)?;
+    let mut printer = editor.create_external_printer().map_err(terminal_error)?;
     let (prompts, prompt) = blocking::channel::<String>();
     thread::spawn(move || read(&mut editor, &prompt, &inputs));
     let mut code = 0;
@@ -149,7 +149,7 @@ async fn on_terminal(shell: &mut Shell) -> Result<u8> {
                 text = shell.events.next() => {
                     if shell.print_watches {
                         // If the terminal has gone, the reading thread will notice.
-                        let _ = printer.print(format!("{}\n", visible_lines(&text)));
+                        let _ = printer.print(format!("{}\n", escape_multiline(&text)));
                     }
                 }
             }
@@ -167,8 +167,8 @@ async fn on_terminal(shell: &mut Shell) -> Result<u8> {
 
 /// Runs a line, prints its error, and returns its exit code; `None` if the user leaves the shell.
 async fn run_line(shell: &mut Shell, line: &str) -> Result<Option<u8>> {
-    let done = shell.unless_interrupted(async |shell| shell.line(line).await);
-    let failure = match done.await {
+    let result = shell.unless_interrupted(async |shell| shell.run_line(line).await);
+    let failure = match result.await {
         Ok(Flow::Quit) => return Ok(None),
         Ok(Flow::Continue) => return Ok(Some(0)),
         Err(failure) => failure,
@@ -176,7 +176,7 @@ async fn run_line(shell: &mut Shell, line: &str) -> Result<Option<u8>> {
     let code = zkcli_code(failure.exit);
     shell.out.flush()?;
     shell.out.note(if shell.for_zkcli {
-        failure.in_zkcli()
+        failure.into_zkcli_wording()
     } else {
         failure
     });
@@ -221,7 +221,7 @@ fn read(
     while let Ok(prompt) = prompts.recv() {
         let input = match editor.readline(&prompt) {
             Ok(line) => {
-                remember(editor, &line);
+                add_to_history(editor, &line);
                 Input::Line(line)
             }
             // Ctrl-C discards the line.
@@ -235,12 +235,12 @@ fn read(
 }
 
 /// Adds a line to the history unless it contains a password.
-fn remember(editor: &mut Editor<LineHelper, FileHistory>, line: &str) {
+fn add_to_history(editor: &mut Editor<LineHelper, FileHistory>, line: &str) {
     if line.trim_start().starts_with("addauth") {
         return;
     }
-    let kept = editor.add_history_entry(line);
-    if let (Ok(true), Some(file)) = (kept, history_file()) {
+    let added = editor.add_history_entry(line);
+    if let (Ok(true), Some(file)) = (added, history_file()) {
         if let Some(folder) = file.parent() {
             // The shell works without a history file.
             let _ = fs::create_dir_all(folder);

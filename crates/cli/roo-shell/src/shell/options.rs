@@ -1,8 +1,8 @@
 //! Parses the options of a command like zkCli, which uses Apache Commons CLI: options may be
-//! anywhere, short ones can be combined, `-v=3` is the same as `-v 3`, and `-members` is one option
-//! instead of seven. We also support long names.
+//! anywhere, short ones can be combined, `-v=3` is the same as `-v 3`, and `-members` is a single
+//! option, not a group of letters. Unlike zkCli, this also accepts `--long` names.
 
-use super::nearest::nearest;
+use super::suggest::nearest;
 use super::table::{OptionSpec, Spec};
 use crate::failure::{Failure, Result};
 
@@ -13,7 +13,7 @@ pub(super) struct ParsedArguments {
     pub spec: &'static Spec,
     options: Vec<(&'static str, Option<String>)>,
     /// The arguments that aren't options, without the command's name.
-    pub words: Vec<String>,
+    pub positionals: Vec<String>,
 }
 
 impl ParsedArguments {
@@ -41,20 +41,21 @@ impl ParsedArguments {
     }
 
     /// An argument by its position after the command's name.
-    pub(super) fn word(&self, at: usize) -> Option<&str> {
-        self.words.get(at).map(String::as_str)
+    pub(super) fn positional(&self, index: usize) -> Option<&str> {
+        self.positionals.get(index).map(String::as_str)
     }
 
     /// The first argument, which is the path.
     pub(super) fn path(&self) -> Result<&str> {
-        self.word(0).ok_or_else(|| self.usage("no path given"))
+        self.positional(0)
+            .ok_or_else(|| self.usage("no path given"))
     }
 
     /// A usage error, with our message or zkCli's usage text.
     pub(super) fn usage(&self, why: &str) -> Failure {
         let Spec { name, syntax, .. } = self.spec;
         let text = format!("{name}: {why}; usage: {name} {syntax}");
-        Failure::usage(text).or_in_zkcli(self.spec.usage())
+        Failure::usage(text).with_zkcli_message(self.spec.usage())
     }
 }
 
@@ -62,49 +63,49 @@ impl ParsedArguments {
 pub(super) fn read(spec: &'static Spec, words: &[String]) -> Result<ParsedArguments> {
     let mut reader = Reader {
         spec,
-        given: ParsedArguments {
+        parsed: ParsedArguments {
             spec,
             options: Vec::new(),
-            words: Vec::new(),
+            positionals: Vec::new(),
         },
-        waiting: None,
+        awaiting_value: None,
     };
     let mut rest = words.iter();
     while let Some(word) = rest.next() {
         if word == "--" {
-            reader.given.words.extend(rest.cloned());
+            reader.parsed.positionals.extend(rest.cloned());
             break;
         }
-        reader.word(word)?;
+        reader.parse_word(word)?;
     }
-    reader.nothing_waits()?;
-    reader.required()?;
-    Ok(reader.given)
+    reader.check_no_value_missing()?;
+    reader.check_required_option()?;
+    Ok(reader.parsed)
 }
 
 struct Reader {
     spec: &'static Spec,
-    given: ParsedArguments,
+    parsed: ParsedArguments,
     /// The option whose value comes next.
-    waiting: Option<&'static str>,
+    awaiting_value: Option<&'static str>,
 }
 
 impl Reader {
-    fn word(&mut self, word: &str) -> Result<()> {
-        if let Some(name) = self.waiting
+    fn parse_word(&mut self, word: &str) -> Result<()> {
+        if let Some(name) = self.awaiting_value
             && !self.is_option(word)
         {
-            self.waiting = None;
-            self.fill(name, word);
+            self.awaiting_value = None;
+            self.set_value(name, word);
             return Ok(());
         }
         if let Some(long) = word.strip_prefix("--") {
-            return self.long(word, long);
+            return self.parse_long(word, long);
         }
         match word.strip_prefix('-') {
-            Some(short) if !short.is_empty() => self.short(word, short),
+            Some(short) if !short.is_empty() => self.parse_short(word, short),
             _ => {
-                self.given.words.push(word.to_owned());
+                self.parsed.positionals.push(word.to_owned());
                 Ok(())
             }
         }
@@ -129,7 +130,7 @@ impl Reader {
         self.spec.by_name(name).is_some() || self.spec.by_name(&first).is_some()
     }
 
-    fn long(&mut self, word: &str, long: &str) -> Result<()> {
+    fn parse_long(&mut self, word: &str, long: &str) -> Result<()> {
         let (name, value) = match long.split_once('=') {
             Some((name, value)) => (name, Some(value)),
             None => (long, None),
@@ -138,11 +139,11 @@ impl Reader {
             .spec
             .by_long(name)
             .ok_or_else(|| self.unrecognised(word))?;
-        self.take(option.name, option.value.is_some())?;
+        self.add_option(option.name, option.value.is_some())?;
         match value {
             Some(value) if option.value.is_some() => {
-                self.waiting = None;
-                self.fill(option.name, value);
+                self.awaiting_value = None;
+                self.set_value(option.name, value);
                 Ok(())
             }
             Some(_) => Err(self.unrecognised(word)),
@@ -150,45 +151,49 @@ impl Reader {
         }
     }
 
-    fn short(&mut self, word: &str, short: &str) -> Result<()> {
+    fn parse_short(&mut self, word: &str, short: &str) -> Result<()> {
         if let Some(option) = self.spec.by_name(short) {
-            return self.take(option.name, option.value.is_some());
+            return self.add_option(option.name, option.value.is_some());
         }
         if let Some((name, value)) = short.split_once('=') {
             let option = self.spec.by_name(name);
             let option =
                 option.filter(|option| name.chars().count() == 1 && option.value.is_some());
             let option = option.ok_or_else(|| self.unrecognised(word))?;
-            self.take(option.name, true)?;
-            self.waiting = None;
-            self.fill(option.name, value);
+            self.add_option(option.name, true)?;
+            self.awaiting_value = None;
+            self.set_value(option.name, value);
             return Ok(());
         }
-        for (at, letter) in short.char_indices() {
+        for (index, letter) in short.char_indices() {
             let name = letter.to_string();
             let option = self
                 .spec
                 .by_name(&name)
                 .ok_or_else(|| self.unrecognised(word))?;
-            self.take(option.name, option.value.is_some())?;
-            let rest = short.get(at + letter.len_utf8()..).unwrap_or_default();
+            self.add_option(option.name, option.value.is_some())?;
+            let rest = short.get(index + letter.len_utf8()..).unwrap_or_default();
             if option.value.is_some() && !rest.is_empty() {
-                self.waiting = None;
-                self.fill(option.name, rest);
+                self.awaiting_value = None;
+                self.set_value(option.name, rest);
                 break;
             }
         }
         Ok(())
     }
 
-    fn take(&mut self, name: &'static str, wants_value: bool) -> Result<()> {
-        self.nothing_waits()?;
-        let is_chosen = |name: &str| self.spec.by_name(name).is_some_and(|option| option.chosen);
-        let mut others = self.given.options.iter().map(|(other, _)| *other);
-        if is_chosen(name)
-            && let Some(earlier) = others.find(|other| *other != name && is_chosen(other))
+    fn add_option(&mut self, name: &'static str, wants_value: bool) -> Result<()> {
+        self.check_no_value_missing()?;
+        let is_exclusive = |name: &str| {
+            self.spec
+                .by_name(name)
+                .is_some_and(|option| option.is_exclusive)
+        };
+        let mut others = self.parsed.options.iter().map(|(other, _)| *other);
+        if is_exclusive(name)
+            && let Some(earlier) = others.find(|other| *other != name && is_exclusive(other))
         {
-            return Err(self.wrong(
+            return Err(self.usage_error(
                 &format!("use either -{earlier} or -{name}, not both"),
                 &format!(
                     "AlreadySelectedException: The option '{name}' was specified but an option \
@@ -196,16 +201,16 @@ impl Reader {
                 ),
             ));
         }
-        self.given.options.push((name, None));
+        self.parsed.options.push((name, None));
         if wants_value {
-            self.waiting = Some(name);
+            self.awaiting_value = Some(name);
         }
         Ok(())
     }
 
-    fn fill(&mut self, name: &'static str, value: &str) {
+    fn set_value(&mut self, name: &'static str, value: &str) {
         if let Some((_, slot)) = self
-            .given
+            .parsed
             .options
             .iter_mut()
             .rev()
@@ -215,28 +220,42 @@ impl Reader {
         }
     }
 
-    fn nothing_waits(&self) -> Result<()> {
-        match self.waiting {
+    fn check_no_value_missing(&self) -> Result<()> {
+        match self.awaiting_value {
             None => Ok(()),
-            Some(name) => Err(self.wrong(
+            Some(name) => Err(self.usage_error(
                 &format!("-{name} needs a value"),
                 &format!("MissingArgumentException: Missing argument for option: {name}"),
             )),
         }
     }
 
-    fn required(&self) -> Result<()> {
-        let chosen = |name: &str| self.spec.by_name(name).is_some_and(|option| option.chosen);
-        if !self.spec.needs_choice || self.given.options.iter().any(|(name, _)| chosen(name)) {
+    fn check_required_option(&self) -> Result<()> {
+        let is_exclusive = |name: &str| {
+            self.spec
+                .by_name(name)
+                .is_some_and(|option| option.is_exclusive)
+        };
+        if !self.spec.requires_exclusive_option
+            || self
+                .parsed
+                .options
+                .iter()
+                .any(|(name, _)| is_exclusive(name))
+        {
             return Ok(());
         }
         let list = |text: fn(&OptionSpec) -> String| {
-            let options = self.spec.options.iter().filter(|option| option.chosen);
+            let options = self
+                .spec
+                .options
+                .iter()
+                .filter(|option| option.is_exclusive);
             options.map(text).collect::<Vec<_>>().join(", ")
         };
         let zkcli = list(|option| format!("-{} {}", option.name, option.zkcli));
         let names = list(|option| format!("-{}", option.name));
-        Err(self.wrong(
+        Err(self.usage_error(
             &format!("one of the options {names} is required"),
             &format!("MissingOptionException: Missing required option: [{zkcli}]"),
         ))
@@ -247,19 +266,19 @@ impl Reader {
         let name = name.split('=').next().unwrap_or(name);
         let known = self.spec.options.iter().map(|option| option.long);
         let advice = match nearest(name, known) {
-            Some(near) if name.len() > 1 => format!("did you mean --{near}?"),
+            Some(suggestion) if name.len() > 1 => format!("did you mean --{suggestion}?"),
             _ => format!("see {} --help", self.spec.name),
         };
-        self.wrong(
+        self.usage_error(
             &format!("unknown option {word}; {advice}"),
             &format!("UnrecognizedOptionException: Unrecognized option: {word}"),
         )
     }
 
     /// A usage error, with our message and the exception that zkCli prints.
-    fn wrong(&self, text: &str, exception: &str) -> Failure {
+    fn usage_error(&self, text: &str, exception: &str) -> Failure {
         Failure::usage(format!("{}: {text}", self.spec.name))
-            .or_in_zkcli(format!("org.apache.commons.cli.{exception}"))
+            .with_zkcli_message(format!("org.apache.commons.cli.{exception}"))
     }
 }
 
@@ -277,7 +296,7 @@ mod tests {
     #[test]
     fn options_can_be_anywhere_and_combined() {
         let given = read_line("set /e -sv 1 y").unwrap();
-        assert_eq!(given.words, ["/e", "y"]);
+        assert_eq!(given.positionals, ["/e", "y"]);
         assert!(given.has("s"));
         assert_eq!(given.value("v"), Some("1"));
         assert_eq!(read_line("set -v=0 /e x").unwrap().value("v"), Some("0"));
@@ -297,7 +316,7 @@ mod tests {
     fn a_negative_number_is_a_value() {
         assert_eq!(read_line("create -t -5 /x").unwrap().value("t"), Some("-5"));
         let given = read_line("delete -- -x").unwrap();
-        assert_eq!(given.words, ["-x"]);
+        assert_eq!(given.positionals, ["-x"]);
     }
 
     #[test]
@@ -356,7 +375,7 @@ mod tests {
         for (line, expected) in cases {
             let error = read_line(line).unwrap_err();
             let expected = format!("org.apache.commons.cli.{expected}");
-            assert_eq!(error.zkcli(), expected, "{line}");
+            assert_eq!(error.zkcli_message(), expected, "{line}");
         }
     }
 }

@@ -17,19 +17,23 @@ pub(super) struct RunningCommand(Rc<Cell<Option<ProgressState>>>);
 struct ProgressState {
     verb: &'static str,
     done: usize,
-    all: usize,
+    total: usize,
 }
 
 impl RunningCommand {
     /// Starts an operation on many nodes.
-    pub(super) fn begin(&self, out: &Output, verb: &'static str, all: usize) -> Progress {
-        self.0.set(Some(ProgressState { verb, done: 0, all }));
+    pub(super) fn begin(&self, out: &Output, verb: &'static str, total: usize) -> Progress {
+        self.0.set(Some(ProgressState {
+            verb,
+            done: 0,
+            total,
+        }));
         let target = if out.progress {
             ProgressDrawTarget::stderr()
         } else {
             ProgressDrawTarget::hidden()
         };
-        let length = u64::try_from(all).ok();
+        let length = u64::try_from(total).ok();
         let bar = ProgressBar::with_draw_target(length, target);
         let style = ProgressStyle::with_template("{prefix} {wide_bar} {pos}/{len} {per_sec} {eta}");
         if let Ok(style) = style {
@@ -39,7 +43,7 @@ impl RunningCommand {
         bar.enable_steady_tick(Duration::from_millis(200));
         Progress {
             bar,
-            doing: self.clone(),
+            running: self.clone(),
         }
     }
 
@@ -49,9 +53,9 @@ impl RunningCommand {
     }
 
     /// Describes the progress of the running operation.
-    pub(super) fn sentence(&self) -> Option<String> {
-        self.0.get().map(|ProgressState { verb, done, all }| {
-            format!("interrupted while {verb}: {done} of {all} nodes are done, and possibly the next few")
+    pub(super) fn interruption_message(&self) -> Option<String> {
+        self.0.get().map(|ProgressState { verb, done, total }| {
+            format!("interrupted while {verb}: {done} of {total} nodes are done, and possibly the next few")
         })
     }
 }
@@ -60,16 +64,16 @@ impl RunningCommand {
 #[derive(Debug)]
 pub(super) struct Progress {
     bar: ProgressBar,
-    doing: RunningCommand,
+    running: RunningCommand,
 }
 
 impl Progress {
     /// Records that `count` more nodes are done.
     pub(super) fn add(&self, count: usize) {
         self.bar.inc(u64::try_from(count).unwrap_or_default());
-        if let Some(step) = self.doing.0.get() {
-            let done = step.done + count;
-            self.doing.0.set(Some(ProgressState { done, ..step }));
+        if let Some(state) = self.running.0.get() {
+            let done = state.done + count;
+            self.running.0.set(Some(ProgressState { done, ..state }));
         }
     }
 }
@@ -87,14 +91,14 @@ mod tests {
     #[test]
     fn interrupted_commands_report_their_progress() {
         let doing = RunningCommand::default();
-        assert_eq!(doing.sentence(), None);
+        assert_eq!(doing.interruption_message(), None);
         let mut out = Output::for_shell(false);
         out.progress = false;
         let progress = doing.begin(&out, "deleting", 10);
         progress.add(4);
         drop(progress);
         assert_eq!(
-            doing.sentence().unwrap(),
+            doing.interruption_message().unwrap(),
             "interrupted while deleting: 4 of 10 nodes are done, and possibly the next few"
         );
     }

@@ -16,8 +16,8 @@ pub(super) struct OptionSpec {
     pub zkcli: &'static str,
     /// Our description.
     pub help: &'static str,
-    /// Whether it's mutually exclusive with the other options that have this set.
-    pub chosen: bool,
+    /// Whether the option belongs to the command's group of mutually exclusive options.
+    pub is_exclusive: bool,
 }
 
 /// A command of zkCli.
@@ -30,7 +30,7 @@ pub(super) struct Spec {
     /// Its options.
     pub options: &'static [OptionSpec],
     /// Whether one of its mutually exclusive options must be given.
-    pub needs_choice: bool,
+    pub requires_exclusive_option: bool,
     /// Whether zkCli lists the options after the syntax.
     pub lists_options: bool,
     /// A one-line description.
@@ -42,7 +42,7 @@ pub(super) struct Spec {
     /// Whether the command also works outside the shell.
     pub one_shot: bool,
     /// The maximum number of arguments besides options: a path, then data and ACLs.
-    pub words: usize,
+    pub positionals_max: usize,
 }
 
 impl Spec {
@@ -75,12 +75,12 @@ impl Spec {
             .filter(|o| !o.zkcli.is_empty())
             .collect();
         options.sort_by_key(|option| option.name.to_lowercase());
-        let left = |option: &OptionSpec| match option.value {
+        let label = |option: &OptionSpec| match option.value {
             Some(_) => format!("-{} <arg>", option.name),
             None => format!("-{}", option.name),
         };
-        let width = options.iter().map(|o| left(o).len()).max().unwrap_or(0);
-        let line = |o: &&OptionSpec| format!(" {:width$}   {}\n", left(o), o.zkcli);
+        let width = options.iter().map(|o| label(o).len()).max().unwrap_or(0);
+        let line = |o: &&OptionSpec| format!(" {:width$}   {}\n", label(o), o.zkcli);
         options.iter().map(line).collect()
     }
 }
@@ -97,11 +97,11 @@ const fn flag(
         value: None,
         zkcli,
         help,
-        chosen: false,
+        is_exclusive: false,
     }
 }
 
-const fn valued(
+const fn with_value(
     name: &'static str,
     long: &'static str,
     value: &'static str,
@@ -113,8 +113,8 @@ const fn valued(
     option
 }
 
-const fn one_of(mut option: OptionSpec) -> OptionSpec {
-    option.chosen = true;
+const fn exclusive(mut option: OptionSpec) -> OptionSpec {
+    option.is_exclusive = true;
     option
 }
 
@@ -128,13 +128,14 @@ const WATCH: OptionSpec = flag(
     "Watch for one change; the shell prints the event",
 );
 const STAT: OptionSpec = flag("s", "stat", "stats", "Also print the node's stat");
-const STAT_TOO: OptionSpec = flag(
+/// The option `-s` of `get` and `set`, for which zkCli has a different description.
+const STAT_WITH_DATA: OptionSpec = flag(
     "s",
     "stat",
     "Print znode stats additionally",
     "Also print the node's stat",
 );
-const VERSION: OptionSpec = valued(
+const VERSION: OptionSpec = with_value(
     "v",
     "if-version",
     "VERSION",
@@ -142,17 +143,17 @@ const VERSION: OptionSpec = valued(
     "Only if the node has this version",
 );
 
-const BARE: Spec = Spec {
+const DEFAULT_SPEC: Spec = Spec {
     name: "",
     syntax: "",
     options: &[],
-    needs_choice: false,
+    requires_exclusive_option: false,
     lists_options: false,
     about: "",
     details: "",
     examples: "",
     one_shot: true,
-    words: 1,
+    positionals_max: 1,
 };
 
 /// All of zkCli's commands, sorted by name as in zkCli's help.
@@ -160,7 +161,7 @@ pub(super) const SPECS: &[Spec] = &[
     Spec {
         name: "addWatch",
         syntax: "[-m mode] path # optional mode is one of [PERSISTENT, PERSISTENT_RECURSIVE] - default is PERSISTENT_RECURSIVE",
-        options: &[valued(
+        options: &[with_value(
             "m",
             "mode",
             "MODE",
@@ -169,27 +170,27 @@ pub(super) const SPECS: &[Spec] = &[
         )],
         about: "Watch a path and everything below it until the session ends",
         one_shot: false,
-        ..BARE
+        ..DEFAULT_SPEC
     },
     Spec {
         name: "addauth",
-        words: 2,
+        positionals_max: 2,
         syntax: "scheme auth",
         about: "Add credentials to the session",
         details: "Outside the shell, use --auth SCHEME:DATA.",
         one_shot: false,
-        ..BARE
+        ..DEFAULT_SPEC
     },
     Spec {
         name: "close",
-        words: 0,
+        positionals_max: 0,
         about: "Close the session; connect opens a new one",
         one_shot: false,
-        ..BARE
+        ..DEFAULT_SPEC
     },
     Spec {
         name: "config",
-        words: 0,
+        positionals_max: 0,
         syntax: "[-c] [-w] [-s]",
         options: &[
             flag(
@@ -204,18 +205,18 @@ pub(super) const SPECS: &[Spec] = &[
         about: "Print the ensemble's current configuration",
         examples: "  roo config            all server lines and the version
   roo config -c         the connect string for clients",
-        ..BARE
+        ..DEFAULT_SPEC
     },
     Spec {
         name: "connect",
         syntax: "host:port",
         about: "Open a session, with the given servers if there are any",
         one_shot: false,
-        ..BARE
+        ..DEFAULT_SPEC
     },
     Spec {
         name: "create",
-        words: 3,
+        positionals_max: 3,
         syntax: "[-s] [-e] [-c] [-t ttl] path [data] [acl]",
         options: &[
             flag(
@@ -236,7 +237,7 @@ pub(super) const SPECS: &[Spec] = &[
                 "container",
                 "Let the server delete the node after its last child is gone",
             ),
-            valued(
+            with_value(
                 "t",
                 "ttl",
                 "MS",
@@ -253,7 +254,7 @@ pub(super) const SPECS: &[Spec] = &[
   roo create -s /app/job- 'data'
   roo create /app/secret s3cret digest:bob:HASH:cdrwa
   roo create -t 60000 /app/lease me",
-        ..BARE
+        ..DEFAULT_SPEC
     },
     Spec {
         name: "delete",
@@ -262,12 +263,12 @@ pub(super) const SPECS: &[Spec] = &[
         about: "Delete a node that has no children",
         examples: "  roo delete /app/job-0000000001
   roo delete -v 3 /app/config      only if it still has version 3",
-        ..BARE
+        ..DEFAULT_SPEC
     },
     Spec {
         name: "deleteall",
         syntax: "path [-b batch size]",
-        options: &[valued(
+        options: &[with_value(
             "b",
             "batch",
             "COUNT",
@@ -277,31 +278,31 @@ pub(super) const SPECS: &[Spec] = &[
         about: "Delete a node and everything below it",
         details: "Children are deleted before their parents. If it fails halfway, the error says how many nodes are gone, and the exit code is 5.",
         examples: "  roo deleteall /app/old",
-        ..BARE
+        ..DEFAULT_SPEC
     },
     Spec {
         name: "delquota",
         syntax: "[-n|-b|-N|-B] path",
         options: &[
-            one_of(flag(
+            exclusive(flag(
                 "n",
                 "nodes",
                 "num soft quota",
                 "Remove only the soft limit on nodes",
             )),
-            one_of(flag(
+            exclusive(flag(
                 "b",
                 "bytes",
                 "bytes soft quota",
                 "Remove only the soft limit on bytes",
             )),
-            one_of(flag(
+            exclusive(flag(
                 "N",
                 "hard-nodes",
                 "num hard quota",
                 "Remove only the hard limit on nodes",
             )),
-            one_of(flag(
+            exclusive(flag(
                 "B",
                 "hard-bytes",
                 "bytes hard quota",
@@ -309,13 +310,13 @@ pub(super) const SPECS: &[Spec] = &[
             )),
         ],
         about: "Remove a quota or one of its limits",
-        ..BARE
+        ..DEFAULT_SPEC
     },
     Spec {
         name: "get",
         syntax: "[-s] [-w] [-b] [-x] path",
         options: &[
-            STAT_TOO,
+            STAT_WITH_DATA,
             flag(
                 "w",
                 "watch",
@@ -346,40 +347,40 @@ pub(super) const SPECS: &[Spec] = &[
         examples: "  roo get /app/config
   roo get --raw /app/image > image.png
   roo get --json -s /app/config",
-        ..BARE
+        ..DEFAULT_SPEC
     },
     Spec {
         name: "getAcl",
         syntax: "[-s] path",
         options: &[STAT],
         about: "Print a node's access control list (ACL)",
-        ..BARE
+        ..DEFAULT_SPEC
     },
     Spec {
         name: "getAllChildrenNumber",
         syntax: "path",
         about: "Count the nodes below a node",
-        ..BARE
+        ..DEFAULT_SPEC
     },
     Spec {
         name: "getEphemerals",
         syntax: "path",
         about: "List this session's ephemeral nodes, optionally below a path",
         one_shot: false,
-        ..BARE
+        ..DEFAULT_SPEC
     },
     Spec {
         name: "history",
-        words: 0,
+        positionals_max: 0,
         about: "List the last eleven commands with their numbers",
         one_shot: false,
-        ..BARE
+        ..DEFAULT_SPEC
     },
     Spec {
         name: "listquota",
         syntax: "path",
         about: "Print a node's quota and its usage",
-        ..BARE
+        ..DEFAULT_SPEC
     },
     Spec {
         name: "ls",
@@ -409,70 +410,70 @@ pub(super) const SPECS: &[Spec] = &[
   roo ls -l /app
   roo ls -R /app
   roo ls --json /app | jq -r '.children[]'",
-        ..BARE
+        ..DEFAULT_SPEC
     },
     Spec {
         name: "printwatches",
         syntax: "on|off",
         about: "Show or set whether watch events are printed",
         one_shot: false,
-        ..BARE
+        ..DEFAULT_SPEC
     },
     Spec {
         name: "quit",
-        words: 0,
+        positionals_max: 0,
         about: "Leave the shell; ctrl-D does the same",
         one_shot: false,
-        ..BARE
+        ..DEFAULT_SPEC
     },
     Spec {
         name: "reconfig",
-        words: 0,
+        positionals_max: 0,
         syntax: "[-s] [-v version] [[-file path] | [-members serverID=host:port1:port2;port3[,...]*]] | [-add serverId=host:port1:port2;port3[,...]]* [-remove serverId[,...]*]",
         options: &[
             STAT,
-            valued(
+            with_value(
                 "v",
                 "if-version",
                 "HEX",
                 "",
                 "Only if the configuration has this version",
             ),
-            valued(
+            with_value(
                 "file",
                 "file",
                 "FILE",
                 "",
                 "Replace all servers with the server lines of a file",
             ),
-            valued(
+            with_value(
                 "members",
                 "members",
                 "LINES",
                 "",
                 "Replace all servers: server.1=HOST:PORT:PORT;PORT,...",
             ),
-            valued(
+            with_value(
                 "add",
                 "add",
                 "LINES",
                 "",
                 "Add or change servers: server.4=HOST:PORT:PORT;PORT[;TLSPORT],...",
             ),
-            valued("remove", "remove", "IDS", "", "Remove servers by ID: 3,4"),
+            with_value("remove", "remove", "IDS", "", "Remove servers by ID: 3,4"),
         ],
         about: "Add, remove or change servers of the ensemble",
         details: "The servers must have reconfigEnabled=true, and the session needs write access to /zookeeper/config. As in zkCli, server lines are converted to lower case.",
         examples: "  roo reconfig -add 'server.4=host4:2888:3888:participant;2181'
   roo reconfig -remove 3",
-        ..BARE
+        ..DEFAULT_SPEC
     },
     Spec {
         name: "redo",
         syntax: "cmdno",
         about: "Repeat a command by its number in the history",
         one_shot: false,
-        ..BARE
+        ..DEFAULT_SPEC
     },
     Spec {
         name: "removewatches",
@@ -492,15 +493,15 @@ pub(super) const SPECS: &[Spec] = &[
         ],
         about: "Remove this session's watches on a path",
         one_shot: false,
-        ..BARE
+        ..DEFAULT_SPEC
     },
     Spec {
         name: "set",
-        words: 2,
+        positionals_max: 2,
         syntax: "path data [-s] [-v version] [-b]",
         options: &[
-            STAT_TOO,
-            valued(
+            STAT_WITH_DATA,
+            with_value(
                 "v",
                 "if-version",
                 "VERSION",
@@ -519,11 +520,11 @@ pub(super) const SPECS: &[Spec] = &[
         examples: "  roo set /app/config '{\"workers\": 8}'
   roo set -v 3 /app/config new      only if it still has version 3
   roo set -b /app/image \"$(base64 -w0 image.png)\"",
-        ..BARE
+        ..DEFAULT_SPEC
     },
     Spec {
         name: "setAcl",
-        words: 2,
+        positionals_max: 2,
         syntax: "[-s] [-v version] [-R] path acl",
         options: &[
             STAT,
@@ -539,34 +540,34 @@ pub(super) const SPECS: &[Spec] = &[
         details: "An ACL is a list SCHEME:ID:PERMS,... with the permissions c(reate), d(elete), r(ead), w(rite) and a(dmin).",
         examples: "  roo setAcl /app world:anyone:r,digest:bob:HASH:cdrwa
   roo --auth digest:bob:secret setAcl -R /app auth::cdrwa",
-        ..BARE
+        ..DEFAULT_SPEC
     },
     Spec {
         name: "setquota",
         syntax: "-n|-b|-N|-B val path",
         options: &[
-            one_of(valued(
+            exclusive(with_value(
                 "n",
                 "nodes",
                 "COUNT",
                 "num soft quota",
                 "Set the soft limit on nodes: the server logs a warning when it is exceeded",
             )),
-            one_of(valued(
+            exclusive(with_value(
                 "b",
                 "bytes",
                 "BYTES",
                 "bytes soft quota",
                 "Set the soft limit on bytes",
             )),
-            one_of(valued(
+            exclusive(with_value(
                 "N",
                 "hard-nodes",
                 "COUNT",
                 "num hard quota",
                 "Set the hard limit on nodes: the server rejects writes that exceed it",
             )),
-            one_of(valued(
+            exclusive(with_value(
                 "B",
                 "hard-bytes",
                 "BYTES",
@@ -574,39 +575,39 @@ pub(super) const SPECS: &[Spec] = &[
                 "Set the hard limit on bytes",
             )),
         ],
-        needs_choice: true,
+        requires_exclusive_option: true,
         about: "Limit the nodes or bytes at and below a node",
         details: "Hard limits require enforceQuota=true on the servers.",
         examples: "  roo setquota -N 10000 /app
   roo setquota -b 1000000 /app
   roo listquota /app",
-        ..BARE
+        ..DEFAULT_SPEC
     },
     Spec {
         name: "stat",
         syntax: "[-w] path",
         options: &[WATCH],
         about: "Print a node's metadata: versions, times, owner and size",
-        ..BARE
+        ..DEFAULT_SPEC
     },
     Spec {
         name: "sync",
         syntax: "path",
         about: "Wait until the server has caught up with the leader",
-        ..BARE
+        ..DEFAULT_SPEC
     },
     Spec {
         name: "version",
-        words: 0,
+        positionals_max: 0,
         about: "Print the shell's version",
         one_shot: false,
-        ..BARE
+        ..DEFAULT_SPEC
     },
     Spec {
         name: "whoami",
-        words: 0,
+        positionals_max: 0,
         about: "Print the identities that this session is authenticated as",
-        ..BARE
+        ..DEFAULT_SPEC
     },
 ];
 

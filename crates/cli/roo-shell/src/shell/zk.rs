@@ -20,36 +20,36 @@ use crate::failure::{Failure, Result};
 use crate::output::Output;
 
 /// Runs a command that needs a session.
-pub(super) async fn run(shell: &mut Shell, given: ParsedArguments) -> Result<()> {
-    match given.spec.name {
-        "ls" => read::ls(shell, given).await,
-        "get" => read::get(shell, given).await,
-        "stat" => read::stat(shell, given).await,
-        "getAcl" => read::get_acl(shell, given).await,
-        "getAllChildrenNumber" => read::count(shell, given).await,
-        "getEphemerals" => read::ephemerals(shell, given).await,
-        "create" => write::create(shell, given).await,
-        "set" => write::set(shell, given).await,
-        "setAcl" => write::set_acl(shell, given).await,
-        "delete" => write::delete(shell, given).await,
-        "deleteall" => write::delete_all(shell, given).await,
-        "setquota" => quota::set(shell, given).await,
-        "listquota" => quota::list(shell, given).await,
-        "delquota" => quota::delete(shell, given).await,
-        "config" => admin::config(shell, given).await,
-        "reconfig" => admin::reconfig(shell, given).await,
-        "sync" => admin::sync(shell, given).await,
+pub(super) async fn run(shell: &mut Shell, args: ParsedArguments) -> Result<()> {
+    match args.spec.name {
+        "ls" => read::ls(shell, args).await,
+        "get" => read::get(shell, args).await,
+        "stat" => read::stat(shell, args).await,
+        "getAcl" => read::get_acl(shell, args).await,
+        "getAllChildrenNumber" => read::count(shell, args).await,
+        "getEphemerals" => read::ephemerals(shell, args).await,
+        "create" => write::create(shell, args).await,
+        "set" => write::set(shell, args).await,
+        "setAcl" => write::set_acl(shell, args).await,
+        "delete" => write::delete(shell, args).await,
+        "deleteall" => write::delete_all(shell, args).await,
+        "setquota" => quota::set(shell, args).await,
+        "listquota" => quota::list(shell, args).await,
+        "delquota" => quota::delete(shell, args).await,
+        "config" => admin::config(shell, args).await,
+        "reconfig" => admin::reconfig(shell, args).await,
+        "sync" => admin::sync(shell, args).await,
         "whoami" => admin::who_am_i(shell).await,
-        "addauth" => admin::add_auth(shell, given).await,
-        "version" => admin::version(shell, given),
-        "addWatch" => watches::add(shell, given).await,
-        "removewatches" => watches::remove(shell, given).await,
+        "addauth" => admin::add_auth(shell, args).await,
+        "version" => admin::version(shell, args),
+        "addWatch" => watches::add(shell, args).await,
+        "removewatches" => watches::remove(shell, args).await,
         _ => Ok(()),
     }
 }
 
 impl ParsedArguments {
-    /// The path, for commands that have nothing else to check before it.
+    /// Returns the path argument, or an error if it's missing or invalid.
     fn valid_path(&self) -> Result<&str> {
         let path = self.path()?;
         check_path(path).map(|()| path)
@@ -57,13 +57,13 @@ impl ParsedArguments {
 }
 
 /// The expected version from the option `-v`.
-fn version(given: &ParsedArguments) -> Result<Version> {
-    let Some(text) = given.value("v") else {
+fn version(args: &ParsedArguments) -> Result<Version> {
+    let Some(text) = args.value("v") else {
         return Ok(Version::Any);
     };
-    let number: i32 = text
-        .parse()
-        .map_err(|_| no_number("-v", text).or_in_zkcli("-v argument must be an int value"))?;
+    let number: i32 = text.parse().map_err(|_| {
+        invalid_number("-v", text).with_zkcli_message("-v argument must be an int value")
+    })?;
     Ok(match number {
         -1 => Version::Any,
         number => Version::Exactly(number),
@@ -71,14 +71,14 @@ fn version(given: &ParsedArguments) -> Result<Version> {
 }
 
 /// The error for an option whose value isn't a number.
-fn no_number(option: &str, text: &str) -> Failure {
+fn invalid_number(option: &str, text: &str) -> Failure {
     Failure::usage(format!("{option}: {text:?} is not a whole number in range"))
 }
 
 /// Prints a result as JSON or as text, with the node's stat if asked.
 fn print_with_stat(
     shell: &mut Shell,
-    given: &ParsedArguments,
+    args: &ParsedArguments,
     stat: &Stat,
     json: impl FnOnce() -> Result<Value>,
     text: impl FnOnce(&mut Output) -> Result<()>,
@@ -86,13 +86,13 @@ fn print_with_stat(
     let out = &mut shell.out;
     if out.json {
         let mut object = json()?;
-        if given.has("s") {
+        if args.has("s") {
             object["stat"] = format::stat_json(stat);
         }
         return out.json(&object);
     }
     text(out)?;
-    if given.has("s") {
+    if args.has("s") {
         out.stat(stat)?;
     }
     Ok(())

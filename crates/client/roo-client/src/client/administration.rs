@@ -1,4 +1,4 @@
-//! Commands for the connected server itself.
+//! [`Client::admin`]: sends an admin command to the connected server over the client port.
 
 use bytes::Bytes;
 use roo_proto::admin::{AdminRequest, AdminResponse};
@@ -11,33 +11,38 @@ use crate::session::OnLoss;
 /// The answer to [`Client::admin`].
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct AdminReply {
-    /// A JSON object. If its member `error` isn't null, the command has failed for that reason.
+    /// A JSON object. If its field `error` isn't null, the command has failed for that reason.
     pub json: String,
     /// Bytes that don't fit into JSON, such as a part of a snapshot.
     pub data: Bytes,
 }
 
 impl Client {
-    /// Sends a command to the connected server, such as `client_list`; the book lists them under
-    /// "Administration over the client port". Only RooKeeper's servers have this.
+    /// Sends an admin command, such as `client_list`, to the connected server. The RooKeeper manual
+    /// lists the commands under "Administration over the client port". Only RooKeeper supports this
+    /// call.
     ///
     /// # Errors
-    /// `Unimplemented` from Apache ZooKeeper, and from a server with `adminRequests=false`; `NoAuth`
-    /// without permission to change every node, or from another machine without a login (superuser,
-    /// SASL or certificate), unless the program runs as the server's user: `check_access` says why;
+    /// `Unimplemented` from Apache ZooKeeper, and from a server with `adminRequests=false`.
     /// `Throttled` if the server has too many commands to answer.
+    ///
+    /// `NoAuth` if the session lacks permission to change every node, or connects from another
+    /// machine without a login (superuser, SASL or certificate). A program that runs as the
+    /// server's user is exempt. The admin command `check_access` reports why access is denied.
     pub async fn admin(&self, command: &str, arguments: &[(&str, &str)]) -> Result<AdminReply> {
-        let what = CallInfo::of("admin");
+        let call_info = CallInfo::of("admin");
         let arguments = arguments.iter();
         let request = AdminRequest {
             command: command.into(),
-            arguments: arguments.map(|(a, b)| ((*a).into(), (*b).into())).collect(),
+            arguments: arguments
+                .map(|(name, value)| ((*name).into(), (*value).into()))
+                .collect(),
         };
         let mut frame = Vec::new();
         request.encode_frame(&mut frame, 0);
-        let frame = self.check_size(what, frame)?;
-        // A command can change something, so it isn't repeated.
-        let reply = self.call_framed(what, OnLoss::Fail, frame, WatchEffects::default());
+        let frame = self.check_size(call_info, frame)?;
+        // A command may have side effects, so it isn't retried after a lost connection.
+        let reply = self.call_framed(call_info, OnLoss::Fail, frame, WatchEffects::default());
         let reply = reply.await?;
         // Some commands are answered without a body.
         if reply.body.is_empty() {
@@ -46,7 +51,7 @@ impl Client {
             return Ok(AdminReply { json, data });
         }
         let response = AdminResponse::decode(&reply.body);
-        let response = response.map_err(|error| self.unreadable(what, error))?;
+        let response = response.map_err(|error| self.decode_error(call_info, error))?;
         Ok(AdminReply {
             json: response.json.to_owned(),
             data: copy_if_small(&reply.body, response.data),

@@ -1,4 +1,4 @@
-//! Changes that depend on a [`Revision`].
+//! Conditional writes, which only succeed if the node still has an expected [`Revision`].
 
 use roo_proto::acl::Acl;
 use roo_proto::error_code::ErrorCode;
@@ -15,33 +15,37 @@ use crate::session::OnLoss;
 impl Client {
     /// Sets a node's data if it still has this revision.
     ///
-    /// That's atomic if the server has the extensions of ClickHouse Keeper, as RooKeeper does.
-    /// Otherwise the revision is checked first, and the change itself only checks the version.
+    /// The check and the write are atomic if the server has ClickHouse Keeper's protocol
+    /// extensions, as RooKeeper does. Otherwise a separate request checks the revision first, and
+    /// the write itself only checks the version.
     ///
     /// # Errors
-    /// Like [`Client::set`], with `BadVersion` for another revision; also `NoAuth` without permission
-    /// to read the node.
+    /// Like [`Client::set`], with `BadVersion` if the revision doesn't match; also `NoAuth` without
+    /// permission to read the node.
     pub async fn set_if(
         &self,
         path: &str,
         data: impl AsRef<[u8]>,
         revision: Revision,
     ) -> Result<Stat> {
-        let (what, real) = self.at("set", path)?;
+        let (call_info, server_path) = self.prepare_call("set", path)?;
         let change = MultiOp::SetData {
-            path: real.clone(),
+            path: server_path.clone(),
             data: Some(data.as_ref()),
             version: revision.version,
         };
-        match self.change_if(what, &real, revision, change).await {
+        match self
+            .change_if(call_info, &server_path, revision, change)
+            .await
+        {
             Err(error) if *error.kind() == ErrorKind::Unimplemented => {
-                self.check_revision(what, revision, Revision::of_data)
+                self.check_revision(call_info, revision, Revision::of_data)
                     .await?;
                 self.set(path, data.as_ref(), revision.version).await
             }
             changed => changed?.ok_or_else(|| {
                 let kind = ErrorKind::Protocol("a result without a stat".into());
-                self.fail(what, kind).sent(true)
+                self.call_error(call_info, kind).with_sent(true)
             }),
         }
     }
@@ -49,17 +53,20 @@ impl Client {
     /// Deletes a node if its data still has this revision, as atomically as [`Client::set_if`].
     ///
     /// # Errors
-    /// Like [`Client::delete`], with `BadVersion` for another revision; also `NoAuth` without
-    /// permission to read the node.
+    /// Like [`Client::delete`], with `BadVersion` if the revision doesn't match; also `NoAuth`
+    /// without permission to read the node.
     pub async fn delete_if(&self, path: &str, revision: Revision) -> Result<()> {
-        let (what, real) = self.at("delete", path)?;
+        let (call_info, server_path) = self.prepare_call("delete", path)?;
         let change = MultiOp::Delete {
-            path: real.clone(),
+            path: server_path.clone(),
             version: revision.version,
         };
-        match self.change_if(what, &real, revision, change).await {
+        match self
+            .change_if(call_info, &server_path, revision, change)
+            .await
+        {
             Err(error) if *error.kind() == ErrorKind::Unimplemented => {
-                self.check_revision(what, revision, Revision::of_data)
+                self.check_revision(call_info, revision, Revision::of_data)
                     .await?;
                 self.delete(path, revision.version).await
             }
@@ -67,14 +74,14 @@ impl Client {
         }
     }
 
-    /// Sets a node's ACL if it still has this revision. A multi can't set an ACL, so the revision is
-    /// checked first, and the change itself only checks the ACL's version.
+    /// Sets a node's ACL if it still has this revision. A multi can't set an ACL, so the revision
+    /// is checked first, and the change itself only checks the ACL's version.
     ///
     /// # Errors
-    /// Like [`Client::set_acl`], with `BadVersion` for another revision.
+    /// Like [`Client::set_acl`], with `BadVersion` if the revision doesn't match.
     pub async fn set_acl_if(&self, path: &str, acl: &[Acl], revision: Revision) -> Result<Stat> {
-        let (what, _) = self.at("set_acl", path)?;
-        self.check_revision(what, revision, Revision::of_acl)
+        let (call_info, _) = self.prepare_call("set_acl", path)?;
+        self.check_revision(call_info, revision, Revision::of_acl)
             .await?;
         self.set_acl(path, acl, revision.version).await
     }
@@ -82,22 +89,26 @@ impl Client {
     /// Checks the revision and makes the change in one multi. Returns the node's new stat, if any.
     async fn change_if(
         &self,
-        what: CallInfo<'_>,
-        real: &str,
+        call_info: CallInfo<'_>,
+        server_path: &str,
         revision: Revision,
         change: MultiOp<'_>,
     ) -> Result<Option<Stat>> {
         let check = MultiOp::Keeper(KeeperOp::CheckStat {
-            path: real.into(),
+            path: server_path.into(),
             version: revision.version,
             stat: revision.expected_stat(),
         });
         let request = Request::Multi(vec![check, change]);
-        let reply = self.call(what, OnLoss::Fail, &request).await?;
-        for result in decode::multi(&reply.body).map_err(|error| self.unreadable(what, error))? {
+        let reply = self.call(call_info, OnLoss::Fail, &request).await?;
+        for result in
+            decode::multi(&reply.body).map_err(|error| self.decode_error(call_info, error))?
+        {
             match result {
                 MultiResult::Failed(code) if code != ErrorCode::OK => {
-                    return Err(self.fail(what, ErrorKind::from_code(code)).sent(true));
+                    return Err(self
+                        .call_error(call_info, ErrorKind::from_code(code))
+                        .with_sent(true));
                 }
                 MultiResult::Set(stat) => return Ok(Some(stat)),
                 _ => {}
@@ -108,17 +119,18 @@ impl Client {
 
     async fn check_revision(
         &self,
-        what: CallInfo<'_>,
+        call_info: CallInfo<'_>,
         expected: Revision,
         revision_of: fn(&Stat) -> Revision,
     ) -> Result<()> {
-        let path = what.path.unwrap_or_default();
-        // The revision may come from a server that is ahead of this one.
+        let path = call_info.path.unwrap_or_default();
+        // Sync first: the revision may come from a server that is ahead of the connected one.
         self.sync(path).await?;
-        // Unlike `exists`, this also works with only the permission to change the ACL.
+        // Get the stat from `acl`: unlike `exists`, it also works if the session has the admin
+        // permission but not the read permission.
         let (_, stat) = self.acl(path).await?;
         if revision_of(&stat) != expected {
-            return Err(self.fail(what, ErrorKind::BadVersion));
+            return Err(self.call_error(call_info, ErrorKind::BadVersion));
         }
         Ok(())
     }

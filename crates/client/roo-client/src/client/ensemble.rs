@@ -3,7 +3,7 @@
 use roo_proto::path::CONFIG;
 use roo_proto::request::{self, Request};
 
-use super::operations::node;
+use super::operations::decode_node;
 use super::{CallInfo, Client};
 use crate::error::Result;
 use crate::session::OnLoss;
@@ -17,11 +17,11 @@ impl Client {
     /// # Errors
     /// `NoAuth` if the node's ACL was changed to deny reading.
     pub async fn config(&self) -> Result<Node> {
-        let what = CallInfo {
+        let call_info = CallInfo {
             operation: "config",
             path: Some(CONFIG),
         };
-        self.get_real(what, CONFIG).await
+        self.get_by_server_path(call_info, CONFIG).await
     }
 
     /// Changes the ensemble and returns the new configuration. If `from_config` is given, the
@@ -32,9 +32,11 @@ impl Client {
     /// if the current configuration has another version; `BadArguments`; `ReconfigInProgress`;
     /// `NewConfigNoQuorum`; `Unimplemented` from a standalone server.
     pub async fn reconfig(&self, change: Reconfig, from_config: Option<i64>) -> Result<Node> {
-        let what = CallInfo::of("reconfig");
+        let call_info = CallInfo::of("reconfig");
         let (joining, leaving, members) = match &change {
-            Reconfig::Incremental { joining, leaving } => (some(joining), some(leaving), None),
+            Reconfig::Incremental { joining, leaving } => {
+                (non_empty(joining), non_empty(leaving), None)
+            }
             Reconfig::Members(members) => (None, None, Some(members.as_str())),
         };
         let request = Request::Reconfig(request::Reconfig {
@@ -43,11 +45,11 @@ impl Client {
             new_members: members.map(Into::into),
             config_id: from_config.unwrap_or(-1),
         });
-        let reply = self.call(what, OnLoss::Fail, &request).await?;
-        node(&reply).map_err(|error| self.unreadable(what, error))
+        let reply = self.call(call_info, OnLoss::Fail, &request).await?;
+        decode_node(&reply).map_err(|error| self.decode_error(call_info, error))
     }
 }
 
-fn some(text: &str) -> Option<&str> {
+fn non_empty(text: &str) -> Option<&str> {
     (!text.is_empty()).then_some(text)
 }

@@ -1,4 +1,5 @@
-//! Calls that RooKeeper answers with a single request.
+//! Compound operations that RooKeeper performs in a single request: creating a node unless it
+//! exists, deleting a subtree, and listing children with their data.
 
 use bytes::Bytes;
 use roo_proto::jute::Reader;
@@ -15,8 +16,8 @@ use crate::multi::{MultiRead, ReadResult};
 use crate::session::OnLoss;
 use crate::types::{CreateOptions, Node};
 
-/// Nodes per request if the server can't return all at once.
-const BATCH: usize = 200;
+/// How many children to read per request if the server can't list them with their data.
+const READ_BATCH_SIZE: usize = 200;
 
 impl Client {
     /// Creates a node, or does nothing if it exists. This call is repeated when the connection is
@@ -31,45 +32,48 @@ impl Client {
         data: impl AsRef<[u8]>,
         options: impl Into<CreateOptions>,
     ) -> Result<()> {
-        let (what, real) = self.at("create_if_missing", path)?;
+        let (call_info, server_path) = self.prepare_call("create_if_missing", path)?;
         let (data, options) = (data.as_ref(), options.into());
         if options.kind.is_sequential() {
             let kind = ErrorKind::BadArguments("a sequential node is always a new one".into());
-            return Err(self.fail(what, kind));
+            return Err(self.call_error(call_info, kind));
         }
-        self.create_real(what, &real, data, &options).await?;
+        self.ensure_server_path(call_info, &server_path, data, &options)
+            .await?;
         Ok(())
     }
 
-    /// Deletes a node and everything below it in one transaction, or does nothing if the node doesn't
-    /// exist. `most` limits the number of nodes. Needs a server with the extensions of ClickHouse
-    /// Keeper, such as RooKeeper; [`Client::delete_all`] works with every server, and with trees of
-    /// any size.
+    /// Deletes a node and everything below it in one transaction, or does nothing if the node
+    /// doesn't exist. `max_nodes` limits the number of nodes. Needs a server with the extensions of
+    /// ClickHouse Keeper, such as RooKeeper; [`Client::delete_all`] works with every server, and
+    /// with trees of any size.
     ///
     /// # Errors
     /// `Unimplemented` if the server doesn't have the extensions; `NotEmpty` if there are more than
-    /// `most` nodes, or more than the server deletes at once (RooKeeper: 10,000, or fewer with long
-    /// paths); `NoAuth` without permission to delete each of them. Nothing was deleted in these cases.
-    pub async fn delete_at_once(&self, path: &str, most: u32) -> Result<()> {
-        let (what, real) = self.at("delete_at_once", path)?;
+    /// `max_nodes` nodes, or more than the server deletes at once (RooKeeper: 10,000, or fewer with
+    /// long paths); `NoAuth` without permission to delete each of them. Nothing was deleted in
+    /// these cases.
+    pub async fn delete_at_once(&self, path: &str, max_nodes: u32) -> Result<()> {
+        let (call_info, server_path) = self.prepare_call("delete_at_once", path)?;
         let request = Request::Keeper(KeeperOp::RemoveRecursive {
-            path: real,
-            limit: most,
+            path: server_path,
+            limit: max_nodes,
         });
-        self.call(what, OnLoss::Fail, &request).await?;
+        self.call(call_info, OnLoss::Fail, &request).await?;
         Ok(())
     }
 
     /// Returns the names of a node's children with their data and metadata, in no particular order.
-    /// If the server has the extensions of ClickHouse Keeper, as RooKeeper does, all of them are from
-    /// the same moment. Otherwise this takes several requests, and requires ZooKeeper 3.6 or later.
+    /// If the server has the extensions of ClickHouse Keeper, as RooKeeper does, all of them are
+    /// from the same moment. Otherwise this takes several requests, and requires ZooKeeper 3.6 or
+    /// later.
     ///
     /// # Errors
     /// `NoNode`; `NoAuth` without permission to read the node and all its children.
     pub async fn children_with_data(&self, path: &str) -> Result<Vec<(String, Node)>> {
-        let (what, real) = self.at("children_with_data", path)?;
+        let (call_info, server_path) = self.prepare_call("children_with_data", path)?;
         let request = Request::FilteredList(FilteredList {
-            path: real,
+            path: server_path,
             watch: false,
             filter: ListFilter::All,
             details: Some(ListDetails {
@@ -77,16 +81,16 @@ impl Client {
                 data: true,
             }),
         });
-        let reply = match self.call(what, OnLoss::Repeat, &request).await {
+        let reply = match self.call(call_info, OnLoss::Repeat, &request).await {
             Ok(reply) => reply,
             Err(error) if *error.kind() == ErrorKind::Unimplemented => {
-                return self.read_children(what, path).await;
+                return self.read_children(call_info, path).await;
             }
             Err(error) => return Err(error),
         };
         let op = op_code::FILTERED_LIST_WITH_DATA;
         let list = decode::children(op, &mut Reader::new(&reply.body));
-        let list = list.map_err(|error| self.unreadable(what, error))?;
+        let list = list.map_err(|error| self.decode_error(call_info, error))?;
         let nodes = list.stats.into_iter().zip(list.data);
         let nodes = nodes.map(|(stat, data)| Node {
             no_data: data.is_none(),
@@ -96,25 +100,30 @@ impl Client {
         Ok(list.names.into_iter().zip(nodes).collect())
     }
 
-    /// Lists the children, then reads them. Those that are deleted meanwhile are left out.
-    async fn read_children(&self, what: CallInfo<'_>, path: &str) -> Result<Vec<(String, Node)>> {
+    /// The fallback for servers without the extensions: lists the children, then reads them in
+    /// batches. Children that are deleted in the meantime are left out.
+    async fn read_children(
+        &self,
+        call_info: CallInfo<'_>,
+        path: &str,
+    ) -> Result<Vec<(String, Node)>> {
         let names = self.children(path).await;
-        let names = names.map_err(|error| error.in_operation(what.operation))?;
-        let mut found = Vec::new();
-        for names in names.names.chunks(BATCH) {
+        let names = names.map_err(|error| error.in_operation(call_info.operation))?;
+        let mut children = Vec::new();
+        for names in names.names.chunks(READ_BATCH_SIZE) {
             let paths = names.iter().map(|name| path::join(path, name));
             let reads = paths.fold(MultiRead::new(), |reads, path| reads.get(&path));
             let nodes = self.multi_read(reads).await;
-            let nodes = nodes.map_err(|error| error.in_operation(what.operation))?;
+            let nodes = nodes.map_err(|error| error.in_operation(call_info.operation))?;
             for (name, node) in names.iter().zip(nodes) {
                 match node {
-                    Ok(ReadResult::Node(node)) => found.push((name.clone(), node)),
+                    Ok(ReadResult::Node(node)) => children.push((name.clone(), node)),
                     Ok(ReadResult::Children(_)) => {}
                     Err(error) if *error.kind() == ErrorKind::NoNode => {}
-                    Err(error) => return Err(error.in_operation(what.operation)),
+                    Err(error) => return Err(error.in_operation(call_info.operation)),
                 }
             }
         }
-        Ok(found)
+        Ok(children)
     }
 }

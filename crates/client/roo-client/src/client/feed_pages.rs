@@ -1,4 +1,4 @@
-//! The request behind [`crate::feed::Feed`].
+//! Fetches one page of the change feed from the server, for [`crate::feed::Feed`].
 
 use bytes::Bytes;
 use roo_proto::feed::{ChangeKind, FeedChange, FeedReply, FeedRequest, Status};
@@ -12,50 +12,56 @@ use crate::event::{Change, EventKind};
 use crate::session::OnLoss;
 use crate::types::Node;
 
-/// The size of a reply, unless a single change is larger.
+/// The maximum size of a reply. The server exceeds it only if a single change is larger.
 const PAGE_BYTES: i32 = 256 * 1024;
 
 /// A [`FeedReply`] that owns its data.
 pub(crate) struct FeedPage {
     pub(crate) changes: Vec<(Zxid, Change)>,
     pub(crate) status: Status,
+    /// The zxid up to which the feed is complete after this page.
     pub(crate) position: Zxid,
+    /// Whether the page continues the partial transaction at the end of the previous page.
     pub(crate) continues: bool,
+    /// The server's token for fetching the rest of a partial transaction; empty if there is none.
     pub(crate) resume: Bytes,
 }
 
 impl Client {
+    /// Fetches the changes at and below `path` that follow the zxid `after`. `resume` is the token
+    /// from the previous page, or empty.
     pub(crate) async fn feed_page(
         &self,
         path: &str,
         after: Zxid,
         resume: &[u8],
     ) -> Result<FeedPage> {
-        let (what, real) = self.at("feed", path)?;
+        let (call_info, server_path) = self.prepare_call("feed", path)?;
         let request = FeedRequest {
-            path: real,
+            path: server_path,
             after,
             resume,
             max_bytes: PAGE_BYTES,
         };
         let mut frame = Vec::new();
         request.encode_frame(&mut frame, 0);
-        let frame = self.check_size(what, frame)?;
-        let reply = self.call_framed(what, OnLoss::Repeat, frame, WatchEffects::default());
+        let frame = self.check_size(call_info, frame)?;
+        let reply = self.call_framed(call_info, OnLoss::Repeat, frame, WatchEffects::default());
         let body = reply.await?.body;
-        let page = FeedReply::decode(&body).map_err(|error| self.unreadable(what, error))?;
-        // Callers turn paths into the names of files.
+        let page = FeedReply::decode(&body).map_err(|error| self.decode_error(call_info, error))?;
+        // Validate the server's paths: some callers use them as file names, so a malformed path
+        // must not escape the subtree.
         let is_inside = |path: &str| {
             (path == "/" || path::is_loadable(path)) && path::is_under(path, &request.path)
         };
         if !page.changes.iter().all(|change| is_inside(&change.path)) {
             let kind = ErrorKind::Protocol("a change outside of the subtree".into());
-            return Err(self.fail(what, kind));
+            return Err(self.call_error(call_info, kind));
         }
         let changes = page.changes.into_iter();
         Ok(FeedPage {
             changes: changes
-                .map(|it| (it.zxid, self.change(&body, it)))
+                .map(|change| (change.zxid, self.to_owned_change(&body, change)))
                 .collect(),
             status: page.status,
             position: page.position,
@@ -64,7 +70,7 @@ impl Client {
         })
     }
 
-    fn change(&self, body: &Bytes, change: FeedChange<'_>) -> Change {
+    fn to_owned_change(&self, body: &Bytes, change: FeedChange<'_>) -> Change {
         Change {
             kind: match change.kind {
                 ChangeKind::Created => EventKind::Created,
@@ -72,7 +78,7 @@ impl Client {
                 ChangeKind::DataChanged => EventKind::DataChanged,
                 ChangeKind::AclChanged => EventKind::AclChanged,
             },
-            path: self.below(&change.path),
+            path: self.to_client_path(&change.path),
             node: change.node.map(|node| Node {
                 no_data: node.data.is_none(),
                 data: copy_if_small(body, node.data.unwrap_or_default()),

@@ -1,4 +1,4 @@
-//! Several operations in one request.
+//! Sends several operations in one request: an atomic write (a "multi"), or a batch of reads.
 
 use roo_proto::error_code::ErrorCode;
 use roo_proto::ids::Zxid;
@@ -20,17 +20,19 @@ impl Client {
     /// index of that operation, and [`Error::op_codes`] has the server's error codes for all of
     /// them. Nothing was changed in this case.
     pub async fn multi(&self, ops: Multi) -> Result<Vec<OpResult>> {
-        let what = CallInfo::of("multi");
-        let wire = ops.wire(|path, is_prefix| self.real_or_prefix(path, is_prefix));
-        let wire = wire.map_err(|(at, kind)| {
-            let path = ops.path(at);
-            self.fail(CallInfo { path, ..what }, kind)
-                .in_multi(at, Vec::new())
+        let call_info = CallInfo::of("multi");
+        let wire_ops = ops.wire(|path, is_prefix| self.to_server_path_or_prefix(path, is_prefix));
+        let wire_ops = wire_ops.map_err(|(index, kind)| {
+            let path = ops.path(index);
+            self.call_error(CallInfo { path, ..call_info }, kind)
+                .in_multi(index, Vec::new())
         })?;
-        let reply = self.call(what, OnLoss::Fail, &Request::Multi(wire)).await?;
+        let reply = self
+            .call(call_info, OnLoss::Fail, &Request::Multi(wire_ops))
+            .await?;
         let results = decode::multi(&reply.body);
-        let results = results.map_err(|error| self.unreadable(what, error))?;
-        self.refusal(&ops, &results)?;
+        let results = results.map_err(|error| self.decode_error(call_info, error))?;
+        self.check_op_results(&ops, &results)?;
         let results: Option<Vec<_>> = results
             .into_iter()
             .map(|result| self.op_result(&reply, result))
@@ -39,26 +41,29 @@ impl Client {
             .filter(|list| list.len() == ops.len())
             .ok_or_else(|| {
                 let kind = ErrorKind::Protocol("results that do not match the operations".into());
-                self.fail(what, kind).sent(true)
+                self.call_error(call_info, kind).with_sent(true)
             })
     }
 
-    /// The size of a multi's request, as the packet limit counts it. 0 if the arguments are invalid,
-    /// which [`Client::multi`] reports.
+    /// The size of a multi's request, as the packet limit counts it. 0 if the arguments are
+    /// invalid, which [`Client::multi`] reports.
     pub(crate) fn multi_bytes(&self, ops: &Multi) -> usize {
         let mut frame = Vec::new();
-        if let Ok(wire) = ops.wire(|path, is_prefix| self.real_or_prefix(path, is_prefix)) {
-            Request::Multi(wire).encode_frame(&mut frame, 0);
+        if let Ok(wire_ops) =
+            ops.wire(|path, is_prefix| self.to_server_path_or_prefix(path, is_prefix))
+        {
+            Request::Multi(wire_ops).encode_frame(&mut frame, 0);
         }
         frame.len().saturating_sub(4)
     }
 
-    /// `Options::max_packet_bytes`.
+    /// The size limit for requests, from `Options::max_packet_bytes`.
     pub(crate) fn packet_bytes_max(&self) -> usize {
         self.0.packet_bytes_max
     }
 
-    fn refusal(&self, ops: &Multi, results: &[MultiResult<'_>]) -> Result<()> {
+    /// Returns the error of the first failed operation of a multi, if there is one.
+    fn check_op_results(&self, ops: &Multi, results: &[MultiResult<'_>]) -> Result<()> {
         let codes = || {
             results.iter().map(|result| match result {
                 MultiResult::Failed(code) => *code,
@@ -66,21 +71,23 @@ impl Client {
             })
         };
         let first = codes().position(|code| code != ErrorCode::OK);
-        let Some(at) = first else { return Ok(()) };
+        let Some(index) = first else { return Ok(()) };
         let codes: Vec<_> = codes().collect();
-        let code = codes.get(at).copied().unwrap_or(ErrorCode::SYSTEM_ERROR);
-        let what = CallInfo {
+        let code = codes.get(index).copied().unwrap_or(ErrorCode::SYSTEM_ERROR);
+        let call_info = CallInfo {
             operation: "multi",
-            path: ops.path(at),
+            path: ops.path(index),
         };
-        let error = self.fail(what, ErrorKind::from_code(code));
-        Err(error.in_multi(at, codes))
+        let error = self.call_error(call_info, ErrorKind::from_code(code));
+        Err(error.in_multi(index, codes))
     }
 
+    /// Converts the result of one write in a multi; `None` if it is a failure or the result of a
+    /// read.
     fn op_result(&self, reply: &Reply, result: MultiResult<'_>) -> Option<OpResult> {
         Some(match result {
             MultiResult::Created { path, stat } => OpResult::Created(Created {
-                path: self.below(&path),
+                path: self.to_client_path(&path),
                 stat: stat.unwrap_or_default(),
                 zxid: reply.zxid,
             }),
@@ -108,22 +115,22 @@ impl Client {
         &self,
         ops: MultiRead,
     ) -> Result<(Vec<Result<ReadResult>>, Zxid)> {
-        let what = CallInfo::of("multi_read");
-        let wire = ops.wire(|path| self.real(path));
-        let wire = wire.map_err(|(at, kind)| {
-            let path = ops.path(at);
-            self.fail(CallInfo { path, ..what }, kind)
+        let call_info = CallInfo::of("multi_read");
+        let wire_ops = ops.wire(|path| self.to_server_path(path));
+        let wire_ops = wire_ops.map_err(|(index, kind)| {
+            let path = ops.path(index);
+            self.call_error(CallInfo { path, ..call_info }, kind)
         })?;
-        let request = Request::MultiRead(wire);
-        let reply = self.call(what, OnLoss::Repeat, &request).await?;
+        let request = Request::MultiRead(wire_ops);
+        let reply = self.call(call_info, OnLoss::Repeat, &request).await?;
         let results = decode::multi(&reply.body);
-        let results = results.map_err(|error| self.unreadable(what, error))?;
-        let results = results.into_iter().enumerate().map(|(at, result)| {
-            let what = CallInfo {
-                path: ops.path(at),
-                ..what
+        let results = results.map_err(|error| self.decode_error(call_info, error))?;
+        let results = results.into_iter().enumerate().map(|(index, result)| {
+            let call_info = CallInfo {
+                path: ops.path(index),
+                ..call_info
             };
-            self.read_result(&reply, what, result)
+            self.read_result(&reply, call_info, result)
         });
         Ok((results.collect(), reply.zxid))
     }
@@ -131,7 +138,7 @@ impl Client {
     fn read_result(
         &self,
         reply: &Reply,
-        what: CallInfo<'_>,
+        call_info: CallInfo<'_>,
         result: MultiResult<'_>,
     ) -> Result<ReadResult, Error> {
         match result {
@@ -141,10 +148,12 @@ impl Client {
                 stat,
             })),
             MultiResult::Children(names) => Ok(ReadResult::Children(names)),
-            MultiResult::Failed(code) => Err(self.fail(what, ErrorKind::from_code(code))),
+            MultiResult::Failed(code) => {
+                Err(self.call_error(call_info, ErrorKind::from_code(code)))
+            }
             _ => {
                 let kind = ErrorKind::Protocol("a result of a write".into());
-                Err(self.fail(what, kind))
+                Err(self.call_error(call_info, kind))
             }
         }
     }

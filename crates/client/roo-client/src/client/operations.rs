@@ -17,60 +17,63 @@ use crate::session::{Event, OnLoss, Reply, Secret};
 use crate::types::{Children, CreateOptions, Created, Node, Version};
 
 /// Data below this size is copied out of a reply.
-const COPIED_MAX: usize = 4096;
+const COPY_THRESHOLD_BYTES: usize = 4096;
 
 /// Decodes a reply with data and metadata.
-pub(super) fn node(reply: &Reply) -> jute::Result<Node> {
-    let mut r = Reader::new(&reply.body);
-    let found = r.buffer()?;
-    let data = found.unwrap_or_default();
+pub(super) fn decode_node(reply: &Reply) -> jute::Result<Node> {
+    let mut reader = Reader::new(&reply.body);
+    let nullable_data = reader.buffer()?;
+    let data = nullable_data.unwrap_or_default();
     Ok(Node {
-        no_data: found.is_none(),
+        no_data: nullable_data.is_none(),
         data: copy_if_small(&reply.body, data),
-        stat: Stat::decode(&mut r)?,
+        stat: Stat::decode(&mut reader)?,
     })
 }
 
 /// Returns data from a reply. Small data is copied, so that it doesn't keep the whole read buffer
 /// alive.
 pub(super) fn copy_if_small(body: &Bytes, data: &[u8]) -> Bytes {
-    if data.len() < COPIED_MAX {
+    if data.len() < COPY_THRESHOLD_BYTES {
         Bytes::copy_from_slice(data)
     } else {
         body.slice_ref(data)
     }
 }
 
-pub(super) fn stat(reply: &Reply) -> jute::Result<Stat> {
+pub(super) fn decode_stat(reply: &Reply) -> jute::Result<Stat> {
     Stat::decode(&mut Reader::new(&reply.body))
 }
 
-pub(super) fn children(reply: &Reply) -> jute::Result<Children> {
-    let mut r = Reader::new(&reply.body);
+pub(super) fn decode_children(reply: &Reply) -> jute::Result<Children> {
+    let mut reader = Reader::new(&reply.body);
     Ok(Children {
-        names: decode::strings(&mut r)?,
-        stat: Stat::decode(&mut r)?,
+        names: decode::strings(&mut reader)?,
+        stat: Stat::decode(&mut reader)?,
     })
 }
 
 impl Client {
-    /// Returns the call's description for errors, and the path on the server.
-    pub(super) fn at<'a>(
+    /// Validates a caller's path. Returns the call's description for errors, and the path on the
+    /// server, which includes the chroot.
+    pub(super) fn prepare_call<'a>(
         &self,
         operation: &'static str,
         path: &'a str,
     ) -> Result<(CallInfo<'a>, Cow<'a, str>)> {
-        let what = CallInfo {
+        let call_info = CallInfo {
             operation,
             path: Some(path),
         };
-        let real = self.real(path).map_err(|kind| self.fail(what, kind))?;
-        Ok((what, real))
+        let server_path = self
+            .to_server_path(path)
+            .map_err(|kind| self.call_error(call_info, kind))?;
+        Ok((call_info, server_path))
     }
 
-    pub(super) fn unreadable(&self, what: CallInfo<'_>, error: jute::DecodeError) -> Error {
+    pub(super) fn decode_error(&self, call_info: CallInfo<'_>, error: jute::DecodeError) -> Error {
         let kind = ErrorKind::Protocol(error.to_string());
-        self.fail(what, kind).sent(true)
+        self.call_error(call_info, kind).with_sent(true)
     }
 
     /// Creates a node. The server appends a counter to the path of a sequential node; see
@@ -96,43 +99,43 @@ impl Client {
         data: &[u8],
         options: &CreateOptions,
     ) -> Result<Created> {
-        let what = CallInfo {
+        let call_info = CallInfo {
             operation: "create",
             path: Some(path),
         };
-        let real = self
-            .real_or_prefix(path, options.kind.is_sequential())
-            .map_err(|kind| self.fail(what, kind))?;
-        let create = multi::create(real, data, options);
-        let create = create.map_err(|kind| self.fail(what, kind))?;
+        let server_path = self
+            .to_server_path_or_prefix(path, options.kind.is_sequential())
+            .map_err(|kind| self.call_error(call_info, kind))?;
+        let create = multi::create(server_path, data, options);
+        let create = create.map_err(|kind| self.call_error(call_info, kind))?;
         let request = Request::Create(create);
-        let reply = self.call(what, OnLoss::Fail, &request).await?;
+        let reply = self.call(call_info, OnLoss::Fail, &request).await?;
         let read = || {
-            let mut r = Reader::new(&reply.body);
-            let path = self.below(&r.required_string()?);
-            let stat = Stat::decode(&mut r)?;
+            let mut reader = Reader::new(&reply.body);
+            let path = self.to_client_path(&reader.required_string()?);
+            let stat = Stat::decode(&mut reader)?;
             Ok(Created {
                 path,
                 stat,
                 zxid: reply.zxid,
             })
         };
-        read().map_err(|error| self.unreadable(what, error))
+        read().map_err(|error| self.decode_error(call_info, error))
     }
 
-    /// Creates a node by its path on the server, and repeats that when the connection is lost. Returns
-    /// whether the node was created; `false` if it already existed.
-    pub(super) async fn create_real(
+    /// Creates a node by its path on the server, and repeats that when the connection is lost.
+    /// Returns whether the node was created; `false` if it already existed.
+    pub(super) async fn ensure_server_path(
         &self,
-        what: CallInfo<'_>,
-        real: &str,
+        call_info: CallInfo<'_>,
+        server_path: &str,
         data: &[u8],
         options: &CreateOptions,
     ) -> Result<bool> {
-        let create = multi::create(real.into(), data, options);
-        let create = create.map_err(|kind| self.fail(what, kind))?;
+        let create = multi::create(server_path.into(), data, options);
+        let create = create.map_err(|kind| self.call_error(call_info, kind))?;
         let request = Request::Create(create);
-        match self.call(what, OnLoss::Repeat, &request).await {
+        match self.call(call_info, OnLoss::Repeat, &request).await {
             Ok(_) => Ok(true),
             Err(error) if *error.kind() == ErrorKind::NodeExists => Ok(false),
             Err(error) => Err(error),
@@ -145,12 +148,12 @@ impl Client {
     /// `NoNode`; `BadVersion`; `NotEmpty`; `NoAuth` without permission to delete children of the
     /// parent.
     pub async fn delete(&self, path: &str, version: impl Into<Version>) -> Result<()> {
-        let (what, real) = self.at("delete", path)?;
+        let (call_info, server_path) = self.prepare_call("delete", path)?;
         let request = Request::Delete {
-            path: Some(real),
+            path: Some(server_path),
             version: version.into().wire(),
         };
-        self.call(what, OnLoss::Fail, &request).await?;
+        self.call(call_info, OnLoss::Fail, &request).await?;
         Ok(())
     }
 
@@ -159,14 +162,15 @@ impl Client {
     /// # Errors
     /// `NoAuth` without permission to read. ZooKeeper before 3.8.4 and 3.9.2 doesn't check this.
     pub async fn exists(&self, path: &str) -> Result<Option<Stat>> {
-        let (what, real) = self.at("exists", path)?;
+        let (call_info, server_path) = self.prepare_call("exists", path)?;
         let request = Request::Exists {
-            path: real,
+            path: server_path,
             watch: false,
         };
-        match self.call(what, OnLoss::Repeat, &request).await {
+        match self.call(call_info, OnLoss::Repeat, &request).await {
             Ok(reply) => {
-                let stat = stat(&reply).map_err(|error| self.unreadable(what, error))?;
+                let stat =
+                    decode_stat(&reply).map_err(|error| self.decode_error(call_info, error))?;
                 Ok(Some(stat))
             }
             Err(error) if *error.kind() == ErrorKind::NoNode => Ok(None),
@@ -179,17 +183,21 @@ impl Client {
     /// # Errors
     /// `NoNode`; `NoAuth` without permission to read.
     pub async fn get(&self, path: &str) -> Result<Node> {
-        let (what, real) = self.at("get", path)?;
-        self.get_real(what, &real).await
+        let (call_info, server_path) = self.prepare_call("get", path)?;
+        self.get_by_server_path(call_info, &server_path).await
     }
 
-    pub(super) async fn get_real(&self, what: CallInfo<'_>, real: &str) -> Result<Node> {
+    pub(super) async fn get_by_server_path(
+        &self,
+        call_info: CallInfo<'_>,
+        server_path: &str,
+    ) -> Result<Node> {
         let request = Request::GetData {
-            path: real.into(),
+            path: server_path.into(),
             watch: false,
         };
-        let reply = self.call(what, OnLoss::Repeat, &request).await?;
-        node(&reply).map_err(|error| self.unreadable(what, error))
+        let reply = self.call(call_info, OnLoss::Repeat, &request).await?;
+        decode_node(&reply).map_err(|error| self.decode_error(call_info, error))
     }
 
     /// Replaces a node's data.
@@ -207,14 +215,14 @@ impl Client {
     }
 
     async fn set_node(&self, path: &str, data: &[u8], version: Version) -> Result<Stat> {
-        let (what, real) = self.at("set", path)?;
+        let (call_info, server_path) = self.prepare_call("set", path)?;
         let request = Request::SetData {
-            path: Some(real),
+            path: Some(server_path),
             data: Some(data),
             version: version.wire(),
         };
-        let reply = self.call(what, OnLoss::Fail, &request).await?;
-        stat(&reply).map_err(|error| self.unreadable(what, error))
+        let reply = self.call(call_info, OnLoss::Fail, &request).await?;
+        decode_stat(&reply).map_err(|error| self.decode_error(call_info, error))
     }
 
     /// Returns the names of a node's children, and the node's metadata. For a node with very many
@@ -223,14 +231,14 @@ impl Client {
     /// # Errors
     /// `NoNode`; `NoAuth` without permission to read.
     pub async fn children(&self, path: &str) -> Result<Children> {
-        let (what, real) = self.at("children", path)?;
+        let (call_info, server_path) = self.prepare_call("children", path)?;
         let request = Request::GetChildren {
-            path: real,
+            path: server_path,
             watch: false,
             with_stat: true,
         };
-        let reply = self.call(what, OnLoss::Repeat, &request).await?;
-        children(&reply).map_err(|error| self.unreadable(what, error))
+        let reply = self.call(call_info, OnLoss::Repeat, &request).await?;
+        decode_children(&reply).map_err(|error| self.decode_error(call_info, error))
     }
 
     /// Counts the nodes below a node, at any depth. Requires ZooKeeper 3.6 or later.
@@ -238,11 +246,11 @@ impl Client {
     /// # Errors
     /// `NoNode`; `NoAuth` without permission to read.
     pub async fn descendants_count(&self, path: &str) -> Result<u32> {
-        let (what, real) = self.at("descendants_count", path)?;
-        let request = Request::GetAllChildrenNumber { path: real };
-        let reply = self.call(what, OnLoss::Repeat, &request).await?;
+        let (call_info, server_path) = self.prepare_call("descendants_count", path)?;
+        let request = Request::GetAllChildrenNumber { path: server_path };
+        let reply = self.call(call_info, OnLoss::Repeat, &request).await?;
         let count = Reader::new(&reply.body).i32();
-        let count = count.map_err(|error| self.unreadable(what, error))?;
+        let count = count.map_err(|error| self.decode_error(call_info, error))?;
         Ok(u32::try_from(count).unwrap_or(0))
     }
 
@@ -252,22 +260,25 @@ impl Client {
     /// # Errors
     /// `BadArguments` if the prefix doesn't start with a slash.
     pub async fn ephemerals(&self, prefix: &str) -> Result<Vec<String>> {
-        let what = CallInfo {
+        let call_info = CallInfo {
             operation: "ephemerals",
             path: Some(prefix),
         };
         if !prefix.starts_with('/') {
             let kind = ErrorKind::BadArguments("a prefix must start with /".into());
-            return Err(self.fail(what, kind));
+            return Err(self.call_error(call_info, kind));
         }
-        let real = format!("{}{prefix}", self.chroot());
+        let server_path = format!("{}{prefix}", self.chroot());
         let request = Request::GetEphemerals {
-            prefix: Some(real.into()),
+            prefix: Some(server_path.into()),
         };
-        let reply = self.call(what, OnLoss::Repeat, &request).await?;
+        let reply = self.call(call_info, OnLoss::Repeat, &request).await?;
         let paths = decode::strings(&mut Reader::new(&reply.body));
-        let paths = paths.map_err(|error| self.unreadable(what, error))?;
-        Ok(paths.iter().map(|real| self.below(real)).collect())
+        let paths = paths.map_err(|error| self.decode_error(call_info, error))?;
+        Ok(paths
+            .iter()
+            .map(|server_path| self.to_client_path(server_path))
+            .collect())
     }
 
     /// Returns a node's access control list and metadata. Without permission to administer the
@@ -276,22 +287,22 @@ impl Client {
     /// # Errors
     /// `NoNode`; `NoAuth` without permission to read or administer.
     pub async fn acl(&self, path: &str) -> Result<(Vec<Acl>, Stat)> {
-        let (what, real) = self.at("acl", path)?;
-        self.acl_at(what, real).await
+        let (call_info, server_path) = self.prepare_call("acl", path)?;
+        self.acl_by_server_path(call_info, server_path).await
     }
 
-    pub(super) async fn acl_at(
+    pub(super) async fn acl_by_server_path(
         &self,
-        what: CallInfo<'_>,
-        real: Cow<'_, str>,
+        call_info: CallInfo<'_>,
+        server_path: Cow<'_, str>,
     ) -> Result<(Vec<Acl>, Stat)> {
-        let request = Request::GetAcl { path: real };
-        let reply = self.call(what, OnLoss::Repeat, &request).await?;
+        let request = Request::GetAcl { path: server_path };
+        let reply = self.call(call_info, OnLoss::Repeat, &request).await?;
         let read = || {
-            let mut r = Reader::new(&reply.body);
-            Ok((acl::decode_list(&mut r)?, Stat::decode(&mut r)?))
+            let mut reader = Reader::new(&reply.body);
+            Ok((acl::decode_list(&mut reader)?, Stat::decode(&mut reader)?))
         };
-        read().map_err(|error| self.unreadable(what, error))
+        read().map_err(|error| self.decode_error(call_info, error))
     }
 
     /// Replaces a node's access control list. `version` refers to `Stat::aversion`.
@@ -304,14 +315,14 @@ impl Client {
         acl: &[Acl],
         version: impl Into<Version>,
     ) -> Result<Stat> {
-        let (what, real) = self.at("set_acl", path)?;
+        let (call_info, server_path) = self.prepare_call("set_acl", path)?;
         let request = Request::SetAcl {
-            path: Some(real),
+            path: Some(server_path),
             acl: Some(multi::acl(acl)),
             version: version.into().wire(),
         };
-        let reply = self.call(what, OnLoss::Fail, &request).await?;
-        stat(&reply).map_err(|error| self.unreadable(what, error))
+        let reply = self.call(call_info, OnLoss::Fail, &request).await?;
+        decode_stat(&reply).map_err(|error| self.decode_error(call_info, error))
     }
 
     /// Waits until the connected server has applied every write committed before this call, so that
@@ -320,9 +331,11 @@ impl Client {
     /// # Errors
     /// `NotReadOnly` from a server without a quorum.
     pub async fn sync(&self, path: &str) -> Result<()> {
-        let (what, real) = self.at("sync", path)?;
-        let request = Request::Sync { path: Some(real) };
-        self.call(what, OnLoss::Repeat, &request).await?;
+        let (call_info, server_path) = self.prepare_call("sync", path)?;
+        let request = Request::Sync {
+            path: Some(server_path),
+        };
+        self.call(call_info, OnLoss::Repeat, &request).await?;
         Ok(())
     }
 
@@ -333,12 +346,12 @@ impl Client {
     /// `AuthFailed` if the server doesn't know the scheme or rejects the credentials. That also
     /// ends the session, as in every ZooKeeper client.
     pub async fn add_auth(&self, scheme: &str, data: impl AsRef<[u8]>) -> Result<()> {
-        let what = CallInfo::of("add_auth");
+        let call_info = CallInfo::of("add_auth");
         let request = Request::Auth {
             scheme: Some(scheme.into()),
             data: Some(data.as_ref()),
         };
-        self.frame(what, &request)?;
+        self.encode_request(call_info, &request)?;
         let authenticate = |call| Event::Authenticate {
             call,
             scheme: scheme.to_owned(),
@@ -346,8 +359,8 @@ impl Client {
         };
         match self.submit_and_wait(authenticate).await {
             Some(Ok(_)) => Ok(()),
-            Some(Err(failure)) => Err(self.error(what, failure)),
-            None => Err(self.gone(what)),
+            Some(Err(failure)) => Err(self.failure_error(call_info, failure)),
+            None => Err(self.driver_ended_error(call_info)),
         }
     }
 
@@ -357,9 +370,11 @@ impl Client {
     /// # Errors
     /// No errors specific to this call.
     pub async fn who_am_i(&self) -> Result<Vec<Id>> {
-        let what = CallInfo::of("who_am_i");
-        let reply = self.call(what, OnLoss::Repeat, &Request::WhoAmI).await?;
-        decode::identities(&reply.body).map_err(|error| self.unreadable(what, error))
+        let call_info = CallInfo::of("who_am_i");
+        let reply = self
+            .call(call_info, OnLoss::Repeat, &Request::WhoAmI)
+            .await?;
+        decode::identities(&reply.body).map_err(|error| self.decode_error(call_info, error))
     }
 
     /// Deletes a node without waiting for the result, for use in destructors. The request is sent
@@ -367,19 +382,19 @@ impl Client {
     /// Since it may run twice, use it only for paths that are never created again, such as those of
     /// sequential nodes.
     pub fn delete_detached(&self, path: &str) {
-        if let Ok(real) = self.real(path) {
+        if let Ok(server_path) = self.to_server_path(path) {
             let request = Request::Delete {
-                path: Some(real),
+                path: Some(server_path),
                 version: -1,
             };
-            self.detach(&request);
+            self.send_detached(&request);
         }
     }
 
     /// Deletes the children of `parent` whose names contain `token`, without waiting for the
-    /// result. It is for destructors that run while a sequential node with `token` in its name is
-    /// being created, when it's unknown whether the node exists. Otherwise it works like
-    /// [`Client::delete_detached`]. With an empty token it does nothing.
+    /// result. Use it to clean up after a cancelled create of a sequential node, when neither the
+    /// node's full name nor its existence is known. Each child is deleted as by
+    /// [`Client::delete_detached`]. An empty token deletes nothing.
     pub fn delete_children_detached(&self, parent: &str, token: &str) {
         if token.is_empty() {
             return;
@@ -406,12 +421,15 @@ mod tests {
 
     #[test]
     fn small_data_is_copied_from_the_read_buffer_and_large_data_is_shared() {
-        let read = Bytes::from(vec![7; 3 * COPIED_MAX]);
+        let read = Bytes::from(vec![7; 3 * COPY_THRESHOLD_BYTES]);
         let is_shared =
             |copy_if_small: &Bytes| read.as_ptr_range().contains(&copy_if_small.as_ptr());
         let small = copy_if_small(&read, &read[10..20]);
-        let large = copy_if_small(&read, &read[..COPIED_MAX]);
+        let large = copy_if_small(&read, &read[..COPY_THRESHOLD_BYTES]);
         assert_eq!((small.len(), is_shared(&small)), (10, false));
-        assert_eq!((large.len(), is_shared(&large)), (COPIED_MAX, true));
+        assert_eq!(
+            (large.len(), is_shared(&large)),
+            (COPY_THRESHOLD_BYTES, true)
+        );
     }
 }

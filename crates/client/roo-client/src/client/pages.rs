@@ -1,4 +1,4 @@
-//! Lists of children that are too long for one reply.
+//! Lists a node's children page by page, for lists that are too long for one reply.
 
 use bytes::Bytes;
 use futures_core::Stream;
@@ -12,27 +12,33 @@ use crate::error::{ErrorKind, Result};
 use crate::session::OnLoss;
 use crate::types::ChildrenPage;
 
-/// Children per request of a stream.
-const PAGE: u32 = 5_000;
+/// How many children [`Client::children_stream`] requests at a time.
+const PAGE_SIZE: u32 = 5_000;
 
 impl Client {
-    /// Returns up to about `most` of a node's children, in the order of their creation: the first ones
-    /// if `after` is empty, otherwise those after the `position` of an earlier page. A child that exists
-    /// all the time is on exactly one page, whatever happens to others. Only RooKeeper has this.
+    /// Returns a page of up to about `page_size` children, in the order of their creation. Pass an
+    /// empty `after` for the first page, and the previous page's `position` for each later one. A
+    /// child that exists throughout the listing appears on exactly one page, even if other children
+    /// are created or deleted. Only RooKeeper supports this call.
     ///
     /// # Errors
     /// `NoNode`; `NoAuth` without permission to read; `Unimplemented` from other servers.
-    pub async fn children_page(&self, path: &str, after: &[u8], most: u32) -> Result<ChildrenPage> {
-        let (what, real) = self.at("children_page", path)?;
+    pub async fn children_page(
+        &self,
+        path: &str,
+        after: &[u8],
+        page_size: u32,
+    ) -> Result<ChildrenPage> {
+        let (call_info, server_path) = self.prepare_call("children_page", path)?;
         let request = Request::ChildrenPage(PageRequest {
-            path: real,
+            path: server_path,
             watch: false,
             after: Some(after),
-            most: i32::try_from(most).unwrap_or(i32::MAX),
+            limit: i32::try_from(page_size).unwrap_or(i32::MAX),
         });
-        let reply = self.call(what, OnLoss::Repeat, &request).await?;
+        let reply = self.call(call_info, OnLoss::Repeat, &request).await?;
         let page = PageReply::decode(&reply.body);
-        let page = page.map_err(|error| self.unreadable(what, error))?;
+        let page = page.map_err(|error| self.decode_error(call_info, error))?;
         Ok(ChildrenPage {
             position: copy_if_small(&reply.body, page.position),
             names: page.names,
@@ -42,8 +48,8 @@ impl Client {
     }
 
     /// Returns the names of a node's children one after the other, however many there are. With
-    /// RooKeeper, it reads them in pages, see [`Client::children_page`]; with other servers all at once,
-    /// like [`Client::children`].
+    /// RooKeeper, it reads them in pages, see [`Client::children_page`]; with other servers all at
+    /// once, like [`Client::children`].
     ///
     /// # Errors
     /// The stream ends after an error: `NoNode`; `NoAuth` without permission to read.
@@ -55,7 +61,7 @@ impl Client {
                 let Some(after) = after else {
                     return Ok(None);
                 };
-                let page = client.children_page(&path, &after, PAGE).await;
+                let page = client.children_page(&path, &after, PAGE_SIZE).await;
                 match page {
                     Ok(page) => {
                         let next = page.has_more.then_some(page.position);

@@ -1,5 +1,6 @@
-//! Quotas, which are stored in two nodes below `/zookeeper/quota`, like zkCli does it. Callers'
-//! paths are relative to the chroot; the quota nodes are outside it.
+//! Sets, reads and deletes quotas. As with zkCli, the quota of `/a` is stored in two children of
+//! `/zookeeper/quota/a`: one has the limits, and the other the current usage. Callers' paths are
+//! relative to the chroot; the quota nodes are outside it.
 
 use roo_proto::path::{QUOTA, QUOTA_LIMITS, QUOTA_STATS, join};
 use roo_proto::quota::{self, ServiceLimits, StatsTrack};
@@ -18,36 +19,47 @@ impl Client {
     /// `NoNode`; `BadArguments` for the root, and if a node above or below already has a quota.
     /// Servers only enforce one quota along a path, and zkCli rejects such quotas too.
     pub async fn set_quota(&self, path: &str, quota: Quota) -> Result<()> {
-        let (what, real) = self.at("set_quota", path)?;
-        if real == "/" {
+        let (call_info, server_path) = self.prepare_call("set_quota", path)?;
+        if server_path == "/" {
             let kind = ErrorKind::BadArguments("the root cannot have a quota".into());
-            return Err(self.fail(what, kind));
+            return Err(self.call_error(call_info, kind));
         }
         if self.exists(path).await?.is_none() {
-            return Err(self.fail(what, ErrorKind::NoNode));
+            return Err(self.call_error(call_info, ErrorKind::NoNode));
         }
-        self.no_other_quota(what, &real).await?;
-        let options = self.like_quota(what).await?;
-        let mut at = String::from(QUOTA);
-        for name in real.split('/').skip(1) {
-            at = join(&at, name);
-            self.create_real(what, &at, b"", &options).await?;
+        self.check_no_nested_quota(call_info, &server_path).await?;
+        let options = self.quota_node_options(call_info).await?;
+        let mut quota_path = String::from(QUOTA);
+        for name in server_path.split('/').skip(1) {
+            quota_path = join(&quota_path, name);
+            self.ensure_server_path(call_info, &quota_path, b"", &options)
+                .await?;
         }
-        let limits = text(quota);
+        let limits = format_quota(quota);
         if !self
-            .create_real(what, &join(&at, QUOTA_LIMITS), limits.as_bytes(), &options)
+            .ensure_server_path(
+                call_info,
+                &join(&quota_path, QUOTA_LIMITS),
+                limits.as_bytes(),
+                &options,
+            )
             .await?
         {
             let request = Request::SetData {
-                path: Some(join(&at, QUOTA_LIMITS).into()),
+                path: Some(join(&quota_path, QUOTA_LIMITS).into()),
                 data: Some(limits.as_bytes()),
                 version: -1,
             };
-            self.call(what, OnLoss::Repeat, &request).await?;
+            self.call(call_info, OnLoss::Repeat, &request).await?;
         }
-        let none = StatsTrack::usage(0, 0).text();
-        self.create_real(what, &join(&at, QUOTA_STATS), none.as_bytes(), &options)
-            .await?;
+        let zero_usage = StatsTrack::usage(0, 0).text();
+        self.ensure_server_path(
+            call_info,
+            &join(&quota_path, QUOTA_STATS),
+            zero_usage.as_bytes(),
+            &options,
+        )
+        .await?;
         Ok(())
     }
 
@@ -57,12 +69,17 @@ impl Client {
     /// # Errors
     /// `NoAuth` without permission to read below `/zookeeper/quota`.
     pub async fn quota(&self, path: &str) -> Result<Option<QuotaStatus>> {
-        let (what, real) = self.at("quota", path)?;
-        let at = quota_node(&real);
-        let Some(limits) = self.quota_at(what, &join(&at, QUOTA_LIMITS)).await? else {
+        let (call_info, server_path) = self.prepare_call("quota", path)?;
+        let quota_path = quota_node(&server_path);
+        let Some(limits) = self
+            .read_quota_node(call_info, &join(&quota_path, QUOTA_LIMITS))
+            .await?
+        else {
             return Ok(None);
         };
-        let stats = self.quota_at(what, &join(&at, QUOTA_STATS)).await?;
+        let stats = self
+            .read_quota_node(call_info, &join(&quota_path, QUOTA_STATS))
+            .await?;
         let stats = stats.unwrap_or_default();
         Ok(Some(QuotaStatus {
             limits,
@@ -76,20 +93,26 @@ impl Client {
     /// # Errors
     /// `NoAuth` without permission to read below `/zookeeper/quota`.
     pub async fn quotas(&self, path: &str) -> Result<Vec<(String, QuotaStatus)>> {
-        let (what, real) = self.at("quotas", path)?;
-        let top = real.trim_end_matches('/');
-        let (mut found, mut below) = (Vec::new(), vec![quota_node(top)]);
-        while let Some(at) = below.pop() {
-            for name in self.names_at(what, &at).await? {
+        let (call_info, server_path) = self.prepare_call("quotas", path)?;
+        let top = server_path.trim_end_matches('/');
+        let (mut found, mut pending) = (Vec::new(), vec![quota_node(top)]);
+        while let Some(quota_path) = pending.pop() {
+            for name in self.children_by_server_path(call_info, &quota_path).await? {
                 if name != QUOTA_LIMITS {
-                    below.push(join(&at, &name));
+                    pending.push(join(&quota_path, &name));
                     continue;
                 }
-                let subject = at.strip_prefix(QUOTA).unwrap_or(&at);
-                let own = subject.strip_prefix(self.chroot()).unwrap_or(subject);
-                let own = if own.is_empty() { "/" } else { own };
-                if let Some(status) = self.quota(own).await? {
-                    found.push((own.to_owned(), status));
+                let limited_path = quota_path.strip_prefix(QUOTA).unwrap_or(&quota_path);
+                let client_path = limited_path
+                    .strip_prefix(self.chroot())
+                    .unwrap_or(limited_path);
+                let client_path = if client_path.is_empty() {
+                    "/"
+                } else {
+                    client_path
+                };
+                if let Some(status) = self.quota(client_path).await? {
+                    found.push((client_path.to_owned(), status));
                 }
             }
         }
@@ -102,12 +125,13 @@ impl Client {
     /// # Errors
     /// `NoNode` if there is no quota.
     pub async fn delete_quota(&self, path: &str) -> Result<()> {
-        let (what, real) = self.at("delete_quota", path)?;
-        let at = quota_node(&real);
-        self.delete_real(what, &join(&at, QUOTA_LIMITS)).await?;
-        let mut next = join(&at, QUOTA_STATS);
+        let (call_info, server_path) = self.prepare_call("delete_quota", path)?;
+        let quota_path = quota_node(&server_path);
+        self.delete_by_server_path(call_info, &join(&quota_path, QUOTA_LIMITS))
+            .await?;
+        let mut next = join(&quota_path, QUOTA_STATS);
         while next.len() > QUOTA.len() {
-            match self.delete_real(what, &next).await {
+            match self.delete_by_server_path(call_info, &next).await {
                 Err(error) if *error.kind() == ErrorKind::NotEmpty => break,
                 Err(error) if *error.kind() != ErrorKind::NoNode => return Err(error),
                 _ => {}
@@ -117,72 +141,85 @@ impl Client {
         Ok(())
     }
 
-    /// Options for nodes that are protected as `/zookeeper/quota` is.
-    async fn like_quota(&self, what: CallInfo<'_>) -> Result<CreateOptions> {
+    /// Returns the options for creating a persistent node with the same ACL as `/zookeeper/quota`.
+    async fn quota_node_options(&self, call_info: CallInfo<'_>) -> Result<CreateOptions> {
         let kind = NodeKind::Persistent;
-        let acl = match self.acl_at(what, QUOTA.into()).await {
+        let acl = match self.acl_by_server_path(call_info, QUOTA.into()).await {
             Ok((acl, _)) => acl,
             Err(error) if *error.kind() == ErrorKind::NoNode => return Ok(kind.into()),
             Err(error) => return Err(error),
         };
         if crate::acls::is_hidden(&acl) {
-            return Err(self.fail(what, ErrorKind::NoAuth));
+            return Err(self.call_error(call_info, ErrorKind::NoAuth));
         }
         Ok(CreateOptions::new(kind, acl))
     }
 
-    async fn delete_real(&self, what: CallInfo<'_>, real: &str) -> Result<()> {
+    async fn delete_by_server_path(
+        &self,
+        call_info: CallInfo<'_>,
+        server_path: &str,
+    ) -> Result<()> {
         let request = Request::Delete {
-            path: Some(real.into()),
+            path: Some(server_path.into()),
             version: -1,
         };
-        self.call(what, OnLoss::Fail, &request).await?;
+        self.call(call_info, OnLoss::Fail, &request).await?;
         Ok(())
     }
 
-    async fn quota_at(&self, what: CallInfo<'_>, real: &str) -> Result<Option<Quota>> {
-        match self.get_real(what, real).await {
-            Ok(node) => Ok(Some(parse(&node.data))),
+    async fn read_quota_node(
+        &self,
+        call_info: CallInfo<'_>,
+        server_path: &str,
+    ) -> Result<Option<Quota>> {
+        match self.get_by_server_path(call_info, server_path).await {
+            Ok(node) => Ok(Some(parse_quota(&node.data))),
             Err(error) if *error.kind() == ErrorKind::NoNode => Ok(None),
             Err(error) => Err(error),
         }
     }
 
-    async fn no_other_quota(&self, what: CallInfo<'_>, real: &str) -> Result<()> {
-        let own = quota_node(real);
-        let refuse = |at: &str| -> Error {
-            let at = at.strip_prefix(QUOTA).unwrap_or(at);
-            let why = format!("{at} already has a quota; delete it first");
-            self.fail(what, ErrorKind::BadArguments(why))
+    /// Fails if an ancestor or a descendant of `server_path` has a quota.
+    async fn check_no_nested_quota(
+        &self,
+        call_info: CallInfo<'_>,
+        server_path: &str,
+    ) -> Result<()> {
+        let own_quota_path = quota_node(server_path);
+        let conflict_error = |quota_path: &str| -> Error {
+            let quota_path = quota_path.strip_prefix(QUOTA).unwrap_or(quota_path);
+            let why = format!("{quota_path} already has a quota; delete it first");
+            self.call_error(call_info, ErrorKind::BadArguments(why))
         };
-        let mut above = own.as_str();
-        while let Some((parent, _)) = above.rsplit_once('/')
+        let mut ancestor = own_quota_path.as_str();
+        while let Some((parent, _)) = ancestor.rsplit_once('/')
             && parent.len() > QUOTA.len()
         {
             if self
-                .quota_at(what, &join(parent, QUOTA_LIMITS))
+                .read_quota_node(call_info, &join(parent, QUOTA_LIMITS))
                 .await?
                 .is_some()
             {
-                return Err(refuse(parent));
+                return Err(conflict_error(parent));
             }
-            above = parent;
+            ancestor = parent;
         }
-        let mut below = vec![own.clone()];
-        while let Some(at) = below.pop() {
-            for name in self.names_at(what, &at).await? {
-                if name == QUOTA_LIMITS && at != own {
-                    return Err(refuse(&at));
+        let mut pending = vec![own_quota_path.clone()];
+        while let Some(quota_path) = pending.pop() {
+            for name in self.children_by_server_path(call_info, &quota_path).await? {
+                if name == QUOTA_LIMITS && quota_path != own_quota_path {
+                    return Err(conflict_error(&quota_path));
                 }
-                below.push(join(&at, &name));
+                pending.push(join(&quota_path, &name));
             }
         }
         Ok(())
     }
 }
 
-fn quota_node(real: &str) -> String {
-    format!("{QUOTA}{real}")
+fn quota_node(server_path: &str) -> String {
+    format!("{QUOTA}{server_path}")
 }
 
 /// The limits of a quota, with their keys.
@@ -200,7 +237,7 @@ fn fields(quota: &mut Quota) -> [(&'static str, &mut Option<i64>); 8] {
     ]
 }
 
-fn text(mut quota: Quota) -> String {
+fn format_quota(mut quota: Quota) -> String {
     let limits = fields(&mut quota).into_iter();
     let values = limits
         .filter_map(|(key, limit)| Some((key.into(), (*limit)?)))
@@ -208,8 +245,8 @@ fn text(mut quota: Quota) -> String {
     StatsTrack { values }.text()
 }
 
-/// Values that can't be parsed count as no limit.
-fn parse(text: &[u8]) -> Quota {
+/// Parses the data of a quota node. Values that can't be parsed count as no limit.
+fn parse_quota(text: &[u8]) -> Quota {
     let (track, mut quota) = (StatsTrack::parse_lossy(text), Quota::default());
     for (key, limit) in fields(&mut quota) {
         *limit = Some(track.value(key)).filter(|limit| *limit >= 0);
@@ -227,14 +264,14 @@ mod tests {
             nodes: Some(5),
             ..Quota::default()
         };
-        assert_eq!(text(soft), "count=5,bytes=-1");
+        assert_eq!(format_quota(soft), "count=5,bytes=-1");
         let both = Quota {
             hard_nodes: Some(0),
             hard_bytes: Some(7),
             ..soft
         };
         assert_eq!(
-            text(both),
+            format_quota(both),
             "count=5,bytes=-1=;byteHardLimit=7;countHardLimit=0"
         );
         let all = Quota {
@@ -245,8 +282,8 @@ mod tests {
             ..both
         };
         for quota in [soft, both, all, Quota::default()] {
-            assert_eq!(parse(text(quota).as_bytes()), quota);
+            assert_eq!(parse_quota(format_quota(quota).as_bytes()), quota);
         }
-        assert_eq!(parse(b"hello,count=x,,=;"), Quota::default());
+        assert_eq!(parse_quota(b"hello,count=x,,=;"), Quota::default());
     }
 }

@@ -1,4 +1,5 @@
-//! Creates a node's ancestors, and lists children outside the chroot.
+//! Creates a node's missing ancestors, and lists children by their path on the server. Both can
+//! reach nodes outside the client's chroot.
 
 use roo_proto::jute::Reader;
 use roo_proto::path;
@@ -17,49 +18,54 @@ impl Client {
     /// # Errors
     /// Like [`Client::create`], except for `NodeExists`.
     pub async fn create_parents(&self, path: &str) -> Result<()> {
-        let (what, real) = self.at("create_parents", path)?;
-        let mut missing = Vec::new();
-        let mut at = &*real;
-        while let Some((parent, _)) = path::split(at)
+        let (call_info, server_path) = self.prepare_call("create_parents", path)?;
+        let mut ancestors = Vec::new();
+        let mut current = &*server_path;
+        while let Some((parent, _)) = path::split(current)
             && parent != "/"
         {
-            missing.push(parent);
-            at = parent;
+            ancestors.push(parent);
+            current = parent;
         }
         // Usually the parent exists. Otherwise go up to the first ancestor that can be created.
-        let mut begun = missing.len();
-        for (depth, ancestor) in missing.iter().enumerate() {
-            match self.create_open(what, ancestor).await {
+        let mut missing_count = ancestors.len();
+        for (depth, ancestor) in ancestors.iter().enumerate() {
+            match self.ensure_with_open_acl(call_info, ancestor).await {
                 Ok(()) => {
-                    begun = depth;
+                    missing_count = depth;
                     break;
                 }
                 Err(error) if *error.kind() == ErrorKind::NoNode => {}
                 Err(error) => return Err(error),
             }
         }
-        for ancestor in missing.iter().take(begun).rev() {
-            self.create_open(what, ancestor).await?;
+        for ancestor in ancestors.iter().take(missing_count).rev() {
+            self.ensure_with_open_acl(call_info, ancestor).await?;
         }
         Ok(())
     }
 
-    async fn create_open(&self, what: CallInfo<'_>, real: &str) -> Result<()> {
+    async fn ensure_with_open_acl(&self, call_info: CallInfo<'_>, server_path: &str) -> Result<()> {
         let options = CreateOptions::from(NodeKind::Persistent);
-        self.create_real(what, real, b"", &options).await?;
+        self.ensure_server_path(call_info, server_path, b"", &options)
+            .await?;
         Ok(())
     }
 
     /// Lists a node's children by the path on the server. Empty if the node doesn't exist.
-    pub(super) async fn names_at(&self, what: CallInfo<'_>, real: &str) -> Result<Vec<String>> {
+    pub(super) async fn children_by_server_path(
+        &self,
+        call_info: CallInfo<'_>,
+        server_path: &str,
+    ) -> Result<Vec<String>> {
         let request = Request::GetChildren {
-            path: real.into(),
+            path: server_path.into(),
             watch: false,
             with_stat: false,
         };
-        match self.call(what, OnLoss::Repeat, &request).await {
+        match self.call(call_info, OnLoss::Repeat, &request).await {
             Ok(reply) => decode::strings(&mut Reader::new(&reply.body))
-                .map_err(|error| self.unreadable(what, error)),
+                .map_err(|error| self.decode_error(call_info, error)),
             Err(error) if *error.kind() == ErrorKind::NoNode => Ok(Vec::new()),
             Err(error) => Err(error),
         }

@@ -4,7 +4,7 @@ use roo_proto::error_code::ErrorCode;
 use roo_proto::request::Request;
 use roo_proto::stat::Stat;
 
-use super::operations::{children, node, stat};
+use super::operations::{decode_children, decode_node, decode_stat};
 use super::{Client, WatchEffects};
 use crate::error::{Error, ErrorKind, Result};
 use crate::event::{WatchKind, WatchMode, Watcher};
@@ -14,14 +14,14 @@ use crate::types::{Children, Node};
 use crate::watch::{OneWatch, WatchStream};
 
 impl Client {
-    fn one_watch(&self, by: WatchedBy, real: &str) -> (OneWatch, WatchEffects) {
+    fn new_one_shot_watch(&self, by: WatchedBy, server_path: &str) -> (OneWatch, WatchEffects) {
         let (watch, watcher) = OneWatch::new(self.new_watcher(), self.0.weak.clone());
-        let new = NewWatch {
+        let new_watch = NewWatch {
             watcher: watch.id(),
             by,
-            path: real.to_owned(),
+            path: server_path.to_owned(),
         };
-        (watch, extras(new, watcher))
+        (watch, effects_for_watch(new_watch, watcher))
     }
 
     /// Like [`Client::get`], and sets a watch on the node: it fires when the data is set or the
@@ -30,15 +30,15 @@ impl Client {
     /// # Errors
     /// Like [`Client::get`].
     pub async fn get_and_watch(&self, path: &str) -> Result<(Node, OneWatch)> {
-        let (what, real) = self.at("get", path)?;
-        let (watch, extras) = self.one_watch(WatchedBy::GetData, &real);
+        let (call_info, server_path) = self.prepare_call("get", path)?;
+        let (watch, effects) = self.new_one_shot_watch(WatchedBy::GetData, &server_path);
         let request = Request::GetData {
-            path: real,
+            path: server_path,
             watch: true,
         };
-        let reply = self.call_with(what, OnLoss::Repeat, &request, extras);
+        let reply = self.call_with_watches(call_info, OnLoss::Repeat, &request, effects);
         let reply = reply.await?;
-        let node = node(&reply).map_err(|error| self.unreadable(what, error))?;
+        let node = decode_node(&reply).map_err(|error| self.decode_error(call_info, error))?;
         Ok((node, watch))
     }
 
@@ -48,16 +48,17 @@ impl Client {
     /// # Errors
     /// Like [`Client::exists`].
     pub async fn exists_and_watch(&self, path: &str) -> Result<(Option<Stat>, OneWatch)> {
-        let (what, real) = self.at("exists", path)?;
-        let (watch, extras) = self.one_watch(WatchedBy::Exists, &real);
+        let (call_info, server_path) = self.prepare_call("exists", path)?;
+        let (watch, effects) = self.new_one_shot_watch(WatchedBy::Exists, &server_path);
         let request = Request::Exists {
-            path: real,
+            path: server_path,
             watch: true,
         };
-        let reply = self.call_with(what, OnLoss::Repeat, &request, extras);
+        let reply = self.call_with_watches(call_info, OnLoss::Repeat, &request, effects);
         match reply.await {
             Ok(reply) => {
-                let stat = stat(&reply).map_err(|error| self.unreadable(what, error))?;
+                let stat =
+                    decode_stat(&reply).map_err(|error| self.decode_error(call_info, error))?;
                 Ok((Some(stat), watch))
             }
             Err(error) if *error.kind() == ErrorKind::NoNode => Ok((None, watch)),
@@ -71,16 +72,17 @@ impl Client {
     /// # Errors
     /// Like [`Client::children`].
     pub async fn children_and_watch(&self, path: &str) -> Result<(Children, OneWatch)> {
-        let (what, real) = self.at("children", path)?;
-        let (watch, extras) = self.one_watch(WatchedBy::GetChildren, &real);
+        let (call_info, server_path) = self.prepare_call("children", path)?;
+        let (watch, effects) = self.new_one_shot_watch(WatchedBy::GetChildren, &server_path);
         let request = Request::GetChildren {
-            path: real,
+            path: server_path,
             watch: true,
             with_stat: true,
         };
-        let reply = self.call_with(what, OnLoss::Repeat, &request, extras);
+        let reply = self.call_with_watches(call_info, OnLoss::Repeat, &request, effects);
         let reply = reply.await?;
-        let children = children(&reply).map_err(|error| self.unreadable(what, error))?;
+        let children =
+            decode_children(&reply).map_err(|error| self.decode_error(call_info, error))?;
         Ok((children, watch))
     }
 
@@ -101,26 +103,26 @@ impl Client {
         mode: WatchMode,
         unread_max: Option<usize>,
     ) -> Result<WatchStream> {
-        let (what, real) = self.at("watch", path)?;
-        let (by, number) = match mode {
+        let (call_info, server_path) = self.prepare_call("watch", path)?;
+        let (by, wire_mode) = match mode {
             WatchMode::Persistent => (WatchedBy::Persistent, 0),
             WatchMode::PersistentRecursive => (WatchedBy::PersistentRecursive, 1),
         };
-        let weak = self.0.weak.clone();
+        let commands = self.0.weak.clone();
         let (default_max, memory) = self.0.watch_buffer.clone();
         let buffer = (unread_max.unwrap_or(default_max), memory);
-        let (stream, watcher) = WatchStream::new(self.new_watcher(), buffer, weak);
-        let new = NewWatch {
+        let (stream, watcher) = WatchStream::new(self.new_watcher(), buffer, commands);
+        let new_watch = NewWatch {
             watcher: stream.id(),
             by,
-            path: real.clone().into_owned(),
+            path: server_path.clone().into_owned(),
         };
         let request = Request::AddWatch {
-            path: Some(real),
-            mode: number,
+            path: Some(server_path),
+            mode: wire_mode,
         };
-        let extras = extras(new, watcher);
-        self.call_with(what, OnLoss::Repeat, &request, extras)
+        let effects = effects_for_watch(new_watch, watcher);
+        self.call_with_watches(call_info, OnLoss::Repeat, &request, effects)
             .await?;
         Ok(stream)
     }
@@ -132,13 +134,13 @@ impl Client {
     /// `NoWatcher` if there is no such watch; `Unimplemented` from servers before 3.9 for
     /// `Persistent` and `PersistentRecursive`. With those servers, use [`WatchKind::Any`] or drop
     /// the stream.
-    pub async fn remove_watches(&self, path: &str, which: WatchKind) -> Result<()> {
-        let (what, real) = self.at("remove_watches", path)?;
-        let is_stream = matches!(
-            which,
+    pub async fn remove_watches(&self, path: &str, watch_kind: WatchKind) -> Result<()> {
+        let (call_info, server_path) = self.prepare_call("remove_watches", path)?;
+        let is_persistent = matches!(
+            watch_kind,
             WatchKind::Persistent | WatchKind::PersistentRecursive
         );
-        let which = match which {
+        let watch_kind = match watch_kind {
             WatchKind::Children => Unwatching::Children,
             WatchKind::Data => Unwatching::Data,
             WatchKind::Any => Unwatching::Any,
@@ -146,28 +148,29 @@ impl Client {
             WatchKind::PersistentRecursive => Unwatching::PersistentRecursive,
         };
         let request = Request::RemoveWatches {
-            path: Some(real.clone()),
-            kind: which as i32,
+            path: Some(server_path.clone()),
+            kind: watch_kind as i32,
         };
-        let extras = WatchEffects {
+        let effects = WatchEffects {
             watch: None,
-            unwatch: Some((which, real.into_owned())),
+            unwatch: Some((watch_kind, server_path.into_owned())),
         };
-        let removed = self.call_with(what, OnLoss::Repeat, &request, extras);
+        let removed = self.call_with_watches(call_info, OnLoss::Repeat, &request, effects);
         let removed = removed.await;
         removed.map(drop).map_err(|error| match error.kind() {
-            // Older servers reply with this to a kind that they don't know.
-            ErrorKind::Server(ErrorCode::MARSHALLING_ERROR) if is_stream => {
-                Error::new(ErrorKind::Unimplemented, what.operation).at(path)
+            // Servers before 3.9 reply with a marshalling error to a watch kind that they don't
+            // know.
+            ErrorKind::Server(ErrorCode::MARSHALLING_ERROR) if is_persistent => {
+                Error::new(ErrorKind::Unimplemented, call_info.operation).at(path)
             }
             _ => error,
         })
     }
 }
 
-const fn extras(new: NewWatch, watcher: Watcher) -> WatchEffects {
+const fn effects_for_watch(new_watch: NewWatch, watcher: Watcher) -> WatchEffects {
     WatchEffects {
-        watch: Some((new, watcher)),
+        watch: Some((new_watch, watcher)),
         unwatch: None,
     }
 }

@@ -8,31 +8,32 @@ use std::sync::Arc;
 use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWrite, AsyncWriteExt as _};
 use tokio::net::TcpStream;
 
-use super::layered::{Duplex, Opener};
+use super::stream::{Duplex, Opener};
 use crate::options::Options;
 
 /// An open connection.
 pub(super) enum Stream {
     Plain(TcpStream),
+    /// A TLS stream, or a stream that the application has opened.
     Layered(Box<dyn Duplex>),
 }
 
 /// Why a connection can't be used.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum DialError {
-    /// Trying again may help.
+    /// A temporary failure: retrying may help.
     Failed(String),
-    /// Trying again doesn't help.
+    /// A permanent failure, such as an untrusted certificate: retrying doesn't help.
     #[cfg_attr(not(feature = "tls"), expect(dead_code))]
     Rejected(String),
 }
 
 impl DialError {
-    /// Explains an error of an open connection.
-    pub(super) fn of(error: &io::Error) -> Self {
+    /// Classifies an I/O error on an open connection, and describes it for the user.
+    pub(super) fn from_io(error: &io::Error) -> Self {
         #[cfg(feature = "tls")]
-        if let Some(refusal) = super::tls::explain(error) {
-            return refusal;
+        if let Some(tls_error) = super::tls::explain(error) {
+            return tls_error;
         }
         Self::Failed(match error.kind() {
             io::ErrorKind::UnexpectedEof => "the server closed the connection".into(),
@@ -44,7 +45,7 @@ impl DialError {
 /// Opens connections.
 #[derive(Clone)]
 pub(super) struct Dialer {
-    /// Opens the connections if they aren't sockets.
+    /// The application's function that opens connections, if it replaces TCP.
     opener: Option<Opener>,
     #[cfg(feature = "tls")]
     tls: Option<Arc<roo_tls::ClientTls>>,
@@ -76,16 +77,18 @@ impl Dialer {
         let stream = stream.map_err(|error| DialError::Failed(error.to_string()))?;
         #[cfg(feature = "tls")]
         if let Some(tls) = &self.tls {
-            let renewed = Arc::clone(tls);
-            // If the new files are unusable, the old ones stay in effect.
-            let _ = tokio::task::spawn_blocking(move || renewed.reload()).await;
+            let shared_tls = Arc::clone(tls);
+            // Pick up renewed certificate files. If they are unusable, the old certificates stay in
+            // use.
+            let _ = tokio::task::spawn_blocking(move || shared_tls.reload()).await;
             let stream = super::tls::handshake(tls, stream, name).await?;
             return Ok(Stream::Layered(Box::new(stream)));
         }
         Ok(Stream::Plain(stream))
     }
 
-    /// Sends a four-letter word, and returns the answer, cut after `bytes_max` bytes.
+    /// Sends a four-letter word (a text command such as `srvr`), and returns at most `bytes_max`
+    /// bytes of the reply.
     pub(super) async fn send_command(
         &self,
         address: SocketAddr,
@@ -97,7 +100,7 @@ impl Dialer {
             Stream::Plain(stream) => send_command(stream, word, bytes_max).await,
             Stream::Layered(stream) => send_command(stream, word, bytes_max).await,
         };
-        reply.map_err(|error| DialError::of(&error))
+        reply.map_err(|error| DialError::from_io(&error))
     }
 }
 

@@ -10,17 +10,18 @@ use tokio::io::AsyncReadExt as _;
 use tokio::net::tcp::{OwnedReadHalf, OwnedWriteHalf};
 
 use super::dial::Stream;
-use super::layered::Layered;
+use super::stream::Layered;
 use crate::session::{Event, LinkId};
 
 /// Size of a read buffer.
-const CHUNK: usize = 32 * 1024;
+const READ_BUFFER_BYTES: usize = 32 * 1024;
 /// If less than this is free in the read buffer, a new one is allocated.
 const FREE_BYTES_MIN: usize = 8 * 1024;
 /// Frames are joined into writes of up to this size.
-const JOINED_MAX: usize = 64 * 1024;
+const COALESCED_BYTES_MAX: usize = 64 * 1024;
 
-/// The beginning of the answer of a server that expects TLS: an alert, and the version of TLS.
+/// The first two bytes that a TLS server sends to a plain-text client: the record type "alert"
+/// (0x15), and the major version (0x03).
 const TLS_ALERT: i32 = 0x1503;
 
 pub(super) struct Link {
@@ -28,10 +29,11 @@ pub(super) struct Link {
     socket: Socket,
     input: BytesMut,
     /// Remaining bytes to skip of a packet that exceeds the size limit.
-    skip: usize,
+    bytes_to_skip: usize,
     output: VecDeque<BytesMut>,
     reply_bytes_max: usize,
-    is_garbage: bool,
+    /// Whether the input isn't ZooKeeper's protocol. If so, no more of it is parsed.
+    is_wrong_protocol: bool,
 }
 
 enum Socket {
@@ -57,10 +59,10 @@ impl Link {
             id,
             socket: stream.into(),
             input: BytesMut::new(),
-            skip: 0,
+            bytes_to_skip: 0,
             output: VecDeque::new(),
             reply_bytes_max,
-            is_garbage: false,
+            is_wrong_protocol: false,
         }
     }
 
@@ -70,7 +72,7 @@ impl Link {
 
     /// Waits until data has been read, or until blocked output can be written. This method is
     /// cancel-safe.
-    pub(super) async fn progress(&mut self) -> io::Result<()> {
+    pub(super) async fn wait_for_io(&mut self) -> io::Result<()> {
         let Self {
             socket,
             input,
@@ -79,10 +81,10 @@ impl Link {
         } = self;
         let (read, write) = match socket {
             Socket::Plain(read, write) => (read, write),
-            Socket::Layered(stream) => return stream.progress(input, output).await,
+            Socket::Layered(stream) => return stream.wait_for_io(input, output).await,
         };
         if input.capacity() - input.len() < FREE_BYTES_MIN {
-            input.reserve(CHUNK);
+            input.reserve(READ_BUFFER_BYTES);
         }
         tokio::select! {
             read = read.read_buf(input) => match read {
@@ -96,10 +98,10 @@ impl Link {
 
     /// Returns the next packet from the input.
     pub(super) fn next_event(&mut self) -> Option<Event> {
-        let skipped = self.skip.min(self.input.len());
+        let skipped = self.bytes_to_skip.min(self.input.len());
         self.input.advance(skipped);
-        self.skip -= skipped;
-        if self.skip > 0 || self.is_garbage {
+        self.bytes_to_skip -= skipped;
+        if self.bytes_to_skip > 0 || self.is_wrong_protocol {
             return None;
         }
         match frame::front(&self.input, self.reply_bytes_max) {
@@ -116,43 +118,46 @@ impl Link {
                 self.input.reserve(missing);
                 None
             }
-            FrameStatus::BadLength(length) => self.bad_length(length),
+            FrameStatus::BadLength(length) => self.on_bad_length(length),
         }
     }
 
     /// Handles an invalid length. A packet that is too large is skipped once its header has
     /// arrived; a negative length means that this isn't ZooKeeper's protocol.
-    fn bad_length(&mut self, length: i32) -> Option<Event> {
+    fn on_bad_length(&mut self, length: i32) -> Option<Event> {
         let link = self.id;
         if length >> 16 == TLS_ALERT {
-            self.is_garbage = true;
+            self.is_wrong_protocol = true;
             let why =
                 "the server speaks TLS on this port; connect with TLS (with roo: --tls)".into();
             return Some(Event::LinkRejected { link, why });
         }
         let Ok(bytes) = usize::try_from(length) else {
-            self.is_garbage = true;
+            self.is_wrong_protocol = true;
             let head = self.input.split().freeze();
             return Some(Event::ReceivedGarbage { link, head });
         };
         let head = self.input.get(LENGTH_SIZE..LENGTH_SIZE + HEADER_SIZE)?;
-        // Other protocols start with text. Report it in full.
-        let shown = self.input.get(..LENGTH_SIZE + HEADER_SIZE)?;
-        let event = if shown.is_ascii() {
-            self.is_garbage = true;
-            let head = Bytes::copy_from_slice(shown);
+        // ASCII here means that the peer speaks a text protocol, such as HTTP. Report the supposed
+        // length field too, since it is part of that text.
+        let prefix = self.input.get(..LENGTH_SIZE + HEADER_SIZE)?;
+        let event = if prefix.is_ascii() {
+            self.is_wrong_protocol = true;
+            let head = Bytes::copy_from_slice(prefix);
             Event::ReceivedGarbage { link, head }
         } else {
             let head = Bytes::copy_from_slice(head);
             Event::ReceivedTooLarge { link, head, bytes }
         };
-        self.skip = LENGTH_SIZE + bytes;
+        self.bytes_to_skip = LENGTH_SIZE + bytes;
         Some(event)
     }
 
     pub(super) fn push(&mut self, frame: &[u8]) {
         match self.output.back_mut() {
-            Some(last) if last.len() + frame.len() <= JOINED_MAX => last.extend_from_slice(frame),
+            Some(last) if last.len() + frame.len() <= COALESCED_BYTES_MAX => {
+                last.extend_from_slice(frame)
+            }
             _ => self.output.push_back(BytesMut::from(frame)),
         }
     }

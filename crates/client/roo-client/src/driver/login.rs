@@ -1,4 +1,4 @@
-//! Calculates the messages of a SASL login.
+//! Computes the client's messages in a SASL login: DIGEST-MD5, SCRAM-SHA-256 or Kerberos.
 
 use std::net::IpAddr;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
@@ -11,8 +11,8 @@ use roo_sasl::{ClientExchange, Credentials, Random, SaslError, Service, Step};
 use crate::login::{Kerberos, Login, Mechanism, Tickets};
 use crate::session::{LoginStep, Secret};
 
-/// Stands for the server's name in its principal.
-const HOST: &str = "_HOST";
+/// The placeholder in a server's Kerberos principal that is replaced by the server's host name.
+const HOST_PLACEHOLDER: &str = "_HOST";
 
 /// A login in progress.
 #[derive(Debug)]
@@ -42,7 +42,7 @@ impl Exchange {
         }))
     }
 
-    /// Answers the server's message, which is empty at the beginning.
+    /// Computes the response to the server's `challenge`, which is empty for the first step.
     pub(super) fn step(&mut self, challenge: &[u8]) -> LoginStep {
         let send = |token, is_last| LoginStep::Send {
             token: Secret(token),
@@ -74,7 +74,7 @@ fn now() -> Duration {
 
 /// Gets a ticket for the server.
 fn ticket(kerberos: &Kerberos, host: &str, now: Duration) -> Result<Credential, String> {
-    if kerberos.server.contains(HOST) && host.parse::<IpAddr>().is_ok() {
+    if kerberos.server.contains(HOST_PLACEHOLDER) && host.parse::<IpAddr>().is_ok() {
         return Err(format!(
             "servers have no principal for an address; connect to {host} by its name"
         ));
@@ -83,14 +83,16 @@ fn ticket(kerberos: &Kerberos, host: &str, now: Duration) -> Result<Credential, 
         let parsed = Principal::parse(text);
         parsed.map_err(|error| format!("{text:?}: {error}"))
     };
-    let server = kerberos.server.replace(HOST, &host.to_ascii_lowercase());
+    let server = kerberos
+        .server
+        .replace(HOST_PLACEHOLDER, &host.to_ascii_lowercase());
     let server = principal(&server)?;
     let conf = system::krb5_conf(None);
     let source = match &kerberos.credentials {
-        Tickets::KeyTab {
+        Tickets::Keytab {
             file,
             principal: client,
-        } => Source::KeyTab {
+        } => Source::Keytab {
             path: file.clone(),
             client: principal(client)?,
         },

@@ -1,4 +1,4 @@
-//! Resolves the names of servers.
+//! Resolves the servers' host names to socket addresses.
 
 use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
@@ -21,8 +21,8 @@ pub(super) struct Lookup {
     pub(super) name_server: Option<SocketAddr>,
 }
 
-/// A server's address, with the name that it was found by. The server's certificate and its Kerberos
-/// principal contain that name.
+/// A server's address, with the host name that resolved to it. The server's certificate and its
+/// Kerberos principal contain that name.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct NamedEndpoint {
     pub(super) endpoint: Endpoint,
@@ -30,7 +30,8 @@ pub(super) struct NamedEndpoint {
 }
 
 impl NamedEndpoint {
-    pub(super) fn all(name: &str, endpoints: impl Iterator<Item = Endpoint>) -> Vec<Self> {
+    /// Attaches the same host name to each of the endpoints.
+    pub(super) fn with_name(name: &str, endpoints: impl Iterator<Item = Endpoint>) -> Vec<Self> {
         let name: Arc<str> = name.into();
         let named = |endpoint| Self {
             endpoint,
@@ -40,22 +41,22 @@ impl NamedEndpoint {
     }
 }
 
-/// The addresses found, and one line for each failed name.
+/// The resolved addresses, and an error message for each name that couldn't be resolved.
 pub(super) type Resolution = (Vec<NamedEndpoint>, Vec<String>);
 
 /// Resolves all names concurrently.
-pub(super) async fn all(servers: &Servers, lookup: Lookup) -> Resolution {
+pub(super) async fn resolve_servers(servers: &Servers, lookup: Lookup) -> Resolution {
     match servers {
         Servers::Listed(hosts) => {
-            let found = join_all(hosts.iter().map(|host| one(host, lookup.wait))).await;
-            gathered(found)
+            let found = join_all(hosts.iter().map(|host| resolve_host(host, lookup.wait))).await;
+            merge_lookups(found)
         }
         Servers::DnsSrv(name) => srv(name, lookup).await,
     }
 }
 
 /// Combines the results of several lookups.
-pub(super) fn gathered(found: Vec<Result<Vec<NamedEndpoint>, String>>) -> Resolution {
+pub(super) fn merge_lookups(found: Vec<Result<Vec<NamedEndpoint>, String>>) -> Resolution {
     let mut all = Resolution::default();
     for result in found {
         match result {
@@ -66,13 +67,22 @@ pub(super) fn gathered(found: Vec<Result<Vec<NamedEndpoint>, String>>) -> Resolu
     all
 }
 
-pub(super) async fn one(host: &Host, wait: Duration) -> Result<Vec<NamedEndpoint>, String> {
+pub(super) async fn resolve_host(
+    host: &Host,
+    time_limit: Duration,
+) -> Result<Vec<NamedEndpoint>, String> {
     if let Ok(ip) = host.name.parse::<IpAddr>() {
         let endpoint = SocketAddr::new(ip, host.port).into();
-        return Ok(NamedEndpoint::all(&host.name, std::iter::once(endpoint)));
+        return Ok(NamedEndpoint::with_name(
+            &host.name,
+            std::iter::once(endpoint),
+        ));
     }
-    match timeout(wait, lookup_host((host.name.as_str(), host.port))).await {
-        Ok(Ok(found)) => Ok(NamedEndpoint::all(&host.name, found.map(Endpoint::from))),
+    match timeout(time_limit, lookup_host((host.name.as_str(), host.port))).await {
+        Ok(Ok(found)) => Ok(NamedEndpoint::with_name(
+            &host.name,
+            found.map(Endpoint::from),
+        )),
         Ok(Err(error)) => Err(format!("{host}: {error}")),
         Err(_) => Err(format!("{host}: resolving the name timed out")),
     }
@@ -80,7 +90,7 @@ pub(super) async fn one(host: &Host, wait: Duration) -> Result<Vec<NamedEndpoint
 
 #[cfg(feature = "dns-srv")]
 async fn srv(name: &str, lookup: Lookup) -> Resolution {
-    match super::srv::all(name, lookup).await {
+    match super::srv::resolve_service(name, lookup).await {
         Ok(found) => found,
         Err(why) => (Vec::new(), vec![format!("SRV records of {name}: {why}")]),
     }

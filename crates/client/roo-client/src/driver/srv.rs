@@ -13,18 +13,18 @@ use hickory_resolver::proto::rr::RData;
 use hickory_resolver::proto::rr::rdata::SRV;
 use tokio::time::timeout;
 
-use super::resolve::{Lookup, NamedEndpoint, Resolution, gathered};
+use super::resolve::{Lookup, NamedEndpoint, Resolution, merge_lookups};
 use crate::session::Endpoint;
 
-/// Targets per name.
+/// The most SRV targets (servers) to use for one name; further targets are ignored.
 const TARGETS_MAX: usize = 256;
 
 /// Looks up the SRV records of a name, then resolves all targets concurrently.
-pub(super) async fn all(name: &str, lookup: Lookup) -> Result<Resolution, String> {
+pub(super) async fn resolve_service(name: &str, lookup: Lookup) -> Result<Resolution, String> {
     let resolver = resolver(lookup)?;
     let records = match timeout(lookup.wait, resolver.srv_lookup(name)).await {
         Ok(Ok(reply)) => reply,
-        Ok(Err(error)) => return Err(why(&error)),
+        Ok(Err(error)) => return Err(describe_error(&error)),
         Err(_) => return Err("no name server answers".into()),
     };
     let mut targets = Vec::new();
@@ -33,7 +33,7 @@ pub(super) async fn all(name: &str, lookup: Lookup) -> Result<Resolution, String
             targets.push(target);
         }
     }
-    // The root as the only target means that there is no such service.
+    // By RFC 2782, the target "." (the DNS root) means that the service isn't available.
     targets.retain(|target| !target.target.is_root());
     if targets.is_empty() {
         return Err("the name has no such records".into());
@@ -41,28 +41,31 @@ pub(super) async fn all(name: &str, lookup: Lookup) -> Result<Resolution, String
     targets.truncate(TARGETS_MAX);
     let endpoints = targets
         .iter()
-        .map(|target| one(&resolver, target, lookup.wait));
-    Ok(gathered(join_all(endpoints).await))
+        .map(|target| resolve_target(&resolver, target, lookup.wait));
+    Ok(merge_lookups(join_all(endpoints).await))
 }
 
-async fn one(
+async fn resolve_target(
     resolver: &TokioResolver,
     srv: &SRV,
-    wait: Duration,
+    time_limit: Duration,
 ) -> Result<Vec<NamedEndpoint>, String> {
     let target = srv.target.to_string();
     let target = target.trim_end_matches('.');
     let name = format!("{}:{}", target.escape_debug(), srv.port);
-    match timeout(wait, resolver.lookup_ip(srv.target.clone())).await {
-        Ok(Ok(found)) => {
+    match timeout(time_limit, resolver.lookup_ip(srv.target.clone())).await {
+        Ok(Ok(addresses)) => {
             let endpoint = |ip| Endpoint {
                 address: SocketAddr::new(ip, srv.port),
                 priority: srv.priority,
             };
-            Ok(NamedEndpoint::all(target, found.iter().map(endpoint)))
+            Ok(NamedEndpoint::with_name(
+                target,
+                addresses.iter().map(endpoint),
+            ))
         }
         Ok(Err(error)) if error.is_no_records_found() => Err(format!("{name}: has no address")),
-        Ok(Err(error)) => Err(format!("{name}: {}", why(&error))),
+        Ok(Err(error)) => Err(format!("{name}: {}", describe_error(&error))),
         Err(_) => Err(format!("{name}: no name server answers")),
     }
 }
@@ -85,11 +88,11 @@ fn resolver(lookup: Lookup) -> Result<TokioResolver, String> {
         }
     };
     let built = builder.and_then(|builder| builder.build());
-    built.map_err(|error| format!("cannot find the name servers: {}", why(&error)))
+    built.map_err(|error| format!("cannot find the name servers: {}", describe_error(&error)))
 }
 
 /// Formats the error in one line.
-fn why(error: &NetError) -> String {
+fn describe_error(error: &NetError) -> String {
     if error.is_nx_domain() {
         "there is no such name".into()
     } else if error.is_no_records_found() {

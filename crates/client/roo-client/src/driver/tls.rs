@@ -1,4 +1,4 @@
-//! TLS: handshakes, and errors in plain words.
+//! Performs the client's TLS handshake, and turns rustls's errors into messages for users.
 
 use std::io;
 
@@ -11,7 +11,7 @@ use tokio_rustls::client::TlsStream;
 
 use super::dial::DialError;
 
-/// Makes the connection secure. The server's certificate must contain `name`.
+/// Performs the TLS handshake. The server's certificate must contain `name`.
 pub(super) async fn handshake(
     tls: &ClientTls,
     stream: TcpStream,
@@ -28,16 +28,16 @@ pub(super) async fn handshake(
             "the server closed the connection during the TLS handshake; is this its TLS port?"
                 .into(),
         ),
-        _ => DialError::of(&error),
+        _ => DialError::from_io(&error),
     })
 }
 
-/// Explains an error that TLS has caused, and says what to do.
+/// Describes a TLS error and its remedy; `None` if TLS didn't cause the error.
 pub(super) fn explain(error: &io::Error) -> Option<DialError> {
     let error = error.get_ref()?.downcast_ref::<Error>()?;
     let text = match error {
-        Error::InvalidCertificate(problem) => certificate(problem),
-        Error::AlertReceived(alert) => alert_received(*alert),
+        Error::InvalidCertificate(problem) => describe_certificate_error(problem),
+        Error::AlertReceived(alert) => describe_alert(*alert),
         Error::InvalidMessage(_) => {
             "the server doesn't speak TLS on this port; connect to its TLS port \
              (secureClientPort), or without TLS"
@@ -52,19 +52,19 @@ pub(super) fn explain(error: &io::Error) -> Option<DialError> {
 }
 
 /// What is wrong with the server's certificate.
-fn certificate(problem: &CertificateError) -> String {
+fn describe_certificate_error(problem: &CertificateError) -> String {
     let renew = "renew it, or check this machine's clock";
     match problem {
         CertificateError::ExpiredContext { not_after, .. } => {
             format!(
                 "the server's certificate expired on {}; {renew}",
-                date(*not_after)
+                format_date(*not_after)
             )
         }
         CertificateError::Expired => format!("the server's certificate has expired; {renew}"),
         CertificateError::NotValidYetContext { not_before, .. } => format!(
             "the server's certificate is valid only from {}; check this machine's clock",
-            date(*not_before)
+            format_date(*not_before)
         ),
         CertificateError::NotValidYet => {
             "the server's certificate isn't valid yet; check this machine's clock".into()
@@ -85,7 +85,7 @@ fn certificate(problem: &CertificateError) -> String {
         } => format!(
             "the server's certificate is for {}, not for {}; connect by one of these names, or \
              issue a certificate with this one",
-            listed(presented),
+            format_certificate_names(presented),
             expected.to_str()
         ),
         CertificateError::NotValidForName => "the server's certificate is for another name".into(),
@@ -97,8 +97,8 @@ fn certificate(problem: &CertificateError) -> String {
     }
 }
 
-/// The names of a certificate, which rustls describes as `DnsName("a")`.
-fn listed(presented: &[String]) -> String {
+/// Joins a certificate's host names with commas. rustls supplies each as `DnsName("a")`.
+fn format_certificate_names(presented: &[String]) -> String {
     let name = |text: &String| text.split('"').nth(1).unwrap_or(text).to_owned();
     match presented {
         [] => "no name".into(),
@@ -106,7 +106,7 @@ fn listed(presented: &[String]) -> String {
     }
 }
 
-fn alert_received(alert: AlertDescription) -> String {
+fn describe_alert(alert: AlertDescription) -> String {
     match alert {
         AlertDescription::CertificateRequired => {
             "the server requires a certificate from its clients (with roo: --cert FILE)".into()
@@ -135,7 +135,7 @@ fn alert_received(alert: AlertDescription) -> String {
 }
 
 /// A date in UTC, as YYYY-MM-DD. The algorithm is Howard Hinnant's `civil_from_days`.
-fn date(time: UnixTime) -> String {
+fn format_date(time: UnixTime) -> String {
     let days = time.as_secs() / 86_400 + 719_468;
     let (era, day_of_era) = (days / 146_097, days % 146_097);
     let year_of_era =
@@ -169,7 +169,7 @@ mod tests {
             (4_107_542_400, "2100-03-01"),
         ] {
             let time = UnixTime::since_unix_epoch(Duration::from_secs(seconds));
-            assert_eq!(date(time), expected);
+            assert_eq!(format_date(time), expected);
         }
     }
 }

@@ -1,11 +1,14 @@
 //! Barriers: one that a process opens for all others, and one that opens when all members have
 //! arrived.
 
-use crate::error::found;
+use crate::error::none_if_missing;
 use crate::{Client, ErrorKind, NodeKind, Result, Zxid, acls};
 
 use super::names::{Layout, child, hex, uuid};
-use super::outcome::{catch_up, delete, delete_made_at, ensure, fired, is, make, repeat};
+use super::outcome::{
+    await_watch, create_ephemeral, delete, delete_if_created_at, ensure_node, has_kind,
+    retry_on_disconnect, sync_with_leader,
+};
 
 /// A barrier that blocks while its node exists. Curator: `DistributedBarrier`. kazoo: `Barrier`.
 ///
@@ -15,7 +18,7 @@ use super::outcome::{catch_up, delete, delete_made_at, ensure, fired, is, make, 
 /// closed. A waiting process may miss that the barrier was open if it is closed again immediately.
 ///
 /// The barrier isn't tied to a session: lost connections, expired sessions and paused processes
-/// don't change it. Closing is repeated if its outcome is unknown. So is opening, unless the
+/// don't change it. If the connection is lost, `close` retries. `open` retries too, unless the
 /// barrier has been closed again in the meantime.
 #[derive(Clone, Debug)]
 pub struct Barrier {
@@ -38,7 +41,7 @@ impl Barrier {
     /// # Errors
     /// Like `create`.
     pub async fn close(&self) -> Result<()> {
-        ensure(&self.client, &self.path, b"", NodeKind::Persistent).await
+        ensure_node(&self.client, &self.path, b"", NodeKind::Persistent).await
     }
 
     /// Opens the barrier, if it isn't open already.
@@ -46,9 +49,9 @@ impl Barrier {
     /// # Errors
     /// Like `delete`.
     pub async fn open(&self) -> Result<()> {
-        catch_up(&self.client, &self.path).await?;
+        sync_with_leader(&self.client, &self.path).await?;
         match self.client.exists(&self.path).await? {
-            Some(found) => delete_made_at(&self.client, &self.path, Zxid(found.czxid)).await,
+            Some(stat) => delete_if_created_at(&self.client, &self.path, Zxid(stat.czxid)).await,
             None => Ok(()),
         }
     }
@@ -66,14 +69,14 @@ impl Barrier {
     /// # Errors
     /// If the session is lost; otherwise like `sync` and `exists`.
     pub async fn wait(&self) -> Result<()> {
-        // This server may not know yet that the barrier was closed.
-        catch_up(&self.client, &self.path).await?;
+        // The connected server may not know yet that the barrier was closed.
+        sync_with_leader(&self.client, &self.path).await?;
         loop {
-            let (present, watch) = self.client.exists_and_watch(&self.path).await?;
-            if present.is_none() {
+            let (stat, watch) = self.client.exists_and_watch(&self.path).await?;
+            if stat.is_none() {
                 return Ok(());
             }
-            fired(watch, &self.path).await?;
+            await_watch(watch, &self.path).await?;
         }
     }
 }
@@ -94,7 +97,7 @@ impl Barrier {
 /// - *Disconnected*: the member stays as long as its session lives.
 /// - *Session lost*: the member counts as gone, both for entering and for leaving, and its calls
 ///   fail.
-/// - *Process paused*: if it takes longer than the session timeout, the same as a lost session.
+/// - *Process paused*: a pause longer than the session timeout loses the session.
 /// - *Outcome unknown*: each step is repeated, which is safe because every member has a unique
 ///   name.
 ///
@@ -119,8 +122,8 @@ impl DoubleBarrier {
         Self::with_layout(client, path, members, Layout::default())
     }
 
-    /// Like [`DoubleBarrier::new`], with members named like in Curator or kazoo. The two are
-    /// compatible.
+    /// Like [`DoubleBarrier::new`], but `layout` chooses between Curator's and kazoo's node names.
+    /// Members with different layouts can share a barrier.
     #[must_use]
     pub fn with_layout(client: &Client, path: &str, members: usize, layout: Layout) -> Self {
         Self {
@@ -137,11 +140,11 @@ impl DoubleBarrier {
     /// If the session is lost; otherwise like `create` and `children`.
     pub async fn enter(&self) -> Result<Entered> {
         let ready = child(&self.path, READY);
-        let mut member = self.member();
+        let mut member = self.new_member();
         member.create().await?;
         loop {
-            let (present, watch) = self.client.exists_and_watch(&ready).await?;
-            if present.is_some() {
+            let (stat, watch) = self.client.exists_and_watch(&ready).await?;
+            if stat.is_some() {
                 break;
             }
             let names = self.client.children(&self.path).await?.names;
@@ -150,23 +153,23 @@ impl DoubleBarrier {
                 continue;
             }
             if names.iter().filter(|name| *name != READY).count() >= self.members {
-                self.begin(&ready).await?;
+                self.create_ready_node(&ready).await?;
                 break;
             }
-            fired(watch, &ready).await?;
+            await_watch(watch, &ready).await?;
         }
         Ok(Entered(member))
     }
 
     /// Lets all members in.
-    async fn begin(&self, ready: &str) -> Result<()> {
-        match repeat(|| self.client.create(ready, b"", NodeKind::Persistent)).await {
-            Err(error) if is(&error, &ErrorKind::NodeExists) => Ok(()),
+    async fn create_ready_node(&self, ready: &str) -> Result<()> {
+        match retry_on_disconnect(|| self.client.create(ready, b"", NodeKind::Persistent)).await {
+            Err(error) if has_kind(&error, &ErrorKind::NodeExists) => Ok(()),
             created => created.map(drop),
         }
     }
 
-    fn member(&self) -> Member {
+    fn new_member(&self) -> Member {
         let unique = self.client.unique();
         let name = match self.layout {
             Layout::Curator => uuid(unique),
@@ -176,7 +179,7 @@ impl DoubleBarrier {
             client: self.client.clone(),
             directory: self.path.clone(),
             name,
-            is_present: false,
+            may_exist: false,
             token: Zxid::ZERO,
         }
     }
@@ -188,7 +191,8 @@ struct Member {
     client: Client,
     directory: String,
     name: String,
-    is_present: bool,
+    /// Whether the node may exist on the server, and has to be deleted on drop.
+    may_exist: bool,
     token: Zxid,
 }
 
@@ -198,22 +202,22 @@ impl Member {
     }
 
     async fn create(&mut self) -> Result<()> {
-        self.is_present = true;
+        self.may_exist = true;
         let (client, acl) = (&self.client, acls::open());
-        self.token = make(client, &self.directory, &self.name, b"", &acl).await?;
+        self.token = create_ephemeral(client, &self.directory, &self.name, b"", &acl).await?;
         Ok(())
     }
 
     async fn delete(&mut self) -> Result<()> {
         delete(&self.client, &self.path()).await?;
-        self.is_present = false;
+        self.may_exist = false;
         Ok(())
     }
 }
 
 impl Drop for Member {
     fn drop(&mut self) {
-        if self.is_present {
+        if self.may_exist {
             self.client.delete_detached(&self.path());
         }
     }
@@ -241,7 +245,7 @@ impl Entered {
         let directory = self.0.directory.clone();
         let ready = child(&directory, READY);
         loop {
-            let children = found(client.children(&directory).await)?;
+            let children = none_if_missing(client.children(&directory).await)?;
             let mut names = children.map_or_else(Vec::new, |children| children.names);
             names.retain(|name| name != READY);
             names.sort_unstable();
@@ -250,20 +254,20 @@ impl Entered {
                 true => names[1..].last(),
                 false => names.first(),
             };
-            // The list may lack the latest members. It's complete once our own node has been
-            // deleted.
-            if awaited.is_none() && !self.0.is_present {
+            // A lagging server may not list the newest members. Trust an empty list only after our
+            // own delete, since that write brings the server up to date.
+            if awaited.is_none() && !self.0.may_exist {
                 break;
             }
-            let stays = is_first && awaited.is_some();
-            if self.0.is_present && !stays {
+            let leaves_last = is_first && awaited.is_some();
+            if self.0.may_exist && !leaves_last {
                 self.0.delete().await?;
             }
             let Some(awaited) = awaited else { continue };
             let awaited = child(&directory, awaited);
-            let (present, watch) = client.exists_and_watch(&awaited).await?;
-            if present.is_some() {
-                fired(watch, &awaited).await?;
+            let (stat, watch) = client.exists_and_watch(&awaited).await?;
+            if stat.is_some() {
+                await_watch(watch, &awaited).await?;
             }
         }
         delete(&client, &ready).await

@@ -7,7 +7,7 @@ use std::sync::Arc;
 use crate::subtree::{Follower, Size};
 use crate::{Client, ErrorKind, Result};
 
-use super::outcome::{bad_data, is};
+use super::outcome::{bad_data, has_kind};
 
 pub use tree::{Change, ChangeKind, Tree};
 
@@ -34,20 +34,21 @@ impl Default for CacheLimits {
 /// # Guarantees
 /// - Each [`Tree`] is the whole subtree at one moment, [`Tree::as_of`]. If a multi changes several
 ///   nodes, the tree has all of its changes or none.
-/// - Trees are returned in order, and there is always one with the last change.
+/// - Trees are returned in order, and the latest change always appears in a tree eventually.
 /// - Changes in quick succession may be combined.
 ///
 /// # Limits
 /// The cache is only updated while [`ConfigCache::changed`] is awaited. Without a
-/// [change feed](crate::feed), there is no new tree as long as the subtree changes faster than the cache
-/// can read the changes. Servers before 3.6 aren't supported, as they have no recursive watches.
-/// `Stat::aversion` may be outdated, because a change of an ACL causes no new tree.
+/// [change feed](crate::feed), there is no new tree as long as the subtree changes faster than the
+/// cache can read the changes. Servers before 3.6 aren't supported, as they have no recursive
+/// watches. `Stat::aversion` may be outdated, because a change of an ACL causes no new tree.
 ///
 /// # When things go wrong
-/// - *Disconnected*: the last tree stays available, but may be outdated. After the reconnect, the cache
-///   gets what it has missed from the change feed. If it can't, it reads the whole subtree again.
+/// - *Disconnected*: the last tree stays available, but may be outdated. After the reconnect, the
+///   cache gets what it has missed from the change feed. If it can't, it reads the whole subtree
+///   again.
 /// - *Session lost*: [`ConfigCache::changed`] fails. The last tree stays available.
-/// - *Process paused*: either no effect, or the same as a lost session.
+/// - *Process paused*: no effect, unless the session expires during the pause.
 /// - *Outcome unknown*: can't happen, as the cache only reads.
 ///
 /// ```no_run
@@ -68,7 +69,7 @@ pub struct ConfigCache {
     limits: CacheLimits,
     follower: Follower,
     /// Whether an update has begun, and has failed or was cancelled.
-    is_behind: bool,
+    is_update_unfinished: bool,
     tree: Arc<Tree>,
 }
 
@@ -96,7 +97,7 @@ impl ConfigCache {
             path: path.to_owned(),
             limits,
             follower: Follower::start(client, path, |_, _| false).await?,
-            is_behind: false,
+            is_update_unfinished: false,
             tree: Arc::default(),
         };
         cache.update().await?;
@@ -116,7 +117,7 @@ impl ConfigCache {
     /// Like [`ConfigCache::open`]. Unless the session is lost, you can call this again.
     pub async fn changed(&mut self) -> Result<Vec<Change>> {
         loop {
-            if !self.is_behind {
+            if !self.is_update_unfinished {
                 self.follower.wait().await?;
             }
             let changes = self.update().await?;
@@ -128,17 +129,17 @@ impl ConfigCache {
 
     /// Replaces the tree by the current one, and returns the differences.
     async fn update(&mut self) -> Result<Vec<Change>> {
-        self.is_behind = true;
+        self.is_update_unfinished = true;
         let check = |size| self.limits.check(&self.path, size);
         let as_of = loop {
             match self.follower.update(check).await {
-                Err(error) if is(&error, &ErrorKind::TooManyChanges) => {}
+                Err(error) if has_kind(&error, &ErrorKind::TooManyChanges) => {}
                 updated => break updated?,
             }
         };
         let tree = Tree::new(&self.path, as_of, self.follower.nodes().clone());
         let changes = tree.changes_since(&self.tree);
-        (self.tree, self.is_behind) = (Arc::new(tree), false);
+        (self.tree, self.is_update_unfinished) = (Arc::new(tree), false);
         Ok(changes)
     }
 }
@@ -146,11 +147,11 @@ impl ConfigCache {
 impl CacheLimits {
     fn check(self, path: &str, size: Size) -> Result<()> {
         if size.nodes > self.nodes_max || size.data_bytes > self.bytes_max {
-            let what = format!(
+            let problem = format!(
                 "the tree is larger than the cache's limits of {} nodes and {} bytes",
                 self.nodes_max, self.bytes_max
             );
-            return Err(bad_data(path, &what));
+            return Err(bad_data(path, &problem));
         }
         Ok(())
     }

@@ -2,7 +2,7 @@
 
 use crate::{Client, ErrorKind, Node, OneWatch, Result};
 
-use super::outcome::{is, look_again};
+use super::outcome::{fail_if_session_ended, has_kind};
 
 /// Follows one node. Curator: `NodeCache`. kazoo: `DataWatch`. For a subtree, use
 /// [`super::ConfigCache`].
@@ -30,8 +30,9 @@ use super::outcome::{is, look_again};
 pub struct ConfigWatcher {
     client: Client,
     path: String,
-    /// The zxid of the last returned change, with `None` for a missing node.
-    given: Option<Option<i64>>,
+    /// The zxid of the last modification of the node that `next` returned last. `Some(None)` if the
+    /// node didn't exist, and `None` before the first result.
+    last_returned_mzxid: Option<Option<i64>>,
     watch: Option<OneWatch>,
 }
 
@@ -43,7 +44,7 @@ impl ConfigWatcher {
         Self {
             client: client.clone(),
             path: path.to_owned(),
-            given: None,
+            last_returned_mzxid: None,
             watch: None,
         }
     }
@@ -59,14 +60,14 @@ impl ConfigWatcher {
                 let fired = watch.await;
                 self.watch = None;
                 if let Err(end) = fired {
-                    look_again(end, &self.path)?;
+                    fail_if_session_ended(end, &self.path)?;
                 }
             }
             let (node, watch) = match self.client.get_and_watch(&self.path).await {
                 Ok((node, watch)) => (Some(node), watch),
-                Err(error) if is(&error, &ErrorKind::NoNode) => {
-                    let (present, watch) = self.client.exists_and_watch(&self.path).await?;
-                    if present.is_some() {
+                Err(error) if has_kind(&error, &ErrorKind::NoNode) => {
+                    let (existing, watch) = self.client.exists_and_watch(&self.path).await?;
+                    if existing.is_some() {
                         continue;
                     }
                     (None, watch)
@@ -74,9 +75,9 @@ impl ConfigWatcher {
                 Err(error) => return Err(error),
             };
             self.watch = Some(watch);
-            let version = node.as_ref().map(|node| node.stat.mzxid);
-            if self.given != Some(version) {
-                self.given = Some(version);
+            let latest_mzxid = node.as_ref().map(|node| node.stat.mzxid);
+            if self.last_returned_mzxid != Some(latest_mzxid) {
+                self.last_returned_mzxid = Some(latest_mzxid);
                 return Ok(node);
             }
         }

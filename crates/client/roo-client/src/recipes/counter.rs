@@ -3,10 +3,10 @@
 use roo_proto::stat::version_after;
 use tokio::sync::Mutex;
 
-use crate::error::found;
+use crate::error::none_if_missing;
 use crate::{Client, ErrorKind, Multi, NodeKind, Result, Version, acls};
 
-use super::outcome::{bad_data, catch_up, ensure, is};
+use super::outcome::{bad_data, ensure_node, has_kind, sync_with_leader};
 use super::receipts::{Outcome, Receipts};
 
 /// The format of the number in its node.
@@ -96,14 +96,14 @@ pub struct Counter {
     client: Client,
     path: String,
     encoding: Encoding,
-    writing: Mutex<WriterState>,
+    writer_state: Mutex<WriterState>,
 }
 
 #[derive(Debug)]
 struct WriterState {
     receipts: Receipts,
-    /// The last known number, with its version.
-    seen: Option<(i64, i32)>,
+    /// The counter's value and its node's version after this writer's last change.
+    cached: Option<(i64, i32)>,
 }
 
 impl Counter {
@@ -117,7 +117,7 @@ impl Counter {
     /// Like [`Counter::new`], with another format.
     #[must_use]
     pub fn with_encoding(client: &Client, path: &str, encoding: Encoding) -> Self {
-        let receipts = Receipts::of_session(client, receipts_of(path), acls::open());
+        let receipts = Receipts::of_session(client, receipts_path(path), acls::open());
         Self::build(client, path, encoding, receipts)
     }
 
@@ -126,7 +126,7 @@ impl Counter {
     /// may use the name.
     #[must_use]
     pub fn with_writer(client: &Client, path: &str, encoding: Encoding, writer: &str) -> Self {
-        let receipts = Receipts::of_writer(client, receipts_of(path), writer, acls::open());
+        let receipts = Receipts::of_writer(client, receipts_path(path), writer, acls::open());
         Self::build(client, path, encoding, receipts)
     }
 
@@ -135,9 +135,9 @@ impl Counter {
             client: client.clone(),
             path: path.to_owned(),
             encoding,
-            writing: Mutex::new(WriterState {
+            writer_state: Mutex::new(WriterState {
                 receipts,
-                seen: None,
+                cached: None,
             }),
         }
     }
@@ -148,7 +148,7 @@ impl Counter {
     /// # Errors
     /// Like `get`; also if the node's data isn't a number in this format.
     pub async fn get(&self) -> Result<i64> {
-        let node = found(self.client.get(&self.path).await)?;
+        let node = none_if_missing(self.client.get(&self.path).await)?;
         node.map_or(Ok(0), |node| self.encoding.decode(&self.path, &node.data))
     }
 
@@ -157,7 +157,7 @@ impl Counter {
     /// # Errors
     /// Like [`Counter::get`] and `sync`.
     pub async fn get_latest(&self) -> Result<i64> {
-        catch_up(&self.client, &self.path).await?;
+        sync_with_leader(&self.client, &self.path).await?;
         self.get().await
     }
 
@@ -172,10 +172,11 @@ impl Counter {
         Ok(changed.await?.1)
     }
 
-    /// Adds `amount`, unless the writer's last change had the same name `change`, and returns the
-    /// value after that change. With this, a change whose outcome is unknown after a lost session
-    /// or a crash can be repeated without applying it twice, as long as the writer has made no
-    /// other change since. `change` must not be empty or contain spaces.
+    /// Adds `amount` idempotently, and returns the new value. `change` is the idempotency key: if
+    /// the writer's last change had the same key, nothing is added, and that change's result is
+    /// returned. So a change whose outcome is unknown after a lost session or a crash can be
+    /// retried, as long as the writer has made no other change since. `change` must not be empty or
+    /// contain spaces.
     ///
     /// # Errors
     /// Like [`Counter::add`].
@@ -213,54 +214,60 @@ impl Counter {
         sum.ok_or_else(|| bad_data(&self.path, "the result does not fit into 8 bytes"))
     }
 
-    /// Changes the number to what `decide` returns for the current value, if anything. Returns the
-    /// values before and after.
+    /// Sets the number to what `decide` returns for the current value, or leaves it unchanged for
+    /// `None`. `name` is the idempotency key, if any. Returns the values before and after.
     async fn change(
         &self,
         name: Option<&str>,
         decide: impl Fn(i64) -> Result<Option<i64>>,
     ) -> Result<(i64, i64)> {
-        let mut writing = self.writing.lock().await;
+        let mut writer_state = self.writer_state.lock().await;
         let change = match name {
             Some(name) => {
-                if let Some(note) = writing.receipts.noted(name).await? {
-                    return self.read_note(&note);
+                if let Some(note) = writer_state.receipts.recorded_note(name).await? {
+                    return self.parse_note(&note);
                 }
                 name.to_owned()
             }
-            None => writing.receipts.next_change(),
+            None => writer_state.receipts.next_change_name(),
         };
         loop {
-            let seen = writing.seen.take();
-            let was_guess = seen.is_some();
-            let (value, version) = match seen {
-                Some(seen) => seen,
+            let cached = writer_state.cached.take();
+            let was_cached = cached.is_some();
+            let (value, version) = match cached {
+                Some(cached) => cached,
                 None => self.read().await?,
             };
             let next = match decide(value) {
                 Ok(Some(next)) => next,
                 // Don't give up based on a cached value: read the number first.
-                Ok(None) | Err(_) if was_guess => continue,
+                Ok(None) | Err(_) if was_cached => continue,
                 Ok(None) => return Ok((value, value)),
                 Err(error) => return Err(error),
             };
             let data = self.encoding.encode(&self.path, next)?;
             let multi = Multi::new().set(&self.path, data, version);
             let note = format!("{value} {next}");
-            match writing.receipts.make(&change, &multi, &note).await? {
+            match writer_state
+                .receipts
+                .apply_once(&change, &multi, &note)
+                .await?
+            {
                 Outcome::Done => {
-                    writing.seen = Some((next, version_after(version)));
+                    writer_state.cached = Some((next, version_after(version)));
                     return Ok((value, next));
                 }
-                Outcome::Noted(note) => return self.read_note(&note),
+                Outcome::AlreadyDone(note) => return self.parse_note(&note),
                 Outcome::Refused(error)
-                    if is(&error, &ErrorKind::BadVersion) || is(&error, &ErrorKind::NoNode) => {}
+                    if has_kind(&error, &ErrorKind::BadVersion)
+                        || has_kind(&error, &ErrorKind::NoNode) => {}
                 Outcome::Refused(error) => return Err(error),
             }
         }
     }
 
-    fn read_note(&self, note: &str) -> Result<(i64, i64)> {
+    /// Parses the note stored in a receipt: the values before and after the change.
+    fn parse_note(&self, note: &str) -> Result<(i64, i64)> {
         let numbers = note
             .split_once(' ')
             .and_then(|(before, after)| Some((before.parse().ok()?, after.parse().ok()?)));
@@ -275,11 +282,11 @@ impl Counter {
     /// Reads the number and its version. Creates the node if it doesn't exist.
     async fn read(&self) -> Result<(i64, i32)> {
         loop {
-            match found(self.client.get(&self.path).await)? {
+            match none_if_missing(self.client.get(&self.path).await)? {
                 Some(node) if node.stat.version == -1 => {
-                    let what =
+                    let problem =
                         "the node has version -1, which means any version; set it once by hand";
-                    return Err(bad_data(&self.path, what));
+                    return Err(bad_data(&self.path, problem));
                 }
                 Some(node) => {
                     let value = self.encoding.decode(&self.path, &node.data)?;
@@ -287,7 +294,7 @@ impl Counter {
                 }
                 None => {
                     let zero = self.encoding.encode(&self.path, 0)?;
-                    ensure(&self.client, &self.path, &zero, NodeKind::Persistent).await?;
+                    ensure_node(&self.client, &self.path, &zero, NodeKind::Persistent).await?;
                 }
             }
         }
@@ -298,11 +305,11 @@ impl Counter {
     /// # Errors
     /// Like `delete`.
     pub async fn delete(&self) -> Result<()> {
-        found(self.client.delete(&self.path, Version::Any).await).map(drop)
+        none_if_missing(self.client.delete(&self.path, Version::Any).await).map(drop)
     }
 }
 
-fn receipts_of(path: &str) -> String {
+fn receipts_path(path: &str) -> String {
     format!("{path}-receipts")
 }
 

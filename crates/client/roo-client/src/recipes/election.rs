@@ -31,7 +31,7 @@ use super::wait_queue::{Contender, ContenderOptions, Lost, Ticket, WaitFor, Wait
 ///
 /// # Nodes
 /// `_c_<uuid>-latch-<sequence>` below the path, with the candidate's id as data. With
-/// [`super::Layout::Kazoo`], the nodes of its `Election`.
+/// [`super::Layout::Kazoo`], the nodes are named as in kazoo's `Election`.
 ///
 /// ```no_run
 /// # async fn example(client: roo_client::Client) -> roo_client::Result<()> {
@@ -51,7 +51,7 @@ impl Latch {
     /// server.
     #[must_use]
     pub fn new(client: &Client, path: &str, id: &str) -> Self {
-        Self::with_options(client, path, named(id))
+        Self::with_options(client, path, options_with_id(id))
     }
 
     /// Like [`Latch::new`], with custom node names and ACL; `identifier` is the candidate's id.
@@ -85,7 +85,7 @@ impl Latch {
     }
 }
 
-/// What a leader does when its connection is lost.
+/// What a leader does when its connection is lost, so that it can't know whether it still leads.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum InDoubt {
     /// Continue until the session is lost. This is safe if the term is used for fencing.
@@ -95,15 +95,15 @@ pub enum InDoubt {
     Stop,
 }
 
-/// How a leader's time ended.
+/// How a leader's term ended.
 #[derive(Debug)]
-pub enum Reign<T> {
-    /// The work has finished, before the next leader starts.
+pub enum LeadershipOutcome<T> {
+    /// The work finished with this result, and the leader then resigned.
     Finished(T),
     /// The leadership was lost, and the work was cancelled.
     Lost(Lost),
     /// The connection was lost, and the work was cancelled because of [`InDoubt::Stop`].
-    Doubted,
+    Disconnected,
 }
 
 /// A candidate that leads for a while, hands over, and can be elected again. Curator:
@@ -123,8 +123,8 @@ pub enum Reign<T> {
 /// let candidate = Candidate::new(&client, "/leader", "host-1");
 /// loop {
 ///     candidate
-///         .reign(async |leadership| {
-///             // Work, until somebody else shall lead.
+///         .run_as_leader(async |leadership| {
+///             // Do the work here, until asked to hand over.
 ///             leadership.asked_to_hand_over().await
 ///         })
 ///         .await?;
@@ -142,7 +142,7 @@ impl Candidate {
     /// server.
     #[must_use]
     pub fn new(client: &Client, path: &str, id: &str) -> Self {
-        Self::with_options(client, path, named(id), InDoubt::default())
+        Self::with_options(client, path, options_with_id(id), InDoubt::default())
     }
 
     /// Like [`Candidate::new`], with custom node names and ACL; `identifier` is the candidate's id.
@@ -164,31 +164,36 @@ impl Candidate {
     ///
     /// # Errors
     /// Like [`super::Lock::acquire`].
-    pub async fn reign<T>(&self, work: impl AsyncFnOnce(&Leadership) -> T) -> Result<Reign<T>> {
+    pub async fn run_as_leader<T>(
+        &self,
+        work: impl AsyncFnOnce(&Leadership) -> T,
+    ) -> Result<LeadershipOutcome<T>> {
         let leadership = Leadership(self.wait_queue.acquire(WaitFor::Everybody).await?);
-        let reign = {
+        let outcome = {
             let end = async {
                 match self.in_doubt {
-                    InDoubt::Continue => Reign::Lost(leadership.lost().await),
+                    InDoubt::Continue => LeadershipOutcome::Lost(leadership.lost().await),
                     InDoubt::Stop => {
                         let lost = pin!(leadership.lost());
                         match select(lost, pin!(leadership.in_doubt())).await {
-                            Either::Left((lost, _)) => Reign::Lost(lost),
-                            Either::Right(((), _)) => Reign::Doubted,
+                            Either::Left((lost, _)) => LeadershipOutcome::Lost(lost),
+                            Either::Right(((), _)) => LeadershipOutcome::Disconnected,
                         }
                     }
                 }
             };
             match select(pin!(end), pin!(work(&leadership))).await {
                 Either::Left((end, _)) => end,
-                Either::Right((value, _)) => Reign::Finished(value),
+                Either::Right((value, _)) => LeadershipOutcome::Finished(value),
             }
         };
-        match &reign {
-            Reign::Lost(_) => {}
-            Reign::Finished(_) | Reign::Doubted => leadership.resign().await?,
+        match &outcome {
+            LeadershipOutcome::Lost(_) => {}
+            LeadershipOutcome::Finished(_) | LeadershipOutcome::Disconnected => {
+                leadership.resign().await?
+            }
         }
-        Ok(reign)
+        Ok(outcome)
     }
 
     /// Asks the leader, if there is one, to hand over; see [`Leadership::asked_to_hand_over`]. The
@@ -198,7 +203,7 @@ impl Candidate {
     /// Like `children`, `get` and `set`.
     pub async fn ask_to_hand_over(&self) -> Result<()> {
         match self.leader().await? {
-            Some(leader) => self.wait_queue.ask_to_give_way(&leader).await,
+            Some(leader) => self.wait_queue.request_release(&leader).await,
             None => Ok(()),
         }
     }
@@ -244,7 +249,7 @@ impl Leadership {
         self.0.fence(multi)
     }
 
-    /// Asks the ensemble's leader whether this candidate still leads.
+    /// Syncs with the ZooKeeper ensemble, and checks whether this candidate still leads.
     ///
     /// # Errors
     /// Like `sync` and `exists`.
@@ -260,7 +265,7 @@ impl Leadership {
     /// Waits until the connection is lost. From then on, the leadership may be lost without this
     /// process noticing.
     pub async fn in_doubt(&self) {
-        self.0.in_doubt().await;
+        self.0.await_disconnect().await;
     }
 
     /// Waits until someone asks this leader to hand over.
@@ -268,7 +273,7 @@ impl Leadership {
     /// # Errors
     /// If the leadership or the session is lost.
     pub async fn asked_to_hand_over(&self) -> Result<()> {
-        self.0.asked_to_give_way().await
+        self.0.await_release_request().await
     }
 
     /// Resigns, and waits until the servers have confirmed it.
@@ -280,7 +285,7 @@ impl Leadership {
     }
 }
 
-fn named(id: &str) -> ContenderOptions {
+fn options_with_id(id: &str) -> ContenderOptions {
     ContenderOptions {
         identifier: Bytes::copy_from_slice(id.as_bytes()),
         ..ContenderOptions::default()

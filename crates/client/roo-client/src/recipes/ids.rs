@@ -1,4 +1,4 @@
-//! Unique numbers.
+//! A recipe that generates numbers that are unique across processes.
 
 use tokio::sync::Mutex;
 
@@ -13,9 +13,10 @@ use super::counter::{Counter, Encoding};
 /// connections and crashes. Within a process, the numbers increase. There are gaps: when a process
 /// ends, the rest of its block is lost, and so is a block whose reply was lost.
 ///
-/// *Disconnected*: the rest of the current block can still be used. *Session lost*: the same; after
-/// that, calls fail. *Outcome unknown*: handled by [`Counter`], or a block is skipped. *Process
-/// paused*: no effect, since nothing depends on time.
+/// *Disconnected*: the rest of the current block can still be used. *Session lost*: calls fail once
+/// the current block is used up. *Outcome unknown*: [`Counter`] finds out whether the block was
+/// reserved; if it can't, the block may be skipped. *Process paused*: no effect, since nothing
+/// depends on time.
 ///
 /// # Nodes
 /// A [`Counter`] at the path, with the highest number taken so far.
@@ -31,19 +32,19 @@ use super::counter::{Counter, Encoding};
 #[derive(Debug)]
 pub struct Ids {
     counter: Counter,
-    block: u32,
-    left: Mutex<std::ops::Range<i64>>,
+    block_size: u32,
+    remaining: Mutex<std::ops::Range<i64>>,
 }
 
 impl Ids {
     /// Creates a generator for the counter at `path`, without contacting the server. It takes
-    /// `block` numbers at a time, at least one. The first number is 1.
+    /// `block_size` numbers at a time, at least one. The first number is 1.
     #[must_use]
-    pub fn new(client: &Client, path: &str, block: u32) -> Self {
+    pub fn new(client: &Client, path: &str, block_size: u32) -> Self {
         Self {
             counter: Counter::with_encoding(client, path, Encoding::Long),
-            block: block.max(1),
-            left: Mutex::new(0..0),
+            block_size: block_size.max(1),
+            remaining: Mutex::new(0..0),
         }
     }
 
@@ -52,14 +53,14 @@ impl Ids {
     /// # Errors
     /// Like [`Counter::add`]; only when a new block is needed.
     pub async fn next(&self) -> Result<i64> {
-        let mut left = self.left.lock().await;
+        let mut remaining = self.remaining.lock().await;
         loop {
-            if let Some(number) = left.next() {
+            if let Some(number) = remaining.next() {
                 return Ok(number);
             }
-            let last = self.counter.add(self.block.into()).await?;
-            let first = last - i64::from(self.block) + 1;
-            *left = first..last.saturating_add(1);
+            let last = self.counter.add(self.block_size.into()).await?;
+            let first = last - i64::from(self.block_size) + 1;
+            *remaining = first..last.saturating_add(1);
         }
     }
 }

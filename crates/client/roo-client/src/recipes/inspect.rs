@@ -1,12 +1,12 @@
-//! Who holds a lock and who waits, according to its nodes alone. This is for tools that show the
-//! locks, elections and semaphores of other clients, such as `roo lock --list` and the web console.
-//! It does no I/O.
+//! Determines from a lock's nodes which contenders hold it and which wait. This is for tools that
+//! show the locks, elections and semaphores of other clients, such as `roo lock --list` and the web
+//! console. It does no I/O.
 
 use roo_proto::path::{join, split};
 
 use super::names::{KAZOO_LOCK, Kind, Layout, parse_name};
 
-/// What the contenders below a node use it for.
+/// The kind of recipe that a contender's node belongs to.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Recipe {
     /// A lock with one holder.
@@ -32,17 +32,17 @@ impl Recipe {
     }
 }
 
-/// What the name of a contender's node says.
+/// A contender's request for a lock, as parsed from the name of its node.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Claim {
-    /// The recipe that uses such names. [`Standing::recipe`] considers the other contenders, too.
+    /// The recipe that this name alone suggests. [`LockState::recipe`] considers all contenders.
     pub recipe: Recipe,
-    /// The library that uses such names.
+    /// The library whose naming scheme the node follows.
     pub layout: Layout,
     /// Whether the contender only wants to read.
     pub is_shared: bool,
-    /// The sequence number, without its sign, so that the order survives an overflow. kazoo's leases
-    /// have 0.
+    /// The sequence number, reinterpreted as unsigned so that the order survives an overflow. 0 for
+    /// kazoo's leases, which have no sequence number.
     pub position: u32,
 }
 
@@ -58,12 +58,14 @@ impl Claim {
         })
     }
 
-    /// Recognises a node by its path, and returns the path of its lock, too. `exists` is asked about
-    /// some of that lock's [`directories`].
+    /// Parses the path of a contender's node, and returns the path of its lock with the claim.
+    /// `exists` must say whether a node exists; it is only called with paths from the lock's
+    /// [`directories`].
     pub fn of_path(path: &str, exists: impl Fn(&str) -> bool) -> Option<(&str, Self)> {
         let (parent, name) = split(path)?;
         let Some(claim) = Self::of_name(name) else {
-            // kazoo's leases have random names without a mark.
+            // kazoo names a lease with just 32 random hex digits, so also check that the
+            // semaphore's lock node exists.
             let is_lease = name.len() == 32
                 && name.bytes().all(|byte| byte.is_ascii_hexdigit())
                 && exists(&format!("{parent}-{KAZOO_LOCK}"));
@@ -76,8 +78,10 @@ impl Claim {
             return is_lease.then_some((parent, lease));
         };
         let lock = match (split(parent), claim.recipe) {
-            (Some((top, LEASES)), Recipe::Semaphore) => top,
-            (Some((top, LOCKS)), Recipe::Lock) if exists(&join(top, LEASES)) => top,
+            (Some((semaphore, LEASES)), Recipe::Semaphore) => semaphore,
+            (Some((semaphore, LOCKS)), Recipe::Lock) if exists(&join(semaphore, LEASES)) => {
+                semaphore
+            }
             _ => (parent.strip_suffix(KAZOO_LOCK))
                 .and_then(|rest| rest.strip_suffix('-'))
                 .unwrap_or(parent),
@@ -86,9 +90,9 @@ impl Claim {
     }
 }
 
-/// The node below a semaphore of Curator that has its leases.
+/// The child of a Curator semaphore that contains the leases.
 pub(super) const LEASES: &str = "leases";
-/// The same for the lock of those that wait for a lease.
+/// The child of a Curator semaphore that is the lock at which contenders queue for a lease.
 pub(super) const LOCKS: &str = "locks";
 
 /// The nodes whose children may be contenders of the lock at a path.
@@ -105,11 +109,11 @@ pub fn directories(path: &str) -> [String; 4] {
 /// A contender's node.
 #[derive(Clone, Debug)]
 pub struct Entry<T> {
-    /// What its name says.
+    /// The claim parsed from the node's name.
     pub claim: Claim,
-    /// Its owner.
+    /// The id of the session that owns the node.
     pub session: i64,
-    /// The zxid of its creation.
+    /// The zxid that created the node.
     pub czxid: i64,
     /// Whatever the caller wants to show.
     pub value: T,
@@ -117,16 +121,16 @@ pub struct Entry<T> {
 
 /// The state of a lock.
 #[derive(Clone, Debug)]
-pub struct Standing<T> {
+pub struct LockState<T> {
     /// What kind of lock it is.
     pub recipe: Recipe,
     /// The holders, or the leader.
     pub holders: Vec<Entry<T>>,
-    /// The others, the next one first.
+    /// The waiting contenders, in the order in which they get the lock.
     pub waiting: Vec<Entry<T>>,
 }
 
-impl<T> Standing<T> {
+impl<T> LockState<T> {
     /// Decides which of a lock's contenders hold it.
     #[must_use]
     pub fn of(mut entries: Vec<Entry<T>>) -> Self {
@@ -138,10 +142,11 @@ impl<T> Standing<T> {
             .partition(|entry| entry.claim.recipe == Recipe::Semaphore);
         if holders.is_empty() {
             let readers = waiting.iter().take_while(|entry| entry.claim.is_shared);
-            let together = readers.count().max(1).min(waiting.len());
-            holders.extend(waiting.drain(..together));
+            let holder_count = readers.count().max(1).min(waiting.len());
+            holders.extend(waiting.drain(..holder_count));
         } else if let Some(next) = waiting.first() {
-            // With Curator, the next in line creates its lease first, and then waits for room.
+            // With Curator, the first waiting contender creates its lease node before a permit is
+            // free. Don't count that lease as held.
             holders.retain(|lease| {
                 lease.claim.layout == Layout::Kazoo
                     || lease.session != next.session
@@ -173,7 +178,7 @@ mod tests {
 
     /// The sessions that hold `/l` and those that wait, given nodes in the order of their creation.
     fn standing(nodes: &[(&str, i64)]) -> (Recipe, Vec<i64>, Vec<i64>) {
-        let exists = |top: &str| nodes.iter().any(|(path, _)| path.starts_with(top));
+        let exists = |semaphore: &str| nodes.iter().any(|(path, _)| path.starts_with(semaphore));
         let entries = nodes.iter().zip(1..).map(|((path, session), czxid)| {
             let (lock, claim) = Claim::of_path(path, exists).unwrap();
             assert_eq!(lock, "/l");
@@ -184,7 +189,7 @@ mod tests {
                 value: (),
             }
         });
-        let it = Standing::of(entries.collect());
+        let it = LockState::of(entries.collect());
         let sessions = |side: &[Entry<()>]| side.iter().map(|entry| entry.session).collect();
         (it.recipe, sessions(&it.holders), sessions(&it.waiting))
     }

@@ -32,16 +32,17 @@ use super::wait_queue::{Contender, ContenderOptions, Lost, Ticket, WaitFor, Wait
 ///   returns `true`.
 /// - *Session lost*: [`LockGuard::lost`] returns, and `acquire` fails with
 ///   [`crate::Error::session_lost`].
-/// - *Process paused*: see above. When the process continues, the client notices how much time has
-///   passed and reports the session as expired. Until then, only the token protects the resource.
+/// - *Process paused*: the lock may pass to another process. When the paused process continues, the
+///   client notices how much time has passed and reports the session as expired. Until then, only
+///   the token protects the resource.
 /// - *Outcome unknown*: after a reconnect, `acquire` finds its node by a unique part of the name,
 ///   and `release` is repeated.
 ///
 /// # Nodes
 /// Ephemeral nodes below the path: `_c_<uuid>-lock-<sequence>`, or `<uuid>__lock__<sequence>` with
-/// [`super::Layout::Kazoo`]. Every node named like those of these recipes counts as a contender, in
-/// either layout. But Curator can't order kazoo's names. If a Java process takes part, everyone has
-/// to use [`super::Layout::Curator`]. For kazoo's `Lock`, set `_NODE_NAME = "-lock-"` and
+/// [`super::Layout::Kazoo`]. This lock recognises contenders in both layouts, but Curator can't
+/// order kazoo's names. So if a Java process takes part, everyone has to use
+/// [`super::Layout::Curator`]. For kazoo's `Lock`, set `_NODE_NAME = "-lock-"` and
 /// `_EXCLUDE_NAMES = ["-lock-"]`.
 ///
 /// ```no_run
@@ -51,7 +52,7 @@ use super::wait_queue::{Contender, ContenderOptions, Lost, Ticket, WaitFor, Wait
 ///
 /// let lock = Lock::new(&client, "/locks/ledger");
 /// let guard = lock.acquire().await?;
-/// // Elsewhere: send the token along. Here: only while the lock is held.
+/// // The write only takes effect if the lock is still held.
 /// let change = guard.fence(Multi::new().set("/ledger", "42", Version::Any));
 /// client.multi(change).await?;
 /// guard.release().await
@@ -105,7 +106,7 @@ impl Lock {
     /// # Errors
     /// Like `set`.
     pub async fn ask_to_release(&self, holder: &Contender) -> Result<()> {
-        self.0.ask_to_give_way(holder).await
+        self.0.request_release(holder).await
     }
 }
 
@@ -135,7 +136,8 @@ impl LockGuard {
         self.0.fence(multi)
     }
 
-    /// Asks the leader whether the lock is still held. It may be lost right afterwards.
+    /// Syncs with the ensemble, and checks whether the lock is still held. The lock may be lost
+    /// right afterwards.
     ///
     /// # Errors
     /// Like `sync` and `exists`.
@@ -151,7 +153,7 @@ impl LockGuard {
     /// Waits until the connection is lost. From then on, the lock may be lost without this process
     /// noticing.
     pub async fn in_doubt(&self) {
-        self.0.in_doubt().await;
+        self.0.await_disconnect().await;
     }
 
     /// Waits until someone asks for the lock with [`Lock::ask_to_release`] or Curator's `Revoker`.
@@ -159,7 +161,7 @@ impl LockGuard {
     /// # Errors
     /// If the lock or the session is lost.
     pub async fn asked_to_release(&self) -> Result<()> {
-        self.0.asked_to_give_way().await
+        self.0.await_release_request().await
     }
 
     /// Releases the lock, and waits until the servers have confirmed it.

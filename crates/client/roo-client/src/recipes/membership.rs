@@ -1,18 +1,19 @@
-//! Group membership.
+//! A recipe for group membership: processes join a group, and list or watch its members.
 
 use bytes::Bytes;
 
 use crate::Acl;
-use crate::error::found;
+use crate::error::none_if_missing;
 use crate::{
     Client, CreateOptions, ErrorKind, NodeKind, OneWatch, Result, SessionId, Version, Zxid, acls,
 };
 
 use super::names::child;
 use super::outcome::{
-    delete_made_at, directory, fired, is, is_cut_off, owned, repeat, settle, settled,
+    await_watch, delete_if_created_at, ensure_directory, has_kind, is_connection_loss,
+    owned_after_barrier, retry_on_disconnect, stat_if_owned, write_barrier,
 };
-use super::wait_queue::{Lost, lost};
+use super::wait_queue::{Lost, await_loss};
 
 /// A group whose members are listed as long as their sessions live. Curator: `GroupMember`.
 ///
@@ -86,7 +87,7 @@ impl Group {
             joined: Zxid::ZERO,
             is_member: true,
         };
-        let mut is_unsure = false;
+        let mut may_have_created = false;
         loop {
             let options = CreateOptions::new(NodeKind::Ephemeral, self.acl.clone());
             match self.client.create(&path, data.as_ref(), options).await {
@@ -94,20 +95,22 @@ impl Group {
                     membership.joined = Zxid(created.stat.czxid);
                     return Ok(membership);
                 }
-                Err(error) if is(&error, &ErrorKind::NodeExists) => {
-                    if is_unsure && let Some(stat) = owned(&self.client, &path).await? {
+                Err(error) if has_kind(&error, &ErrorKind::NodeExists) => {
+                    if may_have_created
+                        && let Some(stat) = stat_if_owned(&self.client, &path).await?
+                    {
                         membership.joined = Zxid(stat.czxid);
                         return Ok(membership);
                     }
                     membership.is_member = false;
                     return Err(error);
                 }
-                Err(error) if is(&error, &ErrorKind::NoNode) => {
-                    directory(&self.client, &self.path, &self.acl).await?;
+                Err(error) if has_kind(&error, &ErrorKind::NoNode) => {
+                    ensure_directory(&self.client, &self.path, &self.acl).await?;
                 }
-                Err(error) if is_cut_off(&error) => {
-                    settle(&self.client, &path).await?;
-                    is_unsure = true;
+                Err(error) if is_connection_loss(&error) => {
+                    write_barrier(&self.client, &path).await?;
+                    may_have_created = true;
                 }
                 Err(error) => return Err(error),
             }
@@ -122,12 +125,12 @@ impl Group {
         let path = child(&self.path, id);
         loop {
             match self.join(id, data.as_ref()).await {
-                Err(error) if is(&error, &ErrorKind::NodeExists) => {}
+                Err(error) if has_kind(&error, &ErrorKind::NodeExists) => {}
                 other => return other,
             }
-            let (present, watch) = self.client.exists_and_watch(&path).await?;
-            if present.is_some() {
-                fired(watch, &path).await?;
+            let (existing, watch) = self.client.exists_and_watch(&path).await?;
+            if existing.is_some() {
+                await_watch(watch, &path).await?;
             }
         }
     }
@@ -137,9 +140,9 @@ impl Group {
     /// # Errors
     /// Like `children` and `get`.
     pub async fn members(&self) -> Result<Vec<Member>> {
-        let children = found(self.client.children(&self.path).await)?;
+        let children = none_if_missing(self.client.children(&self.path).await)?;
         let names = children.map_or_else(Vec::new, |children| children.names);
-        self.read(names).await
+        self.read_members(names).await
     }
 
     /// Lists the members, and sets a watch that fires when a member joins or leaves.
@@ -149,39 +152,41 @@ impl Group {
     pub async fn members_and_watch(&self) -> Result<(Vec<Member>, OneWatch)> {
         loop {
             match self.client.children_and_watch(&self.path).await {
-                Ok((children, watch)) => return Ok((self.read(children.names).await?, watch)),
-                Err(error) if is(&error, &ErrorKind::NoNode) => {
-                    directory(&self.client, &self.path, &self.acl).await?;
+                Ok((children, watch)) => {
+                    return Ok((self.read_members(children.names).await?, watch));
+                }
+                Err(error) if has_kind(&error, &ErrorKind::NoNode) => {
+                    ensure_directory(&self.client, &self.path, &self.acl).await?;
                 }
                 Err(error) => return Err(error),
             }
         }
     }
 
-    /// Waits until the members differ from `known` in their ids or times of joining, and lists
+    /// Waits until the members differ from `previous` in their ids or times of joining, and lists
     /// them.
     ///
     /// # Errors
     /// If the session is lost; otherwise like `children` and `get`.
-    pub async fn changed(&self, known: &[Member]) -> Result<Vec<Member>> {
+    pub async fn changed(&self, previous: &[Member]) -> Result<Vec<Member>> {
         let key = |member: &Member| (member.id.clone(), member.joined);
-        let mut before: Vec<_> = known.iter().map(key).collect();
+        let mut before: Vec<_> = previous.iter().map(key).collect();
         before.sort_unstable();
         loop {
             let (members, watch) = self.members_and_watch().await?;
-            let now: Vec<_> = members.iter().map(key).collect();
-            if now != before {
+            let current: Vec<_> = members.iter().map(key).collect();
+            if current != before {
                 return Ok(members);
             }
-            fired(watch, &self.path).await?;
+            await_watch(watch, &self.path).await?;
         }
     }
 
-    async fn read(&self, mut names: Vec<String>) -> Result<Vec<Member>> {
+    async fn read_members(&self, mut names: Vec<String>) -> Result<Vec<Member>> {
         names.sort_unstable();
         let mut members = Vec::with_capacity(names.len());
         for id in names {
-            if let Some(node) = found(self.client.get(&child(&self.path, &id)).await)? {
+            if let Some(node) = none_if_missing(self.client.get(&child(&self.path, &id)).await)? {
                 members.push(Member {
                     id,
                     data: node.data,
@@ -201,7 +206,9 @@ impl Group {
 pub struct Membership {
     client: Client,
     path: String,
+    /// The zxid that created the node; zero until `join` has learnt it.
     joined: Zxid,
+    /// Whether this session may own the node, so that dropping has to delete it.
     is_member: bool,
 }
 
@@ -219,12 +226,12 @@ impl Membership {
     pub async fn set_data(&self, data: impl AsRef<[u8]>) -> Result<()> {
         let data = data.as_ref();
         let set = || self.client.set(&self.path, data, Version::Any);
-        repeat(set).await.map(drop)
+        retry_on_disconnect(set).await.map(drop)
     }
 
     /// Waits until the membership is lost, and returns the reason.
     pub async fn lost(&self) -> Lost {
-        lost(&self.client, &self.path, self.joined).await
+        await_loss(&self.client, &self.path, self.joined).await
     }
 
     /// Leaves the group, and waits until the servers have confirmed it.
@@ -232,7 +239,7 @@ impl Membership {
     /// # Errors
     /// If the session is lost, and the membership with it; otherwise like `delete`.
     pub async fn leave(mut self) -> Result<()> {
-        delete_made_at(&self.client, &self.path, self.joined).await?;
+        delete_if_created_at(&self.client, &self.path, self.joined).await?;
         self.is_member = false;
         Ok(())
     }
@@ -243,17 +250,18 @@ impl Drop for Membership {
         if !self.is_member {
             return;
         }
-        // Another session may own the id, from the start or by the time a delete is repeated.
+        // Only delete the node that this session created. Another session may have had the id all
+        // along, or may take it before a delete is retried.
         let (client, path, joined) = (self.client.clone(), self.path.clone(), self.joined);
         self.client.background(async move {
             let joined = match joined {
-                Zxid::ZERO => match settled(&client, &path).await {
+                Zxid::ZERO => match owned_after_barrier(&client, &path).await {
                     Ok(Some(stat)) => Zxid(stat.czxid),
                     _ => return,
                 },
                 joined => joined,
             };
-            let _ = delete_made_at(&client, &path, joined).await;
+            let _ = delete_if_created_at(&client, &path, joined).await;
         });
     }
 }

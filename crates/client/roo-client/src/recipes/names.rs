@@ -1,5 +1,6 @@
-//! The names of contenders' nodes: a unique part, the recipe, and the sequence number. They are
-//! those of Apache Curator and kazoo, so that processes of all three can share a lock.
+//! The names of the nodes that contenders for a lock create: a unique part, a marker for the recipe
+//! (such as `lock-`), and a sequence number. The names match those of Apache Curator and kazoo, so
+//! that this client can share a lock with both libraries.
 
 pub(super) use roo_proto::path::join as child;
 
@@ -15,18 +16,18 @@ pub enum Layout {
     Kazoo,
 }
 
-/// Whether a contender can hold together with others.
+/// Whether a contender can hold the lock together with others.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Kind {
-    /// Holds alone.
+    /// Holds the lock alone.
     Exclusive,
-    /// Holds together with other shared contenders.
+    /// Holds the lock together with other shared contenders.
     Shared,
 }
 
 /// The part of a name before the sequence number, for each recipe and library.
 #[rustfmt::skip]
-const MARKS: &[(&str, Kind, Recipe, Layout)] = &[
+const MARKERS: &[(&str, Kind, Recipe, Layout)] = &[
     (LOCK,       Kind::Exclusive, Recipe::Lock,          Layout::Curator),
     (WRITE,      Kind::Exclusive, Recipe::ReadWriteLock, Layout::Curator),
     (READ,       Kind::Shared,    Recipe::ReadWriteLock, Layout::Curator),
@@ -56,11 +57,12 @@ const SEQUENCE_LENGTH: usize = 10;
 
 impl Layout {
     /// The name without its sequence number. It is unique, so that a node can be found again if the
-    /// reply to its creation was lost. `mark` is Curator's.
-    pub(super) fn prefix(self, unique: u128, mark: &str) -> String {
+    /// reply to its creation was lost. `marker` is always Curator's marker for the recipe; kazoo's
+    /// layout translates it.
+    pub(super) fn prefix(self, unique: u128, marker: &str) -> String {
         match self {
-            Self::Curator => format!("_c_{}-{mark}", uuid(unique)),
-            Self::Kazoo if mark == READ => format!("{}{KAZOO_READ}", hex(unique)),
+            Self::Curator => format!("_c_{}-{marker}", uuid(unique)),
+            Self::Kazoo if marker == READ => format!("{}{KAZOO_READ}", hex(unique)),
             Self::Kazoo => format!("{}{KAZOO_LOCK}", hex(unique)),
         }
     }
@@ -84,26 +86,29 @@ pub(super) struct ContenderName {
     pub(super) kind: Kind,
     pub(super) recipe: Recipe,
     pub(super) layout: Layout,
-    /// The number appended by the server. It wraps around after 2^31 creations, so compare numbers
-    /// by their distance from one's own.
+    /// The number appended by the server. It wraps around after 2^31 creations, so compare two
+    /// numbers by the sign of their wrapping difference.
     pub(super) sequence: i32,
 }
 
 /// Parses `name`; `None` if it isn't the name of a contender.
 pub(super) fn parse_name(name: &str) -> Option<ContenderName> {
-    // Rules out most other names without a search for each mark.
+    // Fast path: reject names that don't end in digits without searching for each marker.
     let end = name.get(name.len().checked_sub(SEQUENCE_LENGTH - 1)?..)?;
     if !end.bytes().all(|byte| byte.is_ascii_digit()) {
         return None;
     }
-    // The same for other sequential nodes: a mark is followed by the number, which may have a sign.
-    let stem = name.trim_end_matches(|it: char| it.is_ascii_digit());
+    // Only search for markers that directly precede the number, which may have a sign. This quickly
+    // rejects unrelated sequential nodes.
+    let stem = name.trim_end_matches(|c: char| c.is_ascii_digit());
     let unsigned = stem.strip_suffix(['-', '+']).unwrap_or(stem);
-    let fits = |mark: &str| stem.ends_with(mark) || unsigned.ends_with(mark);
-    let mut marks = MARKS.iter().filter(|(mark, ..)| fits(mark));
-    marks.find_map(|(mark, kind, recipe, layout)| {
-        let at = name.rfind(mark)? + mark.len();
-        let digits = &name[at..];
+    let precedes_number = |marker: &str| stem.ends_with(marker) || unsigned.ends_with(marker);
+    let mut markers = MARKERS
+        .iter()
+        .filter(|(marker, ..)| precedes_number(marker));
+    markers.find_map(|(marker, kind, recipe, layout)| {
+        let number_start = name.rfind(marker)? + marker.len();
+        let digits = &name[number_start..];
         let sequence = digits.parse().ok()?;
         (digits.len() >= SEQUENCE_LENGTH).then_some(ContenderName {
             kind: *kind,

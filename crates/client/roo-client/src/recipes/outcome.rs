@@ -1,5 +1,6 @@
-//! Finds out whether a write whose reply was lost took effect: by reading in the same session,
-//! after another write that changes nothing.
+//! Operations for the recipes that tolerate lost connections. To find out whether a write whose
+//! reply was lost took effect, they send an extra write that changes nothing (a write barrier), and
+//! then read in the same session.
 //!
 //! The extra write makes the answer reliable. If the lost write reached the leader before the
 //! session moved to another server, it is ordered before the extra write. Otherwise it never takes
@@ -11,7 +12,7 @@
 use futures_util::future::select;
 
 use crate::Acl;
-use crate::error::found;
+use crate::error::none_if_missing;
 use crate::{
     Children, Client, CreateOptions, Error, ErrorKind, NodeKind, OneWatch, Result, Stat, Version,
     WatchEnd, Zxid,
@@ -20,44 +21,43 @@ use crate::{
 use super::names::{child, uuid};
 
 /// Whether the connection was lost during the call, so that its outcome may be unknown.
-pub(super) fn is_cut_off(error: &Error) -> bool {
+pub(super) fn is_connection_loss(error: &Error) -> bool {
     matches!(error.kind(), ErrorKind::ConnectionLoss)
 }
 
-pub(super) fn is(error: &Error, kind: &ErrorKind) -> bool {
+pub(super) fn has_kind(error: &Error, kind: &ErrorKind) -> bool {
     error.kind() == kind
 }
 
-/// Repeats a call until the connection isn't lost during it. Only for calls that may take effect
-/// twice.
-pub(super) async fn repeat<T, C>(call: impl Fn() -> C) -> Result<T>
+/// Retries a call for as long as it fails with a connection loss. Only for idempotent calls.
+pub(super) async fn retry_on_disconnect<T, C>(call: impl Fn() -> C) -> Result<T>
 where
     C: Future<Output = Result<T>>,
 {
     loop {
         match call().await {
-            Err(error) if is_cut_off(&error) => {}
+            Err(error) if is_connection_loss(&error) => {}
             other => return other,
         }
     }
 }
 
 /// Waits until this session sees every change that was confirmed to any client before.
-pub(super) async fn catch_up(client: &Client, path: &str) -> Result<()> {
-    repeat(|| client.sync(path)).await
+pub(super) async fn sync_with_leader(client: &Client, path: &str) -> Result<()> {
+    retry_on_disconnect(|| client.sync(path)).await
 }
 
 /// Waits until all earlier writes of this session have taken effect, or never will. A read then
 /// shows their outcome.
-pub(super) async fn settle(client: &Client, path: &str) -> Result<()> {
-    // No node has this name, so the delete fails. Failed writes are ordered too.
+pub(super) async fn write_barrier(client: &Client, path: &str) -> Result<()> {
+    // No node has this name, so the delete fails. The leader still orders it after earlier writes.
     let name = format!("_c_{}-fence", uuid(client.unique()));
     let fence = child(path, &name);
     loop {
         match client.delete(&fence, Version::Any).await {
             Ok(()) => return Ok(()),
-            Err(error) if is_cut_off(&error) => {}
-            Err(error) if error.session_lost() || is(&error, &ErrorKind::TimedOut) => {
+            Err(error) if is_connection_loss(&error) => {}
+            Err(error) if error.session_lost() || has_kind(&error, &ErrorKind::TimedOut) => {
                 return Err(error);
             }
             Err(_) => return Ok(()),
@@ -66,26 +66,26 @@ pub(super) async fn settle(client: &Client, path: &str) -> Result<()> {
 }
 
 /// Returns the node at `path` if this session owns it.
-pub(super) async fn owned(client: &Client, path: &str) -> Result<Option<Stat>> {
+pub(super) async fn stat_if_owned(client: &Client, path: &str) -> Result<Option<Stat>> {
     let stat = client.exists(path).await?;
     Ok(stat.filter(|stat| stat.ephemeral_owner == client.session_id().0))
 }
 
-/// Like [`owned`], after all earlier writes have taken effect or never will.
-pub(super) async fn settled(client: &Client, path: &str) -> Result<Option<Stat>> {
-    settle(client, path).await?;
-    owned(client, path).await
+/// Like [`stat_if_owned`], but first waits for a [`write_barrier`].
+pub(super) async fn owned_after_barrier(client: &Client, path: &str) -> Result<Option<Stat>> {
+    write_barrier(client, path).await?;
+    stat_if_owned(client, path).await
 }
 
-/// Creates a recipe's directory. It's a container, so that the servers delete it when it's no longer
-/// used.
-pub(super) async fn directory(client: &Client, path: &str, acl: &[Acl]) -> Result<()> {
+/// Creates a recipe's directory. It's a container, so that the servers delete it when it's no
+/// longer used.
+pub(super) async fn ensure_directory(client: &Client, path: &str, acl: &[Acl]) -> Result<()> {
     let options = CreateOptions::new(NodeKind::Container, acl.to_vec());
-    ensure(client, path, b"", options).await
+    ensure_node(client, path, b"", options).await
 }
 
 /// Creates a node, with persistent ancestors, unless it exists.
-pub(super) async fn ensure(
+pub(super) async fn ensure_node(
     client: &Client,
     path: &str,
     data: &[u8],
@@ -95,9 +95,11 @@ pub(super) async fn ensure(
     loop {
         match client.create(path, data, options.clone()).await {
             Ok(_) => return Ok(()),
-            Err(error) if is(&error, &ErrorKind::NodeExists) => return Ok(()),
-            Err(error) if is(&error, &ErrorKind::NoNode) => client.create_parents(path).await?,
-            Err(error) if is_cut_off(&error) => {}
+            Err(error) if has_kind(&error, &ErrorKind::NodeExists) => return Ok(()),
+            Err(error) if has_kind(&error, &ErrorKind::NoNode) => {
+                client.create_parents(path).await?
+            }
+            Err(error) if is_connection_loss(&error) => {}
             Err(error) => return Err(error),
         }
     }
@@ -110,9 +112,9 @@ pub(super) struct CreatedNode {
     pub(super) zxid: Zxid,
 }
 
-/// Creates `directory/prefix<sequence>` for this session exactly once, regardless of lost
-/// connections. `prefix` must be unique.
-pub(super) async fn make_sequential(
+/// Creates the ephemeral node `dir/prefix<sequence>` exactly once, regardless of lost connections.
+/// `prefix` must be unique.
+pub(super) async fn create_sequential(
     client: &Client,
     dir: &str,
     prefix: &str,
@@ -128,10 +130,12 @@ pub(super) async fn make_sequential(
                     zxid: Zxid(created.stat.czxid),
                 });
             }
-            Err(error) if is(&error, &ErrorKind::NoNode) => directory(client, dir, acl).await?,
-            Err(error) if is_cut_off(&error) => {
-                if let Some(made) = find(client, dir, prefix).await? {
-                    return Ok(made);
+            Err(error) if has_kind(&error, &ErrorKind::NoNode) => {
+                ensure_directory(client, dir, acl).await?
+            }
+            Err(error) if is_connection_loss(&error) => {
+                if let Some(node) = find_own_node(client, dir, prefix).await? {
+                    return Ok(node);
                 }
             }
             Err(error) => return Err(error),
@@ -139,9 +143,9 @@ pub(super) async fn make_sequential(
     }
 }
 
-/// Creates the ephemeral node `directory/name`, which must be unique, and returns the zxid that
+/// Creates the ephemeral node `dir/name`, whose name must be unique, and returns the zxid that
 /// created it.
-pub(super) async fn make(
+pub(super) async fn create_ephemeral(
     client: &Client,
     dir: &str,
     name: &str,
@@ -153,9 +157,13 @@ pub(super) async fn make(
         let options = CreateOptions::new(NodeKind::Ephemeral, acl.to_vec());
         match client.create(&path, data, options).await {
             Ok(created) => return Ok(Zxid(created.stat.czxid)),
-            Err(error) if is(&error, &ErrorKind::NoNode) => directory(client, dir, acl).await?,
-            Err(error) if is_cut_off(&error) || is(&error, &ErrorKind::NodeExists) => {
-                if let Some(stat) = settled(client, &path).await? {
+            Err(error) if has_kind(&error, &ErrorKind::NoNode) => {
+                ensure_directory(client, dir, acl).await?
+            }
+            Err(error)
+                if is_connection_loss(&error) || has_kind(&error, &ErrorKind::NodeExists) =>
+            {
+                if let Some(stat) = owned_after_barrier(client, &path).await? {
                     return Ok(Zxid(stat.czxid));
                 }
             }
@@ -166,13 +174,17 @@ pub(super) async fn make(
 
 /// Finds this session's node in `dir` whose name starts with `prefix`, after all earlier writes
 /// have taken effect or never will.
-pub(super) async fn find(client: &Client, dir: &str, prefix: &str) -> Result<Option<CreatedNode>> {
-    settle(client, dir).await?;
-    let Some(Children { names, .. }) = found(client.children(dir).await)? else {
+pub(super) async fn find_own_node(
+    client: &Client,
+    dir: &str,
+    prefix: &str,
+) -> Result<Option<CreatedNode>> {
+    write_barrier(client, dir).await?;
+    let Some(Children { names, .. }) = none_if_missing(client.children(dir).await)? else {
         return Ok(None);
     };
     for name in names.into_iter().filter(|name| name.starts_with(prefix)) {
-        if let Some(stat) = owned(client, &child(dir, &name)).await? {
+        if let Some(stat) = stat_if_owned(client, &child(dir, &name)).await? {
             let zxid = Zxid(stat.czxid);
             return Ok(Some(CreatedNode { name, zxid }));
         }
@@ -182,41 +194,41 @@ pub(super) async fn find(client: &Client, dir: &str, prefix: &str) -> Result<Opt
 
 /// Deletes `path`, which may already be gone. Only for names that are never reused.
 pub(super) async fn delete(client: &Client, path: &str) -> Result<()> {
-    let deleted = repeat(|| client.delete(path, Version::Any)).await;
-    found(deleted).map(drop)
+    let deleted = retry_on_disconnect(|| client.delete(path, Version::Any)).await;
+    none_if_missing(deleted).map(drop)
 }
 
 /// Deletes the node at `path` if it was created at `czxid`, but no later node of the same name.
-pub(super) async fn delete_made_at(client: &Client, path: &str, czxid: Zxid) -> Result<()> {
+pub(super) async fn delete_if_created_at(client: &Client, path: &str, czxid: Zxid) -> Result<()> {
     loop {
         match client.exists(path).await? {
             Some(stat) if stat.czxid == czxid.0 => {}
             _ => return Ok(()),
         }
         match client.delete(path, Version::Any).await {
-            Err(error) if is(&error, &ErrorKind::NoNode) => return Ok(()),
-            Err(error) if is_cut_off(&error) => settle(client, path).await?,
+            Err(error) if has_kind(&error, &ErrorKind::NoNode) => return Ok(()),
+            Err(error) if is_connection_loss(&error) => write_barrier(client, path).await?,
             other => return other,
         }
     }
 }
 
 /// Waits until a watch fires, or until it ends and the caller has to read again.
-pub(super) async fn fired(watch: OneWatch, path: &str) -> Result<()> {
+pub(super) async fn await_watch(watch: OneWatch, path: &str) -> Result<()> {
     watch
         .await
-        .map_or_else(|end| look_again(end, path), |_| Ok(()))
+        .map_or_else(|end| fail_if_session_ended(end, path), |_| Ok(()))
 }
 
-/// Like [`fired`], for the first of two watches.
-pub(super) async fn either_fired(one: OneWatch, other: OneWatch, path: &str) -> Result<()> {
+/// Like [`await_watch`], for whichever of two watches fires first.
+pub(super) async fn await_either_watch(one: OneWatch, other: OneWatch, path: &str) -> Result<()> {
     let (first, _) = select(one, other).await.factor_first();
-    first.map_or_else(|end| look_again(end, path), |_| Ok(()))
+    first.map_or_else(|end| fail_if_session_ended(end, path), |_| Ok(()))
 }
 
 /// Converts the end of a watch to an error if the session has ended. Otherwise the caller has to
 /// read again.
-pub(super) fn look_again(end: WatchEnd, path: &str) -> Result<()> {
+pub(super) fn fail_if_session_ended(end: WatchEnd, path: &str) -> Result<()> {
     match end {
         WatchEnd::Removed | WatchEnd::Lagged => Ok(()),
         end => Err(Error::from(end).at(path)),
@@ -224,8 +236,8 @@ pub(super) fn look_again(end: WatchEnd, path: &str) -> Result<()> {
 }
 
 /// An error for a node whose data doesn't belong to the recipe.
-pub(super) fn bad_data(path: &str, what: &str) -> Error {
-    Error::new(ErrorKind::BadArguments(what.to_owned()), "read").at(path)
+pub(super) fn bad_data(path: &str, problem: &str) -> Error {
+    Error::new(ErrorKind::BadArguments(problem.to_owned()), "read").at(path)
 }
 
 /// The part of `path` after its last slash.

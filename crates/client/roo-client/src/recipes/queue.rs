@@ -1,4 +1,5 @@
-//! A queue that loses no items.
+//! A recipe for a distributed first-in, first-out queue, whose items survive the crash of a
+//! consumer.
 
 mod item;
 mod layout;
@@ -7,11 +8,14 @@ use bytes::Bytes;
 use tokio::sync::Mutex;
 
 use crate::Acl;
-use crate::error::found;
+use crate::error::none_if_missing;
 use crate::{Client, CreateOptions, ErrorKind, Multi, NodeKind, OneWatch, Result, Version, acls};
 
 use super::names::{child, uuid};
-use super::outcome::{bad_data, catch_up, either_fired, ensure, is, is_cut_off, settle};
+use super::outcome::{
+    await_either_watch, bad_data, ensure_node, has_kind, is_connection_loss, sync_with_leader,
+    write_barrier,
+};
 use super::receipts::{Outcome, Receipts};
 
 pub use item::Item;
@@ -42,8 +46,9 @@ pub use layout::QueueLayout;
 /// - *Session lost*: taken items return to the queue, and [`Item::lost`] returns.
 /// - *Process paused*: after a pause longer than the session timeout, a consumer continues with an
 ///   item that another consumer may have by now; see [`Item::fence`] and [`Item::token`].
-/// - *Outcome unknown*: putting and popping record a receipt, like [`super::Counter`]. For locking
-///   and finishing, the queue checks who holds the lock.
+/// - *Outcome unknown*: putting and popping also update a receipt node in the same transaction,
+///   which shows after a reconnect whether they took effect. For locking and finishing, the queue
+///   checks who holds the lock.
 ///
 /// # Limits
 /// Taking an item reads the names of all items. So the queue is suitable for thousands of items,
@@ -67,8 +72,8 @@ pub use layout::QueueLayout;
 pub struct Queue {
     client: Client,
     layout: QueueLayout,
-    items: String,
-    locks: String,
+    items_path: String,
+    locks_path: String,
     acl: Vec<Acl>,
     receipts: Mutex<Receipts>,
 }
@@ -78,13 +83,14 @@ enum LockAttempt {
     Locked(Item),
     /// Another consumer has the item.
     Taken,
+    /// The item is no longer in the queue.
     Removed,
 }
 
 /// kazoo's default priority.
-const MIDDLE: u16 = 100;
+const DEFAULT_PRIORITY: u16 = 100;
 /// kazoo's lowest priority.
-const LAST: u16 = 999;
+const LOWEST_PRIORITY: u16 = 999;
 
 impl Queue {
     /// Creates a handle for the queue at `path`, in the layout of Curator's
@@ -102,8 +108,8 @@ impl Queue {
         Self {
             client: client.clone(),
             layout,
-            items: layout.items(path),
-            locks: layout.locks(path),
+            items_path: layout.items_path(path),
+            locks_path: layout.locks_path(path),
             acl,
             receipts: Mutex::new(receipts),
         }
@@ -112,7 +118,7 @@ impl Queue {
     /// Keeps the items' locks in another directory, like Curator's `lockPath`.
     #[must_use]
     pub fn with_locks_at(mut self, locks: &str) -> Self {
-        locks.clone_into(&mut self.locks);
+        locks.clone_into(&mut self.locks_path);
         self
     }
 
@@ -130,7 +136,7 @@ impl Queue {
     /// # Errors
     /// Like [`Queue::put`].
     pub async fn put_all<T: AsRef<[u8]>>(&self, items: &[T]) -> Result<()> {
-        self.put_with_priority(items, MIDDLE).await
+        self.put_with_priority(items, DEFAULT_PRIORITY).await
     }
 
     /// Adds several items atomically, after items with a lower number and before items with a
@@ -143,10 +149,13 @@ impl Queue {
         items: &[T],
         priority: u16,
     ) -> Result<()> {
-        if priority > LAST {
-            return Err(bad_data(&self.items, "the priority must be at most 999"));
+        if priority > LOWEST_PRIORITY {
+            return Err(bad_data(
+                &self.items_path,
+                "the priority must be at most 999",
+            ));
         }
-        let path = child(&self.items, &self.layout.prefix(priority));
+        let path = child(&self.items_path, &self.layout.prefix(priority));
         let mut multi = Multi::new();
         for item in items {
             let options = CreateOptions::new(NodeKind::PersistentSequential, self.acl.clone());
@@ -156,12 +165,12 @@ impl Queue {
             return Ok(());
         }
         let mut receipts = self.receipts.lock().await;
-        let change = receipts.next_change();
+        let change = receipts.next_change_name();
         loop {
-            match receipts.make(&change, &multi, "put").await? {
-                Outcome::Done | Outcome::Noted(_) => return Ok(()),
-                Outcome::Refused(error) if is(&error, &ErrorKind::NoNode) => {
-                    self.create(&self.items).await?;
+            match receipts.apply_once(&change, &multi, "put").await? {
+                Outcome::Done | Outcome::AlreadyDone(_) => return Ok(()),
+                Outcome::Refused(error) if has_kind(&error, &ErrorKind::NoNode) => {
+                    self.create_directory(&self.items_path).await?;
                 }
                 Outcome::Refused(error) => return Err(error),
             }
@@ -174,11 +183,11 @@ impl Queue {
     /// If the session is lost; otherwise like `children`, `create` and `get`.
     pub async fn take(&self) -> Result<Item> {
         loop {
-            let (found, items, locks) = self.lock_first().await?;
-            if let Some(item) = found {
+            let (locked, items_watch, locks_watch) = self.lock_first().await?;
+            if let Some(item) = locked {
                 return Ok(item);
             }
-            either_fired(items, locks, &self.items).await?;
+            await_either_watch(items_watch, locks_watch, &self.items_path).await?;
         }
     }
 
@@ -187,25 +196,25 @@ impl Queue {
     /// # Errors
     /// Like [`Queue::take`].
     pub async fn try_take(&self) -> Result<Option<Item>> {
-        catch_up(&self.client, &self.items).await?;
+        sync_with_leader(&self.client, &self.items_path).await?;
         Ok(self.lock_first().await?.0)
     }
 
     /// Locks the first free item, if there is one. Also returns watches for new items and released
     /// locks.
     async fn lock_first(&self) -> Result<(Option<Item>, OneWatch, OneWatch)> {
-        'look: loop {
-            let (names, items, locks) = self.free().await?;
+        'relist: loop {
+            let (names, items_watch, locks_watch) = self.list_unlocked().await?;
             for name in &names {
                 match self.lock(name).await? {
-                    LockAttempt::Locked(item) => return Ok((Some(item), items, locks)),
+                    LockAttempt::Locked(item) => return Ok((Some(item), items_watch, locks_watch)),
                     LockAttempt::Taken => {}
-                    // Others may have removed all listed items, and each attempt takes three calls:
-                    // list again.
-                    LockAttempt::Removed => continue 'look,
+                    // The list is stale. Fetch it again, since trying each removed item would cost
+                    // three calls.
+                    LockAttempt::Removed => continue 'relist,
                 }
             }
-            return Ok((None, items, locks));
+            return Ok((None, items_watch, locks_watch));
         }
     }
 
@@ -215,13 +224,13 @@ impl Queue {
     /// Like [`Queue::take`]. If [`crate::Error::outcome_unknown`] is true, an item may be lost.
     pub async fn pop(&self) -> Result<Vec<Bytes>> {
         loop {
-            let (names, items, locks) = self.free().await?;
+            let (names, items_watch, locks_watch) = self.list_unlocked().await?;
             for name in &names {
                 if let Some(data) = self.remove(name).await? {
                     return Ok(data);
                 }
             }
-            either_fired(items, locks, &self.items).await?;
+            await_either_watch(items_watch, locks_watch, &self.items_path).await?;
         }
     }
 
@@ -230,7 +239,7 @@ impl Queue {
     /// # Errors
     /// Like `exists`.
     pub async fn len(&self) -> Result<usize> {
-        let stat = self.client.exists(&self.items).await?;
+        let stat = self.client.exists(&self.items_path).await?;
         Ok(stat.map_or(0, |stat| usize::try_from(stat.num_children).unwrap_or(0)))
     }
 
@@ -243,38 +252,40 @@ impl Queue {
     }
 
     /// Lists the free items in order. Also returns watches for new items and released locks.
-    async fn free(&self) -> Result<(Vec<String>, OneWatch, OneWatch)> {
-        let (mut names, items) = self.list(&self.items).await?;
-        let (taken, locks) = self.list(&self.locks).await?;
+    async fn list_unlocked(&self) -> Result<(Vec<String>, OneWatch, OneWatch)> {
+        let (mut names, items_watch) = self.list_and_watch(&self.items_path).await?;
+        let (taken, locks_watch) = self.list_and_watch(&self.locks_path).await?;
         let taken: std::collections::HashSet<String> = taken.into_iter().collect();
         names.retain(|name| self.layout.is_item(name) && !taken.contains(name));
         self.layout.sort(&mut names);
-        Ok((names, items, locks))
+        Ok((names, items_watch, locks_watch))
     }
 
-    async fn list(&self, path: &str) -> Result<(Vec<String>, OneWatch)> {
+    async fn list_and_watch(&self, path: &str) -> Result<(Vec<String>, OneWatch)> {
         loop {
             match self.client.children_and_watch(path).await {
                 Ok((children, watch)) => return Ok((children.names, watch)),
-                Err(error) if is(&error, &ErrorKind::NoNode) => self.create(path).await?,
+                Err(error) if has_kind(&error, &ErrorKind::NoNode) => {
+                    self.create_directory(path).await?
+                }
                 Err(error) => return Err(error),
             }
         }
     }
 
     /// Creates a persistent directory of the queue.
-    async fn create(&self, path: &str) -> Result<()> {
+    async fn create_directory(&self, path: &str) -> Result<()> {
         let options = CreateOptions::new(NodeKind::Persistent, self.acl.clone());
-        ensure(&self.client, path, b"", options).await
+        ensure_node(&self.client, path, b"", options).await
     }
 
     /// Tries to lock an item.
     async fn lock(&self, name: &str) -> Result<LockAttempt> {
         let token = uuid(self.client.unique());
-        let path = child(&self.locks, name);
+        let path = child(&self.locks_path, name);
         let mut item = Item::new(
             &self.client,
-            child(&self.items, name),
+            child(&self.items_path, name),
             path.clone(),
             token.clone(),
         );
@@ -282,43 +293,46 @@ impl Queue {
             let options = CreateOptions::new(NodeKind::Ephemeral, self.acl.clone());
             match self.client.create(&path, &token, options).await {
                 Ok(created) => {
-                    item.locked(created.stat.czxid);
+                    item.set_lock_zxid(created.stat.czxid);
                     break;
                 }
-                Err(error) if is(&error, &ErrorKind::NodeExists) => {
-                    item.forget();
+                Err(error) if has_kind(&error, &ErrorKind::NodeExists) => {
+                    item.skip_unlock();
                     return Ok(LockAttempt::Taken);
                 }
-                Err(error) if is(&error, &ErrorKind::NoNode) => self.create(&self.locks).await?,
-                Err(error) if is_cut_off(&error) => {
-                    if let Some(zxid) = self.locked_with(&path, &token).await? {
-                        item.locked(zxid);
+                Err(error) if has_kind(&error, &ErrorKind::NoNode) => {
+                    self.create_directory(&self.locks_path).await?
+                }
+                Err(error) if is_connection_loss(&error) => {
+                    if let Some(zxid) = self.lock_zxid_if_ours(&path, &token).await? {
+                        item.set_lock_zxid(zxid);
                         break;
                     }
                 }
                 Err(error) => return Err(error),
             }
         }
-        let Some(node) = found(self.client.get(item.path()).await)? else {
+        let Some(node) = none_if_missing(self.client.get(item.path()).await)? else {
             item.put_back().await?;
             return Ok(LockAttempt::Removed);
         };
-        item.fill(self.layout.decode(item.path(), &node.data)?);
+        item.set_items(self.layout.decode(item.path(), &node.data)?);
         Ok(LockAttempt::Locked(item))
     }
 
-    /// Returns the zxid that created the lock if it has this token.
-    async fn locked_with(&self, path: &str, token: &str) -> Result<Option<i64>> {
-        settle(&self.client, path).await?;
-        let node = found(self.client.get(path).await)?;
+    /// After a lost reply, checks whether our create succeeded: returns the zxid that created the
+    /// lock if the lock's data is `token`.
+    async fn lock_zxid_if_ours(&self, path: &str, token: &str) -> Result<Option<i64>> {
+        write_barrier(&self.client, path).await?;
+        let node = none_if_missing(self.client.get(path).await)?;
         Ok(node.and_then(|node| (node.data == token).then_some(node.stat.czxid)))
     }
 
     /// Removes an item, unless another consumer has removed or locked it.
     async fn remove(&self, name: &str) -> Result<Option<Vec<Bytes>>> {
-        let path = child(&self.items, name);
-        let lock = child(&self.locks, name);
-        let Some(node) = found(self.client.get(&path).await)? else {
+        let path = child(&self.items_path, name);
+        let lock = child(&self.locks_path, name);
+        let Some(node) = none_if_missing(self.client.get(&path).await)? else {
             return Ok(None);
         };
         let data = self.layout.decode(&path, &node.data)?;
@@ -327,9 +341,9 @@ impl Queue {
             .delete(&path, node.stat.version)
             .delete(&lock, Version::Any);
         let mut receipts = self.receipts.lock().await;
-        let change = receipts.next_change();
-        match receipts.make(&change, &multi, "pop").await? {
-            Outcome::Done | Outcome::Noted(_) => Ok(Some(data)),
+        let change = receipts.next_change_name();
+        match receipts.apply_once(&change, &multi, "pop").await? {
+            Outcome::Done | Outcome::AlreadyDone(_) => Ok(Some(data)),
             Outcome::Refused(error) => match error.kind() {
                 ErrorKind::NodeExists | ErrorKind::NoNode | ErrorKind::BadVersion => Ok(None),
                 _ => Err(error),

@@ -3,17 +3,17 @@
 //! Each writer has its own node, the receipt, and updates it in the same multi as the actual
 //! change. The receipt's version counts the writer's changes. Every attempt requires a specific
 //! version, so at most one attempt per change can succeed, no matter when and in which order they
-//! arrive. The receipt's data has the name and the result of the last change. If a reply is lost,
-//! the writer finds the result there.
+//! arrive. The receipt's data is the name of the last change, and a note: a text in which the
+//! caller records the change's result. If a reply is lost, the writer finds the result there.
 
 use roo_proto::stat::version_after;
 
 use crate::Acl;
-use crate::error::found;
+use crate::error::none_if_missing;
 use crate::{Client, CreateOptions, Error, ErrorKind, Multi, NodeKind, Result};
 
 use super::names::{child, uuid};
-use super::outcome::{directory, is, is_cut_off, settle};
+use super::outcome::{ensure_directory, has_kind, is_connection_loss, write_barrier};
 
 /// Where a writer keeps its receipt.
 #[derive(Clone, Debug)]
@@ -29,12 +29,12 @@ enum ReceiptLocation {
 pub(super) struct Receipts {
     client: Client,
     directory: String,
-    keeping: ReceiptLocation,
+    location: ReceiptLocation,
     acl: Vec<Acl>,
     /// The receipt's path and version, once it exists.
     node: Option<(String, i32)>,
     writer: u128,
-    changes: u64,
+    change_count: u64,
 }
 
 /// The result of a change.
@@ -42,8 +42,9 @@ pub(super) struct Receipts {
 pub(super) enum Outcome {
     /// The change took effect.
     Done,
-    /// The change took effect in an attempt whose reply was lost; has the note from the receipt.
-    Noted(String),
+    /// The change took effect in an attempt whose reply was lost. Contains the note from the
+    /// receipt.
+    AlreadyDone(String),
     /// The change didn't take effect, and won't, because one of its operations failed.
     Refused(Error),
 }
@@ -69,28 +70,28 @@ impl Receipts {
         )
     }
 
-    fn build(client: &Client, directory: String, keeping: ReceiptLocation, acl: Vec<Acl>) -> Self {
+    fn build(client: &Client, directory: String, location: ReceiptLocation, acl: Vec<Acl>) -> Self {
         Self {
             client: client.clone(),
             directory,
-            keeping,
+            location,
             acl,
             node: None,
             writer: client.unique(),
-            changes: 0,
+            change_count: 0,
         }
     }
 
     /// Returns a unique name for the next change.
-    pub(super) fn next_change(&mut self) -> String {
-        self.changes += 1;
-        format!("{}/{}", uuid(self.writer), self.changes)
+    pub(super) fn next_change_name(&mut self) -> String {
+        self.change_count += 1;
+        format!("{}/{}", uuid(self.writer), self.change_count)
     }
 
     /// Returns the note for `change`, if it was the last change that took effect.
-    pub(super) async fn noted(&mut self, change: &str) -> Result<Option<String>> {
-        let (path, _) = self.node().await?;
-        settle(&self.client, &path).await?;
+    pub(super) async fn recorded_note(&mut self, change: &str) -> Result<Option<String>> {
+        let (path, _) = self.ensure_receipt().await?;
+        write_barrier(&self.client, &path).await?;
         self.read(&path, change).await
     }
 
@@ -99,28 +100,37 @@ impl Receipts {
     /// # Errors
     /// If the session is lost or a call times out. `Error::outcome_unknown` says whether the change
     /// may have taken effect.
-    pub(super) async fn make(
+    pub(super) async fn apply_once(
         &mut self,
         change: &str,
         multi: &Multi,
         note: &str,
     ) -> Result<Outcome> {
-        let mut is_unsure = false;
-        let outcome = self.attempt(change, multi, note, &mut is_unsure).await;
-        // The last call may have failed before it was sent, but an earlier one was sent.
-        outcome.map_err(|error| if is_unsure { error.sent(true) } else { error })
+        let mut outcome_unknown = false;
+        let outcome = self
+            .apply_with_retries(change, multi, note, &mut outcome_unknown)
+            .await;
+        // If an earlier attempt may have taken effect, report an unknown outcome, even if the call
+        // that finally failed was never sent.
+        outcome.map_err(|error| {
+            if outcome_unknown {
+                error.with_sent(true)
+            } else {
+                error
+            }
+        })
     }
 
-    async fn attempt(
+    async fn apply_with_retries(
         &mut self,
         change: &str,
         multi: &Multi,
         note: &str,
-        is_unsure: &mut bool,
+        outcome_unknown: &mut bool,
     ) -> Result<Outcome> {
-        let ours = multi.len();
+        let receipt_op_index = multi.len();
         loop {
-            let (path, version) = self.node().await?;
+            let (path, version) = self.ensure_receipt().await?;
             let attempt = multi
                 .clone()
                 .set(&path, format!("{change} {note}"), version);
@@ -128,33 +138,33 @@ impl Receipts {
                 self.node = Some((path, version_after(version)));
                 return Ok(Outcome::Done);
             };
-            if is_cut_off(&error) {
-                *is_unsure = true;
+            if is_connection_loss(&error) {
+                *outcome_unknown = true;
                 continue;
             }
             let Some(failed) = error.failed_op() else {
                 return Err(error);
             };
-            let is_receipt = failed == ours;
-            if is_receipt && is(&error, &ErrorKind::NoNode) {
+            let receipt_failed = failed == receipt_op_index;
+            if receipt_failed && has_kind(&error, &ErrorKind::NoNode) {
                 self.node = None;
-                if *is_unsure {
-                    return Err(lost_receipt(&path));
+                if *outcome_unknown {
+                    return Err(lost_receipt_error(&path));
                 }
                 continue;
             }
-            let is_behind = is_receipt && is(&error, &ErrorKind::BadVersion);
-            if is_receipt && !is_behind {
+            let is_version_stale = receipt_failed && has_kind(&error, &ErrorKind::BadVersion);
+            if receipt_failed && !is_version_stale {
                 return Err(error);
             }
-            if *is_unsure || is_behind {
-                settle(&self.client, &path).await?;
+            if *outcome_unknown || is_version_stale {
+                write_barrier(&self.client, &path).await?;
                 if let Some(note) = self.read(&path, change).await? {
-                    return Ok(Outcome::Noted(note));
+                    return Ok(Outcome::AlreadyDone(note));
                 }
-                *is_unsure = false;
+                *outcome_unknown = false;
             }
-            if !is_receipt {
+            if !receipt_failed {
                 return Ok(Outcome::Refused(error));
             }
         }
@@ -162,9 +172,9 @@ impl Receipts {
 
     /// Reads the receipt's version, and returns its note if it is for `change`.
     async fn read(&mut self, path: &str, change: &str) -> Result<Option<String>> {
-        let Some(node) = found(self.client.get(path).await)? else {
+        let Some(node) = none_if_missing(self.client.get(path).await)? else {
             self.node = None;
-            return Err(lost_receipt(path));
+            return Err(lost_receipt_error(path));
         };
         self.node = Some((path.to_owned(), node.stat.version));
         let text = String::from_utf8_lossy(&node.data);
@@ -173,11 +183,11 @@ impl Receipts {
     }
 
     /// Returns the receipt and its version. Creates it if it doesn't exist.
-    async fn node(&mut self) -> Result<(String, i32)> {
+    async fn ensure_receipt(&mut self) -> Result<(String, i32)> {
         if let Some((path, version)) = &self.node {
             return Ok((path.clone(), *version));
         }
-        let (name, kind) = match &self.keeping {
+        let (name, kind) = match &self.location {
             ReceiptLocation::Session => (
                 format!("_c_{}-receipt", uuid(self.client.unique())),
                 NodeKind::Ephemeral,
@@ -193,8 +203,8 @@ impl Receipts {
                     self.node = Some(node.clone());
                     return Ok(node);
                 }
-                Err(error) if is(&error, &ErrorKind::NodeExists) => {
-                    settle(&self.client, &path).await?;
+                Err(error) if has_kind(&error, &ErrorKind::NodeExists) => {
+                    write_barrier(&self.client, &path).await?;
                     let Some(stat) = self.client.exists(&path).await? else {
                         continue;
                     };
@@ -202,10 +212,10 @@ impl Receipts {
                     self.node = Some(node.clone());
                     return Ok(node);
                 }
-                Err(error) if is(&error, &ErrorKind::NoNode) => {
-                    directory(&self.client, &self.directory, &self.acl).await?;
+                Err(error) if has_kind(&error, &ErrorKind::NoNode) => {
+                    ensure_directory(&self.client, &self.directory, &self.acl).await?;
                 }
-                Err(error) if is_cut_off(&error) => {}
+                Err(error) if is_connection_loss(&error) => {}
                 Err(error) => return Err(error),
             }
         }
@@ -214,14 +224,14 @@ impl Receipts {
 
 impl Drop for Receipts {
     fn drop(&mut self) {
-        if let (ReceiptLocation::Session, Some((path, _))) = (&self.keeping, &self.node) {
+        if let (ReceiptLocation::Session, Some((path, _))) = (&self.location, &self.node) {
             self.client.delete_detached(path);
         }
     }
 }
 
 /// The error if someone deleted the receipt, so that a change's outcome can't be determined.
-fn lost_receipt(path: &str) -> Error {
+fn lost_receipt_error(path: &str) -> Error {
     let error = Error::new(ErrorKind::ConnectionLoss, "read receipt");
-    error.at(path).sent(true)
+    error.at(path).with_sent(true)
 }

@@ -7,7 +7,7 @@ use super::names::{READ, WRITE};
 use super::wait_queue::{Contender, ContenderOptions, WaitFor, WaitQueue};
 
 /// A lock held by any number of readers or by one writer. Readers and writers wait in the same
-/// line, so neither can starve. Curator: `InterProcessReadWriteLock` (but not reentrant). kazoo:
+/// queue, so neither can starve. Curator: `InterProcessReadWriteLock` (but not reentrant). kazoo:
 /// `ReadLock`, `WriteLock`.
 ///
 /// The guarantees, their limits and the behaviour on failures are those of [`super::Lock`]. Each
@@ -45,7 +45,7 @@ impl RwLock {
     /// Like [`RwLock::new`], with custom node names, identifier and ACL.
     #[must_use]
     pub fn with_options(client: &Client, path: &str, options: ContenderOptions) -> Self {
-        let wait_queue = |mark| WaitQueue::new(client, path, options.clone(), mark);
+        let wait_queue = |marker| WaitQueue::new(client, path, options.clone(), marker);
         Self {
             readers: wait_queue(READ),
             writers: wait_queue(WRITE),

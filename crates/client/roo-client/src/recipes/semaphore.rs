@@ -1,6 +1,6 @@
 //! A semaphore: a limited number of leases.
 
-use crate::error::found;
+use crate::error::none_if_missing;
 use crate::{
     Children, Client, CreateOptions, Error, ErrorKind, NodeKind, OneWatch, Result, Version, Zxid,
 };
@@ -8,7 +8,10 @@ use crate::{
 use super::inspect::{LEASES, LOCKS};
 use super::lock::Lock;
 use super::names::{KAZOO_LOCK, LEASE, Layout, child, parse_name};
-use super::outcome::{bad_data, directory, either_fired, ensure, fired, is, is_cut_off, repeat};
+use super::outcome::{
+    await_either_watch, await_watch, bad_data, ensure_directory, ensure_node, has_kind,
+    is_connection_loss, retry_on_disconnect,
+};
 use super::wait_queue::{ContenderOptions, Lost, Ticket, WaitQueue};
 
 /// Limits the number of concurrent holders. Curator: `InterProcessSemaphoreV2`. kazoo: `Semaphore`.
@@ -51,6 +54,7 @@ pub struct Semaphore {
 #[derive(Clone, Debug)]
 enum Permits {
     Fixed(u32),
+    /// The path of the node that stores the number of permits.
     Shared(String),
 }
 
@@ -74,11 +78,11 @@ impl Semaphore {
     }
 
     /// Creates a handle for the semaphore at `path`, which reads the number of permits from the
-    /// node `count`; see [`Semaphore::set_permits`]. There are no permits while that node doesn't
-    /// exist.
+    /// node `count_path`; see [`Semaphore::set_permits`]. There are no permits while that node
+    /// doesn't exist.
     #[must_use]
-    pub fn shared(client: &Client, path: &str, count: &str) -> Self {
-        let permits = Permits::Shared(count.to_owned());
+    pub fn shared(client: &Client, path: &str, count_path: &str) -> Self {
+        let permits = Permits::Shared(count_path.to_owned());
         Self::build(client, path, permits, ContenderOptions::default())
     }
 
@@ -99,16 +103,16 @@ impl Semaphore {
     ///
     /// # Errors
     /// Like `set` and `create`.
-    pub async fn set_permits(client: &Client, count: &str, permits: u32) -> Result<()> {
+    pub async fn set_permits(client: &Client, count_path: &str, permits: u32) -> Result<()> {
         let permits = i32::try_from(permits)
-            .map_err(|_| bad_data(count, "a semaphore can have at most 2^31 - 1 permits"))?;
+            .map_err(|_| bad_data(count_path, "a semaphore can have at most 2^31 - 1 permits"))?;
         let data = permits.to_be_bytes();
         loop {
-            let set = repeat(|| client.set(count, data, Version::Any)).await;
-            if found(set)?.is_some() {
+            let set = retry_on_disconnect(|| client.set(count_path, data, Version::Any)).await;
+            if none_if_missing(set)?.is_some() {
                 return Ok(());
             }
-            ensure(client, count, &data, NodeKind::Persistent).await?;
+            ensure_node(client, count_path, &data, NodeKind::Persistent).await?;
         }
     }
 
@@ -119,14 +123,14 @@ impl Semaphore {
     /// [`Layout::Kazoo`], has another number.
     pub async fn acquire(&self) -> Result<Lease> {
         let lock = self.lock.acquire().await?;
-        self.agree().await?;
+        self.check_kazoo_permits().await?;
         loop {
-            let mut ticket = self.join().await?;
+            let mut ticket = self.create_lease_node().await?;
             if self.await_permit(&ticket).await? {
                 lock.release().await?;
                 return Ok(self.lease(ticket));
             }
-            ticket.forget();
+            ticket.mark_deleted();
         }
     }
 
@@ -138,11 +142,11 @@ impl Semaphore {
         let Some(lock) = self.lock.try_acquire().await? else {
             return Ok(None);
         };
-        self.agree().await?;
-        let ticket = self.join().await?;
+        self.check_kazoo_permits().await?;
+        let ticket = self.create_lease_node().await?;
         let (permits, _) = self.permits().await?;
-        let (children, _) = self.present().await?;
-        let lease = if is_enough(&children, ticket.name(), permits) == Some(true) {
+        let (children, _) = self.list_leases().await?;
+        let lease = if has_enough_permits(&children, ticket.name(), permits) == Some(true) {
             Some(self.lease(ticket))
         } else {
             ticket.leave().await?;
@@ -158,7 +162,7 @@ impl Semaphore {
     /// Like `children`.
     pub async fn held(&self) -> Result<usize> {
         let (permits, _) = self.permits().await?;
-        let (children, _) = self.present().await?;
+        let (children, _) = self.list_leases().await?;
         let permits = usize::try_from(permits).unwrap_or(usize::MAX);
         Ok(children.names.len().min(permits))
     }
@@ -170,7 +174,7 @@ impl Semaphore {
         }
     }
 
-    async fn join(&self) -> Result<Ticket> {
+    async fn create_lease_node(&self) -> Result<Ticket> {
         match self.leases.options.layout {
             Layout::Curator => self.leases.join().await,
             Layout::Kazoo => self.leases.join_unordered().await,
@@ -182,27 +186,29 @@ impl Semaphore {
     async fn await_permit(&self, ticket: &Ticket) -> Result<bool> {
         loop {
             let (permits, count_watch) = self.permits().await?;
-            let (children, watch) = self.present().await?;
-            match is_enough(&children, ticket.name(), permits) {
+            let (children, watch) = self.list_leases().await?;
+            match has_enough_permits(&children, ticket.name(), permits) {
                 None => return Ok(false),
                 Some(true) => return Ok(true),
-                Some(false) => wait(watch, count_watch, &self.path).await?,
+                Some(false) => await_watches(watch, count_watch, &self.path).await?,
             }
         }
     }
 
-    async fn present(&self) -> Result<(Children, OneWatch)> {
+    async fn list_leases(&self) -> Result<(Children, OneWatch)> {
         loop {
             let leases = &self.leases;
             match leases.client.children_and_watch(&leases.directory).await {
-                Err(error) if is(&error, &ErrorKind::NoNode) => {
-                    directory(&leases.client, &leases.directory, &leases.options.acl).await?;
+                Err(error) if has_kind(&error, &ErrorKind::NoNode) => {
+                    ensure_directory(&leases.client, &leases.directory, &leases.options.acl)
+                        .await?;
                 }
                 other => return other,
             }
         }
     }
 
+    /// Returns the number of permits, and a watch on their node if the number can change.
     async fn permits(&self) -> Result<(u32, Option<OneWatch>)> {
         let path = match &self.permits {
             Permits::Fixed(permits) => return Ok((*permits, None)),
@@ -210,7 +216,7 @@ impl Semaphore {
         };
         let client = &self.leases.client;
         loop {
-            let Some((node, watch)) = found(client.get_and_watch(path).await)? else {
+            let Some((node, watch)) = none_if_missing(client.get_and_watch(path).await)? else {
                 match client.exists_and_watch(path).await? {
                     (None, watch) => return Ok((0, Some(watch))),
                     (Some(_), _) => continue,
@@ -230,9 +236,9 @@ impl Semaphore {
         }
     }
 
-    /// With kazoo's layout, the node has the number of permits. Sets it, or checks that it is the
-    /// same.
-    async fn agree(&self) -> Result<()> {
+    /// With kazoo's layout, the semaphore's node stores the number of permits. Writes our number if
+    /// the node is empty, and otherwise fails unless the numbers match.
+    async fn check_kazoo_permits(&self) -> Result<()> {
         let Permits::Fixed(permits) = &self.permits else {
             return Ok(());
         };
@@ -247,44 +253,49 @@ impl Semaphore {
                     let version = Version::Exactly(node.stat.version);
                     match client.set(&self.path, &text, version).await {
                         Ok(_) => return Ok(()),
-                        Err(error) if is_cut_off(&error) || is(&error, &ErrorKind::BadVersion) => {}
+                        Err(error)
+                            if is_connection_loss(&error)
+                                || has_kind(&error, &ErrorKind::BadVersion) => {}
                         Err(error) => return Err(error),
                     }
                 }
                 Ok(node) if node.data == text => return Ok(()),
                 Ok(node) => {
-                    let said = String::from_utf8_lossy(&node.data).into_owned();
-                    let what = format!(
-                        "the semaphore has {said} permits on the server, but {permits} were given"
+                    let stored = String::from_utf8_lossy(&node.data).into_owned();
+                    let problem = format!(
+                        "the semaphore has {stored} permits on the server, but {permits} were given"
                     );
-                    return Err(bad_data(&self.path, &what));
+                    return Err(bad_data(&self.path, &problem));
                 }
-                Err(error) if is(&error, &ErrorKind::NoNode) => self.create().await?,
+                Err(error) if has_kind(&error, &ErrorKind::NoNode) => {
+                    self.create_kazoo_node().await?
+                }
                 Err(error) => return Err(error),
             }
         }
     }
 
-    /// Creates kazoo's node. It is persistent, since it has the number of permits.
-    async fn create(&self) -> Result<()> {
+    /// Creates the semaphore's node for kazoo's layout. It is persistent, since it stores the
+    /// number of permits.
+    async fn create_kazoo_node(&self) -> Result<()> {
         let acl = self.leases.options.acl.clone();
         let options = CreateOptions::new(NodeKind::Persistent, acl);
-        ensure(&self.leases.client, &self.path, b"", options).await
+        ensure_node(&self.leases.client, &self.path, b"", options).await
     }
 }
 
-/// Whether there are enough permits for all leases; `None` if our own isn't listed.
-fn is_enough(children: &Children, own: &str, permits: u32) -> Option<bool> {
-    let is_present = children.names.iter().any(|name| name == own);
+/// Whether there are enough permits for all leases; `None` if our own lease isn't listed.
+fn has_enough_permits(children: &Children, own_name: &str, permits: u32) -> Option<bool> {
+    let is_present = children.names.iter().any(|name| name == own_name);
     let permits = usize::try_from(permits).unwrap_or(usize::MAX);
     is_present.then_some(children.names.len() <= permits)
 }
 
 /// Waits until one of the watches fires.
-async fn wait(watch: OneWatch, other: Option<OneWatch>, path: &str) -> Result<()> {
+async fn await_watches(watch: OneWatch, other: Option<OneWatch>, path: &str) -> Result<()> {
     match other {
-        None => fired(watch, path).await,
-        Some(other) => either_fired(watch, other, path).await,
+        None => await_watch(watch, path).await,
+        Some(other) => await_either_watch(watch, other, path).await,
     }
 }
 
@@ -315,7 +326,7 @@ impl Lease {
         self.ticket.fence(multi)
     }
 
-    /// Asks the leader whether the lease is still held.
+    /// Syncs with the ensemble, and checks whether the lease is still held.
     ///
     /// # Errors
     /// Like `sync` and `exists`.
@@ -331,7 +342,7 @@ impl Lease {
     /// Waits until the connection is lost. From then on, the lease may be lost without this process
     /// noticing.
     pub async fn in_doubt(&self) {
-        self.ticket.in_doubt().await;
+        self.ticket.await_disconnect().await;
     }
 
     /// Waits until the number of permits has been reduced and this lease is one of the newest
@@ -344,19 +355,19 @@ impl Lease {
         if matches!(self.semaphore.permits, Permits::Fixed(_)) {
             return std::future::pending().await;
         }
-        let own = parse_name(name).map_or(0, |parse_name| parse_name.sequence);
+        let own_sequence = parse_name(name).map_or(0, |parsed| parsed.sequence);
         loop {
             let (permits, count_watch) = self.semaphore.permits().await?;
-            let (children, watch) = self.semaphore.present().await?;
+            let (children, watch) = self.semaphore.list_leases().await?;
             if !children.names.iter().any(|other| other == name) {
                 return Err(Error::new(ErrorKind::NoNode, "lease").at(&self.path()));
             }
             let older = children.names.iter().filter_map(|other| parse_name(other));
-            let older = older.filter(|other| other.sequence.wrapping_sub(own) < 0);
+            let older = older.filter(|other| other.sequence.wrapping_sub(own_sequence) < 0);
             if older.count() >= usize::try_from(permits).unwrap_or(usize::MAX) {
                 return Ok(());
             }
-            wait(watch, count_watch, &self.semaphore.path).await?;
+            await_watches(watch, count_watch, &self.semaphore.path).await?;
         }
     }
 

@@ -9,13 +9,13 @@
 use bytes::Bytes;
 
 use crate::Acl;
-use crate::error::found;
+use crate::error::none_if_missing;
 use crate::{Client, ErrorKind, Multi, Result, SessionState, Version, Zxid, acls};
 
 use super::names::{Kind, Layout, child, hex, parse_name};
 use super::outcome::{
-    self, CreatedNode, catch_up, delete, fired, is, is_cut_off, make, make_sequential, owned,
-    repeat,
+    self, CreatedNode, await_watch, create_ephemeral, create_sequential, delete, has_kind,
+    is_connection_loss, retry_on_disconnect, stat_if_owned, sync_with_leader,
 };
 
 /// The name, data and permissions of a contender's node.
@@ -68,7 +68,7 @@ pub enum Lost {
 }
 
 impl From<Lost> for crate::Error {
-    /// The error for a program that can't go on without what it has lost.
+    /// Converts the loss to an error, for callers that can't continue without their lock or lease.
     fn from(lost: Lost) -> Self {
         let kind = match lost {
             Lost::Session => ErrorKind::SessionExpired,
@@ -80,25 +80,25 @@ impl From<Lost> for crate::Error {
     }
 }
 
-/// Waits until the node that was created at `token` is gone, and returns the reason.
-pub(super) async fn lost(client: &Client, path: &str, token: Zxid) -> Lost {
+/// Waits until the node that the zxid `token` created is gone, and returns the reason.
+pub(super) async fn await_loss(client: &Client, path: &str, token: Zxid) -> Lost {
     loop {
         let ended = match client.exists_and_watch(path).await {
-            Ok((Some(stat), watch)) if stat.czxid == token.0 => fired(watch, path).await,
+            Ok((Some(stat), watch)) if stat.czxid == token.0 => await_watch(watch, path).await,
             Ok(_) => return Lost::Deleted,
             Err(error) => Err(error),
         };
         match ended {
-            Err(error) if is(&error, &ErrorKind::Closed) => return Lost::Closed,
+            Err(error) if has_kind(&error, &ErrorKind::Closed) => return Lost::Closed,
             Err(error) if error.session_lost() => return Lost::Session,
-            Err(error) if is_cut_off(&error) => {}
+            Err(error) if is_connection_loss(&error) => {}
             Err(error) => return Lost::Unknown(error),
             Ok(()) => {}
         }
     }
 }
 
-/// The data that asks a holder or leader to give way. Curator: `Revoker`.
+/// Written to a holder's node to ask it to release its lock or leadership. Curator: `Revoker`.
 pub(super) const REVOKE: &[u8] = b"__REVOKE__";
 
 /// A directory with a queue of contenders.
@@ -106,54 +106,59 @@ pub(super) const REVOKE: &[u8] = b"__REVOKE__";
 pub(super) struct WaitQueue {
     pub(super) client: Client,
     pub(super) directory: String,
-    pub(super) mark: &'static str,
+    pub(super) marker: &'static str,
     pub(super) options: ContenderOptions,
 }
 
 /// Which earlier contenders a contender has to wait for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum WaitFor {
-    /// All of them.
+    /// All earlier contenders.
     Everybody,
-    /// Only exclusive ones.
+    /// Only earlier exclusive contenders (writers).
     Exclusive,
 }
 
 /// The result of checking the queue.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) enum Predecessor {
+    /// There is no contender to wait for.
     Nobody,
-    /// The last contender to wait for.
+    /// The node name of the nearest earlier contender to wait for.
     Somebody(String),
     /// Our own node is gone.
-    SelfGone,
+    OwnNodeDeleted,
 }
 
 impl WaitQueue {
-    /// `mark` is Curator's for the nodes.
+    /// Creates a handle for the queue at `path`. `marker` is the part of a node's name that
+    /// identifies the recipe in Curator's layout, such as `lock-`.
     pub(super) fn new(
         client: &Client,
         path: &str,
         options: ContenderOptions,
-        mark: &'static str,
+        marker: &'static str,
     ) -> Self {
         Self {
             client: client.clone(),
             directory: path.to_owned(),
-            mark,
+            marker,
             options,
         }
     }
 
     /// Joins the end of the queue.
     pub(super) async fn join(&self) -> Result<Ticket> {
-        let prefix = self.options.layout.prefix(self.client.unique(), self.mark);
+        let prefix = self
+            .options
+            .layout
+            .prefix(self.client.unique(), self.marker);
         let mut ticket = self.ticket(prefix);
         let data = &self.options.identifier;
         let acl = &self.options.acl;
-        let made =
-            make_sequential(&self.client, &self.directory, &ticket.prefix, data, acl).await?;
-        ticket.made = Some(made);
+        let created =
+            create_sequential(&self.client, &self.directory, &ticket.prefix, data, acl).await?;
+        ticket.created = Some(created);
         Ok(ticket)
     }
 
@@ -163,23 +168,23 @@ impl WaitQueue {
         let name = ticket.prefix.clone();
         let data = &self.options.identifier;
         let acl = &self.options.acl;
-        let zxid = make(&self.client, &self.directory, &name, data, acl).await?;
-        ticket.made = Some(CreatedNode { name, zxid });
+        let zxid = create_ephemeral(&self.client, &self.directory, &name, data, acl).await?;
+        ticket.created = Some(CreatedNode { name, zxid });
         Ok(ticket)
     }
 
-    /// Joins, and waits until it's our turn.
+    /// Joins the queue, and waits until no earlier contender blocks us.
     pub(super) async fn acquire(&self, wait_for: WaitFor) -> Result<Ticket> {
         loop {
             let mut ticket = self.join().await?;
             if ticket.wait(wait_for).await? {
                 return Ok(ticket);
             }
-            ticket.forget();
+            ticket.mark_deleted();
         }
     }
 
-    /// Joins, but leaves again unless it's our turn immediately.
+    /// Joins the queue, but leaves again if an earlier contender blocks us.
     pub(super) async fn try_acquire(&self, wait_for: WaitFor) -> Result<Option<Ticket>> {
         let ticket = self.join().await?;
         if ticket.predecessor(wait_for).await? == Predecessor::Nobody {
@@ -191,13 +196,13 @@ impl WaitQueue {
 
     /// Lists the contenders, the holders first.
     pub(super) async fn contenders(&self) -> Result<Vec<Contender>> {
-        catch_up(&self.client, &self.directory).await?;
-        let children = found(self.client.children(&self.directory).await)?;
+        sync_with_leader(&self.client, &self.directory).await?;
+        let children = none_if_missing(self.client.children(&self.directory).await)?;
         let names = children.map_or_else(Vec::new, |children| children.names);
         let mut contenders = Vec::new();
         for name in names.iter().filter(|name| parse_name(name).is_some()) {
             let path = child(&self.directory, name);
-            if let Some(node) = found(self.client.get(&path).await)? {
+            if let Some(node) = none_if_missing(self.client.get(&path).await)? {
                 contenders.push(Contender {
                     path,
                     identifier: node.data,
@@ -210,10 +215,10 @@ impl WaitQueue {
         Ok(contenders)
     }
 
-    /// Asks a holder to give way.
-    pub(super) async fn ask_to_give_way(&self, contender: &Contender) -> Result<()> {
+    /// Asks a holder to release its lock or leadership.
+    pub(super) async fn request_release(&self, contender: &Contender) -> Result<()> {
         let set = || self.client.set(&contender.path, REVOKE, Version::Any);
-        found(repeat(set).await).map(drop)
+        none_if_missing(retry_on_disconnect(set).await).map(drop)
     }
 
     fn ticket(&self, prefix: String) -> Ticket {
@@ -221,26 +226,26 @@ impl WaitQueue {
             client: self.client.clone(),
             directory: self.directory.clone(),
             prefix,
-            made: None,
-            is_ours: true,
+            created: None,
+            delete_on_drop: true,
         }
     }
 }
 
-/// A place in the line. Dropping it leaves the line, even if the reply to its creation is still
-/// pending.
+/// A contender's own node in the queue. Dropping the ticket deletes the node, even if the reply to
+/// its creation is still pending.
 #[derive(Debug)]
 pub(super) struct Ticket {
     client: Client,
     directory: String,
     prefix: String,
-    made: Option<CreatedNode>,
-    is_ours: bool,
+    created: Option<CreatedNode>,
+    delete_on_drop: bool,
 }
 
 impl Ticket {
     pub(super) fn name(&self) -> &str {
-        self.made.as_ref().map_or("", |made| &made.name)
+        self.created.as_ref().map_or("", |created| &created.name)
     }
 
     pub(super) fn path(&self) -> String {
@@ -248,7 +253,9 @@ impl Ticket {
     }
 
     pub(super) fn token(&self) -> Zxid {
-        self.made.as_ref().map_or(Zxid::ZERO, |made| made.zxid)
+        self.created
+            .as_ref()
+            .map_or(Zxid::ZERO, |created| created.zxid)
     }
 
     /// Waits until no one is ahead. Returns `false` if our own node is gone.
@@ -256,42 +263,42 @@ impl Ticket {
         loop {
             let path = match self.predecessor(wait_for).await? {
                 Predecessor::Nobody => return Ok(true),
-                Predecessor::SelfGone => return Ok(false),
+                Predecessor::OwnNodeDeleted => return Ok(false),
                 Predecessor::Somebody(name) => child(&self.directory, &name),
             };
-            if let Some((_, watch)) = found(self.client.get_and_watch(&path).await)? {
-                fired(watch, &path).await?;
+            if let Some((_, watch)) = none_if_missing(self.client.get_and_watch(&path).await)? {
+                await_watch(watch, &path).await?;
             }
         }
     }
 
     pub(super) async fn predecessor(&self, wait_for: WaitFor) -> Result<Predecessor> {
-        let children = found(self.client.children(&self.directory).await)?;
-        Ok(children.map_or(Predecessor::SelfGone, |children| {
+        let children = none_if_missing(self.client.children(&self.directory).await)?;
+        Ok(children.map_or(Predecessor::OwnNodeDeleted, |children| {
             predecessor(&children.names, self.name(), wait_for)
         }))
     }
 
-    /// Adds a check to `multi`, so that it only takes effect while this place is held.
+    /// Adds a check to `multi`, so that it only takes effect while the ticket's node exists.
     pub(super) fn fence(&self, multi: Multi) -> Multi {
         multi.check(&self.path(), Version::Any)
     }
 
-    /// Asks the leader whether the node still exists.
+    /// Syncs with the ensemble, and checks whether the ticket's node still exists.
     pub(super) async fn is_held(&self) -> Result<bool> {
         let path = self.path();
-        catch_up(&self.client, &path).await?;
-        Ok(owned(&self.client, &path).await?.is_some())
+        sync_with_leader(&self.client, &path).await?;
+        Ok(stat_if_owned(&self.client, &path).await?.is_some())
     }
 
-    /// Waits until the place is lost, and returns the reason.
+    /// Waits until the ticket's node is lost, and returns the reason.
     pub(super) async fn lost(&self) -> Lost {
-        lost(&self.client, &self.path(), self.token()).await
+        await_loss(&self.client, &self.path(), self.token()).await
     }
 
-    /// Waits until the connection is lost. From then on, the place may be lost without this process
-    /// noticing.
-    pub(super) async fn in_doubt(&self) {
+    /// Waits until the connection is lost. From then on, the node may be deleted without this
+    /// process noticing.
+    pub(super) async fn await_disconnect(&self) {
         let mut events = self.client.session_events();
         let mut state = self.client.state();
         while state == SessionState::Connected {
@@ -302,45 +309,46 @@ impl Ticket {
         }
     }
 
-    /// Waits until someone asks us to give way, or the place is lost.
-    pub(super) async fn asked_to_give_way(&self) -> Result<()> {
+    /// Waits until another process asks us to release the lock. Fails if the ticket's node is lost.
+    pub(super) async fn await_release_request(&self) -> Result<()> {
         let path = self.path();
         loop {
             let (node, watch) = self.client.get_and_watch(&path).await?;
             if node.data == REVOKE {
                 return Ok(());
             }
-            fired(watch, &path).await?;
+            await_watch(watch, &path).await?;
         }
     }
 
-    /// Leaves the line, and waits until the node is deleted.
+    /// Leaves the queue, and waits until the node is deleted.
     pub(super) async fn leave(mut self) -> Result<()> {
         delete(&self.client, &self.path()).await?;
-        self.forget();
+        self.mark_deleted();
         Ok(())
     }
 
-    /// Marks the node as gone, so that dropping the place does nothing.
-    pub(super) fn forget(&mut self) {
-        self.is_ours = false;
+    /// Marks the node as gone, so that dropping the ticket does nothing.
+    pub(super) fn mark_deleted(&mut self) {
+        self.delete_on_drop = false;
     }
 }
 
 impl Drop for Ticket {
     fn drop(&mut self) {
-        if !self.is_ours {
+        if !self.delete_on_drop {
             return;
         }
-        if self.made.is_some() {
+        if self.created.is_some() {
             self.client.delete_detached(&self.path());
             return;
         }
         let (client, directory) = (self.client.clone(), self.directory.clone());
         let prefix = self.prefix.clone();
         self.client.background(async move {
-            while let Ok(Some(made)) = outcome::find(&client, &directory, &prefix).await {
-                if delete(&client, &child(&directory, &made.name))
+            while let Ok(Some(created)) = outcome::find_own_node(&client, &directory, &prefix).await
+            {
+                if delete(&client, &child(&directory, &created.name))
                     .await
                     .is_err()
                 {
@@ -353,13 +361,13 @@ impl Drop for Ticket {
 
 /// Finds the last contender in `names` that `own` has to wait for.
 fn predecessor(names: &[String], own: &str, wait_for: WaitFor) -> Predecessor {
-    let Some(mine) = parse_name(own).filter(|_| names.iter().any(|name| name == own)) else {
-        return Predecessor::SelfGone;
+    let Some(own_name) = parse_name(own).filter(|_| names.iter().any(|name| name == own)) else {
+        return Predecessor::OwnNodeDeleted;
     };
     let blocks = |kind: Kind| wait_for == WaitFor::Everybody || kind == Kind::Exclusive;
     let before = names.iter().filter_map(|name| {
         let other = parse_name(name).filter(|other| blocks(other.kind))?;
-        let distance = other.sequence.wrapping_sub(mine.sequence);
+        let distance = other.sequence.wrapping_sub(own_name.sequence);
         (distance < 0).then_some((distance, name))
     });
     before.max().map_or(Predecessor::Nobody, |(_, name)| {
@@ -401,7 +409,7 @@ mod tests {
     #[test]
     fn unlisted_nodes_are_gone() {
         let found = look(CONTENDERS, "z-__READ__0000000009", WaitFor::Exclusive);
-        assert_eq!(found, Predecessor::SelfGone);
+        assert_eq!(found, Predecessor::OwnNodeDeleted);
     }
 
     #[test]

@@ -1,5 +1,6 @@
-//! Connecting: rounds of attempts, the handshake, and the search for a server with a quorum while
-//! connected to one without.
+//! How a session connects: rounds of attempts, each of which tries every address once, and the
+//! handshake. While connected to a read-only server, the session keeps probing for a server with a
+//! quorum.
 
 use std::collections::VecDeque;
 use std::net::SocketAddr;
@@ -13,7 +14,7 @@ use super::{Effect, Endpoint, Failure, LinkId, Phase, Session};
 use crate::error::ErrorKind;
 use crate::state::SessionState;
 
-/// Errors kept for the final error message, one per address.
+/// The most errors to keep for the final error message; there is one per address.
 const FAILURES_MAX: usize = 16;
 
 /// The state of the search for a server.
@@ -25,12 +26,13 @@ pub(super) struct Connecting {
     round: Vec<SocketAddr>,
     /// The error of each failed address in this round.
     failures: Vec<String>,
-    /// Those of the last round.
-    failures_before: Vec<String>,
-    /// How many addresses of this round aren't servers that the client wants.
-    strangers: usize,
-    /// What the last one of them is.
-    stranger: Option<ErrorKind>,
+    /// The error of each failed address in the previous round.
+    previous_failures: Vec<String>,
+    /// How many addresses of this round failed in a way that retrying can't fix, for example with
+    /// an untrusted certificate or another protocol.
+    rejected_servers: usize,
+    /// The error of the address that was last counted in `rejected_servers`.
+    last_rejection: Option<ErrorKind>,
     /// Rounds without success.
     failed_rounds: u32,
     /// The last server that the client was connected to. It's tried last.
@@ -38,27 +40,27 @@ pub(super) struct Connecting {
     /// A server known to have a quorum. It's tried first.
     preferred: Option<SocketAddr>,
     /// The deadline for the first connection.
-    give_up: Time,
+    first_connection_deadline: Time,
     /// Probes for a server with a quorum so far; the pauses between them grow with this number.
     probes: u32,
-    next_probed: usize,
+    next_probe_index: usize,
 }
 
 impl Connecting {
-    pub(super) const fn new(give_up: Time) -> Self {
+    pub(super) const fn new(first_connection_deadline: Time) -> Self {
         Self {
             untried: VecDeque::new(),
             round: Vec::new(),
             failures: Vec::new(),
-            failures_before: Vec::new(),
-            strangers: 0,
-            stranger: None,
+            previous_failures: Vec::new(),
+            rejected_servers: 0,
+            last_rejection: None,
             failed_rounds: 0,
             last: None,
             preferred: None,
-            give_up,
+            first_connection_deadline,
             probes: 0,
-            next_probed: 0,
+            next_probe_index: 0,
         }
     }
 }
@@ -89,10 +91,10 @@ impl Session {
         search.preferred = None;
         search.round.clone_from(&addresses);
         search.untried = addresses.into();
-        search.failures_before = std::mem::replace(&mut search.failures, failures);
+        search.previous_failures = std::mem::replace(&mut search.failures, failures);
         search.failures.truncate(FAILURES_MAX);
-        search.strangers = 0;
-        search.stranger = None;
+        search.rejected_servers = 0;
+        search.last_rejection = None;
         self.try_next(now, effects);
     }
 
@@ -123,9 +125,12 @@ impl Session {
 
     fn round_failed(&mut self, now: Time, effects: &mut Vec<Effect>) {
         let search = &mut self.connecting;
-        let is_first = self.status.state == SessionState::Connecting;
-        if is_first && search.strangers > 0 && search.strangers == search.round.len() {
-            let why = search.stranger.take().unwrap_or(ErrorKind::Closed);
+        let is_first_connection = self.status.state == SessionState::Connecting;
+        if is_first_connection
+            && search.rejected_servers > 0
+            && search.rejected_servers == search.round.len()
+        {
+            let why = search.last_rejection.take().unwrap_or(ErrorKind::Closed);
             self.end(SessionState::Closed, why, effects);
             return;
         }
@@ -133,11 +138,11 @@ impl Session {
             self.options.back_off.first * 2u32.saturating_pow(search.failed_rounds.min(16));
         search.failed_rounds = search.failed_rounds.saturating_add(1);
         let mut pause = doubled.min(self.options.back_off.max);
-        if !is_first {
+        if !is_first_connection {
             pause = pause.min(self.status.timeout / 6);
         }
-        let most = u64::try_from(pause.as_millis()).unwrap_or(u64::MAX);
-        let pause = Duration::from_millis(most - self.rng.up_to(most / 2));
+        let max_ms = u64::try_from(pause.as_millis()).unwrap_or(u64::MAX);
+        let pause = Duration::from_millis(max_ms - self.rng.up_to(max_ms / 2));
         self.phase = Phase::AwaitBackOff {
             until: now.after(pause),
         };
@@ -189,10 +194,10 @@ impl Session {
         }
     }
 
-    /// Servers with a quorum don't know a session that was created on a server without one, so this
-    /// requests a new session then.
+    /// Builds the handshake. It requests a new session if only a read-only server has confirmed the
+    /// current one, since servers with a quorum don't know that session.
     fn connect_request(&self) -> ConnectRequest<'_> {
-        let session = if self.is_global {
+        let session = if self.is_known_to_quorum {
             self.status.session
         } else {
             SessionId(0)
@@ -216,26 +221,30 @@ impl Session {
         effects: &mut Vec<Effect>,
     ) {
         match self.phase {
-            Phase::AwaitLink { link: l, .. } if l == link => self.attempt_failed(now, why, effects),
-            Phase::AwaitHandshake { link: l, .. } if l == link => {
-                let doubt = if self.options.is_encrypted() {
+            Phase::AwaitLink { link: current, .. } if current == link => {
+                self.attempt_failed(now, why, effects)
+            }
+            Phase::AwaitHandshake { link: current, .. } if current == link => {
+                let hint = if self.options.is_encrypted() {
                     "does the server have a quorum?"
                 } else {
                     "does the server have a quorum, or is this its TLS port?"
                 };
-                let why = format!("no reply to the handshake ({why}); {doubt}");
+                let why = format!("no reply to the handshake ({why}); {hint}");
                 self.attempt_failed(now, &why, effects);
             }
-            Phase::LoggingIn { link: l, .. } if l == link => {
+            Phase::LoggingIn { link: current, .. } if current == link => {
                 self.attempt_failed(now, &format!("no reply to the login ({why})"), effects);
             }
-            Phase::Connected { link: l, .. } if l == link => self.lose_connection(now, effects),
+            Phase::Connected { link: current, .. } if current == link => {
+                self.on_connection_lost(now, effects)
+            }
             _ => {}
         }
     }
 
-    /// Handles a server that the client must not use. If all servers are like this, the first
-    /// connection fails at once.
+    /// Handles a server that the client must not use, for example because its certificate isn't
+    /// trusted. If every server is rejected, the first connection fails without further rounds.
     pub(super) fn on_link_rejected(
         &mut self,
         now: Time,
@@ -245,19 +254,26 @@ impl Session {
     ) {
         match self.phase {
             Phase::AwaitLink {
-                link: l, address, ..
+                link: current,
+                address,
+                ..
             }
             | Phase::AwaitHandshake {
-                link: l, address, ..
+                link: current,
+                address,
+                ..
             }
             | Phase::LoggingIn {
-                link: l, address, ..
-            } if l == link => {
-                self.connecting.strangers += 1;
-                self.connecting.stranger = Some(ErrorKind::Rejected(format!("{address}: {why}")));
+                link: current,
+                address,
+                ..
+            } if current == link => {
+                self.connecting.rejected_servers += 1;
+                self.connecting.last_rejection =
+                    Some(ErrorKind::Rejected(format!("{address}: {why}")));
                 self.end_attempt(now, link, &why, effects);
             }
-            Phase::Connected { link: l, .. } if l == link => {
+            Phase::Connected { link: current, .. } if current == link => {
                 self.drop_connection(now, link, effects);
             }
             _ => {}
@@ -272,27 +288,27 @@ impl Session {
         effects: &mut Vec<Effect>,
     ) {
         match self.phase {
-            Phase::AwaitHandshake { link: l, .. } if l == link => {
-                self.stranger_found(now, head, effects);
+            Phase::AwaitHandshake { link: current, .. } if current == link => {
+                self.on_wrong_protocol(now, head, effects);
             }
-            Phase::LoggingIn { link: l, .. } if l == link => {
+            Phase::LoggingIn { link: current, .. } if current == link => {
                 self.end_attempt(now, link, "the reply to the login is invalid", effects);
             }
-            Phase::Connected { link: l, .. } if l == link => {
+            Phase::Connected { link: current, .. } if current == link => {
                 self.drop_connection(now, link, effects);
             }
             _ => {}
         }
     }
 
-    fn stranger_found(&mut self, now: Time, head: &[u8], effects: &mut Vec<Effect>) {
+    fn on_wrong_protocol(&mut self, now: Time, head: &[u8], effects: &mut Vec<Effect>) {
         let Phase::AwaitHandshake { link, address, .. } = self.phase else {
             return;
         };
-        let shown = head.get(..head.len().min(24)).unwrap_or_default();
-        let what = format!("{address} answers {:?}", String::from_utf8_lossy(shown));
-        self.connecting.strangers += 1;
-        self.connecting.stranger = Some(ErrorKind::NotZooKeeper(what));
+        let prefix = head.get(..head.len().min(24)).unwrap_or_default();
+        let detail = format!("{address} answers {:?}", String::from_utf8_lossy(prefix));
+        self.connecting.rejected_servers += 1;
+        self.connecting.last_rejection = Some(ErrorKind::NotZooKeeper(detail));
         self.end_attempt(now, link, "this is not a ZooKeeper server", effects);
     }
 
@@ -302,7 +318,7 @@ impl Session {
             return;
         };
         let Ok(response) = ConnectResponse::decode(packet) else {
-            self.stranger_found(now, packet, effects);
+            self.on_wrong_protocol(now, packet, effects);
             return;
         };
         if response.timeout_ms <= 0 {
@@ -319,7 +335,7 @@ impl Session {
             );
             return;
         }
-        self.is_global |= !read_only;
+        self.is_known_to_quorum |= !read_only;
         self.last_received = now;
         self.status.session = response.session;
         self.status.password = response.password;
@@ -327,12 +343,12 @@ impl Session {
         if self.options.login.is_some() {
             self.start_login(now, link, address, read_only, effects);
         } else {
-            self.start_using(now, link, address, read_only, effects);
+            self.on_connected(now, link, address, read_only, effects);
         }
     }
 
     /// Starts using a connection whose handshake and login are complete.
-    pub(super) fn start_using(
+    pub(super) fn on_connected(
         &mut self,
         now: Time,
         link: LinkId,
@@ -352,19 +368,19 @@ impl Session {
         };
         self.connecting.probes = 0;
         self.next_probe = read_only.then(|| now.after(self.options.back_off.first));
-        self.tell_status(effects);
-        self.begin_serving(now, effects);
+        self.publish_status(effects);
+        self.send_initial_requests(now, effects);
     }
 
     pub(super) fn drop_connection(&mut self, now: Time, link: LinkId, effects: &mut Vec<Effect>) {
         effects.push(Effect::CloseLink { link });
-        self.lose_connection(now, effects);
+        self.on_connection_lost(now, effects);
     }
 
     /// Handles a lost connection: calls in flight fail or are queued again, and the search for
     /// another server starts after a short random pause. Without the pause, all clients of a failed
     /// server would reconnect at the same moment.
-    pub(super) fn lose_connection(&mut self, now: Time, effects: &mut Vec<Effect>) {
+    pub(super) fn on_connection_lost(&mut self, now: Time, effects: &mut Vec<Effect>) {
         let Phase::Connected { .. } = self.phase else {
             return;
         };
@@ -380,14 +396,14 @@ impl Session {
         };
         self.change_state(SessionState::Disconnected, effects);
         let why = ErrorKind::ConnectionLoss;
-        self.lose_sent(&Failure { why, sent: true }, effects);
+        self.fail_or_requeue_sent(&Failure { why, sent: true }, effects);
     }
 
     /// When a disconnected session counts as expired. The servers may keep it a little longer.
     /// Java: 4/3 of the timeout since 3.9.3.
     pub(super) fn expiry_deadline(&self) -> Option<Time> {
         if self.status.state == SessionState::Connecting {
-            return Some(self.connecting.give_up);
+            return Some(self.connecting.first_connection_deadline);
         }
         Some(self.last_received.after(self.status.timeout * 4 / 3))
     }
@@ -396,16 +412,20 @@ impl Session {
     pub(super) fn give_up(&mut self, effects: &mut Vec<Effect>) {
         if self.status.state == SessionState::Connecting {
             let search = &self.connecting;
-            // The first address of this round may not have failed yet.
+            // If no attempt of this round has failed yet, report the previous round's errors.
             let failures = match &search.failures[..] {
-                [] => &search.failures_before,
+                [] => &search.previous_failures,
                 failures => failures,
             };
-            let mut what = failures.join("; ");
-            if what.is_empty() {
-                what = "no server answered in time".into();
+            let mut detail = failures.join("; ");
+            if detail.is_empty() {
+                detail = "no server answered in time".into();
             }
-            self.end(SessionState::Closed, ErrorKind::Unreachable(what), effects);
+            self.end(
+                SessionState::Closed,
+                ErrorKind::Unreachable(detail),
+                effects,
+            );
         } else {
             self.end(SessionState::Expired, ErrorKind::SessionExpired, effects);
         }
@@ -428,9 +448,9 @@ impl Session {
         let mut others = search.round.clone();
         others.retain(|other| *other != address);
         let next = others
-            .get(search.next_probed % others.len().max(1))
+            .get(search.next_probe_index % others.len().max(1))
             .copied();
-        search.next_probed = search.next_probed.wrapping_add(1);
+        search.next_probe_index = search.next_probe_index.wrapping_add(1);
         let pause = self.options.back_off.first * 2u32.saturating_pow(search.probes.min(10));
         search.probes = search.probes.saturating_add(1);
         self.next_probe = Some(now.after(pause.min(Duration::from_secs(60))));

@@ -1,7 +1,8 @@
 //! Recognises events that a server replays although they have already arrived.
 //!
-//! If the last packet of a connection was an event, more events of its transaction may have been on
-//! their way. So the session asks for the whole transaction again, and drops those that it knows.
+//! If the last packet before a connection was lost was a watch event, more events of the same
+//! transaction may have been lost. So the session asks the next server to replay the whole
+//! transaction, and drops the events that it has already delivered.
 
 use std::collections::BTreeMap;
 
@@ -9,11 +10,12 @@ use roo_proto::ids::Zxid;
 
 use crate::event::EventKind;
 
-/// The events of the latest transaction that had any.
+/// The watch events received for the most recent transaction that triggered a watch.
 #[derive(Debug, Default)]
 pub(super) struct LastEvents {
     zxid: Zxid,
-    /// A multi can have the same event several times.
+    /// How often each event has arrived, by event kind and path. A set isn't enough, since a multi
+    /// can trigger the same event several times.
     counts: BTreeMap<(u8, String), Count>,
 }
 
@@ -24,7 +26,8 @@ struct Count {
 }
 
 impl LastEvents {
-    /// Forgets the events, and records those of this transaction from now on.
+    /// If `zxid` is newer than the tracked transaction, clears the counts and tracks `zxid`
+    /// instead.
     pub(super) fn advance_to(&mut self, zxid: Zxid) {
         if zxid > self.zxid {
             self.zxid = zxid;

@@ -1,7 +1,10 @@
-//! Operations that not every server has. RooKeeper and ClickHouse Keeper accept some only on a
-//! connection that has read a certain node, and Apache's server closes the connection when it gets an
-//! unknown one. So the session reads that node before the first such call, and again on each later
-//! connection.
+//! Detects whether the server supports operations beyond Apache ZooKeeper's protocol.
+//!
+//! A server announces each group of extensions with a special node, such as
+//! `/keeper/feature_flags`. RooKeeper and ClickHouse Keeper accept some operations only on a
+//! connection that has read this node, and Apache's server closes the connection when it gets an
+//! unknown operation. So on each connection, the session reads a group's node before it sends the
+//! first operation of that group.
 
 use roo_proto::error_code::ErrorCode;
 use roo_proto::feed;
@@ -15,13 +18,13 @@ use super::sent::{RequestKind, Sent};
 use super::{Call, Effect, Failure, Session};
 use crate::error::ErrorKind;
 
-/// Operations that a server has or doesn't have together.
+/// A group of protocol extensions. A server supports either all operations of a group, or none.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Group {
-    /// Those of ClickHouse Keeper.
+    /// ClickHouse Keeper's extensions.
     Keeper,
-    /// Those that only RooKeeper has.
-    Own,
+    /// The extensions that only RooKeeper has.
+    RooKeeper,
     /// The change feed, which RooKeeper can turn off.
     Feed,
 }
@@ -30,7 +33,7 @@ pub(super) enum Group {
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct Extensions {
     keeper: Support,
-    own: Support,
+    rookeeper: Support,
     feed: Support,
 }
 
@@ -38,16 +41,16 @@ pub(super) struct Extensions {
 enum Support {
     #[default]
     Unknown,
-    Asked,
-    Offered,
-    Missing,
+    Probing,
+    Supported,
+    Unsupported,
 }
 
 impl Extensions {
-    const fn of(&mut self, group: Group) -> &mut Support {
+    const fn support_mut(&mut self, group: Group) -> &mut Support {
         match group {
             Group::Keeper => &mut self.keeper,
-            Group::Own => &mut self.own,
+            Group::RooKeeper => &mut self.rookeeper,
             Group::Feed => &mut self.feed,
         }
     }
@@ -56,69 +59,70 @@ impl Extensions {
 /// What to do with the next call.
 pub(super) enum NextCall {
     Send(Call),
-    /// The call has failed.
+    /// The call has been failed, because the server doesn't support its operation.
     Failed,
-    /// The call must wait.
+    /// The call stays queued until it is known whether the server supports its operation.
     Wait,
 }
 
+/// The group of extensions that a call needs; `None` for a standard operation.
 fn group_of(call: &Call) -> Option<Group> {
     let packet = call.frame.get(4..).unwrap_or_default();
     let (header, body) = RequestHeader::split(packet)?;
     match header.op {
-        op_code::CHILDREN_PAGE => Some(Group::Own),
+        op_code::CHILDREN_PAGE => Some(Group::RooKeeper),
         op_code::FEED => Some(Group::Feed),
         // The only extension that this client puts into a multi is a check at its start.
         op_code::MULTI if body.starts_with(&op_code::CHECK_STAT.to_be_bytes()) => {
             Some(Group::Keeper)
         }
-        op => op_code::is_keepers(op).then_some(Group::Keeper),
+        op => op_code::is_keeper_extension(op).then_some(Group::Keeper),
     }
 }
 
 impl Session {
-    /// Takes the next call from the queue, unless the session must first find out whether the server
-    /// has the operation.
+    /// Takes the next call from the queue, unless the session must first find out whether the
+    /// server has the operation.
     pub(super) fn next_call(&mut self, now: Time, effects: &mut Vec<Effect>) -> Option<NextCall> {
         let call = self.queue.pop_front()?;
         let Some(group) = group_of(&call) else {
             return Some(NextCall::Send(call));
         };
-        Some(match self.extensions.of(group) {
-            Support::Offered => NextCall::Send(call),
-            Support::Missing => {
+        Some(match self.extensions.support_mut(group) {
+            Support::Supported => NextCall::Send(call),
+            Support::Unsupported => {
                 let why = ErrorKind::Unimplemented;
                 let sent = call.was_sent;
                 complete(call.id, Err(Failure { why, sent }), effects);
                 NextCall::Failed
             }
-            Support::Asked => {
+            Support::Probing => {
                 self.queue.push_front(call);
                 NextCall::Wait
             }
-            offer @ Support::Unknown => {
-                *offer = Support::Asked;
+            support @ Support::Unknown => {
+                *support = Support::Probing;
                 self.queue.push_front(call);
-                self.ask_for(group, now, effects);
+                self.probe_support(group, now, effects);
                 NextCall::Wait
             }
         })
     }
 
-    fn ask_for(&mut self, group: Group, now: Time, effects: &mut Vec<Effect>) {
+    fn probe_support(&mut self, group: Group, now: Time, effects: &mut Vec<Effect>) {
         let path = match group {
             Group::Keeper => "/keeper/feature_flags",
-            Group::Own => pages::ANNOUNCEMENT,
+            Group::RooKeeper => pages::ANNOUNCEMENT,
             Group::Feed => feed::ANNOUNCEMENT,
         };
-        let xid = self.xid();
+        let xid = self.allocate_xid();
         let request = Request::GetData {
             path: path.into(),
             watch: false,
         };
         self.sent.push_back(Sent {
             xid,
-            what: RequestKind::Extensions(group),
+            kind: RequestKind::Extensions(group),
         });
         self.send(now, frame(&request, xid), effects);
     }
@@ -130,10 +134,10 @@ impl Session {
         err: ErrorCode,
         effects: &mut Vec<Effect>,
     ) {
-        *self.extensions.of(group) = if err == ErrorCode::OK {
-            Support::Offered
+        *self.extensions.support_mut(group) = if err == ErrorCode::OK {
+            Support::Supported
         } else {
-            Support::Missing
+            Support::Unsupported
         };
         self.send_queued(now, effects);
     }

@@ -1,5 +1,5 @@
-//! The SASL login, between the handshake and the first request. The driver calculates the messages,
-//! since that needs randomness, and for Kerberos also other servers.
+//! The SASL login, between the handshake and the first request. The driver computes the messages,
+//! since that needs randomness and, for Kerberos, network access to the key distribution centre.
 
 use std::net::SocketAddr;
 
@@ -16,10 +16,11 @@ use super::{Effect, LinkId, LoginStep, Phase, Session};
 use crate::error::ErrorKind;
 use crate::state::SessionState;
 
-/// A message of the login without a reply yet.
+/// A SASL message that was sent and has no reply yet.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct LoginSent {
     xid: i32,
+    /// Whether the login is complete if the server accepts the message.
     is_last: bool,
 }
 
@@ -54,12 +55,13 @@ impl Session {
         effects: &mut Vec<Effect>,
     ) {
         match self.phase {
-            Phase::LoggingIn { link: l, .. } if l == link && self.login_sent.is_none() => {}
+            Phase::LoggingIn { link: current, .. }
+                if current == link && self.login_sent.is_none() => {}
             _ => return,
         }
         match step {
             LoginStep::Send { token, is_last } => {
-                let xid = self.xid();
+                let xid = self.allocate_xid();
                 self.login_sent = Some(LoginSent { xid, is_last });
                 self.last_sent = now;
                 let frame = frame(&Request::Sasl { token: &token.0 }, xid);
@@ -79,7 +81,7 @@ impl Session {
             ..
         } = self.phase
         {
-            self.start_using(now, link, address, read_only, effects);
+            self.on_connected(now, link, address, read_only, effects);
         }
     }
 
@@ -124,8 +126,8 @@ impl Session {
                 address,
                 challenge: Some(body.slice_ref(challenge)),
             }),
-            // Apache's servers reply this way if they have no users configured, or if
-            // `allowSaslFailedClients` lets clients in that failed to log in.
+            // Apache's servers reply without a token if they have no users configured, or if
+            // `allowSaslFailedClients` admits clients that failed to log in.
             None => {
                 let why = format!(
                     "{address} didn't complete the login: either it has no SASL configuration, or \

@@ -36,14 +36,14 @@ impl Session {
         effects: &mut Vec<Effect>,
     ) {
         match self.phase {
-            Phase::AwaitHandshake { link: l, .. } if l == link => {
+            Phase::AwaitHandshake { link: current, .. } if current == link => {
                 self.on_handshake(now, packet, effects);
             }
-            Phase::LoggingIn { link: l, .. } if l == link => {
+            Phase::LoggingIn { link: current, .. } if current == link => {
                 self.last_received = now;
                 self.on_login_reply(now, packet, effects);
             }
-            Phase::Connected { link: l, .. } if l == link => {
+            Phase::Connected { link: current, .. } if current == link => {
                 self.last_received = now;
                 let Some((header, _)) = ReplyHeader::split(packet) else {
                     self.drop_connection(now, link, effects);
@@ -72,10 +72,10 @@ impl Session {
                     self.drop_connection(now, link, effects);
                 }
             }
-            XID_PING => self.see(header.zxid),
+            XID_PING => self.mark_events_received(header.zxid),
             XID_AUTH => self.on_auth_reply(header.err, effects),
             _ => {
-                self.see(header.zxid);
+                self.mark_events_received(header.zxid);
                 match self.take_sent(header) {
                     Some(sent) => self.on_reply(now, header, body, sent, effects),
                     None => self.drop_connection(now, link, effects),
@@ -84,13 +84,13 @@ impl Session {
         }
     }
 
-    /// Records that all watch events up to this zxid have arrived: servers send events before any
-    /// reply that reflects the change. The zxid of an event itself isn't enough, since more events
-    /// of the same transaction may follow. Nothing counts while watches are being set again: their
-    /// events are still to come.
-    fn see(&mut self, zxid: Zxid) {
-        if self.set_watches_pending == 0 && zxid > self.zxid_relative {
-            self.zxid_relative = zxid;
+    /// Records that all watch events up to this zxid have arrived. The zxid of a reply proves that,
+    /// because servers send events before any reply that reflects the change. The zxid of an event
+    /// doesn't, since more events of the same transaction may follow. Does nothing while watches
+    /// are being restored after a reconnect, because their replayed events are still to come.
+    fn mark_events_received(&mut self, zxid: Zxid) {
+        if self.set_watches_pending == 0 && zxid > self.events_received_upto {
+            self.events_received_upto = zxid;
         }
     }
 
@@ -103,10 +103,11 @@ impl Session {
         if header.err != ErrorCode::UNIMPLEMENTED {
             return None;
         }
-        let at = self.sent.iter().position(|sent| sent.xid == header.xid)?;
-        self.sent.remove(at)
+        let index = self.sent.iter().position(|sent| sent.xid == header.xid)?;
+        self.sent.remove(index)
     }
 
+    /// Delivers a watch event to its watchers. Returns `None` if the event can't be decoded.
     fn on_event(&mut self, zxid: Zxid, body: &[u8], effects: &mut Vec<Effect>) -> Option<()> {
         let (kind, path) = decode::watch_event(body).ok()?;
         let kind = match kind {
@@ -118,7 +119,7 @@ impl Session {
         let zxid = (zxid > Zxid::ZERO).then_some(zxid);
         if let Some(zxid) = zxid {
             if self.set_watches_pending == 0 {
-                self.see(Zxid(zxid.0 - 1));
+                self.mark_events_received(Zxid(zxid.0 - 1));
                 self.last_events.advance_to(zxid);
             }
             if self.last_events.is_duplicate(zxid, kind, &path) {
@@ -138,12 +139,12 @@ impl Session {
     }
 
     fn on_auth_reply(&mut self, err: ErrorCode, effects: &mut Vec<Effect>) {
-        let at = self.auths_sent.pop_front();
+        let index = self.auths_sent.pop_front();
         if err != ErrorCode::OK {
             self.end(SessionState::AuthFailed, ErrorKind::AuthFailed, effects);
             return;
         }
-        let auth = at.and_then(|at| self.auths.get_mut(at));
+        let auth = index.and_then(|index| self.auths.get_mut(index));
         if let Some(call) = auth.and_then(|auth| auth.call.take()) {
             let reply = Reply {
                 zxid: Zxid::ZERO,
@@ -161,27 +162,27 @@ impl Session {
         sent: Sent,
         effects: &mut Vec<Effect>,
     ) {
-        match sent.what {
+        match sent.kind {
             RequestKind::Call {
                 id,
-                repeat,
+                retry_frame,
                 watch,
                 unwatch,
-                is_wanted,
+                is_awaited,
                 ..
             } => {
-                let is_unknown = header.err == ErrorCode::UNIMPLEMENTED && repeat.is_some();
+                let is_unknown_op = header.err == ErrorCode::UNIMPLEMENTED && retry_frame.is_some();
                 let watcher = watch.as_ref().map(|watch| watch.watcher);
                 let is_watching = watch.is_some_and(|watch| self.set_watch(header.err, *watch));
                 if let Some(watcher) = watcher
                     && is_watching
-                    && !is_wanted
+                    && !is_awaited
                 {
                     self.on_unwatch(now, watcher, effects);
                 }
                 if let (Some(unwatch), ErrorCode::OK) = (unwatch, header.err) {
-                    let (what, path) = *unwatch;
-                    for watcher in self.watches.remove_all(what, &path) {
+                    let (watch_kind, path) = *unwatch;
+                    for watcher in self.watches.remove_all(watch_kind, &path) {
                         let end = WatchEnd::Removed;
                         effects.push(Effect::Tell(Notice::WatchEnded { watcher, end }));
                     }
@@ -193,37 +194,39 @@ impl Session {
                     }),
                     code => Err(Failure {
                         why: ErrorKind::from_code(code),
-                        // A server that demands a login doesn't look at other requests.
+                        // A server that requires a login hasn't executed the request.
                         sent: code != ErrorCode::SESSION_CLOSED_REQUIRE_SASL_AUTH,
                     }),
                 };
-                let ignored = result.as_ref().err().filter(|it| !it.sent).cloned();
+                let login_required = result.as_ref().err().filter(|it| !it.sent).cloned();
                 effects.push(Effect::Tell(Notice::Completed {
                     call: id,
                     result,
                     zxid: header.zxid,
-                    is_watching: is_watching && is_wanted,
+                    is_watching: is_watching && is_awaited,
                 }));
-                if let Some(failure) = &ignored {
-                    self.lose_sent(failure, effects);
+                if let Some(failure) = &login_required {
+                    self.fail_or_requeue_sent(failure, effects);
                 }
-                self.forget_deadlines();
+                self.prune_deadlines();
                 match self.link() {
                     // A server that doesn't know an operation, or demands a login, closes the
                     // connection after this reply. Reconnect now, before more requests are sent and
                     // lost. (Servers know all writes; for a write, UNIMPLEMENTED means that the
                     // operation is disabled, and the connection stays open.)
-                    Some(link) if is_unknown || ignored.is_some() => {
+                    Some(link) if is_unknown_op || login_required.is_some() => {
                         self.drop_connection(now, link, effects);
                     }
                     _ => self.send_queued(now, effects),
                 }
             }
-            RequestKind::SetWatches { notified } => self.on_watches_set(header, notified, effects),
+            RequestKind::SetWatches { gap_watchers } => {
+                self.on_watches_set(header, gap_watchers, effects)
+            }
             RequestKind::Extensions(group) => self.on_extensions(now, group, header.err, effects),
-            RequestKind::Forgotten => {}
+            RequestKind::FireAndForget => {}
             RequestKind::Close => {
-                self.closed_by_server(effects);
+                self.on_close_reply(effects);
             }
         }
     }
@@ -231,13 +234,14 @@ impl Session {
     fn on_watches_set(
         &mut self,
         header: ReplyHeader,
-        notified: Vec<WatcherId>,
+        gap_watchers: Vec<WatcherId>,
         effects: &mut Vec<Effect>,
     ) {
         self.set_watches_pending = self.set_watches_pending.saturating_sub(1);
-        // RooKeeper's reply only repeats our zxid, but it follows all replayed events.
-        self.see(self.zxid_seen.max(header.zxid));
-        for watcher in notified {
+        // RooKeeper's reply to setWatches only echoes the zxid that we sent. But the reply comes
+        // after all replayed events, so the events are complete up to the highest zxid seen.
+        self.mark_events_received(self.zxid_seen.max(header.zxid));
+        for watcher in gap_watchers {
             self.watches.end_gap(watcher);
             if let Some(path) = self.watches.path(watcher) {
                 effects.push(Effect::Tell(Notice::Fired {
@@ -274,11 +278,11 @@ impl Session {
         bytes: usize,
         effects: &mut Vec<Effect>,
     ) {
-        let Phase::Connected { link: l, .. } = self.phase else {
+        let Phase::Connected { link: current, .. } = self.phase else {
             self.on_garbage(now, link, head, effects);
             return;
         };
-        if l != link {
+        if current != link {
             return;
         }
         self.last_received = now;
@@ -288,11 +292,11 @@ impl Session {
             (
                 Some(header),
                 Some(Sent {
-                    what: RequestKind::Call { id, watch, .. },
+                    kind: RequestKind::Call { id, watch, .. },
                     ..
                 }),
             ) => {
-                self.see(header.zxid);
+                self.mark_events_received(header.zxid);
                 if let Some(watch) = watch {
                     self.set_watch(header.err, *watch);
                 }
@@ -301,7 +305,7 @@ impl Session {
                     limit: self.options.max_reply_bytes,
                 };
                 complete(id, Err(Failure { why, sent: true }), effects);
-                self.forget_deadlines();
+                self.prune_deadlines();
                 self.send_queued(now, effects);
             }
             _ => self.drop_connection(now, link, effects),

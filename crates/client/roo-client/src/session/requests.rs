@@ -15,32 +15,32 @@ use super::{
 use crate::error::ErrorKind;
 use crate::state::SessionState;
 
-/// Java: `MAX_SEND_PING_INTERVAL`.
+/// The longest interval between pings on an idle connection. Java: `MAX_SEND_PING_INTERVAL`.
 const PING_INTERVAL_MAX_MS: u64 = 10_000;
 
 impl Session {
     /// Starts using a new connection: authenticates, sets the watches again, then sends the queued
     /// calls.
-    pub(super) fn begin_serving(&mut self, now: Time, effects: &mut Vec<Effect>) {
-        for at in 0..self.auths.len() {
-            self.send_auth(now, at, effects);
+    pub(super) fn send_initial_requests(&mut self, now: Time, effects: &mut Vec<Effect>) {
+        for index in 0..self.auths.len() {
+            self.send_auth(now, index, effects);
         }
         self.extensions = Extensions::default();
         self.watches.begin_gap();
         let mut packets = Vec::new();
-        for batch in self.watches.batches(self.zxid_relative.0) {
+        for batch in self.watches.batches(self.events_received_upto.0) {
             packets.push((
                 frame(&Request::SetWatches(batch.watches), XID_SET_WATCHES),
-                batch.notified,
+                batch.gap_watchers,
             ));
         }
         self.set_watches_pending = packets.len();
         self.last_events.on_reconnect();
-        for (frame, notified) in packets {
-            let what = RequestKind::SetWatches { notified };
+        for (frame, gap_watchers) in packets {
+            let kind = RequestKind::SetWatches { gap_watchers };
             self.sent.push_back(Sent {
                 xid: XID_SET_WATCHES,
-                what,
+                kind,
             });
             self.send(now, frame, effects);
         }
@@ -61,8 +61,8 @@ impl Session {
                 NextCall::Wait => return,
             }
         }
-        let must_close = self.closing.as_ref().is_some_and(|c| !c.is_sent);
-        if must_close && self.queue.is_empty() {
+        let is_close_unsent = self.closing.as_ref().is_some_and(|c| !c.is_sent);
+        if is_close_unsent && self.queue.is_empty() {
             self.send_close(now, effects);
         }
     }
@@ -81,7 +81,7 @@ impl Session {
         }
     }
 
-    pub(super) fn xid(&mut self) -> i32 {
+    pub(super) fn allocate_xid(&mut self) -> i32 {
         let xid = self.next_xid;
         self.next_xid = self.next_xid.checked_add(1).unwrap_or(1);
         xid
@@ -108,7 +108,7 @@ impl Session {
     fn send_call(&mut self, now: Time, call: Call, effects: &mut Vec<Effect>) {
         // A repeated call gets a new xid. Xids only grow, so the server can't confuse the call with
         // an earlier one.
-        let xid = self.xid();
+        let xid = self.allocate_xid();
         let (sent, frame) = call.send(xid, &mut self.frames);
         self.sent.push_back(sent);
         self.send(now, frame, effects);
@@ -128,8 +128,8 @@ impl Session {
         }
     }
 
-    fn send_auth(&mut self, now: Time, at: usize, effects: &mut Vec<Effect>) {
-        let Some(auth) = self.auths.get(at) else {
+    fn send_auth(&mut self, now: Time, index: usize, effects: &mut Vec<Effect>) {
+        let Some(auth) = self.auths.get(index) else {
             return;
         };
         let request = Request::Auth {
@@ -137,14 +137,14 @@ impl Session {
             data: Some(&auth.data.0),
         };
         let frame = frame(&request, XID_AUTH);
-        self.auths_sent.push_back(at);
+        self.auths_sent.push_back(index);
         self.send(now, frame, effects);
     }
 
     /// Handles a dropped call: it is removed from the queue if it hasn't been sent.
     pub(super) fn on_cancel(&mut self, call: CallId, effects: &mut Vec<Effect>) {
-        if let Some(at) = self.queue.iter().position(|waiting| waiting.id == call) {
-            self.queue.remove(at);
+        if let Some(index) = self.queue.iter().position(|waiting| waiting.id == call) {
+            self.queue.remove(index);
             let failure = Failure {
                 why: ErrorKind::ConnectionLoss,
                 sent: false,
@@ -153,10 +153,10 @@ impl Session {
             return;
         }
         for sent in &mut self.sent {
-            if let RequestKind::Call { id, is_wanted, .. } = &mut sent.what
+            if let RequestKind::Call { id, is_awaited, .. } = &mut sent.kind
                 && *id == call
             {
-                *is_wanted = false;
+                *is_awaited = false;
             }
         }
     }
@@ -165,18 +165,18 @@ impl Session {
     pub(super) fn on_unwatch(&mut self, now: Time, watcher: WatcherId, effects: &mut Vec<Effect>) {
         match self.watches.remove(watcher) {
             Removed::OthersLeft | Removed::Unknown => {}
-            Removed::Last(what, path) => {
-                if self.link().is_some() && !self.is_setting_watch(what, &path) {
-                    let what = self.understood_everywhere(what, &path);
-                    let xid = self.xid();
+            Removed::Last(watch_kind, path) => {
+                if self.link().is_some() && !self.is_setting_watch(watch_kind, &path) {
+                    let watch_kind = self.compatible_watch_kind(watch_kind, &path);
+                    let xid = self.allocate_xid();
                     let request = Request::RemoveWatches {
                         path: Some(path.into()),
-                        kind: what as i32,
+                        kind: watch_kind as i32,
                     };
                     let frame = frame(&request, xid);
                     self.sent.push_back(Sent {
                         xid,
-                        what: RequestKind::Forgotten,
+                        kind: RequestKind::FireAndForget,
                     });
                     self.send(now, frame, effects);
                 }
@@ -184,28 +184,30 @@ impl Session {
         }
     }
 
-    /// Servers before 3.9 don't know the kinds `Persistent` and `PersistentRecursive`. If there is
-    /// no other watch on the path, `Any` has the same effect.
-    fn understood_everywhere(&self, what: Unwatching, path: &str) -> Unwatching {
-        let is_stream = matches!(
-            what,
+    /// Chooses the kind to send in a removeWatches request. Servers before 3.9 don't know the kinds
+    /// `Persistent` and `PersistentRecursive`, so this returns `Any` instead if there is no other
+    /// watch on the path.
+    fn compatible_watch_kind(&self, watch_kind: Unwatching, path: &str) -> Unwatching {
+        let is_persistent = matches!(
+            watch_kind,
             Unwatching::Persistent | Unwatching::PersistentRecursive
         );
-        let is_alone = !self.watches.are_on(path) && !self.is_setting_watch(Unwatching::Any, path);
-        if is_stream && is_alone {
+        let is_only_watch =
+            !self.watches.has_watch_on(path) && !self.is_setting_watch(Unwatching::Any, path);
+        if is_persistent && is_only_watch {
             Unwatching::Any
         } else {
-            what
+            watch_kind
         }
     }
 
-    /// Whether a call in flight also sets such a watch. The server would process the removal after
-    /// that call, and remove the new watch too.
-    fn is_setting_watch(&self, what: Unwatching, path: &str) -> bool {
-        self.sent.iter().any(|sent| match &sent.what {
+    /// Whether a call in flight sets a watch of this kind on `path`. The server would process a
+    /// removal after that call, and remove the new watch too.
+    fn is_setting_watch(&self, watch_kind: Unwatching, path: &str) -> bool {
+        self.sent.iter().any(|sent| match &sent.kind {
             RequestKind::Call {
                 watch: Some(watch), ..
-            } => watch.path == path && what.covers(watch.by.table(true)),
+            } => watch.path == path && watch_kind.covers(watch.by.table(true)),
             _ => false,
         })
     }
@@ -229,13 +231,13 @@ impl Session {
     }
 
     fn send_close(&mut self, now: Time, effects: &mut Vec<Effect>) {
-        let xid = self.xid();
+        let xid = self.allocate_xid();
         if let Some(closing) = &mut self.closing {
             closing.is_sent = true;
         }
         self.sent.push_back(Sent {
             xid,
-            what: RequestKind::Close,
+            kind: RequestKind::Close,
         });
         self.send(now, frame(&Request::CloseSession, xid), effects);
     }
@@ -246,7 +248,7 @@ impl Session {
 
     /// When to give up a silent server: after two thirds of the session timeout, which leaves a
     /// third to find another one. Java: `readTimeout`.
-    pub(super) fn silence_deadline(&self) -> Time {
+    pub(super) fn read_deadline(&self) -> Time {
         Time(
             self.last_received
                 .0
@@ -268,6 +270,7 @@ impl Session {
     }
 }
 
+/// Reports a call's result to its caller.
 pub(super) fn complete(
     call: CallId,
     result: Result<super::Reply, Failure>,

@@ -6,14 +6,14 @@ use super::extensions::Group;
 use super::watches::Unwatching;
 use super::{Call, CallId, NewWatch, OnLoss, Secret, WatcherId};
 
-/// Frames below this size share an allocation.
+/// Frames smaller than this many bytes are copied into a shared buffer, which saves an allocation.
 const SHARED_FRAME_MAX: usize = 4096;
 
 /// A request in flight.
 #[derive(Debug)]
 pub(super) struct Sent {
     pub(super) xid: i32,
-    pub(super) what: RequestKind,
+    pub(super) kind: RequestKind,
 }
 
 #[derive(Debug)]
@@ -21,21 +21,23 @@ pub(super) enum RequestKind {
     Call {
         id: CallId,
         /// The frame, if the call can be repeated.
-        repeat: Option<Bytes>,
+        retry_frame: Option<Bytes>,
         watch: Option<Box<NewWatch>>,
+        /// The kind and the path of the watches that the call removes.
         unwatch: Option<Box<(Unwatching, String)>>,
         /// Whether the caller still waits for the reply.
-        is_wanted: bool,
+        is_awaited: bool,
         has_no_timeout: bool,
     },
-    /// Watches that are being set again. `notified` are the watchers that get a gap event.
+    /// Restores watches after a reconnect. When the reply arrives, `gap_watchers` get an
+    /// `EventKind::Gap`, which warns them that they may have missed events.
     SetWatches {
-        notified: Vec<WatcherId>,
+        gap_watchers: Vec<WatcherId>,
     },
-    /// The question whether the server has these operations.
+    /// A read that finds out whether the server supports this group of protocol extensions.
     Extensions(Group),
     /// A request whose reply is ignored.
-    Forgotten,
+    FireAndForget,
     Close,
 }
 
@@ -44,6 +46,7 @@ pub(super) enum RequestKind {
 pub(super) struct Auth {
     pub(super) scheme: String,
     pub(super) data: Secret,
+    /// The `add_auth` call that still waits for the server's reply, if any.
     pub(super) call: Option<CallId>,
 }
 
@@ -72,12 +75,12 @@ impl Call {
         }
         let sent = Sent {
             xid,
-            what: RequestKind::Call {
+            kind: RequestKind::Call {
                 id: self.id,
-                repeat: (self.on_loss == OnLoss::Repeat).then_some(self.frame),
+                retry_frame: (self.on_loss == OnLoss::Repeat).then_some(self.frame),
                 watch: self.watch,
                 unwatch: self.unwatch,
-                is_wanted: true,
+                is_awaited: true,
                 has_no_timeout: self.has_no_timeout,
             },
         };

@@ -32,7 +32,7 @@ pub enum Unwatching {
     PersistentRecursive = 5,
 }
 
-/// The kinds of watches, as in setWatches.
+/// A kind of watch. Each kind has its own table here, and its own list in a setWatches request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Table {
     Data,
@@ -56,7 +56,7 @@ impl Table {
     }
 
     /// The kind to use for removing the server's watch.
-    pub(super) const fn unwatching(self) -> Unwatching {
+    pub(super) const fn removal_kind(self) -> Unwatching {
         match self {
             Self::Data | Self::Exist => Unwatching::Data,
             Self::Child => Unwatching::Children,
@@ -85,19 +85,21 @@ const BATCH_BYTES: usize = 128 * 1024;
 /// All watches of a session.
 #[derive(Debug, Default)]
 pub(super) struct Watches {
-    /// In the order of [`TABLES`].
+    /// For each kind of watch, in the order of [`TABLES`]: the watchers by path.
     tables: [BTreeMap<String, Vec<WatcherId>>; TABLES.len()],
     by_id: BTreeMap<WatcherId, (Table, String)>,
-    /// Streams that will get a gap event soon. Until then, they only get events with a zxid: others
-    /// are what the server has found out for one-shot watches.
-    in_gap: BTreeSet<WatcherId>,
+    /// The persistent watchers that are being restored after a reconnect, and haven't got their
+    /// [`EventKind::Gap`] yet. Until then, they only get events with a zxid. Events without one are
+    /// meant for one-shot watches: the server generates them for nodes that changed during the
+    /// disconnection.
+    awaiting_gap: BTreeSet<WatcherId>,
 }
 
 /// The content of one setWatches packet.
 pub(super) struct Batch<'a> {
     pub(super) watches: SetWatches<'a>,
-    /// The watchers that get a gap event.
-    pub(super) notified: Vec<WatcherId>,
+    /// The persistent watchers in this packet, which get an [`EventKind::Gap`] after its reply.
+    pub(super) gap_watchers: Vec<WatcherId>,
 }
 
 impl Watches {
@@ -126,27 +128,27 @@ impl Watches {
                 self.table_mut(table).remove(&path);
             }
         }
-        let what = table.unwatching();
-        let shared = TABLES
+        let watch_kind = table.removal_kind();
+        let is_still_needed = TABLES
             .iter()
-            .any(|other| what.covers(*other) && self.table(*other).contains_key(&path));
-        if shared {
+            .any(|other| watch_kind.covers(*other) && self.table(*other).contains_key(&path));
+        if is_still_needed {
             Removed::OthersLeft
         } else {
-            Removed::Last(what, path)
+            Removed::Last(watch_kind, path)
         }
     }
 
     /// Whether there is any watch on this path.
-    pub(super) fn are_on(&self, path: &str) -> bool {
+    pub(super) fn has_watch_on(&self, path: &str) -> bool {
         self.tables.iter().any(|table| table.contains_key(path))
     }
 
     /// Removes all watches of a kind from a path, and returns their watchers.
-    pub(super) fn remove_all(&mut self, what: Unwatching, path: &str) -> Vec<WatcherId> {
+    pub(super) fn remove_all(&mut self, watch_kind: Unwatching, path: &str) -> Vec<WatcherId> {
         let mut removed = Vec::new();
         for table in TABLES {
-            if what.covers(table) {
+            if watch_kind.covers(table) {
                 removed.extend(self.table_mut(table).remove(path).unwrap_or_default());
             }
         }
@@ -194,38 +196,38 @@ impl Watches {
         if kind != EventKind::ChildrenChanged && !self.table(Table::Recursive).is_empty() {
             self.fire_recursive(path, &mut notified);
         }
-        notified.retain(|(watcher, _)| zxid.is_some() || !self.in_gap.contains(watcher));
+        notified.retain(|(watcher, _)| zxid.is_some() || !self.awaiting_gap.contains(watcher));
         notified
     }
 
     fn fire_recursive(&self, path: &str, notified: &mut Vec<(WatcherId, bool)>) {
         let recursive = self.table(Table::Recursive);
-        let mut at = path;
+        let mut ancestor = path;
         loop {
-            if let Some(watchers) = recursive.get(at) {
+            if let Some(watchers) = recursive.get(ancestor) {
                 notified.extend(watchers.iter().map(|watcher| (*watcher, false)));
             }
-            match path::split(at) {
-                Some((parent, _)) if at != "/" => at = parent,
+            match path::split(ancestor) {
+                Some((parent, _)) if ancestor != "/" => ancestor = parent,
                 _ => return,
             }
         }
     }
 
-    /// Marks all streams until their gap event.
+    /// After a reconnect, marks all persistent watchers as awaiting their [`EventKind::Gap`].
     pub(super) fn begin_gap(&mut self) {
         let streams = [Table::Persistent, Table::Recursive];
         let watchers = streams.iter().flat_map(|table| self.table(*table).values());
-        self.in_gap = watchers.flatten().copied().collect();
+        self.awaiting_gap = watchers.flatten().copied().collect();
     }
 
     pub(super) fn end_gap(&mut self, watcher: WatcherId) {
-        self.in_gap.remove(&watcher);
+        self.awaiting_gap.remove(&watcher);
     }
 
     /// All watches, split into packets of limited size.
     pub(super) fn batches(&self, relative_zxid: i64) -> Vec<Batch<'_>> {
-        let new = || Batch {
+        let empty_batch = || Batch {
             watches: SetWatches {
                 relative_zxid,
                 data: Vec::new(),
@@ -235,15 +237,15 @@ impl Watches {
                 persistent_recursive: Vec::new(),
                 has_null: false,
             },
-            notified: Vec::new(),
+            gap_watchers: Vec::new(),
         };
         let mut batches = Vec::new();
-        let mut batch = new();
+        let mut batch = empty_batch();
         let mut bytes = 0;
         for table in TABLES {
             for (path, watchers) in self.table(table) {
                 if bytes > 0 && bytes + path.len() + 4 > BATCH_BYTES {
-                    batches.push(std::mem::replace(&mut batch, new()));
+                    batches.push(std::mem::replace(&mut batch, empty_batch()));
                     bytes = 0;
                 }
                 bytes += path.len() + 4;
@@ -256,7 +258,7 @@ impl Watches {
                 };
                 list.push(Cow::Borrowed(path.as_str()));
                 if !table.is_one_shot() {
-                    batch.notified.extend(watchers);
+                    batch.gap_watchers.extend(watchers);
                 }
             }
         }
@@ -275,8 +277,10 @@ impl Watches {
 /// The result of removing a watcher.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) enum Removed {
+    /// The watcher wasn't registered.
     Unknown,
+    /// Other watchers still need the server's watch.
     OthersLeft,
-    /// The server's watch is no longer needed.
+    /// The server's watch of this kind on this path is no longer needed.
     Last(Unwatching, String),
 }

@@ -5,14 +5,14 @@ use roo_proto::path::ZOOKEEPER;
 use super::read::walk;
 use super::write::{Atomicity, Change, write};
 use crate::client::Client;
-use crate::error::{Error, ErrorKind, Result, found};
+use crate::error::{Error, ErrorKind, Result, none_if_missing};
 use crate::types::Version;
 
 /// Concurrent requests while listing a subtree.
-const WINDOW: usize = 64;
+const CONCURRENT_READS: usize = 64;
 /// Deletions per multi.
 const BATCH_OPS: usize = 1000;
-/// How often to list and delete a subtree again because others create nodes in it.
+/// The most rounds of listing and deleting, in case other clients keep creating nodes.
 const ROUNDS_MAX: usize = 16;
 
 impl Client {
@@ -26,7 +26,7 @@ impl Client {
     /// otherwise like [`Client::delete`]. Some nodes may already be deleted in this case.
     pub async fn delete_all(&self, path: &str) -> Result<u64> {
         let deleted = delete_all(self, path).await;
-        deleted.map_err(|error| error.in_operation("delete_all").below(self.chroot()))
+        deleted.map_err(|error| error.in_operation("delete_all").with_chroot(self.chroot()))
     }
 }
 
@@ -37,8 +37,8 @@ async fn delete_all(client: &Client, root: &str) -> Result<u64> {
     for round in 0..ROUNDS_MAX {
         let mut deletions = Vec::new();
         let read = |path: String| async move { client.children(&path).await };
-        walk(root, WINDOW, read, |path, children| {
-            let Some(mut children) = found(children)? else {
+        walk(root, CONCURRENT_READS, read, |path, children| {
+            let Some(mut children) = none_if_missing(children)? else {
                 return Ok(Vec::new());
             };
             if is_whole_tree && path == root {
@@ -66,7 +66,8 @@ async fn delete_all(client: &Client, root: &str) -> Result<u64> {
     Err(Error::new(ErrorKind::NotEmpty, "delete").at(root))
 }
 
-/// Nodes that others have deleted, or created children in, are skipped.
+/// Deletes a batch of nodes with multis, or one by one after a multi has failed. Skips nodes that
+/// other clients have deleted or added children to. Returns the number of deleted nodes.
 async fn delete_batch(client: &Client, batch: &[(String, Change)]) -> Result<usize> {
     let mut deleted = match write(client, batch, Atomicity::split(BATCH_OPS), |_| {}).await {
         Ok(()) => return Ok(batch.len()),

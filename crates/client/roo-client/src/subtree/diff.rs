@@ -62,11 +62,13 @@ pub fn diff<'a>(from: &'a dyn Source, to: &'a dyn Source, root: &str) -> Vec<Dif
 /// Which parts of a node differ.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct ChangedParts {
-    /// The data. No data (null) differs from empty data.
+    /// Whether the data differs. No data (null) differs from empty data.
     pub data: bool,
-    /// The ACL. A digest that the server hides equals all digests of the same user.
+    /// Whether the ACLs differ. If the server has masked the password hashes of `digest` ids, only
+    /// the user names are compared.
     pub acl: bool,
-    /// The kind, as far as both sides know it.
+    /// Whether the kinds of node differ. If either kind is unknown, only being ephemeral is
+    /// compared.
     pub kind: bool,
 }
 

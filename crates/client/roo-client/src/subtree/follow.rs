@@ -1,9 +1,10 @@
 //! Keeps a consistent copy of a subtree in memory, with any server.
 //!
-//! Changes from the feed are applied as they are. After the events of a watch, the nodes are read again,
-//! together in one request. A server sends the event of a change before any reply that shows it. So if no
-//! other node has had an event by then, the copy is the state at that reply, even if the nodes in the
-//! request never stop changing.
+//! With RooKeeper's change feed, the changes include their data, and are applied directly. Other
+//! servers only send watch events, so the changed nodes are read again, as a batch in one atomic
+//! request. A server sends the event of a change before any reply that reflects the change. So if
+//! no node outside the batch has had an event when the reply arrives, the whole copy is the state
+//! at that reply, even if the nodes in the batch never stop changing.
 
 use std::collections::BTreeSet;
 
@@ -11,14 +12,14 @@ use roo_proto::error_code::ErrorCode;
 use roo_proto::ids::Zxid;
 use roo_proto::path;
 
-use super::image::{Image, Nodes, Size, WINDOW};
+use super::image::{CONCURRENT_READS, Image, Nodes, Size};
 use super::monitor::{Monitor, Update};
 use crate::client::Client;
-use crate::error::{Error, ErrorKind, Result, found};
+use crate::error::{Error, ErrorKind, Result, none_if_missing};
 use crate::event::{EventKind, WatchEvent};
 use crate::multi::{MultiRead, ReadResult};
 
-/// How often to read nodes again that have changed during the last read.
+/// The most rounds of reading in one update, before it fails with `TooManyChanges`.
 const ROUNDS_MAX: usize = 1000;
 
 /// Operations in a multiRead: the default limit of RooKeeper and Apache ZooKeeper.
@@ -30,18 +31,20 @@ const REQUEST_BYTES_MAX: usize = 512 << 10;
 /// Maximum size of the data in a reply, estimated from the last read.
 const REPLY_BYTES_MAX: usize = 16 << 20;
 
-/// A copy of a subtree, which [`Follower::update`] brings to the state at one zxid. It only reads the
-/// whole subtree again if its [`Monitor`] has missed changes.
+/// A copy of a subtree, which [`Follower::update`] brings to the state at one zxid. It only reads
+/// the whole subtree again if its [`Monitor`] has missed changes.
 #[derive(Debug)]
 pub struct Follower {
     client: Client,
     monitor: Monitor,
     image: Image,
-    is_listed: bool,
+    /// Whether the whole subtree has been read, and no change has been missed since.
+    is_loaded: bool,
     /// Nodes that must be read again.
     stale: BTreeSet<String>,
-    /// Nodes of the last request that have had an event since. It may be that of a later change.
-    later: BTreeSet<String>,
+    /// Nodes of the last batch that have had an event since it was sent. The copy is still
+    /// consistent as of that batch, but the next update must read them again.
+    changed_again: BTreeSet<String>,
 }
 
 impl Follower {
@@ -59,9 +62,9 @@ impl Follower {
             client: client.clone(),
             monitor: Monitor::start(client, root).await?,
             image: Image::new(root, Box::new(skip)),
-            is_listed: false,
+            is_loaded: false,
             stale: BTreeSet::new(),
-            later: BTreeSet::new(),
+            changed_again: BTreeSet::new(),
         })
     }
 
@@ -82,14 +85,14 @@ impl Follower {
     /// # Errors
     /// If the session is lost.
     pub async fn wait(&mut self) -> Result<()> {
-        match self.later.is_empty() {
+        match self.changed_again.is_empty() {
             true => self.monitor.wait().await,
             false => Ok(()),
         }
     }
 
-    /// Brings the copy to a state that includes everything this session has seen, and returns its zxid.
-    /// Calls `check` whenever the copy has grown. This method is cancel-safe.
+    /// Brings the copy to a state that includes everything this session has seen, and returns its
+    /// zxid. Calls `check` whenever the copy has grown. This method is cancel-safe.
     ///
     /// # Errors
     /// The first error of `check`; `NoAuth` without permission to read a node;
@@ -97,53 +100,62 @@ impl Follower {
     pub async fn update(&mut self, mut check: impl FnMut(Size) -> Result<()>) -> Result<Zxid> {
         let updated = self.catch_up(&mut check).await;
         if updated.is_err() {
-            // Otherwise `wait` would return at once, although nothing new has happened.
-            self.stale.append(&mut self.later);
+            // Empty `changed_again`, or `wait` would return at once although nothing new has
+            // happened.
+            self.stale.append(&mut self.changed_again);
         }
         updated
     }
 
     async fn catch_up(&mut self, check: &mut impl FnMut(Size) -> Result<()>) -> Result<Zxid> {
-        self.stale.append(&mut self.later);
-        let mut seen = self.client.last_reply_zxid();
+        self.stale.append(&mut self.changed_again);
+        let mut target_zxid = self.client.last_reply_zxid();
         // The nodes of the last request, and the zxid of its reply.
-        let (mut together, mut read_at) = (BTreeSet::new(), Zxid::ZERO);
+        let (mut last_batch, mut batch_zxid) = (BTreeSet::new(), Zxid::ZERO);
         let mut rounds = 0;
         while rounds < ROUNDS_MAX {
-            // Get this before the events: then none up to this zxid is missing.
-            let complete = self.client.last_reply_zxid();
+            // Take the zxid before reading the events, so that they include every event up to it.
+            let events_upto = self.client.last_reply_zxid();
             match self.monitor.read().await? {
-                Update::Missed => self.is_listed = false,
-                _ if !self.is_listed => {}
-                // The node may be readable again, or gone. If not, the listing fails.
-                Update::Transactions(all) => self.is_listed = self.image.apply(all).is_ok(),
-                Update::Events(events) => self.note(events, &together),
+                Update::Missed => self.is_loaded = false,
+                _ if !self.is_loaded => {}
+                // `apply` fails at an unreadable node. Reload the subtree then: the node may be
+                // readable again or deleted by now, and otherwise the reload reports the error.
+                Update::Transactions(transactions) => {
+                    self.is_loaded = self.image.apply(transactions).is_ok()
+                }
+                Update::Events(events) => self.mark_stale(events, &last_batch),
             }
-            if !self.is_listed {
-                together.clear();
+            if !self.is_loaded {
+                last_batch.clear();
                 self.stale.clear();
-                self.later.clear();
-                self.image.list(&self.client, WINDOW, check).await?;
-                (self.is_listed, seen) = (true, self.client.last_reply_zxid());
+                self.changed_again.clear();
+                self.image
+                    .reload(&self.client, CONCURRENT_READS, check)
+                    .await?;
+                (self.is_loaded, target_zxid) = (true, self.client.last_reply_zxid());
                 rounds += 1;
                 continue;
             }
-            check(self.image.size).inspect_err(|_| self.is_listed = false)?;
+            check(self.image.size).inspect_err(|_| self.is_loaded = false)?;
             match self.monitor.feed() {
-                Some(feed) if feed.has_reached(seen) => return Ok(feed.position()),
+                Some(feed) if feed.has_reached(target_zxid) => return Ok(feed.position()),
                 Some(_) => {}
-                None if self.stale.is_empty() && self.later.is_empty() => return Ok(complete),
-                None if self.stale.is_empty() => return Ok(read_at),
+                None if self.stale.is_empty() && self.changed_again.is_empty() => {
+                    return Ok(events_upto);
+                }
+                None if self.stale.is_empty() => return Ok(batch_zxid),
                 None => {
-                    self.stale.append(&mut self.later);
-                    together = next_request(&self.stale, &together, &self.image.nodes);
-                    match self.read_again(&together).await {
+                    self.stale.append(&mut self.changed_again);
+                    last_batch = next_request(&self.stale, &last_batch, &self.image.nodes);
+                    match self.read_again(&last_batch).await {
                         // The size of new nodes is unknown, so the reply may exceed a limit of the
-                        // server or the client. A listing reads one node at a time.
+                        // server or the client. Fall back to a full reload, which reads one node
+                        // per request.
                         Err(error) if error.kind().code() == ErrorCode::BAD_ARGUMENTS => {
-                            self.is_listed = false;
+                            self.is_loaded = false;
                         }
-                        read => read_at = read?,
+                        read => batch_zxid = read?,
                     }
                     rounds += 1;
                 }
@@ -152,18 +164,19 @@ impl Follower {
         Err(Error::new(ErrorKind::TooManyChanges, "read").at(&self.image.root))
     }
 
-    fn note(&mut self, events: Vec<WatchEvent>, together: &BTreeSet<String>) {
+    /// Records which nodes must be read again because of these watch events.
+    fn mark_stale(&mut self, events: Vec<WatchEvent>, last_batch: &BTreeSet<String>) {
         for event in events {
             let parent = path::split(&event.path).map(|(parent, _)| parent);
-            // Its metadata counts the children.
+            // A creation or deletion also changes the parent's stat, which counts the children.
             let parent = parent.filter(|parent| {
                 event.kind != EventKind::DataChanged && self.image.nodes.contains_key(*parent)
             });
-            let is_admitted = self.image.admit(event.kind, &event.path);
-            let node = is_admitted.then_some(event.path.as_str());
+            let is_included = self.image.filter_change(event.kind, &event.path);
+            let node = is_included.then_some(event.path.as_str());
             for path in node.into_iter().chain(parent) {
-                match together.contains(path) {
-                    true => self.later.insert(path.to_owned()),
+                match last_batch.contains(path) {
+                    true => self.changed_again.insert(path.to_owned()),
                     false => self.stale.insert(path.to_owned()),
                 };
             }
@@ -174,10 +187,10 @@ impl Follower {
     async fn read_again(&mut self, paths: &BTreeSet<String>) -> Result<Zxid> {
         let request = paths
             .iter()
-            .fold(MultiRead::new(), |all, path| all.get(path));
+            .fold(MultiRead::new(), |reads, path| reads.get(path));
         let (results, zxid) = self.client.multi_read_with_zxid(request).await?;
         for (path, result) in paths.iter().zip(results) {
-            match found(result)? {
+            match none_if_missing(result)? {
                 Some(ReadResult::Node(node)) => self.image.put(path.clone(), Some(node)),
                 _ => self.image.put(path.clone(), None),
             }
@@ -187,7 +200,8 @@ impl Follower {
     }
 }
 
-/// The nodes for the next request: the stale ones, and those of the last request, as far as they fit.
+/// The nodes for the next request: the stale ones, and those of the last request, as far as they
+/// fit.
 fn next_request(
     stale: &BTreeSet<String>,
     last: &BTreeSet<String>,
@@ -197,7 +211,7 @@ fn next_request(
     let candidates = stale.iter().chain(last.difference(stale));
     let fitting = candidates.take(READ_OPS_MAX).take_while(|path| {
         let is_first = request_bytes == 0;
-        // Leaves room for a chroot.
+        // The extra 256 bytes leave room for a chroot prefix.
         request_bytes += path.len() + 256;
         reply_bytes += nodes.get(*path).map_or(0, |node| node.data.len());
         is_first || request_bytes <= REQUEST_BYTES_MAX && reply_bytes <= REPLY_BYTES_MAX

@@ -1,7 +1,8 @@
-//! A subtree in memory, and how reads and changes bring it to the state at one zxid.
+//! An in-memory copy (image) of a subtree, and consistent snapshots based on the change feed.
 //!
-//! A walk reads each node at another moment. But if all changes from before its start until after its
-//! end are then applied in order, each node ends up with its last change, or has had none.
+//! A traversal reads each node at a different moment, so its result may be inconsistent. Replaying
+//! all changes from before its start until after its end repairs that: a node that changed ends up
+//! with its latest state, and every other node was the same throughout.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
@@ -15,8 +16,8 @@ use crate::event::EventKind;
 use crate::feed::{Feed, Transaction};
 use crate::types::Node;
 
-/// Nodes that are read at the same time.
-pub(super) const WINDOW: usize = 128;
+/// How many nodes are read concurrently.
+pub(super) const CONCURRENT_READS: usize = 128;
 
 /// Nodes by their full paths, so parents come before their children.
 pub type Nodes = BTreeMap<String, Node>;
@@ -26,41 +27,41 @@ pub type Nodes = BTreeMap<String, Node>;
 pub struct Size {
     /// The number of nodes.
     pub nodes: usize,
-    /// The bytes of their data.
+    /// The total size of the nodes' data.
     pub data_bytes: usize,
-    /// The bytes of their paths.
+    /// The total length of the nodes' paths.
     pub path_bytes: usize,
 }
 
-/// Lists `root`, which doesn't have to exist, and everything below it as it was at one zxid. Returns the
-/// nodes, and a feed of the later changes; its position is that zxid.
+/// Lists `root`, which doesn't have to exist, and everything below it as it was at one zxid.
+/// Returns the nodes, and a feed of the later changes; its position is that zxid.
 ///
 /// # Errors
 /// `Unimplemented` if the server has no change feed; `NoAuth` without permission to read a node;
 /// `HistoryGone` if more has changed during the listing than the server's history holds.
 pub async fn snapshot(client: &Client, root: &str) -> Result<(Nodes, Feed)> {
-    snapshot_within(client, root, WINDOW, |_| Ok(())).await
+    snapshot_within(client, root, CONCURRENT_READS, |_| Ok(())).await
 }
 
-/// Like [`snapshot`], with limited memory: it reads `window` nodes at a time, and calls `check` whenever
-/// the listing has grown.
+/// Like [`snapshot`], with limited memory: it reads `concurrency` nodes at a time, and calls
+/// `check` whenever the listing has grown.
 ///
 /// # Errors
 /// Like [`snapshot`], and the first error of `check`.
 pub async fn snapshot_within(
     client: &Client,
     root: &str,
-    window: usize,
+    concurrency: usize,
     mut check: impl FnMut(Size) -> Result<()>,
 ) -> Result<(Nodes, Feed)> {
     let mut feed = Feed::from_now(client, root).await?;
     let mut image = Image::new(root, Box::new(|_, _| false));
-    image.list(client, window, &mut check).await?;
-    let listed = client.last_reply_zxid();
+    image.reload(client, concurrency, &mut check).await?;
+    let listed_zxid = client.last_reply_zxid();
     loop {
         image.apply(feed.read().await?)?;
         check(image.size)?;
-        if feed.has_reached(listed) {
+        if feed.has_reached(listed_zxid) {
             return Ok((image.nodes, feed));
         }
     }
@@ -73,7 +74,7 @@ pub(super) struct Image {
     pub(super) root: String,
     skip: Skip,
     pub(super) nodes: Nodes,
-    /// The topmost of the existing nodes that are left out.
+    /// The roots of the existing subtrees that `skip` excludes.
     pub(super) skipped: BTreeSet<String>,
     pub(super) size: Size,
 }
@@ -97,33 +98,34 @@ impl Image {
         }
     }
 
-    /// Replaces all nodes by those of a walk.
-    pub(super) async fn list(
+    /// Discards all nodes, and reads the whole subtree from the server.
+    pub(super) async fn reload(
         &mut self,
         client: &Client,
-        window: usize,
+        concurrency: usize,
         check: &mut impl FnMut(Size) -> Result<()>,
     ) -> Result<()> {
         self.nodes.clear();
         self.skipped.clear();
         self.size = Size::default();
         let root = self.root.clone();
-        // Includes the nodes that have yet to be read, since the walk keeps their paths.
-        let mut found = Size {
+        // This size includes nodes that haven't been read yet, since their queued paths take memory
+        // too.
+        let mut discovered = Size {
             nodes: 1,
             data_bytes: 0,
             path_bytes: root.len(),
         };
-        read_nodes(client, &root, window, |parent, node, mut names| {
+        read_nodes(client, &root, concurrency, |parent, node, mut names| {
             for name in names.extract_if(.., |name| (self.skip)(parent, name)) {
                 self.skipped.insert(path::join(parent, &name));
             }
             let lengths = names.iter().map(|name| parent.len() + 1 + name.len());
-            found.nodes += names.len();
-            found.path_bytes += lengths.sum::<usize>();
-            found.data_bytes += node.data.len();
+            discovered.nodes += names.len();
+            discovered.path_bytes += lengths.sum::<usize>();
+            discovered.data_bytes += node.data.len();
             self.put(parent.to_owned(), Some(node));
-            check(found).map(|()| names)
+            check(discovered).map(|()| names)
         })
         .await
     }
@@ -143,36 +145,40 @@ impl Image {
         }
     }
 
-    /// Returns whether a changed node belongs to the image. If it's left out, records whether it exists.
-    pub(super) fn admit(&mut self, kind: EventKind, changed: &str) -> bool {
-        let (mut at, mut topmost) = (changed, None);
-        while at.len() > self.root.len()
-            && let Some((parent, name)) = path::split(at)
+    /// Returns whether the node at the path `changed` belongs to the image. If it is the root of an
+    /// excluded subtree, also updates `skipped`.
+    pub(super) fn filter_change(&mut self, kind: EventKind, changed: &str) -> bool {
+        let (mut ancestor, mut topmost_skipped) = (changed, None);
+        while ancestor.len() > self.root.len()
+            && let Some((parent, name)) = path::split(ancestor)
         {
             if (self.skip)(parent, name) {
-                topmost = Some(at);
+                topmost_skipped = Some(ancestor);
             }
-            at = parent;
+            ancestor = parent;
         }
-        match (topmost == Some(changed), kind) {
+        match (topmost_skipped == Some(changed), kind) {
             (true, EventKind::Deleted) => drop(self.skipped.remove(changed)),
             (true, _) => drop(self.skipped.insert(changed.to_owned())),
             (false, _) => {}
         }
-        topmost.is_none() && at == self.root
+        topmost_skipped.is_none() && ancestor == self.root
     }
 
-    /// Applies changes in order. Some nodes may have been read after them. Fails with `NoAuth` at a node
-    /// that the session may not read; the image is then incomplete.
+    /// Applies changes in order, even to nodes that were read after the change was made. Fails with
+    /// `NoAuth` at a node that the session may not read; the image is then incomplete.
     pub(super) fn apply(&mut self, transactions: Vec<Transaction>) -> Result<()> {
-        for change in transactions.into_iter().flat_map(|it| it.changes) {
+        for change in transactions
+            .into_iter()
+            .flat_map(|transaction| transaction.changes)
+        {
             if let Some(stat) = change.parent
                 && let Some((parent, _)) = path::split(&change.path)
                 && let Some(parent) = self.nodes.get_mut(parent)
             {
                 parent.stat = stat;
             }
-            if !self.admit(change.kind, &change.path) {
+            if !self.filter_change(change.kind, &change.path) {
                 continue;
             }
             if change.node.is_none() && change.kind != EventKind::Deleted {

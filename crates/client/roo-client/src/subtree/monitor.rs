@@ -1,5 +1,5 @@
-//! Reports the changes in a subtree, with the best means that the server has. This is the only place
-//! that chooses between the change feed and a watch.
+//! Reports the changes in a subtree: from RooKeeper's change feed if the server has one, and
+//! otherwise from a recursive watch. This is the only place that chooses between the two.
 
 use std::iter;
 
@@ -12,32 +12,35 @@ use crate::watch::WatchStream;
 /// What a [`Monitor`] has found.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Update {
-    /// These changes, from the change feed.
+    /// Changes from the change feed, with the nodes' data.
     Transactions(Vec<Transaction>),
-    /// These changes, from a watch, which has no data.
+    /// Events from a watch, without the nodes' data.
     Events(Vec<WatchEvent>),
-    /// Anything may have changed. Read the subtree again; later updates have all changes from now on.
+    /// Anything may have changed. Read the subtree again; later updates have all changes from now
+    /// on.
     Missed,
 }
 
-/// Reports the changes in a subtree. It uses the [`Feed`] where it can, and then misses nothing when
-/// the client reconnects. With other servers it uses a recursive watch.
+/// Reports the changes in a subtree. It uses the [`Feed`] where it can, and then misses nothing
+/// when the client reconnects. With other servers it uses a recursive watch.
 #[derive(Debug)]
 pub struct Monitor {
     client: Client,
     path: String,
     /// `None` before the start, and after changes were missed.
     source: Option<Source>,
-    /// Whether the next start tries the feed. It doesn't after a feed that failed at once, because the
-    /// server's history is then too short for this caller.
-    tries_feed: bool,
-    has_missed: bool,
+    /// Whether the next restart tries the feed. False from a restart until the first successful
+    /// read: if a new feed fails at once, the server's change buffer is too small for this caller.
+    should_try_feed: bool,
+    /// Whether the next `read` must return [`Update::Missed`].
+    has_missed_changes: bool,
 }
 
 #[derive(Debug)]
 enum Source {
     Feed(Feed),
-    /// With the event that [`Monitor::wait`] has taken.
+    /// A recursive watch, and the event that [`Monitor::wait`] has received but `read` hasn't
+    /// returned yet.
     Watch(WatchStream, Option<WatchEvent>),
 }
 
@@ -51,20 +54,21 @@ impl Monitor {
             client: client.clone(),
             path: path.to_owned(),
             source: None,
-            tries_feed: true,
-            has_missed: false,
+            should_try_feed: true,
+            has_missed_changes: false,
         };
         monitor.source = Some(monitor.open().await?);
         Ok(monitor)
     }
 
     async fn open(&self) -> Result<Source> {
-        if self.tries_feed {
+        if self.should_try_feed {
             match Feed::from_now(&self.client, &self.path).await {
                 Err(error) if is_feed_failure(&error) => {}
                 Err(error) => return Err(error),
                 Ok(mut feed) => {
-                    // Sets its watch and returns, so that later waits only end after changes.
+                    // The first `wait` only sets the feed's watch and returns at once. Do it here,
+                    // so that the caller's waits don't end spuriously.
                     feed.wait().await?;
                     return Ok(Source::Feed(feed));
                 }
@@ -79,7 +83,7 @@ impl Monitor {
     async fn restart(&mut self) -> Result<()> {
         self.source = None;
         self.source = Some(self.open().await?);
-        (self.tries_feed, self.has_missed) = (false, true);
+        (self.should_try_feed, self.has_missed_changes) = (false, true);
         Ok(())
     }
 
@@ -90,7 +94,7 @@ impl Monitor {
     pub async fn wait(&mut self) -> Result<()> {
         match &mut self.source {
             None => self.restart().await?,
-            Some(_) if self.has_missed => {}
+            Some(_) if self.has_missed_changes => {}
             Some(Source::Feed(feed)) => feed.wait_for_changes().await?,
             Some(Source::Watch(stream, first @ None)) => *first = stream.next().await,
             Some(Source::Watch(_, Some(_))) => {}
@@ -98,23 +102,24 @@ impl Monitor {
         Ok(())
     }
 
-    /// Returns changes since the last call, without waiting for new ones. This method is cancel-safe.
+    /// Returns changes since the last call, without waiting for new ones. This method is
+    /// cancel-safe.
     ///
     /// # Errors
     /// If the session is lost.
     pub async fn read(&mut self) -> Result<Update> {
-        if !self.has_missed {
+        if !self.has_missed_changes {
             match self.read_source().await? {
                 Some(update) => return Ok(update),
                 None => self.restart().await?,
             }
         }
-        self.has_missed = false;
+        self.has_missed_changes = false;
         Ok(Update::Missed)
     }
 
-    /// Waits for changes, and returns only their paths; `None` if any node may have changed. This method
-    /// is cancel-safe.
+    /// Waits for changes, and returns only their paths; `None` if any node may have changed. This
+    /// method is cancel-safe.
     ///
     /// # Errors
     /// If the session is lost.
@@ -130,20 +135,20 @@ impl Monitor {
         })
     }
 
-    /// Returns `None` if changes were missed.
+    /// Reads the pending changes from the feed or the watch. Returns `None` if changes were missed.
     async fn read_source(&mut self) -> Result<Option<Update>> {
         match &mut self.source {
             None => Ok(None),
             Some(Source::Feed(feed)) => match feed.read().await {
                 Ok(transactions) => {
-                    self.tries_feed = true;
+                    self.should_try_feed = true;
                     Ok(Some(Update::Transactions(transactions)))
                 }
                 Err(error) if is_feed_failure(&error) => Ok(None),
                 Err(error) => Err(error),
             },
             Some(Source::Watch(stream, first)) => {
-                self.tries_feed = true;
+                self.should_try_feed = true;
                 let later = iter::from_fn(|| stream.try_next());
                 let events: Vec<_> = first.take().into_iter().chain(later).collect();
                 let has_gap = events.iter().any(|event| event.kind == EventKind::Gap);
@@ -165,7 +170,7 @@ impl Monitor {
     }
 }
 
-/// Whether the feed is of no use, although the session works.
+/// Whether the error means that the feed is unusable, although the session still works.
 fn is_feed_failure(error: &Error) -> bool {
     !error.session_lost() && !is_temporary(error)
 }

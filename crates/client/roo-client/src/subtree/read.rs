@@ -11,24 +11,24 @@ use roo_proto::stat::Stat;
 
 use super::{Entry, Subtree, depth};
 use crate::client::Client;
-use crate::error::{ErrorKind, Result, found};
+use crate::error::{ErrorKind, Result, none_if_missing};
 use crate::types::{Children, Node, NodeKind};
 
-/// Nodes that are read at the same time.
-const WINDOW: usize = 128;
+/// How many nodes are read concurrently.
+const CONCURRENT_READS: usize = 128;
 
-/// Reads `root` and the nodes below it level by level, `window` at a time. `visit` gets the result of
-/// each `read`, and returns the names of the children to read.
+/// Reads `root` and the nodes below it level by level, `concurrency` at a time. `visit` gets the
+/// result of each `read`, and returns the names of the children to read.
 pub(super) async fn walk<F: Future>(
     root: &str,
-    window: usize,
+    concurrency: usize,
     read: impl Fn(String) -> F,
     mut visit: impl FnMut(&str, F::Output) -> Result<Vec<String>>,
 ) -> Result<()> {
     let mut unread = VecDeque::from([root.to_owned()]);
     let mut in_flight = FuturesOrdered::new();
     loop {
-        while in_flight.len() < window.max(1)
+        while in_flight.len() < concurrency.max(1)
             && let Some(path) = unread.pop_front()
         {
             in_flight.push_back(join(ready(path.clone()), read(path)));
@@ -41,24 +41,28 @@ pub(super) async fn walk<F: Future>(
     }
 }
 
-/// Reads the data of `root` and the nodes below it, `window` at a time, and keeps none of it. `visit`
-/// gets each node that still exists with the names of its children, and returns those to read.
+/// Streams `root` and the nodes below it to `visit`, reading up to `concurrency` nodes at a time.
+/// `visit` gets the path, content and child names of each node that still exists, and returns the
+/// names of the children to descend into.
 ///
 /// # Errors
 /// The first error of `visit`; `NoAuth` without permission to read a node.
 pub async fn read_nodes(
     client: &Client,
     root: &str,
-    window: usize,
+    concurrency: usize,
     mut visit: impl FnMut(&str, Node, Vec<String>) -> Result<Vec<String>>,
 ) -> Result<()> {
     let read = |path: String| async move { join(client.get(&path), client.children(&path)).await };
-    walk(root, window, read, |path, (node, children)| {
-        match found(node)?.zip(found(children)?) {
+    walk(
+        root,
+        concurrency,
+        read,
+        |path, (node, children)| match none_if_missing(node)?.zip(none_if_missing(children)?) {
             Some((node, children)) => visit(path, node, children.names),
             None => Ok(Vec::new()),
-        }
-    })
+        },
+    )
     .await
 }
 
@@ -68,7 +72,7 @@ pub async fn read_nodes(
 /// `NoAuth` without permission to read a node.
 pub async fn read(client: &Client, root: &str) -> Result<Subtree> {
     let listing = Listing::read(client, root, usize::MAX).await;
-    let paths = found(listing.paths())?.unwrap_or_default();
+    let paths = none_if_missing(listing.paths())?.unwrap_or_default();
     entries(client, &paths).try_collect().await
 }
 
@@ -82,7 +86,7 @@ pub fn entries<'a>(
         let entry = read_entry(client, path).await?;
         Ok(entry.map(|entry| ((*path).to_owned(), entry)))
     });
-    let reads = reads.buffered(WINDOW);
+    let reads = reads.buffered(CONCURRENT_READS);
     reads.filter_map(|entry: Result<_>| ready(entry.transpose()))
 }
 
@@ -92,7 +96,7 @@ pub fn entries<'a>(
 /// `NoAuth` without permission to read it.
 pub async fn read_entry(client: &Client, path: &str) -> Result<Option<Entry>> {
     let (node, acl) = join(client.get(path), client.acl(path)).await;
-    let Some((node, (acl, _))) = found(node.and_then(|node| Ok((node, acl?))))? else {
+    let Some((node, (acl, _))) = none_if_missing(node.and_then(|node| Ok((node, acl?))))? else {
         return Ok(None);
     };
     let owner = node.stat.ephemeral_owner;
@@ -104,8 +108,8 @@ pub async fn read_entry(client: &Client, path: &str) -> Result<Option<Entry>> {
     }))
 }
 
-/// The names and metadata of the nodes in a subtree, without their data. It keeps the error for each
-/// node that couldn't be listed.
+/// The names and metadata of the nodes in a subtree, without their data. It keeps the error for
+/// each node that couldn't be listed.
 #[derive(Debug)]
 pub struct Listing {
     root: String,
@@ -114,7 +118,7 @@ pub struct Listing {
 }
 
 impl Listing {
-    /// Lists `root` and this many levels below it.
+    /// Lists `root` and its descendants, down to `levels` levels below it.
     pub async fn read(client: &Client, root: &str, levels: usize) -> Self {
         let children = |path: String| async move { client.children(&path).await };
         Self::read_with(root, levels, children).await
@@ -130,7 +134,7 @@ impl Listing {
         let visit = |path: &str, listed: Result<Children>| {
             let mut node = match path == root {
                 true => listed.map(Some),
-                false => found(listed),
+                false => none_if_missing(listed),
             };
             let mut names = Vec::new();
             if let Ok(Some(children)) = &mut node {
@@ -144,12 +148,12 @@ impl Listing {
             Ok(names)
         };
         // `visit` keeps the errors, so this can't fail.
-        let _ = walk(root, WINDOW, children, visit).await;
+        let _ = walk(root, CONCURRENT_READS, children, visit).await;
         let root = root.to_owned();
         Self { root, nodes }
     }
 
-    /// The sorted names of a node's children; none on the last level.
+    /// The sorted names of a node's children. Empty for nodes at the depth limit.
     ///
     /// # Errors
     /// If the node couldn't be listed; `NoNode` only for the root.

@@ -5,26 +5,27 @@
 #[must_use]
 pub fn name_matches(pattern: &str, name: &str) -> bool {
     let (mut pattern, mut name) = (pattern.chars(), name.chars());
-    // Where to continue after the last star if it must match one more character.
-    let mut star = None;
+    // The positions in the pattern and the name after the latest `*`. On a mismatch, that `*`
+    // consumes one more character, and matching resumes from there.
+    let mut backtrack = None;
     loop {
         match pattern.next() {
-            Some('*') => star = Some((pattern.clone(), name.clone())),
-            wanted => {
-                let found = name.next();
-                if wanted.is_none() && found.is_none() {
+            Some('*') => backtrack = Some((pattern.clone(), name.clone())),
+            pattern_char => {
+                let name_char = name.next();
+                if pattern_char.is_none() && name_char.is_none() {
                     return true;
                 }
-                if wanted == found || (wanted == Some('?') && found.is_some()) {
+                if pattern_char == name_char || (pattern_char == Some('?') && name_char.is_some()) {
                     continue;
                 }
-                let Some((after, from)) = &mut star else {
+                let Some((pattern_rest, name_rest)) = &mut backtrack else {
                     return false;
                 };
-                if from.next().is_none() {
+                if name_rest.next().is_none() {
                     return false;
                 }
-                (pattern, name) = (after.clone(), from.clone());
+                (pattern, name) = (pattern_rest.clone(), name_rest.clone());
             }
         }
     }

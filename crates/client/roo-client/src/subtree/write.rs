@@ -1,4 +1,5 @@
-//! Packs changes into multis, by their encoded size.
+//! Writes a list of changes to the server, packed into multis (atomic transactions) that fit the
+//! packet limit.
 
 use bytes::Bytes;
 use roo_proto::acl::Acl;
@@ -29,13 +30,13 @@ pub enum Change {
     Check { version: Version },
     /// Raises the version by setting the data `count` times.
     AdvanceVersion { data: Bytes, count: u32 },
-    /// Raises the number of the next sequential child, by creating and deleting a child with this name
-    /// `count` times.
+    /// Raises the number of the next sequential child, by creating and deleting a child with this
+    /// name `count` times.
     AdvanceSequence { child: String, count: u32 },
 }
 
 impl Change {
-    /// The operations in a multi, and how often they are repeated.
+    /// Returns the multi operations that make this change, and how many times to repeat them.
     fn operations(&self, path: &str) -> (Multi, u32) {
         let ops = Multi::new();
         match self {
@@ -62,19 +63,21 @@ impl Change {
 /// How many transactions [`write()`] may use.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Atomicity {
-    /// One, so that all changes take effect or none. This rules out [`Change::SetAcl`].
+    /// A single transaction, so that all changes take effect or none. This rules out
+    /// [`Change::SetAcl`].
     Single,
-    /// As many as necessary, each as large as the client's packet limit and these limits allow.
+    /// As many transactions as necessary, each within the client's packet limit and the given
+    /// limits.
     Split {
-        /// Operations in a transaction.
+        /// The maximum number of operations per transaction.
         ops_max: usize,
-        /// The size of a transaction in bytes, unless it has only one change.
+        /// The maximum size of a transaction in bytes. A single change may exceed it.
         bytes_max: usize,
     },
 }
 
 impl Atomicity {
-    /// Transactions of at most this many operations.
+    /// Splits the changes into transactions of at most `ops_max` operations.
     #[must_use]
     pub const fn split(ops_max: usize) -> Self {
         let bytes_max = usize::MAX;
@@ -87,11 +90,12 @@ impl Atomicity {
 pub struct PartialWrite {
     /// The number of changes that were made. See also [`Error::outcome_unknown`].
     pub done: usize,
-    /// The index of the change that failed, or of the first one in a request that failed as a whole.
+    /// The index of the change that failed, or of the first one in a request that failed as a
+    /// whole.
     pub failed: usize,
-    /// The path of that change.
+    /// The path of the change at the index `failed`.
     pub path: String,
-    /// The error of its request.
+    /// The error of the failed request.
     pub error: Error,
 }
 
@@ -114,11 +118,12 @@ pub fn check_size(client: &Client, path: &str, change: &Change) -> Result<()> {
     Ok(())
 }
 
-/// Makes the changes in order. `progress` gets the number of changes that each request has completed.
+/// Makes the changes in order. `progress` gets the number of changes that each request has
+/// completed.
 ///
 /// # Errors
-/// Like [`Client::multi`] and [`Client::set_acl`]; `TooLarge` if the changes of one transaction exceed
-/// the client's packet limit.
+/// Like [`Client::multi`] and [`Client::set_acl`]; `TooLarge` if the changes of one transaction
+/// exceed the client's packet limit.
 pub async fn write(
     client: &Client,
     changes: &[(String, Change)],
@@ -138,19 +143,19 @@ pub async fn write(
         progress,
         done: 0,
         ops: Multi::new(),
-        origins: Vec::new(),
+        change_indexes: Vec::new(),
         bytes: 0,
     };
-    for (at, (path, change)) in changes.iter().enumerate() {
+    for (index, (path, change)) in changes.iter().enumerate() {
         if let Change::SetAcl { acl, version } = change {
             if atomicity == Atomicity::Single {
                 let kind = ErrorKind::BadArguments("a transaction can't set an ACL".into());
-                return Err(batch.failure(at, Error::new(kind, "multi").at(path)));
+                return Err(batch.failure(index, Error::new(kind, "multi").at(path)));
             }
-            batch.send(at).await?;
+            batch.send(index).await?;
             let set = client.set_acl(path, acl, *version).await;
-            set.map_err(|error| batch.failure(at, error))?;
-            batch.send(at + 1).await?;
+            set.map_err(|error| batch.failure(index, error))?;
+            batch.send(index + 1).await?;
             continue;
         }
         let (ops, count) = change.operations(path);
@@ -158,10 +163,10 @@ pub async fn write(
         for ops in std::iter::repeat_n(ops, count as usize) {
             let total_ops = batch.ops.len() + ops.len();
             if total_ops > ops_max || header_bytes + batch.bytes + bytes > bytes_max {
-                batch.send(at).await?;
+                batch.send(index).await?;
             }
             batch.ops.append(ops);
-            batch.origins.resize(batch.ops.len(), at);
+            batch.change_indexes.resize(batch.ops.len(), index);
             batch.bytes += bytes;
         }
     }
@@ -177,7 +182,7 @@ struct Batch<'a, P> {
     done: usize,
     ops: Multi,
     /// For each operation, the index of its change.
-    origins: Vec<usize>,
+    change_indexes: Vec<usize>,
     /// The encoded size of the operations.
     bytes: usize,
 }
@@ -189,11 +194,11 @@ impl<P: FnMut(usize)> Batch<'_, P> {
         if !ops.is_empty()
             && let Err(error) = self.client.multi(ops).await
         {
-            let failed = self.origins.get(error.failed_op().unwrap_or(0));
+            let failed = self.change_indexes.get(error.failed_op().unwrap_or(0));
             return Err(self.failure(failed.copied().unwrap_or(self.done), error));
         }
         (self.progress)(end - self.done);
-        self.origins.clear();
+        self.change_indexes.clear();
         (self.done, self.bytes) = (end, 0);
         Ok(())
     }

@@ -1,10 +1,11 @@
-//! A problem, with its consequence and what to do about it.
+//! A finding of a health check: a problem, its consequence, and advice on fixing it. Findings sort
+//! by [`Severity`], errors first.
 
 use serde::Serialize;
 
 use super::Rule;
 
-/// How bad a problem is. The worst is the least, so that it sorts first.
+/// How serious a problem is. The variants are ordered so that the most serious sorts first.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize)]
 #[serde(rename_all = "lowercase")]
 pub enum Severity {
@@ -21,10 +22,11 @@ impl Severity {
     }
 }
 
-/// A problem. Its texts are for people: code looks at `rule` and `server`.
+/// A problem that a health check has found. Its texts are for display; code should match on `rule`
+/// and `server`.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 pub struct Finding {
-    /// `None` for what a command checks by itself, such as `roo migrate`.
+    /// The rule that found the problem; `None` for a command's own checks, as in `roo migrate`.
     #[serde(skip)]
     pub rule: Option<Rule>,
     /// The [name](super::ServerReport::name) of the server, if the problem belongs to one.

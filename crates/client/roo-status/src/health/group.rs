@@ -1,4 +1,4 @@
-//! Merges the findings that several servers share, so that each is explained once.
+//! Groups the health findings that several servers have in common, so that each is explained once.
 
 use serde::Serialize;
 
@@ -22,34 +22,36 @@ pub struct FindingGroup {
     pub advice: String,
 }
 
-/// Groups findings. Each group takes the place of its first finding.
+/// Groups findings. The groups are ordered by their first finding.
 #[must_use]
 pub fn group(findings: &[Finding]) -> Vec<FindingGroup> {
-    let is_alike = |a: &Finding, b: &Finding| {
+    let is_same_group = |a: &Finding, b: &Finding| {
         (a.rule, a.severity, &a.consequence, &a.advice)
             == (b.rule, b.severity, &b.consequence, &b.advice)
             && a.server.is_some()
             && b.server.is_some()
     };
     let merge = |(first, all): (&Finding, Vec<&Finding>)| {
-        let is_same = |a: &Finding, b: &Finding| {
-            after_name(a).is_some_and(|rest| after_name(b) == Some(rest))
+        let has_same_text = |a: &Finding, b: &Finding| {
+            strip_server_prefix(a).is_some_and(|rest| strip_server_prefix(b) == Some(rest))
         };
-        let same = partition(all.iter().copied(), is_same).into_iter();
+        let by_text = partition(all.iter().copied(), has_same_text).into_iter();
         FindingGroup {
             rule: first.rule,
             servers: servers(&all).into_iter().map(str::to_owned).collect(),
             severity: first.severity,
-            problems: same.map(|(first, all)| sentence(first, &all)).collect(),
+            problems: by_text
+                .map(|(first, all)| merged_sentence(first, &all))
+                .collect(),
             consequence: first.consequence.clone(),
             advice: first.advice.clone(),
         }
     };
-    let groups = partition(findings.iter(), is_alike);
+    let groups = partition(findings.iter(), is_same_group);
     groups.into_iter().map(merge).collect()
 }
 
-/// Each set of findings that match each other, with its first one.
+/// Splits findings into sets that match each other. Returns `(first finding, whole set)` for each.
 fn partition<'a>(
     findings: impl Iterator<Item = &'a Finding>,
     matches: impl Fn(&Finding, &Finding) -> bool,
@@ -75,19 +77,19 @@ fn servers<'a>(findings: &[&'a Finding]) -> Vec<&'a str> {
     names
 }
 
-/// The rest of a problem that begins with `server NAME`.
-fn after_name(finding: &Finding) -> Option<&str> {
+/// The text of a problem after its prefix `server NAME`; `None` if it has no such prefix.
+fn strip_server_prefix(finding: &Finding) -> Option<&str> {
     let rest = finding.problem.strip_prefix("server ")?;
     rest.strip_prefix(finding.server.as_deref()?)
 }
 
 /// One sentence for problems that differ only in the server's name.
-fn sentence(first: &Finding, all: &[&Finding]) -> String {
+fn merged_sentence(first: &Finding, all: &[&Finding]) -> String {
     let names = servers(all);
-    match after_name(first).filter(|_| names.len() > 1) {
+    match strip_server_prefix(first).filter(|_| names.len() > 1) {
         None => first.problem.clone(),
         Some(rest) if rest.starts_with(':') => format!("{}{rest}", server_names(names)),
-        // The verb in the rest is singular.
+        // `rest` starts with a singular verb, so "each of" keeps the sentence grammatical.
         Some(rest) => format!("each of {}{rest}", server_names(names)),
     }
 }

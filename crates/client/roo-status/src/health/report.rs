@@ -1,4 +1,5 @@
-//! What is known about one server.
+//! The input to the health check for one server: the result of probing it, and optional
+//! diagnostics.
 
 use std::collections::BTreeMap;
 
@@ -17,37 +18,38 @@ pub struct ServerReport {
     pub address: Option<String>,
     /// The server's status, or why there is none.
     pub result: Result<ProbedStatus, ProbeError>,
-    /// `None` unless they were requested, which takes a session and an operator's permissions.
+    /// Extra diagnostics; `None` unless requested. Fetching them needs a session and admin rights.
     pub details: Option<Result<Details, NoDetails>>,
 }
 
-/// What a server only tells operators.
+/// A server's diagnostics, which only authorised operators can fetch.
 #[derive(Clone, Debug, Default)]
 pub struct Details {
     pub diagnosis: Diagnosis,
-    /// The settings that no release knows, each with a hint at a similar key, which may be empty.
+    /// Unrecognised configuration keys, each with a suggestion of a similar key, which may be
+    /// empty.
     pub unknown_keys: BTreeMap<String, String>,
     /// All metrics, for a bug report.
     pub metrics: serde_json::Value,
-    /// How far the server's clock is ahead of this machine's in ms, at least and at most: the reply
-    /// took some time.
+    /// The `(minimum, maximum)` by which the server's clock is ahead of the local one, in ms. It's
+    /// a range because of the request's round-trip time.
     pub clock_ahead_ms: (i64, i64),
 }
 
 impl Details {
-    /// Details without metrics. `asked_ms` has this machine's clock before the request and after the
-    /// response, and `hint` returns a hint for each key that servers ignore.
+    /// Creates details without metrics. `round_trip_ms` is the local clock before the request and
+    /// after the response. `hint` returns `Some` with a suggestion for each unrecognised key.
     pub fn new(
         diagnosis: Diagnosis,
-        asked_ms: (i64, i64),
+        round_trip_ms: (i64, i64),
         hint: fn(&str) -> Option<String>,
     ) -> Self {
         let keys = diagnosis.settings.keys();
         let unknown = keys.filter_map(|key| Some((key.clone(), hint(key)?)));
-        let ahead_of = |own| diagnosis.clock_ms.saturating_sub(own);
+        let ahead_of = |local_ms| diagnosis.clock_ms.saturating_sub(local_ms);
         Self {
             unknown_keys: unknown.collect(),
-            clock_ahead_ms: (ahead_of(asked_ms.1), ahead_of(asked_ms.0)),
+            clock_ahead_ms: (ahead_of(round_trip_ms.1), ahead_of(round_trip_ms.0)),
             metrics: serde_json::Value::Null,
             diagnosis,
         }
@@ -57,11 +59,11 @@ impl Details {
 /// Why a server's [`Details`] are missing.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum NoDetails {
-    /// It doesn't accept sessions at the moment.
+    /// The server has no leader, so it doesn't accept sessions.
     NoLeader,
     /// Opening a session would wait for a stalled disk.
     StalledDisk,
-    /// It has refused, or something has failed.
+    /// The server rejected the request, or the request failed. Contains the reason.
     Refused(String),
 }
 

@@ -1,8 +1,9 @@
 //! The health rules. To add one, give it a name in [`Rule`] and a row in `RULES`. `roo status`,
 //! `roo top`, `roo doctor`, `roo migrate` and the console then show what it finds.
 //!
-//! Begin the problem of a single server with `server NAME`, and keep its details out of the advice:
-//! [`group`](super::group()) then merges the findings that several servers share.
+//! When a finding concerns one server, begin its `problem` text with `server NAME`, and keep
+//! server-specific values out of its `advice`. Then [`group`](super::group()) can merge the
+//! findings that several servers have in common.
 //!
 //! The rules for a server's resources are in this file. The others are in `availability`, `damage`
 //! and `consistency`.
@@ -27,7 +28,7 @@ const DISK_WARNING_PERCENT: u64 = 20;
 const SLOW_SYNC_MS: f64 = 50.0;
 const CERTIFICATE_ERROR_MS: u64 = 14 * DAY_MS;
 const CERTIFICATE_WARNING_MS: u64 = 30 * DAY_MS;
-/// A backup that fails for a shorter time is only a warning.
+/// A failing backup is a warning at first, and an error after this time.
 const BACKUP_ERROR_MS: u64 = 600_000;
 /// The number of log lines that a finding quotes.
 const QUOTED_LINES: usize = 3;
@@ -72,11 +73,11 @@ pub(super) enum Check {
     Ensemble(fn(&View<'_>) -> Vec<Finding>),
     /// Each server that has reported its status.
     Server(fn(&Server<'_>) -> Option<Finding>),
-    /// Each connection of such a server to another one.
+    /// Each peer connection of each server that has reported its status.
     Peer(fn(&Server<'_>, &Peer) -> Option<Finding>),
 }
 
-/// Findings of the same severity are shown in this order.
+/// All health rules. Findings of the same severity are shown in this order.
 pub(super) const RULES: &[(Rule, Check)] = &[
     (
         Rule::WaitingForVoters,
@@ -93,19 +94,28 @@ pub(super) const RULES: &[(Rule, Check)] = &[
     (Rule::DiskFull, Check::Server(availability::disk_full)),
     (Rule::NotServing, Check::Server(availability::not_serving)),
     (Rule::NotMember, Check::Server(availability::not_member)),
-    (Rule::PeerRefused, Check::Peer(availability::refused)),
-    (Rule::PeerUnreachable, Check::Peer(availability::cut_off)),
+    (Rule::PeerRefused, Check::Peer(availability::peer_refused)),
+    (
+        Rule::PeerUnreachable,
+        Check::Peer(availability::peer_unreachable),
+    ),
     (Rule::StalledDisk, Check::Server(damage::stalled_disk)),
     (Rule::Recovering, Check::Server(damage::recovering)),
-    (Rule::RecentDamage, Check::Server(damage::recent)),
-    (Rule::ForcedRecovery, Check::Server(damage::forced)),
+    (Rule::RecentDamage, Check::Server(damage::recent_damage)),
+    (Rule::ForcedRecovery, Check::Server(damage::forced_recovery)),
     (Rule::FailingDisk, Check::Server(damage::failing_disk)),
     (Rule::LostCommits, Check::Server(damage::lost_commits)),
     (Rule::DigestMismatch, Check::Server(damage::digest_mismatch)),
-    (Rule::SplitEnsemble, Check::Ensemble(consistency::split)),
+    (
+        Rule::SplitEnsemble,
+        Check::Ensemble(consistency::split_ensemble),
+    ),
     (Rule::WrongId, Check::Server(consistency::wrong_id)),
     (Rule::WrongId, Check::Server(consistency::duplicate_id)),
-    (Rule::ConfiguredServers, Check::Server(consistency::zoo_cfg)),
+    (
+        Rule::ConfiguredServers,
+        Check::Server(consistency::configured_ensemble_differs),
+    ),
     (Rule::DiskSpace, Check::Server(log_disk)),
     (Rule::DiskSpace, Check::Server(snapshot_disk)),
     (Rule::SlowSyncs, Check::Server(slow_syncs)),
@@ -167,14 +177,14 @@ pub(super) fn apply(rules: &[(Rule, Check)], view: &View<'_>) -> Vec<Finding> {
             check(view).into_iter().for_each(|it| add(None, it));
         }
         for server in view.responding() {
-            let own = |finding| add(Some(server.name), finding);
+            let add_for_server = |finding| add(Some(server.name), finding);
             match check {
                 Check::Ensemble(_) => {}
-                Check::Server(check) => check(&server).into_iter().for_each(own),
+                Check::Server(check) => check(&server).into_iter().for_each(add_for_server),
                 Check::Peer(check) => server
                     .peers()
                     .filter_map(|it| check(&server, it))
-                    .for_each(own),
+                    .for_each(add_for_server),
             }
         }
     }
@@ -248,7 +258,7 @@ fn certificate(name: &str, port: &str, valid_ms: u64) -> Option<Finding> {
 
 fn backup(server: &Server<'_>) -> Option<Finding> {
     let backup = server.status.backup?;
-    // A storage that hangs causes no failure.
+    // Check the age too, because a hanging backup store never reports a failure.
     let is_old = backup.age_ms > BACKUP_ERROR_MS;
     let broken_ms = backup.failing_ms.or(is_old.then_some(backup.age_ms))?;
     let why = match server.report.details() {
@@ -297,14 +307,14 @@ fn logged_errors(server: &Server<'_>) -> Option<Finding> {
     ))
 }
 
-/// Suggests secret session passwords. It's only a note, because the way back to Apache ZooKeeper
-/// needs the others.
+/// Suggests secret session passwords. It's only a note, because a rollback to Apache ZooKeeper
+/// needs passwords that are derived from the session id.
 fn session_passwords(view: &View<'_>) -> Vec<Finding> {
-    let open = view.responding().filter(|server| {
+    let affected = view.responding().filter(|server| {
         let details = server.report.details();
         details.is_some_and(|it| it.diagnosis.has_open_session_passwords)
     });
-    let remedy = match open.clone().next().map(|server| server.status.role) {
+    let remedy = match affected.clone().next().map(|server| server.status.role) {
         None => return Vec::new(),
         Some(Role::Standalone) => "set secretSessionPasswords=true and restart the server",
         Some(_) => {
@@ -312,7 +322,7 @@ fn session_passwords(view: &View<'_>) -> Vec<Finding> {
              secretSessionPasswords=false if it's set, and restart them one by one"
         }
     };
-    let names = server_names(open.map(|server| server.name));
+    let names = server_names(affected.map(|server| server.name));
     vec![note(
         format!("session passwords on {names} can be derived from the session ids"),
         "a client that can read an ephemeral node can take over the session of its owner",

@@ -133,7 +133,7 @@ fn two() -> Vec<ServerReport> {
 }
 
 pub(super) fn status(servers: Vec<ServerReport>) -> EnsembleHealth {
-    check(servers, ProbeScope::Listed(None))
+    check(servers, ProbeScope::Discovered(None))
 }
 
 #[track_caller]
@@ -351,7 +351,10 @@ fn groups_decide_what_a_quorum_is() {
     let ensemble = member(&mut leads);
     ensemble.learners = Some(vec![synced(1), synced(4), synced(5)]);
     let status = status(vec![report("3", Ok(leads))]);
-    assert_eq!((status.is_serving(), status.may_fail), (true, Some(0)));
+    assert_eq!(
+        (status.is_serving(), status.tolerated_failures),
+        (true, Some(0))
+    );
 }
 
 #[test]
@@ -376,7 +379,7 @@ fn the_list_of_the_leader_counts() {
     );
     assert_eq!(status.is_member(&status.servers[1]), Some(false));
     assert_eq!(
-        (status.may_fail, status.verdict),
+        (status.tolerated_failures, status.verdict),
         (Some(0), Verdict::Degraded)
     );
 }

@@ -1,9 +1,9 @@
-//! The most important facts about an ensemble in one line.
+//! Formats the one-line summary of an ensemble's health for `roo status` and the web console.
 
 use roo_units::{count, server_list};
 
 use super::{EnsembleHealth, ServerReport, Verdict};
-use crate::probe::{is_blank, is_first_start, is_recovering_voter, waiting};
+use crate::probe::{election_blocker, has_no_data, is_first_start, is_recovering_voter};
 use crate::status::Role;
 
 /// The verdict and the fault tolerance in one sentence, such as `Healthy: can tolerate 1 failure.`,
@@ -11,15 +11,15 @@ use crate::status::Role;
 #[must_use]
 pub fn verdict(status: &EnsembleHealth) -> String {
     let state = match status.verdict {
-        Verdict::Unknown => return format!("Unknown: {}", unknown(status)),
-        Verdict::NotServing => return format!("Not serving: {}", not_serving(status)),
+        Verdict::Unknown => return format!("Unknown: {}", explain_unknown(status)),
+        Verdict::NotServing => return format!("Not serving: {}", explain_not_serving(status)),
         Verdict::Healthy => "Healthy",
         Verdict::Degraded => "Degraded",
     };
     if status.is_standalone() {
         return format!("{state}: standalone server, no fault tolerance.");
     }
-    let tolerance = match status.may_fail {
+    let tolerance = match status.tolerated_failures {
         Some(0) if status.in_sync == Some(status.voters) => "can't tolerate any failure".to_owned(),
         Some(0) => "can't tolerate another failure".to_owned(),
         Some(failures) => format!("can tolerate {}", count(failures, "failure")),
@@ -27,7 +27,7 @@ pub fn verdict(status: &EnsembleHealth) -> String {
     };
     let details = match (&status.leader, status.in_sync) {
         (Some(leader), Some(in_sync)) => {
-            let in_sync = voters_are(in_sync, status);
+            let in_sync = voter_count_phrase(in_sync, status);
             format!("Server {leader} is the leader; {in_sync} in sync.")
         }
         (Some(leader), None) => {
@@ -38,13 +38,13 @@ pub fn verdict(status: &EnsembleHealth) -> String {
     format!("{state}: {tolerance}. {details}")
 }
 
-/// `1 of 3 voters is`, or `2 of 3 voters are`.
-fn voters_are(number: usize, status: &EnsembleHealth) -> String {
+/// Formats a phrase such as `1 of 3 voters is` or `2 of 3 voters are`.
+fn voter_count_phrase(number: usize, status: &EnsembleHealth) -> String {
     let verb = if number == 1 { "is" } else { "are" };
     format!("{number} of {} {verb}", count(status.voters, "voter"))
 }
 
-fn unknown(status: &EnsembleHealth) -> String {
+fn explain_unknown(status: &EnsembleHealth) -> String {
     let probed = status.servers.iter().filter(|report| report.result.is_ok());
     match (probed.count(), status.unreachable.as_slice()) {
         (0, _) => "no server is reachable.".to_owned(),
@@ -58,8 +58,12 @@ fn unknown(status: &EnsembleHealth) -> String {
     }
 }
 
-fn not_serving(status: &EnsembleHealth) -> String {
-    let EnsembleHealth { voters, needed, .. } = status;
+fn explain_not_serving(status: &EnsembleHealth) -> String {
+    let EnsembleHealth {
+        voters,
+        majority: needed,
+        ..
+    } = status;
     let responding = status.servers.iter().filter(|it| it.result.is_ok());
     if status.is_standalone() {
         let is_stalled = status.servers.iter().any(ServerReport::is_stalled);
@@ -73,13 +77,13 @@ fn not_serving(status: &EnsembleHealth) -> String {
         return format!(
             "no quorum. Server {leader} is the leader, but only {} in sync; a quorum needs \
              {needed}.",
-            voters_are(in_sync, status)
+            voter_count_phrase(in_sync, status)
         );
     }
     let (full, ready): (Vec<_>, Vec<_>) = responding
         .filter(|report| status.is_voter(report))
         .partition(|report| report.is_disk_full());
-    let ready_voters = voters_are(ready.len(), status);
+    let ready_voters = voter_count_phrase(ready.len(), status);
     if ready.len() < *needed && !full.is_empty() {
         let full: Vec<String> = full.iter().map(|report| report.name.clone()).collect();
         return format!(
@@ -88,11 +92,11 @@ fn not_serving(status: &EnsembleHealth) -> String {
             server_list(&full)
         );
     }
-    let reads = status
+    let has_read_only = status
         .servers
         .iter()
         .any(|report| report.role() == Some(Role::ReadOnly));
-    let reads = if reads {
+    let read_only_note = if has_read_only {
         " Clients that accept read-only servers can still read."
     } else {
         ""
@@ -104,12 +108,12 @@ fn not_serving(status: &EnsembleHealth) -> String {
         .filter(|status| is_recovering_voter(status));
     let count = recovering.clone().count();
     let has_recovering = count > 0;
-    let needed = if has_recovering && is_first_start(statuses.clone()) {
+    let requirement = if has_recovering && is_first_start(statuses.clone()) {
         "; the first start needs all of them".to_owned()
-    } else if waiting(statuses).is_some_and(|waiting| waiting.missing.is_empty()) {
+    } else if election_blocker(statuses).is_some_and(|waiting| waiting.missing.is_empty()) {
         ", but changes are missing".to_owned()
     } else if has_recovering && needed < voters {
-        let (state, data) = match (recovering.all(is_blank), count) {
+        let (state, data) = match (recovering.all(has_no_data), count) {
             (true, 1) => ("has no data", "data"),
             (true, _) => ("have no data", "data"),
             (false, 1) => ("is recovering", "intact data"),
@@ -122,5 +126,5 @@ fn not_serving(status: &EnsembleHealth) -> String {
     } else {
         format!("; a quorum needs {needed}")
     };
-    format!("no leader. {ready_voters} reachable{needed}.{reads}")
+    format!("no leader. {ready_voters} reachable{requirement}.{read_only_note}")
 }

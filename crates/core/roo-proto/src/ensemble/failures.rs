@@ -1,4 +1,4 @@
-//! How many servers may fail.
+//! Computes how many more server failures an ensemble tolerates before it loses its quorum.
 
 use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::vec::Vec;
@@ -7,8 +7,8 @@ use super::{Ensemble, Voting};
 use crate::ids::ServerId;
 
 impl Ensemble {
-    /// How many of these voters may fail, whichever they are, while the rest is still a quorum.
-    /// `None` if they aren't one even now.
+    /// How many of the running voters `up` can fail, in the worst case, without losing the quorum.
+    /// `None` if they don't form a quorum now.
     #[must_use]
     pub fn tolerated_failures(&self, up: &BTreeSet<ServerId>) -> Option<usize> {
         match &self.voting {
@@ -16,42 +16,43 @@ impl Ensemble {
                 let needed = self.voters().count() / 2 + 1;
                 up.len().checked_sub(needed)
             }
-            Voting::Hierarchical { groups, weights } => spare_in_groups(up, groups, weights),
+            Voting::Hierarchical { groups, weights } => tolerated_in_groups(up, groups, weights),
         }
     }
 }
 
-/// The rest must have more than half of the weight in more than half of the groups.
-fn spare_in_groups(
+/// The tolerated failures under hierarchical voting, where a quorum needs more than half of the
+/// weight in more than half of the groups.
+fn tolerated_in_groups(
     up: &BTreeSet<ServerId>,
     groups: &BTreeMap<i64, BTreeSet<ServerId>>,
     weights: &BTreeMap<ServerId, u64>,
 ) -> Option<usize> {
     let weight = |id: &ServerId| weights.get(id).copied().unwrap_or(1);
-    let mut counted = 0;
+    let mut weighted_groups = 0;
     // For each group with a majority: how many failures it takes to lose this majority.
     let mut costs: Vec<usize> = Vec::new();
     for members in groups.values() {
-        let all: u64 = members.iter().map(weight).sum();
-        if all == 0 {
+        let total_weight: u64 = members.iter().map(weight).sum();
+        if total_weight == 0 {
             continue;
         }
-        counted += 1;
-        let mut here: Vec<u64> = members.intersection(up).map(weight).collect();
-        here.sort_unstable();
-        let mut left: u64 = here.iter().sum();
+        weighted_groups += 1;
+        let mut up_weights: Vec<u64> = members.intersection(up).map(weight).collect();
+        up_weights.sort_unstable();
+        let mut remaining: u64 = up_weights.iter().sum();
         let mut failures = 0;
-        while left * 2 > all {
-            left -= here.pop().unwrap_or(left);
+        while remaining * 2 > total_weight {
+            remaining -= up_weights.pop().unwrap_or(remaining);
             failures += 1;
         }
         costs.extend((failures > 0).then_some(failures));
     }
     costs.sort_unstable();
     // How many groups may lose their majority before the quorum is lost.
-    let surplus = costs.len().checked_sub(counted / 2 + 1)?;
-    let fewest: usize = costs.iter().take(surplus + 1).sum();
-    fewest.checked_sub(1)
+    let surplus = costs.len().checked_sub(weighted_groups / 2 + 1)?;
+    let fatal_failures: usize = costs.iter().take(surplus + 1).sum();
+    fatal_failures.checked_sub(1)
 }
 
 #[cfg(test)]

@@ -1,6 +1,6 @@
-//! The string that describes one server:
-//! `host:peerPort[:electionPort][:role][|...][;[[host:]clientPort][;[host:]secureClientPort]]`. Java:
-//! `QuorumServer.initializeWithAddressString` and `toString`.
+//! Parses and formats the value of a `server.N` line, which describes one member of an ensemble:
+//! `host:peerPort[:electionPort][:role][|...][;[[host:]clientPort][;[host:]secureClientPort]]`.
+//! Java: `QuorumServer.initializeWithAddressString` and `toString`.
 
 use alloc::borrow::ToOwned;
 use alloc::format;
@@ -11,11 +11,11 @@ use core::net::Ipv6Addr;
 
 use super::{ClientAddress, EnsembleError, Fault, Member, MemberRole, PeerAddress};
 
-const FORM: &str = "host:peerPort:electionPort[:participant|observer]\
+const EXPECTED_SYNTAX: &str = "host:peerPort:electionPort[:participant|observer]\
                     [;[[host:]clientPort][;[host:]secureClientPort]], \
                     with | between several addresses and IPv6 addresses in brackets";
 
-/// An error in a part of the string; the caller adds the key and the whole string.
+/// The kind of an error, and what was expected. The caller adds the key and the whole string.
 type PartError = (Fault, String);
 
 /// Parses the string of one server. Sorts its addresses by host, and writes IPv6 addresses as Java
@@ -46,18 +46,18 @@ fn parse(text: &str) -> Result<Member, PartError> {
     let (client, secure_client) = (next_client()?, next_client()?);
     if parts.next().is_some() {
         let expected = "at most two client ports: one without TLS, then one with TLS";
-        return Err((Fault::Form, expected.to_owned()));
+        return Err((Fault::Syntax, expected.to_owned()));
     }
     let mut role = None;
     let mut addresses: Vec<PeerAddress> = Vec::new();
     for server in servers.split('|') {
-        let (address, named) = peer_address(server.trim())?;
-        match (role, named) {
-            (Some(known), Some(other)) if known != other => {
+        let (address, address_role) = peer_address(server.trim())?;
+        match (role, address_role) {
+            (Some(first), Some(other)) if first != other => {
                 let expected = "the same role after every address of a server";
-                return Err((Fault::Form, expected.to_owned()));
+                return Err((Fault::Syntax, expected.to_owned()));
             }
-            (None, Some(named)) => role = Some(named),
+            (None, Some(address_role)) => role = Some(address_role),
             (_, _) => {}
         }
         if !addresses.contains(&address) {
@@ -75,7 +75,7 @@ fn parse(text: &str) -> Result<Member, PartError> {
 
 // Compat: C-41 - the election port may be missing.
 fn peer_address(text: &str) -> Result<(PeerAddress, Option<MemberRole>), PartError> {
-    let form = || (Fault::Form, FORM.to_owned());
+    let syntax_error = || (Fault::Syntax, EXPECTED_SYNTAX.to_owned());
     let (host, rest) = split_host(text)?;
     let mut parts: Vec<&str> = rest.split(':').map(str::trim).collect();
     while parts.last().is_some_and(|part| part.is_empty()) {
@@ -87,7 +87,7 @@ fn peer_address(text: &str) -> Result<(PeerAddress, Option<MemberRole>), PartErr
         [peer, election] if numeric(election) => (*peer, Some(*election), None),
         [peer, role] => (*peer, None, Some(*role)),
         [peer, election, role] => (*peer, Some(*election), Some(*role)),
-        _ => return Err(form()),
+        _ => return Err(syntax_error()),
     };
     let peer_port = port(peer, 1, "a peer port")?;
     let election_port = election
@@ -96,7 +96,7 @@ fn peer_address(text: &str) -> Result<(PeerAddress, Option<MemberRole>), PartErr
         .filter(|port| *port != 0);
     if election_port == Some(peer_port) {
         let expected = "an election port that is not the peer port";
-        return Err((Fault::Form, expected.to_owned()));
+        return Err((Fault::Syntax, expected.to_owned()));
     }
     let role = match role.map(str::to_ascii_lowercase).as_deref() {
         None => None,
@@ -104,7 +104,7 @@ fn peer_address(text: &str) -> Result<(PeerAddress, Option<MemberRole>), PartErr
         Some("observer") => Some(MemberRole::Observer),
         Some(_) => {
             let expected = "the role participant or observer after the ports";
-            return Err((Fault::Form, expected.to_owned()));
+            return Err((Fault::Syntax, expected.to_owned()));
         }
     };
     let address = PeerAddress {
@@ -131,25 +131,25 @@ fn client_address(text: &str) -> Result<ClientAddress, PartError> {
 
 /// Splits a string into the host and the text after its colon.
 fn split_host(text: &str) -> Result<(String, &str), PartError> {
-    let form = || (Fault::Form, FORM.to_owned());
+    let syntax_error = || (Fault::Syntax, EXPECTED_SYNTAX.to_owned());
     let (host, rest) = match text.strip_prefix('[') {
         Some(bracketed) => {
-            let (host, rest) = bracketed.split_once(']').ok_or_else(form)?;
-            (host, rest.strip_prefix(':').ok_or_else(form)?)
+            let (host, rest) = bracketed.split_once(']').ok_or_else(syntax_error)?;
+            (host, rest.strip_prefix(':').ok_or_else(syntax_error)?)
         }
-        None => text.split_once(':').ok_or_else(form)?,
+        None => text.split_once(':').ok_or_else(syntax_error)?,
     };
     let host = host.trim();
-    let named = |c: char| c.is_ascii_alphanumeric() || "-_.".contains(c);
+    let is_name_char = |c: char| c.is_ascii_alphanumeric() || "-_.".contains(c);
     if host.contains(':') {
         let expected = "an IPv6 address between the brackets";
-        let host = java_ipv6(host).ok_or_else(|| (Fault::Form, expected.to_owned()))?;
+        let host = java_ipv6(host).ok_or_else(|| (Fault::Syntax, expected.to_owned()))?;
         Ok((host, rest))
-    } else if !host.is_empty() && host.chars().all(named) {
+    } else if !host.is_empty() && host.chars().all(is_name_char) {
         Ok((decimal_host(host), rest))
     } else {
         let expected = "a host name or address in front of the ports, IPv6 in brackets";
-        Err((Fault::Form, expected.to_owned()))
+        Err((Fault::Syntax, expected.to_owned()))
     }
 }
 
@@ -167,8 +167,8 @@ fn java_ipv6(text: &str) -> Option<String> {
     let groups: Vec<String> = address.segments().map(|group| format!("{group:x}")).into();
     let mut out = groups.join(":");
     if let Some(zone) = zone {
-        let named = |c: char| c.is_ascii_alphanumeric() || "-_.".contains(c);
-        if zone.is_empty() || !zone.chars().all(named) {
+        let is_name_char = |c: char| c.is_ascii_alphanumeric() || "-_.".contains(c);
+        if zone.is_empty() || !zone.chars().all(is_name_char) {
             return None;
         }
         out.push('%');
@@ -177,8 +177,8 @@ fn java_ipv6(text: &str) -> Option<String> {
     Some(out)
 }
 
-/// Removes leading zeros from an IPv4 address. Java ignores them, but for the system's resolver they
-/// make a number octal, so that 10.0.0.010 is another host.
+/// Removes leading zeros from the parts of an IPv4 address, and returns other hosts unchanged. Java
+/// reads 10.0.0.010 as 10.0.0.10, but the system's resolver would read 010 as octal.
 #[must_use]
 pub fn decimal_host(host: &str) -> String {
     let numbers: Option<Vec<u8>> = host.split('.').map(|part| part.parse().ok()).collect();
@@ -188,12 +188,12 @@ pub fn decimal_host(host: &str) -> String {
     }
 }
 
-fn port(text: &str, low: u16, what: &str) -> Result<u16, PartError> {
-    let expected = || format!("{what}, {low} to 65535, not {text:?}");
-    let number: i64 = text.parse().map_err(|_| (Fault::Form, expected()))?;
+fn port(text: &str, min: u16, what: &str) -> Result<u16, PartError> {
+    let expected = || format!("{what}, {min} to 65535, not {text:?}");
+    let number: i64 = text.parse().map_err(|_| (Fault::Syntax, expected()))?;
     u16::try_from(number)
         .ok()
-        .filter(|port| *port >= low)
+        .filter(|port| *port >= min)
         .ok_or_else(|| (Fault::Value, expected()))
 }
 

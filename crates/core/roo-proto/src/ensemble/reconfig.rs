@@ -1,9 +1,10 @@
 //! Applies a client's reconfig request to an ensemble, or refuses it. Java: `PrepRequestProcessor`,
 //! case reconfig.
 //!
-//! Before this, the caller checks that reconfiguration is enabled, that the session is alive, and
-//! that the server isn't standalone. Afterwards, it checks that a quorum of the new ensemble is up
-//! to date (`NEW_CONFIG_NO_QUORUM`), and then that the client may write to `/zookeeper/config`.
+//! Before calling [`plan`], the caller checks that reconfiguration is enabled, that the session is
+//! alive, and that the server isn't standalone. Afterwards, it checks that a quorum of the new
+//! ensemble is up to date (`NEW_CONFIG_NO_QUORUM`), and then that the client may write to
+//! `/zookeeper/config`.
 
 use alloc::borrow::ToOwned;
 use alloc::collections::BTreeMap;
@@ -21,14 +22,14 @@ use crate::request::Reconfig;
 /// The leader's state when it prepares a reconfig.
 #[derive(Clone, Copy, Debug)]
 pub struct ReconfigContext<'a> {
-    /// The ensemble in force.
+    /// The active ensemble.
     pub committed: &'a Ensemble,
     /// The ensemble proposed last; it has the same version as `committed` if no reconfiguration is
     /// in progress.
     pub last_seen: &'a Ensemble,
     /// Minimum number of voters: 2 if a single server would run standalone (`standaloneEnabled`),
     /// otherwise 1.
-    pub fewest_voters: usize,
+    pub min_voters: usize,
 }
 
 /// Why a reconfig is refused.
@@ -47,30 +48,30 @@ pub struct Refusal {
 /// strings are invalid, or there are too few voters.
 pub fn plan(
     request: &Reconfig<'_>,
-    standing: &ReconfigContext<'_>,
+    context: &ReconfigContext<'_>,
     zxid: Zxid,
 ) -> Result<Ensemble, Refusal> {
-    let last_seen = standing.last_seen;
-    if last_seen.version != standing.committed.version {
+    let last_seen = context.last_seen;
+    if last_seen.version != context.committed.version {
         let why = "another reconfiguration is in progress";
         return Err(refusal(ErrorCode::RECONFIG_IN_PROGRESS, why));
     }
     if request.config_id != -1 && request.config_id != last_seen.version {
-        let (asked, known) = (request.config_id, last_seen.version);
-        let why = format!("the configuration has version {known:x}, not {asked:x}");
+        let (requested, current) = (request.config_id, last_seen.version);
+        let why = format!("the configuration has version {current:x}, not {requested:x}");
         return Err(refusal(ErrorCode::BAD_VERSION, &why));
     }
     let mut next = match &request.new_members {
-        Some(members) => replaced(members, standing.fewest_voters)?,
+        Some(members) => parse_new_members(members, context.min_voters)?,
         None => {
             let joining = request.joining_servers.as_deref().unwrap_or_default();
             let leaving = request.leaving_servers.as_deref().unwrap_or_default();
-            changed(last_seen, joining, leaving)?
+            apply_incremental(last_seen, joining, leaving)?
         }
     };
-    if next.voters().count() < standing.fewest_voters {
-        let fewest = standing.fewest_voters;
-        let why = format!("at least {fewest} participants must remain");
+    if next.voters().count() < context.min_voters {
+        let min = context.min_voters;
+        let why = format!("at least {min} participants must remain");
         return Err(refusal(ErrorCode::BAD_ARGUMENTS, &why));
     }
     next.version = zxid.0;
@@ -78,10 +79,10 @@ pub fn plan(
 }
 
 /// Parses a complete new list, separated by commas or line ends.
-fn replaced(members: &str, fewest_voters: usize) -> Result<Ensemble, Refusal> {
+fn parse_new_members(members: &str, min_voters: usize) -> Result<Ensemble, Refusal> {
     let next = Ensemble::parse(&members.replace(',', "\n"))?;
     let voters = next.voters().count();
-    if voters < fewest_voters && voters < next.members.len() {
+    if voters < min_voters && voters < next.members.len() {
         let why = "a list with observers needs participants too";
         return Err(refusal(ErrorCode::MARSHALLING_ERROR, why));
     }
@@ -89,7 +90,11 @@ fn replaced(members: &str, fewest_voters: usize) -> Result<Ensemble, Refusal> {
 }
 
 /// Removes the leaving servers from the list, then adds the joining ones.
-fn changed(last_seen: &Ensemble, joining: &str, leaving: &str) -> Result<Ensemble, Refusal> {
+fn apply_incremental(
+    last_seen: &Ensemble,
+    joining: &str,
+    leaving: &str,
+) -> Result<Ensemble, Refusal> {
     if last_seen.voting != Voting::Majority {
         let why =
             "an ensemble with groups or weights needs the complete new list (-members or -file)";
@@ -114,7 +119,7 @@ fn changed(last_seen: &Ensemble, joining: &str, leaving: &str) -> Result<Ensembl
             );
             return Err(refusal(ErrorCode::BAD_ARGUMENTS, &why));
         }
-        refuse_clashes(id, &member, &members)?;
+        check_address_conflicts(id, &member, &members)?;
         members.insert(id, member);
     }
     Ok(Ensemble {
@@ -140,14 +145,14 @@ fn server_id(text: &str) -> Result<ServerId, Refusal> {
 /// Refuses a server whose address another one already has. Loopback and wildcard addresses are
 /// allowed, because the servers may be on different machines.
 // Compat: C-40 - hosts are compared as text, not resolved.
-fn refuse_clashes(
+fn check_address_conflicts(
     id: ServerId,
     joiner: &Member,
     members: &BTreeMap<ServerId, Member>,
 ) -> Result<(), Refusal> {
-    let mine = addresses(joiner);
+    let new_addresses = addresses(joiner);
     for (other, member) in members.iter().filter(|(other, _)| **other != id) {
-        if let Some((host, port)) = addresses(member).iter().find(|a| mine.contains(a)) {
+        if let Some((host, port)) = addresses(member).iter().find(|a| new_addresses.contains(a)) {
             let (id, other) = (id.0, other.0);
             let why = format!("server.{id} and server.{other} both have the address {host}:{port}");
             return Err(refusal(ErrorCode::BAD_ARGUMENTS, &why));
@@ -156,7 +161,7 @@ fn refuse_clashes(
     Ok(())
 }
 
-/// The addresses that must be unique.
+/// The hosts and ports of a member that no other member may use.
 fn addresses(member: &Member) -> Vec<(String, u16)> {
     let peers = member.addresses.iter().flat_map(|address| {
         let ports = [Some(address.peer_port), address.election_port];
@@ -168,11 +173,12 @@ fn addresses(member: &Member) -> Vec<(String, u16)> {
     let client = member.client_addresses();
     let client = client.map(|client| (client.host.to_ascii_lowercase(), client.port));
     let all = peers.chain(client);
-    all.filter(|(host, _)| !is_everywhere(host)).collect()
+    all.filter(|(host, _)| !is_loopback_or_wildcard(host))
+        .collect()
 }
 
 /// Whether every machine has this address: a loopback or wildcard address.
-fn is_everywhere(host: &str) -> bool {
+fn is_loopback_or_wildcard(host: &str) -> bool {
     match host.parse::<IpAddr>() {
         Ok(address) => address.is_loopback() || address.is_unspecified(),
         Err(_) => host == "localhost",
@@ -182,7 +188,7 @@ fn is_everywhere(host: &str) -> bool {
 impl From<EnsembleError> for Refusal {
     fn from(error: EnsembleError) -> Self {
         let code = match error.fault {
-            Fault::Form => ErrorCode::BAD_ARGUMENTS,
+            Fault::Syntax => ErrorCode::BAD_ARGUMENTS,
             Fault::Value => ErrorCode::MARSHALLING_ERROR,
         };
         refusal(code, &error.to_string())

@@ -270,12 +270,12 @@ fn replacing(members: &str) -> Reconfig<'_> {
 
 fn planned(request: &Reconfig<'_>, text: &str, fewest_voters: usize) -> Result<Ensemble, Refusal> {
     let ensemble = parse(text);
-    let standing = ReconfigContext {
+    let context = ReconfigContext {
         committed: &ensemble,
         last_seen: &ensemble,
-        fewest_voters,
+        min_voters: fewest_voters,
     };
-    plan(request, &standing, Zxid(0x1_0000_0009))
+    plan(request, &context, Zxid(0x1_0000_0009))
 }
 
 #[test]
@@ -310,13 +310,13 @@ fn errors_take_precedence_in_javas_order() {
         config_id: 5,
         ..request("nonsense", "1,2,3")
     };
-    let standing = |last_seen| ReconfigContext {
+    let context = |last_seen| ReconfigContext {
         committed: &committed,
         last_seen,
-        fewest_voters: 2,
+        min_voters: 2,
     };
     let code = |request, last_seen| {
-        plan(&request, &standing(last_seen), Zxid(1))
+        plan(&request, &context(last_seen), Zxid(1))
             .unwrap_err()
             .code
     };

@@ -21,7 +21,7 @@ pub fn text_version(version: i64) -> String {
     format!("{version:x}")
 }
 
-/// Parses such a version; `None` if it is invalid.
+/// Parses an ensemble's version from unsigned hexadecimal without `0x`; `None` if it is invalid.
 #[must_use]
 pub fn parse_text_version(text: &str) -> Option<i64> {
     if text.is_empty() || !text.bytes().all(|byte| byte.is_ascii_hexdigit()) {
@@ -53,7 +53,7 @@ impl Ensemble {
     ) -> Result<Self, EnsembleError> {
         let mut draft = Draft::default();
         for (key, value) in pairs {
-            draft.take(key.trim(), value.trim())?;
+            draft.add_line(key.trim(), value.trim())?;
         }
         draft.finish()
     }
@@ -72,16 +72,16 @@ impl Ensemble {
         text
     }
 
-    /// The content of `/zookeeper/config`. Java's clients, such as Curator, can't read a server without
-    /// an election port, so they get port 0.
+    /// The content of `/zookeeper/config`. Java's clients, such as Curator, can't read a server
+    /// without an election port, so they get port 0.
     #[must_use]
     pub fn client_text(&self) -> String {
-        let mut shown = self.clone();
-        let members = shown.members.values_mut();
+        let mut ensemble = self.clone();
+        let members = ensemble.members.values_mut();
         for address in members.flat_map(|member| &mut member.addresses) {
             address.election_port.get_or_insert(0);
         }
-        shown.to_text()
+        ensemble.to_text()
     }
 
     /// The content of a dynamic configuration file: sorted lines without the version, which is in
@@ -162,18 +162,18 @@ struct Draft {
 }
 
 impl Draft {
-    fn take(&mut self, key: &str, value: &str) -> Result<(), EnsembleError> {
+    fn add_line(&mut self, key: &str, value: &str) -> Result<(), EnsembleError> {
         let fail = |fault, expected: &str| Err(error(fault, key, Some(value), expected));
         if let Some(id) = key.strip_prefix("server.") {
             let id = ServerId(number(key, id, value)?);
             let member = member::parse_keyed(key, value)?;
             if self.members.insert(id, member).is_some() {
-                return fail(Fault::Form, "one line for each server");
+                return fail(Fault::Syntax, "one line for each server");
             }
         } else if let Some(group) = key.strip_prefix("group.") {
             self.hierarchical = true;
             let group = number(key, group, value)?;
-            self.group(key, group, value)?;
+            self.add_group(key, group, value)?;
         } else if let Some(id) = key.strip_prefix("weight.") {
             self.hierarchical = true;
             let id = ServerId(number(key, id, value)?);
@@ -182,25 +182,25 @@ impl Draft {
                 return fail(Fault::Value, "a whole number, at least 0");
             };
             if self.weights.insert(id, weight).is_some() {
-                return fail(Fault::Form, "one weight for each server");
+                return fail(Fault::Syntax, "one weight for each server");
             }
         } else if key == "version" {
             let Some(version) = parse_text_version(value) else {
                 return fail(Fault::Value, "a hexadecimal number without 0x");
             };
             if self.version.replace(version).is_some() {
-                return fail(Fault::Form, "one version");
+                return fail(Fault::Syntax, "one version");
             }
         } else {
             return fail(
-                Fault::Form,
+                Fault::Syntax,
                 "server.N, group.G, weight.N or version as the key",
             );
         }
         Ok(())
     }
 
-    fn group(&mut self, key: &str, group: i64, value: &str) -> Result<(), EnsembleError> {
+    fn add_group(&mut self, key: &str, group: i64, value: &str) -> Result<(), EnsembleError> {
         let fail = |fault, expected: &str| Err(error(fault, key, Some(value), expected));
         let mut ids = BTreeSet::new();
         for id in value.split(':') {
@@ -212,12 +212,12 @@ impl Draft {
                     "each server in one group: {} is in group.{other} already",
                     id.0
                 );
-                return fail(Fault::Form, &expected);
+                return fail(Fault::Syntax, &expected);
             }
             ids.insert(id);
         }
         if self.groups.insert(group, ids).is_some() {
-            return fail(Fault::Form, "each group once");
+            return fail(Fault::Syntax, "each group once");
         }
         Ok(())
     }
@@ -231,7 +231,7 @@ impl Draft {
         check_size(&ensemble.members)?;
         if ensemble.voters().next().is_none() {
             let fault = if ensemble.members.is_empty() {
-                Fault::Form
+                Fault::Syntax
             } else {
                 Fault::Value
             };
@@ -244,15 +244,19 @@ impl Draft {
             };
             let weights = ensemble.all_weights();
             check_groups(&ensemble, &self.group_of, &weights)?;
-            if let Voting::Hierarchical { weights: named, .. } = &mut ensemble.voting {
-                *named = weights;
+            if let Voting::Hierarchical {
+                weights: stored, ..
+            } = &mut ensemble.voting
+            {
+                *stored = weights;
             }
         }
         Ok(ensemble)
     }
 }
 
-/// Limit: no ensemble needs to be larger, and each server stores and sends all of it.
+/// Enforces the limits on members, addresses and host names. They exist because each server stores
+/// and sends the whole configuration.
 pub(super) fn check_size(members: &BTreeMap<ServerId, Member>) -> Result<(), EnsembleError> {
     if members.len() > MAX_MEMBERS {
         let expected = format!("at most {MAX_MEMBERS} servers, not {}", members.len());
@@ -275,7 +279,7 @@ pub(super) fn check_size(members: &BTreeMap<ServerId, Member>) -> Result<(), Ens
 }
 
 /// Checks that every voter is in a group, that no other server is, and that not all weights are 0.
-// Compat: C-43
+// Compat: C-43 Apache ZooKeeper doesn't reject non-voters in groups, or weights that are all 0.
 fn check_groups(
     ensemble: &Ensemble,
     group_of: &BTreeMap<ServerId, i64>,
@@ -284,7 +288,7 @@ fn check_groups(
     for id in ensemble.voters() {
         if !group_of.contains_key(&id) {
             let key = format!("server.{}", id.0);
-            return Err(error(Fault::Form, &key, None, "a group.G that names it"));
+            return Err(error(Fault::Syntax, &key, None, "a group.G that names it"));
         }
     }
     for (id, group) in group_of {

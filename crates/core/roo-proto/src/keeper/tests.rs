@@ -115,9 +115,9 @@ proptest! {
     fn a_mark_is_found_in_its_version_and_nowhere_else(changes in 0usize..100_000, other: i32) {
         for op in singles() {
             let mark = Mark { op: op.code(), changes };
-            prop_assert_eq!(mark.version().and_then(Mark::of), Some(mark));
+            prop_assert_eq!(mark.version().and_then(Mark::from_version), Some(mark));
         }
-        prop_assert!(other < 0 || Mark::of(other).is_none());
+        prop_assert!(other < 0 || Mark::from_version(other).is_none());
     }
 
     #[test]

@@ -1,8 +1,9 @@
 //! The packets by which a server logs in to another one with SASL, before its first message on the
-//! quorum port, and after [`InitialMessage`](super::election::InitialMessage) on the election port. Java:
-//! `QuorumAuthPacket`.
+//! quorum port, and after [`InitialMessage`](super::election::InitialMessage) on the election port.
+//! Java: `QuorumAuthPacket`.
 //!
-//! The server that has opened the connection begins. `roo_sasl` makes and checks the tokens.
+//! The server that opened the connection sends the first packet. `roo_sasl` creates and checks the
+//! tokens.
 
 use alloc::vec::Vec;
 
@@ -17,7 +18,7 @@ pub const MAGIC: [u8; 8] = [0x5F, 0x24, 0x35, 0x01, 0x35, 0x01, 0xED, 0xCC];
 /// of a Windows domain.
 pub const MAX_TOKEN: usize = 64 * 1024;
 
-/// How far a login is. Java: `QuorumAuth.Status`.
+/// The state of a login. Java: `QuorumAuth.Status`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum AuthStatus {
     /// The other server must answer.
@@ -38,10 +39,10 @@ pub struct AuthPacket {
 }
 
 impl AuthPacket {
-    /// Whether a server begins with a login, judged by the first bytes that it sends. `None` if they
-    /// are too few to tell.
+    /// Whether the first bytes from a peer are the start of an authentication packet; `None` if
+    /// there are too few to tell.
     #[must_use]
-    pub fn begins(bytes: &[u8]) -> Option<bool> {
+    pub fn starts_with_magic(bytes: &[u8]) -> Option<bool> {
         if MAGIC.iter().zip(bytes).any(|(a, b)| a != b) {
             return Some(false);
         }
@@ -53,7 +54,7 @@ impl AuthPacket {
     /// # Errors
     /// If it doesn't begin with [`MAGIC`], or if its token is longer than [`MAX_TOKEN`].
     pub fn take(buffer: &mut BytesMut) -> Result<Option<Self>> {
-        if Self::begins(buffer) == Some(false) {
+        if Self::starts_with_magic(buffer) == Some(false) {
             return Err(DecodeError::Invalid("the beginning of a login"));
         }
         super::take(buffer, MAX_TOKEN, Self::decode)
@@ -91,9 +92,9 @@ mod tests {
 
     #[test]
     fn a_login_is_recognised_by_its_first_bytes() {
-        assert_eq!(AuthPacket::begins(&MAGIC[..7]), None);
-        assert_eq!(AuthPacket::begins(&MAGIC), Some(true));
-        assert_eq!(AuthPacket::begins(&[0, 0, 0, 11]), Some(false));
+        assert_eq!(AuthPacket::starts_with_magic(&MAGIC[..7]), None);
+        assert_eq!(AuthPacket::starts_with_magic(&MAGIC), Some(true));
+        assert_eq!(AuthPacket::starts_with_magic(&[0, 0, 0, 11]), Some(false));
         let mut buffer = BytesMut::from(&[0, 0, 0, 11][..]);
         assert!(AuthPacket::take(&mut buffer).is_err());
     }

@@ -1,4 +1,5 @@
-//! The data of [packets](super::packet), by the kind of the packet.
+//! Encodes and decodes the `data` field of Apache ZooKeeper's quorum [packets](super::packet). Its
+//! format depends on the packet's kind, which each comment below names in capitals.
 //!
 //! Like Java's servers, the decoders ignore bytes after the fields that they know.
 
@@ -25,7 +26,7 @@ pub struct LearnerInfo {
     /// The learner's version of the protocol. Below [`PROTOCOL_VERSION`], it expects neither
     /// LEADERINFO nor data in NEWLEADER.
     pub protocol_version: i32,
-    /// The version of the ensemble in force at the learner; 0 if the learner doesn't know. The
+    /// The version of the learner's active ensemble; 0 if the learner doesn't know. The
     /// leader must refuse learners with a later version than its own.
     pub config_version: i64,
 }
@@ -174,8 +175,8 @@ impl RevalidateReply {
     }
 }
 
-/// The size of a session and its timeout.
-const TOUCHED: usize = 12;
+/// The size in bytes of one entry in a learner's PING: a session id and its timeout.
+const TOUCHED_SESSION_SIZE: usize = 12;
 
 /// PING from a learner: decodes the sessions whose clients have sent something since the last ping,
 /// with their timeouts in ms. The leader's pings have no data.
@@ -184,17 +185,18 @@ const TOUCHED: usize = 12;
 /// If the data is null, or its size isn't a multiple of 12. Java closes the link then.
 pub fn decode_touched(data: Option<&[u8]>) -> Result<Vec<(SessionId, i32)>> {
     let mut r = required(data)?;
-    let mut sessions = Vec::with_capacity(r.remaining().len() / TOUCHED);
+    let mut sessions = Vec::with_capacity(r.remaining().len() / TOUCHED_SESSION_SIZE);
     while !r.remaining().is_empty() {
         sessions.push((SessionId(r.i64()?), r.i32()?));
     }
     Ok(sessions)
 }
 
-/// PING from a learner: encodes such sessions. Without any, the data is empty but not null.
+/// PING from a learner: encodes the sessions that were active since the last ping, with their
+/// timeouts in ms. If there are none, the data is empty but not null.
 #[must_use]
 pub fn encode_touched(sessions: &[(SessionId, i32)]) -> Bytes {
-    let mut out = Vec::with_capacity(TOUCHED * sessions.len());
+    let mut out = Vec::with_capacity(TOUCHED_SESSION_SIZE * sessions.len());
     for (session, timeout_ms) in sessions {
         jute::put_i64(&mut out, session.0);
         jute::put_i32(&mut out, *timeout_ms);
@@ -223,7 +225,8 @@ pub fn encode_activation(leader: ServerId, record: &[u8]) -> Bytes {
 
 /// NEWLEADER: decodes the leader's newest ensemble, in the format of
 /// [`Ensemble::parse`](crate::ensemble::Ensemble::parse). `None` if the leader sends none; like
-/// Java, this ignores a single byte. Encode it as the text's bytes.
+/// Java, this treats one byte of data as none. There is no encoder, because the data is just the
+/// text.
 #[must_use]
 pub fn decode_config(data: Option<&[u8]>) -> Option<Cow<'_, str>> {
     data.filter(|data| data.len() > 1).map(jute::decode_utf8)

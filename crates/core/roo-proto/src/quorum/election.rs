@@ -21,14 +21,14 @@ pub const MAX_NOTIFICATION: usize = 512 * 1024;
 /// Maximum size of the addresses in [`InitialMessage`] in bytes. Java: `maxBuffer`.
 pub const MAX_ADDRESSES_SIZE: usize = 2048;
 
-/// The id in the [`InitialMessage`] message of old observers, which have none of their own. Java:
+/// The placeholder id that old observers without an id send in their [`InitialMessage`]. Java:
 /// `QuorumPeer.OBSERVER_ID`.
 pub const ANONYMOUS: ServerId = ServerId(i64::MAX);
 
 const VERSION_1: i64 = -65536;
 const VERSION_2: i64 = -65535;
 
-/// The version of an [`InitialMessage`] message.
+/// The version of an [`InitialMessage`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum InitialVersion {
     /// Only the id, without addresses; before Apache 3.5.
@@ -42,8 +42,8 @@ pub enum InitialVersion {
 /// The first message on an election connection, sent by the server that has opened it. Java:
 /// `InitialMessage`.
 ///
-/// Java's servers close the connection if the addresses arrive in several pieces, so write the whole
-/// message at once.
+/// Java's servers close the connection if the addresses arrive in several pieces, so write the
+/// whole message at once.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct InitialMessage {
     /// The sender.
@@ -53,15 +53,16 @@ pub struct InitialMessage {
     /// The sender's election addresses: hosts as configured, IPv6 addresses without brackets, and
     /// ports. Empty if and only if the version is [`InitialVersion::IdOnly`].
     pub addresses: Vec<(String, u16)>,
-    /// Whether the sender is a RooKeeper server. It writes a zero before each port, which Java's
-    /// servers accept and never write.
+    /// Whether the sender is a RooKeeper server. RooKeeper identifies itself by writing each port
+    /// with a leading zero, which Java's servers accept but never write.
     pub is_rookeeper: bool,
 }
 
 impl InitialMessage {
     /// Removes the message from the front of `buffer`; returns `None` if it's incomplete.
     ///
-    /// Every stream whose first bit is 0 begins with an id, including those of TLS and HTTP/2.
+    /// Any eight bytes whose first bit is 0 decode as an [`InitialVersion::IdOnly`] message, so
+    /// this doesn't reject a TLS or HTTP/2 connection.
     ///
     /// # Errors
     /// If the version is unknown, or the addresses are too long or malformed. Java closes the
@@ -157,13 +158,13 @@ fn parse_address(text: &str) -> Option<(String, u16)> {
 /// What a server is doing. Java: `QuorumPeer.ServerState`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ServerState {
-    /// It's looking for a leader. Observers always send this.
+    /// The server is looking for a leader. Observers always send this state.
     Looking,
-    /// It follows a leader.
+    /// The server is a follower.
     Following,
-    /// It leads.
+    /// The server is the leader.
     Leading,
-    /// It observes a leader.
+    /// The server is an observer.
     Observing,
 }
 
@@ -183,7 +184,7 @@ pub struct Notification {
     pub round: i64,
     /// The proposed leader's current epoch.
     pub peer_epoch: i64,
-    /// The ensemble in force at the sender, in the format of
+    /// The sender's active ensemble, in the format of
     /// [`Ensemble::parse`](crate::ensemble::Ensemble::parse). `None` from servers before Apache
     /// 3.5.
     pub config: Option<String>,
@@ -206,8 +207,8 @@ impl Notification {
         let leader = ServerId(r.i64()?);
         let zxid = Zxid(r.i64()?);
         let round = r.i64()?;
-        // Old formats have fewer fields. Java knows them by their sizes, and ignores the version in
-        // the second one.
+        // Java recognises the old formats by their sizes: 28 bytes has no epoch, and 40 bytes has
+        // no configuration, whatever its version field says.
         let peer_epoch = match message.len() {
             28 => zxid.0 >> 32,
             _ => r.i64()?,

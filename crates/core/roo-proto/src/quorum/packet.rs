@@ -113,7 +113,7 @@ kinds! {
 pub struct Packet {
     /// What the packet is for.
     pub kind: PacketKind,
-    /// Its meaning depends on the kind.
+    /// A zxid, whose meaning depends on `kind`.
     pub zxid: Zxid,
     /// The content, in a format that depends on the kind.
     pub data: Option<Bytes>,
@@ -153,7 +153,7 @@ impl Packet {
         let kind = PacketKind::from_code(r.i32()?);
         let zxid = Zxid(r.i64()?);
         let data = r.buffer()?.map(|data| bytes.slice_ref(data));
-        let count = r.count(MIN_ID)?;
+        let count = r.count(MIN_ID_SIZE)?;
         let authinfo = count.map(|count| {
             (0..count)
                 .map(|_| Id::decode(&mut r))
@@ -168,27 +168,27 @@ impl Packet {
     }
 }
 
-/// Where the length of the data is in a packet.
-const DATA_LENGTH: usize = 12;
+/// The offset of the data's length prefix in a packet, after the kind and the zxid.
+const DATA_LENGTH_OFFSET: usize = 12;
 
 /// The size of a length or count.
-const LENGTH: usize = 4;
+const LENGTH_SIZE: usize = 4;
 
 /// The size of an identity whose strings are empty.
-const MIN_ID: usize = 2 * LENGTH;
+const MIN_ID_SIZE: usize = 2 * LENGTH_SIZE;
 
-/// Splits a stream into packets. They have no length of their own, so their ends must be found by
-/// following the lengths in them. The decoder remembers how far it got, and looks at each length
-/// only once, however small the pieces are in which a packet arrives.
+/// Splits a stream into packets. A packet has no overall length prefix, so its end is found from
+/// the lengths of its fields. The decoder keeps its progress between calls, and reads each length
+/// only once, even if the packet arrives in many fragments.
 #[derive(Clone, Debug)]
 pub struct PacketDecoder {
     limit: usize,
-    /// Where the next length is in the buffer.
-    at: usize,
+    /// The offset of the next length prefix in the buffer.
+    offset: usize,
     next: NextField,
 }
 
-/// What the next length is for.
+/// The field that the next length prefix belongs to.
 #[derive(Clone, Copy, Debug)]
 enum NextField {
     Data,
@@ -209,7 +209,7 @@ impl PacketDecoder {
     pub const fn new(limit: usize) -> Self {
         Self {
             limit,
-            at: DATA_LENGTH,
+            offset: DATA_LENGTH_OFFSET,
             next: NextField::Data,
         }
     }
@@ -220,9 +220,9 @@ impl PacketDecoder {
     pub const fn needed(&self) -> usize {
         match self.next {
             // A length for the data, and another one for `authinfo`.
-            NextField::Data => self.at + 2 * LENGTH,
-            NextField::Authinfo => self.at + LENGTH,
-            NextField::Strings { count, .. } => self.at + count * LENGTH,
+            NextField::Data => self.offset + 2 * LENGTH_SIZE,
+            NextField::Authinfo => self.offset + LENGTH_SIZE,
+            NextField::Strings { count, .. } => self.offset + count * LENGTH_SIZE,
         }
     }
 
@@ -236,7 +236,7 @@ impl PacketDecoder {
     pub fn take(&mut self, buffer: &mut BytesMut) -> Result<Option<Packet>> {
         while buffer.len() >= self.needed() {
             if let NextField::Strings { count: 0, .. } = self.next {
-                let packet = buffer.split_to(self.at).freeze();
+                let packet = buffer.split_to(self.offset).freeze();
                 *self = Self::new(self.limit);
                 return Packet::decode(&packet).map(Some);
             }
@@ -245,27 +245,27 @@ impl PacketDecoder {
         Ok(None)
     }
 
-    /// Reads the next length, and moves behind what it belongs to.
+    /// Reads the next length prefix, and skips past its field.
     fn examine_length(&mut self, bytes: &[u8]) -> Result<()> {
-        let value = Reader::new(bytes.get(self.at..).unwrap_or_default()).i32()?;
+        let value = Reader::new(bytes.get(self.offset..).unwrap_or_default()).i32()?;
         let unreasonable = DecodeError::UnreasonableLength(value);
         // -1 means null.
         let length = usize::try_from(value.max(0)).map_err(|_| unreasonable)?;
         if value < -1 {
             return Err(unreasonable);
         }
-        self.at += LENGTH;
+        self.offset += LENGTH_SIZE;
         self.next = match self.next {
             NextField::Data if length <= self.limit => {
-                self.at += length;
+                self.offset += length;
                 NextField::Authinfo
             }
-            NextField::Authinfo if length <= self.limit / MIN_ID => NextField::Strings {
+            NextField::Authinfo if length <= self.limit / MIN_ID_SIZE => NextField::Strings {
                 count: 2 * length,
-                budget: self.limit - MIN_ID * length,
+                budget: self.limit - MIN_ID_SIZE * length,
             },
             NextField::Strings { count, budget } if length <= budget => {
-                self.at += length;
+                self.offset += length;
                 NextField::Strings {
                     count: count - 1,
                     budget: budget - length,

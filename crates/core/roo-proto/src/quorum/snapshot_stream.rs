@@ -1,9 +1,10 @@
-//! The snapshot that follows a SNAP packet. It has no length, so its end must be found by following
-//! the lengths in it. Java: `LearnerHandler`, `Learner`.
+//! Finds the end of the snapshot that follows a SNAP packet in Apache ZooKeeper's quorum protocol.
+//! The stream has no overall length, so it's scanned field by field. Java: `LearnerHandler`,
+//! `Learner`.
 //!
-//! The stream is the body of a snapshot file, from the number of sessions to the path `/` that marks
-//! the end of the nodes, and then [`SIGNATURE`]. The file's header, seals and digest aren't sent.
-//! The next packet follows at once.
+//! The stream is the body of a snapshot file, from the number of sessions to the path `/` that
+//! marks the end of the nodes, and then [`SIGNATURE`]. The file's header, checksums and digest
+//! aren't sent. The next packet follows at once.
 //!
 //! Nothing is decoded here: loading the body shows whether it's valid.
 
@@ -13,13 +14,13 @@ use crate::jute::{DecodeError, Result};
 pub const SIGNATURE: &[u8; 14] = b"\0\0\0\x0aBenWasHere";
 
 /// The size of a session and its timeout.
-const SESSION: u64 = 12;
+const SESSION_SIZE: u64 = 12;
 /// The size of an ACL's key.
-const ACL_KEY: u64 = 8;
+const ACL_KEY_SIZE: u64 = 8;
 /// The size of the permissions in an ACL entry.
-const PERMS: u64 = 4;
+const PERMS_SIZE: u64 = 4;
 /// The size of what follows a node's data: the key of its ACL, and its metadata.
-const NODE_END: u64 = 8 + 60;
+const NODE_TAIL_SIZE: u64 = 8 + 60;
 
 /// Finds the end of a snapshot that arrives in chunks of any size. Needs only constant memory, and
 /// looks at each byte at most once.
@@ -29,8 +30,9 @@ pub struct SnapshotScanner {
     next: Field,
     /// How many bytes precede the next field.
     skip: u64,
-    /// The bytes of the next field that have arrived, and how many they are.
+    /// The four-byte number that is being read, accumulated byte by byte.
     number: u32,
+    /// How many bytes of `number` have arrived.
     number_size: u8,
     /// How many ACLs follow the current one.
     acls: u32,
@@ -53,11 +55,11 @@ enum Field {
     AclString,
     /// The length of a node's path.
     Path,
-    /// The only byte of a path.
+    /// The content of a one-byte path. If it's `/`, it marks the end of the nodes.
     PathByte,
     /// The length of a node's data.
     Data,
-    /// None: the body is complete.
+    /// No field follows: the body is complete.
     End,
 }
 
@@ -139,7 +141,7 @@ impl SnapshotScanner {
     fn on_number(&mut self, value: i32) -> Result<()> {
         match self.next {
             Field::Sessions => {
-                self.skip = SESSION * u64::from(count(value)?);
+                self.skip = SESSION_SIZE * u64::from(count(value)?);
                 self.next = Field::Acls;
             }
             Field::Acls => {
@@ -147,7 +149,7 @@ impl SnapshotScanner {
                 self.expect_acl_field();
             }
             Field::Entries => {
-                // Like the loader of snapshots, take null for an empty list.
+                // Treat null (-1) as an empty list, as the snapshot loader does.
                 self.strings = 2 * count(value.max(0))?;
                 self.expect_acl_field();
             }
@@ -163,7 +165,7 @@ impl SnapshotScanner {
                 self.next = Field::Data;
             }
             Field::Data => {
-                self.skip = self.length(value)? + NODE_END;
+                self.skip = self.length(value)? + NODE_TAIL_SIZE;
                 self.next = Field::Path;
             }
             Field::PathByte | Field::End => {}
@@ -171,15 +173,15 @@ impl SnapshotScanner {
         Ok(())
     }
 
-    /// Finds the field after a number in the list of ACLs.
+    /// Advances to the next length or count in the ACL table, or to the first node after the table.
     fn expect_acl_field(&mut self) {
         if self.strings > 0 {
             let is_scheme = self.strings.is_multiple_of(2);
-            self.skip += if is_scheme { PERMS } else { 0 };
+            self.skip += if is_scheme { PERMS_SIZE } else { 0 };
             self.next = Field::AclString;
         } else if self.acls > 0 {
             self.acls -= 1;
-            self.skip += ACL_KEY;
+            self.skip += ACL_KEY_SIZE;
             self.next = Field::Entries;
         } else {
             self.next = Field::Path;

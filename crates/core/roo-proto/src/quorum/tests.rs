@@ -143,7 +143,7 @@ fn auth(packet: &AuthPacket) -> (Value, Vec<u8>) {
     });
     let mut again = Vec::new();
     packet.encode(&mut again);
-    assert_eq!(AuthPacket::begins(&again), Some(true));
+    assert_eq!(AuthPacket::starts_with_magic(&again), Some(true));
     (fields, again)
 }
 

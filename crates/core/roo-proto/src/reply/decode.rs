@@ -17,8 +17,8 @@ use crate::stat::Stat;
 pub struct ReplyHeader {
     /// The request's xid, or one of the `XID_` constants.
     pub xid: i32,
-    /// The last transaction that the server has applied; for a watch event, the transaction that
-    /// caused it, 0 or -1.
+    /// The last transaction that the server has applied. In a watch event, it's the transaction
+    /// that caused the event, or 0 or -1 if the server doesn't report that.
     pub zxid: Zxid,
     /// [`ErrorCode::OK`], or why the request was refused.
     pub err: ErrorCode,
@@ -83,7 +83,7 @@ pub fn identities(body: &[u8]) -> Result<Vec<Id>> {
 pub enum MultiResult<'a> {
     Created {
         path: Cow<'a, str>,
-        /// `None` from old servers.
+        /// The new node's stat; `None` if the result has the plain create opcode.
         stat: Option<Stat>,
     },
     Deleted,
@@ -111,7 +111,7 @@ pub fn multi(body: &[u8]) -> Result<Vec<MultiResult<'_>>> {
             return Ok(results);
         }
         results.push(match op {
-            // The form of ClickHouse Keeper for a failed read.
+            // ClickHouse Keeper reports a failed read with the read's own opcode, and no body.
             _ if err != 0 && op != op_code::ERROR => MultiResult::Failed(ErrorCode(err)),
             op_code::CREATE | op_code::CREATE_IF_NOT_EXISTS => MultiResult::Created {
                 path: r.required_string()?,
@@ -144,7 +144,7 @@ pub fn multi(body: &[u8]) -> Result<Vec<MultiResult<'_>>> {
     }
 }
 
-/// One result of a multiRead in the form of ClickHouse Keeper, borrowed from the packet.
+/// One result of a multiRead in ClickHouse Keeper's format, borrowed from the packet.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[allow(missing_docs)]
 pub enum ReadResult<'a> {
@@ -185,7 +185,7 @@ pub fn children<'a>(op: i32, r: &mut Reader<'a>) -> Result<ListedChildren<'a>> {
     Ok(children)
 }
 
-/// Decodes the results of a multiRead in the form of ClickHouse Keeper, in the order of the
+/// Decodes the results of a multiRead in ClickHouse Keeper's format, in the order of the
 /// operations.
 pub fn keeper_multi_read(body: &[u8]) -> Result<Vec<ReadResult<'_>>> {
     let mut r = Reader::new(body);

@@ -67,7 +67,7 @@ impl Request<'_> {
         match self {
             Self::Create(create) => put_create(out, create),
             Self::Delete { path, version } => {
-                put_path(out, path);
+                put_nullable_str(out, path);
                 put_i32(out, *version);
             }
             Self::DeleteContainer { path } | Self::GetAcl { path } => put_str(out, path),
@@ -77,21 +77,21 @@ impl Request<'_> {
                 data,
                 version,
             } => {
-                put_path(out, path);
+                put_nullable_str(out, path);
                 put_buffer(out, *data);
                 put_i32(out, *version);
             }
             Self::SetAcl { path, acl, version } => {
-                put_path(out, path);
+                put_nullable_str(out, path);
                 put_acl(out, acl.as_deref());
                 put_i32(out, *version);
             }
             Self::Multi(ops) => put_multi(out, ops),
             Self::MultiRead(ops) => put_multi_read(out, ops),
             Self::Reconfig(change) => {
-                put_path(out, &change.joining_servers);
-                put_path(out, &change.leaving_servers);
-                put_path(out, &change.new_members);
+                put_nullable_str(out, &change.joining_servers);
+                put_nullable_str(out, &change.leaving_servers);
+                put_nullable_str(out, &change.new_members);
                 put_i64(out, change.config_id);
             }
             Self::CloseSession | Self::WhoAmI | Self::Ping => {}
@@ -101,17 +101,19 @@ impl Request<'_> {
                 put_str(out, path);
                 put_bool(out, *watch);
             }
-            Self::GetEphemerals { prefix: path } | Self::Sync { path } => put_path(out, path),
+            Self::GetEphemerals { prefix: path } | Self::Sync { path } => {
+                put_nullable_str(out, path)
+            }
             Self::SetWatches(watches) => put_set_watches(out, watches),
             Self::AddWatch { path, mode: number }
             | Self::CheckWatches { path, kind: number }
             | Self::RemoveWatches { path, kind: number } => {
-                put_path(out, path);
+                put_nullable_str(out, path);
                 put_i32(out, *number);
             }
             Self::Auth { scheme, data } => {
                 put_i32(out, 0);
-                put_path(out, scheme);
+                put_nullable_str(out, scheme);
                 put_buffer(out, *data);
             }
             Self::Sasl { token } => put_buffer(out, Some(token)),
@@ -137,7 +139,7 @@ fn put_str(out: &mut Vec<u8>, text: &str) {
     put_optional_string(out, Some(text));
 }
 
-fn put_path(out: &mut Vec<u8>, path: &Option<Cow<'_, str>>) {
+fn put_nullable_str(out: &mut Vec<u8>, path: &Option<Cow<'_, str>>) {
     put_optional_string(out, path.as_deref());
 }
 
@@ -149,13 +151,13 @@ fn put_acl(out: &mut Vec<u8>, acl: Option<&[RequestAcl<'_>]>) {
     put_count(out, list.len());
     for entry in list {
         put_i32(out, entry.perms);
-        put_path(out, &entry.scheme);
-        put_path(out, &entry.id);
+        put_nullable_str(out, &entry.scheme);
+        put_nullable_str(out, &entry.id);
     }
 }
 
 pub(crate) fn put_create(out: &mut Vec<u8>, create: &Create<'_>) {
-    put_path(out, &create.path);
+    put_nullable_str(out, &create.path);
     put_buffer(out, create.data);
     put_acl(out, create.acl.as_deref());
     put_i32(out, create.flags);
@@ -227,12 +229,12 @@ fn put_multi(out: &mut Vec<u8>, ops: &[MultiOp<'_>]) {
 
 fn put_multi_read(out: &mut Vec<u8>, ops: &[MultiReadOp<'_>]) {
     for op in ops {
-        let (number, path) = match op {
+        let (opcode, path) = match op {
             MultiReadOp::GetData { path } => (op_code::GET_DATA, path),
             MultiReadOp::GetChildren { path } => (op_code::GET_CHILDREN, path),
         };
-        put_multi_header(out, number, false);
-        put_path(out, path);
+        put_multi_header(out, opcode, false);
+        put_nullable_str(out, path);
         put_bool(out, false);
     }
     put_multi_header(out, -1, true);

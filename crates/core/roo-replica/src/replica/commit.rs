@@ -1,6 +1,7 @@
 //! The path of a write from the log to the reply: commit, apply, reply.
 //!
-//! Without an ensemble, a write is committed as soon as it's on disk. In an ensemble, Zab decides.
+//! Without an ensemble, a write is committed as soon as it's on disk. In an ensemble, Zab reports
+//! when a quorum has logged it.
 
 use alloc::vec::Vec;
 use core::iter;
@@ -15,8 +16,8 @@ use roo_state::state::{AppliedTxn, Outcome, State};
 use roo_zab::{Proposal, Zab};
 
 use super::Replica;
-use super::read_path::read_in_turn;
-use super::roles::{Machine, Ready};
+use super::read_path::execute_queued_read;
+use super::roles::{Ready, RoleState};
 use crate::effect::{CloseReason, Deliveries, Effect};
 use crate::event::ConnId;
 use crate::keeper_reply::{KeeperReply, Part, put_multi};
@@ -26,28 +27,29 @@ use crate::server::{InFlight, Origin, PendingRequest};
 use crate::sessions::TrackedSession;
 
 impl Replica {
-    /// Whether the first entry of the queue is ready. A read may still have to wait for the state.
+    /// Whether the first entry of `in_flight` can be processed. A read may still have to wait until
+    /// the state has reached its read index.
     pub(crate) fn head_is_ready(&self) -> bool {
         match self.server.in_flight.front() {
             None | Some(InFlight::Forwarded { .. } | InFlight::Held(_)) => false,
             Some(InFlight::Txn { header, .. }) => self.is_committed(header.zxid),
-            Some(InFlight::Read { round, .. } | InFlight::SyncOf { round, .. }) => {
+            Some(InFlight::Read { round, .. } | InFlight::LearnerSync { round, .. }) => {
                 self.server.rounds.is_answered(*round)
             }
             Some(InFlight::Sync(_)) => {
-                matches!(&self.machine, Machine::Learning(learner) if learner.syncs_done > 0)
+                matches!(&self.role_state, RoleState::Learning(learner) if learner.syncs_done > 0)
             }
-            Some(InFlight::Refused { .. }) => true,
+            Some(InFlight::StatusReply { .. }) => true,
         }
     }
 
     fn is_committed(&self, zxid: Zxid) -> bool {
-        let decider = self.machine.decider();
-        decider.is_some_and(|decider| zxid <= decider.committed)
+        let proposer = self.role_state.proposer();
+        proposer.is_some_and(|proposer| zxid <= proposer.committed)
     }
 
     /// Applies committed transactions and answers requests, in order. Some may remain if
-    /// [`Deliveries::must_rest`] asks for a pause.
+    /// [`Deliveries::should_yield`] asks for a pause.
     pub fn commit(
         &mut self,
         now: Time,
@@ -60,7 +62,7 @@ impl Replica {
         loop {
             self.commit_in_flight(state, deliveries);
             self.compare_digests(state);
-            if deliveries.must_rest() && self.may_pause(left_before) {
+            if deliveries.should_yield() && self.may_pause(left_before) {
                 self.left_at_pause = Some(self.ready.len());
                 break;
             }
@@ -75,11 +77,11 @@ impl Replica {
                     self.change_role(now, role, has_leases, state, deliveries)
                 }
                 Ready::SyncDone { link } => {
-                    if let Machine::Learning(learner) = &mut self.machine {
+                    if let RoleState::Learning(learner) = &mut self.role_state {
                         let awaited = learner.awaits_outcomes;
                         learner.on_message(link, ToLearner::SyncDone, &mut self.server);
                         if awaited && !learner.awaits_outcomes {
-                            self.submit_again(state);
+                            self.resubmit_requests(state);
                         }
                     }
                 }
@@ -88,25 +90,31 @@ impl Replica {
                     self.prepare_replacement(now, deliveries);
                     self.server.effects.push(effect);
                 }
-                Ready::Ensemble(ensemble) => show_ensemble(state, &ensemble, deliveries),
+                Ready::Ensemble(ensemble) => update_config_node(state, &ensemble, deliveries),
             }
         }
-        if self.role().serves() {
+        if self.role().is_serving() {
             self.server.snapshotting.on_serving();
         }
         if self.server.config.scales_snap_count {
             self.server.snapshotting.set_znodes(state.tree.node_count());
         }
         self.send_snapshots(state);
-        self.server.rounds.show(state, &mut self.server.effects);
+        self.server
+            .rounds
+            .confirm_thread_requests(state, &mut self.server.effects);
         core::mem::swap(&mut self.server.effects, effects);
+        if cfg!(debug_assertions) {
+            self.check();
+        }
     }
 
-    /// Whether the rest of `ready` can wait. A learner that is behind only serves older data, or takes
-    /// its role later. In any other role, Zab's next steps rely on the state being complete.
+    /// Whether `commit` may return before `ready` is empty. Only a learner may: it merely serves
+    /// older data, or takes its role later. In any other role, Zab's next steps assume that
+    /// everything delivered has been applied.
     ///
-    /// Nothing slows down the leader for transactions that wait here, so each pause must leave fewer
-    /// than the one before.
+    /// `ready` puts no back-pressure on the leader. To keep it bounded, each pause must leave fewer
+    /// entries than the previous pause did (`left_before`).
     fn may_pause(&self, left_before: Option<usize>) -> bool {
         let role = self.zab().map(Zab::role);
         matches!(role, Some(roo_zab::effect::Role::Learning { .. }))
@@ -116,12 +124,12 @@ impl Replica {
 
     fn commit_in_flight(&mut self, state: &mut State, deliveries: &mut dyn Deliveries) {
         while self.head_is_ready() {
-            // Don't pause if `ready` has more work, which must come after the whole queue.
-            if deliveries.must_rest() && self.ready.is_empty() {
+            // Don't pause if `ready` has work: that work would overtake the rest of `in_flight`.
+            if deliveries.should_yield() && self.ready.is_empty() {
                 return;
             }
             if let Some(InFlight::Read { round, .. }) = self.server.in_flight.front()
-                && !self.round_is_visible(state, *round)
+                && !self.has_reached_read_index(state, *round)
             {
                 return;
             }
@@ -129,7 +137,7 @@ impl Replica {
         }
     }
 
-    /// Processes the first entry of the queue.
+    /// Processes the first entry of `in_flight`.
     fn serve_next(&mut self, state: &mut State, deliveries: &mut dyn Deliveries) {
         let max_field_bytes = self.server.config.max_field_bytes;
         match self.server.in_flight.pop_front() {
@@ -140,23 +148,24 @@ impl Replica {
                 origin,
                 ..
             }) => self.apply(state, header, txn, digest, origin, deliveries),
-            // A write is only held behind all that were sent.
+            // `Held` is only listed for completeness: held requests come after all proposed and
+            // forwarded ones, so processing stops before it reaches them.
             Some(InFlight::Read { ordered, .. } | InFlight::Held(ordered)) => {
-                read_in_turn(state, &ordered, max_field_bytes, deliveries);
+                execute_queued_read(state, &ordered, max_field_bytes, deliveries);
             }
             Some(InFlight::Sync(ordered)) => {
-                if let Machine::Learning(learner) = &mut self.machine {
+                if let RoleState::Learning(learner) = &mut self.role_state {
                     learner.syncs_done -= 1;
-                    learner.is_answered(REQUEST_BYTES, &mut self.server);
+                    learner.on_answered(REQUEST_BYTES, &mut self.server);
                 }
-                read_in_turn(state, &ordered, max_field_bytes, deliveries);
+                execute_queued_read(state, &ordered, max_field_bytes, deliveries);
             }
-            Some(InFlight::SyncOf { link, peer, .. }) => {
-                self.has_answered(peer, REQUEST_BYTES);
+            Some(InFlight::LearnerSync { link, peer, .. }) => {
+                self.release_request_bytes(peer, REQUEST_BYTES);
                 let answer = PeerMessage::ToLearner(ToLearner::SyncDone);
                 self.server.send(link, answer);
             }
-            Some(InFlight::Refused {
+            Some(InFlight::StatusReply {
                 conn,
                 xid,
                 code,
@@ -171,8 +180,8 @@ impl Replica {
             }
             // The reply is sent when the transaction is applied.
             Some(InFlight::Forwarded { bytes, .. }) => {
-                if let Machine::Learning(learner) = &mut self.machine {
-                    learner.is_answered(bytes, &mut self.server);
+                if let RoleState::Learning(learner) = &mut self.role_state {
+                    learner.on_answered(bytes, &mut self.server);
                 }
             }
             None => {}
@@ -181,7 +190,7 @@ impl Replica {
 
     /// Applies this leader's remaining committed transactions, which won't be delivered again. The
     /// reads before them needn't wait any longer: a quorum has acknowledged a later request.
-    pub(crate) fn apply_what_is_committed(
+    pub(crate) fn apply_remaining_committed(
         &mut self,
         state: &mut State,
         deliveries: &mut dyn Deliveries,
@@ -221,10 +230,11 @@ impl Replica {
         self.apply(state, header, txn, digest, origin, deliveries);
     }
 
-    /// Finds the request that this transaction answers, which can only be the oldest forwarded one,
-    /// and processes the queue up to it. Earlier entries may still wait for the leader, but don't
-    /// need to: the leader has committed a later request, so the state includes everything before
-    /// it.
+    /// If a transaction answers the oldest forwarded request (it can't answer a later one),
+    /// processes `in_flight` up to that request, and returns its origin.
+    ///
+    /// Reads and syncs ahead of the request needn't wait for the leader's answer any longer: the
+    /// leader has committed a later request, so the state is recent enough for them.
     fn serve_up_to(
         &mut self,
         state: &mut State,
@@ -232,11 +242,11 @@ impl Replica {
         txn: &Txn,
         deliveries: &mut dyn Deliveries,
     ) -> Origin {
-        let is_sent = |waiting: &InFlight| matches!(waiting, InFlight::Forwarded { .. });
-        let Some(at) = self.server.in_flight.iter().position(is_sent) else {
+        let is_forwarded = |entry: &InFlight| matches!(entry, InFlight::Forwarded { .. });
+        let Some(index) = self.server.in_flight.iter().position(is_forwarded) else {
             return Origin::Elsewhere;
         };
-        let origin = match self.server.in_flight.get(at) {
+        let origin = match self.server.in_flight.get(index) {
             // If the session has moved here from another server, the client may have reused the
             // cxid.
             Some(InFlight::Forwarded {
@@ -254,7 +264,7 @@ impl Replica {
             }
             _ => return Origin::Elsewhere,
         };
-        for _ in 0..=at {
+        for _ in 0..=index {
             self.serve_next(state, deliveries);
         }
         origin
@@ -272,8 +282,8 @@ impl Replica {
         let mut changes = core::mem::take(&mut self.changes);
         changes.clear();
         let op = txn.op();
-        let keeper = KeeperReply::of(&origin, &txn);
-        let overflows = txn.overflows();
+        let keeper = KeeperReply::from_txn(&origin, &txn);
+        let overflows = txn.wraps_cversion();
         let ends_session = matches!(txn, Txn::CloseSession { .. });
         let applied = state.apply_with(&header, txn, &mut |state, change| {
             if ends_session {
@@ -282,11 +292,13 @@ impl Replica {
                 changes.push(change);
             }
         });
-        if let Some(decider) = self.machine.decider_mut() {
-            decider.overlay.applied(header.zxid);
+        if let Some(proposer) = self.role_state.proposer_mut() {
+            proposer.overlay.on_applied(header.zxid);
         }
-        if overflows && self.role().serves() {
-            // Apache's servers can read the snapshot, but would continue differently from the log.
+        if overflows && self.role().is_serving() {
+            // A node's sequence counter has wrapped around. Apache ZooKeeper would compute a
+            // different counter when replaying this transaction, but reads the right one from a
+            // snapshot.
             self.server.take_current_snapshot();
         }
         self.check_digest(state, header.zxid, digest, deliveries);
@@ -312,7 +324,8 @@ impl Replica {
         }
     }
 
-    /// Handles a transaction that creates, resumes or ends a session. Returns a session that has ended.
+    /// Handles a transaction that creates, resumes or ends a session. Returns the session if it has
+    /// ended.
     fn on_session_changed(
         &mut self,
         header: &TxnHeader,
@@ -321,19 +334,21 @@ impl Replica {
         deliveries: &mut dyn Deliveries,
     ) -> Option<TrackedSession> {
         let session = SessionId(header.client_id);
-        if let Machine::Learning(learner) = &mut self.machine {
+        if let RoleState::Learning(learner) = &mut self.role_state {
             learner.revalidating.on_changed(session, header.zxid);
         }
         if matches!(outcome, Outcome::SessionClosed) {
             return self.server.sessions.remove(session);
         }
-        // A leader knows of a move as soon as it proposes it.
+        // Detect that the session has moved to another server. A leader has already handled that
+        // when it proposed the move.
         let tracked = self.server.sessions.find(session).copied()?;
-        let is_news = self.machine.decider().is_none() && header.zxid > tracked.since;
-        if is_news && matches!(origin, Origin::Elsewhere) {
-            self.server.leave_connection(session);
+        let is_new_move = self.role_state.proposer().is_none() && header.zxid > tracked.since;
+        if is_new_move && matches!(origin, Origin::Elsewhere) {
+            self.server.on_session_moved(session);
             if self.holds_requests() {
-                // The session's next transaction could be taken for the answer to one of its requests.
+                // Close the old connections now. Otherwise a transaction that the session requests
+                // through its new server could be mistaken for the answer to a request queued here.
                 for conn in tracked.connections() {
                     deliveries.close(conn, CloseReason::SessionMoved);
                 }
@@ -362,7 +377,8 @@ impl Replica {
                 reply_to(waiting, header.zxid, applied, keeper, deliveries);
                 Some(waiting.conn)
             }
-            // The record of this very session has revealed a mismatch, or an earlier one has.
+            // A digest mismatch was found after the handshake was accepted, so the client could
+            // read wrong data.
             Origin::Handshake(handshake) if self.server.digests.refuses_clients() => {
                 deliveries.close(handshake.conn, CloseReason::NotServing);
                 Some(handshake.conn)
@@ -376,11 +392,11 @@ impl Replica {
                 Some(handshake.conn)
             }
             Origin::Learner { peer, bytes } => {
-                self.has_answered(peer, bytes);
+                self.release_request_bytes(peer, bytes);
                 None
             }
             Origin::Revalidation { link, peer } => {
-                self.has_answered(peer, REQUEST_BYTES);
+                self.release_request_bytes(peer, REQUEST_BYTES);
                 let (session, after) = (SessionId(header.client_id), header.zxid);
                 let answer = ToLearner::Revalidated {
                     session,
@@ -394,9 +410,9 @@ impl Replica {
         }
     }
 
-    fn has_answered(&mut self, learner: ServerId, bytes: usize) {
-        if let Machine::Leading(leader) = &mut self.machine {
-            leader.has_answered(learner, bytes);
+    fn release_request_bytes(&mut self, learner: ServerId, bytes: usize) {
+        if let RoleState::Leading(leader) = &mut self.role_state {
+            leader.release_request_bytes(learner, bytes);
         }
     }
 
@@ -414,12 +430,12 @@ impl Replica {
             return;
         };
         let (expected, actual) = (digest.tree_digest.cast_unsigned(), state.digest());
-        let is_own = matches!(self.machine, Machine::Leading(_));
+        let is_own = matches!(self.role_state, RoleState::Leading(_));
         let digests = &mut self.server.digests;
         digests.on_record(zxid, expected.wrapping_sub(actual), is_own);
-        // While this server catches up, its tree may come from a snapshot that an Apache server wrote
-        // during these transactions. Only a difference that lasts is a real one.
-        if expected != actual && self.role().serves() {
+        // Don't report a mismatch while catching up. The tree may come from one of Apache
+        // ZooKeeper's fuzzy snapshots, which already contain parts of later transactions.
+        if expected != actual && self.role().is_serving() {
             deliveries.digest_mismatch(zxid, expected, actual);
         }
     }
@@ -428,32 +444,32 @@ impl Replica {
 /// Whether a transaction can answer a request with the same session and cxid. The end of an expired
 /// session has cxid 0, which clients can use too.
 const fn may_answer(txn: &Txn, origin: &Origin) -> bool {
-    let asked = match origin {
+    let request_op = match origin {
         Origin::Client(waiting) => waiting.op,
         Origin::Handshake(_) | Origin::Upgrade => op_code::CREATE_SESSION,
         Origin::Learner { .. } | Origin::Revalidation { .. } | Origin::Elsewhere => return false,
     };
     match txn.op() {
-        made @ (op_code::CREATE_SESSION | op_code::CLOSE_SESSION) => made == asked,
+        txn_op @ (op_code::CREATE_SESSION | op_code::CLOSE_SESSION) => txn_op == request_op,
         _ => true,
     }
 }
 
 /// Writes an ensemble to /zookeeper/config without a transaction, like Apache ZooKeeper.
-fn show_ensemble(state: &mut State, ensemble: &Ensemble, deliveries: &mut dyn Deliveries) {
+fn update_config_node(state: &mut State, ensemble: &Ensemble, deliveries: &mut dyn Deliveries) {
     if let Some(change) = state.set_config(ensemble) {
         deliveries.changed(state, Zxid(ensemble.version), &change);
     }
 }
 
 fn reply_to(
-    waiting: PendingRequest,
+    request: PendingRequest,
     zxid: Zxid,
     applied: &AppliedTxn,
     keeper: Option<&KeeperReply>,
     deliveries: &mut dyn Deliveries,
 ) {
-    let PendingRequest { conn, xid, op } = waiting;
+    let PendingRequest { conn, xid, op } = request;
     let AppliedTxn { error, outcome } = applied;
     deliveries.reply(conn, &mut |out| {
         let mark = reply::begin(out, xid);

@@ -1,9 +1,10 @@
 //! Keeps clients, their watches and their requests while there is no leader. See "Sessions and
 //! connections" in docs/internals/protocol.md.
 //!
-//! A leader makes one transaction of each forwarded request, in their order. So the requests that
-//! are in the new history are the oldest ones, and get their replies as always. Once that history has
-//! been applied, the others are known to have had no effect, and are submitted again.
+//! A leader turns each forwarded request into exactly one transaction, in order. So the requests
+//! that survive in the new leader's history are a prefix of the queue, and get their replies as
+//! usual. Once that history has been applied, the others are known to have had no effect, and are
+//! submitted again.
 
 use alloc::collections::BTreeSet;
 use alloc::vec::Vec;
@@ -12,7 +13,7 @@ use roo_proto::ids::{SessionId, Time, Zxid};
 use roo_state::state::State;
 
 use super::Replica;
-use super::roles::Machine;
+use super::roles::RoleState;
 use crate::effect::{ClientEffect, CloseReason, Deliveries, Effect};
 use crate::event::{ConnId, OrderedRequest};
 use crate::lease::Lease;
@@ -29,16 +30,17 @@ impl Replica {
 
     /// Whether requests must wait, because the outcome of earlier ones may be unknown.
     pub(crate) const fn holds_requests(&self) -> bool {
-        match &self.machine {
-            Machine::Looking { .. } => true,
-            Machine::Learning(learner) => learner.awaits_outcomes,
-            Machine::Standalone(_) | Machine::ReadOnly | Machine::Leading(_) => false,
+        match &self.role_state {
+            RoleState::Looking { .. } => true,
+            RoleState::Learning(learner) => learner.awaits_outcomes,
+            RoleState::Standalone(_) | RoleState::ReadOnly | RoleState::Leading(_) => false,
         }
     }
 
-    /// Ends the role of a leader or a learner. Handshakes fail; everything else waits.
+    /// Suspends the pending requests when a role ends. Handshakes fail; clients' other requests
+    /// wait for the next leader.
     pub(crate) fn suspend_requests(&mut self, deliveries: &mut dyn Deliveries) {
-        if let Machine::Learning(learner) = &self.machine {
+        if let RoleState::Learning(learner) = &self.role_state {
             for conn in learner.revalidating.connections() {
                 deliveries.close(conn, CloseReason::NotServing);
             }
@@ -49,7 +51,7 @@ impl Replica {
                 server.sessions.detach(handshake.session, handshake.conn);
                 deliveries.close(handshake.conn, CloseReason::NotServing);
             } else {
-                server.in_flight.extend(suspended(entry));
+                server.in_flight.extend(suspend_entry(entry));
             }
         }
         for conn in server.sessions.keep_connected() {
@@ -59,42 +61,45 @@ impl Replica {
     }
 
     /// Closes all connections with a session, and forgets their requests.
-    pub(crate) fn release_clients(&mut self, deliveries: &mut dyn Deliveries) {
+    pub(crate) fn disconnect_clients(&mut self, deliveries: &mut dyn Deliveries) {
         self.server.in_flight.clear();
         self.server.sessions.clear();
         self.server.lease = Lease::UNLIMITED;
         deliveries.close_all();
     }
 
-    /// Goes on under a new leader, or as one. `is_same_epoch`: the leader may still commit requests
-    /// from this server's earlier link.
+    /// Resumes the suspended requests after this server has become a leader or a learner.
+    ///
+    /// If `is_same_epoch`, the leader is unchanged and may still commit requests forwarded on the
+    /// previous link. A learner then waits for a `sync` first, so that no write is executed twice.
     pub(crate) fn resume_requests(&mut self, is_same_epoch: bool, state: &State) {
         let server = &mut self.server;
-        let is_sent = |entry: &InFlight| matches!(entry, InFlight::Forwarded { .. });
-        if let Machine::Learning(learner) = &mut self.machine
+        let is_forwarded = |entry: &InFlight| matches!(entry, InFlight::Forwarded { .. });
+        if let RoleState::Learning(learner) = &mut self.role_state
             && is_same_epoch
-            && server.in_flight.iter().any(is_sent)
+            && server.in_flight.iter().any(is_forwarded)
         {
             learner.awaits_outcomes = true;
-            learner.ask(ToLeader::Sync, server);
+            learner.enqueue_request(ToLeader::Sync, server);
         } else {
-            self.submit_again(state);
+            self.resubmit_requests(state);
         }
     }
 
     /// Submits the requests that have had no effect, in their order.
-    pub(crate) fn submit_again(&mut self, state: &State) {
-        // No reply may follow a request that has been given up.
+    pub(crate) fn resubmit_requests(&mut self, state: &State) {
+        // The connections closed in this loop. Their later requests get no reply, because the
+        // client would see replies out of order.
         let mut closed = BTreeSet::new();
         for entry in core::mem::take(&mut self.server.in_flight) {
             let server = &mut self.server;
-            let known_effects = server.effects.len();
+            let effects_before = server.effects.len();
             match entry {
                 InFlight::Read {
                     ordered: OrderedRequest { conn, .. },
                     ..
                 }
-                | InFlight::Refused { conn, .. }
+                | InFlight::StatusReply { conn, .. }
                     if closed.contains(&conn) => {}
                 InFlight::Held(ordered)
                 | InFlight::Forwarded {
@@ -107,10 +112,10 @@ impl Replica {
                 InFlight::Txn { .. }
                 | InFlight::Read { .. }
                 | InFlight::Sync(_)
-                | InFlight::SyncOf { .. }
-                | InFlight::Refused { .. } => server.in_flight.push_back(entry),
+                | InFlight::LearnerSync { .. }
+                | InFlight::StatusReply { .. } => server.in_flight.push_back(entry),
             }
-            for effect in self.server.effects.iter().skip(known_effects) {
+            for effect in self.server.effects.iter().skip(effects_before) {
                 if let Effect::Client(ClientEffect::Close { conn, .. }) = effect {
                     closed.insert(*conn);
                 }
@@ -118,15 +123,16 @@ impl Replica {
 
             self.execute_zab();
         }
-        for (_, request) in core::mem::take(&mut self.server.rounds.of_threads) {
+        for (_, request) in core::mem::take(&mut self.server.rounds.thread_requests) {
             self.on_read_index_requested(request);
             self.execute_zab();
         }
     }
 }
 
-/// What an entry of the queue becomes when the leader is gone.
-fn suspended(entry: InFlight) -> Option<InFlight> {
+/// Converts an `in_flight` entry when the leader is lost; `None` drops it. This server's own
+/// proposals become `Forwarded`, because the next leader's history determines their outcome.
+fn suspend_entry(entry: InFlight) -> Option<InFlight> {
     Some(match entry {
         InFlight::Txn {
             header,
@@ -141,7 +147,7 @@ fn suspended(entry: InFlight) -> Option<InFlight> {
             bytes: 0,
             request,
         },
-        InFlight::Txn { .. } | InFlight::SyncOf { .. } => return None,
+        InFlight::Txn { .. } | InFlight::LearnerSync { .. } => return None,
         InFlight::Forwarded {
             session,
             cxid,
@@ -162,15 +168,16 @@ fn suspended(entry: InFlight) -> Option<InFlight> {
             round: 1..,
         }
         | InFlight::Sync(ordered) => InFlight::Held(ordered),
-        InFlight::Read { .. } | InFlight::Held(_) | InFlight::Refused { .. } => entry,
+        InFlight::Read { .. } | InFlight::Held(_) | InFlight::StatusReply { .. } => entry,
     })
 }
 
 impl Server {
-    /// Gives up a request of the server itself that has had no effect.
+    /// Drops an uncommitted request that has no client write to resubmit: a session upgrade, or an
+    /// operator's request to end a session.
     fn abandon(&mut self, session: SessionId, origin: Origin) {
         match origin {
-            // The write that needed it follows, and asks again.
+            // The write that needed the upgrade comes later in the queue, and requests it again.
             Origin::Upgrade => self.sessions.make_local(self.now, session),
             Origin::Client(waiting) => self.close(waiting.conn, CloseReason::NotServing),
             Origin::Handshake(_)
@@ -180,8 +187,9 @@ impl Server {
         }
     }
 
-    /// Begins a lease with a role. Every new connection needs a transaction, which is as good as a
-    /// renewal, so only those that are kept depend on the old lease.
+    /// Initialises the lease for a new role. Connections kept from the previous role stay under the
+    /// old lease. If there are none, the lease starts now: a new connection needs a committed
+    /// transaction, which confirms the leader just as a renewal does.
     pub(crate) fn begin_lease(&mut self) {
         let Some(zab) = &self.zab else {
             return;
@@ -193,23 +201,24 @@ impl Server {
         self.lease.since = self.lease.since.min(self.now);
     }
 
-    /// A leader has confirmed what this server knew at `at`.
+    /// Extends the lease after the leader has granted the renewal that was requested at `at`.
     pub(crate) fn renew_lease(&mut self, at: Time) {
-        // After a pause, this may come before the deadline. The sessions may have ended meanwhile.
+        // After a process pause, a renewal can be handled before the overdue lease timer. Close
+        // lapsed connections first, because their sessions may have expired in the meantime.
         self.check_lease();
         let since = self.lease.since.min(self.now);
         self.lease.since = since.max(at.min(self.now));
     }
 
-    /// Makes sure that a new connection is closed in time.
-    pub(crate) fn watch_lease(&mut self, timeout_ms: i32) {
+    /// Schedules a lease check no later than when the lease lapses for a session with this timeout.
+    pub(crate) fn schedule_lease_check(&mut self, timeout_ms: i32) {
         if self.zab.is_some() {
             let at = self.lease_from_now().closes_at(timeout_ms, self.resumed_at);
             self.check_lease_at = self.check_lease_at.min(at);
         }
     }
 
-    /// The lease, or the one that this server would have if it began to need one now.
+    /// The current lease, with an unlimited one treated as if it began now.
     fn lease_from_now(&self) -> Lease {
         Lease {
             since: self.lease.since.min(self.now),
@@ -217,7 +226,7 @@ impl Server {
         }
     }
 
-    /// Closes the connections that can no longer wait for a renewal.
+    /// Closes the connections whose lease has lapsed, and schedules the next check.
     pub(crate) fn check_lease(&mut self) {
         if self.check_lease_at > self.now {
             return;
@@ -235,7 +244,7 @@ impl Server {
                 self.check_lease_at = self.check_lease_at.min(at);
             }
         }
-        // The table's order isn't deterministic.
+        // Sort, because the hash map's iteration order isn't deterministic.
         lapsed.sort_unstable();
         for (session, conn) in lapsed {
             self.sessions.detach(session, conn);

@@ -4,7 +4,7 @@ use roo_proto::ids::SessionId;
 use roo_state::state::State;
 
 use super::Replica;
-use super::roles::Machine;
+use super::roles::RoleState;
 use crate::config::LocalSessions;
 use crate::effect::CloseReason;
 use crate::event::{ConnId, Connect};
@@ -18,19 +18,20 @@ impl Replica {
     pub(crate) fn on_connecting(&mut self, conn: ConnId, connect: &Connect, state: &State) {
         let server = &mut self.server;
         // A leader can be configured not to serve clients.
-        let answers_clients = match self.machine {
-            Machine::Looking { .. } => false,
-            Machine::Leading(_) => server.config.leader_serves,
-            Machine::Learning(Learner {
+        let answers_clients = match self.role_state {
+            RoleState::Looking { .. } => false,
+            RoleState::Leading(_) => server.config.leader_serves,
+            RoleState::Learning(Learner {
                 awaits_outcomes: true,
                 ..
             }) => false,
-            Machine::Standalone(_) | Machine::ReadOnly | Machine::Learning(_) => true,
+            RoleState::Standalone(_) | RoleState::ReadOnly | RoleState::Learning(_) => true,
         };
         if !answers_clients || server.digests.refuses_clients() {
             server.close(conn, CloseReason::NotServing);
             return;
         }
+        // Serving this client would show it older data than it has already seen.
         if connect.last_zxid_seen > state.last_zxid() {
             server.close(conn, CloseReason::ClientAhead);
             return;
@@ -39,8 +40,8 @@ impl Replica {
             .timeout_ms
             .min(server.config.max_session_timeout_ms)
             .max(server.config.min_session_timeout_ms);
-        server.watch_lease(timeout_ms);
-        let is_read_only = matches!(self.machine, Machine::ReadOnly);
+        server.schedule_lease_check(timeout_ms);
+        let is_read_only = matches!(self.role_state, RoleState::ReadOnly);
         let handshake = Handshake {
             session: connect.session,
             conn,
@@ -57,36 +58,39 @@ impl Replica {
         }
     }
 
-    /// Whether reads may be outdated because there is no leader. Without an ensemble, they can't
-    /// be.
+    /// Whether this is an ensemble member in read-only mode, whose data may be stale. A read-only
+    /// standalone server always has the latest data.
     const fn lacks_leader(&self) -> bool {
-        matches!(self.machine, Machine::ReadOnly) && self.server.zab.is_some()
+        matches!(self.role_state, RoleState::ReadOnly) && self.server.zab.is_some()
     }
 
-    /// Bases the passwords of new sessions on the ensemble's secret, because all servers have it.
+    /// Derives the passwords of new sessions from the ensemble's secret. Call this once all servers
+    /// have the secret.
     pub fn use_secret_passwords(&mut self) {
         self.server.config.session_keys.use_secret();
     }
 
     fn create_session(&mut self, mut handshake: Handshake, state: &State) {
-        let (server, machine) = (&mut self.server, &mut self.machine);
+        let (server, role_state) = (&mut self.server, &mut self.role_state);
         handshake.session = server.new_session(state);
         let (session, timeout_ms) = (handshake.session, handshake.timeout_ms);
         let owner = Owner::Connection(handshake.conn);
         let allows_local =
             server.zab.is_some() && server.config.local_sessions != LocalSessions::Off;
         // Compat: C-46 without a leader, sessions are local whatever the configuration says.
-        if allows_local || matches!(machine, Machine::ReadOnly) {
+        if allows_local || matches!(role_state, RoleState::ReadOnly) {
             let now = server.now;
             server.sessions.track_local(now, session, timeout_ms, owner);
-            server.answer(handshake, true);
+            server.answer_handshake(handshake, true);
             return;
         }
         let origin = Origin::Handshake(handshake);
-        if !machine.create_session(session, timeout_ms, origin, state, server) {
+        if !role_state.create_session(session, timeout_ms, origin, state, server) {
             server.close(handshake.conn, CloseReason::NotServing);
-        } else if matches!(machine, Machine::Learning(_)) {
-            server.sessions.attend(session, timeout_ms, Some(owner));
+        } else if matches!(role_state, RoleState::Learning(_)) {
+            server
+                .sessions
+                .track_without_expiry(session, timeout_ms, Some(owner));
         } else {
             let now = server.now;
             server.sessions.track(now, session, timeout_ms, Some(owner));
@@ -110,11 +114,12 @@ impl Replica {
         }
         let keys = &server.config.session_keys;
         if keys.password(session).is_none() && state.sessions().contains_key(&session) {
-            // Another server may know the secret that the password depends on.
+            // The password is derived from a secret that this server lacks. Close the connection
+            // instead of reporting an expiry, so that the client tries another server.
             server.close(conn, CloseReason::UnknownSession);
             return;
         }
-        let knows_password = keys.admits(session, password);
+        let knows_password = keys.is_valid_password(session, password);
         // Compat: C-140 a wrong password doesn't close the older connection.
         if knows_password
             && let Some(Owner::Connection(old)) = tracked.and_then(|tracked| tracked.owner)
@@ -122,19 +127,19 @@ impl Replica {
             server.close(old, CloseReason::SessionMoved);
             server.sessions.detach(session, old);
         }
-        // Only the leader knows whether a global session lives.
+        // Only the leader knows whether a global session is still alive.
         let is_global = knows_password && !tracked.is_some_and(|tracked| tracked.local);
-        if is_global && let Machine::Learning(learner) = &mut self.machine {
+        if is_global && let RoleState::Learning(learner) = &mut self.role_state {
             learner.revalidating.push(handshake);
-            let question = ToLeader::Revalidate {
+            let request = ToLeader::Revalidate {
                 session,
                 timeout_ms,
             };
-            return learner.ask(question, server);
+            return learner.enqueue_request(request, server);
         }
-        if is_global && let Machine::Leading(Leader { decider, .. }) = &mut self.machine {
+        if is_global && let RoleState::Leading(Leader { proposer, .. }) = &mut self.role_state {
             let (owner, origin) = (Owner::Connection(conn), Origin::Handshake(handshake));
-            if !decider.resume_session((session, timeout_ms), owner, origin, state, server) {
+            if !proposer.resume_session((session, timeout_ms), owner, origin, state, server) {
                 server.close(conn, CloseReason::NotServing);
             }
             return;
@@ -146,12 +151,12 @@ impl Replica {
                 .sessions
                 .attach(server.now, session, timeout_ms, owner);
         }
-        server.answer(handshake, resumed);
+        server.answer_handshake(handshake, resumed);
     }
 
     pub(crate) fn on_disconnected(&mut self, conn: ConnId, session: SessionId) {
         self.server.sessions.detach(session, conn);
-        if let Machine::Learning(learner) = &mut self.machine {
+        if let RoleState::Learning(learner) = &mut self.role_state {
             learner.revalidating.on_disconnected(conn);
         }
     }
@@ -160,7 +165,7 @@ impl Replica {
     pub(crate) fn expire_sessions(&mut self, state: &State) {
         let server = &mut self.server;
         let expired = server.sessions.expire(server.now, |session| {
-            let Machine::Leading(leader) = &self.machine else {
+            let RoleState::Leading(leader) = &self.role_state else {
                 return None;
             };
             leader.leased_until(session)
@@ -169,19 +174,21 @@ impl Replica {
             let Some(tracked) = server.sessions.find(session).copied() else {
                 continue;
             };
-            match &mut self.machine {
+            match &mut self.role_state {
                 _ if tracked.local => {
                     server.end_local_session(session, CloseReason::SessionExpired);
                 }
-                Machine::Standalone(decider) | Machine::Leading(Leader { decider, .. }) => {
-                    decider.end_session(session, Origin::Elsewhere, state, server);
+                RoleState::Standalone(proposer) | RoleState::Leading(Leader { proposer, .. }) => {
+                    proposer.end_session(session, Origin::Elsewhere, state, server);
                 }
-                Machine::ReadOnly => {
+                RoleState::ReadOnly => {
                     // Without writes, the session can't be closed, so it stays alive.
                     let (timeout_ms, owner) = (tracked.timeout_ms, tracked.owner);
-                    server.sessions.attend(session, timeout_ms, owner);
+                    server
+                        .sessions
+                        .track_without_expiry(session, timeout_ms, owner);
                 }
-                Machine::Looking { .. } | Machine::Learning(_) => {}
+                RoleState::Looking { .. } | RoleState::Learning(_) => {}
             }
         }
     }

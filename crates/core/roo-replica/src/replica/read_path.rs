@@ -1,5 +1,5 @@
 //! Reads that must wait: for earlier writes of their session, for a `sync` or, in the stricter read
-//! modes, for the leader's read index.
+//! modes, for the leader's read index (the zxid that a linearizable read must see).
 //!
 //! One request for a read index serves all reads that are waiting at the time. Such a group is
 //! called a round. Nothing is written to the log.
@@ -16,12 +16,12 @@ use roo_proto::request::{self, BadRequest};
 use roo_state::state::State;
 
 use super::Replica;
-use super::roles::Machine;
+use super::roles::RoleState;
 use crate::config::ReadMode;
 use crate::effect::{CloseReason, Deliveries, Effect, OrderedRead};
 use crate::event::OrderedRequest;
 use crate::event::ReadIndexRequest;
-use crate::rounds::NEVER;
+use crate::rounds::NO_LEADER_ROUND;
 use crate::server::InFlight;
 
 impl Replica {
@@ -29,17 +29,19 @@ impl Replica {
     #[must_use]
     pub const fn needs_read_index(&self) -> bool {
         matches!(
-            (self.server.config.read_mode, &self.machine),
+            (self.server.config.read_mode, &self.role_state),
             (
                 ReadMode::Leader | ReadMode::Quorum,
-                Machine::Learning(_) | Machine::Looking { .. }
-            ) | (ReadMode::Quorum, Machine::Leading(_))
+                RoleState::Learning(_) | RoleState::Looking { .. }
+            ) | (ReadMode::Quorum, RoleState::Leading(_))
         )
     }
 
     pub(crate) fn queue_read(&mut self, ordered: OrderedRequest) {
-        // A leader may have been replaced without knowing it.
-        let is_sync = ordered.op == op_code::SYNC && matches!(self.machine, Machine::Leading(_));
+        // A `sync` on the leader waits for a quorum's confirmation. Otherwise a leader that has
+        // been replaced without knowing it would serve stale reads after the `sync`.
+        let is_sync =
+            ordered.op == op_code::SYNC && matches!(self.role_state, RoleState::Leading(_));
         let round = if is_sync || (self.needs_read_index() && op_code::reads_tree(ordered.op)) {
             self.join_round()
         } else {
@@ -49,16 +51,20 @@ impl Replica {
         self.server.in_flight.push_back(read);
     }
 
-    /// Handles a read-index request from an I/O thread. If this role doesn't need one, the request is
-    /// from before its beginning, and the state has everything that was committed then.
+    /// Handles a read-index request from an I/O thread. If the current role needs no read index,
+    /// the request was made under an earlier role. It's confirmed at once, because the state
+    /// contains everything that was committed before the role changed.
     pub(crate) fn on_read_index_requested(&mut self, request: ReadIndexRequest) {
         if self.needs_read_index() {
             let round = if self.holds_requests() {
-                NEVER
+                NO_LEADER_ROUND
             } else {
                 self.join_round()
             };
-            self.server.rounds.of_threads.push_back((round, request));
+            self.server
+                .rounds
+                .thread_requests
+                .push_back((round, request));
         } else {
             self.server
                 .effects
@@ -68,24 +74,30 @@ impl Replica {
 
     /// Returns the round for a new read.
     fn join_round(&mut self) -> u64 {
-        match &mut self.machine {
-            Machine::Leading(leader) => leader.join_round(&mut self.server),
-            Machine::Learning(learner) => learner.join_round(&mut self.server),
-            Machine::Standalone(_) | Machine::Looking { .. } | Machine::ReadOnly => NEVER,
+        match &mut self.role_state {
+            RoleState::Leading(leader) => leader.join_round(&mut self.server),
+            RoleState::Learning(learner) => learner.join_round(&mut self.server),
+            RoleState::Standalone(_) | RoleState::Looking { .. } | RoleState::ReadOnly => {
+                NO_LEADER_ROUND
+            }
         }
     }
 
-    /// Whether the state includes everything that a read of this round must see. That's always true
-    /// on a leader, because everything that was committed when the round began comes before the
-    /// read in the queue. The read must not wait for the index of later rounds, which may include
-    /// writes that come after it.
-    pub(crate) fn round_is_visible(&self, state: &State, round: u64) -> bool {
-        round == 0 || self.machine.decider().is_some() || self.server.rounds.is_visible(state)
+    /// Whether the state includes everything that a read of this round must see. Round 0 means that
+    /// the read needs no read index.
+    ///
+    /// On a leader this is always true, because all transactions committed before the round began
+    /// precede the read in the queue. Waiting for the latest read index there could deadlock: it
+    /// may include writes that are queued after the read.
+    pub(crate) fn has_reached_read_index(&self, state: &State, round: u64) -> bool {
+        round == 0
+            || self.role_state.proposer().is_some()
+            || self.server.rounds.is_index_applied(state)
     }
 }
 
 /// Executes a queued read, or refuses a request that can't be decoded.
-pub(crate) fn read_in_turn(
+pub(crate) fn execute_queued_read(
     state: &State,
     ordered: &OrderedRequest,
     max_field_bytes: usize,

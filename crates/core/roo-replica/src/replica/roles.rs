@@ -11,26 +11,26 @@ use roo_zab::message::LinkId;
 use roo_zab::{Message, Proposal, Zab};
 
 use super::Replica;
-use crate::decider::Decider;
 use crate::effect::{Deliveries, Effect, Role};
 use crate::leader::Leader;
 use crate::learner::Learner;
 use crate::lease::Lease;
 use crate::peer_message::PeerMessage;
+use crate::proposer::Proposer;
 use crate::server::{Origin, Server};
 
-/// Work for [`Replica::commit`], in this order.
+/// A queued piece of work for [`Replica::commit`], which has write access to the state.
 #[derive(Debug)]
 pub(crate) enum Ready {
     /// Apply a committed transaction that was proposed by another server, or by this one in an
     /// earlier role.
     Proposal(Proposal),
-    /// Change the role. Everything before this belongs to the old one.
+    /// Change the role. All earlier entries of the queue belong to the old role.
     Role {
         role: effect::Role,
         has_leases: bool,
     },
-    /// Show the new ensemble in /zookeeper/config.
+    /// Write the new ensemble to /zookeeper/config.
     Ensemble(Arc<Ensemble>),
     /// Answer a `sync`: the leader has confirmed it on this link.
     SyncDone { link: LinkId },
@@ -43,25 +43,25 @@ pub(crate) enum Ready {
 /// The server's role, with the state that only this role needs. Zab may already have changed its
 /// role: see [`Ready::Role`].
 #[derive(Debug)]
-pub(crate) enum Machine {
-    Standalone(Decider),
+pub(crate) enum RoleState {
+    Standalone(Proposer),
     Looking { since: Time },
     ReadOnly,
     Leading(Leader),
     Learning(Learner),
 }
 
-impl Machine {
-    pub(crate) const fn decider(&self) -> Option<&Decider> {
+impl RoleState {
+    pub(crate) const fn proposer(&self) -> Option<&Proposer> {
         match self {
-            Self::Standalone(decider) | Self::Leading(Leader { decider, .. }) => Some(decider),
+            Self::Standalone(proposer) | Self::Leading(Leader { proposer, .. }) => Some(proposer),
             Self::Looking { .. } | Self::ReadOnly | Self::Learning(_) => None,
         }
     }
 
-    pub(crate) const fn decider_mut(&mut self) -> Option<&mut Decider> {
+    pub(crate) const fn proposer_mut(&mut self) -> Option<&mut Proposer> {
         match self {
-            Self::Standalone(decider) | Self::Leading(Leader { decider, .. }) => Some(decider),
+            Self::Standalone(proposer) | Self::Leading(Leader { proposer, .. }) => Some(proposer),
             Self::Looking { .. } | Self::ReadOnly | Self::Learning(_) => None,
         }
     }
@@ -80,20 +80,20 @@ impl Machine {
             learner.forward_new_session(session, timeout_ms, origin, server);
             return true;
         }
-        let Some(decider) = self.decider_mut() else {
+        let Some(proposer) = self.proposer_mut() else {
             return false;
         };
-        let Some(header) = decider.header(session, 0, server) else {
+        let Some(header) = proposer.next_header(session, 0, server) else {
             return false;
         };
-        let prepared = decider.prepare_session(timeout_ms, state);
-        decider.propose(header, prepared, origin, server);
+        let prepared = proposer.prepare_session(timeout_ms, state);
+        proposer.propose(header, prepared, origin, server);
         true
     }
 }
 
 impl Replica {
-    /// Executes Zab's effects in their order, including those that they cause.
+    /// Executes Zab's pending effects in order, and any further ones that this produces.
     pub(crate) fn execute_zab(&mut self) {
         while !self.server.zab_effects.is_empty() {
             let mut zab_effects = core::mem::take(&mut self.server.zab_effects);
@@ -110,16 +110,18 @@ impl Replica {
             roo_zab::Effect::Append { proposal } => {
                 let is_due = self.server.append(proposal.zxid, proposal.txn);
                 // Without a leader, the state may contain changes that will never be committed.
-                if is_due && self.role().serves() {
+                if is_due && self.role().is_serving() {
                     self.server.take_snapshot();
                 }
             }
             roo_zab::Effect::Deliver { proposal } => {
-                if let Machine::Leading(leader) = &mut self.machine
+                if let RoleState::Leading(leader) = &mut self.role_state
                     && self.ready.is_empty()
                 {
-                    // The leader's queue has the decoded transaction.
-                    leader.decider.committed = proposal.zxid;
+                    // The leader already has the decoded transaction in `in_flight`, so it only
+                    // advances its commit point. If `ready` has entries, such as a role change, the
+                    // proposal must not overtake them.
+                    leader.proposer.committed = proposal.zxid;
                 } else {
                     self.ready.push_back(Ready::Proposal(proposal));
                 }
@@ -131,7 +133,7 @@ impl Replica {
             }
             roo_zab::Effect::LeadershipConfirmed { count } => {
                 for _ in 0..count {
-                    if let Machine::Leading(leader) = &mut self.machine {
+                    if let RoleState::Leading(leader) = &mut self.role_state {
                         leader.on_confirmed(&mut self.server);
                     }
                 }
@@ -144,12 +146,12 @@ impl Replica {
                 self.ready.push_back(Ready::Replace(install));
             }
             roo_zab::Effect::File(effect) => {
-                // A leader shows the new ensemble when it applies the transaction.
+                // A leader updates /zookeeper/config when it applies the reconfig transaction.
                 if let FileEffect::Activate { ensemble } = &effect
-                    && !matches!(self.machine, Machine::Leading(_))
+                    && !matches!(self.role_state, RoleState::Leading(_))
                 {
-                    let shown = Ready::Ensemble(Arc::clone(ensemble));
-                    self.ready.push_back(shown);
+                    let update = Ready::Ensemble(Arc::clone(ensemble));
+                    self.ready.push_back(update);
                 }
                 self.server.effects.push(Effect::File(effect));
             }
@@ -166,12 +168,13 @@ impl Replica {
     /// Sends one of Zab's packets, after the replica's messages that must precede it.
     fn send_packet(&mut self, link: LinkId, message: Message) {
         if matches!(message, Message::Pong { .. })
-            && let Machine::Learning(learner) = &mut self.machine
+            && let RoleState::Learning(learner) = &mut self.role_state
             && learner.link == link
         {
             learner.report_activity(&mut self.server);
         } else if matches!(message, Message::UpToDate) {
-            // So the learner knows, before it serves, that this leader compares digests.
+            // Send a digest request first, so that the learner knows that this leader compares
+            // digests before it accepts clients.
             self.server.begin_check();
         }
         self.server.send(link, PeerMessage::Zab(message));
@@ -188,7 +191,8 @@ impl Replica {
         }
     }
 
-    /// Switches to a new role. Clients stay connected if both leaders grant leases.
+    /// Switches to a new role. Clients stay connected only if both the old and the new leader grant
+    /// leases. Without a lease, a session could expire while its client is still being served.
     pub(crate) fn change_role(
         &mut self,
         now: Time,
@@ -197,38 +201,38 @@ impl Replica {
         state: &mut State,
         deliveries: &mut dyn Deliveries,
     ) {
-        let had_leases = match &self.machine {
-            Machine::Looking { .. } | Machine::Leading(_) => true,
-            Machine::Learning(_) => self.server.lease != Lease::UNLIMITED,
-            Machine::Standalone(_) | Machine::ReadOnly => false,
+        let had_leases = match &self.role_state {
+            RoleState::Looking { .. } | RoleState::Leading(_) => true,
+            RoleState::Learning(_) => self.server.lease != Lease::UNLIMITED,
+            RoleState::Standalone(_) | RoleState::ReadOnly => false,
         };
-        self.apply_what_is_committed(state, deliveries);
+        self.apply_remaining_committed(state, deliveries);
         self.suspend_requests(deliveries);
         let server = &mut self.server;
         server.digests.on_role(role);
-        let may_keep = match role {
+        let may_keep_clients = match role {
             effect::Role::Looking => server.zab.as_deref().and_then(Zab::recovering).is_none(),
             effect::Role::Leading { .. } => server.config.leader_serves,
             effect::Role::Learning { .. } => has_leases,
         };
-        if !had_leases || !may_keep {
-            self.release_clients(deliveries);
+        if !had_leases || !may_keep_clients {
+            self.disconnect_clients(deliveries);
         }
-        self.machine = self.machine_for(now, role, state);
+        self.role_state = self.enter_role(now, role, state);
         deliveries.role_changed(self.role(), self.needs_read_index());
         let server = &mut self.server;
-        match &mut self.machine {
-            Machine::Learning(_) if !has_leases => {}
-            Machine::Learning(learner) => {
+        match &mut self.role_state {
+            RoleState::Learning(_) if !has_leases => {}
+            RoleState::Learning(learner) => {
                 server.begin_lease();
                 learner.begin_leases(server);
             }
-            Machine::Leading(leader) => {
+            RoleState::Leading(leader) => {
                 server.begin_lease();
                 leader.renew_own_lease(server);
                 server.zab_event(roo_zab::Event::PingNow);
             }
-            Machine::Standalone(_) | Machine::Looking { .. } | Machine::ReadOnly => {
+            RoleState::Standalone(_) | RoleState::Looking { .. } | RoleState::ReadOnly => {
                 server.lease.since = server.lease.since.min(now);
             }
         }
@@ -239,15 +243,15 @@ impl Replica {
         }
     }
 
-    fn machine_for(&mut self, now: Time, role: effect::Role, state: &mut State) -> Machine {
+    fn enter_role(&mut self, now: Time, role: effect::Role, state: &mut State) -> RoleState {
         let server = &mut self.server;
         match role {
-            effect::Role::Looking => Machine::Looking { since: now },
+            effect::Role::Looking => RoleState::Looking { since: now },
             effect::Role::Leading { epoch } => {
-                show_epoch(epoch, state, server);
+                advance_to_epoch(epoch, state, server);
                 server.track_all(now, state);
-                let decider = Decider::new(now, state, server.config.reaper);
-                Machine::Leading(Leader::new(epoch, decider))
+                let proposer = Proposer::new(now, state, server.config.reaper);
+                RoleState::Leading(Leader::new(epoch, proposer))
             }
             effect::Role::Learning {
                 leader,
@@ -255,18 +259,18 @@ impl Replica {
                 epoch,
                 observer,
             } => {
-                show_epoch(epoch, state, server);
-                Machine::Learning(Learner::new(leader, link, epoch, observer))
+                advance_to_epoch(epoch, state, server);
+                RoleState::Learning(Learner::new(leader, link, epoch, observer))
             }
         }
     }
 
-    /// Makes sure that nothing reads the state while a snapshot replaces it. The snapshot doesn't show
-    /// which watches to trigger, or which requests have had an effect.
+    /// Disconnects all clients before a snapshot replaces the state. They can't stay, because a
+    /// snapshot doesn't tell which watches to trigger, or which pending writes were committed.
     pub(crate) fn prepare_replacement(&mut self, now: Time, deliveries: &mut dyn Deliveries) {
-        self.release_clients(deliveries);
-        if matches!(self.machine, Machine::ReadOnly) {
-            self.machine = Machine::Looking { since: now };
+        self.disconnect_clients(deliveries);
+        if matches!(self.role_state, RoleState::ReadOnly) {
+            self.role_state = RoleState::Looking { since: now };
             deliveries.role_changed(Role::Looking, self.needs_read_index());
         }
     }
@@ -274,18 +278,18 @@ impl Replica {
     /// When this server starts serving reads without a leader.
     pub(crate) fn read_only_at(&self) -> Option<Time> {
         let after = self.server.config.read_only_after_ms?;
-        let Machine::Looking { since } = self.machine else {
+        let RoleState::Looking { since } = self.role_state else {
             return None;
         };
         let zab = self.zab()?;
         // The data of a server that is recovering may be incomplete or wrong.
-        let is_doubtful = zab.recovering().is_some_and(|it| it.cause != Cause::Empty)
+        let is_data_suspect = zab.recovering().is_some_and(|it| it.cause != Cause::Empty)
             || self.server.digests.refuses_clients();
-        (!zab.is_replacing() && !is_doubtful).then(|| Time(since.0.saturating_add(after)))
+        (!zab.is_replacing() && !is_data_suspect).then(|| Time(since.0.saturating_add(after)))
     }
 
     /// Starts serving reads if there hasn't been a leader for too long.
-    pub(crate) fn serve_reads_at_last(&mut self) {
+    pub(crate) fn queue_read_only_if_due(&mut self) {
         let now = self.server.now;
         if self.read_only_at().is_some_and(|at| at <= now) && self.ready.is_empty() {
             self.ready.push_back(Ready::ReadOnly);
@@ -294,17 +298,17 @@ impl Replica {
 
     pub(crate) fn become_read_only(&mut self, deliveries: &mut dyn Deliveries) {
         if self.read_only_at().is_some() {
-            self.release_clients(deliveries);
-            self.machine = Machine::ReadOnly;
+            self.disconnect_clients(deliveries);
+            self.role_state = RoleState::ReadOnly;
 
             deliveries.role_changed(Role::ReadOnly, false);
         }
     }
 }
 
-/// Raises the state's zxid to the first one of an epoch. Every server of the epoch must accept clients
-/// that have seen it.
-fn show_epoch(epoch: u32, state: &mut State, server: &mut Server) {
+/// Raises the state's zxid to the start of `epoch` (counter 0). Otherwise this server would reject
+/// clients that have seen that zxid on another server.
+fn advance_to_epoch(epoch: u32, state: &mut State, server: &mut Server) {
     let first = Zxid::new(epoch, 0);
     if state.last_zxid() < first {
         state.set_last_zxid(first);

@@ -12,12 +12,12 @@ use roo_proto::request;
 use roo_state::state::State;
 
 use super::Replica;
-use super::roles::Machine;
+use super::roles::RoleState;
 use crate::config::{LocalSessions, ReadMode};
 use crate::effect::CloseReason;
 use crate::event::OrderedRequest;
 use crate::leader::Leader;
-use crate::local_sessions::makes_ephemeral;
+use crate::local_sessions::creates_ephemeral;
 use crate::peer_message::ToLeader;
 use crate::server::{InFlight, Origin, Server};
 use crate::sessions::Owner;
@@ -31,6 +31,7 @@ impl Replica {
             server.close(conn, CloseReason::UnknownSession);
             return;
         };
+        // A request from a previous connection could be reordered with those of the current one.
         if tracked.owner != Some(Owner::Connection(conn)) {
             server.close(conn, CloseReason::SessionMoved);
             return;
@@ -42,7 +43,7 @@ impl Replica {
             return;
         }
         if waited_too_long(&ordered, server) {
-            server.refuse_in_turn(&ordered, ErrorCode::THROTTLED_OP);
+            server.queue_refusal(&ordered, ErrorCode::THROTTLED_OP);
             return;
         }
         if local && ordered.op == op_code::CLOSE_SESSION {
@@ -51,43 +52,43 @@ impl Replica {
         }
         let needs_leader =
             op_code::is_write(ordered.op) || ordered.op == op_code::SYNC && server.zab.is_some();
-        if matches!(self.machine, Machine::ReadOnly) && needs_leader {
-            server.refuse_in_turn(&ordered, ErrorCode::NOT_READ_ONLY);
+        if matches!(self.role_state, RoleState::ReadOnly) && needs_leader {
+            server.queue_refusal(&ordered, ErrorCode::NOT_READ_ONLY);
             return;
         }
-        if local && makes_ephemeral(ordered.op, &ordered.body, server.config.max_field_bytes) {
+        if local && creates_ephemeral(ordered.op, &ordered.body, server.config.max_field_bytes) {
             if server.config.local_sessions != LocalSessions::Upgrading {
-                return server.refuse_in_turn(&ordered, ErrorCode::EPHEMERAL_ON_LOCAL_SESSION);
+                return server.queue_refusal(&ordered, ErrorCode::EPHEMERAL_ON_LOCAL_SESSION);
             }
-            if !upgrade(session, state, &mut self.machine, server) {
+            if !upgrade(session, state, &mut self.role_state, server) {
                 return server.in_flight.push_back(InFlight::Held(ordered));
             }
         }
         if !op_code::is_write(ordered.op) {
-            self.order_read(ordered);
+            self.queue_read_or_sync(ordered);
             return;
         }
-        match &mut self.machine {
-            Machine::Standalone(decider) | Machine::Leading(Leader { decider, .. }) => {
-                decider.decide(ordered, closing, state, server);
+        match &mut self.role_state {
+            RoleState::Standalone(proposer) | RoleState::Leading(Leader { proposer, .. }) => {
+                proposer.propose_write(ordered, closing, state, server);
             }
-            Machine::Learning(learner) => learner.forward_write(ordered, server),
-            Machine::Looking { .. } | Machine::ReadOnly => {
+            RoleState::Learning(learner) => learner.forward_write(ordered, server),
+            RoleState::Looking { .. } | RoleState::ReadOnly => {
                 server.close(conn, CloseReason::NotServing);
             }
         }
     }
 
     /// Queues a read or a `sync`. A learner also forwards the `sync` to its leader.
-    fn order_read(&mut self, ordered: OrderedRequest) {
+    fn queue_read_or_sync(&mut self, ordered: OrderedRequest) {
         let limit = self.server.config.max_field_bytes;
         // Compat: C-82 if reads wait for a quorum anyway, a sync is just a read.
         if ordered.op == op_code::SYNC
             && self.server.config.read_mode != ReadMode::Quorum
-            && let Machine::Learning(learner) = &mut self.machine
+            && let RoleState::Learning(learner) = &mut self.role_state
             && request::decode(ordered.op, &ordered.body, limit).is_ok()
         {
-            learner.ask(ToLeader::Sync, &mut self.server);
+            learner.enqueue_request(ToLeader::Sync, &mut self.server);
             self.server.in_flight.push_back(InFlight::Sync(ordered));
         } else {
             self.queue_read(ordered);
@@ -103,14 +104,19 @@ fn waited_too_long(ordered: &OrderedRequest, server: &Server) -> bool {
 }
 
 /// Upgrades a local session to a global one. Returns false if this leader can't propose that.
-fn upgrade(session: SessionId, state: &State, machine: &mut Machine, server: &mut Server) -> bool {
+fn upgrade(
+    session: SessionId,
+    state: &State,
+    role_state: &mut RoleState,
+    server: &mut Server,
+) -> bool {
     let Some(timeout_ms) = server.sessions.find(session).map(|t| t.timeout_ms) else {
         return false;
     };
-    let is_global = machine.create_session(session, timeout_ms, Origin::Upgrade, state, server);
+    let is_global = role_state.create_session(session, timeout_ms, Origin::Upgrade, state, server);
     if is_global {
-        let is_attended = matches!(machine, Machine::Learning(_));
-        server.sessions.make_global(session, is_attended);
+        let leader_tracks_expiry = matches!(role_state, RoleState::Learning(_));
+        server.sessions.make_global(session, leader_tracks_expiry);
     }
     is_global
 }

@@ -223,8 +223,8 @@ fn beside_an_apache_server_nobody_is_repaired() {
         accepted_epoch: 0,
         config_version: 0,
         observer: true,
-        standing: Standing::Intact,
-        listed: None,
+        recovery_status: RecoveryStatus::Intact,
+        configured: None,
         kind: PeerKind::Apache,
         priority: 1,
     });

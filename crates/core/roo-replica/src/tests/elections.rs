@@ -124,7 +124,7 @@ fn a_follower_keeps_its_clients_only_while_the_leader_renews_its_lease() {
     });
     assert_eq!(learner.clients.closed, []);
     learner.run(LEASE_MS, ping);
-    assert!(learner.replica.role().serves());
+    assert!(learner.replica.role().is_serving());
     assert_eq!(learner.clients.closed, [(CONN, CloseReason::LeaseLapsed)]);
 }
 

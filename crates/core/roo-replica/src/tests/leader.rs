@@ -1,7 +1,7 @@
 //! Leaders with many pending requests.
 
 use super::*;
-use roo_zab::Standing;
+use roo_zab::RecoveryStatus;
 
 /// A leader with one client. The first transaction creates the client's session.
 pub(super) fn with_client(config: Config) -> (Server, SessionId) {
@@ -35,10 +35,10 @@ fn comes_on(leader: &mut Server, link: LinkId, observer: bool) -> LinkId {
         accepted_epoch: 0,
         config_version: 0,
         observer,
-        standing: Standing::Intact,
+        recovery_status: RecoveryStatus::Intact,
         kind: PeerKind::RooKeeper,
         priority: 1,
-        listed: None,
+        configured: None,
     });
     leader.receive(Message::AckEpoch {
         current_epoch: Some(0),
@@ -120,14 +120,14 @@ fn with_shorter_lists(config: Config) -> Server {
 }
 
 #[test]
-fn a_leader_short_of_memory_puts_the_listed_ensemble_in_force() {
+fn a_leader_short_of_memory_activates_the_configured_ensemble() {
     let mut config = config();
     config.prepare.max_tree_bytes = 0;
     let mut leader = with_shorter_lists(config);
-    assert_eq!(leader.replica.refused_lists(), None);
+    assert_eq!(leader.replica.ensemble_change_error(), None);
     leader.ack(1);
-    let in_force = leader.replica.zab().unwrap().ensemble();
-    assert!(!in_force.members.contains_key(&ServerId(1)));
+    let active = leader.replica.zab().unwrap().ensemble();
+    assert!(!active.members.contains_key(&ServerId(1)));
 }
 
 #[test]
@@ -135,7 +135,7 @@ fn a_leader_says_why_it_cannot_propose_the_listed_ensemble() {
     let mut config = config();
     config.prepare.max_txn_bytes = 10;
     let leader = with_shorter_lists(config);
-    let refused = leader.replica.refused_lists();
+    let refused = leader.replica.ensemble_change_error();
     assert_eq!(refused, Some(ErrorCode::BAD_ARGUMENTS));
 }
 

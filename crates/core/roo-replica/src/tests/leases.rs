@@ -1,6 +1,6 @@
 //! How long leases last, and when a leader ends the sessions of its learners' clients.
 
-use super::standstill::lives;
+use super::process_pause::lives;
 use super::*;
 use crate::lease::Lease;
 

@@ -84,7 +84,10 @@ fn sessions_survive_when_the_secret_is_switched_on_and_off() {
     let apache = SessionId(0x0300_0123_4567_0000);
     for session in [off.next_id(), on.next_id(), apache] {
         let password = off.password(session).unwrap();
-        assert!(on.admits(session, Some(&password)) && off.admits(session, Some(&password)));
+        assert!(
+            on.is_valid_password(session, Some(&password))
+                && off.is_valid_password(session, Some(&password))
+        );
     }
 }
 
@@ -101,12 +104,12 @@ fn sessions_survive_when_the_secret_is_replaced_step_by_step() {
     for pair in steps.windows(2) {
         let (before, after) = (with(pair[0]), with(pair[1]));
         let password = before.password(session).unwrap();
-        assert!(after.admits(session, Some(&password)));
+        assert!(after.is_valid_password(session, Some(&password)));
         let password = after.password(session).unwrap();
-        assert!(before.admits(session, Some(&password)));
+        assert!(before.is_valid_password(session, Some(&password)));
     }
     let lost = with(&[SECRET]).password(session).unwrap();
-    assert!(!with(&[NEW]).admits(session, Some(&lost)));
+    assert!(!with(&[NEW]).is_valid_password(session, Some(&lost)));
 }
 
 #[test]

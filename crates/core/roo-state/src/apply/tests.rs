@@ -385,7 +385,7 @@ fn every_128th_digest_is_kept() {
     for zxid in 1..=300 {
         apply(&mut state, zxid, Txn::Error(ErrorCode::NO_NODE));
     }
-    let kept: Vec<_> = state.digest_ring().collect();
+    let kept: Vec<_> = state.recent_digests().collect();
     let digest = state.digest();
     assert_eq!(kept, [(Zxid(128), digest), (Zxid(256), digest)]);
 }

@@ -1,5 +1,6 @@
-//! The writes that ClickHouse Keeper adds to the protocol. Each becomes changes that Apache's servers
-//! know, so that logs, snapshots and other servers stay as they are.
+//! Prepares the writes that ClickHouse Keeper adds to the protocol. Each is translated into
+//! standard ZooKeeper transactions, so the formats of logs, snapshots and peer messages don't
+//! change.
 
 use alloc::format;
 use alloc::string::{String, ToString};
@@ -12,24 +13,26 @@ use roo_proto::request::Create;
 use roo_proto::stat::Stat;
 use roo_proto::txn::Txn;
 
-use super::{CheckResult, Preparer, deletable, nullable, validate};
+use super::{CheckResult, Preparer, parent_if_deletable, require_path, validate};
 use crate::pending::parent_of;
-use crate::read::is_expected;
+use crate::read::stat_matches;
 use crate::tree::visible_stat;
 
-/// Limit for the nodes that one request deletes, because everybody else waits meanwhile. ClickHouse
-/// never deletes more than 1,000.
-const REMOVABLE: usize = 10_000;
+/// The maximum number of nodes that a recursive deletion removes, since it blocks other requests.
+/// ClickHouse never deletes more than 1,000.
+const MAX_REMOVED_NODES: usize = 10_000;
 
-/// Subtracts from what a request may still do.
-fn take(left: &mut usize, count: usize) -> CheckResult<()> {
-    *left = left.checked_sub(count).ok_or(ErrorCode::NOT_EMPTY)?;
+/// Subtracts `count` from a budget. Fails with NOT_EMPTY, the error for a subtree that is too large
+/// to delete, if the budget is exhausted.
+fn spend(budget: &mut usize, count: usize) -> CheckResult<()> {
+    *budget = budget.checked_sub(count).ok_or(ErrorCode::NOT_EMPTY)?;
     Ok(())
 }
 
 impl Preparer<'_> {
-    /// Prepares an operation. Returns its changes, and the check that says what they are.
-    pub(super) fn keeper(&mut self, op: &KeeperOp<'_>) -> CheckResult<(Vec<Txn>, Txn)> {
+    /// Prepares a Keeper operation. Returns its transactions, and a final `Check` whose version
+    /// encodes a [`Mark`], from which the reply to the original operation is built.
+    pub(super) fn keeper_op(&mut self, op: &KeeperOp<'_>) -> CheckResult<(Vec<Txn>, Txn)> {
         let changes = match op {
             KeeperOp::CheckNotExists { path, version } => {
                 self.check_not_exists(path, *version)?;
@@ -63,7 +66,7 @@ impl Preparer<'_> {
         let Ok(node) = self.node(path) else {
             return Ok(());
         };
-        self.demand(&node, PERM_READ)?;
+        self.check_permission(&node, PERM_READ)?;
         if version == -1 || version == node.stat.version {
             return Err(ErrorCode::NODE_EXISTS);
         }
@@ -73,10 +76,10 @@ impl Preparer<'_> {
     fn check_stat(&self, path: &str, version: i32, expected: &Stat) -> CheckResult<()> {
         validate(path)?;
         let node = self.node(path)?;
-        self.demand(&node, PERM_READ)?;
+        self.check_permission(&node, PERM_READ)?;
         let rules = &self.state.rules;
         let stat = visible_stat(node.stat, node.children, node.data_length, rules);
-        if is_expected(&stat, version, expected) {
+        if stat_matches(&stat, version, expected) {
             Ok(())
         } else {
             Err(ErrorCode::BAD_VERSION)
@@ -84,9 +87,9 @@ impl Preparer<'_> {
     }
 
     fn create_if_not_exists(&mut self, create: &Create<'_>) -> CheckResult<Vec<Txn>> {
-        nullable(&create.path, ErrorCode::MARSHALLING_ERROR)?;
+        require_path(&create.path, ErrorCode::MARSHALLING_ERROR)?;
         if matches!(create.flags, 2 | 3 | 6) {
-            // A sequential node is always a new one.
+            // "If not exists" makes no sense for a sequential node, which always gets a new name.
             return Err(ErrorCode::BAD_ARGUMENTS);
         }
         match self.create(create, true) {
@@ -107,11 +110,11 @@ impl Preparer<'_> {
     }
 
     fn remove_recursive(&mut self, path: &str, limit: u32) -> CheckResult<Vec<Txn>> {
-        let parent_path = deletable(path)?;
+        let parent_path = parent_if_deletable(path)?;
         let (Ok(parent), Ok(_)) = (self.node(parent_path), self.node(path)) else {
             return Ok(Vec::new());
         };
-        self.demand(&parent, PERM_DELETE)?;
+        self.check_permission(&parent, PERM_DELETE)?;
         let found = self.subtree(path, limit)?;
         let mut changes = Vec::with_capacity(found.len());
         // Children before their parents.
@@ -131,7 +134,7 @@ impl Preparer<'_> {
         let mut budget = self.rules.max_txn_bytes;
         let mut found = Vec::new();
         let mut add = |found: &mut Vec<String>, path: String| {
-            take(&mut budget, Txn::OVERHEAD + path.len())?;
+            spend(&mut budget, Txn::OVERHEAD + path.len())?;
             found.push(path);
             if u32::try_from(found.len()).is_ok_and(|count| count <= limit) {
                 Ok(())
@@ -145,34 +148,35 @@ impl Preparer<'_> {
         let mut at = 0;
         while let Some(path) = found.get(at).cloned() {
             at += 1;
-            deletable(&path)?;
+            parent_if_deletable(&path)?;
             let node = self.node(&path)?;
-            self.demand(&node, PERM_DELETE)?;
-            let mut missing = node.children;
-            if missing == 0 {
+            self.check_permission(&node, PERM_DELETE)?;
+            let mut children_left = node.children;
+            if children_left == 0 {
                 continue;
             }
             // Don't look at the children if there are too many anyway.
-            let all = found.len() + missing as usize;
-            if all > usize::try_from(limit).unwrap_or(usize::MAX) || all > REMOVABLE {
+            let total = found.len() + children_left as usize;
+            if total > usize::try_from(limit).unwrap_or(usize::MAX) || total > MAX_REMOVED_NODES {
                 return Err(ErrorCode::NOT_EMPTY);
             }
             if let Some(applied) = tree.find(&path) {
                 for child in tree.child_ids(applied) {
-                    take(&mut self.examinable, 1)?;
+                    spend(&mut self.scan_budget, 1)?;
                     let child = format!("{path}/{}", tree.name(child));
                     if self.overlay.node(self.state, &child).is_some() {
-                        missing = missing.saturating_sub(1);
+                        children_left = children_left.saturating_sub(1);
                         add(&mut found, child)?;
                     }
                 }
             }
-            if missing == 0 {
+            if children_left == 0 {
                 continue;
             }
             if created.is_none() {
-                // Comparing a path is much cheaper than finding a node.
-                take(&mut self.examinable, 1 + self.overlay.len() / 16)?;
+                // The remaining children only exist in the overlay. Scanning it is charged at 1/16
+                // per entry, because comparing a path is much cheaper than looking up a node.
+                spend(&mut self.scan_budget, 1 + self.overlay.len() / 16)?;
                 created = Some(self.overlay.created_below(self.state, top));
             }
             for child in created.iter().filter_map(|created| created.get(&*path)) {

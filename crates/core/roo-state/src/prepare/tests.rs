@@ -63,7 +63,7 @@ impl Fixture {
         for (header, prepared) in core::mem::take(&mut self.in_flight) {
             let applied = self.state.apply(&header, prepared.txn, &mut Vec::new());
             assert!(!matches!(applied.error, ErrorCode::NO_NODE) || prepared.digest.is_none());
-            self.overlay.applied(header.zxid);
+            self.overlay.on_applied(header.zxid);
             if let Some(digest) = prepared.digest {
                 assert_eq!(
                     digest.tree_digest.cast_unsigned(),
@@ -459,7 +459,7 @@ fn pending_ends_of_sessions_add_up_in_a_shared_parent() {
     // Only the first end is applied.
     let (header, first) = fixture.in_flight.remove(0);
     fixture.state.apply(&header, first.txn, &mut Vec::new());
-    fixture.overlay.applied(header.zxid);
+    fixture.overlay.on_applied(header.zxid);
     fixture.session = 3;
     assert_eq!(fixture.ask(&delete("/dir", -1)), ErrorCode::NOT_EMPTY);
     assert_eq!(fixture.ask(&create("/dir/a", 1)), ErrorCode::OK);

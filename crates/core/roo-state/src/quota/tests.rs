@@ -223,9 +223,9 @@ fn unreadable_counts_cause_errors_only_with_a_limit() {
 
 #[test]
 fn a_quota_is_known_by_the_components_that_are_not_blank() {
-    assert_eq!(in_trie("/a/ /b").as_deref(), Some("/a/b"));
-    assert_eq!(in_trie("X").as_deref(), Some("/X"));
-    assert_eq!(in_trie("/ "), None);
+    assert_eq!(normalise_path("/a/ /b").as_deref(), Some("/a/b"));
+    assert_eq!(normalise_path("X").as_deref(), Some("/X"));
+    assert_eq!(normalise_path("/ "), None);
     let mut fixture = Fixture::new();
     fixture.create("/p", "");
     fixture.limit("countHardLimit=2");

@@ -1,11 +1,12 @@
-//! What changes add to the counts of quotas before they're applied.
+//! Tracks the quota usage of changes that are prepared but not yet applied, so that hard limits
+//! include them.
 
 use alloc::collections::{BTreeMap, VecDeque};
 use alloc::sync::Arc;
 
 use roo_proto::ids::Zxid;
 
-/// What a change adds to the counts of its quota.
+/// A change in a quota's usage. Deletions make the numbers negative.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Usage {
     pub(crate) nodes: i64,
@@ -22,46 +23,46 @@ impl Usage {
         }
     }
 
-    const fn plus(self, more: Self) -> Self {
+    const fn plus(self, delta: Self) -> Self {
         Self {
-            nodes: self.nodes.saturating_add(more.nodes),
-            bytes: self.bytes.saturating_add(more.bytes),
-            ephemerals: self.ephemerals.saturating_add(more.ephemerals),
+            nodes: self.nodes.saturating_add(delta.nodes),
+            bytes: self.bytes.saturating_add(delta.bytes),
+            ephemerals: self.ephemerals.saturating_add(delta.ephemerals),
         }
     }
 }
 
 type Sums = BTreeMap<Arc<str>, Usage>;
 
-fn add(sums: &mut Sums, quota: &Arc<str>, more: Usage) {
+fn add(sums: &mut Sums, quota: &Arc<str>, delta: Usage) {
     if let Some(sum) = sums.get_mut(quota) {
-        *sum = sum.plus(more);
+        *sum = sum.plus(delta);
     } else {
-        sums.insert(Arc::clone(quota), more);
+        sums.insert(Arc::clone(quota), delta);
     }
 }
 
-/// What all pending changes add to the counts, by the path of the quota.
+/// The total usage of all pending changes, by the path of the quota.
 ///
-/// The end of a session is left out where it deletes nodes without separate records, so they count
-/// until it's applied.
+/// When a session ends, its ephemeral nodes without pending changes aren't subtracted here. They
+/// count towards their quota until the transaction is applied.
 #[derive(Debug, Default)]
 pub(crate) struct PendingUsage {
     sums: Sums,
     /// What each transaction adds, to subtract it once it's applied.
     order: VecDeque<(Zxid, Arc<str>, Usage)>,
-    /// What the current request adds.
+    /// The usage of the request that is being prepared. It's dropped if the request fails.
     staged: Sums,
 }
 
 impl PendingUsage {
-    pub(crate) fn of(&self, quota: &str) -> Usage {
-        let of = |sums: &Sums| sums.get(quota).copied().unwrap_or_default();
-        of(&self.sums).plus(of(&self.staged))
+    pub(crate) fn for_quota(&self, quota: &str) -> Usage {
+        let lookup = |sums: &Sums| sums.get(quota).copied().unwrap_or_default();
+        lookup(&self.sums).plus(lookup(&self.staged))
     }
 
-    pub(crate) fn stage(&mut self, quota: &Arc<str>, more: Usage) {
-        add(&mut self.staged, quota, more);
+    pub(crate) fn stage(&mut self, quota: &Arc<str>, delta: Usage) {
+        add(&mut self.staged, quota, delta);
     }
 
     pub(crate) fn drop_stage(&mut self) {
@@ -69,16 +70,17 @@ impl PendingUsage {
     }
 
     pub(crate) fn commit_stage(&mut self, zxid: Zxid) {
-        while let Some((quota, more)) = self.staged.pop_first() {
-            add(&mut self.sums, &quota, more);
-            self.order.push_back((zxid, quota, more));
+        while let Some((quota, delta)) = self.staged.pop_first() {
+            add(&mut self.sums, &quota, delta);
+            self.order.push_back((zxid, quota, delta));
         }
     }
 
-    /// Subtracts all changes up to `zxid`, which the counts include now.
-    pub(crate) fn applied(&mut self, zxid: Zxid) {
-        while let Some((_, quota, more)) = self.order.pop_front_if(|(at, ..)| *at <= zxid) {
-            add(&mut self.sums, &quota, more.negated());
+    /// Subtracts the changes up to `zxid`. They have been applied, so the quotas' stored counts
+    /// include them.
+    pub(crate) fn on_applied(&mut self, zxid: Zxid) {
+        while let Some((_, quota, delta)) = self.order.pop_front_if(|(at, ..)| *at <= zxid) {
+            add(&mut self.sums, &quota, delta.negated());
             if self.sums.get(&quota) == Some(&Usage::default()) {
                 self.sums.remove(&quota);
             }

@@ -17,7 +17,7 @@ use crate::tree::{NodeId, NodeKind, kind_of};
 use crate::watch::Modes;
 
 /// Whether a node has the expected version and fields; -1 means any.
-pub(crate) fn is_expected(stat: &Stat, version: i32, expected: &Stat) -> bool {
+pub(crate) fn stat_matches(stat: &Stat, version: i32, expected: &Stat) -> bool {
     let long = |actual: i64, expected: i64| expected == -1 || actual == expected;
     let int = |actual: i32, expected: i32| expected == -1 || actual == expected;
     int(stat.version, version)
@@ -43,29 +43,29 @@ impl ReadContext<'_> {
         Ok(())
     }
 
-    // Compat: C-132 a small request must not keep the state for minutes.
-    fn examine(&mut self, nodes: usize) -> Result<(), ErrorCode> {
-        let left = self.examinable.checked_sub(nodes);
-        self.examinable = left.ok_or(ErrorCode::MARSHALLING_ERROR)?;
+    // Compat: C-132 a small request must not hold the lock on the state for minutes.
+    fn spend_scan_budget(&mut self, nodes: usize) -> Result<(), ErrorCode> {
+        let left = self.scan_budget.checked_sub(nodes);
+        self.scan_budget = left.ok_or(ErrorCode::MARSHALLING_ERROR)?;
         Ok(())
     }
 
-    /// Whether the client may read a node. `last` is the result for the previous one, since most
-    /// nodes have the same ACL as their neighbours.
+    /// Whether the client may read a node. `last` caches the previous node's ACL and result, since
+    /// siblings usually have the same ACL.
     fn may_read(
         &mut self,
         node: NodeId,
         last: &mut Option<(AclId, bool)>,
     ) -> Result<bool, ErrorCode> {
         let acl = self.state.tree.acl_id(node);
-        if let Some((known, is_readable)) = *last
-            && known == acl
+        if let Some((cached_acl, is_readable)) = *last
+            && cached_acl == acl
         {
             return Ok(is_readable);
         }
-        // Each entry is compared with each identity.
-        self.examine(1 + self.reader.ids.len() / 8)?;
-        let is_readable = self.demand_read(node).is_ok();
+        // An ACL check costs more if the client has many identities.
+        self.spend_scan_budget(1 + self.reader.ids.len() / 8)?;
+        let is_readable = self.check_read_permission(node).is_ok();
         *last = Some((acl, is_readable));
         Ok(is_readable)
     }
@@ -74,7 +74,7 @@ impl ReadContext<'_> {
         let Some(node) = self.state.tree.find(path) else {
             return Ok(());
         };
-        self.demand_read(node)?;
+        self.check_read_permission(node)?;
         if version == -1 || version == self.state.tree.persisted(node).version {
             return Err(ErrorCode::NODE_EXISTS);
         }
@@ -87,8 +87,8 @@ impl ReadContext<'_> {
         version: i32,
         expected: &Stat,
     ) -> Result<(), ErrorCode> {
-        let node = self.readable(path)?;
-        if is_expected(&self.state.tree.stat(node), version, expected) {
+        let node = self.find_readable(path)?;
+        if stat_matches(&self.state.tree.stat(node), version, expected) {
             Ok(())
         } else {
             Err(ErrorCode::BAD_VERSION)
@@ -101,21 +101,21 @@ impl ReadContext<'_> {
         out: &mut Vec<u8>,
     ) -> Result<(), ErrorCode> {
         let tree = &self.state.tree;
-        let (parent, start) = (self.readable(&list.path)?, out.len());
-        let listed = self.filter_children(parent, list)?;
-        jute::put_count(out, listed.len());
-        for child in &listed {
+        let (parent, start) = (self.find_readable(&list.path)?, out.len());
+        let children = self.filter_children(parent, list)?;
+        jute::put_count(out, children.len());
+        for child in &children {
             jute::put_string(out, tree.name(*child));
         }
         tree.stat(parent).encode(out);
         if let Some(details) = list.details {
-            let with = |wanted: bool| if wanted { listed.as_slice() } else { &[] };
-            jute::put_count(out, with(details.stat).len());
-            for child in with(details.stat) {
+            let children_if = |wanted: bool| if wanted { children.as_slice() } else { &[] };
+            jute::put_count(out, children_if(details.stat).len());
+            for child in children_if(details.stat) {
                 tree.stat(*child).encode(out);
             }
-            jute::put_count(out, with(details.data).len());
-            for child in with(details.data) {
+            jute::put_count(out, children_if(details.data).len());
+            for child in children_if(details.data) {
                 jute::put_buffer(out, tree.data(*child));
                 self.check_size(out, start)?;
             }
@@ -124,8 +124,8 @@ impl ReadContext<'_> {
         self.watch(&list.path, list.watch, Modes::CHILD)
     }
 
-    /// The children that a list contains. Unless it only has the names of all, the client must be
-    /// allowed to read each of them.
+    /// The children that match a request's filter. A request that filters, or asks for stats or
+    /// data, requires read permission on every child.
     fn filter_children(
         &mut self,
         parent: NodeId,
@@ -135,8 +135,8 @@ impl ReadContext<'_> {
         if list.filter == ListFilter::All && list.details.is_none() {
             return Ok(tree.child_ids(parent).collect());
         }
-        self.examine(tree.num_children(parent) as usize)?;
-        let mut listed = Vec::new();
+        self.spend_scan_budget(tree.num_children(parent) as usize)?;
+        let mut children = Vec::new();
         let mut last = None;
         for child in tree.child_ids(parent) {
             if !self.may_read(child, &mut last)? {
@@ -151,14 +151,14 @@ impl ReadContext<'_> {
                 ListFilter::Persistent => !is_ephemeral(),
                 ListFilter::Ephemeral => is_ephemeral(),
             } {
-                listed.push(child);
+                children.push(child);
             }
         }
-        Ok(listed)
+        Ok(children)
     }
 
-    /// Lists the paths of up to `limit` nodes below `path`, nearest first, without those that the
-    /// client may not read, and without everything below them.
+    /// Lists the paths of up to `limit` nodes below `path`, breadth first. Skips nodes that the
+    /// client may not read, and their subtrees.
     pub(super) fn list_recursive(
         &mut self,
         path: &str,
@@ -166,7 +166,7 @@ impl ReadContext<'_> {
         out: &mut Vec<u8>,
     ) -> Result<(), ErrorCode> {
         let tree = &self.state.tree;
-        let (top, start) = (self.readable(path)?, out.len());
+        let (top, start) = (self.find_readable(path)?, out.len());
         let limit = usize::try_from(limit).unwrap_or(usize::MAX);
         jute::put_count(out, 0);
         let mut count = 0;
@@ -178,7 +178,7 @@ impl ReadContext<'_> {
                 if count == limit {
                     break 'all;
                 }
-                self.examine(1)?;
+                self.spend_scan_budget(1)?;
                 if !self.may_read(child, &mut last)? {
                     continue;
                 }
@@ -194,23 +194,23 @@ impl ReadContext<'_> {
         Ok(())
     }
 
-    /// Answers several reads from the same state. Unlike Apache's form, a failed one has the number of
-    /// its operation, and no body.
+    /// Answers several reads from the same state. Unlike in Apache ZooKeeper's multiRead, the
+    /// result of a failed read has that read's opcode, and no body.
     pub(super) fn keeper_multi_read(
         &mut self,
         reads: &[Request<'_>],
         out: &mut Vec<u8>,
     ) -> Result<(), ErrorCode> {
         let start = out.len();
-        // What failed reads have written costs as much as what the client gets.
-        let mut in_vain = 0;
+        // The output of failed reads is discarded, but takes time to produce, so it's limited too.
+        let mut discarded_bytes = 0;
         for read in reads {
             self.check_size(out, start)?;
             let at = out.len();
             reply::multi_header(out, read.op(), ErrorCode::OK);
             if let Err(code) = self.read_one(read, out) {
-                in_vain += out.len() - at;
-                if in_vain / 2 > self.state.rules.reads.max_response_bytes {
+                discarded_bytes += out.len() - at;
+                if discarded_bytes / 2 > self.state.rules.reads.max_response_bytes {
                     return Err(ErrorCode::MARSHALLING_ERROR);
                 }
                 out.truncate(at);

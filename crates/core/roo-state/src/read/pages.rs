@@ -1,4 +1,4 @@
-//! Lists of children by pages; see [`roo_proto::pages`].
+//! Serves paginated lists of children. The protocol is described in [`roo_proto::pages`].
 
 use alloc::vec::Vec;
 
@@ -10,10 +10,10 @@ use super::{ReadContext, put_count_at};
 use crate::tree::Position;
 use crate::watch::Modes;
 
-/// The largest page. Limit: 10,000 children.
-const MOST: usize = 10_000;
+/// The maximum number of children in a page.
+const MAX_PAGE_CHILDREN: usize = 10_000;
 
-/// The size of the names from which on a page is complete. Clients reject long replies.
+/// A page ends once its names exceed this many bytes, because clients reject long replies.
 const PAGE_BYTES: usize = 512 * 1024;
 
 impl Position {
@@ -41,17 +41,20 @@ impl ReadContext<'_> {
         out: &mut Vec<u8>,
     ) -> Result<(), ErrorCode> {
         let tree = &self.state.tree;
-        let parent = self.readable(&request.path)?;
+        let parent = self.find_readable(&request.path)?;
         let mut last = match request.after.unwrap_or_default() {
             [] => None,
             position => Some(Position::decode(position).ok_or(ErrorCode::BAD_ARGUMENTS)?),
         };
-        let most = usize::try_from(request.most).unwrap_or(0).clamp(1, MOST);
+        let limit = usize::try_from(request.limit)
+            .unwrap_or(0)
+            .clamp(1, MAX_PAGE_CHILDREN);
         let (start, mut count, mut has_more) = (out.len(), 0, false);
         jute::put_count(out, 0);
         for (position, child) in tree.children_after(parent, last) {
-            let is_full = count >= most || out.len() - start > PAGE_BYTES;
-            // The next page begins after this position, so none of its children may be left out.
+            let is_full = count >= limit || out.len() - start > PAGE_BYTES;
+            // Children can share a position. Keep those on one page, because the next page begins
+            // after that position.
             if is_full && last != Some(position) {
                 has_more = true;
                 break;

@@ -1,8 +1,8 @@
-//! Registers a client's watches after it has reconnected, and replays the events that its persistent
-//! watches have missed.
+//! Registers a client's watches after it has reconnected, and replays the events that its
+//! persistent watches have missed.
 //!
-//! A persistent watch is only added to the table when its replay has reached the end of the history, so
-//! no newer event can overtake a replayed one. The reply comes last.
+//! A persistent watch is only added to the table when its replay has reached the end of the change
+//! buffer, so no newer event can overtake a replayed one. The reply comes last.
 
 use alloc::borrow::Cow;
 use alloc::vec::Vec;
@@ -17,10 +17,10 @@ use roo_proto::path;
 use roo_proto::reply::{self, EventType};
 use roo_proto::request::SetWatches;
 
-use super::feed::{HISTORY_STEP, work_of_change};
+use super::feed::{MAX_WORK_PER_STEP, work_of_change};
 use super::{Reader, set_watches};
 use crate::acl_table::AclId;
-use crate::history::Entry;
+use crate::change_buffer::Entry;
 use crate::state::State;
 use crate::watch::{Modes, WatchTable};
 
@@ -28,18 +28,20 @@ use crate::watch::{Modes, WatchTable};
 #[derive(Debug)]
 pub struct Registration {
     /// The number of paths for each step.
-    step: usize,
-    /// How many persistent watches have got their events.
+    paths_per_step: usize,
+    /// The number of persistent watches whose replay is complete.
     replayed: usize,
-    /// The next entry of the history for the following ones, once their replay has begun.
+    /// The next change-buffer entry to replay for the current batch of persistent watches; `None`
+    /// between batches.
     next_entry: Option<u64>,
-    /// How many entries were left after the last step.
+    /// How many change-buffer entries were left to replay after the last step.
     backlog: u64,
     is_catching_up: bool,
-    /// How many watches of all kinds have been checked after that.
+    /// The number of watches, of all kinds, that the registration phase has processed. That phase
+    /// follows the replay.
     registered: usize,
     triggered: Triggered,
-    /// Whether the history may lack events.
+    /// Whether the client may have missed events that are no longer in the change buffer.
     pub has_gap: bool,
     /// The work of replaying in the last step, in units of about 10 ns.
     pub work: usize,
@@ -50,7 +52,7 @@ impl Registration {
     #[must_use]
     pub fn new(step: usize) -> Self {
         Self {
-            step,
+            paths_per_step: step,
             replayed: 0,
             next_entry: None,
             backlog: 0,
@@ -62,30 +64,35 @@ impl Registration {
         }
     }
 
-    /// Whether the next step should follow soon. A replay has to overtake the writes, so it might never
-    /// end if it waited for all other clients after each step. This is false after the first step of a
-    /// request and after a step that hasn't gained on the writes, so a client can't keep it true.
+    /// Whether the caller should run the next step ahead of other clients' requests. A replay must
+    /// outpace new writes, or it never ends.
+    ///
+    /// This is false after the first step, and after a prioritised step that didn't reduce the
+    /// backlog, so a client can't keep the priority indefinitely.
     #[must_use]
     pub const fn is_catching_up(&self) -> bool {
         self.is_catching_up
     }
 
-    /// The memory that it has allocated, in bytes.
+    /// The heap memory of this registration in bytes.
     #[must_use]
     pub fn memory(&self) -> usize {
         self.triggered.modes.allocation_size()
     }
 
-    /// The zxid for the reply. `seen` is the highest zxid in the connection's handshake and replies.
+    /// The zxid for the reply. `client_zxid` is the highest zxid in the connection's handshake and
+    /// replies.
     ///
     /// The reply must not raise the client's zxid: clients split long lists into several requests,
-    /// nothing shows which is the last, and the events of the others would be lost if the connection
-    /// broke before them. Nor must it lower that zxid: go-zookeeper sends other requests first and
-    /// adopts the zxid of each reply, so a server that is behind would then accept it.
+    /// nothing shows which is the last, and the events of the others would be lost if the
+    /// connection broke before them. Nor must it lower that zxid: go-zookeeper sends other requests
+    /// first and adopts the zxid of each reply, so a server that is behind would then accept it.
     #[must_use]
-    pub fn reply_zxid(state: &State, again: &SetWatches<'_>, seen: Zxid) -> Zxid {
-        if state.history.is_on() && again.relative_zxid > 0 {
-            state.last_zxid().min(seen.max(Zxid(again.relative_zxid)))
+    pub fn reply_zxid(state: &State, request: &SetWatches<'_>, client_zxid: Zxid) -> Zxid {
+        if state.change_buffer.is_enabled() && request.relative_zxid > 0 {
+            state
+                .last_zxid()
+                .min(client_zxid.max(Zxid(request.relative_zxid)))
         } else {
             state.last_zxid()
         }
@@ -100,65 +107,72 @@ impl Registration {
         state: &State,
         watches: &mut WatchTable,
         reader: Reader<'_>,
-        again: &SetWatches<'_>,
+        request: &SetWatches<'_>,
         out: &mut Vec<u8>,
     ) -> Result<bool, ErrorCode> {
         self.work = 0;
-        let persistent = again.persistent.len() + again.persistent_recursive.len();
-        // Compat: C-330
-        if self.replayed < persistent && state.history.is_on() && again.relative_zxid > 0 {
+        let persistent = request.persistent.len() + request.persistent_recursive.len();
+        // Compat: C-330 Apache ZooKeeper doesn't replay the events that persistent watches missed.
+        if self.replayed < persistent
+            && state.change_buffer.is_enabled()
+            && request.relative_zxid > 0
+        {
             let modes = |modes| move |path| (Cow::as_ref(path), modes);
-            let plain = again.persistent.iter().map(modes(Modes::PERSISTENT));
-            let recursive = again.persistent_recursive.iter();
+            let plain = request.persistent.iter().map(modes(Modes::PERSISTENT));
+            let recursive = request.persistent_recursive.iter();
             let all = plain.chain(recursive.map(modes(Modes::RECURSIVE)));
-            let part: Vec<(&str, Modes)> = all.skip(self.replayed).take(self.step).collect();
-            if !self.replay(state, reader, again, &part, out) {
+            let batch: Vec<(&str, Modes)> =
+                all.skip(self.replayed).take(self.paths_per_step).collect();
+            if !self.replay(state, reader, request, &batch, out) {
                 return Ok(true);
             }
-            for (path, modes) in &part {
+            for (path, modes) in &batch {
                 if !watches.add(reader.watcher, path, *modes) {
                     return Err(ErrorCode::THROTTLED_OP);
                 }
             }
-            self.replayed += part.len();
+            self.replayed += batch.len();
             if self.replayed < persistent {
                 return Ok(true);
             }
         }
-        let part = self.registered..self.registered.saturating_add(self.step);
-        self.registered = part.end;
-        set_watches(state, watches, reader, again, part, &self.triggered, out)
+        let batch = self.registered..self.registered.saturating_add(self.paths_per_step);
+        self.registered = batch.end;
+        set_watches(state, watches, reader, request, batch, &self.triggered, out)
     }
 
-    /// Appends the events of some persistent watches. Returns whether it has reached the history's end.
+    /// Appends the missed events of a batch of persistent watches. Returns whether the replay has
+    /// reached the end of the change buffer.
     fn replay(
         &mut self,
         state: &State,
         reader: Reader<'_>,
-        again: &SetWatches<'_>,
-        part: &[(&str, Modes)],
+        request: &SetWatches<'_>,
+        batch: &[(&str, Modes)],
         out: &mut Vec<u8>,
     ) -> bool {
-        let (history, seen) = (&state.history, Zxid(again.relative_zxid));
+        let (buffer, client_zxid) = (&state.change_buffer, Zxid(request.relative_zxid));
         let is_continued = self.next_entry.is_some();
         let was_catching_up = core::mem::take(&mut self.is_catching_up);
         let mut number = self.next_entry.take().unwrap_or_else(|| {
-            self.has_gap |= part.iter().any(|it| !history.is_complete(it.0, seen));
-            history.number_after(seen)
+            self.has_gap |= batch
+                .iter()
+                .any(|it| !buffer.is_complete(it.0, client_zxid));
+            buffer.number_after(client_zxid)
         });
-        self.has_gap |= number < history.first();
-        number = number.max(history.first());
-        if history.entry(number).is_some() {
-            self.work += self.triggered.index(again, self.step);
-            if one_shots(again).nth(self.triggered.indexed).is_some() {
+        self.has_gap |= number < buffer.first();
+        number = number.max(buffer.first());
+        if buffer.entry(number).is_some() {
+            self.work += self.triggered.index(request, self.paths_per_step);
+            if one_shots(request).nth(self.triggered.indexed).is_some() {
                 self.next_entry = Some(number);
                 return false;
             }
         }
-        let watched = Watched::of(part);
-        while let Some(entry) = history.entry(number) {
-            if self.work > HISTORY_STEP {
-                let backlog = history
+        let watched = Watched::of(batch);
+        while let Some(entry) = buffer.entry(number) {
+            if self.work > MAX_WORK_PER_STEP {
+                let backlog = buffer
                     .number_after(state.last_zxid())
                     .saturating_sub(number);
                 self.is_catching_up = is_continued && (!was_catching_up || backlog < self.backlog);
@@ -166,15 +180,15 @@ impl Registration {
                 self.next_entry = Some(number);
                 return false;
             }
-            let path = history.path(entry);
+            let path = buffer.path(entry);
             self.work += 4 * work_of_change(path);
             for (event, path, acl) in watched.events(entry, path).into_iter().flatten() {
                 self.work += 4 * reader.ids.len();
-                if !state.permitted(acl, PERM_READ, reader.ids) {
+                if !state.permits_buffered(acl, PERM_READ, reader.ids) {
                     continue;
                 }
                 reply::watch_event(out, entry.zxid, event, path);
-                self.triggered.record(again, path, event);
+                self.triggered.record(request, path, event);
             }
             number += 1;
         }
@@ -182,7 +196,8 @@ impl Registration {
     }
 }
 
-/// The one-shot watches that replayed events have triggered in the client.
+/// The one-shot watches that replayed events have triggered. The client drops these watches, so
+/// they must not be registered again.
 #[derive(Debug, Default)]
 pub(super) struct Triggered {
     /// For each path, its position in [`one_shots`], and the triggered modes.
@@ -193,18 +208,18 @@ pub(super) struct Triggered {
 }
 
 impl Triggered {
-    /// Adds the next `count` paths to the table, and returns the work.
-    fn index(&mut self, again: &SetWatches<'_>, count: usize) -> usize {
+    /// Adds the next `count` paths to the table, and returns the cost in units of about 10 ns.
+    fn index(&mut self, request: &SetWatches<'_>, count: usize) -> usize {
         if self.indexed == 0 {
-            self.modes = HashTable::with_capacity(one_shots(again).count());
+            self.modes = HashTable::with_capacity(one_shots(request).count());
         }
         let mut work = 0;
-        for path in one_shots(again).skip(self.indexed).take(count) {
+        for path in one_shots(request).skip(self.indexed).take(count) {
             let position = u32::try_from(self.indexed).unwrap_or(u32::MAX);
             let entry = self.modes.entry(
                 self.hasher.hash_one(&**path),
-                |it| path_at(again, it.0) == &**path,
-                |it| self.hasher.hash_one(path_at(again, it.0)),
+                |it| path_at(request, it.0) == &**path,
+                |it| self.hasher.hash_one(path_at(request, it.0)),
             );
             entry.or_insert((position, Modes::NONE));
             self.indexed += 1;
@@ -213,27 +228,34 @@ impl Triggered {
         work
     }
 
-    fn record(&mut self, again: &SetWatches<'_>, path: &str, event: EventType) {
+    fn record(&mut self, request: &SetWatches<'_>, path: &str, event: EventType) {
         let hash = self.hasher.hash_one(path);
-        if let Some((_, modes)) = self.modes.find_mut(hash, |it| path_at(again, it.0) == path) {
+        if let Some((_, modes)) = self
+            .modes
+            .find_mut(hash, |it| path_at(request, it.0) == path)
+        {
             *modes = modes.or(one_shots_of(event));
         }
     }
 
-    pub(super) fn contains(&self, again: &SetWatches<'_>, path: &str, modes: Modes) -> bool {
+    pub(super) fn contains(&self, request: &SetWatches<'_>, path: &str, modes: Modes) -> bool {
         let hash = self.hasher.hash_one(path);
-        let found = self.modes.find(hash, |it| path_at(again, it.0) == path);
-        found.is_some_and(|it| it.1.meets(modes))
+        let found = self.modes.find(hash, |it| path_at(request, it.0) == path);
+        found.is_some_and(|it| it.1.intersects(modes))
     }
 }
 
-/// The paths of the one-shot watches. Skipping some takes constant time.
-fn one_shots<'a, 'p>(again: &'a SetWatches<'p>) -> impl Iterator<Item = &'a Cow<'p, str>> {
-    again.data.iter().chain(&again.exist).chain(&again.child)
+/// The paths of a request's one-shot watches. `nth` and `skip` take constant time.
+fn one_shots<'a, 'p>(request: &'a SetWatches<'p>) -> impl Iterator<Item = &'a Cow<'p, str>> {
+    request
+        .data
+        .iter()
+        .chain(&request.exist)
+        .chain(&request.child)
 }
 
-fn path_at<'a>(again: &'a SetWatches<'_>, position: u32) -> &'a str {
-    let path = one_shots(again).nth(position as usize);
+fn path_at<'a>(request: &'a SetWatches<'_>, position: u32) -> &'a str {
+    let path = one_shots(request).nth(position as usize);
     path.map_or("", Cow::as_ref)
 }
 
@@ -246,7 +268,7 @@ const fn one_shots_of(event: EventType) -> Modes {
     }
 }
 
-/// An event, its path, and the ACL that must let the client read.
+/// An event, its path, and the ACL in which the client needs read permission to receive it.
 type Event<'p> = (EventType, &'p str, AclId);
 
 /// The persistent watches whose events are being replayed.
@@ -257,11 +279,11 @@ struct Watched<'a> {
 }
 
 impl<'a> Watched<'a> {
-    fn of(part: &[(&'a str, Modes)]) -> Self {
+    fn of(batch: &[(&'a str, Modes)]) -> Self {
         let (mut modes, mut lengths) = (HashMap::new(), Vec::new());
-        for (path, mode) in part {
-            let known = modes.entry(*path).or_insert(Modes::NONE);
-            *known = known.or(*mode);
+        for (path, mode) in batch {
+            let combined = modes.entry(*path).or_insert(Modes::NONE);
+            *combined = combined.or(*mode);
             if *mode == Modes::RECURSIVE {
                 lengths.push(path.len());
             }
@@ -272,7 +294,7 @@ impl<'a> Watched<'a> {
     }
 
     fn has(&self, path: &str, wanted: Modes) -> bool {
-        self.modes.get(path).is_some_and(|it| it.meets(wanted))
+        self.modes.get(path).is_some_and(|it| it.intersects(wanted))
     }
 
     /// The events that [`WatchTable::fire`] would deliver for a change.
@@ -284,10 +306,12 @@ impl<'a> Watched<'a> {
             ChangeKind::AclChanged => return [None, None],
         };
         let lengths = self.lengths.iter().take_while(|len| **len <= path.len());
-        let mut tops = lengths.filter_map(|len| path.get(..*len));
+        let mut prefixes = lengths.filter_map(|len| path.get(..*len));
         let is_watched = self.has(path, Modes::PERSISTENT)
-            || tops.any(|top| {
-                !top.is_empty() && path::is_under(path, top) && self.has(top, Modes::RECURSIVE)
+            || prefixes.any(|prefix| {
+                !prefix.is_empty()
+                    && path::is_under(path, prefix)
+                    && self.has(prefix, Modes::RECURSIVE)
             });
         let parent = path::split(path).map(|(parent, _)| parent);
         let parent = parent.filter(|parent| {
@@ -303,12 +327,12 @@ impl<'a> Watched<'a> {
 /// Memory of a decoded path besides its text, in bytes.
 const PATH_BYTES: usize = 56;
 
-/// A setWatches that takes several turns.
+/// A setWatches request that is kept between the steps of its processing.
 #[derive(Debug)]
 pub struct PendingWatches {
-    /// How far it has come.
+    /// The progress so far.
     pub progress: Registration,
-    /// Decoding it again in each turn would take quadratic time.
+    /// The decoded request. Decoding it again for each step would take quadratic time.
     pub request: SetWatches<'static>,
     /// The memory of `request` in bytes.
     pub bytes: usize,

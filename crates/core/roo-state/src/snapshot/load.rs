@@ -19,12 +19,14 @@ use roo_proto::stat::StatPersisted;
 use crate::acl_table::{AclId, OPEN_KEY};
 use crate::rules::Rules;
 use crate::state::State;
-use crate::tree::{MAX_NAME, NewNode, NodeId, PathHasher, ROOT, Sums, UnindexedNodes, spread};
+use crate::tree::{
+    MAX_NAME, NewNode, NodeHashes, NodeId, PathHasher, ROOT, UnindexedNodes, spread,
+};
 
 /// The record that marks the end of the nodes: the path "/".
 const END: [u8; 5] = *b"\0\0\0\x01/";
-/// The size of a node's record after its path and data.
-const FIXED: usize = 8 + 60;
+/// The size of a node's record after its path and data: the ACL key and the stat.
+const RECORD_TAIL_BYTES: usize = 8 + 60;
 /// The limits of a batch of decoded nodes, which should fit into the processor's cache.
 const BATCH_NODES: usize = 512;
 const BATCH_BYTES: usize = 64 << 10;
@@ -32,19 +34,19 @@ const BATCH_BYTES: usize = 64 << 10;
 /// The source of a snapshot's bytes.
 pub trait Source: Send {
     /// Returns all bytes that have been read but not consumed. Reads more if there are less than
-    /// `least`.
+    /// `min_len`.
     ///
     /// # Errors
     /// If there aren't enough bytes, or they can't be read.
-    fn peek(&mut self, least: usize) -> Result<&[u8], SourceError>;
+    fn peek(&mut self, min_len: usize) -> Result<&[u8], SourceError>;
 
     /// Consumes the first `count` bytes that [`Source::peek`] has returned.
     fn consume(&mut self, count: usize);
 }
 
 impl Source for &[u8] {
-    fn peek(&mut self, least: usize) -> Result<&[u8], SourceError> {
-        let is_enough = self.len() >= least;
+    fn peek(&mut self, min_len: usize) -> Result<&[u8], SourceError> {
+        let is_enough = self.len() >= min_len;
         is_enough
             .then_some(*self)
             .ok_or_else(|| SourceError("the bytes end early".into()))
@@ -66,7 +68,7 @@ pub enum LoadError {
     Source(SourceError),
     /// The bytes aren't a valid snapshot.
     Malformed {
-        /// The offset of the error in bytes, counted from the number of sessions.
+        /// The offset of the error in bytes, from the start of the snapshot's body.
         offset: u64,
         /// The error.
         what: String,
@@ -97,8 +99,8 @@ struct Input<'s> {
 }
 
 impl Input<'_> {
-    fn peek(&mut self, least: usize) -> Result<&[u8], LoadError> {
-        self.source.peek(least).map_err(LoadError::Source)
+    fn peek(&mut self, min_len: usize) -> Result<&[u8], LoadError> {
+        self.source.peek(min_len).map_err(LoadError::Source)
     }
 
     fn consume(&mut self, count: usize) {
@@ -115,7 +117,7 @@ impl Input<'_> {
         let bytes = self.peek(len)?;
         let decoded = decode(&mut Reader::new(bytes.get(..len).unwrap_or_default()));
         self.consume(len);
-        decoded.map_err(|error| decoding(self.offset, &error))
+        decoded.map_err(|error| decode_error(self.offset, &error))
     }
 
     fn count(&mut self) -> Result<usize, LoadError> {
@@ -123,7 +125,8 @@ impl Input<'_> {
         usize::try_from(count).map_err(|_| malformed(self.offset, "a negative count"))
     }
 
-    /// The end of the string or buffer at `start`, counted from the bytes not consumed yet.
+    /// The end offset of the length-prefixed field at `start`. Both offsets are relative to the
+    /// first unconsumed byte.
     fn end_of_buffer(&mut self, start: usize) -> Result<usize, LoadError> {
         let offset = self.offset + start as u64;
         let end = end_of_buffer(self.peek(start + 4)?, start);
@@ -131,11 +134,12 @@ impl Input<'_> {
     }
 }
 
-fn decoding(offset: u64, error: &DecodeError) -> LoadError {
+fn decode_error(offset: u64, error: &DecodeError) -> LoadError {
     malformed(offset, alloc::format!("{error}"))
 }
 
-/// The end of the string or buffer at `start`, or of its length if `bytes` don't contain that.
+/// The end offset of the length-prefixed field at `start`. If `bytes` ends before the prefix does,
+/// returns the end of the prefix.
 fn end_of_buffer(bytes: &[u8], start: usize) -> Result<usize, &'static str> {
     let length = bytes.get(start..).and_then(|rest| rest.first_chunk());
     match length.map_or(-1, |length| i32::from_be_bytes(*length)) {
@@ -147,65 +151,68 @@ fn end_of_buffer(bytes: &[u8], start: usize) -> Result<usize, &'static str> {
     }
 }
 
-/// The size of the record at the start of `bytes`. If the record is longer than `bytes`, the result
-/// may be too small, but it's larger than `bytes`.
+/// The size of the record at the start of `bytes`. If the record is incomplete, returns a lower
+/// bound that is greater than `bytes.len()`.
 fn record_len(bytes: &[u8]) -> Result<usize, &'static str> {
     if bytes.len() < END.len() || bytes.starts_with(&END) {
         return Ok(END.len());
     }
     let path_end = end_of_buffer(bytes, 0)?;
-    Ok(end_of_buffer(bytes, path_end)? + FIXED)
+    Ok(end_of_buffer(bytes, path_end)? + RECORD_TAIL_BYTES)
 }
 
-/// The number of directories that the decoder and the builder keep. Their children may be anywhere in
-/// a snapshot.
-const DIRECTORIES: usize = 1 << 16;
-/// The total length of their paths.
+/// The maximum number of cached directories (parent nodes). The cache is large because a node's
+/// children can be anywhere in a snapshot.
+const MAX_CACHED_DIRECTORIES: usize = 1 << 16;
+/// The maximum total length of the cached directories' paths.
 const DIRECTORY_BYTES: usize = 8 << 20;
 
-/// The numbers of the directories that were needed last, by their paths. The builder has their ids.
+/// The decoder's cache of recent parent paths. It gives each path a number, which the builder maps
+/// to a node id without looking up the path.
 #[derive(Default)]
 struct Directories {
-    known: HashTable<KnownDirectory>,
+    table: HashTable<CachedDirectory>,
     /// All paths, one after the other: separate strings would need more of the processor's cache.
     paths: String,
 }
 
-struct KnownDirectory {
+struct CachedDirectory {
     hash: u32,
     number: u32,
-    /// Its part of [`Directories::paths`].
+    /// The range of this directory's path in [`Directories::paths`].
     path: Range<usize>,
 }
 
 impl Directories {
     fn number(&mut self, path: &str, hash: u32) -> Directory {
-        let Self { known, paths } = self;
-        let is_wanted = |it: &KnownDirectory| {
+        let Self { table, paths } = self;
+        let is_wanted = |it: &CachedDirectory| {
             it.hash == hash && paths.as_bytes().get(it.path.clone()) == Some(path.as_bytes())
         };
-        if let Some(directory) = known.find(spread(hash), is_wanted) {
-            return Directory::Known(directory.number);
+        if let Some(directory) = table.find(spread(hash), is_wanted) {
+            return Directory::Cached(directory.number);
         }
-        if known.len() == DIRECTORIES || paths.len() >= DIRECTORY_BYTES {
-            known.clear();
+        if table.len() == MAX_CACHED_DIRECTORIES || paths.len() >= DIRECTORY_BYTES {
+            table.clear();
             paths.clear();
         }
-        let number = u32::try_from(known.len()).unwrap_or(0);
+        let number = u32::try_from(table.len()).unwrap_or(0);
         let start = paths.len();
         paths.push_str(path);
         let path = start..paths.len();
-        let directory = KnownDirectory { hash, number, path };
-        known.insert_unique(spread(hash), directory, |it| spread(it.hash));
+        let directory = CachedDirectory { hash, number, path };
+        table.insert_unique(spread(hash), directory, |it| spread(it.hash));
         Directory::New(number)
     }
 }
 
-/// The number of a node's parent.
+/// A node's parent, as its number in the directory cache.
 #[derive(Clone, Copy, Debug)]
 enum Directory {
-    Known(u32),
-    /// The numbers from this one on are given again.
+    /// The parent was already in the cache.
+    Cached(u32),
+    /// The parent has just been given this number. Earlier uses of it, and of higher numbers, are
+    /// no longer valid.
     New(u32),
 }
 
@@ -226,7 +233,7 @@ struct DecodedNode {
     directory: Directory,
     acl: i64,
     stat: StatPersisted,
-    sums: Sums,
+    hashes: NodeHashes,
     /// Where the record ends in the snapshot.
     offset: u64,
 }
@@ -238,7 +245,8 @@ impl Nodes {
         self.nodes.clear();
     }
 
-    /// The nodes, and the keys of their ACLs.
+    /// Each decoded node, and its [`NewNode`], whose ACL is a placeholder for the caller to
+    /// replace.
     fn iter(&self) -> impl Iterator<Item = (&DecodedNode, NewNode<'_>)> {
         let (mut path, mut data) = (0, 0);
         self.nodes.iter().map(move |node| {
@@ -262,15 +270,15 @@ impl Nodes {
             let (path, data) = (r.required_string()?, r.buffer()?);
             Ok((path, data, r.i64()?, StatPersisted::decode(&mut r)?))
         })();
-        let (path, data, acl, stat) = decoded.map_err(|error| decoding(offset, &error))?;
+        let (path, data, acl, stat) = decoded.map_err(|error| decode_error(offset, &error))?;
         // The root has no parent.
-        let mut directory = Directory::Known(0);
+        let mut directory = Directory::Cached(0);
         if !path.is_empty() {
             let (parent, name) = path::split_at_name(&path).unwrap_or_default();
             let hash = context.hasher.hash(parent);
             directory = context.directories.number(parent, hash);
-            // The path of a known directory has been checked.
-            let is_checked = matches!(directory, Directory::Known(_)) && !name.is_empty();
+            // A cached directory's path was validated with its first child.
+            let is_checked = matches!(directory, Directory::Cached(_)) && !name.is_empty();
             if !is_checked && !path::is_loadable(&path) {
                 return Err(malformed(offset, "an invalid path"));
             }
@@ -284,7 +292,7 @@ impl Nodes {
             acl: AclId::OPEN,
             stat,
         };
-        let sums = Sums::of(&new, &context.hasher, &context.rules);
+        let hashes = NodeHashes::of(&new, &context.hasher, &context.rules);
         self.paths.push_str(&path);
         self.data.extend_from_slice(data.unwrap_or_default());
         self.nodes.push(DecodedNode {
@@ -294,7 +302,7 @@ impl Nodes {
             directory,
             acl,
             stat,
-            sums,
+            hashes,
             offset,
         });
         Ok(())
@@ -335,11 +343,11 @@ impl<'s> Decoder<'s> {
     /// See [`LoadError`].
     pub fn next(&mut self, nodes: &mut Nodes) -> Result<bool, LoadError> {
         nodes.clear();
-        let mut least = END.len();
+        let mut min_len = END.len();
         while !self.is_complete {
-            let bytes = self.input.source.peek(least).map_err(LoadError::Source)?;
+            let bytes = self.input.source.peek(min_len).map_err(LoadError::Source)?;
             let mut at = 0;
-            least = loop {
+            min_len = loop {
                 let rest = bytes.get(at..).unwrap_or_default();
                 let offset = self.input.offset + at as u64;
                 let len = record_len(rest).map_err(|what| malformed(offset, what))?;
@@ -359,7 +367,7 @@ impl<'s> Decoder<'s> {
                 }
             };
             self.input.consume(at);
-            if least == 0 {
+            if min_len == 0 {
                 break;
             }
         }
@@ -371,7 +379,7 @@ impl<'s> Decoder<'s> {
 pub struct Builder {
     state: State,
     acls: HashMap<i64, AclId>,
-    /// The directories that were needed last, by their numbers.
+    /// The node ids of the decoder's cached directories, indexed by their numbers.
     directories: Vec<NodeId>,
     unindexed: UnindexedNodes,
 }
@@ -393,17 +401,17 @@ impl Builder {
                 return Err(malformed(decoded.offset, what));
             };
             let (tree, unindexed) = (&mut self.state.tree, &mut self.unindexed);
-            tree.load(parent, &new, decoded.sums, unindexed);
+            tree.load(parent, &new, decoded.hashes, unindexed);
         }
         Ok(())
     }
 
-    /// The ACL with this key, with another reference.
+    /// Looks up the ACL with this key, and adds a reference to it.
     fn acl(&mut self, key: i64) -> AclId {
         let table = &mut self.state.tree.acls;
         let acl = *self.acls.entry(key).or_insert_with(|| {
             // This ACL was added while Apache ZooKeeper wrote the file, and the log contains it.
-            // Deny all access until then.
+            // Deny all access until the log is replayed.
             let nobody: Arc<[Acl]> = [Acl::new(0, "world", "anyone")].into();
             table.insert(nobody, key)
         });
@@ -413,7 +421,7 @@ impl Builder {
 
     fn parent_of(&mut self, path: &str, directory: Directory) -> Option<NodeId> {
         match directory {
-            Directory::Known(number) => self.directories.get(number as usize).copied(),
+            Directory::Cached(number) => self.directories.get(number as usize).copied(),
             Directory::New(number) => {
                 let (parent, _) = path::split(path)?;
                 let tree = &mut self.state.tree;
@@ -433,7 +441,8 @@ impl Builder {
     }
 }
 
-/// Loads what comes before the nodes. The caller must pass all nodes from the decoder to the builder.
+/// Loads what comes before the nodes. The caller must pass all nodes from the decoder to the
+/// builder.
 ///
 /// # Errors
 /// See [`LoadError`].
@@ -463,7 +472,7 @@ pub fn begin_loading(
     Ok((decoder, builder))
 }
 
-/// Passes on the ACLs and their keys, except the open one.
+/// Reads the snapshot's ACL table, and calls `each` with every key and ACL except the open ACL.
 fn each_acl(input: &mut Input<'_>, mut each: impl FnMut(i64, Arc<[Acl]>)) -> Result<(), LoadError> {
     for _ in 0..input.count()? {
         let bytes = input.peek(12)?;
@@ -475,7 +484,7 @@ fn each_acl(input: &mut Input<'_>, mut each: impl FnMut(i64, Arc<[Acl]>)) -> Res
             end = input.end_of_buffer(end)?;
         }
         let (key, list) = input.decode(end, |r| Ok((r.i64()?, acl::decode_list(r)?)))?;
-        // The open list has a key, but isn't in the map.
+        // The open ACL's key is reserved, so a file can't redefine it.
         if key != OPEN_KEY {
             each(key, list.into());
         }
@@ -502,9 +511,10 @@ pub fn load(source: &mut dyn Source, rules: Rules, hash_seed: u64) -> Result<Sta
 pub struct SavedNode<'a> {
     pub path: &'a str,
     pub data: Option<&'a [u8]>,
-    /// `None` if it's in the log.
+    /// The node's ACL; `None` if the snapshot lacks it, because it was added while Apache ZooKeeper
+    /// was writing the file.
     pub acl: Option<&'a Arc<[Acl]>>,
-    /// The session that owns an ephemeral node, or another mark for its type.
+    /// The stat's `ephemeral_owner`: a session id, the encoding of a container or TTL node, or 0.
     pub owner: i64,
 }
 
@@ -512,7 +522,7 @@ pub struct SavedNode<'a> {
 ///
 /// # Errors
 /// See [`LoadError`].
-pub fn examine(
+pub fn scan_nodes(
     source: &mut dyn Source,
     each: &mut dyn FnMut(&SavedNode<'_>) -> bool,
 ) -> Result<(), LoadError> {

@@ -28,7 +28,7 @@ fn facts(state: &State) -> Vec<String> {
                 "{path} {:?} {:?} {list:?} {:?} {}",
                 tree.data(id),
                 tree.persisted(id),
-                tree.below(id),
+                tree.descendant_totals(id),
                 tree.num_children(id)
             )
         })
@@ -157,7 +157,7 @@ fn nodes_can_be_examined_without_loading_them() {
         count += 1;
         true
     };
-    examine(&mut &file[16..], &mut check).unwrap();
+    scan_nodes(&mut &file[16..], &mut check).unwrap();
     assert_eq!(count, state.tree.node_count());
 }
 

@@ -1,6 +1,6 @@
-//! Storage for names and data. Blobs of similar length share a chunk, because separate allocations
-//! cost 8 bytes each and are rounded up to 16. With 100 bytes of data, that was a tenth of a node's
-//! memory.
+//! A size-class allocator for blobs, each of which holds one node's name followed by its data.
+//! Blobs of similar length share a chunk, because separate allocations cost 8 bytes each and are
+//! rounded up to 16. With 100 bytes of data, that was a tenth of a node's memory.
 //!
 //! New blobs go to the first chunk with free space, and empty chunks are returned to the allocator.
 //! So the memory can be reused for blobs of other lengths.
@@ -14,7 +14,7 @@ use core::array;
 use super::node::{NONE, Slab};
 
 /// Lengths are rounded up to a multiple of this.
-const STEP: usize = 8;
+const SIZE_STEP: usize = 8;
 /// Larger blobs get their own allocations, where the overhead is small.
 const MAX_SMALL: usize = 512;
 const SLOT_BITS: u32 = 7;
@@ -32,12 +32,12 @@ pub(crate) struct Blob {
 pub(crate) struct Blobs {
     /// The chunks for all lengths, in one vector to save an indirection when reading.
     chunks: Vec<Chunk>,
-    /// Indexes of the chunks without memory.
+    /// Indexes of the chunks whose memory has been freed, available for reuse.
     vacant: Vec<u32>,
     /// Indexes of the chunks with a free slot, by slot size: 8 bytes, 16 bytes and so on.
-    roomy: [BTreeSet<u32>; MAX_SMALL / STEP],
+    non_full: [BTreeSet<u32>; MAX_SMALL / SIZE_STEP],
     large: Slab<Box<[u8]>>,
-    /// The length of all blobs.
+    /// The total length of all blobs in bytes.
     bytes: u64,
 }
 
@@ -45,10 +45,11 @@ pub(crate) struct Blobs {
 #[derive(Debug)]
 struct Chunk {
     bytes: Box<[u8]>,
+    /// The number of slots in use.
     live: u16,
     /// The first slot that has never been used. The memory from there on is untouched.
-    fresh: u16,
-    /// The slot that was released last. It contains the number of the one released before.
+    first_unused: u16,
+    /// The head of the free list. Each free slot stores the index of the next one.
     free: u16,
 }
 
@@ -57,21 +58,22 @@ const END: u16 = u16::MAX;
 
 /// How to store a blob of a given length.
 enum Allocation {
-    Nowhere,
+    Empty,
+    /// In a chunk of this size class.
     Small(usize),
     Large,
 }
 
 const fn allocation(len: usize) -> Allocation {
     match len {
-        0 => Allocation::Nowhere,
-        1..=MAX_SMALL => Allocation::Small((len - 1) / STEP),
+        0 => Allocation::Empty,
+        1..=MAX_SMALL => Allocation::Small((len - 1) / SIZE_STEP),
         _ => Allocation::Large,
     }
 }
 
-const fn size(class: usize) -> usize {
-    (class + 1) * STEP
+const fn slot_size(class: usize) -> usize {
+    (class + 1) * SIZE_STEP
 }
 
 impl Blob {
@@ -82,19 +84,19 @@ impl Blob {
     }
 }
 
-#[allow(clippy::indexing_slicing)] // Numbers are only made for chunks that exist.
+#[allow(clippy::indexing_slicing)] // Chunk indexes always refer to existing chunks.
 impl Blobs {
     pub(crate) fn new() -> Self {
         Self {
             chunks: Vec::new(),
             vacant: Vec::new(),
-            roomy: array::from_fn(|_| BTreeSet::new()),
+            non_full: array::from_fn(|_| BTreeSet::new()),
             large: Slab::new(),
             bytes: 0,
         }
     }
 
-    /// The length of all blobs.
+    /// The total length of all blobs in bytes.
     pub(crate) const fn bytes(&self) -> u64 {
         self.bytes
     }
@@ -102,20 +104,20 @@ impl Blobs {
     /// The first `n` bytes of a blob.
     #[inline]
     pub(crate) fn head(&self, blob: Blob, n: usize) -> &[u8] {
-        self.from(blob).get(..n).unwrap_or_default()
+        self.bytes_from(blob).get(..n).unwrap_or_default()
     }
 
     /// All bytes of a blob after the first `n`.
     #[inline]
     pub(crate) fn rest(&self, blob: Blob, n: usize) -> &[u8] {
-        self.from(blob).get(n..blob.len()).unwrap_or_default()
+        self.bytes_from(blob).get(n..blob.len()).unwrap_or_default()
     }
 
     /// The bytes from the start of a blob to the end of its chunk or allocation. Lookups call this
     /// for each component of a path and then take only the bytes they need, so it doesn't compute
     /// the end of the blob.
     #[inline]
-    fn from(&self, blob: Blob) -> &[u8] {
+    fn bytes_from(&self, blob: Blob) -> &[u8] {
         let len = blob.len();
         if len > MAX_SMALL {
             return self.large.at(blob.slot);
@@ -125,18 +127,18 @@ impl Blobs {
         let Some(chunk) = self.chunks.get(number as usize) else {
             return &[];
         };
-        let start = usize::from(at).wrapping_mul((len + STEP - 1) & !(STEP - 1));
+        let start = usize::from(at).wrapping_mul((len + SIZE_STEP - 1) & !(SIZE_STEP - 1));
         chunk.bytes.get(start..).unwrap_or_default()
     }
 
     /// Stores a name and data as one blob.
-    pub(crate) fn place(&mut self, name: &[u8], data: &[u8]) -> Blob {
+    pub(crate) fn insert(&mut self, name: &[u8], data: &[u8]) -> Blob {
         let len = name.len() + data.len();
         self.bytes += len as u64;
         let slot = match allocation(len) {
-            Allocation::Nowhere => NONE,
-            Allocation::Small(class) => self.place_small(class, name, data),
-            Allocation::Large => self.large.place([name, data].concat().into_boxed_slice()),
+            Allocation::Empty => NONE,
+            Allocation::Small(class) => self.insert_small(class, name, data),
+            Allocation::Large => self.large.insert([name, data].concat().into_boxed_slice()),
         };
         // A name has at most MAX_NAME bytes, and the length of data fits in an i32.
         let len = u32::try_from(len).unwrap_or(u32::MAX);
@@ -147,17 +149,17 @@ impl Blobs {
     pub(crate) fn replace(&mut self, old: Blob, name: &[u8], data: &[u8]) -> Blob {
         let len = name.len() + data.len();
         match (allocation(old.len()), allocation(len)) {
-            (Allocation::Small(class), Allocation::Small(same)) if class == same => {
+            (Allocation::Small(class), Allocation::Small(new_class)) if class == new_class => {
                 let (number, at) = split(old.slot);
-                let place = self.chunks[number as usize].slot_mut(at, class);
-                write(place, name, data);
+                let target = self.chunks[number as usize].slot_mut(at, class);
+                write(target, name, data);
             }
             (Allocation::Large, Allocation::Large) if old.len() == len => {
                 write(self.large.at_mut(old.slot), name, data);
             }
             _ => {
                 self.release(old);
-                return self.place(name, data);
+                return self.insert(name, data);
             }
         }
         self.bytes = self.bytes + len as u64 - old.len() as u64;
@@ -168,7 +170,7 @@ impl Blobs {
     pub(crate) fn release(&mut self, blob: Blob) {
         self.bytes -= blob.len() as u64;
         match allocation(blob.len()) {
-            Allocation::Nowhere => {}
+            Allocation::Empty => {}
             Allocation::Small(class) => self.release_small(class, blob.slot),
             Allocation::Large => {
                 *self.large.at_mut(blob.slot) = Box::default();
@@ -177,50 +179,50 @@ impl Blobs {
         }
     }
 
-    fn place_small(&mut self, class: usize, name: &[u8], data: &[u8]) -> u32 {
-        let number = match self.roomy[class].first() {
+    fn insert_small(&mut self, class: usize, name: &[u8], data: &[u8]) -> u32 {
+        let number = match self.non_full[class].first() {
             Some(number) => *number,
-            None => self.open(class),
+            None => self.allocate_chunk(class),
         };
         let chunk = &mut self.chunks[number as usize];
-        let at = chunk.take(class);
+        let at = chunk.allocate_slot(class);
         write(chunk.slot_mut(at, class), name, data);
         if chunk.live == SLOTS {
-            self.roomy[class].remove(&number);
+            self.non_full[class].remove(&number);
         }
         (number << SLOT_BITS) | u32::from(at)
     }
 
     /// Allocates a chunk, because all others of this slot size are full.
-    fn open(&mut self, class: usize) -> u32 {
+    fn allocate_chunk(&mut self, class: usize) -> u32 {
         let number = self.vacant.pop().unwrap_or_else(|| {
             self.chunks.push(Chunk::vacant());
             u32::try_from(self.chunks.len() - 1).unwrap_or(NONE)
         });
-        self.chunks[number as usize].bytes = vec![0; size(class) * usize::from(SLOTS)].into();
-        self.roomy[class].insert(number);
+        self.chunks[number as usize].bytes = vec![0; slot_size(class) * usize::from(SLOTS)].into();
+        self.non_full[class].insert(number);
         number
     }
 
     fn release_small(&mut self, class: usize, slot: u32) {
         let (number, at) = split(slot);
         let chunk = &mut self.chunks[number as usize];
-        let roomy = &mut self.roomy[class];
+        let non_full = &mut self.non_full[class];
         chunk.release(at, class);
         if chunk.live == SLOTS - 1 {
-            roomy.insert(number);
+            non_full.insert(number);
         }
         // Keep the last chunk with free slots for the next blob.
-        if chunk.live == 0 && roomy.len() > 1 {
+        if chunk.live == 0 && non_full.len() > 1 {
             *chunk = Chunk::vacant();
-            roomy.remove(&number);
+            non_full.remove(&number);
             self.vacant.push(number);
         }
     }
 }
 
-fn write(place: &mut [u8], name: &[u8], data: &[u8]) {
-    let (front, rest) = place.split_at_mut(name.len());
+fn write(target: &mut [u8], name: &[u8], data: &[u8]) {
+    let (front, rest) = target.split_at_mut(name.len());
     front.copy_from_slice(name);
     if let Some(rest) = rest.get_mut(..data.len()) {
         rest.copy_from_slice(data);
@@ -239,23 +241,23 @@ impl Chunk {
         Self {
             bytes: Box::default(),
             live: 0,
-            fresh: 0,
+            first_unused: 0,
             free: END,
         }
     }
 
     #[allow(clippy::indexing_slicing)] // Slots are below SLOTS.
     fn slot_mut(&mut self, at: u16, class: usize) -> &mut [u8] {
-        let start = usize::from(at) * size(class);
-        &mut self.bytes[start..start + size(class)]
+        let start = usize::from(at) * slot_size(class);
+        &mut self.bytes[start..start + slot_size(class)]
     }
 
-    fn take(&mut self, class: usize) -> u16 {
+    fn allocate_slot(&mut self, class: usize) -> u16 {
         self.live += 1;
         let at = self.free;
         if at == END {
-            self.fresh += 1;
-            return self.fresh - 1;
+            self.first_unused += 1;
+            return self.first_unused - 1;
         }
         let link = self.slot_mut(at, class).first_chunk();
         self.free = link.map_or(END, |link| u16::from_le_bytes(*link));

@@ -1,29 +1,31 @@
-//! The properties that most nodes don't have: children, an owner, and changes since their creation.
+//! Side tables for the fields that most nodes don't need, which keeps `Node` small. A node only
+//! gets a `ParentInfo` once it has children, and an `ExtraStat` once it has an owner or is
+//! modified.
 
 use roo_proto::stat::StatPersisted;
 
 use super::node::{NONE, Node, PARENT, Slab};
 
-/// What is known about a node that has or had children.
+/// The fields of a node that has or had children.
 #[derive(Debug)]
-pub(super) struct Family {
+pub(super) struct ParentInfo {
     pzxid: i64,
-    /// The total size of the data of all nodes below it.
+    /// The total data size of the node's descendants in bytes.
     pub(super) bytes_below: u64,
     cversion: i32,
     pub(super) first_child: u32,
     pub(super) num_children: u32,
-    /// The number of nodes below it, at any depth.
-    pub(super) below: u32,
-    /// How many of them are ephemeral.
+    /// The number of descendants.
+    pub(super) descendants: u32,
+    /// The number of ephemeral descendants.
     pub(super) ephemerals_below: u32,
-    /// The slot of its [`History`], or `NONE`.
-    history: u32,
+    /// The slot of the node's [`ExtraStat`], or `NONE`.
+    extra_stat: u32,
 }
 
-/// What is known about a node that has an owner, or whose data or ACL has been changed.
+/// The stat fields of a node that has an owner, or whose data or ACL has been changed.
 #[derive(Debug, PartialEq)]
-struct History {
+struct ExtraStat {
     mzxid: i64,
     mtime: i64,
     owner: i64,
@@ -31,7 +33,7 @@ struct History {
     aversion: i32,
 }
 
-impl History {
+impl ExtraStat {
     const fn of(stat: &StatPersisted) -> Self {
         Self {
             mzxid: stat.mzxid,
@@ -43,7 +45,7 @@ impl History {
     }
 }
 
-/// The stat of a node without any of these properties.
+/// The stat of a persistent node that has never been modified and never had children.
 fn plain_stat(czxid: i64, ctime: i64) -> StatPersisted {
     StatPersisted {
         czxid,
@@ -55,57 +57,58 @@ fn plain_stat(czxid: i64, ctime: i64) -> StatPersisted {
     }
 }
 
-/// The records of all nodes.
+/// The side tables of a tree. `Node::extras` is a slot in `parent_infos` if the node has the flag
+/// `PARENT`, and otherwise a slot in `extra_stats`, or `NONE`.
 #[derive(Debug)]
 pub(super) struct Extras {
-    families: Slab<Family>,
-    histories: Slab<History>,
+    parent_infos: Slab<ParentInfo>,
+    extra_stats: Slab<ExtraStat>,
 }
 
 impl Extras {
     pub(super) const fn new() -> Self {
         Self {
-            families: Slab::new(),
-            histories: Slab::new(),
+            parent_infos: Slab::new(),
+            extra_stats: Slab::new(),
         }
     }
 
-    /// The family of a node; `None` if it never had children.
-    pub(super) fn family(&self, node: &Node) -> Option<&Family> {
-        node.has(PARENT).then(|| self.families.at(node.extras))
+    /// A node's [`ParentInfo`]; `None` if it never had children.
+    pub(super) fn parent_info(&self, node: &Node) -> Option<&ParentInfo> {
+        node.has(PARENT).then(|| self.parent_infos.at(node.extras))
     }
 
-    /// The family of a node, which is created if necessary.
-    pub(super) fn family_mut(&mut self, node: &mut Node) -> &mut Family {
+    /// A node's [`ParentInfo`], which is created if necessary.
+    pub(super) fn parent_info_mut(&mut self, node: &mut Node) -> &mut ParentInfo {
         if !node.has(PARENT) {
-            let family = Family {
+            let parent_info = ParentInfo {
                 pzxid: node.czxid,
                 bytes_below: 0,
                 cversion: 0,
                 first_child: NONE,
                 num_children: 0,
-                below: 0,
+                descendants: 0,
                 ephemerals_below: 0,
-                history: node.extras,
+                extra_stat: node.extras,
             };
-            node.extras = self.families.place(family);
+            node.extras = self.parent_infos.insert(parent_info);
             node.mark_parent();
         }
-        self.families.at_mut(node.extras)
+        self.parent_infos.at_mut(node.extras)
     }
 
     pub(super) fn stat(&self, node: &Node) -> StatPersisted {
         let mut stat = plain_stat(node.czxid, node.ctime);
-        let mut history = node.extras;
-        if let Some(family) = self.family(node) {
-            (stat.pzxid, stat.cversion) = (family.pzxid, family.cversion);
-            history = family.history;
+        let mut extra_stat = node.extras;
+        if let Some(parent_info) = self.parent_info(node) {
+            (stat.pzxid, stat.cversion) = (parent_info.pzxid, parent_info.cversion);
+            extra_stat = parent_info.extra_stat;
         }
-        if history != NONE {
-            let history = self.histories.at(history);
-            (stat.mzxid, stat.mtime) = (history.mzxid, history.mtime);
-            (stat.version, stat.aversion) = (history.version, history.aversion);
-            stat.ephemeral_owner = history.owner;
+        if extra_stat != NONE {
+            let extra_stat = self.extra_stats.at(extra_stat);
+            (stat.mzxid, stat.mtime) = (extra_stat.mzxid, extra_stat.mtime);
+            (stat.version, stat.aversion) = (extra_stat.version, extra_stat.aversion);
+            stat.ephemeral_owner = extra_stat.owner;
         }
         stat
     }
@@ -113,31 +116,31 @@ impl Extras {
     pub(super) fn set_stat(&mut self, node: &mut Node, stat: &StatPersisted) {
         (node.czxid, node.ctime) = (stat.czxid, stat.ctime);
         if node.has(PARENT) || (stat.pzxid, stat.cversion) != (stat.czxid, 0) {
-            let family = self.family_mut(node);
-            (family.pzxid, family.cversion) = (stat.pzxid, stat.cversion);
+            let parent_info = self.parent_info_mut(node);
+            (parent_info.pzxid, parent_info.cversion) = (stat.pzxid, stat.cversion);
         }
-        let place = if node.has(PARENT) {
-            &mut self.families.at_mut(node.extras).history
+        let slot = if node.has(PARENT) {
+            &mut self.parent_infos.at_mut(node.extras).extra_stat
         } else {
             &mut node.extras
         };
-        let history = History::of(stat);
-        if *place != NONE {
-            *self.histories.at_mut(*place) = history;
-        } else if history != History::of(&plain_stat(stat.czxid, stat.ctime)) {
-            *place = self.histories.place(history);
+        let extra_stat = ExtraStat::of(stat);
+        if *slot != NONE {
+            *self.extra_stats.at_mut(*slot) = extra_stat;
+        } else if extra_stat != ExtraStat::of(&plain_stat(stat.czxid, stat.ctime)) {
+            *slot = self.extra_stats.insert(extra_stat);
         }
     }
 
     /// Frees the records of a node.
     pub(super) fn release(&mut self, node: &Node) {
-        let mut history = node.extras;
-        if let Some(family) = self.family(node) {
-            history = family.history;
-            self.families.release(node.extras);
+        let mut extra_stat = node.extras;
+        if let Some(parent_info) = self.parent_info(node) {
+            extra_stat = parent_info.extra_stat;
+            self.parent_infos.release(node.extras);
         }
-        if history != NONE {
-            self.histories.release(history);
+        if extra_stat != NONE {
+            self.extra_stats.release(extra_stat);
         }
     }
 }
@@ -148,6 +151,6 @@ mod tests {
 
     #[test]
     fn records_are_small() {
-        assert_eq!((size_of::<Family>(), size_of::<History>()), (40, 32));
+        assert_eq!((size_of::<ParentInfo>(), size_of::<ExtraStat>()), (40, 32));
     }
 }

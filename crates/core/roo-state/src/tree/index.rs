@@ -8,8 +8,8 @@ use hashbrown::HashTable;
 
 use super::node::{Node, Slab};
 
-/// With 256 tables and 10,000,000 nodes, growing one table delayed a create by 2.5 ms. An empty
-/// table takes 32 bytes.
+/// The index has `2^SHARD_BITS` shards. Fewer are too slow to resize: with 256 shards and
+/// 10,000,000 nodes, growing one delayed a create by 2.5 ms. An empty shard takes only 32 bytes.
 const SHARD_BITS: u32 = 10;
 
 /// Hashes paths.
@@ -27,26 +27,29 @@ impl PathHasher {
     }
 }
 
-/// Many small tables, so that growing one of them takes little time.
+/// A hash table of node slots, split into many shards so that resizing one takes little time.
 #[derive(Debug)]
 pub(super) struct Index(Box<[HashTable<u32>]>);
 
-/// The table for a hash. The first one gets half as many hashes as the last one, so that they grow one
-/// after the other. Equal tables would all double within a few creates of each other.
+/// The shard for a hash. The distribution is deliberately uneven: the first shard gets half as many
+/// hashes as the last, so that they resize at different times. Equal shards would all double within
+/// a few creates of each other.
 const fn shard(hash: u32) -> usize {
     let x = (hash >> 16) as u64;
     // With x between 0 and 1, this is (4x - x^2) / 3.
     (((((4 << 16) - x) * x) / 3) >> (32 - SHARD_BITS)) as usize
 }
 
-/// Whether two hashes belong to the same table.
-pub(super) const fn share_table(a: u32, b: u32) -> bool {
+/// Whether two hashes belong to the same shard.
+pub(super) const fn is_same_shard(a: u32, b: u32) -> bool {
     shard(a) == shard(b)
 }
 
-/// Spreads a hash for use within a shard. The shard is selected by the highest bits of the hash, and
-/// its table uses the lowest and highest bits of the result. The lowest ones depend only on the
-/// lowest bits of the hash, which differ within a shard; the highest ones depend on all bits.
+/// Expands a path hash to the 64 bits that a shard's hash table needs.
+///
+/// The table uses the lowest and the highest bits of the result, and both must vary although all
+/// hashes in a shard have similar high bits. After the multiplication, the lowest bits come from
+/// the hash's low bits, and the highest from all of its bits.
 pub(crate) const fn spread(hash: u32) -> u64 {
     (hash as u64).wrapping_mul(0x9E37_79B9_7F4A_7C15)
 }
@@ -80,7 +83,7 @@ impl Index {
         }
     }
 
-    /// Inserts hashes and slots that all belong to one table, which grows at most once.
+    /// Inserts `(hash, slot)` pairs that all belong to one shard, resizing it at most once.
     pub(super) fn extend(
         &mut self,
         entries: impl ExactSizeIterator<Item = (u32, u32)>,

@@ -1,4 +1,5 @@
-//! The types of nodes, which files only know as unusual owners.
+//! The kinds of nodes: persistent, ephemeral, container and TTL. ZooKeeper's file formats have no
+//! field for the kind, so it's encoded in the stat's `ephemeral_owner` ("the owner").
 
 use roo_proto::ids::SessionId;
 use roo_proto::stat::{Stat, StatPersisted};
@@ -7,7 +8,9 @@ use crate::rules::Rules;
 
 /// The owner stored with a container. Java: `EphemeralType.CONTAINER_EPHEMERAL_OWNER`.
 const CONTAINER_OWNER: i64 = i64::MIN;
+/// The top byte of an owner that encodes an extended type, of which TTL is the only one.
 const TTL_MARK: i64 = (0xFFu64 << 56).cast_signed();
+/// The bits of a TTL node's owner that hold the TTL in ms.
 const TTL_VALUE: i64 = 0xFF_FFFF_FFFF;
 /// Bits 40 to 55 of an extended owner contain its type; 0 is TTL.
 const EXTENDED_KIND: i64 = 0xFFFF << 40;
@@ -37,8 +40,8 @@ impl NodeKind {
     }
 }
 
-/// The type of the node that an owner is stored with. A TTL owner counts as an unusual session id
-/// unless extended types are enabled.
+/// Decodes a node's kind from its owner. Unless extended types are enabled, the owner of a TTL node
+/// is read as a session id.
 #[must_use]
 pub const fn kind_of(owner: i64, rules: &Rules) -> NodeKind {
     if owner == 0 {
@@ -58,7 +61,8 @@ pub const fn kind_of(owner: i64, rules: &Rules) -> NodeKind {
     NodeKind::Ephemeral(SessionId(owner))
 }
 
-/// The stat that clients see of a node with these properties.
+/// Converts a stored stat to the one that clients see. The stored `cversion` counts only creations
+/// of children, while the visible one counts deletions too.
 #[inline]
 pub(crate) fn visible_stat(
     stat: StatPersisted,

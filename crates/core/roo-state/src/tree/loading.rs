@@ -1,16 +1,17 @@
-//! Adds the nodes of a snapshot to a tree.
+//! Bulk-loads the nodes of a snapshot into a tree.
 //!
-//! Inserting them one by one would take long, because the processor would wait for memory most of the
-//! time: the index, the parent and the siblings of a node are all in different places. So nodes are
-//! entered in the index and linked at the end, one table of the index after the other.
+//! Inserting nodes one by one would be dominated by cache misses, because a node's index entry,
+//! parent and siblings are far apart in memory. So nodes are only stored at first. At the end they
+//! are indexed, one shard at a time, and linked to their siblings.
 
 use alloc::vec::Vec;
 
-use super::index::share_table;
+use super::index::is_same_shard;
 use super::node::{LIVE, NONE};
-use super::{NewNode, NodeId, ROOT, Sums, Tree};
+use super::{NewNode, NodeHashes, NodeId, ROOT, Tree};
 
-/// The hashes and slots of nodes that aren't in the index yet, and have no children: 8 bytes each.
+/// The loaded nodes that aren't in the index yet. Each entry has the path hash in its upper 32
+/// bits, and the slot in the lower 32.
 #[derive(Debug, Default)]
 pub(crate) struct UnindexedNodes(Vec<u64>);
 
@@ -20,23 +21,24 @@ const fn split(entry: u64) -> (u32, u32) {
 }
 
 impl Tree {
-    /// Loads a node. If one occurs twice in a file, the last one counts, and the children stay.
+    /// Loads a node. If a path occurs twice in a file, the later record wins, and the children are
+    /// kept.
     pub(crate) fn load(
         &mut self,
         parent: NodeId,
         new: &NewNode<'_>,
-        sums: Sums,
+        hashes: NodeHashes,
         unindexed: &mut UnindexedNodes,
     ) {
-        let id = self.store(parent, new, sums);
+        let id = self.store(parent, new, hashes);
         if new.stat.cversion != 0 {
-            // It probably has children, which will look for it.
-            self.enter(sums.hash, id.0);
+            // The node probably has children, which must find it by its path, so index it now.
+            self.index_or_merge(hashes.hash, id.0);
             return;
         }
         unindexed
             .0
-            .push((u64::from(sums.hash) << 32) | u64::from(id.0));
+            .push((u64::from(hashes.hash) << 32) | u64::from(id.0));
     }
 
     /// The node at a path, among all nodes loaded so far.
@@ -46,40 +48,40 @@ impl Tree {
         unindexed: &mut UnindexedNodes,
     ) -> Option<NodeId> {
         self.find(path).or_else(|| {
-            self.enter_all(unindexed);
+            self.index_all(unindexed);
             self.find(path)
         })
     }
 
-    /// Enters nodes in the index, sorted by their hashes and so by its tables.
-    fn enter_all(&mut self, unindexed: &mut UnindexedNodes) {
+    /// Adds all unindexed nodes to the index. Sorting them by hash groups them by shard.
+    fn index_all(&mut self, unindexed: &mut UnindexedNodes) {
         let mut entries = core::mem::take(&mut unindexed.0);
         entries.sort_unstable();
-        // Only nodes with the same hash can have the same path. Those are looked for before the
-        // tables fill up, when a search ends sooner.
-        let (mut suspects, mut previous) = (Vec::new(), None);
+        // Set aside the nodes whose hashes collide, since only they can be duplicates. Do so before
+        // the bulk insert, while lookups in the index are still cheap.
+        let (mut collisions, mut previous) = (Vec::new(), None);
         entries.retain(|entry| {
             let (hash, _) = split(*entry);
             let has_hash = |other| self.nodes.at(other).hash == hash;
-            let is_suspect =
+            let collides =
                 previous.replace(hash) == Some(hash) || self.index.find(hash, has_hash).is_some();
-            suspects.extend(is_suspect.then_some(*entry));
-            !is_suspect
+            collisions.extend(collides.then_some(*entry));
+            !collides
         });
         let hash_of = |entry: &u64| split(*entry).0;
-        for table in entries.chunk_by(|a, b| share_table(hash_of(a), hash_of(b))) {
-            let entries = table.iter().copied().map(split);
+        for shard in entries.chunk_by(|a, b| is_same_shard(hash_of(a), hash_of(b))) {
+            let entries = shard.iter().copied().map(split);
             self.index.extend(entries, &self.nodes);
         }
-        for (hash, slot) in suspects.into_iter().map(split) {
-            self.enter(hash, slot);
+        for (hash, slot) in collisions.into_iter().map(split) {
+            self.index_or_merge(hash, slot);
         }
     }
 
-    fn enter(&mut self, hash: u32, slot: u32) {
-        let is_twin = |other| self.have_same_path(other, slot);
-        match self.index.find(hash, is_twin) {
-            Some(twin) => self.merge(NodeId(twin), NodeId(slot)),
+    fn index_or_merge(&mut self, hash: u32, slot: u32) {
+        let is_duplicate = |other| self.have_same_path(other, slot);
+        match self.index.find(hash, is_duplicate) {
+            Some(duplicate) => self.merge(NodeId(duplicate), NodeId(slot)),
             None => self.index.insert(hash, slot, &self.nodes),
         }
     }
@@ -98,8 +100,9 @@ impl Tree {
         false
     }
 
-    /// Drops a node because another one has the same path and is in the index. Nodes have higher
-    /// slots than those before them in the file, so the slot of a dropped node must stay unused.
+    /// Merges two nodes with the same path into `kept`, which is in the index. The content of the
+    /// one that came later in the file wins. The slot of `dropped` isn't reused, because loading
+    /// relies on slots being in file order.
     fn merge(&mut self, kept: NodeId, dropped: NodeId) {
         if dropped > kept {
             let path = self.path_of(dropped);
@@ -118,37 +121,39 @@ impl Tree {
 
     /// Replaces everything but a node's children.
     pub(crate) fn overwrite(&mut self, id: NodeId, new: &NewNode<'_>) {
-        self.declassify(id, self.owner(id));
+        self.unregister_kind(id, self.owner(id));
         self.replace(id, new.path, new.data, |stat| *stat = new.stat);
-        self.classify(id, new.stat.ephemeral_owner);
+        self.register_kind(id, new.stat.ephemeral_owner);
         let old = core::mem::replace(&mut self.at_mut(id).acl, new.acl);
         self.acls.release(old);
     }
 
-    /// Must be called after loading, before any other change.
+    /// Indexes and links the loaded nodes, and computes their descendant counts. Call this after
+    /// loading, before any other change.
     pub(crate) fn finish_loading(&mut self, mut unindexed: UnindexedNodes) {
-        self.enter_all(&mut unindexed);
+        self.index_all(&mut unindexed);
         let slots = ROOT.0 + 1..self.slots();
         for slot in slots.clone() {
             if self.is_live(slot) {
                 self.link(NodeId(slot));
             }
         }
-        // Each node has a higher slot than its parent.
+        // Each node has a higher slot than its parent, so this visits children before their
+        // parents.
         for slot in slots.rev() {
             let node = self.nodes.at(slot);
             if node.has(LIVE) {
                 let parent = NodeId(node.parent);
-                let (mut below, mut bytes) = (1, node.data_len() as u64);
-                if let Some(family) = self.extras.family(node) {
-                    below += family.below;
-                    bytes += family.bytes_below;
+                let (mut node_count, mut bytes) = (1, node.data_len() as u64);
+                if let Some(parent_info) = self.extras.parent_info(node) {
+                    node_count += parent_info.descendants;
+                    bytes += parent_info.bytes_below;
                 }
                 let ephemerals = self.ephemerals_in(NodeId(slot));
-                let above = self.family_mut(parent);
-                above.ephemerals_below += ephemerals;
-                above.below += below;
-                above.bytes_below += bytes;
+                let parent_info = self.parent_info_mut(parent);
+                parent_info.ephemerals_below += ephemerals;
+                parent_info.descendants += node_count;
+                parent_info.bytes_below += bytes;
                 self.order_if_large(NodeId(slot));
             }
         }

@@ -1,5 +1,5 @@
-//! The memory layout of nodes. A node takes 56 bytes, plus 40 if it has children, and 32 if it has an
-//! owner or has been changed since its creation (`tree::extras`).
+//! The memory layout of nodes. A node takes 56 bytes, plus 40 if it has children, and 32 if it has
+//! an owner or has been changed since its creation (`tree::extras`).
 
 use alloc::vec::Vec;
 
@@ -8,20 +8,20 @@ use roo_proto::stat::StatPersisted;
 use super::blobs::Blob;
 use crate::acl_table::AclId;
 
-/// No slot.
+/// The slot number that stands for "none".
 pub(crate) const NONE: u32 = u32::MAX;
 
 /// The node's data is null rather than empty.
 pub(crate) const NULL_DATA: u32 = 1;
 /// The node is below /zookeeper, so it isn't part of the digest.
-pub(crate) const UNCOUNTED: u32 = 2;
+pub(crate) const NOT_IN_DIGEST: u32 = 2;
 /// The slot contains a node.
 pub(crate) const LIVE: u32 = 4;
 /// The node has or had children.
 pub(crate) const PARENT: u32 = 8;
 const FLAG_BITS: u32 = 4;
 
-/// The longest name whose length fits next to the flags.
+/// The maximum length of a name in bytes: the length must fit into `Node::packed` with the flags.
 pub(crate) const MAX_NAME: usize = (1 << (32 - FLAG_BITS)) - 1;
 
 /// An arena whose elements never move: it grows in chunks, and reuses free slots.
@@ -42,7 +42,7 @@ impl<T> Slab<T> {
         }
     }
 
-    #[allow(clippy::indexing_slicing)] // Numbers are only made for slots that exist.
+    #[allow(clippy::indexing_slicing)] // Slot numbers always refer to existing slots.
     pub(crate) fn at(&self, slot: u32) -> &T {
         &self.chunks[(slot >> CHUNK_BITS) as usize][slot as usize & (CHUNK - 1)]
     }
@@ -64,7 +64,7 @@ impl<T> Slab<T> {
         u32::try_from(full + last).unwrap_or(NONE)
     }
 
-    pub(crate) fn place(&mut self, value: T) -> u32 {
+    pub(crate) fn insert(&mut self, value: T) -> u32 {
         if let Some(slot) = self.free.pop() {
             *self.at_mut(slot) = value;
             return slot;
@@ -81,7 +81,7 @@ impl<T> Slab<T> {
         slot
     }
 
-    /// Frees a slot for reuse. Its value stays until then.
+    /// Frees a slot for reuse. The old value isn't dropped until the slot is reused.
     pub(crate) fn release(&mut self, slot: u32) {
         self.free.push(slot);
     }
@@ -91,10 +91,13 @@ impl<T> Slab<T> {
 #[derive(Debug)]
 pub(crate) struct Node {
     pub(crate) parent: u32,
+    /// The slot of the next sibling, or `NONE`.
     pub(crate) next: u32,
+    /// The slot of the previous sibling, or `NONE`.
     pub(crate) prev: u32,
+    /// The hash of the node's full path.
     pub(crate) hash: u32,
-    /// The node's digest, even if it isn't part of the tree's.
+    /// The node's digest. It's kept even for nodes that the tree's digest excludes.
     pub(crate) digest: u32,
     pub(crate) acl: AclId,
     /// The slot of its record in `tree::extras`, or `NONE`.
@@ -166,10 +169,10 @@ mod tests {
     fn slots_are_stable_and_reused() {
         let mut slab = Slab::new();
         for value in 0..3_000u32 {
-            assert_eq!(slab.place(value), value);
+            assert_eq!(slab.insert(value), value);
         }
         slab.release(17);
-        assert_eq!(slab.place(9), 17);
+        assert_eq!(slab.insert(9), 17);
         assert_eq!(
             (*slab.at(17), *slab.at(2_999), slab.slots()),
             (9, 2_999, 3_000)

@@ -1,4 +1,5 @@
-//! Writes the nodes of a running snapshot, each before it changes.
+//! Writes a consistent snapshot of the nodes while the tree keeps changing. A cursor walks the
+//! arena's slots, and a node that is about to change before the cursor reaches it is written first.
 
 use alloc::boxed::Box;
 use alloc::collections::{BTreeMap, VecDeque};
@@ -9,16 +10,19 @@ use roo_proto::{frame, jute};
 
 use super::{NodeId, ROOT, Tree};
 
-/// Longer paths are only built when a slice has room for them. The end of one session can delete any
-/// number of nodes below a long name, which the tree stores only once.
+/// Records with longer paths are deferred, and their paths built one at a time. Otherwise the end
+/// of a session, which can delete any number of nodes below a long name, would buffer a copy of
+/// that name for each of them.
 const LONG_PATH_BYTES: usize = 512;
 
 /// The progress of a running snapshot.
 #[derive(Debug)]
 pub(crate) struct SnapshotCursor {
+    /// The next slot to visit.
     next: u32,
+    /// The number of slots when the snapshot began.
     end: u32,
-    /// Marks the slots that are already written, or that contain new nodes.
+    /// A bitmap of the slots to skip: they are already written, or contain new nodes.
     done: Vec<u64>,
     /// Records written early because their nodes were about to change. They belong to the next
     /// slice.
@@ -113,15 +117,15 @@ impl SnapshotCursor {
 
     /// Writes a node and its ancestors, ancestors first, unless they are already written.
     fn write(&mut self, tree: &Tree, id: NodeId) {
-        let mut line = Vec::new();
+        let mut ancestors = Vec::new();
         let mut at = Some(id);
         while let Some(node) = at
             && !self.is_done(node)
         {
-            line.push(node);
+            ancestors.push(node);
             at = tree.parent(node);
         }
-        while let Some(node) = line.pop() {
+        while let Some(node) = ancestors.pop() {
             self.set_done(node);
             if tree.path_len(node) > LONG_PATH_BYTES {
                 let mut content = Vec::new();

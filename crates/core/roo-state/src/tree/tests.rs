@@ -180,7 +180,7 @@ proptest! {
             prop_assert_eq!(tree.descendants(path), under.count());
             let under = model.iter().filter(|(other, _)| other.starts_with(&below));
             let sizes = under.map(|(_, data)| data.as_ref().map_or(0, Vec::len) as u64);
-            prop_assert_eq!(tree.below(id).1, sizes.sum::<u64>());
+            prop_assert_eq!(tree.descendant_totals(id).1, sizes.sum::<u64>());
             let crc = digest::content_crc(path, data.as_deref());
             digest = digest.wrapping_add(share(crc));
             bytes += (path.len() + data.as_ref().map_or(0, Vec::len)) as u64;

@@ -1,6 +1,8 @@
-//! Counts the watches that share a limit: those in a subtree, and those of certain watchers.
+//! Counts watches for quotas. A *meter* is a counter for the watches that share a limit: either
+//! those in one subtree, or all watches of a group of watchers (connections).
 //!
-//! Any client can watch any path, so a subtree only counts the watchers that it has admitted.
+//! Any client can watch any path. So that unauthorised clients can't use up a subtree's limit, its
+//! meter only counts watchers that were admitted with [`Meters::admit`].
 
 use alloc::collections::BTreeMap;
 use alloc::sync::Arc;
@@ -11,37 +13,38 @@ use roo_proto::path;
 
 use super::WatcherId;
 
-/// Meters by their number.
+/// A set of watch counters, each identified by its index.
 #[derive(Debug, Default)]
 pub struct Meters {
     counts: Vec<usize>,
-    /// The meters of subtrees. Only the innermost one counts a watch.
+    /// The meter of each subtree, by its path. A watch only counts for the innermost subtree.
     subtrees: BTreeMap<Arc<str>, usize>,
-    /// The meters of each watcher.
+    /// For each watcher, the meters that count all of its watches.
     watchers: HashMap<WatcherId, Arc<[usize]>>,
-    /// The watches of each watcher in subtrees.
-    parts: HashMap<WatcherId, Vec<Part>>,
+    /// For each watcher, its number of watches in each metered subtree.
+    usages: HashMap<WatcherId, Vec<SubtreeUsage>>,
     /// Whether a count has changed since [`Self::take_changed`].
     is_changed: bool,
 }
 
 /// The watches of one watcher in one subtree.
 #[derive(Debug)]
-struct Part {
+struct SubtreeUsage {
     meter: usize,
     watches: isize,
     is_admitted: bool,
 }
 
 impl Meters {
-    /// `count` meters, some of which are for subtrees.
+    /// Creates `count` meters. `subtrees` maps the path of each metered subtree to its meter's
+    /// index.
     #[must_use]
     pub fn new(count: usize, subtrees: BTreeMap<Arc<str>, usize>) -> Self {
         Self {
             counts: [0].repeat(count),
             subtrees,
             watchers: HashMap::new(),
-            parts: HashMap::new(),
+            usages: HashMap::new(),
             is_changed: true,
         }
     }
@@ -57,50 +60,53 @@ impl Meters {
         core::mem::replace(&mut self.is_changed, false)
     }
 
-    fn change(&mut self, meter: usize, more: isize) {
+    fn change(&mut self, meter: usize, delta: isize) {
         if let Some(count) = self.counts.get_mut(meter) {
-            *count = count.saturating_add_signed(more);
+            *count = count.saturating_add_signed(delta);
             self.is_changed = true;
         }
     }
 
-    /// Counts a watch (1) or its end (-1).
-    pub(super) fn count(&mut self, watcher: WatcherId, path: &str, more: isize) {
-        if let Some(meter) = self.of_path(path)
-            && let Some(part) = self.part(watcher, meter)
+    /// Counts a watch that was added (`delta` is 1) or removed (-1).
+    pub(super) fn count(&mut self, watcher: WatcherId, path: &str, delta: isize) {
+        if let Some(meter) = self.meter_for_path(path)
+            && let Some(usage) = self.usage(watcher, meter)
         {
-            part.watches += more;
-            if part.is_admitted {
-                self.change(meter, more);
+            usage.watches += delta;
+            if usage.is_admitted {
+                self.change(meter, delta);
             }
         }
         if let Some(meters) = self.watchers.get(&watcher).cloned() {
-            meters.iter().for_each(|meter| self.change(*meter, more));
+            meters.iter().for_each(|meter| self.change(*meter, delta));
         }
     }
 
-    fn part(&mut self, watcher: WatcherId, meter: usize) -> Option<&mut Part> {
-        let parts = self.parts.entry(watcher).or_default();
-        if parts.iter().all(|part| part.meter != meter) {
-            parts.push(Part {
+    fn usage(&mut self, watcher: WatcherId, meter: usize) -> Option<&mut SubtreeUsage> {
+        let usages = self.usages.entry(watcher).or_default();
+        if usages.iter().all(|usage| usage.meter != meter) {
+            usages.push(SubtreeUsage {
                 meter,
                 watches: 0,
                 is_admitted: false,
             });
         }
-        parts.iter_mut().find(|part| part.meter == meter)
+        usages.iter_mut().find(|usage| usage.meter == meter)
     }
 
-    /// Makes the meter of a subtree count a watcher's watches there, including those that it has.
+    /// Makes a subtree's meter count a watcher's existing and future watches in that subtree.
     pub fn admit(&mut self, watcher: WatcherId, meter: usize) {
-        if let Some(part) = self.part(watcher, meter).filter(|part| !part.is_admitted) {
-            part.is_admitted = true;
-            let watches = part.watches;
+        if let Some(usage) = self
+            .usage(watcher, meter)
+            .filter(|usage| !usage.is_admitted)
+        {
+            usage.is_admitted = true;
+            let watches = usage.watches;
             self.change(meter, watches);
         }
     }
 
-    pub(super) fn of_path(&self, path: &str) -> Option<usize> {
+    pub(super) fn meter_for_path(&self, path: &str) -> Option<usize> {
         let mut at = path;
         while !self.subtrees.is_empty() && at != "/" {
             if let Some(meter) = self.subtrees.get(at) {
@@ -122,9 +128,9 @@ impl Meters {
     }
 
     /// Forgets a watcher that has no watches any more.
-    pub(super) fn forget(&mut self, watcher: WatcherId) {
+    pub(super) fn remove_watcher(&mut self, watcher: WatcherId) {
         self.unassign(watcher, 0);
-        self.parts.remove(&watcher);
+        self.usages.remove(&watcher);
     }
 
     fn unassign(&mut self, watcher: WatcherId, watches: isize) {

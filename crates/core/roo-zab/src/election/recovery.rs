@@ -1,15 +1,22 @@
-//! How a server that is recovering votes. See "C: one state for every doubt" in
-//! docs/internals/protocol.md.
+//! How a server votes if it may have lost data.
+//!
+//! A *recovering* server can't prove that it still has every write that it acknowledged. If it
+//! voted as usual, it could form a quorum with a server that never had such a write, and the write
+//! would be lost. A *forced* server is one whose recovery an operator has ended with `roo recover`,
+//! accepting a loss. A *position* is a server's current epoch and last zxid.
+//!
+//! See section C of docs/internals/protocol.md.
 
 use alloc::collections::BTreeSet;
 
 use roo_proto::ids::ServerId;
 use roo_proto::recovery::Position;
 
-use super::{Ballot, Election, own_vote};
+use super::tally::{Ballot, LatestVote};
+use super::{Election, own_vote};
+use crate::injected_bugs::Bug;
 use crate::message::{Notification, PeerState, Vote};
 use crate::quorum::weight;
-use crate::rebreak::Bug;
 use crate::server::Server;
 
 /// How long a forced server waits for voters that it can't reach, in ticks. They may be restarting,
@@ -17,92 +24,125 @@ use crate::server::Server;
 const RESTART_TICKS: u64 = 2;
 
 impl Election {
-    /// Records how far the sender's history goes. Returns whether that has changed.
-    pub(super) fn note_history(
+    /// Records the position that a notification shows for its sender. Returns whether a new or
+    /// different one was stored.
+    pub(super) fn record_position(
         &mut self,
         from: ServerId,
         notification: &Notification,
         server: &Server,
     ) -> bool {
         let membership = &server.membership;
-        let before = (self.heard.remove(&from), self.former_voters.remove(&from));
-        if notification.state != PeerState::Looking && !server.rebreak.has(Bug::HastyBlank) {
+        let previous_vote = self.tally.latest_votes.remove(&from);
+        let previous_position = self.tally.former_voters.remove(&from);
+        // The vote of a server that has a leader dates from the last election, and hides the writes
+        // since then. So that server counts as missing.
+        if notification.state != PeerState::Looking
+            && !server.injected_bugs.has(Bug::EarlyRecoveryVote)
+        {
             return false;
         }
         if membership.is_voter(from) {
-            let said = (notification.vote, notification.had);
-            self.heard.insert(from, said);
-            return before.0 != Some(said);
+            let latest = LatestVote {
+                vote: notification.vote,
+                highest_known_position: notification.highest_known_position,
+            };
+            self.tally.latest_votes.insert(from, latest);
+            return previous_vote != Some(latest);
         }
         // A server that knows a later ensemble may be a voter again.
-        let is_former = weight(membership.written(), from) > 0
-            && notification.ensemble.version <= membership.current.version;
-        // It doesn't vote for itself, so only its report shows its position.
+        let is_former = weight(membership.persisted(), from) > 0
+            && notification.ensemble.version <= membership.active.version;
+        // A former voter doesn't vote for itself, so only its report shows its position.
         let Some(report) = notification.report.filter(|_| is_former) else {
             return false;
         };
-        let position = report.position.max(notification.had.unwrap_or_default());
-        self.former_voters.insert(from, position);
-        before.1 != Some(position)
+        let position = report
+            .position
+            .max(notification.highest_known_position.unwrap_or_default());
+        self.tally.former_voters.insert(from, position);
+        previous_position != Some(position)
     }
 
-    /// The voters from which this server has no notification in this election. Those in its own files
-    /// always count: if it has lost the version of its ensemble, one from a vote may be older.
+    /// The voters whose positions this server hasn't learned in this election.
+    ///
+    /// The voters of the persisted ensemble always count. If this server has lost that ensemble's
+    /// version, it may adopt an older one from a notification, and would overlook the servers that
+    /// have the latest writes.
     pub(crate) fn missing_voters(&self, server: &Server) -> impl Iterator<Item = ServerId> {
-        let written = server.membership.written();
-        let decides = |id: &ServerId| *id != server.me() && weight(written, *id) > 0;
-        let mut others: BTreeSet<ServerId> = written.voters().filter(decides).collect();
-        others.extend(server.membership.deciding_others());
-        others.retain(|id| !self.heard.contains_key(id) && !self.former_voters.contains_key(id));
+        let persisted = server.membership.persisted();
+        let is_other_voter = |id: &ServerId| *id != server.me() && weight(persisted, *id) > 0;
+        let mut others: BTreeSet<ServerId> = persisted.voters().filter(is_other_voter).collect();
+        others.extend(server.membership.other_weighted_voters());
+        others.retain(|id| {
+            !self.tally.latest_votes.contains_key(id) && !self.tally.former_voters.contains_key(id)
+        });
         others.into_iter()
     }
 
-    /// The voters that are recovering, and how far they had come.
+    /// The other voters that are recovering, each with its highest known position.
     pub(crate) fn recovering_voters(&self) -> impl Iterator<Item = (ServerId, Position)> {
-        let heard = self.heard.iter();
-        heard.filter_map(|(id, (_, had))| Some((*id, (*had)?)))
+        let votes = self.tally.latest_votes.iter();
+        votes.filter_map(|(id, latest)| Some((*id, latest.highest_known_position?)))
     }
 
-    /// Whether this server may cast a vote. One that is recovering waits for all other voters,
-    /// because any of them may have what it has lost, and only supports a history that lacks nothing
-    /// that a voter has or had. If a quorum elects a leader in the meantime, it follows that leader.
-    /// Once an operator has accepted the loss on any voter, only what they still have counts.
+    /// Whether this server may cast `vote`. Always true unless it's recovering or forced.
     ///
-    /// Our leaders don't count on such a server, but Apache's do, so its vote must be right.
+    /// A recovering server waits for all other voters, because any of them may have the only copy
+    /// of a write that it has lost. It then supports only a candidate that has reached every
+    /// voter's highest known position. If a quorum elects a leader in the meantime, it follows that
+    /// leader.
+    ///
+    /// Our leaders don't count a recovering server towards a quorum in discovery, but Apache's do.
+    /// With them, only this rule prevents the loss.
     pub(super) fn may_cast(&self, vote: Vote, server: &Server) -> bool {
-        if server.log.is_forced && !(has_waited(server) && is_best(vote, server)) {
+        // The operator may have forced a server that is behind. Electing it at once would discard
+        // writes that another voter still has.
+        if server.log.is_forced
+            && !(has_waited_for_reports(server) && has_latest_history(vote, server))
+        {
             return false;
         }
         let Some(recovering) = server.recovering() else {
             return true;
         };
+        // Once an operator has forced any voter, only the records that still exist count. Otherwise
+        // the ensemble would wait forever for a position that no server can reach.
         let is_loss_accepted = server.connectivity.forced_voters().next().is_some();
-        let had = self
+        let highest_known = self
             .recovering_voters()
-            .chain([(server.me(), recovering.had)]);
+            .chain([(server.me(), recovering.highest_known_position)]);
         let votes = self
-            .heard
+            .tally
+            .latest_votes
             .values()
-            .map(|(vote, _)| (vote.leader, vote.position()));
-        let mut known = votes
-            .chain(had.filter(|_| !is_loss_accepted))
+            .map(|latest| (latest.vote.leader, latest.vote.position()));
+        let mut positions = votes
+            .chain(highest_known.filter(|_| !is_loss_accepted))
             .chain(server.connectivity.positions())
             .chain(is_loss_accepted.then(|| (server.me(), server.log.position())));
         let is_later =
             |(id, position)| server.membership.may_lead(id) && position > vote.position();
         self.missing_voters(server).next().is_none()
-            && self.former_voters.values().all(|at| *at <= vote.position())
-            && (!known.any(is_later) || server.rebreak.has(Bug::HastyBlank))
+            && self
+                .tally
+                .former_voters
+                .values()
+                .all(|at| *at <= vote.position())
+            && (!positions.any(is_later) || server.injected_bugs.has(Bug::EarlyRecoveryVote))
             && (vote.leader != server.me()
-                || (vote == own_vote(server) && self.is_last_resort(server)))
+                || (vote == own_vote(server) && self.may_lead_while_recovering(server)))
     }
 
-    /// Whether this recovering server may lead: its history needn't be replaced, and the intact
-    /// voters aren't a quorum. Apache's servers don't say if they are empty.
-    fn is_last_resort(&self, server: &Server) -> bool {
+    /// Whether this recovering server may lead: its history is a valid prefix, and the intact
+    /// voters aren't a quorum. Without this exception, a new ensemble could never start, nor could
+    /// one whose directories were all copied.
+    fn may_lead_while_recovering(&self, server: &Server) -> bool {
+        // Apache's servers don't report that they're recovering, but epoch 0 shows that one is
+        // empty.
         let is_intact = |id| {
-            let heard = self.heard.get(&id);
-            heard.is_some_and(|(vote, had)| had.is_none() && vote.peer_epoch > 0)
+            let latest = self.tally.latest_votes.get(&id);
+            latest.is_some_and(|it| it.highest_known_position.is_none() && it.vote.peer_epoch > 0)
                 && server
                     .connectivity
                     .forced_voters()
@@ -111,19 +151,22 @@ impl Election {
         !server.log.needs_snapshot() && !server.membership.has_quorum(is_intact)
     }
 
-    /// Whether others have elected this server, although it's recovering and hasn't voted for itself.
-    pub(super) fn is_unwanted(&self, ballot: Ballot, server: &Server) -> bool {
+    /// Whether others have elected this server, although it's recovering and hasn't voted for
+    /// itself.
+    ///
+    /// It must not lead then: [`Self::may_cast`] hasn't shown that its history is complete.
+    pub(super) fn is_elected_while_unfit(&self, ballot: Ballot, server: &Server) -> bool {
         ballot.vote.leader == server.me()
             && ballot.round >= self.round
             && server.recovering().is_some()
-            && self.proposal.leader != server.me()
+            && self.vote.leader != server.me()
     }
 }
 
-/// Whether no voter that takes part has a later history than this candidate. Its vote needn't show
-/// that, because a recovering voter may be withholding it.
-pub(super) fn is_best(vote: Vote, server: &Server) -> bool {
-    let counts = |id| server.membership.may_lead(id) && server.connectivity.is_present(id);
+/// Whether no electable voter in this election has a later history than the candidate of `vote`.
+/// This compares reported positions, not votes, because a recovering voter may withhold its vote.
+pub(super) fn has_latest_history(vote: Vote, server: &Server) -> bool {
+    let is_candidate = |id| server.membership.may_lead(id) && server.connectivity.is_present(id);
     let own = server
         .membership
         .may_lead(server.me())
@@ -131,16 +174,17 @@ pub(super) fn is_best(vote: Vote, server: &Server) -> bool {
     let others = server
         .connectivity
         .positions()
-        .filter_map(|(id, position)| counts(id).then_some(position));
+        .filter_map(|(id, position)| is_candidate(id).then_some(position));
     others
         .chain(own)
         .all(|position| position <= vote.position())
 }
 
-/// Whether every other voter has reported its position since this server started, or has had time to.
-fn has_waited(server: &Server) -> bool {
-    let running_ms = server.now.millis_since(server.started);
-    server.membership.deciding_others().all(|id| {
+/// Whether every other voter has reported its position since this server started, or has had time
+/// to.
+fn has_waited_for_reports(server: &Server) -> bool {
+    let running_ms = server.now.millis_since(server.started_at);
+    server.membership.other_weighted_voters().all(|id| {
         let ticks = if server.connectivity.is_unreachable(id) {
             RESTART_TICKS
         } else {

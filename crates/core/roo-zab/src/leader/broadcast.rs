@@ -1,5 +1,8 @@
 //! Broadcast: a proposal is committed once it is durable on a quorum of every relevant ensemble and
 //! all earlier proposals are committed.
+//!
+//! This module also sends the numbered rounds of pings with which a leader confirms that a quorum
+//! still follows it, as linearizable reads require.
 
 use alloc::sync::Arc;
 use alloc::vec::Vec;
@@ -38,18 +41,18 @@ impl Leader {
         assert_eq!(Some(proposal.zxid), expected, "the zxid of a proposal");
         if proposal.ensemble.is_some() {
             assert!(
-                server.membership.next.is_none(),
+                server.membership.proposed.is_none(),
                 "a reconfiguration while another is under way"
             );
-            self.drop_outdated(server, effects);
+            self.drop_learners_with_old_ensemble(server, effects);
         }
         server.append(proposal.clone(), effects);
         for (link, learner) in &mut self.learners {
-            if learner.observer || !learner.is_forwarding() {
+            if learner.observer || !learner.receives_broadcasts() {
                 continue;
             }
-            if learner.is_live() && learner.owed.is_none() {
-                learner.owed = Some((proposal.zxid, server.now));
+            if learner.is_synced() && learner.oldest_unacked.is_none() {
+                learner.oldest_unacked = Some((proposal.zxid, server.now));
             }
             effects.push(Effect::Send {
                 link: *link,
@@ -58,14 +61,19 @@ impl Leader {
         }
     }
 
-    /// Before a change of the ensemble: closes the links of learners that don't have the previous one
-    /// in force, which they'd only do at UPTODATE. With the new record, their files would have the
-    /// ensembles before and after it, whose quorums needn't overlap with its own.
-    fn drop_outdated(&mut self, server: &mut Server, effects: &mut Vec<Effect>) {
-        let in_force = server.membership.current.version;
+    /// Before a reconfiguration is proposed, drops the learners that are still synchronising and
+    /// haven't been told of the active ensemble.
+    ///
+    /// If the ensemble changes from A to B to C, such a learner would store A as active and C as
+    /// proposed. After a crash it would use quorums of A and C, which needn't overlap with those of
+    /// B.
+    fn drop_learners_with_old_ensemble(&mut self, server: &mut Server, effects: &mut Vec<Effect>) {
+        let active = server.membership.active.version;
         self.learners.retain(|link, learner| {
-            let is_outdated = learner.told_version.is_some_and(|told| told < in_force);
-            let stays = learner.is_live() || !is_outdated;
+            let is_outdated = learner
+                .announced_version
+                .is_some_and(|version| version < active);
+            let stays = learner.is_synced() || !is_outdated;
             if !stays {
                 let (link, why) = (*link, CloseReason::Reconfigured);
                 effects.push(Effect::Link(LinkEffect::Close { link, why }));
@@ -98,9 +106,9 @@ impl Leader {
             return NextRole::Stay;
         }
         (learner.acked, learner.acked_at) = (zxid, server.now);
-        if let Some((_, since)) = learner.owed.filter(|(oldest, _)| *oldest <= zxid) {
+        if let Some((_, since)) = learner.oldest_unacked.filter(|(oldest, _)| *oldest <= zxid) {
             learner.ack_latency_ms = learner.ack_latency_ms.max(server.now.millis_since(since));
-            learner.owed = (last > zxid).then_some((last, server.now));
+            learner.oldest_unacked = (last > zxid).then_some((last, server.now));
         }
         self.advance(server, effects)
     }
@@ -111,7 +119,8 @@ impl Leader {
             let Some(proposal) = server.log.window.after(server.log.committed).next() else {
                 break;
             };
-            // Clients would otherwise fill the memory with what the followers commit without this disk.
+            // The followers can commit without this server's disk. Without a limit, the records
+            // that wait for that disk would fill the memory.
             let must_wait = server.log.is_backlogged() && server.log.durable < proposal.zxid;
             if must_wait || !self.is_acknowledged(proposal.zxid, server) {
                 break;
@@ -124,7 +133,7 @@ impl Leader {
         self.leave_if_exhausted(server)
     }
 
-    // Compat: C-223
+    // Compat: C-223 unlike with Apache ZooKeeper, clients stay connected during this election.
     /// Ends this role if the epoch has no zxids left, so that an election begins a new one.
     fn leave_if_exhausted(&self, server: &Server) -> NextRole {
         let is_committed = server.log.committed == server.log.last();
@@ -138,28 +147,32 @@ impl Leader {
         }
     }
 
+    /// Whether `zxid` is durable on a quorum of every ensemble that its commit depends on.
     fn is_acknowledged(&self, zxid: Zxid, server: &Server) -> bool {
-        let acked = |learner: &LearnerLink| learner.follows() && learner.acked >= zxid;
-        let has = |id: ServerId| {
+        let acked = |learner: &LearnerLink| learner.is_synced_follower() && learner.acked >= zxid;
+        let is_durable_on = |id: ServerId| {
             if id == server.me() {
                 server.log.durable >= zxid
             } else {
                 self.has_learner(id, acked)
             }
         };
-        let outgoing = self.outgoing.as_ref().filter(|(_, upto)| zxid <= *upto);
-        outgoing.is_none_or(|(ensemble, _)| is_quorum(ensemble, has))
-            && server.membership.has_quorum(has)
+        let previous_ensemble = self
+            .previous_ensemble
+            .as_ref()
+            .filter(|(_, upto)| zxid <= *upto);
+        previous_ensemble.is_none_or(|(ensemble, _)| is_quorum(ensemble, is_durable_on))
+            && server.membership.has_quorum(is_durable_on)
     }
 
     fn commit(&mut self, proposal: &Proposal, server: &mut Server, effects: &mut Vec<Effect>) {
         let successor = proposal
             .ensemble
             .as_ref()
-            .map(|ensemble| self.designated(ensemble, proposal.zxid, server));
+            .map(|ensemble| self.designated_leader(ensemble, proposal.zxid, server));
         server.log.commit(proposal.zxid);
         for (link, learner) in &self.learners {
-            if learner.is_forwarding() {
+            if learner.receives_broadcasts() {
                 effects.push(Effect::Send {
                     link: *link,
                     message: commit_message(learner, proposal, successor),
@@ -167,20 +180,20 @@ impl Leader {
             }
         }
         if self
-            .outgoing
+            .previous_ensemble
             .as_ref()
             .is_some_and(|(_, upto)| proposal.zxid >= *upto)
         {
-            self.outgoing = None;
+            self.previous_ensemble = None;
         }
-        let newest = server.log.deliver(effects);
-        if let Some(ensemble) = newest {
+        let delivered_ensemble = server.log.deliver(effects);
+        if let Some(ensemble) = delivered_ensemble {
             // Servers may acknowledge the proposals that are already under way without knowing that
-            // the new ensemble is in force. The old ensemble could then still elect a leader, so a
+            // the new ensemble is active. The old ensemble could then still elect a leader, so a
             // quorum of it must have these proposals too.
             if server.log.last() > proposal.zxid {
-                let old = Arc::clone(&server.membership.current);
-                self.outgoing = Some((old, server.log.last()));
+                let old = Arc::clone(&server.membership.active);
+                self.previous_ensemble = Some((old, server.log.last()));
             }
             server.membership.activate(&ensemble, effects);
         }
@@ -189,21 +202,21 @@ impl Leader {
         {
             self.stage = LeaderStage::Retiring { successor };
             self.deadline = server.in_ticks(1);
-            server.announce(Role::Looking, effects);
+            server.announce_role(Role::Looking, effects);
         }
     }
 
     /// The leader after a reconfiguration: this server if it's still a voter with the same address,
     /// otherwise the voter of the new ensemble that has acknowledged the most. Java:
     /// `Leader.getDesignatedLeader`.
-    fn designated(&self, ensemble: &Ensemble, zxid: Zxid, server: &Server) -> ServerId {
+    fn designated_leader(&self, ensemble: &Ensemble, zxid: Zxid, server: &Server) -> ServerId {
         let me = server.me();
         let address = |of: &Ensemble| of.members.get(&me).map(|member| member.addresses.clone());
         // If the ensemble comes from configuration files, this server listens on the address in its
         // own file, so a changed address doesn't matter.
-        let stays = server.membership.listed.is_some()
-            || address(ensemble) == address(&server.membership.current);
-        if ensemble.is_voter(me) && stays {
+        let keeps_address = server.membership.configured.is_some()
+            || address(ensemble) == address(&server.membership.active);
+        if ensemble.is_voter(me) && keeps_address {
             return me;
         }
         self.learners
@@ -215,7 +228,10 @@ impl Leader {
 
     /// The last committed record that this leader and each of its followers have on disk.
     pub(super) fn witnessed(&self, server: &Server) -> WitnessedZxids {
-        let followers = self.learners.values().filter(|learner| learner.follows());
+        let followers = self
+            .learners
+            .values()
+            .filter(|learner| learner.is_synced_follower());
         followers
             .map(|learner| (learner.peer, learner.acked))
             .chain([(server.me(), server.log.durable)])
@@ -233,7 +249,7 @@ impl Leader {
     ) {
         self.ping_round += 1;
         for (link, learner) in &self.learners {
-            if learner.is_forwarding() {
+            if learner.receives_broadcasts() {
                 effects.push(Effect::Send {
                     link: *link,
                     message: Message::Ping {
@@ -255,23 +271,24 @@ impl Leader {
         effects: &mut Vec<Effect>,
     ) -> NextRole {
         if let Some(learner) = self.learners.get_mut(&link) {
-            learner.pong = learner.pong.max(round.min(self.ping_round));
-            learner.detector.on_pong(learner.pong, server);
+            learner.last_pong_round = learner.last_pong_round.max(round.min(self.ping_round));
+            learner.detector.on_pong(learner.last_pong_round, server);
         }
-        self.conclude_confirmation(server, effects);
+        self.try_finish_confirmation(server, effects);
         self.admit_waiting(server, effects);
         self.complete_transfer(server, effects);
         NextRole::Stay
     }
 
     /// The number of the next round of pings.
-    pub(crate) const fn next_round(&self) -> u64 {
+    pub(crate) const fn next_ping_round(&self) -> u64 {
         self.ping_round + 1
     }
 
     /// Whether a quorum has answered a round of pings, or a later one.
     pub(crate) fn is_confirmed(&self, round: u64, server: &Server) -> bool {
-        let has_answered = |learner: &LearnerLink| learner.is_live() && learner.pong >= round;
+        let has_answered =
+            |learner: &LearnerLink| learner.is_synced() && learner.last_pong_round >= round;
         self.stage == LeaderStage::Broadcasting && self.has_quorum(server, has_answered)
     }
 
@@ -286,42 +303,43 @@ impl Leader {
         if self.stage != LeaderStage::Broadcasting {
             return;
         }
-        self.confirmation.waiting += 1;
-        if self.confirmation.asking.is_none() {
-            self.ask(server, effects);
+        self.confirmation.queued += 1;
+        if self.confirmation.in_flight.is_none() {
+            self.start_confirmation_round(server, effects);
         }
     }
 
     /// Whether this server and the learner of a link form a quorum.
     pub(crate) fn is_confirmed_by(&self, link: LinkId, server: &Server) -> bool {
-        let Some(witness) = self.learners.get(&link) else {
+        let Some(sender) = self.learners.get(&link) else {
             return false;
         };
-        let is_witness = |learner: &LearnerLink| learner.peer == witness.peer;
+        let is_sender = |learner: &LearnerLink| learner.peer == sender.peer;
         self.stage == LeaderStage::Broadcasting
-            && witness.is_live()
-            && self.has_quorum(server, is_witness)
+            && sender.is_synced()
+            && self.has_quorum(server, is_sender)
     }
 
-    fn ask(&mut self, server: &Server, effects: &mut Vec<Effect>) {
-        let count = core::mem::take(&mut self.confirmation.waiting);
+    /// Starts a round of pings for all queued requests to confirm the leadership.
+    fn start_confirmation_round(&mut self, server: &Server, effects: &mut Vec<Effect>) {
+        let count = core::mem::take(&mut self.confirmation.queued);
         self.ping_now(server, effects);
-        self.confirmation.asking = Some((self.ping_round, count));
-        self.conclude_confirmation(server, effects);
+        self.confirmation.in_flight = Some((self.ping_round, count));
+        self.try_finish_confirmation(server, effects);
     }
 
     /// Answers the requests of the current ping round if a quorum has replied.
-    pub(super) fn conclude_confirmation(&mut self, server: &Server, effects: &mut Vec<Effect>) {
-        let Some((round, count)) = self.confirmation.asking else {
+    pub(super) fn try_finish_confirmation(&mut self, server: &Server, effects: &mut Vec<Effect>) {
+        let Some((round, count)) = self.confirmation.in_flight else {
             return;
         };
         if !self.is_confirmed(round, server) {
             return;
         }
-        self.confirmation.asking = None;
+        self.confirmation.in_flight = None;
         effects.push(Effect::LeadershipConfirmed { count });
-        if self.confirmation.waiting > 0 {
-            self.ask(server, effects);
+        if self.confirmation.queued > 0 {
+            self.start_confirmation_round(server, effects);
         }
     }
 }

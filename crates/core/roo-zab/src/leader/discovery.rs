@@ -1,6 +1,9 @@
 //! Discovery: the leader learns which epochs a quorum has accepted, chooses a higher one, and
 //! collects a quorum of acknowledgements for it. They also show whether a learner's history is
 //! ahead of the leader's.
+//!
+//! Such an acknowledgement (ACKEPOCH) is a *promise* to acknowledge nothing in an earlier epoch. A
+//! *recovering* server may have lost records or forgotten promises; any other is *intact*.
 
 use alloc::vec::Vec;
 
@@ -9,13 +12,13 @@ use roo_proto::ids::{ServerId, Zxid};
 use super::{Leader, LeaderStage, LearnerLink, LearnerStep};
 use crate::effect::{CloseReason, Effect};
 use crate::event::EpochKind;
-use crate::message::{LinkId, Message, PeerKind, Standing};
-use crate::rebreak::Bug;
+use crate::injected_bugs::Bug;
+use crate::message::{LinkId, Message, PeerKind, RecoveryStatus};
 use crate::server::{MAX_EPOCH, MAX_EPOCH_LEAD, NextRole, Server};
 
 impl Leader {
-    /// FOLLOWERINFO or OBSERVERINFO.
-    pub(super) fn on_info(
+    /// Handles a learner's first packet, FOLLOWERINFO or OBSERVERINFO.
+    pub(super) fn on_follower_info(
         &mut self,
         link: LinkId,
         config_version: i64,
@@ -25,37 +28,40 @@ impl Leader {
         let Some(learner) = self.learners.get_mut(&link) else {
             return NextRole::Stay;
         };
-        let refused = if config_version > server.membership.current.version {
+        let rejection = if config_version > server.membership.active.version {
+            // This server has missed a committed reconfiguration, and would count obsolete quorums.
             Some(CloseReason::ConfigAhead)
-        } else if learner.accepted_epoch > highest_claim(server) {
+        } else if learner.accepted_epoch > max_plausible_epoch(server) {
+            // The next epoch must exceed the claim, so one false claim could use up all epochs.
             Some(CloseReason::EpochAhead)
         } else {
             None
         };
-        if let Some(why) = refused {
+        if let Some(why) = rejection {
             return self.drop_learner(link, why, server, effects);
         }
-        // Compat: C-61 a voter that has accepted a later epoch must refuse this one. It can only
-        // join after another election, which takes its accepted epoch into account. The same
-        // goes for a server that is listed to become a voter, and for any recovering member:
-        // damage may have raised its current epoch, too, and then it can't even observe this one.
-        let is_late = !matches!(
+        // Compat: C-61 a voter that has accepted a later epoch must reject this one, and Apache's
+        // leader leaves it out for as long as it leads. It can only join after another election.
+        // That also applies to a server that is configured to become a voter, and to any recovering
+        // member: damage may have raised its current epoch, too, and then it can't even observe.
+        let has_chosen_epoch = !matches!(
             self.stage,
             LeaderStage::AwaitEpochQuorum | LeaderStage::Retiring { .. }
         );
         let (membership, peer) = (&server.membership, learner.peer);
-        let is_listed = membership
-            .listed
+        let is_configured_voter = membership
+            .configured
             .as_ref()
             .is_some_and(|it| it.is_voter(peer));
-        let is_recovering = learner.standing != Standing::Intact && membership.knows(peer);
-        let needs_epoch = membership.current.is_voter(peer) || is_listed || is_recovering;
-        if is_late && learner.accepted_epoch > self.epoch && needs_epoch {
-            return self.on_later_promise(link, server, effects);
+        let is_recovering =
+            learner.recovery_status != RecoveryStatus::Intact && membership.knows_address(peer);
+        let needs_epoch = membership.active.is_voter(peer) || is_configured_voter || is_recovering;
+        if has_chosen_epoch && learner.accepted_epoch > self.epoch && needs_epoch {
+            return self.on_later_epoch_claim(link, server, effects);
         }
         learner.step = LearnerStep::AwaitEpoch;
         match self.stage {
-            LeaderStage::AwaitEpochQuorum => self.settle_epoch(server, effects),
+            LeaderStage::AwaitEpochQuorum => self.try_choose_epoch(server, effects),
             LeaderStage::AwaitAcceptedEpoch => {}
             LeaderStage::AwaitAckEpochQuorum
             | LeaderStage::AwaitCurrentEpoch
@@ -69,7 +75,7 @@ impl Leader {
     /// Handles a learner's claim that it has accepted a later epoch than this leader's. A single
     /// packet isn't enough to make the leader step down: the learner must repeat its claim for
     /// `syncLimit`. The next epoch will then be higher than the claimed one.
-    fn on_later_promise(
+    fn on_later_epoch_claim(
         &mut self,
         link: LinkId,
         server: &mut Server,
@@ -80,16 +86,18 @@ impl Leader {
         };
         let (peer, epoch) = (learner.peer, learner.accepted_epoch);
         let timeout_ms = server.config.sync_timeout_ms();
-        // With short ticks, the learner's attempts can be further apart than that.
-        let silence_ms = timeout_ms.max(server.ticks_ms(server.config.init_limit));
-        let silence_ms = silence_ms.saturating_add(server.config.connect_retry_ms);
+        // A long gap between two claims restarts the wait. With short ticks, even consecutive
+        // attempts can be more than `syncLimit` apart, and the learner would never get its
+        // election.
+        let max_gap_ms = timeout_ms.max(server.ticks_ms(server.config.init_limit));
+        let max_gap_ms = max_gap_ms.saturating_add(server.config.connect_retry_ms);
         let fresh = (server.now, server.now);
-        let (since, heard) = self.insisting.entry(peer).or_insert(fresh);
-        if server.now.millis_since(*heard) > silence_ms {
-            *since = server.now;
+        let (first_claim_at, last_claim_at) = self.later_epoch_claims.entry(peer).or_insert(fresh);
+        if server.now.millis_since(*last_claim_at) > max_gap_ms {
+            *first_claim_at = server.now;
         }
-        *heard = server.now;
-        if server.now.millis_since(*since) < timeout_ms {
+        *last_claim_at = server.now;
+        if server.now.millis_since(*first_claim_at) < timeout_ms {
             return self.drop_learner(link, CloseReason::EpochAhead, server, effects);
         }
         server.claimed_epoch = server.claimed_epoch.max(epoch);
@@ -97,22 +105,24 @@ impl Leader {
     }
 
     /// Chooses the new epoch when a quorum has connected: one more than the highest accepted epoch.
-    pub(super) fn settle_epoch(&mut self, server: &mut Server, effects: &mut Vec<Effect>) {
-        let has_come = |step: &LearnerStep| !matches!(step, LearnerStep::AwaitInfo);
-        if !self.may_settle(server, |learner| has_come(&learner.step)) {
+    pub(super) fn try_choose_epoch(&mut self, server: &mut Server, effects: &mut Vec<Effect>) {
+        let has_sent_info = |step: &LearnerStep| !matches!(step, LearnerStep::AwaitInfo);
+        if !self.has_discovery_quorum(server, |learner| has_sent_info(&learner.step)) {
             return;
         }
         let Some(epoch) = self.unused_epoch(server) else {
             return;
         };
-        if self.has_all_voters(server, |learner| has_come(&learner.step)) {
+        if self.has_all_voters(server, |learner| has_sent_info(&learner.step)) {
             for learner in self.learners.values_mut() {
-                learner.is_early = has_come(&learner.step);
+                learner.connected_before_epoch = has_sent_info(&learner.step);
             }
         }
         (self.epoch, self.gives_up_at) = (epoch, None);
         self.stage = LeaderStage::AwaitAcceptedEpoch;
-        server.log.persist(EpochKind::Accepted, epoch, effects);
+        server
+            .log
+            .persist_epoch(EpochKind::Accepted, epoch, effects);
     }
 
     /// One more than the highest epoch that this server or a learner has accepted; `None` if the
@@ -126,39 +136,42 @@ impl Leader {
 
     /// This server has durably accepted the new epoch, so it can now send it to the learners
     /// (LEADERINFO).
-    pub(super) fn on_promise_durable(
+    pub(super) fn on_accepted_epoch_durable(
         &mut self,
         server: &mut Server,
         effects: &mut Vec<Effect>,
     ) -> NextRole {
         self.stage = LeaderStage::AwaitAckEpochQuorum;
-        // No promise can be older than LEADERINFO, so the time for which promises count starts here.
+        // No promise can be older than LEADERINFO, so the time for which promises count starts
+        // here.
         self.deadline = server.in_ticks(server.config.init_limit);
-        for link in self.links_at(|step| matches!(step, LearnerStep::AwaitEpoch)) {
+        for link in self.links_in_step(|step| matches!(step, LearnerStep::AwaitEpoch)) {
             self.send_epoch(link, server, effects);
         }
-        self.settle_promises(server, effects);
+        self.try_finish_discovery(server, effects);
         NextRole::Stay
     }
 
     fn send_epoch(&mut self, link: LinkId, server: &Server, effects: &mut Vec<Effect>) {
         if let Some(learner) = self.learners.get_mut(&link) {
             learner.step = LearnerStep::AwaitAckEpoch;
-            learner.told_version = Some(server.membership.current.version);
+            learner.announced_version = Some(server.membership.active.version);
             effects.push(Effect::Send {
                 link,
                 message: Message::LeaderInfo {
                     epoch: self.epoch,
-                    in_force: server.membership.confirmed(),
+                    active: server.membership.confirmed(),
                     kind: PeerKind::RooKeeper,
                 },
             });
         }
     }
 
-    /// Handles ACKEPOCH. While this server still collects its quorum, it must not lead a learner
-    /// whose history is ahead without fetching its records. Later, the learner's extra records can't
-    /// be committed any more.
+    /// Handles ACKEPOCH.
+    ///
+    /// During discovery, a learner with a later history may have committed records that this server
+    /// lacks, and synchronising it would erase them. So this server must fetch them or drop the
+    /// learner. After discovery, a quorum has shown that such extra records were never committed.
     pub(super) fn on_ack_epoch(
         &mut self,
         link: LinkId,
@@ -175,9 +188,9 @@ impl Leader {
         let is_collecting = self.stage == LeaderStage::AwaitAckEpochQuorum;
         if is_collecting && current_epoch.is_some() && learner.is_ahead(self.history_epoch, server)
         {
-            if is_stranded(learner.peer, last, server) {
-                learner.standing = Standing::Recovering;
-            } else if !learner.can_provide(server) {
+            if is_empty_and_unelectable(learner.peer, last, server) {
+                learner.recovery_status = RecoveryStatus::Recovering;
+            } else if !learner.is_fetch_source(server) {
                 return self.drop_learner(link, CloseReason::LearnerAhead, server, effects);
             }
         }
@@ -186,15 +199,15 @@ impl Leader {
         }
         // Apache's servers don't say if they are recovering. One that has accepted an epoch, but
         // has never adopted one, may have lost the leader while it received the history.
-        let is_unfinished = learner.accepted_epoch > 0 && current_epoch == Some(0);
-        if is_unfinished && learner.kind() == PeerKind::Apache {
-            learner.standing = Standing::Recovering;
+        let never_adopted_epoch = learner.accepted_epoch > 0 && current_epoch == Some(0);
+        if never_adopted_epoch && learner.kind() == PeerKind::Apache {
+            learner.recovery_status = RecoveryStatus::Recovering;
         }
         learner.step = LearnerStep::Promised {
             counts: current_epoch.is_some(),
         };
         match self.stage {
-            LeaderStage::AwaitAckEpochQuorum => self.settle_promises(server, effects),
+            LeaderStage::AwaitAckEpochQuorum => self.try_finish_discovery(server, effects),
             LeaderStage::AwaitSyncQuorum | LeaderStage::Broadcasting => {
                 self.admit(link, server, effects);
             }
@@ -206,38 +219,57 @@ impl Leader {
         NextRole::Stay
     }
 
-    pub(super) fn settle_promises(&mut self, server: &mut Server, effects: &mut Vec<Effect>) {
-        let counts =
+    /// Ends discovery if enough voters have promised, and none of them has a later history. This
+    /// server then adopts the new epoch.
+    pub(super) fn try_finish_discovery(&mut self, server: &mut Server, effects: &mut Vec<Effect>) {
+        let has_promised =
             |learner: &LearnerLink| matches!(learner.step, LearnerStep::Promised { counts: true });
-        // A paused process may get here before it notices its deadline. Recovering voters rely on it.
-        if server.now >= self.deadline || !self.may_settle(server, counts) {
+        // A paused process may get here before its timer fires. It must not count promises after
+        // the deadline: a voter that has lost its data assumes that its old promises have expired
+        // by then.
+        if server.now >= self.deadline || !self.has_discovery_quorum(server, has_promised) {
             return;
         }
-        if !server.rebreak.has(Bug::UnfetchedHistory) && !self.catch_up(server, effects) {
+        if !server.injected_bugs.has(Bug::UnfetchedHistory)
+            && !self.fetch_if_behind(server, effects)
+        {
             return;
         }
-        if self.has_all_voters(server, counts) {
-            // A rival would have accepted its own epoch first. So there is none that could count a
-            // promise from before the voters answered: before all had connected, or so long ago that
-            // this server hadn't sent its epoch yet.
-            let are_early = self.has_all_voters(server, |learner| learner.is_early);
+        if self.has_all_voters(server, has_promised) {
+            // Recovering voters normally wait until the epoch is established (see `admission.rs`),
+            // which would deadlock if the quorum needs them. They needn't wait if no rival
+            // candidate can hold a promise that they have forgotten.
+            //
+            // A rival accepts its own epoch first, so no voter was a rival with a later epoch when
+            // it promised this one. That covers all forgotten promises if every voter had connected
+            // before the epoch was chosen. It also suffices for a learner with the status
+            // `Recovering`, which has run for so long that its old promises have expired.
+            let all_connected_before_epoch =
+                self.has_all_voters(server, |learner| learner.connected_before_epoch);
             for learner in self.learners.values_mut() {
-                let has_expired = learner.standing == Standing::Recovering && counts(learner);
-                if has_expired || (are_early && learner.is_early) {
-                    learner.standing = Standing::Intact;
+                let old_promises_expired =
+                    learner.recovery_status == RecoveryStatus::Recovering && has_promised(learner);
+                if old_promises_expired
+                    || (all_connected_before_epoch && learner.connected_before_epoch)
+                {
+                    learner.recovery_status = RecoveryStatus::Intact;
                 }
             }
         }
         self.stage = LeaderStage::AwaitCurrentEpoch;
         self.deadline = server.in_ticks(server.config.init_limit);
-        let had_proposed_ensemble = server.membership.written_next().is_some();
-        server.membership.forget_beyond(server.log.last(), effects);
-        server.membership.confirm(effects);
-        server.log.persist(EpochKind::Current, self.epoch, effects);
+        let had_proposed_ensemble = server.membership.persisted_proposed().is_some();
+        server
+            .membership
+            .forget_proposed_after(server.log.last(), effects);
+        server.membership.persist_active_as_proposed(effects);
+        server
+            .log
+            .persist_epoch(EpochKind::Current, self.epoch, effects);
         // Learners write the epoch at the same time, which saves the election a sync. But if this
-        // server's writes also end a recovery or change its ensembles, a crash could leave it unable
-        // to lead, and behind a learner that can't be elected either.
-        let changes_ensembles = had_proposed_ensemble || server.membership.next.is_some();
+        // server's writes also end a recovery or change its ensembles, a crash could leave it
+        // unable to lead, and behind a learner that can't be elected either.
+        let changes_ensembles = had_proposed_ensemble || server.membership.proposed.is_some();
         if server.log.recovering.is_none() && !changes_ensembles {
             self.begin_sync_stage(server, effects);
         }
@@ -245,32 +277,36 @@ impl Leader {
 }
 
 /// The highest plausible accepted epoch of a learner.
-fn highest_claim(server: &Server) -> u32 {
+fn max_plausible_epoch(server: &Server) -> u32 {
     let plausible = server.latest_epoch().saturating_add(MAX_EPOCH_LEAD);
     plausible.min(MAX_EPOCH - 1)
 }
 
 impl LearnerLink {
-    /// Whether a learner's history is ahead of this server's, which is of `own_epoch`.
+    /// Whether the learner's history is later than this server's, which belongs to `own_epoch`.
     ///
-    /// A zxid with counter 0 in an epoch that this server has adopted stands for a history that this
-    /// server has. A longer history in the same epoch matters only if the learner votes in the ensemble
-    /// in force, because nothing is committed without a quorum of that ensemble. (A learner that has a
-    /// later ensemble in force is refused earlier, with [`CloseReason::ConfigAhead`].) If this server
-    /// has never served in the ensemble in force, the voters of all ensembles that it knows matter.
+    /// A zxid with counter 0 isn't a record, but stands for the history before its epoch. This
+    /// server has that history if it has adopted that epoch or a later one.
+    ///
+    /// A longer history in the same epoch matters only if commits can depend on the learner. A
+    /// non-voter can't be elected, so its uncommitted records would otherwise block every
+    /// candidate.
     pub(super) fn is_ahead(&self, own_epoch: u32, server: &Server) -> bool {
         let (epoch, last) = (self.current_epoch, self.history.last);
-        let is_beginning = last.counter() == 0 && last.epoch() <= own_epoch;
-        let is_longer =
-            last > server.log.last() && !is_beginning && server.membership.decides(self.peer);
+        let is_epoch_start = last.counter() == 0 && last.epoch() <= own_epoch;
+        let is_longer = last > server.log.last()
+            && !is_epoch_start
+            && server.membership.counts_for_commits(self.peer);
         epoch > own_epoch || (epoch == own_epoch && is_longer)
     }
 }
 
-/// Whether a learner is ahead only by its epoch, in an ensemble without data, and can't be elected.
-/// That happens if a first start is interrupted and the lists change. Nobody could ever lead such
-/// a learner, so it counts as recovering.
-fn is_stranded(peer: ServerId, last: Zxid, server: &Server) -> bool {
+/// Whether neither this server nor the learner has any records, and the learner can't be elected.
+///
+/// Such a learner can still have a later epoch, if an ensemble's first start was interrupted and
+/// the configurations were then changed. Every candidate would reject it for being ahead, so it's
+/// treated as recovering instead.
+fn is_empty_and_unelectable(peer: ServerId, last: Zxid, server: &Server) -> bool {
     let is_empty = last == Zxid::ZERO && server.log.last() == Zxid::ZERO;
     is_empty && !server.membership.may_lead(peer)
 }

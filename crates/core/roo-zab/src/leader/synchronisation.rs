@@ -1,5 +1,9 @@
 //! Synchronisation: the leader brings its learners' histories up to date, and a quorum adopts its
 //! epoch.
+//!
+//! Each learner gets DIFF, TRUNC or a snapshot, then the records that it lacks, and then NEWLEADER.
+//! Once a quorum has acknowledged NEWLEADER, the epoch is established, and UPTODATE lets the
+//! learners serve clients.
 
 use alloc::sync::Arc;
 use alloc::vec::Vec;
@@ -10,24 +14,28 @@ use super::{Leader, LeaderStage, LearnerStep, LogProgress};
 use crate::effect::{CloseReason, Effect, HistoryJob, HistoryPurpose};
 use crate::event::History;
 use crate::history::{self, Plan};
-use crate::message::{LinkId, Message, Proposal, Standing};
-use crate::rebreak::Bug;
+use crate::injected_bugs::Bug;
+use crate::message::{LinkId, Message, Proposal, RecoveryStatus};
 use crate::server::{NextRole, Server};
 
-/// What the two messages for a committed record take in a link's queue, besides the record.
-const MESSAGE_BYTES: usize = 128;
+/// The overhead of a record's PROPOSAL and COMMIT in a link's queue, in bytes.
+const RECORD_OVERHEAD_BYTES: usize = 128;
 
 impl Leader {
-    /// Starts to synchronise the learners. This server's history is durable, and is the epoch's initial
-    /// history.
+    /// Starts to synchronise the learners. This server's history is durable, and is the epoch's
+    /// initial history.
     pub(super) fn begin_sync_stage(&mut self, server: &mut Server, effects: &mut Vec<Effect>) {
         self.stage = LeaderStage::AwaitSyncQuorum;
         self.deadline = server.in_ticks(server.config.init_limit);
+        // An ensemble from zoo.cfg has version 0. Give it a real version, so that all servers
+        // replace their own copies with the leader's.
         if server.config.reconfig_enabled && server.membership.latest().version == 0 {
-            let first = server.membership.first(Zxid::new(self.epoch, 0).0);
-            server.membership.propose(&Arc::new(first), effects);
+            let initial = server
+                .membership
+                .initial_ensemble(Zxid::new(self.epoch, 0).0);
+            server.membership.propose(&Arc::new(initial), effects);
         }
-        for link in self.links_at(|step| matches!(step, LearnerStep::Promised { .. })) {
+        for link in self.links_in_step(|step| matches!(step, LearnerStep::Promised { .. })) {
             self.admit(link, server, effects);
         }
     }
@@ -46,6 +54,7 @@ impl Leader {
         }
     }
 
+    /// Chooses how to bring one learner up to date, and starts to do so.
     pub(super) fn begin_sync(
         &mut self,
         link: LinkId,
@@ -63,17 +72,17 @@ impl Leader {
             server.config.force_snapshot_sync,
         );
         if plan != Plan::ReadLog {
-            return self.carry_out(plan, link, server, effects);
+            return self.execute_plan(plan, link, server, effects);
         }
-        let known = learner.history.last;
-        self.read_log(link, known, HistoryPurpose::Begin, server, effects);
+        let learner_last = learner.history.last;
+        self.read_log(link, learner_last, HistoryPurpose::Begin, server, effects);
     }
 
-    /// Reads the records after `known` that are no longer in memory.
+    /// Requests the records after `learner_last` that are no longer in memory from the log on disk.
     fn read_log(
         &mut self,
         link: LinkId,
-        known: Zxid,
+        learner_last: Zxid,
         purpose: HistoryPurpose,
         server: &Server,
         effects: &mut Vec<Effect>,
@@ -81,18 +90,19 @@ impl Leader {
         let Some(learner) = self.learners.get_mut(&link) else {
             return;
         };
-        let (window, opened) = (&server.log.window, purpose == HistoryPurpose::Continue);
-        let from = if opened {
-            window.logged_from(known)
+        let (window, has_sent_sync_header) =
+            (&server.log.window, purpose == HistoryPurpose::Continue);
+        let from = if has_sent_sync_header {
+            window.log_read_start(learner_last)
         } else {
-            known
+            learner_last
         };
         let upto = window.base();
-        learner.pin = Some(upto);
+        learner.pinned_after = Some(upto);
         learner.step = LearnerStep::ReadingLog(LogProgress {
-            anchor: None,
-            opened,
-            known,
+            common_zxid: None,
+            has_sent_sync_header,
+            learner_last,
         });
         effects.push(Effect::ReadHistory(HistoryJob {
             link,
@@ -104,7 +114,7 @@ impl Leader {
 
     /// Executes a synchronisation plan, up to and including NEWLEADER unless a snapshot must be
     /// sent first.
-    fn carry_out(
+    fn execute_plan(
         &mut self,
         plan: Plan,
         link: LinkId,
@@ -123,7 +133,7 @@ impl Leader {
             }
             Plan::ReadLog | Plan::Snapshot => {
                 if let Some(learner) = self.learners.get_mut(&link) {
-                    learner.pin = Some(server.log.delivered);
+                    learner.pinned_after = Some(server.log.delivered);
                     learner.step = LearnerStep::SendingSnapshot;
                     effects.push(Effect::SendSnapshot { link });
                 }
@@ -152,7 +162,7 @@ impl Leader {
         let Some(learner) = self.learners.get_mut(&link) else {
             return NextRole::Stay;
         };
-        learner.heard = server.now;
+        learner.last_activity_at = server.now;
         if let LearnerStep::AwaitSpace { sent } = learner.step {
             self.send_records(link, sent, server, effects);
             return NextRole::Stay;
@@ -161,12 +171,12 @@ impl Leader {
             return NextRole::Stay;
         };
         match history {
-            History::Unavailable if progress.opened => {
+            History::Unavailable if progress.has_sent_sync_header => {
                 // Some of the records have already been sent, so the learner must reconnect and
                 // start again.
                 return self.drop_learner(link, CloseReason::Gap, server, effects);
             }
-            History::Unavailable => self.carry_out(Plan::Snapshot, link, server, effects),
+            History::Unavailable => self.execute_plan(Plan::Snapshot, link, server, effects),
             History::Records { records, end } => {
                 self.on_records(link, progress, records, end, server, effects);
             }
@@ -174,29 +184,32 @@ impl Leader {
         NextRole::Stay
     }
 
-    /// `is_end`: these are the last records.
+    /// Sends a batch of records from the log to a learner, preceded by DIFF or TRUNC once the point
+    /// where the histories diverge is known. `is_last_batch` is true if no more batches follow.
     fn on_records(
         &mut self,
         link: LinkId,
         mut progress: LogProgress,
         records: Vec<Proposal>,
-        is_end: bool,
+        is_last_batch: bool,
         server: &mut Server,
         effects: &mut Vec<Effect>,
     ) {
         let Some(learner) = self.learners.get(&link) else {
             return;
         };
-        let (history, last) = (learner.history, progress.known);
-        let base = learner.pin.unwrap_or(server.log.window.base());
+        let (history, last) = (learner.history, progress.learner_last);
+        let base = learner.pinned_after.unwrap_or(server.log.window.base());
         let zxids = || records.iter().map(|record| record.zxid);
-        progress.anchor = zxids().rfind(|zxid| *zxid <= last).or(progress.anchor);
-        if !progress.opened {
-            if !is_end && zxids().all(|zxid| zxid <= last) {
-                return self.read_on(link, progress);
+        progress.common_zxid = zxids().rfind(|zxid| *zxid <= last).or(progress.common_zxid);
+        if !progress.has_sent_sync_header {
+            if !is_last_batch && zxids().all(|zxid| zxid <= last) {
+                return self.save_log_progress(link, progress);
             }
             let end = self.sync_end(server);
-            let plan = progress.anchor.map_or(Plan::Snapshot, |common| {
+            // Without a record at or before the learner's last one, the log may not reach back far
+            // enough, and a DIFF could leave a gap in the learner's history.
+            let plan = progress.common_zxid.map_or(Plan::Snapshot, |common| {
                 history::from_common_point(history, common, end)
             });
             match plan {
@@ -206,22 +219,22 @@ impl Leader {
                     message: Message::Trunc { to },
                 }),
                 Plan::ReadLog | Plan::Snapshot => {
-                    return self.carry_out(Plan::Snapshot, link, server, effects);
+                    return self.execute_plan(Plan::Snapshot, link, server, effects);
                 }
             }
-            progress.opened = true;
+            progress.has_sent_sync_header = true;
         }
         for record in records.into_iter().filter(|record| record.zxid > last) {
             send_committed(link, record, effects);
         }
-        if is_end {
+        if is_last_batch {
             self.send_records(link, base, server, effects);
         } else {
-            self.read_on(link, progress);
+            self.save_log_progress(link, progress);
         }
     }
 
-    fn read_on(&mut self, link: LinkId, progress: LogProgress) {
+    fn save_log_progress(&mut self, link: LinkId, progress: LogProgress) {
         if let Some(learner) = self.learners.get_mut(&link) {
             learner.step = LearnerStep::ReadingLog(progress);
         }
@@ -241,16 +254,20 @@ impl Leader {
         if !matches!(learner.step, LearnerStep::SendingSnapshot) {
             return;
         }
-        let pin = learner.pin.unwrap_or(zxid);
-        assert!(zxid >= pin, "the snapshot {zxid} lies before {pin}");
-        learner.heard = server.now;
-        let connected = learner.steady_since;
-        self.on_sync_progress(connected, server);
+        let pinned_after = learner.pinned_after.unwrap_or(zxid);
+        assert!(
+            zxid >= pinned_after,
+            "the snapshot {zxid} lies before {pinned_after}"
+        );
+        learner.last_activity_at = server.now;
+        let connected_at = learner.stable_since;
+        self.on_sync_progress(connected_at, server);
         self.send_records(link, zxid, server, effects);
     }
 
-    /// Sends the records after `after`. If they are many, it sends only the first ones, and goes on
-    /// when the learner has read them: it may be loading a snapshot for minutes, while clients write.
+    /// Sends the records after `after`. If there are many, it sends one batch, and continues when
+    /// the link has room. A learner may load a snapshot for minutes while clients write, and
+    /// sending everything at once would overflow the link's queue.
     fn send_records(
         &mut self,
         link: LinkId,
@@ -259,14 +276,14 @@ impl Leader {
         effects: &mut Vec<Effect>,
     ) {
         let (window, end) = (&server.log.window, self.sync_end(server));
-        if after < window.base() && window.logged_from(after) <= window.base() {
+        if after < window.base() && window.log_read_start(after) <= window.base() {
             return self.read_log(link, after, HistoryPurpose::Continue, server, effects);
         }
         let committed = || window.after(after).take_while(|record| record.zxid <= end);
         let mut bytes = 0;
         let Some(count) = committed().position(|record| {
-            let is_full = bytes > server.config.part_bytes();
-            bytes += record.txn.len() + MESSAGE_BYTES;
+            let is_full = bytes > server.config.sync_batch_bytes();
+            bytes += record.txn.len() + RECORD_OVERHEAD_BYTES;
             is_full
         }) else {
             return self.finish_sync(link, after, server, effects);
@@ -279,7 +296,7 @@ impl Leader {
             sent = record.zxid;
             send_committed(link, record.clone(), effects);
         }
-        learner.pin = Some(sent);
+        learner.pinned_after = Some(sent);
         learner.step = LearnerStep::AwaitSpace { sent };
         let (from, upto, purpose) = (sent, sent, HistoryPurpose::AwaitSpace);
         effects.push(Effect::ReadHistory(HistoryJob {
@@ -304,13 +321,13 @@ impl Leader {
         let Some(learner) = self.learners.get_mut(&link) else {
             return;
         };
-        // Compat: C-72
+        // Compat: C-72 Apache's leader always announces the last proposed ensemble.
         // A reconfiguration that is proposed during the epoch isn't committed yet, but the learner
         // would activate an ensemble in NEWLEADER. It receives the new ensemble with its proposal.
         let ensemble = if self.stage == LeaderStage::AwaitSyncQuorum {
             server.membership.latest()
         } else {
-            &server.membership.current
+            &server.membership.active
         };
         let new_leader = Effect::Send {
             link,
@@ -319,9 +336,11 @@ impl Leader {
                 ensemble: Arc::clone(ensemble),
             },
         };
-        let is_early =
-            server.rebreak.has(Bug::Zk3104) && matches!(learner.step, LearnerStep::SendingSnapshot);
-        if is_early {
+        // NEWLEADER must follow the records, or the learner would adopt the epoch without its
+        // history.
+        let sends_new_leader_first = server.injected_bugs.has(Bug::Zk3104)
+            && matches!(learner.step, LearnerStep::SendingSnapshot);
+        if sends_new_leader_first {
             effects.push(new_leader.clone());
         }
         for proposal in server.log.window.after(after) {
@@ -334,10 +353,10 @@ impl Leader {
                 });
             }
         }
-        if !is_early {
+        if !sends_new_leader_first {
             effects.push(new_leader);
         }
-        learner.pin = None;
+        learner.pinned_after = None;
         learner.synced_to = end;
         learner.step = LearnerStep::AwaitNewLeaderAck;
         self.trim(server);
@@ -356,15 +375,15 @@ impl Leader {
             return self.drop_learner(link, CloseReason::UnexpectedPacket, server, effects);
         }
         if let Some(learner) = self.learners.get_mut(&link) {
-            learner.step = LearnerStep::Live;
-            (learner.standing, learner.steady_since) = (Standing::Intact, server.now);
+            learner.step = LearnerStep::Synced;
+            (learner.recovery_status, learner.stable_since) = (RecoveryStatus::Intact, server.now);
             learner.acked = learner.synced_to;
             let last = server.log.last();
-            let owes = !learner.observer && last > learner.acked;
-            learner.owed = owes.then_some((last, server.now));
+            let has_unacked = !learner.observer && last > learner.acked;
+            learner.oldest_unacked = has_unacked.then_some((last, server.now));
         }
         match self.stage {
-            LeaderStage::AwaitSyncQuorum => self.settle_sync(server, effects),
+            LeaderStage::AwaitSyncQuorum => self.try_establish_epoch(server, effects),
             LeaderStage::Broadcasting => {
                 effects.push(Effect::Send {
                     link,
@@ -380,8 +399,9 @@ impl Leader {
         }
     }
 
-    /// Establishes the epoch if this server and a quorum have adopted it. Its history is then committed.
-    pub(super) fn settle_sync(
+    /// Establishes the epoch if this server and a quorum have adopted it. Its history is then
+    /// committed.
+    pub(super) fn try_establish_epoch(
         &mut self,
         server: &mut Server,
         effects: &mut Vec<Effect>,
@@ -392,15 +412,15 @@ impl Leader {
         self.stage = LeaderStage::Broadcasting;
         server.vote.peer_epoch = self.epoch;
         server.log.commit(server.log.last());
-        let in_history = server.log.deliver(effects);
+        let delivered_ensemble = server.log.deliver(effects);
         // NEWLEADER announced this ensemble, whether it came from a proposal or from votes.
         let announced = Arc::clone(server.membership.latest());
-        for ensemble in in_history.iter().chain([&announced]) {
+        for ensemble in delivered_ensemble.iter().chain([&announced]) {
             server.membership.activate(ensemble, effects);
         }
-        self.announce(server, effects);
+        self.announce_role(server, effects);
         for (link, learner) in &self.learners {
-            if learner.is_live() {
+            if learner.is_synced() {
                 effects.push(Effect::Send {
                     link: *link,
                     message: Message::UpToDate,

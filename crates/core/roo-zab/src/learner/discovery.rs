@@ -1,4 +1,7 @@
 //! Discovery: the learner connects to the leader and accepts its epoch.
+//!
+//! The learner sends FOLLOWERINFO, receives the epoch in LEADERINFO, persists it, and answers with
+//! ACKEPOCH. That answer is a promise to acknowledge nothing in an earlier epoch.
 
 use alloc::sync::Arc;
 use alloc::vec::Vec;
@@ -9,14 +12,14 @@ use roo_proto::ids::Zxid;
 use super::{Learner, LearnerStage};
 use crate::effect::{CloseReason, Effect, LinkEffect};
 use crate::event::EpochKind;
-use crate::message::{LinkId, Message, Notification, PeerKind, PeerState, Report, Standing};
+use crate::message::{LinkId, Message, Notification, PeerKind, PeerState, RecoveryStatus, Report};
 use crate::server::{MAX_EPOCH, NextRole, Server};
 
 impl Learner {
     pub(super) fn dial(&mut self, server: &mut Server, effects: &mut Vec<Effect>) {
         self.link = server.new_link();
         self.retry_at = None;
-        self.heard = server.now;
+        self.last_activity_at = server.now;
         effects.push(Effect::Link(LinkEffect::Open {
             link: self.link,
             to: self.leader,
@@ -31,38 +34,41 @@ impl Learner {
         effects: &mut Vec<Effect>,
     ) {
         self.close(why, effects);
-        self.step = LearnerStage::Dialling;
+        self.stage = LearnerStage::Dialling;
         self.dialling_since = server.now;
         self.dial(server, effects);
     }
 
+    /// Sends FOLLOWERINFO on the link that has just opened.
     pub(crate) fn on_opened(&mut self, link: LinkId, server: &Server, effects: &mut Vec<Effect>) {
-        if link != self.link || self.step != LearnerStage::Dialling || !self.has_link() {
+        if link != self.link || self.stage != LearnerStage::Dialling || !self.has_link() {
             return;
         }
-        self.heard = server.now;
-        self.step = LearnerStage::AwaitLeaderInfo;
-        // A leader that has sent TRUNC has admitted this server. A second admission would wait for
-        // the epoch to be established, which may need this very server.
-        let standing = if self.cannot_truncate {
-            Standing::Intact
+        self.last_activity_at = server.now;
+        self.stage = LearnerStage::AwaitLeaderInfo;
+        // A leader makes a recovering voter wait before it synchronises it (`leader/admission.rs`).
+        // A server that reconnects after TRUNC has already passed that check. A second one would
+        // wait for the epoch to be established, which may need this very server.
+        let recovery_status = if self.cannot_truncate {
+            RecoveryStatus::Intact
         } else {
-            server.standing()
+            server.recovery_status()
         };
         effects.push(Effect::Send {
             link,
             message: Message::FollowerInfo {
                 accepted_epoch: server.latest_epoch(),
-                config_version: server.membership.current.version,
+                config_version: server.membership.active.version,
                 observer: self.observer,
-                standing,
-                listed: server.membership.listed.clone(),
+                recovery_status,
+                configured: server.membership.configured.clone(),
                 kind: PeerKind::RooKeeper,
                 priority: server.config.priority,
             },
         });
     }
 
+    /// Handles LEADERINFO: validates the leader's epoch, and accepts it.
     pub(super) fn on_leader_info(
         &mut self,
         message: &Message,
@@ -71,71 +77,79 @@ impl Learner {
     ) -> NextRole {
         let Message::LeaderInfo {
             epoch,
-            in_force,
+            active,
             kind,
         } = message
         else {
             return self.leave(CloseReason::UnexpectedPacket, effects);
         };
         let epoch = *epoch;
-        // A recovering server was only admitted to the epoch in which it received TRUNC.
+        // This server has claimed to be intact, which only holds for the epoch in which it received
+        // TRUNC. In another epoch, the leader would wrongly count it towards a quorum.
         if self.cannot_truncate && server.recovering().is_some() && epoch != self.epoch {
             return self.leave(CloseReason::RoleChanged, effects);
         }
         (self.epoch, self.leader_kind) = (epoch, *kind);
         let accepted = server.log.accepted_epoch;
         if epoch < accepted {
+            // A leader older than this server's history could roll back committed records.
             if server.log.current_epoch > epoch {
                 return self.leave(CloseReason::StaleEpoch, effects);
             }
             if !self.observer {
-                self.observe(server, effects);
+                self.reconnect_as_observer(server, effects);
                 return NextRole::Stay;
             }
         }
-        let is_sound = |ensemble: &Ensemble| self.is_of_history(Zxid(ensemble.version));
-        if epoch > MAX_EPOCH || !in_force.as_deref().is_none_or(is_sound) {
+        // An impossible epoch or version would be persisted, and block the next start or later
+        // leaders.
+        let has_plausible_version =
+            |ensemble: &Ensemble| self.is_plausible_zxid(Zxid(ensemble.version));
+        if epoch > MAX_EPOCH || !active.as_deref().is_none_or(has_plausible_version) {
             return self.leave(CloseReason::UnexpectedPacket, effects);
         }
-        // A server with a history keeps its first ensemble until it has the leader's history: its
-        // own may turn out to belong elsewhere, and its files must then be as they were.
+        // A server with data doesn't take over an initial ensemble (version 0) yet. Its data may
+        // turn out to belong to another cluster, and its files must then be unchanged.
         let is_needed = |ensemble: &&Arc<Ensemble>| ensemble.version > 0 || !server.has_history();
-        if let Some(in_force) = in_force.as_ref().filter(is_needed) {
+        if let Some(active) = active.as_ref().filter(is_needed) {
             // The leader's history may also contain a newer ensemble that is only proposed. After
             // adopting that history, this server needs quorums of both.
-            server.membership.activate(in_force, effects);
+            server.membership.activate(active, effects);
         }
         if epoch <= accepted {
-            self.promise(None, server, effects);
+            self.send_ack_epoch(None, server, effects);
         } else {
-            self.step = LearnerStage::AwaitAcceptedEpoch;
-            server.log.persist(EpochKind::Accepted, epoch, effects);
+            self.stage = LearnerStage::AwaitAcceptedEpoch;
+            server
+                .log
+                .persist_epoch(EpochKind::Accepted, epoch, effects);
         }
         NextRole::Stay
     }
 
-    // Compat: C-61
+    // Compat: C-61 with Apache ZooKeeper, such a server can't join until the leader stops.
     /// Reconnects as an observer, because this server has accepted a later epoch than its leader's.
     ///
     /// It has promised not to acknowledge anything in this epoch, and an observer doesn't. Only a
     /// server without a vote gets here: the leader refuses its voters earlier.
-    fn observe(&mut self, server: &mut Server, effects: &mut Vec<Effect>) {
+    fn reconnect_as_observer(&mut self, server: &mut Server, effects: &mut Vec<Effect>) {
         self.observer = true;
         self.redial(CloseReason::Reconfigured, server, effects);
     }
 
-    /// Sends ACKEPOCH. `current_epoch` is `None` if this server had already accepted the epoch, or a
-    /// later one: the acknowledgement then doesn't count.
-    pub(super) fn promise(
+    /// Sends ACKEPOCH. `current_epoch` is `None` if this server had already accepted the epoch, or
+    /// a later one: the acknowledgement then doesn't count.
+    pub(super) fn send_ack_epoch(
         &mut self,
         current_epoch: Option<u32>,
         server: &Server,
         effects: &mut Vec<Effect>,
     ) {
-        self.step = LearnerStage::AwaitSync;
-        // An empty history is the only way to ask for a snapshot. A leader that counts this
-        // acknowledgement towards a quorum must know the real one. That of an unrelated server is
-        // empty, because it has none of the leader's records.
+        self.stage = LearnerStage::AwaitSync;
+        // Reporting an empty history is the only way to ask for a snapshot. But if the leader
+        // counts this acknowledgement, hiding records could let it begin an epoch without committed
+        // writes. A server with an unrelated history hides nothing: it has none of this ensemble's
+        // records.
         self.cannot_truncate &= current_epoch.is_none();
         let last_zxid = if self.needs_snapshot(server) {
             Zxid::ZERO
@@ -151,8 +165,8 @@ impl Learner {
         });
     }
 
-    /// Sends a candidate the records that it lacks, if its history is a prefix of this one and they
-    /// are in memory.
+    /// Handles FETCH: sends the new leader the records that it lacks, if its history is a prefix of
+    /// this server's and the records are in memory.
     pub(super) fn on_fetch(
         &mut self,
         after: Zxid,
@@ -160,33 +174,37 @@ impl Learner {
         effects: &mut Vec<Effect>,
     ) -> NextRole {
         let (link, window) = (self.link, &server.log.window);
-        // The first zxid of an epoch stands for the whole history before that epoch.
+        // A zxid with counter 0 stands for the whole history before its epoch.
         let is_prefix = |common| common == after || (after.counter() == 0 && after > Zxid::ZERO);
-        if self.is_unrelated || !window.at_or_before(after).is_some_and(is_prefix) {
+        if self.has_unrelated_history || !window.at_or_before(after).is_some_and(is_prefix) {
             return self.leave(CloseReason::LearnerAhead, effects);
         }
         for record in window.after(after) {
             let message = Message::Proposal(record.clone());
             effects.push(Effect::Send { link, message });
         }
-        self.promise(Some(server.log.current_epoch), server, effects);
+        self.send_ack_epoch(Some(server.log.current_epoch), server, effects);
         NextRole::Stay
     }
 
-    /// Whether the elected server asks for another candidate before it has sent its epoch.
+    /// Whether a notification from the elected server withdraws its candidacy before it has sent
+    /// its epoch.
     pub(crate) fn is_withdrawal(&self, notification: &Notification) -> bool {
         self.epoch == 0 && notification.report.is_some_and(|it| it.is_cut_off)
     }
 
-    /// Whether a notification shows that the elected server won't lead, because it is looking for a
-    /// leader in a later round, is cut off, or follows another server. Or that it has stepped down,
-    /// which its link may not show for a while.
-    pub(crate) fn is_deserted(&self, notification: &Notification, server: &Server) -> bool {
+    /// Whether a notification from the elected server shows that it doesn't lead.
+    ///
+    /// Before LEADERINFO, that is so if it's looking in a later round, can't be reached by a
+    /// quorum, or follows another server. Afterwards, it must be looking and have adopted this
+    /// epoch, which rules out a delayed notification from its election. Its link may stay open for
+    /// a while in either case.
+    pub(crate) fn is_leader_gone(&self, notification: &Notification, server: &Server) -> bool {
         let is_waiting = matches!(
-            self.step,
+            self.stage,
             LearnerStage::Dialling | LearnerStage::AwaitLeaderInfo
         );
-        let has_turned = match notification.state {
+        let has_given_up = match notification.state {
             PeerState::Looking => {
                 notification.round > server.vote_round
                     || notification.report.is_some_and(|it| it.is_cut_off)
@@ -199,7 +217,7 @@ impl Learner {
         };
         let has_led = |report: Report| report.position.epoch >= self.epoch;
         if is_waiting {
-            has_turned
+            has_given_up
         } else {
             notification.state == PeerState::Looking && notification.report.is_some_and(has_led)
         }

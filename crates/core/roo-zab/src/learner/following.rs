@@ -11,7 +11,8 @@ use crate::message::Message;
 use crate::server::{NextRole, Server};
 
 impl Learner {
-    pub(super) fn on_live_packet(
+    /// Handles a packet from the leader after UPTODATE.
+    pub(super) fn on_broadcast_packet(
         &mut self,
         message: Message,
         server: &mut Server,
@@ -40,12 +41,16 @@ impl Learner {
                 ..
             } => {
                 self.timeout_ms = timeout_ms;
+                // The pings at heartbeats list the synchronised voters, each with its last
+                // committed zxid on disk. That shows whether the leader has a quorum without this
+                // server.
                 if !witnessed.is_empty() {
-                    let stays = |id| id != server.me() && witnessed.contains_key(&id);
-                    self.is_dispensable = server.membership.has_quorum(stays);
+                    let is_other_synced_voter =
+                        |id| id != server.me() && witnessed.contains_key(&id);
+                    self.is_dispensable = server.membership.has_quorum(is_other_synced_voter);
                 }
                 server.record_progress(&witnessed, effects);
-                self.pong(round, server, effects);
+                self.send_pong(round, server, effects);
                 NextRole::Stay
             }
             Message::LeaderInfo { .. }
@@ -74,9 +79,9 @@ impl Learner {
             return self.leave(CloseReason::Gap, effects);
         }
         server.log.commit(zxid);
-        let newest = server.log.deliver(effects);
+        let delivered_ensemble = server.log.deliver(effects);
         server.log.trim(&server.config, None);
-        match newest {
+        match delivered_ensemble {
             Some(ensemble) => {
                 server.membership.activate(&ensemble, effects);
                 self.after_activation(leader, server, effects)
@@ -99,20 +104,21 @@ impl Learner {
         server: &Server,
         effects: &mut Vec<Effect>,
     ) -> NextRole {
-        let has_turned = self.must_observe(server) != self.observer;
-        if leader == self.leader && !has_turned {
+        let role_changed = self.must_observe(server) != self.observer;
+        if leader == self.leader && !role_changed {
             return NextRole::Stay;
         }
         self.close(CloseReason::Reconfigured, effects);
         NextRole::Join(leader)
     }
 
-    /// Whether this server may only observe its leader. One that has accepted a later epoch does so
-    /// until it gets a vote. Then the leader must start a new epoch.
+    /// Whether this server must connect as an observer. That includes a non-voter that has accepted
+    /// a later epoch than the leader's, and so must not acknowledge proposals. If it becomes a
+    /// voter, it reconnects as a follower, which makes the leader start a new epoch.
     fn must_observe(&self, server: &Server) -> bool {
-        let has_promised = server.log.accepted_epoch > self.epoch;
-        let is_voter = server.membership.current.is_voter(server.me());
-        server.membership.learns_only() || (has_promised && !is_voter)
+        let accepted_later_epoch = server.log.accepted_epoch > self.epoch;
+        let is_voter = server.membership.active.is_voter(server.me());
+        server.membership.joins_as_observer() || (accepted_later_epoch && !is_voter)
     }
 
     /// Acknowledges records that have become durable.

@@ -1,6 +1,9 @@
 //! Synchronisation: the learner adopts the leader's history. It appends proposals as they arrive,
 //! and acknowledges NEWLEADER only after first the history and then the current epoch are durable
 //! (ZOOKEEPER-4643, -4646, -4785). It delivers nothing before UPTODATE.
+//!
+//! In the opposite order, a crash would leave a server with the latest epoch but without its
+//! history. That server could win the next election, and truncate committed records on the others.
 
 use alloc::sync::Arc;
 use alloc::vec::Vec;
@@ -12,12 +15,12 @@ use super::{Learner, LearnerStage};
 use crate::effect::{CloseReason, Effect, Role};
 use crate::event::EpochKind;
 use crate::history::follows;
+use crate::injected_bugs::Bug;
 use crate::message::{LinkId, Message, PeerKind, Proposal};
-use crate::rebreak::Bug;
 use crate::server::{NextRole, Server};
 
 impl Learner {
-    /// Handles DIFF, TRUNC or SNAP.
+    /// Handles the leader's answer to ACKEPOCH: DIFF, TRUNC, SNAP or FETCH.
     pub(super) fn on_first_packet(
         &mut self,
         message: &Message,
@@ -29,22 +32,26 @@ impl Learner {
         }
         if [Bug::Zk4643, Bug::Zk4785]
             .iter()
-            .any(|bug| server.rebreak.has(*bug))
+            .any(|bug| server.injected_bugs.has(*bug))
         {
-            server.log.persist(EpochKind::Current, self.epoch, effects);
+            server
+                .log
+                .persist_epoch(EpochKind::Current, self.epoch, effects);
         }
         let refused_below = server
-            .rebreak
+            .injected_bugs
             .has(Bug::RefusedSnapshot)
             .then_some(self.sync_point);
         let is_snapshot = matches!(*message, Message::Snap { zxid } if Some(zxid) >= refused_below);
+        // This server has reported an empty history. Anything but a snapshot would build on the
+        // records that it must get rid of.
         if self.needs_snapshot(server) && !is_snapshot {
             return self.leave(CloseReason::NeedsSnapshot, effects);
         }
         match *message {
-            Message::Diff { upto } if self.is_of_history(upto) => {
+            Message::Diff { upto } if self.is_plausible_zxid(upto) => {
                 self.sync_point = upto;
-                self.step = LearnerStage::Syncing;
+                self.stage = LearnerStage::Syncing;
             }
             Message::Trunc { to } => {
                 if to > server.log.last() || to < Zxid::ZERO {
@@ -52,11 +59,11 @@ impl Learner {
                 }
                 self.truncate(to, server, effects);
             }
-            Message::Snap { zxid } if self.is_of_history(zxid) => {
+            Message::Snap { zxid } if self.is_plausible_zxid(zxid) => {
                 self.sync_point = zxid;
-                self.step = LearnerStage::AwaitSnapshot;
+                self.stage = LearnerStage::AwaitSnapshot;
                 server.log.install(self.link, zxid, effects);
-                if server.rebreak.has(Bug::Zk3642) {
+                if server.injected_bugs.has(Bug::Zk3642) {
                     server.log.restart_at(zxid);
                 }
             }
@@ -80,25 +87,27 @@ impl Learner {
         NextRole::Stay
     }
 
-    // Compat: C-232
+    // Compat: C-232 Apache's learner exits if it can't truncate.
     /// Handles TRUNC. Reconnects to ask for a snapshot if the history can't end with `to`.
     fn truncate(&mut self, to: Zxid, server: &mut Server, effects: &mut Vec<Effect>) {
         let point = server.log.truncation_point(to);
         self.sync_point = point.unwrap_or(to);
-        // A learner that returns to its leader has only that leader's proposals, and is about to get
-        // them again. Truncating them would take several syncs, for nothing.
-        let has_returned =
+        // A learner that returns to its leader has only that leader's proposals, and is about to
+        // get them again. Truncating them would take several syncs, for nothing.
+        let is_rejoining =
             server.followed_epoch == Some(self.epoch) && server.log.recovering.is_none();
         match point {
-            Some(point) if point == server.log.last() || has_returned => {
-                self.step = LearnerStage::Syncing
+            Some(point) if point == server.log.last() || is_rejoining => {
+                self.stage = LearnerStage::Syncing
             }
             Some(point) => {
-                self.step = LearnerStage::AwaitTruncated;
+                self.stage = LearnerStage::AwaitTruncated;
                 server.log.truncate(point, effects);
             }
             None => {
-                // The first zxid of an epoch doesn't show where the history before it ends.
+                // A TRUNC below the commit mark proves that committed writes were lost. A mark with
+                // counter 0 proves nothing: it isn't a record, and the history before it may well
+                // end at `to`.
                 let mark = server.log.commit_mark;
                 let why = if to < mark && mark.counter() > 0 {
                     CloseReason::LostCommits
@@ -118,7 +127,7 @@ impl Learner {
         server: &mut Server,
         effects: &mut Vec<Effect>,
     ) -> NextRole {
-        if self.step != LearnerStage::AwaitTruncated {
+        if self.stage != LearnerStage::AwaitTruncated {
             return NextRole::Stay;
         }
         self.resume(server, effects)
@@ -131,10 +140,10 @@ impl Learner {
         server: &mut Server,
         effects: &mut Vec<Effect>,
     ) -> NextRole {
-        if self.step != LearnerStage::AwaitSnapshot || link != self.link {
+        if self.stage != LearnerStage::AwaitSnapshot || link != self.link {
             return NextRole::Stay;
         }
-        self.is_unrelated = false;
+        self.has_unrelated_history = false;
         self.resume(server, effects)
     }
 
@@ -143,17 +152,17 @@ impl Learner {
         link: LinkId,
         effects: &mut Vec<Effect>,
     ) -> NextRole {
-        if self.step != LearnerStage::AwaitSnapshot || link != self.link {
+        if self.stage != LearnerStage::AwaitSnapshot || link != self.link {
             return NextRole::Stay;
         }
         self.leave(CloseReason::RoleChanged, effects)
     }
 
-    /// Processes the packets that arrived in the meantime.
+    /// Processes the packets that arrived during the truncation or the snapshot's installation.
     fn resume(&mut self, server: &mut Server, effects: &mut Vec<Effect>) -> NextRole {
-        self.step = LearnerStage::Syncing;
+        self.stage = LearnerStage::Syncing;
         self.report_sync_progress(server, effects);
-        for message in core::mem::take(&mut self.held) {
+        for message in core::mem::take(&mut self.deferred_packets) {
             let next = self.on_sync_packet(message, server, effects);
             if next != NextRole::Stay {
                 return next;
@@ -174,30 +183,31 @@ impl Learner {
             Message::Inform(proposal) => {
                 let zxid = proposal.zxid;
                 self.on_proposal(proposal, server, effects)
-                    .then(|| self.note(zxid, server, effects))
+                    .then(|| self.record_commit(zxid, server, effects))
             }
-            Message::Commit { zxid } => self.note(zxid, server, effects),
+            Message::Commit { zxid } => self.record_commit(zxid, server, effects),
             Message::CommitAndActivate { zxid, leader } => {
-                self.note_activation(zxid, leader, server, effects)
+                self.record_activation(zxid, leader, server, effects)
             }
             Message::InformAndActivate { proposal, leader } => {
                 let zxid = proposal.zxid;
                 self.on_proposal(proposal, server, effects)
-                    .then(|| self.note_activation(zxid, leader, server, effects))
+                    .then(|| self.record_activation(zxid, leader, server, effects))
             }
-            Message::NewLeader { epoch, ensemble } if self.step == LearnerStage::Syncing => {
+            Message::NewLeader { epoch, ensemble } if self.stage == LearnerStage::Syncing => {
                 self.ensemble = Some(ensemble);
                 self.on_new_leader(epoch, server, effects)
             }
-            Message::UpToDate if self.step == LearnerStage::AwaitUpToDate => {
+            Message::UpToDate if self.stage == LearnerStage::AwaitUpToDate => {
                 self.on_up_to_date(server, effects)
             }
             Message::Ping { .. } => {
-                // The leader may be waiting for a slower learner. Round 0 confirms nothing.
+                // The leader may be waiting for a slower learner, and must not drop this one as
+                // silent. Round 0 is only a sign of life, and doesn't confirm the leadership.
                 if self.leader_kind == PeerKind::RooKeeper
-                    && self.step == LearnerStage::AwaitUpToDate
+                    && self.stage == LearnerStage::AwaitUpToDate
                 {
-                    self.pong(0, server, effects);
+                    self.send_pong(0, server, effects);
                 }
                 NextRole::Stay
             }
@@ -217,7 +227,7 @@ impl Learner {
 
     /// Whether a zxid is possible in the history of this epoch's leader. Accepting a later one
     /// would leave epoch files on disk that contradict the history.
-    pub(super) const fn is_of_history(&self, zxid: Zxid) -> bool {
+    pub(super) const fn is_plausible_zxid(&self, zxid: Zxid) -> bool {
         zxid.0 >= 0 && zxid.epoch() <= self.epoch
     }
 
@@ -240,47 +250,54 @@ impl Learner {
             return NextRole::Stay;
         }
         let ensemble = proposal.ensemble.as_ref();
-        let is_sound = |ensemble: &Arc<Ensemble>| self.is_of_history(Zxid(ensemble.version));
-        if !self.is_of_history(proposal.zxid) || !ensemble.is_none_or(is_sound) {
+        let has_plausible_version =
+            |ensemble: &Arc<Ensemble>| self.is_plausible_zxid(Zxid(ensemble.version));
+        if !self.is_plausible_zxid(proposal.zxid) || !ensemble.is_none_or(has_plausible_version) {
             return self.leave(CloseReason::UnexpectedPacket, effects);
         }
-        let is_blind = server.rebreak.has(Bug::Zk4925);
-        if !follows(last, proposal.zxid) && !is_blind {
+        let ignores_gaps = server.injected_bugs.has(Bug::Zk4925);
+        // Acknowledgements are cumulative, so the next one would cover the missing records, too.
+        if !follows(last, proposal.zxid) && !ignores_gaps {
             return self.leave(CloseReason::Gap, effects);
         }
-        if server.rebreak.has(Bug::Zk3911) && self.step != LearnerStage::Following {
+        if server.injected_bugs.has(Bug::Zk3911) && self.stage != LearnerStage::Following {
             self.unlogged.push(proposal);
             return NextRole::Stay;
         }
-        if is_blind && self.step != LearnerStage::Following {
-            self.unseen.push(proposal.zxid);
+        if ignores_gaps && self.stage != LearnerStage::Following {
+            self.records_to_drop.push(proposal.zxid);
         }
         server.append(proposal, effects);
         NextRole::Stay
     }
 
     /// Notes that everything up to `zxid` is committed. It's delivered at UPTODATE.
-    fn note(&mut self, zxid: Zxid, server: &Server, effects: &mut Vec<Effect>) -> NextRole {
+    fn record_commit(
+        &mut self,
+        zxid: Zxid,
+        server: &Server,
+        effects: &mut Vec<Effect>,
+    ) -> NextRole {
         if zxid > self.last(server) {
             return self.leave(CloseReason::Gap, effects);
         }
-        if server.rebreak.has(Bug::Zk4394) && self.step != LearnerStage::Syncing {
+        if server.injected_bugs.has(Bug::Zk4394) && self.stage != LearnerStage::Syncing {
             return self.leave(CloseReason::UnexpectedPacket, effects);
         }
-        self.noted = self.noted.max(zxid);
+        self.pending_commit = self.pending_commit.max(zxid);
         NextRole::Stay
     }
 
     /// Notes that a reconfiguration is committed. If it changes the leader, synchronises with the
     /// new one instead.
-    fn note_activation(
+    fn record_activation(
         &mut self,
         zxid: Zxid,
         leader: ServerId,
         server: &mut Server,
         effects: &mut Vec<Effect>,
     ) -> NextRole {
-        let next = self.note(zxid, server, effects);
+        let next = self.record_commit(zxid, server, effects);
         if next != NextRole::Stay || leader == self.leader {
             return next;
         }
@@ -303,35 +320,39 @@ impl Learner {
             return self.leave(CloseReason::StaleEpoch, effects);
         }
         let ensemble = self.ensemble.as_ref();
-        if ensemble.is_some_and(|ensemble| !self.is_of_history(Zxid(ensemble.version))) {
+        if ensemble.is_some_and(|ensemble| !self.is_plausible_zxid(Zxid(ensemble.version))) {
             return self.leave(CloseReason::UnexpectedPacket, effects);
         }
         let last = self.last(server);
+        // Adopting the epoch without all announced records would claim a history that this server
+        // lacks.
         if self.sync_point > last {
             if self.sync_point.counter() != 0 {
                 return self.leave(CloseReason::Gap, effects);
             }
-            // No record has the first zxid of an epoch: the leader's history ends with a record of
+            // No record has a zxid with counter 0: the leader's history ends with a record of
             // an earlier epoch.
             self.sync_point = last;
         }
         if let Some(ensemble) = &self.ensemble {
             server
                 .membership
-                .forget_unadopted(self.epoch, ensemble, effects);
+                .forget_abandoned_proposal(self.epoch, ensemble, effects);
             server.membership.propose(ensemble, effects);
         }
-        self.noted = self.noted.max(self.sync_point);
-        self.acked = self.noted;
-        let is_hasty = [Bug::Zk4646, Bug::Zk4785, Bug::Zk3911]
+        self.pending_commit = self.pending_commit.max(self.sync_point);
+        self.acked = self.pending_commit;
+        let acks_before_durable = [Bug::Zk4646, Bug::Zk4785, Bug::Zk3911]
             .iter()
-            .any(|bug| server.rebreak.has(*bug));
-        if is_hasty {
-            server.log.persist(EpochKind::Current, self.epoch, effects);
+            .any(|bug| server.injected_bugs.has(*bug));
+        if acks_before_durable {
+            server
+                .log
+                .persist_epoch(EpochKind::Current, self.epoch, effects);
             self.acknowledge_epoch(server, effects);
             return NextRole::Stay;
         }
-        self.step = LearnerStage::AwaitHistory { end: last };
+        self.stage = LearnerStage::AwaitHistory { end: last };
         if server.log.durable >= last {
             self.adopt_epoch(server, effects);
         }
@@ -343,15 +364,17 @@ impl Learner {
         if server.log.current_epoch == self.epoch && server.log.recovering.is_none() {
             self.acknowledge_epoch(server, effects);
         } else {
-            self.step = LearnerStage::AwaitCurrentEpoch;
-            server.log.persist(EpochKind::Current, self.epoch, effects);
+            self.stage = LearnerStage::AwaitCurrentEpoch;
+            server
+                .log
+                .persist_epoch(EpochKind::Current, self.epoch, effects);
         }
     }
 
     /// Acknowledges NEWLEADER, now that the history and the current epoch are durable.
     pub(super) fn acknowledge_epoch(&mut self, server: &Server, effects: &mut Vec<Effect>) {
-        self.step = LearnerStage::AwaitUpToDate;
-        self.heard = server.now;
+        self.stage = LearnerStage::AwaitUpToDate;
+        self.last_activity_at = server.now;
         self.send_ack(Zxid::new(self.epoch, 0), effects);
     }
 
@@ -364,45 +387,50 @@ impl Learner {
 
     /// Handles UPTODATE: delivers what is committed, and only then starts serving (ZOOKEEPER-3023).
     fn on_up_to_date(&mut self, server: &mut Server, effects: &mut Vec<Effect>) -> NextRole {
-        self.step = LearnerStage::Following;
+        self.stage = LearnerStage::Following;
         server.vote.peer_epoch = self.epoch;
         server.followed_epoch = Some(self.epoch);
         for proposal in core::mem::take(&mut self.unlogged) {
             server.append(proposal, effects);
         }
-        if !server.rebreak.has(Bug::Zk3023) {
-            server.log.commit(self.noted);
+        if !server.injected_bugs.has(Bug::Zk3023) {
+            server.log.commit(self.pending_commit);
         }
-        let in_history = server.log.deliver(effects);
-        server.log.window.punch(&core::mem::take(&mut self.unseen));
+        let delivered_ensemble = server.log.deliver(effects);
+        server
+            .log
+            .window
+            .remove_records(&core::mem::take(&mut self.records_to_drop));
         let announced = self.ensemble.take().filter(|ensemble| {
             // A Java leader also announces ensembles that it has proposed but not committed.
             let at = Zxid(ensemble.version);
-            at <= self.noted || at.counter() == 0
+            at <= self.pending_commit || at.counter() == 0
         });
-        for ensemble in in_history.iter().chain(&announced) {
+        for ensemble in delivered_ensemble.iter().chain(&announced) {
             server.membership.activate(ensemble, effects);
         }
-        self.announce(server, effects);
+        self.announce_role(server, effects);
         self.send_ack(Zxid::new(self.epoch, 0), effects);
         self.acknowledge(server, effects);
         server.log.trim(&server.config, None);
         self.after_activation(self.leader, server, effects)
     }
 
-    pub(super) fn announce(&self, server: &mut Server, effects: &mut Vec<Effect>) {
+    pub(super) fn announce_role(&self, server: &mut Server, effects: &mut Vec<Effect>) {
         let role = Role::Learning {
             leader: self.leader,
             link: self.link,
             epoch: self.epoch,
             observer: self.observer,
         };
-        server.announce(role, effects);
+        server.announce_role(role, effects);
     }
 
     /// With `Bug::Zk4685`, acknowledges later proposals before NEWLEADER.
     pub(super) fn acknowledge_too_early(&mut self, server: &Server, effects: &mut Vec<Effect>) {
-        if server.rebreak.has(Bug::Zk4685) && matches!(self.step, LearnerStage::AwaitCurrentEpoch) {
+        if server.injected_bugs.has(Bug::Zk4685)
+            && matches!(self.stage, LearnerStage::AwaitCurrentEpoch)
+        {
             self.acknowledge(server, effects);
         }
     }

@@ -9,7 +9,7 @@ use super::harness::{World, config, ensemble, follower_info, notified, recovered
 use crate::effect::{CloseReason, FileEffect, LinkEffect};
 use crate::event::EpochKind;
 use crate::message::{LinkId, NO_VOTE, PeerKind, PeerState};
-use crate::{Effect, Event, ListedEnsemble, Message, RecoveredState, Zab};
+use crate::{ConfiguredEnsemble, Effect, Event, Message, RecoveredState, Zab};
 
 fn handle(zab: &mut Zab, events: impl IntoIterator<Item = Event>) -> Vec<Effect> {
     let mut effects = Vec::new();
@@ -70,9 +70,9 @@ fn an_empty_server_never_votes_for_a_history_that_it_knows_to_be_behind() {
 
 /// Server 3 is elected with the vote of server 1, which connects after it has accepted epoch 1.
 /// Returns the leader, the link, and the leader's effects up to LEADERINFO.
-fn elected_by_an_apache_server(listed: Option<ListedEnsemble>) -> (Zab, LinkId, Vec<Effect>) {
+fn elected_by_an_apache_server(listed: Option<ConfiguredEnsemble>) -> (Zab, LinkId, Vec<Effect>) {
     let recovered = RecoveredState {
-        listed,
+        configured: listed,
         ..recovered(ensemble(0, &[1, 2, 3], &[]))
     };
     let (mut zab, _) = started(config(ServerId(3)), recovered);
@@ -139,13 +139,13 @@ fn apache_servers_that_never_had_the_whole_history_get_it_if_all_voters_take_par
 #[test]
 fn a_learner_gets_the_first_ensemble_before_any_data() {
     let first = ensemble(0, &[1, 2, 3], &[]);
-    let (_, _, effects) = elected_by_an_apache_server(Some(ListedEnsemble {
+    let (_, _, effects) = elected_by_an_apache_server(Some(ConfiguredEnsemble {
         ensemble: first.clone(),
         has_served: true,
     }));
     let expected = Message::LeaderInfo {
         epoch: 2,
-        in_force: Some(first),
+        active: Some(first),
         kind: PeerKind::RooKeeper,
     };
     let tells =
@@ -162,10 +162,10 @@ fn after_a_failed_truncation(later_epoch: u32) -> (Zab, LinkId, Vec<Effect>) {
     };
     let (mut zab, _) = started(config(ServerId(1)), recovered);
     let invitation = |link, epoch| {
-        let (which, in_force) = (EpochKind::Accepted, None);
+        let (which, active) = (EpochKind::Accepted, None);
         let message = Message::LeaderInfo {
             epoch,
-            in_force,
+            active,
             kind: PeerKind::RooKeeper,
         };
         [
@@ -240,7 +240,7 @@ fn a_commit_mark_at_the_beginning_of_an_epoch_proves_no_loss() {
             ..recovered(ensemble(0, &[1, 2, 3], &[]))
         };
         let (mut zab, _) = started(config(ServerId(1)), recovered);
-        let (link, to, in_force) = (LinkId(2), Zxid::new(1, 6), None);
+        let (link, to, active) = (LinkId(2), Zxid::new(1, 6), None);
         let received = |message| Event::Received { link, message };
         let events = [
             notified(3, PeerState::Leading, 1, 3, 6),
@@ -248,7 +248,7 @@ fn a_commit_mark_at_the_beginning_of_an_epoch_proves_no_loss() {
             Event::LinkOpened { link },
             received(Message::LeaderInfo {
                 epoch: 2,
-                in_force,
+                active,
                 kind: PeerKind::RooKeeper,
             }),
             received(Message::Trunc { to }),

@@ -9,16 +9,16 @@ use roo_proto::ids::{ServerId, Time, Zxid};
 use super::harness::{config, ensemble, notified, recovered, started};
 use crate::effect::LinkEffect;
 use crate::message::{PeerState, Vote};
-use crate::{Effect, Event, ListedEnsemble, Message, Notification, RecoveredState, Zab};
+use crate::{ConfiguredEnsemble, Effect, Event, Message, Notification, RecoveredState, Zab};
 
 /// A server that knows one ensemble and has another one in its configuration.
 fn server_4(known: Arc<Ensemble>, listed: Arc<Ensemble>) -> (Zab, Vec<Effect>) {
-    let listed = Some(ListedEnsemble {
+    let listed = Some(ConfiguredEnsemble {
         ensemble: listed,
         has_served: true,
     });
     let recovered = RecoveredState {
-        listed,
+        configured: listed,
         ..recovered(known)
     };
     started(config(ServerId(4)), recovered)
@@ -40,7 +40,7 @@ fn a_server_asks_everyone_who_may_follow_a_leader() {
             round: 1,
             state,
             ensemble: ensemble(Zxid::new(1, 9).0, &[1, 2, 4], &[3]),
-            had: None,
+            highest_known_position: None,
             witnessed: Zxid::ZERO,
             report: None,
         },
@@ -74,7 +74,7 @@ fn a_server_unknown_to_the_ensemble_observes_if_its_list_says_so() {
                 round: 1,
                 state,
                 ensemble: ensemble(0, &[1, 2, 3], &[]),
-                had: None,
+                highest_known_position: None,
                 witnessed: Zxid::ZERO,
                 report: None,
             };

@@ -11,7 +11,7 @@ use super::harness::{config, ensemble, follower_info, recovered, started};
 use super::random::Rng;
 use crate::effect::{FileEffect, HistoryJob, LinkEffect};
 use crate::event::{EpochKind, History};
-use crate::message::Standing;
+use crate::message::RecoveryStatus;
 use crate::message::{LinkId, NO_VOTE, PeerKind, PeerState, Vote};
 use crate::status::Phase;
 use crate::{Effect, Event, Message, Notification, Proposal, Zab};
@@ -173,14 +173,14 @@ impl Victim {
                 accepted_epoch: epoch,
                 config_version: [0, zxid.0][self.rng.roll(2)],
                 observer: self.rng.one_in(2),
-                standing: Standing::Intact,
+                recovery_status: RecoveryStatus::Intact,
                 priority: 1,
-                listed: Some(ensemble(0, &[1, 2], &[])),
+                configured: Some(ensemble(0, &[1, 2], &[])),
                 kind: self.peer_kind(),
             },
             1 | 2 => Message::LeaderInfo {
                 epoch,
-                in_force: None,
+                active: None,
                 kind: self.peer_kind(),
             },
             3 => Message::AckEpoch {
@@ -236,7 +236,7 @@ impl Victim {
         match status.phase {
             Phase::AwaitLeaderInfo => Message::LeaderInfo {
                 epoch: epoch + 1,
-                in_force: None,
+                active: None,
                 kind: PeerKind::Apache,
             },
             Phase::AwaitSync => match self.rng.roll(3) {
@@ -296,7 +296,7 @@ impl Victim {
             round: [round, round, round.saturating_add(1), u64::MAX][self.rng.roll(4)],
             state: states[self.rng.roll(5)],
             ensemble: self.ensemble(),
-            had: None,
+            highest_known_position: None,
             witnessed: Zxid::ZERO,
             report: None,
         }

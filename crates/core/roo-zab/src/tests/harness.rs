@@ -19,11 +19,11 @@ use roo_proto::recovery::{Cause, Position, Recovering, WitnessedZxids};
 
 use crate::effect::FileEffect;
 use crate::event::{EpochKind, History};
-use crate::message::Standing;
+use crate::message::RecoveryStatus;
 use crate::message::{LinkId, PeerKind, PeerState, Vote};
 use crate::{
-    Config, Effect, Event, ListedEnsemble, Message, Notification, Proposal, RecoveredState, Role,
-    Zab,
+    Config, ConfiguredEnsemble, Effect, Event, Message, Notification, Proposal, RecoveredState,
+    Role, Zab,
 };
 pub(super) use text::short;
 use text::{message_text, notice_text};
@@ -80,7 +80,7 @@ impl Disk {
                 Event::Truncated { last: after }
             }
             Op::File(FileEffect::BeginRecovery(recovering)) => {
-                self.recovering = Some(recovering.after(self.recovering));
+                self.recovering = Some(recovering.merged_with(self.recovering));
                 return None;
             }
             Op::File(FileEffect::RecordProgress {
@@ -99,9 +99,9 @@ impl Disk {
                     self.recovering = Some(
                         Recovering {
                             cause: Cause::OldSnapshot,
-                            had,
+                            highest_known_position: had,
                         }
-                        .after(self.recovering),
+                        .merged_with(self.recovering),
                     );
                 }
                 self.history = history;
@@ -254,7 +254,7 @@ pub(crate) fn config(me: ServerId) -> Config {
         force_snapshot_sync: false,
         reconfig_enabled: false,
         last_counter: u32::MAX,
-        is_guest: false,
+        is_unlisted_observer: false,
     }
 }
 
@@ -295,7 +295,7 @@ pub(crate) fn recovered(ensemble: Arc<Ensemble>) -> RecoveredState {
         recovering: None,
         is_forced: false,
         witnessed: WitnessedZxids::new(),
-        listed: None,
+        configured: None,
     }
 }
 
@@ -323,7 +323,7 @@ pub(super) fn notified(
         round,
         state,
         ensemble: ensemble(0, &[1, 2, 3], &[]),
-        had: None,
+        highest_known_position: None,
         witnessed: Zxid::ZERO,
         report: None,
     };
@@ -337,10 +337,10 @@ pub(super) const fn follower_info(accepted_epoch: u32) -> Message {
         accepted_epoch,
         config_version: 0,
         observer: false,
-        standing: Standing::Intact,
+        recovery_status: RecoveryStatus::Intact,
         kind: PeerKind::RooKeeper,
         priority: 1,
-        listed: None,
+        configured: None,
     }
 }
 
@@ -462,7 +462,7 @@ impl World {
                 .or(is_empty.then_some(Recovering::EMPTY)),
             is_forced: core::mem::take(&mut node.is_forced),
             witnessed: node.disk.witnessed.clone(),
-            listed: listed.map(|ensemble| ListedEnsemble {
+            configured: listed.map(|ensemble| ConfiguredEnsemble {
                 ensemble,
                 has_served,
             }),
@@ -597,7 +597,7 @@ impl World {
     /// Proposes the ensemble that enough servers list, if any.
     pub(super) fn obey(&mut self, id: ServerId) {
         let zab = self.nodes[&id].zab.as_ref();
-        let Some(mut next) = zab.and_then(Zab::demanded_ensemble) else {
+        let Some(mut next) = zab.and_then(Zab::desired_ensemble) else {
             return;
         };
         if let Some(zxid) = self.zab(id).next_zxid() {
@@ -793,7 +793,7 @@ impl World {
         let node = self.nodes.get_mut(&id).unwrap();
         node.disk.snapshot = last;
         node.state_zxid = last;
-        node.zab.as_mut().unwrap().pretend(last);
+        node.zab.as_mut().unwrap().skip_to_zxid(last);
     }
 
     /// Purges a server's log, so that its history is only in snapshots.

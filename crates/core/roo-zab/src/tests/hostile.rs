@@ -10,7 +10,7 @@ use super::harness::{World, config, ensemble, follower_info, recovered, started}
 use crate::effect::{FileEffect, LinkEffect};
 use crate::message::{LinkId, NO_VOTE, PeerState, Vote};
 use crate::server::MAX_EPOCH;
-use crate::{Effect, Event, ListedEnsemble, Notification, RecoveredState, Zab};
+use crate::{ConfiguredEnsemble, Effect, Event, Notification, RecoveredState, Zab};
 
 fn world(voters: &[i64], running: &[i64]) -> (World, ServerId) {
     let mut world = World::new(config(NO_VOTE));
@@ -95,7 +95,7 @@ fn vote(leader: i64, ensemble: Arc<roo_proto::ensemble::Ensemble>) -> Notificati
         round: 1,
         state: PeerState::Looking,
         ensemble,
-        had: None,
+        highest_known_position: None,
         witnessed: Zxid::ZERO,
         report: None,
     }
@@ -191,7 +191,7 @@ fn listed_server(history: impl FnOnce(&mut RecoveredState)) -> (Zab, Vec<Effect>
     config.reconfig_enabled = false;
     let ensemble = ensemble(0, &[1, 2, 3], &[]);
     let mut recovered = recovered(Arc::clone(&ensemble));
-    recovered.listed = Some(ListedEnsemble {
+    recovered.configured = Some(ConfiguredEnsemble {
         ensemble,
         has_served: true,
     });

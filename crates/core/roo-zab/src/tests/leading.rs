@@ -149,7 +149,7 @@ fn a_server_that_was_removed_can_be_added_again_at_once() {
     let mut change = |voters: &[i64], observers: &[i64]| {
         let zxid = world.zab(leader).next_zxid().unwrap();
         let next = ensemble(zxid.0, voters, observers);
-        assert!(world.zab(leader).is_in_step(&next), "{voters:?}");
+        assert!(world.zab(leader).is_quorum_synced(&next), "{voters:?}");
         world.propose_at(leader, zxid, "reconfig", Some(next));
         world.advance(1_000);
         assert_eq!(world.leader(), Some(leader));

@@ -138,7 +138,7 @@ impl Run {
         let wants_change = self.world.config.reconfig_enabled && self.rng.one_in(8);
         let next = wants_change.then(|| self.any_ensemble(zxid.0));
         let zab = self.world.zab(id);
-        let next = next.filter(|next| !zab.status().reconfiguring && zab.is_in_step(next));
+        let next = next.filter(|next| !zab.status().reconfiguring && zab.is_quorum_synced(next));
         self.world.propose_at(id, zxid, &text, next);
         if self.rng.one_in(4) {
             self.world.handle(id, Event::ConfirmLeadership);

@@ -16,7 +16,10 @@ fn ensemble_of<const N: usize>() -> (World, [ServerId; N]) {
 fn lose_last_record(world: &mut World, id: ServerId, cause: Option<Cause>) {
     let disk = &mut world.nodes.get_mut(&id).unwrap().disk;
     let had = Position::of(disk.history.pop().unwrap().zxid);
-    disk.recovering = cause.map(|cause| Recovering { cause, had });
+    disk.recovering = cause.map(|cause| Recovering {
+        cause,
+        highest_known_position: had,
+    });
 }
 
 fn has(world: &World, id: ServerId, zxid: Zxid) -> bool {
@@ -59,7 +62,10 @@ fn all_voters_go_on_only_if_nothing_is_known_to_be_missing() {
             lose_last_record(&mut world, leader, Some(Cause::Damage));
         } else {
             let (cause, had) = (Cause::Copy, Position::of(acknowledged));
-            world.nodes.get_mut(&leader).unwrap().disk.recovering = Some(Recovering { cause, had });
+            world.nodes.get_mut(&leader).unwrap().disk.recovering = Some(Recovering {
+                cause,
+                highest_known_position: had,
+            });
         }
         for id in [behind, damaged, leader] {
             world.start(id);
@@ -210,7 +216,10 @@ fn growing(applied: Zxid) -> RecoveredState {
 fn a_proposed_ensemble_outlives_the_loss_of_its_record() {
     let (cause, had) = (Cause::Damage, Position::of(Zxid::new(1, 5)));
     let damaged = RecoveredState {
-        recovering: Some(Recovering { cause, had }),
+        recovering: Some(Recovering {
+            cause,
+            highest_known_position: had,
+        }),
         ..growing(Zxid::new(1, 2))
     };
     let (zab, _) = started(config(ServerId(1)), damaged);
@@ -255,7 +264,10 @@ fn a_history_that_may_have_a_gap_never_leads() {
         } else {
             Cause::Copy
         };
-        disk.recovering = Some(Recovering { cause, had });
+        disk.recovering = Some(Recovering {
+            cause,
+            highest_known_position: had,
+        });
     }
     for id in ids {
         world.start(id);
@@ -268,7 +280,10 @@ fn a_history_that_may_have_a_gap_never_leads() {
 fn votes_from_before_a_restart_dont_make_a_damaged_server_lead() {
     let (cause, had) = (Cause::Damage, Position::of(Zxid::new(1, 9)));
     let damaged = RecoveredState {
-        recovering: Some(Recovering { cause, had }),
+        recovering: Some(Recovering {
+            cause,
+            highest_known_position: had,
+        }),
         ..recovered(ensemble(0, &[1, 2, 3], &[]))
     };
     for state in [PeerState::Looking, PeerState::Following] {
@@ -284,7 +299,10 @@ fn votes_from_before_a_restart_dont_make_a_damaged_server_lead() {
 fn an_old_ensemble_in_a_vote_doesnt_replace_the_voters_that_a_damaged_server_waits_for() {
     let (cause, had) = (Cause::Damage, Position::of(Zxid::new(1, 3)));
     let damaged = RecoveredState {
-        recovering: Some(Recovering { cause, had }),
+        recovering: Some(Recovering {
+            cause,
+            highest_known_position: had,
+        }),
         ..recovered(ensemble(0, &[3], &[1, 2]))
     };
     let mut config = config(ServerId(1));
@@ -309,7 +327,10 @@ fn an_observer_with_damaged_epochs_recovers_in_a_later_epoch() {
     (disk.accepted, disk.current) = (epoch, epoch);
     let (cause, zxid) = (Cause::Damage, written);
     let had = Position { epoch, zxid };
-    disk.recovering = Some(Recovering { cause, had });
+    disk.recovering = Some(Recovering {
+        cause,
+        highest_known_position: had,
+    });
     world.start(observer);
     world.advance(5_000);
     assert_eq!(world.zab(observer).recovering(), None);
@@ -332,7 +353,13 @@ fn a_recovering_voter_that_cannot_truncate_helps_to_establish_the_epoch() {
     (disk.accepted, disk.current) = (2, 2);
     let disk = &mut world.nodes.get_mut(&copy).unwrap().disk;
     let (cause, had) = (Cause::Copy, Position::of(uncommitted));
-    (disk.snapshot, disk.recovering) = (uncommitted, Some(Recovering { cause, had }));
+    (disk.snapshot, disk.recovering) = (
+        uncommitted,
+        Some(Recovering {
+            cause,
+            highest_known_position: had,
+        }),
+    );
     for id in [leader, copy] {
         world.start(id);
     }

@@ -117,7 +117,10 @@ fn a_recovering_server_votes_once_a_former_voter_has_shown_that_it_is_not_ahead(
     for (former_counter, votes) in [(5, true), (6, false)] {
         let (cause, had) = (Cause::OldSnapshot, Position::of(Zxid::new(1, 3)));
         let recovering = RecoveredState {
-            recovering: Some(Recovering { cause, had }),
+            recovering: Some(Recovering {
+                cause,
+                highest_known_position: had,
+            }),
             ..recovered(ensemble(Zxid::new(1, 1).0, &[1, 2, 3], &[]))
         };
         let mut config = config(ServerId(1));

@@ -182,7 +182,7 @@ fn execute_one(world: &mut World, words: &[&str]) {
         }
         // Add a server that observes without being a member. Those that start later do, too.
         ["guest", guest, "voters", voters] => {
-            world.config.is_guest = true;
+            world.config.is_unlisted_observer = true;
             world.add(id(guest), &ensemble(0, &ids(voters), &[]));
         }
         ["with", "reconfig"] => world.config.reconfig_enabled = true,

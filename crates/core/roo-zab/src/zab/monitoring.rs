@@ -2,7 +2,7 @@
 
 use alloc::vec::Vec;
 
-use super::{Machine, Zab};
+use super::{RoleState, Zab};
 use crate::status::{Phase, Status, leader_phase, learner_phase};
 
 impl Zab {
@@ -22,8 +22,8 @@ impl Zab {
             synced_observers: 0,
             syncing: 0,
             transferring: false,
-            quorum_size: self.server.membership.current.voters().count(),
-            reconfiguring: self.server.membership.next.is_some(),
+            quorum_size: self.server.membership.active.voters().count(),
+            reconfiguring: self.server.membership.proposed.is_some(),
             recovering: log.recovering,
             missing_voters: Vec::new(),
             recovering_voters: Vec::new(),
@@ -34,10 +34,10 @@ impl Zab {
             durable: log.durable,
             delivered: log.delivered,
         };
-        match &self.machine {
-            Machine::Draining { .. } => {}
-            Machine::Looking => {
-                status.vote = self.election.proposal;
+        match &self.role_state {
+            RoleState::Draining { .. } => {}
+            RoleState::Looking => {
+                status.vote = self.election.vote;
                 status.missing_voters = self.election.missing_voters(&self.server).collect();
                 status.recovering_voters = self.election.recovering_voters().collect();
                 let connectivity = &self.server.connectivity;
@@ -45,7 +45,7 @@ impl Zab {
                 status.positions.push((self.server.me(), log.position()));
                 status.is_forced = log.is_forced || connectivity.forced_voters().next().is_some();
             }
-            Machine::Leading(leader) => {
+            RoleState::Leading(leader) => {
                 status.leader = Some(self.server.me());
                 status.epoch = leader.epoch.max(log.current_epoch);
                 status.transferring = leader.is_transferring(&self.server);
@@ -58,7 +58,7 @@ impl Zab {
                     }
                 }
             }
-            Machine::Learning(learner) => {
+            RoleState::Learning(learner) => {
                 status.leader = Some(learner.leader);
                 status.epoch = learner.epoch.max(log.current_epoch);
             }
@@ -67,11 +67,11 @@ impl Zab {
     }
 
     fn phase(&self) -> Phase {
-        match &self.machine {
-            Machine::Draining { .. } => Phase::AwaitDurable,
-            Machine::Looking => Phase::AwaitVotes,
-            Machine::Leading(leader) => leader_phase(leader),
-            Machine::Learning(learner) => learner_phase(learner),
+        match &self.role_state {
+            RoleState::Draining { .. } => Phase::AwaitDurable,
+            RoleState::Looking => Phase::AwaitVotes,
+            RoleState::Leading(leader) => leader_phase(leader),
+            RoleState::Learning(learner) => learner_phase(learner),
         }
     }
 }

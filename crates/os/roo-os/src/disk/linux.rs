@@ -1,4 +1,4 @@
-//! Files on Linux.
+//! The Linux implementation of the file operations that the parent module documents.
 
 use std::fs::{self, File, OpenOptions};
 use std::io;
@@ -9,8 +9,9 @@ use std::path::Path;
 use rustix::fs::{Advice, OFlags, SeekFrom, fadvise, fstatfs, seek, statfs, statvfs};
 use rustix::io::Errno;
 
-/// File systems report their own checksum failures as `EBADMSG` or `EUCLEAN`.
-pub(super) const DAMAGE: &[Errno] = &[Errno::IO, Errno::BADMSG, Errno::UCLEAN];
+/// The errors that indicate corruption. File systems report checksum failures as `EBADMSG` or
+/// `EUCLEAN`.
+pub(super) const CORRUPTION_ERRORS: &[Errno] = &[Errno::IO, Errno::BADMSG, Errno::UCLEAN];
 
 /// From linux/magic.h; ext2 and ext3 have the same number.
 const EXT4_SUPER_MAGIC: u64 = 0xEF53;
@@ -32,16 +33,16 @@ pub(super) fn file_system_id(path: &Path) -> u64 {
     statvfs(path).map_or(0, |found| found.f_fsid)
 }
 
-pub(super) fn data_from(file: &File, offset: u64) -> io::Result<u64> {
+pub(super) fn next_data_offset(file: &File, offset: u64) -> io::Result<u64> {
     match seek(file, SeekFrom::Data(offset)) {
         Ok(at) => Ok(at),
         Err(Errno::NXIO) => Ok(file.metadata()?.len()),
-        // The file system doesn't support this.
+        // The file system doesn't support `SEEK_DATA`, so assume that there is no hole.
         Err(_) => Ok(offset),
     }
 }
 
-pub(super) fn will_read(file: &File, offset: u64, len: u64) {
+pub(super) fn prefetch(file: &File, offset: u64, len: u64) {
     // Only a hint: without it, reads are slower.
     let _ = fadvise(file, offset, NonZeroU64::new(len), Advice::WillNeed);
 }
@@ -52,13 +53,13 @@ pub(super) fn drop_cache(file: &File) {
 }
 
 pub(super) fn sync_tree(_dir: &Path) -> io::Result<()> {
-    // Unlike POSIX, Linux waits until everything is written.
+    // On Linux, `sync` waits until everything is written, although POSIX doesn't require that.
     rustix::fs::sync();
     Ok(())
 }
 
 pub(super) fn is_mounted_file(path: &Path) -> bool {
     let mounts = fs::read_to_string("/proc/self/mountinfo").unwrap_or_default();
-    let mut points = mounts.lines().filter_map(|line| line.split(' ').nth(4));
-    points.any(|point| Path::new(point) == path)
+    let mut mount_points = mounts.lines().filter_map(|line| line.split(' ').nth(4));
+    mount_points.any(|point| Path::new(point) == path)
 }

@@ -1,4 +1,5 @@
-//! Files on macOS. All writes go through the page cache, and holes are read like data.
+//! The macOS implementation of the file operations that the parent module documents. It uses no
+//! direct I/O, and doesn't skip the holes of sparse files.
 
 use std::fs::{self, File, OpenOptions};
 use std::io;
@@ -6,7 +7,7 @@ use std::path::Path;
 
 use rustix::io::Errno;
 
-pub(super) const DAMAGE: &[Errno] = &[Errno::IO, Errno::BADMSG];
+pub(super) const CORRUPTION_ERRORS: &[Errno] = &[Errno::IO, Errno::BADMSG];
 
 pub(super) const fn open_direct(_options: &OpenOptions, _path: &Path) -> Option<File> {
     None
@@ -16,29 +17,29 @@ pub(super) const fn file_system_id(_path: &Path) -> u64 {
     0
 }
 
-pub(super) const fn data_from(_file: &File, offset: u64) -> io::Result<u64> {
+pub(super) const fn next_data_offset(_file: &File, offset: u64) -> io::Result<u64> {
     Ok(offset)
 }
 
-pub(super) fn will_read(file: &File, offset: u64, len: u64) {
+pub(super) fn prefetch(file: &File, offset: u64, len: u64) {
     // Only a hint: without it, reads are slower.
     let _ = rustix::fs::fcntl_rdadvise(file, offset, len);
 }
 
 pub(super) const fn drop_cache(_file: &File) {}
 
-/// `sync` may return before the data is written. So each file goes to the drive with `fsync`, and one
-/// `F_FULLFSYNC` at the end empties the drive's cache.
+/// `sync` may return before the data is written. So each file goes to the drive with `fsync`, and
+/// one `F_FULLFSYNC` at the end empties the drive's cache.
 pub(super) fn sync_tree(dir: &Path) -> io::Result<()> {
     let mut pending = vec![dir.to_owned()];
     while let Some(path) = pending.pop() {
-        let facts = fs::symlink_metadata(&path)?;
-        if facts.is_dir() {
+        let metadata = fs::symlink_metadata(&path)?;
+        if metadata.is_dir() {
             for entry in fs::read_dir(&path)? {
                 pending.push(entry?.path());
             }
         }
-        if facts.is_dir() || facts.is_file() {
+        if metadata.is_dir() || metadata.is_file() {
             rustix::fs::fsync(File::open(&path)?)?;
         }
     }

@@ -1,18 +1,18 @@
-//! The memory limit of a container or a service on Linux.
+//! Reads the cgroup memory limit (v1 or v2) of this process, as set for a container or a service.
 
 use std::fs;
 use std::path::Path;
 
 pub(super) fn limit() -> Option<u64> {
     let groups = fs::read_to_string("/proc/self/cgroup").ok()?;
-    limit_of(Path::new("/sys/fs/cgroup"), &groups)
+    lowest_limit(Path::new("/sys/fs/cgroup"), &groups)
 }
 
-/// The lowest limit of the control groups in `groups`, the text of /proc/self/cgroup, and of their
-/// parents. In a container, its own group is the root of the file system.
-fn limit_of(root: &Path, groups: &str) -> Option<u64> {
+/// The lowest memory limit among the cgroups listed in `groups` (the text of /proc/self/cgroup) and
+/// their ancestors. That includes `root`, the mount point, where a container sees its own cgroup.
+fn lowest_limit(root: &Path, groups: &str) -> Option<u64> {
     let read = |file: &Path| -> Option<u64> { fs::read_to_string(file).ok()?.trim().parse().ok() };
-    let of_group = |line: &str| {
+    let group_limit = |line: &str| {
         let mut parts = line.splitn(3, ':');
         let (controllers, path) = (parts.nth(1)?, parts.next()?);
         let (root, file) = if controllers.is_empty() {
@@ -27,7 +27,7 @@ fn limit_of(root: &Path, groups: &str) -> Option<u64> {
             .filter_map(|group| read(&root.join(group).join(file)))
             .min()
     };
-    groups.lines().filter_map(of_group).min()
+    groups.lines().filter_map(group_limit).min()
 }
 
 #[cfg(test)]
@@ -45,7 +45,7 @@ mod tests {
         write("system.slice/memory.max", "2000\n");
         write("system.slice/roo.service/memory.max", "max\n");
         write("memory/docker/x/memory.limit_in_bytes", "3000\n");
-        let limit = |groups: &str| limit_of(dir.path(), groups);
+        let limit = |groups: &str| lowest_limit(dir.path(), groups);
         assert_eq!(limit("0::/system.slice/roo.service\n"), Some(2000));
         assert_eq!(limit("5:cpu:/a\n4:memory:/docker/x\n"), Some(3000));
         assert_eq!(limit("0::/\n"), None);

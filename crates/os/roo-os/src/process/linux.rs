@@ -1,4 +1,4 @@
-//! Processes on Linux: see proc(5).
+//! The Linux implementation of the functions that the parent module documents, based on proc(5).
 
 use std::ffi::{OsStr, OsString};
 use std::os::unix::ffi::OsStrExt as _;
@@ -33,6 +33,9 @@ fn status_in(dir: &str) -> Option<Status> {
     parse(&read("stat")?, &read("status")?)
 }
 
+/// Parses the files `stat` and `status` of a process. The indices are those of `utime` (11),
+/// `stime` (12), `num_threads` (17), `starttime` (19) and `vsize` (20), counted from the field
+/// `state`.
 fn parse(stat: &str, status: &str) -> Option<Status> {
     let fields = stat_fields(stat)?;
     let number = |at: usize| fields.get(at)?.parse::<u64>().ok();

@@ -1,4 +1,5 @@
-//! Processes on macOS. The crate `sysinfo` has the unsafe calls.
+//! The macOS implementation of the functions that the parent module documents. It uses the crate
+//! `sysinfo` to avoid unsafe code.
 
 use std::ffi::OsString;
 use std::io;
@@ -28,7 +29,7 @@ fn read<T>(pid: u32, details: ProcessRefreshKind, get: fn(&Process) -> Option<T>
 pub(super) fn status(pid: u32) -> Option<Status> {
     let details = ProcessRefreshKind::nothing().with_cpu().with_memory();
     read(pid, details, |process| {
-        // The start time is 0 if the system tells nothing but the name.
+        // A start time of 0 means that macOS has revealed only the name of the process.
         (process.start_time() > 0).then(|| Status {
             state: match process.status() {
                 ProcessStatus::Zombie => State::Zombie,
@@ -75,9 +76,10 @@ pub(super) fn own_program() -> io::Result<PathBuf> {
     std::env::current_exe()
 }
 
-/// The hard limit is usually unlimited, but `kern.maxfilesperproc` applies as well. Older versions
-/// refuse a soft limit above it. Newer ones accept it, and the server would then count on
-/// descriptors that it can't get.
+/// Raises the soft limit of open files. The hard limit is usually unlimited, but
+/// `kern.maxfilesperproc` applies as well. Older versions of macOS refuse a soft limit above that
+/// value. Newer ones accept it without granting more descriptors, so the limit is finally set to
+/// the effective value.
 pub(super) fn raise_descriptor_limit() -> io::Result<()> {
     let limit = getrlimit(Resource::Nofile);
     let set = |current| setrlimit(Resource::Nofile, Rlimit { current, ..limit });

@@ -1,4 +1,4 @@
-//! For a TCP connection within one machine, Linux tells who owns the other socket: see sock_diag(7).
+//! Finds the user who owns the other end of a local TCP connection, with sock_diag(7).
 
 use std::fs;
 use std::io::{self, Read};
@@ -20,12 +20,12 @@ const TCP_ESTABLISHED: u8 = 1;
 /// The size of `nlmsghdr` and `inet_diag_req_v2`.
 const REQUEST_BYTES: u32 = 72;
 /// Offsets in the response, which is `nlmsghdr` and `inet_diag_msg`.
-const TYPE_AT: usize = 4;
-const STATE_AT: usize = 17;
-const UID_AT: usize = 80;
-const INODE_AT: usize = 84;
+const TYPE_OFFSET: usize = 4;
+const STATE_OFFSET: usize = 17;
+const UID_OFFSET: usize = 80;
+const INODE_OFFSET: usize = 84;
 
-/// What a user namespace calls all users that it doesn't map.
+/// The uid that a user namespace reports for every user that it doesn't map.
 const OVERFLOW_UID: u32 = 65534;
 
 pub(super) fn is_own_user(accepted: &impl AsFd, peer: SocketAddr) -> bool {
@@ -46,9 +46,9 @@ fn peer_owner(accepted: &impl AsFd, peer: SocketAddr) -> io::Result<Option<u32>>
         return Ok(None);
     };
     let uid = owner(peer, local)?;
-    // After a reset, or once both sides have closed, requests can still be read, but another user's
-    // connection may have the same addresses and ports. That's impossible as long as this socket has
-    // a peer, so this check must follow the lookup.
+    // Check after the lookup that our socket is still connected. Once a connection is reset or
+    // closed, its buffered requests can still be read, but another user may have reused its
+    // addresses and ports, and the lookup would have found that user.
     Ok(uid.filter(|_| accepted.peer_addr().is_ok()))
 }
 
@@ -61,7 +61,7 @@ fn owner(peer: SocketAddr, local: SocketAddr) -> io::Result<Option<u32>> {
     socket.send(&request(peer, local))?;
     let mut response = [0; 512];
     let length = socket.read(&mut response)?;
-    Ok(response.get(..length).and_then(uid_in))
+    Ok(response.get(..length).and_then(parse_uid))
 }
 
 fn request(peer: SocketAddr, local: SocketAddr) -> Vec<u8> {
@@ -89,15 +89,16 @@ fn request(peer: SocketAddr, local: SocketAddr) -> Vec<u8> {
     out
 }
 
-fn uid_in(response: &[u8]) -> Option<u32> {
+fn parse_uid(response: &[u8]) -> Option<u32> {
     let number = |at: usize| Some(u32::from_ne_bytes(*response.get(at..)?.first_chunk()?));
-    let kind = u16::from_ne_bytes(*response.get(TYPE_AT..)?.first_chunk()?);
-    // Without such a connection, the kernel may describe a socket that listens on the peer's port.
-    // A socket that its program has closed has no inode, and may seem to belong to root.
+    let kind = u16::from_ne_bytes(*response.get(TYPE_OFFSET..)?.first_chunk()?);
+    // If the connection doesn't exist, the kernel may describe a socket that listens on the peer's
+    // port instead. A socket that its program has closed has no inode, and may seem to belong to
+    // root.
     let is_open = kind == SOCK_DIAG_BY_FAMILY
-        && *response.get(STATE_AT)? == TCP_ESTABLISHED
-        && number(INODE_AT)? != 0;
-    number(UID_AT).filter(|_| is_open)
+        && *response.get(STATE_OFFSET)? == TCP_ESTABLISHED
+        && number(INODE_OFFSET)? != 0;
+    number(UID_OFFSET).filter(|_| is_open)
 }
 
 #[cfg(test)]

@@ -19,7 +19,7 @@ impl Service {
     fn new(kind: EncryptionType) -> Self {
         let mut random = Random::new([1; 32]);
         let issuer = Issuer::new(name("zookeeper/localhost@X"), kind, &mut random);
-        let keys = KeyTab::parse(&issuer.key_tab()).unwrap();
+        let keys = Keytab::parse(&issuer.keytab()).unwrap();
         let acceptor = Acceptor::new(keys, DEFAULT_SKEW);
         Self {
             issuer,
@@ -144,7 +144,7 @@ fn keys_can_be_replaced() {
     let mut service = Service::new(EncryptionType::Aes256Sha1);
     let ticket = service.ticket(NOW, NOW + HOUR);
     let mut newer = Service::new(EncryptionType::Aes256Sha1);
-    newer.issuer.key = newer.issuer.key.sibling(&mut newer.random);
+    newer.issuer.key = newer.issuer.key.random_of_same_type(&mut newer.random);
     newer.issuer.version = 2;
     let new_ticket = newer.ticket(NOW, NOW + HOUR);
     let error = service.log_in(&new_ticket, NOW).unwrap_err();
@@ -155,7 +155,7 @@ fn keys_can_be_replaced() {
             version: Some(2)
         }
     );
-    let keys = KeyTab::parse(&newer.issuer.key_tab()).unwrap();
+    let keys = Keytab::parse(&newer.issuer.keytab()).unwrap();
     service.acceptor.set_keys(keys);
     assert!(service.log_in(&new_ticket, NOW).is_ok());
     assert!(service.log_in(&ticket, NOW).is_err());
@@ -165,7 +165,7 @@ fn keys_can_be_replaced() {
 fn a_ticket_is_useless_without_its_key() {
     let mut service = Service::new(EncryptionType::Aes128Sha1);
     let mut ticket = service.ticket(NOW, NOW + HOUR);
-    ticket.key = ticket.key.sibling(&mut service.random);
+    ticket.key = ticket.key.random_of_same_type(&mut service.random);
     let error = service.log_in(&ticket, NOW).unwrap_err();
     assert_eq!(error, AcceptError::Malformed("authenticator"));
     // Nor can a client use its own ticket under another name.

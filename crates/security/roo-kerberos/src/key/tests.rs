@@ -71,9 +71,9 @@ fn checksums_with_sha1_are_those_of_mit() {
     let checksum = bytes("01A4B088D45628F6946614E3");
     let parts: [&[u8]; 2] = [b"eight nine ten ", b"eleven twelve thirteen"];
     assert_eq!(key.checksum(Usage(3), &parts), checksum);
-    assert!(key.is_checksum(Usage(3), &parts, &checksum));
-    assert!(!key.is_checksum(Usage(2), &parts, &checksum));
-    assert!(!key.is_checksum(Usage(3), &parts, &checksum[..11]));
+    assert!(key.verify_checksum(Usage(3), &parts, &checksum));
+    assert!(!key.verify_checksum(Usage(2), &parts, &checksum));
+    assert!(!key.verify_checksum(Usage(3), &parts, &checksum[..11]));
 }
 
 #[test]
@@ -131,7 +131,8 @@ fn changed_messages_and_other_keys_are_refused() {
             }
             assert_eq!(key.decrypt(Usage::AP_REPLY, cipher), Err(WrongKey));
             assert_eq!(
-                key.sibling(&mut random).decrypt(Usage::TICKET, cipher),
+                key.random_of_same_type(&mut random)
+                    .decrypt(Usage::TICKET, cipher),
                 Err(WrongKey)
             );
         }

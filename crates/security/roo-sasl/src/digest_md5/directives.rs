@@ -1,18 +1,18 @@
-//! Lists such as `realm="a",qop=auth`, in RFC 2831 and in HTTP.
+//! Parses the directive lists in DIGEST-MD5 tokens (RFC 2831), such as `realm="a",qop=auth`.
 
 use crate::mechanism::SaslError;
 
-/// The names, in lower case, and values of a list.
+/// The name, in lower case, and the value of each directive.
 pub(super) struct Directives(Vec<(String, Vec<u8>)>);
 
 impl Directives {
     pub(super) fn parse(text: &[u8]) -> Result<Self, SaslError> {
         let mut bytes = text.iter().copied().peekable();
-        let mut all = Vec::new();
+        let mut directives = Vec::new();
         loop {
             while bytes.next_if(|b| *b == b',' || is_space(*b)).is_some() {}
             if bytes.peek().is_none() {
-                return Ok(Self(all));
+                return Ok(Self(directives));
             }
             let mut name = String::new();
             while let Some(byte) = bytes.next_if(|b| *b != b'=') {
@@ -22,16 +22,16 @@ impl Directives {
                 return Err(SaslError::Malformed("a directive has no value"));
             }
             let value = value(&mut bytes)?;
-            all.push((name.trim_ascii().to_owned(), value));
+            directives.push((name.trim_ascii().to_owned(), value));
         }
     }
 
     /// The value with this name.
     ///
     /// # Errors
-    /// When there are several.
+    /// If the directive appears more than once.
     pub(super) fn get(&self, name: &str) -> Result<Option<&[u8]>, SaslError> {
-        let mut values = self.0.iter().filter(|(known, _)| known == name);
+        let mut values = self.0.iter().filter(|(key, _)| key == name);
         let first = values.next().map(|(_, value)| value.as_slice());
         if values.next().is_some() {
             return Err(SaslError::Malformed("a directive appears twice"));
@@ -41,7 +41,7 @@ impl Directives {
 
     /// The first value with this name.
     pub(super) fn first(&self, name: &str) -> Option<&[u8]> {
-        let found = self.0.iter().find(|(known, _)| known == name);
+        let found = self.0.iter().find(|(key, _)| key == name);
         found.map(|(_, value)| value.as_slice())
     }
 

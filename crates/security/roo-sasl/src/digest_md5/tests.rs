@@ -77,7 +77,7 @@ fn every_changed_field_is_noticed() {
 
 #[test]
 fn the_identity_is_the_name_with_the_password() {
-    let proof = Proof {
+    let proof = DigestInput {
         user: "bob",
         password: "bobsecret",
         realm: b"zk-sasl-md5",
@@ -89,7 +89,7 @@ fn the_identity_is_the_name_with_the_password() {
     let token = format!(
         "username=\"bob\",realm=\"zk-sasl-md5\",nonce=\"n\",nc=00000001,cnonce=\"c\",\
          digest-uri=\"zookeeper/zk-sasl-md5\",response={},authzid=\"super\"",
-        proof.values().client
+        proof.digests().client
     );
     let step = verify(Service::CLIENTS, &users(), "n", token.as_bytes());
     let Ok(Step::Done { identity, .. }) = step else {
@@ -100,8 +100,11 @@ fn the_identity_is_the_name_with_the_password() {
 
 #[test]
 fn names_outside_ascii_are_hashed_as_java_does() {
-    assert_eq!(hashed_text("caf\u{e9}"), b"caf\xe9");
-    assert_eq!(hashed_text("\u{e9}\u{20ac}"), "\u{e9}\u{20ac}".as_bytes());
+    assert_eq!(encode_for_hash("caf\u{e9}"), b"caf\xe9");
+    assert_eq!(
+        encode_for_hash("\u{e9}\u{20ac}"),
+        "\u{e9}\u{20ac}".as_bytes()
+    );
     assert_eq!(decode(b"caf\xe9", false).unwrap(), "caf\u{e9}");
     assert!(decode(b"caf\xe9", true).is_err());
 }

@@ -1,7 +1,7 @@
 use roo_kerberos::acceptor::{Acceptor, DEFAULT_SKEW};
 use roo_kerberos::issuer::Issuer;
 use roo_kerberos::key::EncryptionType;
-use roo_kerberos::key_tab::KeyTab;
+use roo_kerberos::keytab::Keytab;
 use roo_kerberos::principal::Principal;
 use roo_kerberos::random::Random as Generator;
 
@@ -147,7 +147,7 @@ fn kerberos(rules: &str) -> (Arc<SaslServer>, Credential) {
     let bob = name("bob/host1@EXAMPLE.COM");
     let ticket = issuer.issue(&bob, times, &mut random).unwrap();
     let kerberos = Kerberos {
-        acceptor: Acceptor::new(KeyTab::parse(&issuer.key_tab()).unwrap(), DEFAULT_SKEW),
+        acceptor: Acceptor::new(Keytab::parse(&issuer.keytab()).unwrap(), DEFAULT_SKEW),
         names: NameRules {
             rules: parse_rules(rules).unwrap(),
             realm: "EXAMPLE.COM".into(),
@@ -177,7 +177,7 @@ fn go_on(client: &mut ClientExchange, server: &mut ServerExchange, tokens: usize
 fn a_ticket_is_enough_to_log_in() {
     let (server, ticket) = kerberos("RULE:[2:$1]s/bob/robert/");
     let mut client = ClientExchange::gssapi(ticket, NOW, [2; 32]);
-    let mut server = ServerExchange::new(server, [1; 32]).at(NOW);
+    let mut server = ServerExchange::new(server, [1; 32]).with_time(NOW);
     // The ticket, an empty token, and the choice of protection.
     let challenge = go_on(&mut client, &mut server, 2);
     let Ok(Step::Done { token, identity }) = client.step(&challenge) else {
@@ -199,7 +199,7 @@ fn a_ticket_without_the_choice_of_protection_is_not_enough() {
     let wrong = [(1, &b"x"[..]), (2, b""), (2, b"\x05\x04x")];
     for (seed, (at, wrong)) in (2..).zip(wrong) {
         let mut client = ClientExchange::gssapi(ticket.clone(), NOW, [seed; 32]);
-        let mut server = ServerExchange::new(Arc::clone(&server), [1; 32]).at(NOW);
+        let mut server = ServerExchange::new(Arc::clone(&server), [1; 32]).with_time(NOW);
         go_on(&mut client, &mut server, at);
         assert!(server.step(wrong).is_err());
         assert_eq!(server.step(b""), Err(SaslError::Over));

@@ -1,5 +1,5 @@
-//! The words and symbols of a JAAS file, split as Java does it, with the same surprises: a single
-//! slash begins a comment, and words can't begin with a digit, a dot or a hyphen.
+//! The lexer for JAAS files. It has the same quirks as Java's: a single slash begins a comment, and
+//! words can't begin with a digit, a dot or a hyphen.
 
 use std::fmt;
 use std::iter::Peekable;
@@ -17,7 +17,7 @@ pub(super) enum Token {
 impl fmt::Display for Token {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            // It may be a password.
+            // Never print the text, because it may be a password.
             Self::Text(_) => f.write_str("a word"),
             Self::Number => f.write_str("a number (write it in quotes)"),
             Self::Symbol('#') => f.write_str("'#' (comments begin with //)"),
@@ -31,7 +31,7 @@ impl fmt::Display for Token {
 pub(super) struct Tokens<'t> {
     chars: Peekable<Chars<'t>>,
     line: usize,
-    slash: Option<usize>,
+    single_slash_line: Option<usize>,
 }
 
 impl<'t> Tokens<'t> {
@@ -39,7 +39,7 @@ impl<'t> Tokens<'t> {
         Self {
             chars: text.chars().peekable(),
             line: 1,
-            slash: None,
+            single_slash_line: None,
         }
     }
 
@@ -49,8 +49,8 @@ impl<'t> Tokens<'t> {
     }
 
     /// The last line with a comment that begins with a single slash.
-    pub(super) fn slash(&self) -> Option<usize> {
-        self.slash
+    pub(super) fn single_slash_line(&self) -> Option<usize> {
+        self.single_slash_line
     }
 
     pub(super) fn next(&mut self) -> Token {
@@ -61,7 +61,7 @@ impl<'t> Tokens<'t> {
             match c {
                 '\n' => self.line += 1,
                 '\0'..=' ' => {}
-                '/' => self.comment(),
+                '/' => self.skip_comment(),
                 '"' => return Token::Text(self.quoted()),
                 '0'..='9' | '.' | '-' => {
                     while self
@@ -71,9 +71,9 @@ impl<'t> Tokens<'t> {
                     {}
                     return Token::Number;
                 }
-                _ if is_word(c) => {
+                _ if is_word_char(c) => {
                     let mut word = String::from(c);
-                    while let Some(c) = self.chars.next_if(|c| is_word(*c)) {
+                    while let Some(c) = self.chars.next_if(|c| is_word_char(*c)) {
                         word.push(c);
                     }
                     return Token::Text(word);
@@ -84,7 +84,7 @@ impl<'t> Tokens<'t> {
     }
 
     /// Skips a comment after its first slash.
-    fn comment(&mut self) {
+    fn skip_comment(&mut self) {
         if self.chars.next_if_eq(&'*').is_some() {
             let mut last = ' ';
             for c in self.chars.by_ref() {
@@ -97,12 +97,12 @@ impl<'t> Tokens<'t> {
             return;
         }
         if self.chars.peek() != Some(&'/') {
-            self.slash = Some(self.line);
+            self.single_slash_line = Some(self.line);
         }
         while self.chars.next_if(|c| !matches!(c, '\n' | '\r')).is_some() {}
     }
 
-    /// Reads a text after its opening quote. It ends with the line at the latest.
+    /// Reads a string after its opening quote, up to the closing quote or the end of the line.
     fn quoted(&mut self) -> String {
         let mut text = String::new();
         while let Some(c) = self.chars.next_if(|c| !matches!(c, '\n' | '\r')) {
@@ -129,8 +129,8 @@ impl<'t> Tokens<'t> {
     /// Reads a character written as up to three octal digits.
     fn octal(&mut self, first: char) -> char {
         let mut code = first.to_digit(8).unwrap_or(0);
-        let more = if first <= '3' { 2 } else { 1 };
-        for _ in 0..more {
+        let max_extra_digits = if first <= '3' { 2 } else { 1 };
+        for _ in 0..max_extra_digits {
             let Some(digit) = self.chars.next_if(|c| c.is_digit(8)) else {
                 break;
             };
@@ -140,6 +140,6 @@ impl<'t> Tokens<'t> {
     }
 }
 
-fn is_word(c: char) -> bool {
+fn is_word_char(c: char) -> bool {
     c.is_ascii_alphanumeric() || matches!(c, '.' | '-' | '$' | '_' | '*') || c >= '\u{a0}'
 }

@@ -4,11 +4,11 @@ use super::*;
 #[test]
 fn proofs_are_those_of_the_rfc() {
     let salt = decode("W22ZaJ0SNY7soEsUEjb6gQ==").unwrap();
-    let salted = salted("pencil", &salt, 4096);
+    let salted = salt_password("pencil", &salt, 4096);
     let message = "n=user,r=rOprNGfwEbeRWgbNEkqO,\
         r=rOprNGfwEbeRWgbNEkqO%hvYDpWUa2RaTCAfuxFIlj)hNlF$k0,s=W22ZaJ0SNY7soEsUEjb6gQ==,i=4096,\
         c=biws,r=rOprNGfwEbeRWgbNEkqO%hvYDpWUa2RaTCAfuxFIlj)hNlF$k0";
-    let keys = UserKeys::of(&salted);
+    let keys = UserKeys::from_salted_password(&salted);
     let signature = mac(&keys.stored, message.as_bytes());
     let proof = xor(mac(&salted, b"Client Key"), signature);
     let proof = BASE64_STANDARD.encode(proof);
@@ -19,9 +19,9 @@ fn proofs_are_those_of_the_rfc() {
 
 #[test]
 fn names_are_escaped() {
-    assert_eq!(name("a=3Db=2C=2C=3D").unwrap(), "a=b,,=");
+    assert_eq!(unescape_name("a=3Db=2C=2C=3D").unwrap(), "a=b,,=");
     for bad in ["a=", "a=2c", "=3"] {
-        assert!(name(bad).is_err(), "{bad}");
+        assert!(unescape_name(bad).is_err(), "{bad}");
     }
 }
 

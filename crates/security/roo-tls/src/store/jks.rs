@@ -9,9 +9,9 @@ use crate::der::{self, OBJECT_IDENTIFIER, OCTET_STRING, SEQUENCE};
 pub(super) const MAGIC: &[u8] = b"\xfe\xed\xfe\xed";
 
 /// The length of each checksum and salt.
-const DIGEST: usize = 20;
+const DIGEST_BYTES: usize = 20;
 
-/// 1.3.6.1.4.1.42.2.17.1.1
+/// The OID of JKS's key protection algorithm, 1.3.6.1.4.1.42.2.17.1.1.
 const KEY_PROTECTION: &[u8] = b"\x2b\x06\x01\x04\x01\x2a\x02\x11\x01\x01";
 
 /// What to do with private keys.
@@ -24,10 +24,10 @@ pub(super) enum Keys {
 
 pub(super) fn parse(bytes: &[u8], password: Option<&str>, keys: Keys) -> Result<Store, Problem> {
     let (content, checksum) = bytes
-        .split_last_chunk::<DIGEST>()
+        .split_last_chunk::<DIGEST_BYTES>()
         .ok_or_else(|| Problem::content("it's cut off"))?;
-    // Without a password, there's nothing to compare. Java only accepts that for trust stores, and
-    // a private key can't be read without it anyway.
+    // The checksum is a hash of the password, a phrase fixed by the format, and the content.
+    // Without a password it can't be verified; Java allows that for trust stores.
     if let Some(password) = password
         && sha1(&[&utf16(password), b"Mighty Aphrodite", content]) != *checksum
     {
@@ -36,11 +36,11 @@ pub(super) fn parse(bytes: &[u8], password: Option<&str>, keys: Keys) -> Result<
     }
     let damaged = || Problem::content("it isn't a valid JKS store");
     let mut reader = Reader(content.get(MAGIC.len()..).unwrap_or_default());
-    let version = reader.number().ok_or_else(damaged)?;
-    let count = reader.number().ok_or_else(damaged)?;
+    let version = reader.read_u32().ok_or_else(damaged)?;
+    let count = reader.read_u32().ok_or_else(damaged)?;
     let mut store = Store::default();
     for _ in 0..count {
-        match reader.number() {
+        match reader.read_u32() {
             Some(1) => {
                 let entry = reader.key_entry(version).ok_or_else(damaged)?;
                 store.trusted.extend(entry.certificates.first().cloned());
@@ -55,7 +55,7 @@ pub(super) fn parse(bytes: &[u8], password: Option<&str>, keys: Keys) -> Result<
             }
             Some(2) => {
                 let entry = reader
-                    .entry_head()
+                    .entry_header()
                     .and_then(|_| reader.certificate(version));
                 store.trusted.push(entry.ok_or_else(damaged)?);
             }
@@ -81,7 +81,7 @@ impl<'b> Reader<'b> {
         Some(front)
     }
 
-    fn number(&mut self) -> Option<u32> {
+    fn read_u32(&mut self) -> Option<u32> {
         let (front, rest) = self.0.split_first_chunk()?;
         self.0 = rest;
         Some(u32::from_be_bytes(*front))
@@ -94,32 +94,33 @@ impl<'b> Reader<'b> {
         Some(String::from_utf8_lossy(text).into_owned())
     }
 
-    fn block(&mut self) -> Option<&'b [u8]> {
-        let length = usize::try_from(self.number()?).ok()?;
+    fn length_prefixed_bytes(&mut self) -> Option<&'b [u8]> {
+        let length = usize::try_from(self.read_u32()?).ok()?;
         self.bytes(length)
     }
 
-    /// The alias of an entry. The time of its creation follows.
-    fn entry_head(&mut self) -> Option<String> {
+    /// Reads the alias of an entry, and skips its creation time.
+    fn entry_header(&mut self) -> Option<String> {
         let alias = self.text()?;
         self.bytes(8)?;
         Some(alias)
     }
 
     fn certificate(&mut self, version: u32) -> Option<CertificateDer<'static>> {
-        // Version 1 has only X.509 certificates. Java accepts both names, in any case.
+        // Version 1 has no field for the certificate type. Java accepts both spellings, ignoring
+        // case.
         let is_x509 = |kind: String| ["X.509", "X509"].contains(&kind.to_uppercase().as_str());
         if version > 1 && !is_x509(self.text()?) {
             return None;
         }
-        Some(CertificateDer::from(self.block()?.to_vec()))
+        Some(CertificateDer::from(self.length_prefixed_bytes()?.to_vec()))
     }
 
     fn key_entry(&mut self, version: u32) -> Option<RawEntry<'b>> {
-        let alias = self.entry_head()?;
-        let encrypted = self.block()?;
+        let alias = self.entry_header()?;
+        let encrypted = self.length_prefixed_bytes()?;
         let mut certificates = Vec::new();
-        for _ in 0..self.number()? {
+        for _ in 0..self.read_u32()? {
             certificates.push(self.certificate(version)?);
         }
         Some(RawEntry {
@@ -130,21 +131,26 @@ impl<'b> Reader<'b> {
     }
 }
 
-/// Decrypts a private key: salt, key and checksum, of which the key is combined with a chain of
-/// digests that starts with the password and the salt.
+/// Decrypts a private key, which is stored as salt, ciphertext and checksum. The ciphertext is
+/// XORed with a key stream of SHA-1 digests, each of the password and the previous digest, starting
+/// with the salt.
 fn decrypt(encrypted: &[u8], password: Option<&str>) -> Result<PrivateKeyDer<'static>, Problem> {
     let Some(password) = password else {
         return Err(Problem::Password("it needs a password".into()));
     };
-    let protected = protected(encrypted)
+    let encrypted_data = encrypted_data(encrypted)
         .ok_or_else(|| Problem::content("one of its private keys isn't protected as in JKS"))?;
     let damaged = || Problem::content("one of its private keys is cut off");
-    let (salt, rest) = protected.split_at_checked(DIGEST).ok_or_else(damaged)?;
-    let (encrypted, checksum) = rest.split_last_chunk::<DIGEST>().ok_or_else(damaged)?;
+    let (salt, rest) = encrypted_data
+        .split_at_checked(DIGEST_BYTES)
+        .ok_or_else(damaged)?;
+    let (encrypted, checksum) = rest
+        .split_last_chunk::<DIGEST_BYTES>()
+        .ok_or_else(damaged)?;
     let password = utf16(password);
     let mut digest = sha1(&[&password, salt]);
     let mut key = Vec::with_capacity(encrypted.len());
-    for block in encrypted.chunks(DIGEST) {
+    for block in encrypted.chunks(DIGEST_BYTES) {
         key.extend(block.iter().zip(digest).map(|(byte, mask)| byte ^ mask));
         digest = sha1(&[&password, &digest]);
     }
@@ -158,8 +164,8 @@ fn decrypt(encrypted: &[u8], password: Option<&str>) -> Result<PrivateKeyDer<'st
     Ok(PrivateKeyDer::Pkcs8(key.into()))
 }
 
-/// The encrypted bytes in a PKCS#8 structure with JKS's own algorithm.
-fn protected(mut encrypted: &[u8]) -> Option<&[u8]> {
+/// Extracts the data of a PKCS#8 `EncryptedPrivateKeyInfo`; `None` unless it uses JKS's algorithm.
+fn encrypted_data(mut encrypted: &[u8]) -> Option<&[u8]> {
     let (SEQUENCE, mut info) = der::take(&mut encrypted)? else {
         return None;
     };
@@ -179,12 +185,12 @@ fn utf16(text: &str) -> Vec<u8> {
     text.encode_utf16().flat_map(u16::to_be_bytes).collect()
 }
 
-fn sha1(parts: &[&[u8]]) -> [u8; DIGEST] {
+fn sha1(parts: &[&[u8]]) -> [u8; DIGEST_BYTES] {
     let mut context = Context::new(&SHA1_FOR_LEGACY_USE_ONLY);
     for part in parts {
         context.update(part);
     }
-    let mut digest = [0; DIGEST];
+    let mut digest = [0; DIGEST_BYTES];
     digest.copy_from_slice(context.finish().as_ref());
     digest
 }

@@ -7,10 +7,12 @@ use rustls::pki_types::{CertificateDer, PrivateKeyDer};
 use super::{KeyEntry, Problem, Store};
 use crate::der::{self, CONTEXT_0, OBJECT_IDENTIFIER, OCTET_STRING, SEQUENCE, wrap};
 
-/// keytool uses 10,000 for each of a store's three passwords, and 600,000 is a common advice.
+/// Limits the total key derivation iterations of a file. keytool derives three keys per store with
+/// 10,000 each, and 600,000 is a common recommendation.
 const MAX_ITERATIONS: u64 = 5_000_000;
 
-/// 1.3.6.1.4.1.11591.4.11. scrypt takes as much memory as the file demands.
+/// The OID of scrypt, 1.3.6.1.4.1.11591.4.11. It's rejected, because a file could make it use any
+/// amount of memory.
 const SCRYPT: &[u8] = b"\x2b\x06\x01\x04\x01\xda\x47\x04\x0b";
 
 pub(super) fn parse(bytes: &[u8], password: Option<&str>) -> Result<Store, Problem> {
@@ -23,9 +25,10 @@ pub(super) fn parse(bytes: &[u8], password: Option<&str>) -> Result<Store, Probl
         .certs
         .iter()
         .filter(|bag| {
-            let owns = |id: &p12_keystore::LocalKeyId| Some(&id.0) == bag.local_key_id.as_ref();
+            let matches_key_id =
+                |id: &p12_keystore::LocalKeyId| Some(&id.0) == bag.local_key_id.as_ref();
             let mut keys = archive.keys.iter();
-            bag.trusted || keys.any(|key| key.local_key_id.as_ref().is_some_and(owns))
+            bag.trusted || keys.any(|key| key.local_key_id.as_ref().is_some_and(matches_key_id))
         })
         .map(|bag| der(&bag.cert))
         .collect();
@@ -38,7 +41,8 @@ pub(super) fn parse(bytes: &[u8], password: Option<&str>) -> Result<Store, Probl
             certificates: certificates.clone(),
         })
         .collect();
-    // Compat: C-160 openssl doesn't mark certificates as trusted.
+    // Compat: C-160 openssl doesn't mark certificates as trusted, so trust all of them in a store
+    // that has neither keys nor marked certificates.
     let unmarked = keys.is_empty() && trusted.is_empty();
     let trusted = if unmarked { certificates } else { trusted };
     Ok(Store { keys, trusted })
@@ -46,14 +50,15 @@ pub(super) fn parse(bytes: &[u8], password: Option<&str>) -> Result<Store, Probl
 
 /// Decrypts an `ENCRYPTED PRIVATE KEY` (PKCS#8).
 ///
-/// It's the same structure as in a PKCS#12 store, so this puts it into one.
+/// PKCS#12 holds keys in the same structure, so this wraps the key in a minimal store and opens
+/// that.
 pub(super) fn decrypt_key(encrypted: &[u8], password: Option<&str>) -> Result<Vec<u8>, Problem> {
-    // 1.2.840.113549.1.7.1
+    // The OID 1.2.840.113549.1.7.1: PKCS#7 data.
     let data = wrap(
         OBJECT_IDENTIFIER,
         &[b"\x2a\x86\x48\x86\xf7\x0d\x01\x07\x01"],
     );
-    // 1.2.840.113549.1.12.10.1.2, an encrypted key
+    // The OID 1.2.840.113549.1.12.10.1.2: a bag with an encrypted PKCS#8 key.
     let kind = b"\x2a\x86\x48\x86\xf7\x0d\x01\x0c\x0a\x01\x02";
     let kind = wrap(OBJECT_IDENTIFIER, &[kind]);
     let content = |bytes: &[u8]| {

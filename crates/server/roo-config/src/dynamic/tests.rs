@@ -202,12 +202,12 @@ fn without_a_writable_zoo_cfg_the_data_directory_keeps_the_ensemble() {
         data_dir: dir.path().into(),
         listen: Listen::OwnAddresses,
     };
-    assert!(files.try_directory().is_err());
+    assert!(files.probe_writable().is_err());
     files.persist_next(&ensemble(5)).unwrap();
-    assert!(read(&files.kept_next()).ends_with("\nversion=5"));
+    assert!(read(&files.fallback_next_path()).ends_with("\nversion=5"));
     files.activate(&ensemble(5), ServerId(1)).unwrap();
-    assert!(read(&files.kept()).ends_with("\nversion=5"));
-    assert!(!files.kept_next().exists());
+    assert!(read(&files.fallback_path()).ends_with("\nversion=5"));
+    assert!(!files.fallback_next_path().exists());
 
     // Once zoo.cfg can be changed, there is one copy again.
     let writable = ConfigFiles {
@@ -215,8 +215,8 @@ fn without_a_writable_zoo_cfg_the_data_directory_keeps_the_ensemble() {
         ..files
     };
     fs::write(&writable.static_file, "clientPort=2181\n").unwrap();
-    writable.try_directory().unwrap();
+    writable.probe_writable().unwrap();
     writable.activate(&ensemble(6), ServerId(1)).unwrap();
-    assert!(!writable.kept().exists());
+    assert!(!writable.fallback_path().exists());
     assert!(read(&writable.static_file).ends_with("zoo.cfg.dynamic.6\n"));
 }

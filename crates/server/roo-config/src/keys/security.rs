@@ -1,15 +1,15 @@
-//! The keys for protection that this server doesn't support yet, and those that only refine it.
+//! The security keys of Apache ZooKeeper that have no effect in this server.
 //!
-//! A key whose value demands protection stops the start. Keys that only refine TLS or SASL
-//! (protocols, passwords, names) have no effect without one of those, as in Apache's server.
+//! If a key asks for a security feature that this server lacks, the server refuses to start. Keys
+//! that only tune details of TLS or SASL are ignored, silently or with a warning.
 
-use super::{inert, ok, stops};
+use super::{accepted, inert, prevents_start};
 use crate::table::Key;
 
 /// Values that switch a protection off.
 pub(crate) const FALSE: &[&str] = &["false", "no", "off", "0"];
-/// Every value demands the protection.
-const NONE: &[&str] = &[];
+/// For keys that prevent the start whatever their value is.
+const NO_HARMLESS_VALUES: &[&str] = &[];
 
 /// The supported authentication providers. The last part of each name begins with its scheme.
 pub(crate) const PROVIDERS: &[&str] = &[
@@ -20,8 +20,8 @@ pub(crate) const PROVIDERS: &[&str] = &[
     "org.apache.zookeeper.server.auth.x509authenticationprovider",
 ];
 
-/// The beginnings of keys that concern security. An unknown one stops the start, so every key of
-/// these families that Apache's server knows must be declared by its full name.
+/// The prefixes ("families") of keys that concern security. An unknown key with such a prefix
+/// prevents the start, so each one that Apache's server knows must be declared by its full name.
 pub(crate) const FAMILIES: &[&str] = &[
     "4lw.",
     "admin.",
@@ -47,16 +47,17 @@ pub(crate) const FAMILIES: &[&str] = &[
     "X509AuthenticationProvider.",
 ];
 
-/// The family of a key, or of its variable, if it concerns security.
+/// The entry of [`FAMILIES`] with which a key or an environment variable begins, if any.
 pub(crate) fn family(name: &str) -> Option<&'static str> {
-    let begins = |with: &str| {
-        name.get(..with.len())
-            .is_some_and(|it| it.eq_ignore_ascii_case(with))
+    let has_prefix = |prefix: &str| {
+        name.get(..prefix.len())
+            .is_some_and(|it| it.eq_ignore_ascii_case(prefix))
     };
-    // Variables of `roo` itself and of `clientPort` begin with ROO_CLIENT_ as well.
-    let is_variable = |family: &str| family != "client." && begins(&super::variable(family));
+    // `ROO_CLIENT_` is exempt: `ROO_CLIENT_PORT` and variables of the `roo` command begin with it
+    // too.
+    let is_variable = |family: &str| family != "client." && has_prefix(&super::variable(family));
     let mut families = FAMILIES.iter().copied();
-    families.find(|family| begins(family) || is_variable(family))
+    families.find(|family| has_prefix(family) || is_variable(family))
 }
 
 const FOR_CLIENTS: &str = "only clients use it";
@@ -64,20 +65,20 @@ const OLD_GUIDES: &str = "it has no effect in Apache's server either, although g
                           mention it; the key ends with saslLoginContext";
 
 pub const KEYS: &[Key] = &[
-    stops(
+    prevents_start(
         "ssl.context.supplier.class",
-        NONE,
+        NO_HARMLESS_VALUES,
         "TLS that a Java class sets up",
     ),
-    stops(
+    prevents_start(
         "ssl.quorum.context.supplier.class",
-        NONE,
+        NO_HARMLESS_VALUES,
         "TLS that a Java class sets up",
     ),
-    ok("client.certReload", "certificates are always reloaded"),
-    ok("ssl.sslProvider", "there is only one implementation of TLS"),
-    ok("ssl.handshakeDetectionTimeoutMillis", "for servers only"),
-    ok(
+    accepted("client.certReload", "certificates are always reloaded"),
+    accepted("ssl.sslProvider", "there is only one implementation of TLS"),
+    accepted("ssl.handshakeDetectionTimeoutMillis", "for servers only"),
+    accepted(
         "ssl.quorum.handshakeDetectionTimeoutMillis",
         "quorumCnxnTimeoutMs limits the whole handshake",
     ),

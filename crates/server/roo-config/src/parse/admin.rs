@@ -1,4 +1,4 @@
-//! Where the admin server listens, and its certificates.
+//! Parses the settings of the admin server: resolves its address, and loads its certificates.
 
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::sync::Arc;
@@ -18,11 +18,11 @@ impl Settings {
         if !admin.is_enabled {
             return Ok(admin);
         }
-        // Compat: C-217
+        // Compat: C-217 Apache's server would start, and admit callers without a certificate.
         if admin.need_client_auth && !admin.force_https {
             let problem = "without HTTPS, nobody would need a certificate: set admin.forceHttps=true \
                            as well";
-            return Err(self.refusal("admin.needClientAuth", problem));
+            return Err(self.custom_error("admin.needClientAuth", problem));
         }
         // Compat: C-212 Apache's server listens on all addresses.
         let address = match self.text(ADDRESS) {
@@ -33,7 +33,8 @@ impl Settings {
             let settings = self.ssl_keys(PREFIX)?.into_settings();
             match self.admin_certificates(&admin, settings) {
                 Ok(certificates) => admin.certificates = Some(certificates),
-                // As in Apache's server. Without HTTPS, the port would be open to eavesdroppers.
+                // Disable the admin server, as Apache's server does. Falling back to HTTP would
+                // expose it to eavesdroppers.
                 Err(TlsError { key, problem }) => {
                     self.warnings.push(format!(
                         "the admin server is off, because it has no certificate for HTTPS: \
@@ -59,7 +60,8 @@ impl Settings {
         } else {
             ClientAuth::None
         };
-        // As in Apache's server, this store is only for other servers.
+        // As in Apache's server, `ssl.quorum.server.trustStore` only applies to connections from
+        // peers.
         settings.server_trust_store = None;
         if admin.need_client_auth && settings.trust_store.is_none() {
             return Err(TlsError {

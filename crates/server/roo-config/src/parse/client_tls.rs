@@ -1,4 +1,4 @@
-//! The port for clients that use TLS, and the files that it needs.
+//! Parses the settings of TLS for clients: determines the secure port, and loads its certificates.
 
 use std::net::SocketAddr;
 
@@ -10,8 +10,8 @@ use crate::client_tls::PREFIX;
 use crate::port::Port;
 use crate::read::{flag, limit, one_of};
 
-/// Keys that somebody sets who expects TLS.
-const EXPECTATIONS: [&str; 4] = [
+/// Keys that suggest that the operator expects TLS. They cause a warning if no port uses it.
+const KEYS_IMPLYING_TLS: [&str; 4] = [
     "ssl.clientAuth",
     "ssl.keyStore.location",
     "ssl.server.trustStore.location",
@@ -19,11 +19,12 @@ const EXPECTATIONS: [&str; 4] = [
 ];
 
 impl Settings {
-    /// Whether a client port is to use TLS, on this server or on one that it lists.
+    /// Whether any client port may use TLS, on this server or on another one in the configured
+    /// ensemble.
     pub(super) fn has_client_tls(&self) -> bool {
         let is_set = |key, off: &[&str]| self.text(key).is_some_and(|it| !off.contains(&it));
         let mut lines = self
-            .listed_servers()
+            .configured_ensemble()
             .unwrap_or_default()
             .members
             .into_values();
@@ -47,13 +48,13 @@ impl Settings {
     pub(super) fn client_tls(
         &mut self,
         config: &mut ServerConfig,
-        line: Option<&Member>,
+        my_member: Option<&Member>,
     ) -> ConfigResult<()> {
         let providers = [("x509", ()), ("", ())];
         self.values.get("ssl.authProvider", (), one_of(providers))?;
-        config.client_tls.secure_address = self.secure_address(config, line)?;
+        config.client_tls.secure_address = self.secure_address(config, my_member)?;
         if !config.client_tls.is_used() {
-            let mut set = EXPECTATIONS.into_iter().filter(|key| {
+            let mut set = KEYS_IMPLYING_TLS.into_iter().filter(|key| {
                 let value = self.text(key).unwrap_or_default();
                 !value.is_empty() && value != "none"
             });
@@ -75,27 +76,31 @@ impl Settings {
 
     fn client_certificates(&mut self, config: &mut ServerConfig) -> ConfigResult<()> {
         let tls = self.server_tls(PREFIX, config.client_tls.tls_settings());
-        config.client_tls.certificates = Some(tls.map_err(|it| self.tls_refusal(PREFIX, it))?);
+        config.client_tls.certificates = Some(tls.map_err(|it| self.tls_error(PREFIX, it))?);
         Ok(())
     }
 
     fn secure_address(
         &self,
         config: &ServerConfig,
-        line: Option<&Member>,
+        my_member: Option<&Member>,
     ) -> ConfigResult<Option<SocketAddr>> {
         const PORT: &str = Port::Secure.key();
         let number = match self.text(PORT) {
             None | Some("") => 0,
             Some(_) => self.values.get(PORT, 0_u16, limit)?,
         };
-        let listed = line.and_then(|line| line.secure_client.as_ref());
-        let address = self.address(Port::Secure, (number != 0).then_some(number), listed)?;
+        let member_address = my_member.and_then(|my_member| my_member.secure_client.as_ref());
+        let address = self.address(
+            Port::Secure,
+            (number != 0).then_some(number),
+            member_address,
+        )?;
         let number = address.map(|it| it.port()).filter(|number| *number != 0);
         if number.is_some() && config.client_address.map(|it| it.port()) == number {
             let problem = "clientPort is the same: choose another port, or set \
                            client.portUnification=true instead of this key";
-            return Err(self.refusal(PORT, problem));
+            return Err(self.custom_error(PORT, problem));
         }
         Ok(address)
     }

@@ -31,8 +31,8 @@ const DATA_DIRECTORY: u8 = 3;
 
 /// The entries that describe the ensemble, each with its location.
 struct Entries {
-    /// The location of all entries together, for messages.
-    place: String,
+    /// Where the entries as a whole came from, such as a file name, for messages.
+    origin: String,
     /// Key, value and location.
     entries: Vec<(String, String, String)>,
 }
@@ -50,7 +50,7 @@ impl Entries {
             key == found && value.as_ref().is_none_or(|value| value == text)
         });
         ConfigError::expected(
-            entry.map_or_else(|| self.place.clone(), |(_, _, place)| place.clone()),
+            entry.map_or_else(|| self.origin.clone(), |(_, _, origin)| origin.clone()),
             error.key,
             error.value,
             error.expected,
@@ -59,7 +59,8 @@ impl Entries {
 }
 
 impl Settings {
-    /// Sets `config.ensemble`, except for a standalone server, and returns this server's line.
+    /// Sets `config.ensemble`, except for a standalone server, and returns this server's `server.N`
+    /// line.
     pub(super) fn ensemble(&mut self, config: &mut ServerConfig) -> ConfigResult<Option<Member>> {
         let mut options = self.options()?;
         options.files = self.file.as_ref().map(|file| ConfigFiles {
@@ -67,68 +68,72 @@ impl Settings {
             data_dir: config.data_dir.clone(),
             listen: Listen::OwnAddresses,
         });
-        let listed = self.entries(config.reconfig_enabled)?;
-        let configured = listed.as_ref().and_then(|(it, _)| it.ensemble().ok());
+        let entries = self.entries(config.reconfig_enabled)?;
+        let configured = entries.as_ref().and_then(|(it, _)| it.ensemble().ok());
         let configured = configured.unwrap_or_default();
         options.endpoints = configured.endpoints();
         let configured = configured.members;
-        let remembered = self.remembered(config);
-        // In a copy of another ensemble's directory, the recorded files name that ensemble's servers.
+        let remembered = self.read_remembered(config);
+        // If the data directory was copied from another cluster, ignore the ensembles recorded in
+        // files: they name that cluster's servers.
         let is_foreign = remembered.is_foreign_to(&options.endpoints);
         let files = options.files.clone().filter(|_| !is_foreign);
-        // Without reconfigEnabled, the configured list is the ensemble that the operator wants, not
-        // the one in force.
-        let newest = if config.reconfig_enabled || remembered.in_force.is_none() {
-            self.newest(files.as_ref(), listed)?
+        // Without reconfigEnabled, the configuration has the ensemble that the operator wants, so a
+        // recorded active ensemble must not override it.
+        let newest = if config.reconfig_enabled || remembered.active.is_none() {
+            self.newest_entries(files.as_ref(), entries)?
         } else {
-            listed
+            entries
         };
         let Some((entries, version)) = newest else {
             if options.standalone_enabled {
                 return Ok(None);
             }
             let problem = "this needs at least one server.N line with a participant";
-            return Err(self.refusal("standaloneEnabled", problem));
+            return Err(self.custom_error("standaloneEnabled", problem));
         };
         let mut ensemble = entries.ensemble()?;
         ensemble.version = version;
-        let kept = options.files.as_ref().map(ConfigFiles::kept);
-        let is_kept = kept.is_some_and(|kept| kept.display().to_string() == entries.place);
+        let fallback = options.files.as_ref().map(ConfigFiles::fallback_path);
+        let is_fallback =
+            fallback.is_some_and(|fallback| fallback.display().to_string() == entries.origin);
         let voters = ensemble.voters().count();
         if voters == 1 && options.standalone_enabled {
             let members: Vec<_> = ensemble.members.into_iter().collect();
             return match members.as_slice() {
-                [(id, alone)] => Ok(Some(self.own_line(alone, configured.get(id), is_kept))),
+                [(id, member)] => Ok(Some(self.own_line(member, configured.get(id), is_fallback))),
                 _ => Err(ConfigError::at(
-                    entries.place,
+                    entries.origin,
                     "observers need an ensemble to follow: list a second participant, or set \
                      standaloneEnabled=false",
                 )),
             };
         }
-        self.tick_limits()?;
+        self.require_tick_limits()?;
         self.warn_of_even_numbers(voters);
         self.warn_of_shared_addresses(&ensemble);
-        options.me = self.me(config, &ensemble, options.peer_type)?;
-        options.is_guest = self.is_guest(config, &ensemble, &options);
+        options.me = self.my_id(config, &ensemble, options.peer_type)?;
+        options.is_unlisted_observer = self.is_unlisted_observer(config, &ensemble, &options);
         options.next_ensemble = self.next_ensemble(files.as_ref(), version)?;
         options.ensemble = ensemble;
-        self.listen_everywhere(&mut options);
+        self.apply_wildcard_address(&mut options);
         self.warn_of_peer_type(&options);
-        let mine = options.my_member();
-        let line = mine.map(|mine| self.own_line(mine, configured.get(&options.me), is_kept));
-        self.heartbeats(config.tick_time_ms, &mut options)?;
+        let member = options.my_member();
+        let line =
+            member.map(|member| self.own_line(member, configured.get(&options.me), is_fallback));
+        self.set_heartbeat_defaults(config.tick_time_ms, &mut options)?;
         config.ensemble = Some(options);
         Ok(line)
     }
 
-    /// Containers may list themselves as 0.0.0.0. The current configuration has the address that other
-    /// servers use, which may not be one of this host.
-    fn listen_everywhere(&self, options: &mut EnsembleConfig) {
+    /// Listens on all interfaces if this server's line has a wildcard address, as is common in
+    /// containers. The active ensemble has the address that other servers use, which may not belong
+    /// to this host.
+    fn apply_wildcard_address(&self, options: &mut EnsembleConfig) {
         let line = self.text(&format!("server.{}", options.me.0));
         let configured = line.and_then(|line| parse_member(line).ok());
         let mut own = configured.iter().chain(options.my_member());
-        if own.any(Member::listens_everywhere) {
+        if own.any(Member::has_wildcard_address) {
             options.quorum_listen_on_all_ips = true;
             if let Some(files) = &mut options.files {
                 files.listen = Listen::AllInterfaces;
@@ -136,9 +141,9 @@ impl Settings {
         }
     }
 
-    /// The servers that are listed, whether or not this machine could run one of them.
+    /// The configured ensemble, without checking that this server is one of its members.
     #[must_use]
-    pub fn listed_servers(&self) -> Option<Ensemble> {
+    pub fn configured_ensemble(&self) -> Option<Ensemble> {
         let (entries, _) = self.entries(false).ok()??;
         entries.ensemble().ok()
     }
@@ -161,28 +166,35 @@ impl Settings {
     }
 
     /// Checks the keys that Apache's server requires in every file that lists several servers.
-    fn tick_limits(&self) -> ConfigResult<()> {
+    fn require_tick_limits(&self) -> ConfigResult<()> {
         for name in ["initLimit", "syncLimit"] {
             if self.from_file && self.text(name).is_none() {
                 let problem = "this key is missing; an ensemble needs it, as a number of ticks";
-                return Err(self.refusal(name, problem));
+                return Err(self.custom_error(name, problem));
             }
         }
         Ok(())
     }
 
-    fn heartbeats(&self, tick_ms: u64, options: &mut EnsembleConfig) -> ConfigResult<()> {
-        let silence = tick_ms.saturating_mul(options.sync_limit);
-        let unless_set = |ms: &mut u64, default| {
+    fn set_heartbeat_defaults(
+        &self,
+        tick_ms: u64,
+        options: &mut EnsembleConfig,
+    ) -> ConfigResult<()> {
+        let sync_limit_ms = tick_ms.saturating_mul(options.sync_limit);
+        let set_if_zero = |ms: &mut u64, default| {
             if *ms == 0 {
                 *ms = default;
             }
         };
-        unless_set(&mut options.handshake_timeout_ms, silence);
+        set_if_zero(&mut options.handshake_timeout_ms, sync_limit_ms);
         let timeout = HEARTBEAT_TIMEOUT_MS.max(options.heartbeat_interval_ms * 5);
-        unless_set(&mut options.heartbeat_timeout_ms, timeout.min(silence));
+        set_if_zero(
+            &mut options.heartbeat_timeout_ms,
+            timeout.min(sync_limit_ms),
+        );
         let interval = (options.heartbeat_timeout_ms / 5).max(1);
-        unless_set(&mut options.heartbeat_interval_ms, interval);
+        set_if_zero(&mut options.heartbeat_interval_ms, interval);
         let longest = options.heartbeat_timeout_ms / 2;
         if options.heartbeat_interval_ms > longest.max(1) {
             let expected = format!("at most half of peer.heartbeatTimeoutMs ({longest})");
@@ -194,58 +206,58 @@ impl Settings {
     /// The members and the version of the ensemble. Only one place may list the members: the
     /// dynamic file, `peers`, or the `server.N` lines.
     fn entries(&self, reconfig_enabled: bool) -> ConfigResult<Option<(Entries, i64)>> {
-        let named: Vec<&String> = self
+        let member_keys: Vec<&String> = self
             .values
             .set
             .keys()
             .filter(|k| is_member_key(k))
             .collect();
         if let Some(file) = self.text("dynamicConfigFile") {
-            for key in named.into_iter().map(String::as_str).chain(["peers"]) {
+            for key in member_keys.into_iter().map(String::as_str).chain(["peers"]) {
                 if self.text(key).is_some() {
                     let problem = "move this key to the file that dynamicConfigFile names";
-                    return Err(self.refusal(key, problem));
+                    return Err(self.custom_error(key, problem));
                 }
             }
             let path = Path::new(file);
             let entries = self.read_dynamic(path)?;
-            if let Some((key, value, place)) = entries.entries.iter().find(|e| e.0 == "version") {
+            if let Some((key, value, origin)) = entries.entries.iter().find(|e| e.0 == "version") {
                 return Err(ConfigError {
                     problem: "remove this key: the version is the end of the file's name".into(),
-                    ..ConfigError::expected(place, key, Some(value.clone()), "")
+                    ..ConfigError::expected(origin, key, Some(value.clone()), "")
                 });
             }
             return Ok(Some((entries, version_of(path))));
         }
         if let Some(peers) = self.text("peers") {
-            if let Some(key) = named.first() {
-                return Err(self.refusal(key, "use either server.N lines or peers, not both"));
+            if let Some(key) = member_keys.first() {
+                return Err(self.custom_error(key, "use either server.N lines or peers, not both"));
             }
             if reconfig_enabled {
                 let problem = "reconfigEnabled needs a configuration file with server.N lines, because \
                                changes of the ensemble are written there";
-                return Err(self.refusal("peers", problem));
+                return Err(self.custom_error("peers", problem));
             }
             return Ok(Some((self.peers(peers)?, 0)));
         }
-        let entries = named.into_iter().filter_map(|key| {
+        let entries = member_keys.into_iter().filter_map(|key| {
             let setting = self.values.set.get(key)?;
-            Some((key.clone(), setting.value.clone(), setting.place.clone()))
+            Some((key.clone(), setting.value.clone(), setting.origin.clone()))
         });
         let entries: Vec<_> = entries.collect();
-        let Some((_, _, place)) = entries.first() else {
+        let Some((_, _, origin)) = entries.first() else {
             return Ok(None);
         };
-        let place = self
+        let origin = self
             .file
             .as_ref()
-            .map_or_else(|| place.clone(), |f| f.display().to_string());
-        Ok(Some((Entries { place, entries }, 0)))
+            .map_or_else(|| origin.clone(), |f| f.display().to_string());
+        Ok(Some((Entries { origin, entries }, 0)))
     }
 
     /// Parses `1=host:2888,2=host:2888`.
     fn peers(&self, text: &str) -> ConfigResult<Entries> {
-        let place = self.error("peers", "").place;
+        let origin = self.error("peers", "").origin;
         let mut entries = Vec::new();
         for entry in text
             .split(',')
@@ -258,14 +270,14 @@ impl Settings {
                 .ok_or_else(|| self.error("peers", expected))?;
             let id = id.trim();
             let key = format!("server.{}", id.strip_prefix("server.").unwrap_or(id));
-            entries.push((key, address.trim().into(), place.clone()));
+            entries.push((key, address.trim().into(), origin.clone()));
         }
-        Ok(Entries { place, entries })
+        Ok(Entries { origin, entries })
     }
 
     fn read_dynamic(&self, path: &Path) -> ConfigResult<Entries> {
         let bytes = (self.env.read)(path).map_err(|error| {
-            self.refusal(
+            self.custom_error(
                 "dynamicConfigFile",
                 format!("cannot read this file: {error}"),
             )
@@ -273,60 +285,69 @@ impl Settings {
         entries_of(path, &bytes)
     }
 
-    /// This server's line. If it comes from the data directory, its client ports override the
-    /// keys that the server couldn't remove from `zoo.cfg`. That includes a port that only the
-    /// `configured` line has, because a reconfiguration has closed it.
-    fn own_line(&mut self, mine: &Member, configured: Option<&Member>, is_kept: bool) -> Member {
-        let ports = Port::listed_in(mine);
-        // Compat: C-270 - a line without any port for clients closes none.
-        if is_kept && !ports.is_empty() {
+    /// Returns this server's `server.N` line, `member`. If that comes from the fallback file in the
+    /// data directory (`is_fallback`), it overrides the client port keys that the server couldn't
+    /// remove from `zoo.cfg`. That includes a port that only the `configured` line has, because a
+    /// reconfiguration has closed it.
+    fn own_line(
+        &mut self,
+        member: &Member,
+        configured: Option<&Member>,
+        is_fallback: bool,
+    ) -> Member {
+        let ports = Port::listed_in(member);
+        // Compat: C-270 - unlike in Apache's server, a line without client ports leaves them open.
+        if is_fallback && !ports.is_empty() {
             let earlier = configured.map(Port::listed_in).unwrap_or_default();
             for port in ports.iter().chain(&earlier) {
                 self.values.set.remove(port.key());
                 self.values.set.remove(port.address_key());
             }
         }
-        // Nothing records whether any other earlier line had this port.
+        // A reconfiguration may have meant to close the plain port, but that isn't recorded, so
+        // only warn.
         let key = Port::Client.key();
         if ports == [Port::Secure] && self.text(key).is_some() {
-            let place = self.error(key, "").place;
+            let origin = self.error(key, "").origin;
             self.warnings.push(format!(
-                "{place}: {key} opens a port without TLS, although this server's server.N line \
+                "{origin}: {key} opens a port without TLS, although this server's server.N line \
                  only has one with TLS: remove {key}, or add its port to the line"
             ));
         }
-        mine.clone()
+        member.clone()
     }
 
-    /// The listed ensemble or the one recorded in the data directory, whichever is newer. The
+    /// The configured ensemble or the one recorded in the data directory, whichever is newer. The
     /// server records an ensemble there if it can't change `zoo.cfg`.
-    fn newest(
+    fn newest_entries(
         &mut self,
         files: Option<&ConfigFiles>,
-        listed: Option<(Entries, i64)>,
+        configured: Option<(Entries, i64)>,
     ) -> ConfigResult<Option<(Entries, i64)>> {
         let Some(files) = files else {
-            return Ok(listed);
+            return Ok(configured);
         };
-        let path = files.kept();
+        let path = files.fallback_path();
         // The file is part of the data directory, so its errors have that exit code.
-        let of_data = |error| ConfigError {
+        let as_data_error = |error| ConfigError {
             exit_code: DATA_DIRECTORY,
             ..error
         };
-        let Some(entries) = self.read_if_there(files, &path).map_err(of_data)? else {
-            return Ok(listed);
+        let Some(entries) = self.read_if_exists(files, &path).map_err(as_data_error)? else {
+            return Ok(configured);
         };
-        let kept = entries.ensemble().map_err(of_data)?;
-        let version = kept.version;
-        if listed
+        let recorded = entries.ensemble().map_err(as_data_error)?;
+        let version = recorded.version;
+        if configured
             .as_ref()
-            .is_some_and(|(_, listed)| *listed >= version)
+            .is_some_and(|(_, configured)| *configured >= version)
         {
-            return Ok(listed);
+            return Ok(configured);
         }
-        let listed = listed.and_then(|(listed, _)| listed.ensemble().ok());
-        if !listed.is_some_and(|it| it.members == kept.members && it.voting == kept.voting) {
+        let configured = configured.and_then(|(configured, _)| configured.ensemble().ok());
+        if !configured
+            .is_some_and(|it| it.members == recorded.members && it.voting == recorded.voting)
+        {
             self.warnings.push(format!(
                 "{}: this file has the current configuration, which overrides the servers in \
                  zoo.cfg: change it with `roo reconfig`",
@@ -336,7 +357,7 @@ impl Settings {
         Ok(Some((entries, version)))
     }
 
-    /// The proposed ensemble, if there is one and it is not in force already.
+    /// The proposed ensemble, if there is one and it's newer than `version`.
     fn next_ensemble(
         &self,
         files: Option<&ConfigFiles>,
@@ -346,29 +367,29 @@ impl Settings {
             return Ok(None);
         };
         let is_dynamic = self.text("dynamicConfigFile").is_some();
-        let beside = is_dynamic.then(|| files.next());
+        let next_file = is_dynamic.then(|| files.next());
         let mut newest = None;
-        for path in beside.into_iter().chain([files.kept_next()]) {
-            let Some(entries) = self.read_if_there(files, &path)? else {
+        for path in next_file.into_iter().chain([files.fallback_next_path()]) {
+            let Some(entries) = self.read_if_exists(files, &path)? else {
                 continue;
             };
             let ensemble = entries.ensemble()?;
-            let known = newest.as_ref().map_or(version, |e: &Ensemble| e.version);
-            if ensemble.version > known {
+            let newest_version = newest.as_ref().map_or(version, |e: &Ensemble| e.version);
+            if ensemble.version > newest_version {
                 newest = Some(ensemble);
             }
         }
         Ok(newest)
     }
 
-    /// The ensemble in which this server last served. `member::recall` reports a file that can't be
-    /// read.
-    fn remembered(&self, config: &ServerConfig) -> RememberedEnsembles {
+    /// Reads the ensemble in which this server last served. Errors are ignored here; they are
+    /// reported when the server loads its membership.
+    fn read_remembered(&self, config: &ServerConfig) -> RememberedEnsembles {
         let bytes = (self.env.read)(&ensemble_file::path(&config.data_dir)).unwrap_or_default();
         ensemble_file::parse(&String::from_utf8_lossy(&bytes)).unwrap_or_default()
     }
 
-    fn read_if_there(&self, files: &ConfigFiles, path: &Path) -> ConfigResult<Option<Entries>> {
+    fn read_if_exists(&self, files: &ConfigFiles, path: &Path) -> ConfigResult<Option<Entries>> {
         match (self.env.read)(path) {
             Ok(bytes) => entries_of(path, &bytes).map(Some),
             Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
@@ -383,24 +404,24 @@ impl Settings {
     }
 
     /// This server's id, from `myid` or the argument. If both are set, they must agree.
-    fn me(
+    fn my_id(
         &mut self,
         config: &ServerConfig,
         ensemble: &Ensemble,
         peer_type: Option<MemberRole>,
     ) -> ConfigResult<ServerId> {
-        let known: Vec<String> = ensemble.members.keys().map(|id| id.0.to_string()).collect();
-        let known = known.join(", ");
+        let ids: Vec<String> = ensemble.members.keys().map(|id| id.0.to_string()).collect();
+        let ids = ids.join(", ");
         let path = config.data_dir.join("myid");
         let file = path.display().to_string();
-        let wrong = |problem: String| ConfigError::at(&file, problem);
+        let id_error = |problem: String| ConfigError::at(&file, problem);
         let in_file = (self.env.my_id)(&config.data_dir).map_err(|error| match error {
-            StoreError::Layout { what, advice, .. } => wrong(format!("{what}; {advice}")),
+            StoreError::Layout { what, advice, .. } => id_error(format!("{what}; {advice}")),
             StoreError::Io { path, source, .. } => {
                 let advice = ownership::advice_in(&config.data_dir, &path, &source);
-                wrong(format!("cannot read this file: {source}{advice}"))
+                id_error(format!("cannot read this file: {source}{advice}"))
             }
-            other => wrong(other.to_string()),
+            other => id_error(other.to_string()),
         })?;
         let number = |text: &str, _| within(..)(text, 0).map(Some);
         let from_arguments: Option<i64> = self.values.get("id", None, number)?;
@@ -408,26 +429,27 @@ impl Settings {
             (Some(file_id), Some(from_arguments)) if file_id != from_arguments => {
                 let problem =
                     format!("{file} says {file_id}: the data directory belongs to that server");
-                return Err(self.refusal("id", problem));
+                return Err(self.custom_error("id", problem));
             }
             (Some(id), _) | (None, Some(id)) => ServerId(id),
             (None, None) => {
                 let problem = format!(
                     "this file is missing: write the number of this server into it (one of \
-                     {known}), or use --id"
+                     {ids}), or use --id"
                 );
-                return Err(wrong(problem));
+                return Err(id_error(problem));
             }
         };
         if ensemble.members.contains_key(&id) {
             return Ok(id);
         }
-        let remembered = self.remembered(config).in_force;
+        let remembered = self.read_remembered(config).active;
         if remembered.is_some_and(|it| it.members.contains_key(&id)) {
-            // With reconfigEnabled, the list is outdated, and `member::recall` warns about it.
+            // With reconfigEnabled, the configured ensemble is just outdated; the server warns
+            // about that when it loads its membership.
             if !config.reconfig_enabled {
                 self.warnings.push(format!(
-                    "{file}: server {} isn't one of {known}: it stays in the ensemble until the \
+                    "{file}: server {} isn't one of {ids}: it stays in the ensemble until the \
                      new list takes effect; stop it then",
                     id.0
                 ));
@@ -438,7 +460,7 @@ impl Settings {
         if config.reconfig_enabled {
             let id = id.0;
             self.warnings.push(format!(
-                "{file}: server {id} isn't one of {known}: it follows without a vote until a \
+                "{file}: server {id} isn't one of {ids}: it follows without a vote until a \
                  reconfiguration adds it"
             ));
             return Ok(ServerId(id));
@@ -448,21 +470,21 @@ impl Settings {
             return Ok(id);
         }
         let problem = format!(
-            "server {0} isn't one of {known}: correct the number, or add a server.{0} line to the \
+            "server {0} isn't one of {ids}: correct the number, or add a server.{0} line to the \
              configuration of every server; if this server was removed, leave it stopped",
             id.0
         );
         let mut error = match in_file {
-            Some(_) => wrong(problem),
-            None => self.refusal("id", problem),
+            Some(_) => id_error(problem),
+            None => self.custom_error("id", problem),
         };
         error.exit_code = NOT_A_MEMBER;
         Err(error)
     }
 
     /// Whether this server is an observer that the ensemble doesn't list. A voter that has been
-    /// removed from the list still votes until that takes effect.
-    fn is_guest(
+    /// removed from the configured ensemble still votes until that takes effect.
+    fn is_unlisted_observer(
         &self,
         config: &ServerConfig,
         ensemble: &Ensemble,
@@ -473,8 +495,8 @@ impl Settings {
             && options.peer_type == Some(MemberRole::Observer)
             && !ensemble.members.contains_key(&me)
             && !self
-                .remembered(config)
-                .in_force
+                .read_remembered(config)
+                .active
                 .is_some_and(|it| it.is_voter(me))
     }
 
@@ -515,24 +537,24 @@ impl Settings {
             return;
         };
         if role != peer_type {
-            let place = self.error("peerType", "").place;
+            let origin = self.error("peerType", "").origin;
             let id = options.me.0;
             self.warnings.push(format!(
-                "{place}: peerType is ignored, because server.{id} says otherwise"
+                "{origin}: peerType is ignored, because server.{id} says otherwise"
             ));
         }
     }
 }
 
 fn entries_of(path: &Path, bytes: &[u8]) -> ConfigResult<Entries> {
-    let place = path.display().to_string();
-    let found = super::properties_in(&place, bytes)?;
+    let origin = path.display().to_string();
+    let found = super::properties_in(&origin, bytes)?;
     let entries = found.into_iter().map(|property| {
-        let place = format!("{place}:{}", property.line);
-        (property.key, property.value, place)
+        let origin = format!("{origin}:{}", property.line);
+        (property.key, property.value, origin)
     });
     let entries = entries.collect();
-    Ok(Entries { place, entries })
+    Ok(Entries { origin, entries })
 }
 
 /// The version after the last dot of a dynamic file's name, or 0. Java:

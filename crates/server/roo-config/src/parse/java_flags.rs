@@ -1,6 +1,7 @@
 //! The Java flags of an Apache installation: `-D` flags that its scripts would pass to Java take
 //! effect here, too. If it's unknown what they would pass, the server doesn't start.
-// Compat: C-290
+// Compat: C-290 the server evaluates these scripts itself, whereas `zkServer.sh` runs them with
+// bash.
 
 use std::collections::BTreeMap;
 use std::ffi::OsString;
@@ -13,12 +14,13 @@ use crate::table::Status;
 use crate::{ConfigError, keys};
 
 /// Variables that Java reads before and after its command line. They may contain quotes.
-const BEFORE: [&str; 2] = ["JAVA_TOOL_OPTIONS", "JDK_JAVA_OPTIONS"];
-const AFTER: &str = "_JAVA_OPTIONS";
+const JAVA_PREFIX_VARS: [&str; 2] = ["JAVA_TOOL_OPTIONS", "JDK_JAVA_OPTIONS"];
+const JAVA_SUFFIX_VAR: &str = "_JAVA_OPTIONS";
 /// Variables that Apache's `zkServer.sh` puts on the command line.
-const APACHE: [&str; 2] = ["SERVER_JVMFLAGS", "JVMFLAGS"];
-/// The same for Kafka's `zookeeper-server-start.sh`, which Confluent's image uses.
-const KAFKA: [&str; 7] = [
+const APACHE_VARS: [&str; 2] = ["SERVER_JVMFLAGS", "JVMFLAGS"];
+/// Variables that Kafka's `zookeeper-server-start.sh`, which Confluent's image uses, puts on the
+/// command line.
+const KAFKA_VARS: [&str; 7] = [
     "KAFKA_HEAP_OPTS",
     "KAFKA_JVM_PERFORMANCE_OPTS",
     "KAFKA_GC_LOG_OPTS",
@@ -27,15 +29,16 @@ const KAFKA: [&str; 7] = [
     "KAFKA_OPTS",
     "EXTRA_ARGS",
 ];
-/// The file of Debian's package beside `zoo.cfg`, and the variable that it passes.
+/// For Debian's package: the name of its script beside `zoo.cfg`, and of the variable that it
+/// passes to Java.
 const DEBIAN: (&str, &str) = ("environment", "JAVA_OPTS");
 /// The files that Apache's `zkEnv.sh` includes, in their order.
-const FILES: [&str; 2] = ["zookeeper-env.sh", "java.env"];
-/// Our `zkEnv.sh` sets this variable to the directory whose [`FILES`] bash has already run.
-pub(super) const SOURCED: &str = "ROO_SOURCED_DIR";
+const ENV_SCRIPTS: [&str; 2] = ["zookeeper-env.sh", "java.env"];
+/// Our `zkEnv.sh` sets this variable to the directory whose [`ENV_SCRIPTS`] bash has already run.
+pub(super) const SOURCED_DIR_VAR: &str = "ROO_SOURCED_DIR";
 
 /// Options whose value is the next word.
-const WITH_VALUE: [&str; 14] = [
+const OPTIONS_WITH_VALUE: [&str; 14] = [
     "-cp",
     "-classpath",
     "-p",
@@ -56,10 +59,10 @@ const WITH_VALUE: [&str; 14] = [
 #[derive(Debug)]
 pub(super) struct JavaEnvironment {
     shell: Shell,
-    /// The variables that go on the command line besides [`APACHE`].
-    passed: Vec<&'static str>,
+    /// The variables that go on the command line besides [`APACHE_VARS`].
+    extra_vars: Vec<&'static str>,
     is_applied: bool,
-    /// Why the flags are unknown.
+    /// The error, if the flags couldn't be determined.
     error: Option<ConfigError>,
 }
 
@@ -67,7 +70,7 @@ impl Default for JavaEnvironment {
     fn default() -> Self {
         Self {
             shell: Shell::new(are_jvm_options),
-            passed: Vec::new(),
+            extra_vars: Vec::new(),
             is_applied: false,
             error: None,
         }
@@ -80,34 +83,37 @@ impl JavaEnvironment {
     }
 
     /// Evaluates the scripts beside a configuration file.
-    fn source_beside(&mut self, config: &Path) -> ConfigResult<()> {
+    fn source_scripts(&mut self, config: &Path) -> ConfigResult<()> {
         let config = std::path::absolute(config).unwrap_or_else(|_| config.to_owned());
         let dir = config.parent().unwrap_or(&config);
         let real = |dir: &Path| dir.canonicalize().ok();
-        let sourced = self.variable(SOURCED).and_then(|it| real(Path::new(it)));
+        let sourced = self
+            .variable(SOURCED_DIR_VAR)
+            .and_then(|it| real(Path::new(it)));
         let is_sourced = sourced.is_some() && sourced == real(dir);
         self.shell.inherit("ZOOCFGDIR", dir.display().to_string());
         let (file, variable) = DEBIAN;
         if dir.join(file).is_file() {
-            self.passed.push(variable);
+            self.extra_vars.push(variable);
             self.shell.source(&dir.join(file))?;
         }
-        for path in FILES.map(|name| dir.join(name)) {
+        for path in ENV_SCRIPTS.map(|name| dir.join(name)) {
             if path.is_file() && !is_sourced {
                 self.shell.source(&path)?;
             }
-            // `zkEnv.sh` sets it between the two files, and not always to the file in use.
+            // `zkEnv.sh` sets `ZOOCFG` between the two scripts, and not always to the file in use.
             self.shell.inherit("ZOOCFG", UNKNOWN.into());
         }
-        // Such a flag was meant for the server, but a quote or a blank is wrong.
-        for (word, place) in &self.shell.arguments {
+        // A `-D` flag that ended up in a command was meant for a variable, but a quote or a space
+        // is misplaced.
+        for (word, origin) in &self.shell.arguments {
             let mut starts = word.match_indices("-D");
             if let Some(name) = starts.find_map(|(at, _)| setting_of(word.get(at..)?)) {
                 let problem = format!(
                     "-D{name} isn't part of a variable's value: write NAME=\"FLAG FLAG\", without \
                      blanks around the ="
                 );
-                return Err(ConfigError::at(place, problem));
+                return Err(ConfigError::at(origin, problem));
             }
         }
         Ok(())
@@ -116,7 +122,7 @@ impl JavaEnvironment {
     /// The `-D` flags that Java would get. Later ones win.
     fn flags(&self) -> ConfigResult<Vec<WordWithOrigin>> {
         let mut flags = Vec::new();
-        for name in BEFORE {
+        for name in JAVA_PREFIX_VARS {
             flags.extend(self.flags_in(name)?);
         }
         match self.variable("ZOO_DATADIR_AUTOCREATE_DISABLE") {
@@ -131,19 +137,24 @@ impl JavaEnvironment {
                 flags.push((flag, "ZOO_DATADIR_AUTOCREATE_DISABLE".to_owned()));
             }
         }
-        for name in self.passed.iter().chain(&APACHE).chain(&[AFTER]) {
+        for name in self
+            .extra_vars
+            .iter()
+            .chain(&APACHE_VARS)
+            .chain(&[JAVA_SUFFIX_VAR])
+        {
             flags.extend(self.flags_in(name)?);
         }
         Ok(flags)
     }
 
     fn flags_in(&self, name: &str) -> ConfigResult<Vec<WordWithOrigin>> {
-        let is_javas = BEFORE.contains(&name) || name == AFTER;
+        let is_read_by_jvm = JAVA_PREFIX_VARS.contains(&name) || name == JAVA_SUFFIX_VAR;
         let variable = self.shell.variables().get(name);
-        let Some(variable) = variable.filter(|it| it.is_exported || !is_javas) else {
+        let Some(variable) = variable.filter(|it| it.is_exported || !is_read_by_jvm) else {
             return Ok(Vec::new());
         };
-        let words = if is_javas {
+        let words = if is_read_by_jvm {
             let unclosed = || ConfigError::at(name, "a quote in this variable isn't closed");
             split_quoted(&variable.value).ok_or_else(unclosed)?
         } else {
@@ -152,8 +163,8 @@ impl JavaEnvironment {
         let mut flags = Vec::new();
         let (mut is_value, mut is_past_options) = (false, false);
         for word in words {
-            let place = variable.places.get(&word).map_or(name, String::as_str);
-            let refuse = |problem: String| Err(ConfigError::at(place, problem));
+            let origin = variable.origins.get(&word).map_or(name, String::as_str);
+            let refuse = |problem: String| Err(ConfigError::at(origin, problem));
             if std::mem::replace(&mut is_value, takes_value(&word)) && !word.contains("-D") {
                 continue;
             }
@@ -171,7 +182,8 @@ impl JavaEnvironment {
                      move its -D flags to {name}"
                 ));
             }
-            // Java takes such a word for the name of the main class.
+            // Java treats the first word that isn't an option as the main class, and reads no flags
+            // after it.
             is_past_options |= !word.starts_with(['-', '@']);
             let unquoted = word.trim_start_matches(['"', '\'', '#']);
             if let Some(flag) = setting_of(unquoted).filter(|_| is_past_options) {
@@ -180,19 +192,19 @@ impl JavaEnvironment {
                      {name} isn't an option; remove that"
                 ));
             }
-            flags.push((word, place.to_owned()));
+            flags.push((word, origin.to_owned()));
         }
         Ok(flags)
     }
 
     /// Warnings about flags for ZooKeeper in variables that Java doesn't get.
-    fn unused(&self, properties: &BTreeMap<String, String>) -> Vec<String> {
+    fn unused_flag_warnings(&self, properties: &BTreeMap<String, String>) -> Vec<String> {
         let mut warnings = Vec::new();
         for (name, variable) in self.shell.variables() {
-            let is_meant = !variable.places.is_empty() || name == "KAFKA_OPTS";
+            let is_for_server = !variable.origins.is_empty() || name == "KAFKA_OPTS";
             let mut settings = shell::split(&variable.value).filter_map(setting_of);
             let unused = settings.find(|it| !properties.contains_key(*it));
-            if let Some(flag) = unused.filter(|_| is_meant && !name.contains("CLIENT")) {
+            if let Some(flag) = unused.filter(|_| is_for_server && !name.contains("CLIENT")) {
                 warnings.push(format!(
                     "{name}: -D{flag} has no effect, because Apache's scripts don't pass this \
                      variable to the server: use SERVER_JVMFLAGS"
@@ -204,8 +216,8 @@ impl JavaEnvironment {
 }
 
 impl Settings {
-    /// Takes the environment, for the `-D` flags in variables such as `SERVER_JVMFLAGS`. Scripts beside
-    /// the configuration file can change them, and every other setting overrides them.
+    /// Imports the environment, for the `-D` flags in variables such as `SERVER_JVMFLAGS`. Scripts
+    /// beside the configuration file can change them, and every other setting overrides them.
     pub fn java_variables(&mut self, variables: impl Iterator<Item = (OsString, OsString)>) {
         for (name, value) in variables {
             let value = value.to_string_lossy().into_owned();
@@ -215,12 +227,12 @@ impl Settings {
 
     /// Also uses the variables in which Kafka's scripts take Java flags, such as `KAFKA_OPTS`.
     pub fn use_kafka_variables(&mut self) {
-        self.java.passed.extend(KAFKA);
+        self.java.extra_vars.extend(KAFKA_VARS);
     }
 
     /// Evaluates the scripts beside a `zoo.cfg`. [`Self::config`] reports errors.
     pub(super) fn java_files(&mut self, config: &Path) {
-        self.java.error = self.java.source_beside(config).err();
+        self.java.error = self.java.source_scripts(config).err();
         self.apply_java_flags();
     }
 
@@ -231,7 +243,7 @@ impl Settings {
     pub fn java_file(&mut self, path: &Path) -> io::Result<()> {
         let text = shell::read(path)?;
         let script = unit_as_script(&text).unwrap_or(text);
-        self.java.passed.extend(KAFKA);
+        self.java.extra_vars.extend(KAFKA_VARS);
         let shell = &mut self.java.shell;
         shell.is_start_script = true;
         let evaluated = shell.evaluate(path.display().to_string(), &script);
@@ -240,12 +252,12 @@ impl Settings {
         if let Err(error) = evaluated {
             self.warnings.push(error.to_string());
         }
-        for (word, place) in arguments {
+        for (word, origin) in arguments {
             match setting_of(&word).filter(|_| word.contains(UNKNOWN)) {
                 Some(name) => self
                     .warnings
-                    .push(format!("{place}: -D{name} depends on a command")),
-                None => self.java_flag(&word, place),
+                    .push(format!("{origin}: -D{name} depends on a command")),
+                None => self.java_flag(&word, origin),
             }
         }
         Ok(())
@@ -271,7 +283,7 @@ impl Settings {
         names.filter(is_missing).collect()
     }
 
-    /// Sets the keys in the flags, except for those that are set already. Only the first call counts.
+    /// Sets the keys in the flags, except for those that are set already. Later calls do nothing.
     pub(super) fn apply_java_flags(&mut self) {
         if std::mem::replace(&mut self.java.is_applied, true) || self.java.error.is_some() {
             return;
@@ -285,22 +297,22 @@ impl Settings {
         };
         let values = std::mem::take(&mut self.values.set);
         let properties = std::mem::take(&mut self.java_properties);
-        for (word, place) in flags {
-            self.java_flag(&word, place);
+        for (word, origin) in flags {
+            self.java_flag(&word, origin);
         }
         self.values.set.extend(values);
         self.java_properties.extend(properties);
         self.warnings
-            .extend(self.java.unused(&self.java_properties));
+            .extend(self.java.unused_flag_warnings(&self.java_properties));
     }
 
-    /// Applies the flags, and refuses to go on if they are unknown.
+    /// Applies the flags, and returns an error if they couldn't be determined.
     pub(super) fn require_java_flags(&mut self) -> ConfigResult<()> {
         self.apply_java_flags();
         self.java.error.clone().map_or(Ok(()), Err)
     }
 
-    fn java_flag(&mut self, word: &str, place: String) {
+    fn java_flag(&mut self, word: &str, origin: String) {
         let Some((name, value)) = property(word) else {
             return;
         };
@@ -310,7 +322,7 @@ impl Settings {
         }
         self.java_properties.insert(name.into(), value.into());
         if key_of_flag(name).is_some() {
-            self.set(name, value.into(), place);
+            self.set(name, value.into(), origin);
         }
     }
 }
@@ -324,14 +336,14 @@ fn property(word: &str) -> Option<(&str, &str)> {
 /// The name of the property that a word sets, if that can matter to this server.
 fn setting_of(word: &str) -> Option<&str> {
     let (name, _) = property(word)?;
-    let is_idle = |key| {
+    let has_no_effect = |key| {
         matches!(
             keys::status(key),
             Some((Status::Inert | Status::Accepted, _))
         )
     };
     let matters =
-        ssl::PROPERTIES.contains(&name) || key_of_flag(name).is_some_and(|key| !is_idle(key));
+        ssl::PROPERTIES.contains(&name) || key_of_flag(name).is_some_and(|key| !has_no_effect(key));
     (matters && !name.contains(UNKNOWN)).then_some(name)
 }
 
@@ -342,17 +354,17 @@ fn key_of_flag(name: &str) -> Option<&str> {
         .or_else(|| Some(name).filter(is_key))
 }
 
-/// The same, if the key takes effect or stops the start.
+/// The key that a Java flag sets, if that key takes effect or prevents the start.
 fn effective_key(name: &str) -> Option<&str> {
     let key = key_of_flag(name)?;
     let Some((status, _)) = keys::status(key) else {
         return keys::is_unknown_protection(key).then_some(key);
     };
-    matches!(status, Status::Effective | Status::Stops(_)).then_some(key)
+    matches!(status, Status::Effective | Status::PreventsStart(_)).then_some(key)
 }
 
 fn takes_value(word: &str) -> bool {
-    WITH_VALUE.contains(&word)
+    OPTIONS_WITH_VALUE.contains(&word)
 }
 
 /// The file from which an option makes Java read more options.

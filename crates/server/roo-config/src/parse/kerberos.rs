@@ -1,10 +1,10 @@
-//! The section of a JAAS file for Kerberos: the server's principal, and the keytab with its keys.
-//! Java: `com.sun.security.auth.module.Krb5LoginModule`.
+//! Parses the section of a JAAS file for Kerberos: the server's principal, and the keytab with its
+//! keys. Java: `com.sun.security.auth.module.Krb5LoginModule`.
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;
 
-use roo_kerberos::key_tab::KeyTab;
+use roo_kerberos::keytab::Keytab;
 use roo_kerberos::principal::Principal;
 
 use super::login::JAAS_FILE;
@@ -12,9 +12,9 @@ use super::{ConfigResult, Settings};
 use crate::auth::KerberosLogin;
 
 /// Stands for the name of this host in a principal, so that all servers can use the same file.
-const THIS_HOST: &str = "_HOST";
-/// The keytab without an option `keyTab`.
-const DEFAULT_KEY_TAB: &str = "/etc/krb5.keytab";
+const HOST_PLACEHOLDER: &str = "_HOST";
+/// The keytab that is used if the option `keyTab` isn't set.
+const DEFAULT_KEYTAB: &str = "/etc/krb5.keytab";
 
 impl Settings {
     /// Reads the options of the login module, and checks that the keytab has the server's keys.
@@ -25,7 +25,7 @@ impl Settings {
     ) -> ConfigResult<KerberosLogin> {
         self.kerberos_login(options).map_err(|problem| {
             let problem = format!("Kerberos in the section {section}: {problem}");
-            self.unusable(JAAS_FILE, problem)
+            self.jaas_error(JAAS_FILE, problem)
         })
     }
 
@@ -38,32 +38,36 @@ impl Settings {
         let Ok(mut principal) = Principal::parse(name) else {
             return Err(format!("{name:?} isn't the name of a principal"));
         };
-        let path = option("keyTab").map_or(DEFAULT_KEY_TAB, String::as_str);
+        let path = option("keyTab").map_or(DEFAULT_KEYTAB, String::as_str);
         let path = path.strip_prefix("FILE:").unwrap_or(path);
-        let key_tab = PathBuf::from(path);
-        let file = (self.env.read)(&key_tab);
+        let keytab = PathBuf::from(path);
+        let file = (self.env.read)(&keytab);
         let file = file.map_err(|error| format!("cannot read the keytab {path}: {error}"))?;
-        let keys = KeyTab::parse(&file).map_err(|error| format!("{path}: {error}"))?;
-        if principal.host() == Some(THIS_HOST) {
-            principal = this_host(&keys, &principal).map_err(|error| format!("{path}: {error}"))?;
+        let keys = Keytab::parse(&file).map_err(|error| format!("{path}: {error}"))?;
+        if principal.host() == Some(HOST_PLACEHOLDER) {
+            principal = resolve_host_placeholder(&keys, &principal)
+                .map_err(|error| format!("{path}: {error}"))?;
         }
-        let keys = keys.of(&principal).map_err(|it| format!("{path}: {it}"))?;
-        // The file knows the realm, even if the option doesn't name it.
+        let keys = keys
+            .for_principal(&principal)
+            .map_err(|it| format!("{path}: {it}"))?;
+        // Use the principal from the keytab, which includes the realm even if the option omits it.
         let principal = keys.principals().into_iter().next().unwrap_or(principal);
-        Ok(KerberosLogin { principal, key_tab })
+        Ok(KerberosLogin { principal, keytab })
     }
 }
 
-/// The principal with the same service in the keytab of this host.
-fn this_host(keys: &KeyTab, wanted: &Principal) -> Result<Principal, String> {
-    let mut own = keys.principals();
-    own.retain(|own| {
-        let is_service =
-            own.components().len() == 2 && own.components().first() == wanted.components().first();
-        is_service && (wanted.realm().is_empty() || wanted.realm() == own.realm())
+/// Resolves `_HOST` in `wanted`: finds the keytab's only principal with the same service, and the
+/// same realm if one is given.
+fn resolve_host_placeholder(keys: &Keytab, wanted: &Principal) -> Result<Principal, String> {
+    let mut candidates = keys.principals();
+    candidates.retain(|candidate| {
+        let is_service = candidate.components().len() == 2
+            && candidate.components().first() == wanted.components().first();
+        is_service && (wanted.realm().is_empty() || wanted.realm() == candidate.realm())
     });
-    match own.as_slice() {
-        [own] => Ok(own.clone()),
+    match candidates.as_slice() {
+        [candidate] => Ok(candidate.clone()),
         [] => Err(format!("the keytab has no key of {wanted} for any host")),
         several => {
             let several: Vec<String> = several.iter().map(Principal::to_string).collect();
@@ -90,15 +94,15 @@ mod tests {
     /// A file system with keytabs. The name of each is its service.
     fn read(path: &Path) -> io::Result<Vec<u8>> {
         let name = path.to_str().unwrap_or_default().trim_start_matches('/');
-        let key_tab = |name: &str| {
+        let keytab = |name: &str| {
             let name = Principal::parse(name).unwrap();
-            Issuer::new(name, EncryptionType::Aes256Sha1, &mut Random::new([1; 32])).key_tab()
+            Issuer::new(name, EncryptionType::Aes256Sha1, &mut Random::new([1; 32])).keytab()
         };
         match name {
             "none" => Err(io::ErrorKind::NotFound.into()),
             "text" => Ok(b"text".to_vec()),
-            "two" => Ok([key_tab("zk/a@X"), key_tab("zk/b@X").split_off(2)].concat()),
-            _ => Ok(key_tab(&name.replace(' ', "/"))),
+            "two" => Ok([keytab("zk/a@X"), keytab("zk/b@X").split_off(2)].concat()),
+            _ => Ok(keytab(&name.replace(' ', "/"))),
         }
     }
 
@@ -110,16 +114,16 @@ mod tests {
         let options = options
             .iter()
             .map(|(name, value)| ((*name).into(), (*value).into()));
-        let login = Settings::of(env).kerberos("Server", &options.collect());
+        let login = Settings::with_environment(env).kerberos("Server", &options.collect());
         login.map_err(|error| error.problem)
     }
 
     #[test]
-    fn the_server_is_the_service_in_the_key_tab() {
-        let from = |key_tab, principal| {
+    fn the_server_is_the_service_in_the_keytab() {
+        let from = |keytab, principal| {
             let options = [
                 ("useKeyTab", "true"),
-                ("keyTab", key_tab),
+                ("keyTab", keytab),
                 ("principal", principal),
             ];
             login(&options).map(|login| login.principal.to_string())
@@ -127,8 +131,8 @@ mod tests {
         for name in ["zk/a@X", "zk/a", "zk/_HOST@X", "zk/_HOST"] {
             assert_eq!(from("FILE:/zk a@X", name).unwrap(), "zk/a@X");
         }
-        let fails = |key_tab, principal, expected: &str| {
-            let error = from(key_tab, principal).unwrap_err();
+        let fails = |keytab, principal, expected: &str| {
+            let error = from(keytab, principal).unwrap_err();
             let expected = format!("Kerberos in the section Server: {expected}");
             assert_eq!(error, expected);
         };

@@ -1,4 +1,5 @@
-//! Who may log in: the JAAS file, and the rules that depend on several keys.
+//! Parses the settings for client authentication: reads the JAAS file, and checks the rules that
+//! involve several keys.
 
 use std::io;
 use std::path::{Path, PathBuf};
@@ -14,12 +15,12 @@ pub(super) const JAAS_FILE: &str = "java.security.auth.login.config";
 const SASL_PROVIDER: &str =
     "authProvider.1=org.apache.zookeeper.server.auth.SASLAuthenticationProvider";
 /// Exit code for a JAAS file that can't be used. Java: `ExitCode.UNEXPECTED_ERROR`.
-const UNUSABLE: u8 = 1;
+const EXIT_JAAS_ERROR: u8 = 1;
 /// The user whose password `SASLAuthenticationProvider.superPassword` replaces.
 const SUPER: &str = "super";
 
 impl Settings {
-    /// Completes the settings for authentication, and checks what they demand together.
+    /// Completes the settings for authentication, and checks that they are consistent.
     pub(super) fn authentication(&mut self, auth: &mut AuthSettings) -> ConfigResult<()> {
         let values = |prefix: &'static str| {
             let named = self.values.set.iter();
@@ -39,7 +40,7 @@ impl Settings {
         }
         self.check_schemes(auth)?;
         self.locate_jaas_file(auth)?;
-        self.login(auth)?;
+        self.read_client_login(auth)?;
         if auth.login.is_some() && !auth.has_scheme(SASL) {
             self.warnings.push(format!(
                 "clients that log in with SASL get no access to nodes by their names: set \
@@ -51,17 +52,17 @@ impl Settings {
 
     fn check_schemes(&self, auth: &AuthSettings) -> ConfigResult<()> {
         let schemes = &auth.enforced_schemes;
-        let is_known = schemes.iter().all(|scheme| auth.has_scheme(scheme));
-        if !auth.is_enforced || (is_known && !schemes.is_empty()) {
+        let are_enabled = schemes.iter().all(|scheme| auth.has_scheme(scheme));
+        if !auth.is_enforced || (are_enabled && !schemes.is_empty()) {
             return Ok(());
         }
         if auth.requires_sasl {
             let problem = format!("it also needs {SASL_PROVIDER}");
-            return Err(self.refusal("sessionRequireClientSASLAuth", problem));
+            return Err(self.custom_error("sessionRequireClientSASLAuth", problem));
         }
-        let known = ["digest", "ip", SASL, X509, "ensemble"];
-        let known: Vec<&str> = known.into_iter().filter(|s| auth.has_scheme(s)).collect();
-        let mut expected = format!("schemes that the server has: {}", known.join(", "));
+        let enabled = ["digest", "ip", SASL, X509, "ensemble"];
+        let enabled: Vec<&str> = enabled.into_iter().filter(|s| auth.has_scheme(s)).collect();
+        let mut expected = format!("schemes that the server has: {}", enabled.join(", "));
         if !auth.has_scheme(SASL) {
             expected.push_str(&format!(" (for sasl, set {SASL_PROVIDER})"));
         }
@@ -73,7 +74,7 @@ impl Settings {
         let property = |name: &str| self.java_property(name);
         if let Some(location) = &auth.jaas_file {
             let path = jaas_location::path(&location.to_string_lossy(), &property);
-            auth.jaas_file = Some(path.map_err(|problem| self.unusable(JAAS_FILE, problem))?);
+            auth.jaas_file = Some(path.map_err(|problem| self.jaas_error(JAAS_FILE, problem))?);
         } else if auth.has_scheme(SASL) || self.text("quorum.auth.enableSasl") == Some("true") {
             let home = property("user.home").map(PathBuf::from);
             let path = home.map(|home| home.join(".java.login.config"));
@@ -82,7 +83,8 @@ impl Settings {
         Ok(())
     }
 
-    /// A property as Apache's server would have it: it also makes them of the keys in zoo.cfg.
+    /// The value that a Java system property would have in Apache's server, which also turns each
+    /// key in `zoo.cfg` into a property `zookeeper.KEY`.
     fn java_property(&self, name: &str) -> Option<String> {
         let key = name.strip_prefix("zookeeper.");
         let given = key.and_then(|key| self.text(key)).map(str::to_owned);
@@ -92,14 +94,14 @@ impl Settings {
     }
 
     /// Reads the section for clients in the JAAS file.
-    fn login(&mut self, auth: &mut AuthSettings) -> ConfigResult<()> {
+    fn read_client_login(&mut self, auth: &mut AuthSettings) -> ConfigResult<()> {
         let Some(path) = &auth.jaas_file else {
             if self
                 .text("sasl.serverconfig")
                 .is_some_and(|name| !name.is_empty())
             {
                 let problem = format!("it names a section of a JAAS file: set {JAAS_FILE} as well");
-                return Err(self.unusable("sasl.serverconfig", problem));
+                return Err(self.jaas_error("sasl.serverconfig", problem));
             }
             if auth.has_scheme(SASL) {
                 self.warnings.push(format!(
@@ -110,15 +112,15 @@ impl Settings {
         };
         let section = &auth.sasl_section;
         let login = self.jaas_file(path)?.login(section);
-        let login = login.map_err(|error| self.unusable(JAAS_FILE, error.to_string()))?;
+        let login = login.map_err(|error| self.jaas_error(JAAS_FILE, error.to_string()))?;
         let Some(mut login) = login else {
             let is_for_servers = self
                 .text("quorum.auth.enableSasl")
                 .is_some_and(|text| text.eq_ignore_ascii_case("true"));
             if auth.has_scheme(SASL) || !is_for_servers {
-                let place = path.display();
+                let origin = path.display();
                 self.warnings.push(format!(
-                    "{place} has no section {section}, so no client can log in with it"
+                    "{origin} has no section {section}, so no client can log in with it"
                 ));
             }
             return Ok(());
@@ -150,18 +152,18 @@ impl Settings {
                 io::ErrorKind::NotFound => "; a relative path is relative to the working directory",
                 _ => "",
             };
-            self.unusable(JAAS_FILE, format!("cannot read this file: {error}{advice}"))
+            self.jaas_error(JAAS_FILE, format!("cannot read this file: {error}{advice}"))
         })?;
         let text = properties::text(&bytes);
         let property = |name: &str| self.java_property(name);
         JaasFile::parse(&text, &property)
-            .map_err(|error| self.unusable(JAAS_FILE, error.to_string()))
+            .map_err(|error| self.jaas_error(JAAS_FILE, error.to_string()))
     }
 
-    pub(super) fn unusable(&self, key: &str, problem: String) -> ConfigError {
+    pub(super) fn jaas_error(&self, key: &str, problem: String) -> ConfigError {
         ConfigError {
-            exit_code: UNUSABLE,
-            ..self.refusal(key, problem)
+            exit_code: EXIT_JAAS_ERROR,
+            ..self.custom_error(key, problem)
         }
     }
 }

@@ -1,4 +1,4 @@
-//! The ports for Prometheus, and their certificates.
+//! Parses the metrics settings: validates the ports for Prometheus, and loads their certificates.
 
 use roo_tls::ClientAuth;
 
@@ -20,7 +20,7 @@ impl Settings {
         if metrics.secure_port.is_none() {
             if metrics.port.is_none() {
                 let problem = format!("Prometheus needs a port: set this key or {HTTPS_PORT}");
-                return Err(self.refusal(HTTP_PORT, problem));
+                return Err(self.custom_error(HTTP_PORT, problem));
             }
             if let Some(key) = self.values.set.keys().find(|key| key.starts_with(PREFIX)) {
                 self.warnings.push(format!(
@@ -32,7 +32,7 @@ impl Settings {
         if self.text(HTTP_PORT).is_none() {
             metrics.port = None;
         }
-        // Both versions, unless `enabledProtocols` says otherwise.
+        // Allow TLS 1.2 and 1.3, unless `enabledProtocols` says otherwise.
         settings.protocol = Some("TLS".into());
         settings.client_auth = if metrics.needs_certificate {
             ClientAuth::Need
@@ -47,7 +47,7 @@ impl Settings {
                     "name the CA of the callers' certificates, or set \
                      {PREFIX}need.client.auth=false"
                 );
-                return Err(self.refusal(&format!("{PREFIX}trustStore.location"), problem));
+                return Err(self.custom_error(&format!("{PREFIX}trustStore.location"), problem));
             }
             if metrics.port.is_some() {
                 self.warnings.push(format!(
@@ -57,7 +57,7 @@ impl Settings {
             }
         }
         let tls = self.server_tls(PREFIX, settings);
-        metrics.certificates = Some(tls.map_err(|error| self.tls_refusal(PREFIX, error))?);
+        metrics.certificates = Some(tls.map_err(|error| self.tls_error(PREFIX, error))?);
         Ok(metrics)
     }
 }

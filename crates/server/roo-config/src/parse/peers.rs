@@ -1,4 +1,4 @@
-//! How the servers of an ensemble prove to each other who they are.
+//! Parses the settings with which the servers of an ensemble authenticate each other: TLS and SASL.
 
 use roo_kerberos::system::krb5_conf;
 use roo_sasl::jaas::Login;
@@ -10,9 +10,9 @@ use crate::peer_certificates::PeerCertificates;
 use crate::peer_login::PeerLoginConfig;
 use crate::peer_tls::{PREFIX, PeerTlsConfig};
 
-const ENABLE: &str = "quorum.auth.enableSasl";
-const LEARNER: &str = "quorum.auth.learnerRequireSasl";
-const SERVER: &str = "quorum.auth.serverRequireSasl";
+const ENABLE_SASL: &str = "quorum.auth.enableSasl";
+const LEARNER_REQUIRE_SASL: &str = "quorum.auth.learnerRequireSasl";
+const SERVER_REQUIRE_SASL: &str = "quorum.auth.serverRequireSasl";
 
 impl Settings {
     /// Reads the certificates, passwords and keytabs for other servers.
@@ -30,7 +30,7 @@ impl Settings {
         }
         let mut warnings = Vec::new();
         let loaded = PeerCertificates::load(&tls, member.me, member.my_member(), &mut warnings);
-        member.certificates = loaded.map_err(|error| self.tls_refusal(PREFIX, error))?;
+        member.certificates = loaded.map_err(|error| self.tls_error(PREFIX, error))?;
         self.warn_of_tls(PREFIX, &warnings);
         member.tls = tls;
         member.login = login;
@@ -39,38 +39,46 @@ impl Settings {
 
     fn peer_login(&self, config: &ServerConfig) -> ConfigResult<PeerLoginConfig> {
         let mut login = PeerLoginConfig::read(&self.values)?;
-        // Apache's server has the same rules: a server that must log in to others, but doesn't,
-        // couldn't join them.
-        let needs = [
-            (login.logs_in && !login.is_enabled, LEARNER, ENABLE),
-            (login.is_required && !login.logs_in, SERVER, LEARNER),
+        // As in Apache's server, each key requires the previous one. Servers that required logins
+        // without logging in themselves couldn't connect to each other.
+        let prerequisites = [
+            (
+                login.logs_in && !login.is_enabled,
+                LEARNER_REQUIRE_SASL,
+                ENABLE_SASL,
+            ),
+            (
+                login.is_required && !login.logs_in,
+                SERVER_REQUIRE_SASL,
+                LEARNER_REQUIRE_SASL,
+            ),
         ];
-        if let Some((_, key, other)) = needs.iter().find(|(is_missing, ..)| *is_missing) {
-            return Err(self.refusal(key, format!("it also needs {other}=true")));
+        if let Some((_, key, other)) = prerequisites.iter().find(|(is_missing, ..)| *is_missing) {
+            return Err(self.custom_error(key, format!("it also needs {other}=true")));
         }
         if !login.is_enabled || config.ensemble.is_none() {
             return Ok(login);
         }
         let section = &login.users_section;
-        let others = self.peer_section(config, section)?;
-        if let Some(options) = &others.kerberos {
+        let inbound = self.peer_section(config, section)?;
+        if let Some(options) = &inbound.kerberos {
             login.kerberos = Some(self.kerberos(section, options)?);
-        } else if others.users.is_empty() {
+        } else if inbound.users.is_empty() {
             let problem = format!("the section {section} has no user: add an option user_NAME");
-            return Err(self.unusable(JAAS_FILE, problem));
+            return Err(self.jaas_error(JAAS_FILE, problem));
         } else {
-            login.users = others.users;
+            login.users = inbound.users;
         }
         if login.logs_in || login.kerberos.is_some() {
             let section = &login.own_section;
-            let own = self.peer_section(config, section)?;
-            if let Some(options) = &own.kerberos {
+            let outbound = self.peer_section(config, section)?;
+            if let Some(options) = &outbound.kerberos {
                 login.own_kerberos = Some(self.kerberos(section, options)?);
-            } else if own.credentials.is_none() {
+            } else if outbound.credentials.is_none() {
                 let problem = format!("the section {section} has no username and password");
-                return Err(self.unusable(JAAS_FILE, problem));
+                return Err(self.jaas_error(JAAS_FILE, problem));
             } else if login.logs_in {
-                login.own = own.credentials;
+                login.own = outbound.credentials;
             }
         }
         self.check_peer_kerberos(config, &login)?;
@@ -79,7 +87,7 @@ impl Settings {
 
     /// Refuses settings that need DNS to find a principal or a KDC. With them, the server would
     /// start, but never join its ensemble.
-    // Compat: C-304
+    // Compat: C-304 Apache's server can look up KDCs and canonical host names in DNS.
     fn check_peer_kerberos(
         &self,
         config: &ServerConfig,
@@ -88,12 +96,12 @@ impl Settings {
         if login.canonicalizes_hosts && login.kerberos.is_some() {
             let problem = "RooKeeper doesn't look up canonical names: write the hosts of the \
                            principals in the server.N lines, and remove this key";
-            return Err(self.refusal("kerberos.canonicalizeHostNames", problem));
+            return Err(self.custom_error("kerberos.canonicalizeHostNames", problem));
         }
-        let Some(own) = login.own_kerberos.as_ref().filter(|_| login.logs_in) else {
+        let Some(outbound) = login.own_kerberos.as_ref().filter(|_| login.logs_in) else {
             return Ok(());
         };
-        let realm = own.principal.realm();
+        let realm = outbound.principal.realm();
         let conf = krb5_conf(config.auth.krb5_conf.as_deref());
         if conf.kdcs(realm).is_empty() {
             let problem = format!(
@@ -101,7 +109,7 @@ impl Settings {
                  in DNS: add a line kdc = HOST for it below [realms], or set \
                  java.security.krb5.conf to a file that has one"
             );
-            return Err(self.unusable(LEARNER, problem));
+            return Err(self.jaas_error(LEARNER_REQUIRE_SASL, problem));
         }
         Ok(())
     }
@@ -109,11 +117,11 @@ impl Settings {
     fn peer_section(&self, config: &ServerConfig, section: &str) -> ConfigResult<Login> {
         let Some(path) = &config.auth.jaas_file else {
             let problem = format!("it needs a JAAS file: set {JAAS_FILE}");
-            return Err(self.unusable(ENABLE, problem));
+            return Err(self.jaas_error(ENABLE_SASL, problem));
         };
         let login = self.jaas_file(path)?.login(section);
-        let login = login.map_err(|error| self.unusable(JAAS_FILE, error.to_string()))?;
-        let missing = || self.unusable(JAAS_FILE, format!("the file has no section {section}"));
+        let login = login.map_err(|error| self.jaas_error(JAAS_FILE, error.to_string()))?;
+        let missing = || self.jaas_error(JAAS_FILE, format!("the file has no section {section}"));
         login.ok_or_else(missing)
     }
 }

@@ -1,10 +1,11 @@
-//! Refuses configurations that demand protection which this server lacks.
+//! Rejects configurations that ask for a security feature which this server lacks, or that have a
+//! misspelled security key. Ignoring such a key could leave the server open to everybody.
 
 use std::collections::BTreeSet;
 
 use super::{ConfigResult, Settings};
 use crate::table::Status;
-use crate::{ConfigError, INVALID, keys};
+use crate::{ConfigError, EXIT_INVALID_CONFIG, keys};
 
 /// The key that lists security keys to ignore.
 const IGNORE: &str = "insecure.ignoreSecurityKeys";
@@ -13,38 +14,41 @@ const IGNORE: &str = "insecure.ignoreSecurityKeys";
 struct SecurityRequirement {
     key: String,
     value: String,
-    place: String,
+    origin: String,
     reason: String,
-    /// Whether the key is unknown, but looks like one that protects something.
+    /// Whether the key is unknown, but looks like a security key.
     is_unknown: bool,
 }
 
 impl Settings {
     /// Refuses to start if a key demands protection that this server lacks, and warns about keys
     /// that the operator has told it to ignore.
-    // Compat: C-150 - Apache's server has this protection, so it has no such option.
-    pub(super) fn protection(&mut self) -> ConfigResult<()> {
-        let listed = self.text(IGNORE).unwrap_or_default().split(',');
-        let mut listed: BTreeSet<String> = listed
+    // Compat: C-150 - Apache's server supports these features, such as providers written in Java.
+    pub(super) fn check_security_keys(&mut self) -> ConfigResult<()> {
+        let ignore_list = self.text(IGNORE).unwrap_or_default().split(',');
+        let mut ignore_list: BTreeSet<String> = ignore_list
             .map(|key| key.trim().trim_start_matches("zookeeper.").to_owned())
             .filter(|key| !key.is_empty())
             .collect();
         let (ignored, refused): (Vec<_>, Vec<_>) = self
-            .demands()
+            .unmet_requirements()
             .into_iter()
-            .partition(|demand| listed.remove(&demand.key));
+            .partition(|requirement| ignore_list.remove(&requirement.key));
         if let Some((first, others)) = refused.split_first() {
-            return Err(refusal(first, others, &ignored));
+            return Err(unmet_requirements_error(first, others, &ignored));
         }
         for SecurityRequirement {
-            key, place, reason, ..
+            key,
+            origin,
+            reason,
+            ..
         } in ignored
         {
             self.warnings.push(format!(
-                "{place}: INSECURE: {key} is ignored because {IGNORE} lists it: {reason}"
+                "{origin}: INSECURE: {key} is ignored because {IGNORE} lists it: {reason}"
             ));
         }
-        for key in listed {
+        for key in ignore_list {
             self.warnings.push(format!(
                 "{IGNORE} lists {key}, which isn't needed: remove it from the list"
             ));
@@ -52,12 +56,12 @@ impl Settings {
         Ok(())
     }
 
-    fn demands(&self) -> Vec<SecurityRequirement> {
+    fn unmet_requirements(&self) -> Vec<SecurityRequirement> {
         let found = self.values.set.iter().filter_map(|(key, setting)| {
             Some(SecurityRequirement {
                 key: key.clone(),
                 value: setting.value.clone(),
-                place: setting.place.clone(),
+                origin: setting.origin.clone(),
                 reason: reason(key, &setting.value)?,
                 is_unknown: keys::status(key).is_none(),
             })
@@ -68,35 +72,36 @@ impl Settings {
 
 /// Why ignoring this key would leave the server unprotected; `None` if it wouldn't.
 fn reason(key: &str, value: &str) -> Option<String> {
-    if let Some((status @ Status::Stops(_), what)) = keys::status(key) {
-        let lacks = || format!("RooKeeper doesn't support {what} yet");
-        return status.stops_for(value).then(lacks);
+    if let Some((status @ Status::PreventsStart(_), what)) = keys::status(key) {
+        let unsupported = || format!("RooKeeper doesn't support {what} yet");
+        return status.prevents_start_with(value).then(unsupported);
     }
     if keys::find(key).is_some() {
         return None;
     }
-    let Some(meant) = keys::misspelled_protection(key) else {
-        // Compat: C-254 even `false` may ask for a protection, by turning something off.
+    let Some(intended) = keys::misspelled_protection(key) else {
+        // Compat: C-254 Apache's server ignores unknown keys. Here even the value `false` is
+        // rejected, because it may turn off something insecure.
         let family = keys::security::family(key).filter(|_| !value.trim().is_empty())?;
-        let near = keys::nearest(key, keys::all().map(|key| key.name));
-        let near = if near.is_empty() {
+        let hint = keys::suggest_similar(key, keys::all().map(|key| key.name));
+        let hint = if hint.is_empty() {
             ".".to_owned()
         } else {
-            near
+            hint
         };
         return Some(format!(
-            "this key is unknown, and {family}* concerns security{near}"
+            "this key is unknown, and {family}* concerns security{hint}"
         ));
     };
-    let status = match meant.status {
-        status @ Status::Stops(_) => status,
-        _ => Status::Stops(keys::security::FALSE),
+    let status = match intended.status {
+        status @ Status::PreventsStart(_) => status,
+        _ => Status::PreventsStart(keys::security::FALSE),
     };
-    let unknown = || format!("this key is unknown; did you mean {}?", meant.name);
-    status.stops_for(value).then(unknown)
+    let unknown = || format!("this key is unknown; did you mean {}?", intended.name);
+    status.prevents_start_with(value).then(unknown)
 }
 
-fn refusal(
+fn unmet_requirements_error(
     first: &SecurityRequirement,
     others: &[SecurityRequirement],
     ignored: &[SecurityRequirement],
@@ -114,23 +119,23 @@ fn refusal(
     } else {
         let others = others
             .iter()
-            .map(|other| format!("{} ({})", other.key, other.place));
+            .map(|other| format!("{} ({})", other.key, other.origin));
         let others: Vec<_> = others.collect();
         problem.push_str(&format!("{remedy} it and {}", others.join(", ")));
     }
     let all = ignored.iter().chain([first]).chain(others);
-    let all: Vec<_> = all.map(|demand| demand.key.as_str()).collect();
+    let all: Vec<_> = all.map(|requirement| requirement.key.as_str()).collect();
     problem.push_str(&format!(
         ", or accept the risk with {IGNORE}={}",
         all.join(",")
     ));
     ConfigError {
-        place: first.place.clone(),
+        origin: first.origin.clone(),
         key: first.key.clone(),
         // The value of an unknown key can be a password.
         value: Some(first.value.clone()).filter(|value| !first.is_unknown || value == "true"),
         problem,
-        exit_code: INVALID,
+        exit_code: EXIT_INVALID_CONFIG,
     }
 }
 

@@ -1,4 +1,5 @@
-//! Reads the `ssl.*` keys below a prefix, for any port.
+//! Parses the TLS keys below a prefix such as `ssl.` or `ssl.quorum.`, and loads their
+//! certificates.
 
 use std::sync::Arc;
 
@@ -15,24 +16,26 @@ const CHECK_REVOCATION: &str = "com.sun.net.ssl.checkRevocation";
 pub(super) const PROPERTIES: [&str; 3] = [TRUST_STORE, TRUST_STORE_PASSWORD, CHECK_REVOCATION];
 
 impl Settings {
-    /// Parses the keys that the tables declare with this prefix.
+    /// Parses all supported TLS keys that begin with `prefix`.
     pub(super) fn ssl_keys(&self, prefix: &str) -> ConfigResult<SslKeys> {
         let mut ssl = SslKeys::default();
         for key in keys::all().filter(|key| key.status == Status::Effective) {
             if let (Some(name), Some(value)) = (key.name.strip_prefix(prefix), self.text(key.name))
             {
-                let known = ssl.set(name, value);
-                known.map_err(|expected| self.error(key.name, expected))?;
+                let result = ssl.set(name, value);
+                result.map_err(|expected| self.error(key.name, expected))?;
             }
         }
         Ok(ssl)
     }
 
-    /// The same with the properties of Java that Apache's keys fall back to. Ignoring them would
-    /// trust the system's CAs instead of the operator's, or admit revoked certificates.
+    /// Parses the TLS keys that begin with `prefix`, and falls back to Java's [`PROPERTIES`], as
+    /// Apache's server does. Ignoring those would trust the system's CAs instead of the operator's,
+    /// or admit revoked certificates.
     pub(super) fn ssl_with_java_defaults(&self, prefix: &str) -> ConfigResult<TlsSettings> {
         let mut ssl = self.ssl_keys(prefix)?;
-        // Only this port never connects to others, so it may have no certificates to check.
+        // The client port makes no outgoing connections, so without client authentication it
+        // verifies no certificates, and needs no trust store.
         if prefix == client_tls::PREFIX && ssl.other.client_auth == ClientAuth::None {
             return Ok(ssl.into_settings());
         }
@@ -65,7 +68,7 @@ impl Settings {
         self.warnings.extend(warnings.iter().map(text));
     }
 
-    pub(super) fn tls_refusal(&self, prefix: &str, error: TlsError) -> ConfigError {
-        self.refusal(&format!("{prefix}{}", error.key), error.problem)
+    pub(super) fn tls_error(&self, prefix: &str, error: TlsError) -> ConfigError {
+        self.custom_error(&format!("{prefix}{}", error.key), error.problem)
     }
 }

@@ -1,4 +1,4 @@
-//! What the tests of parsing share.
+//! Helpers that the tests of configuration parsing share.
 
 use std::ffi::OsString;
 

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::ffi::OsString;
 
-use super::java_flags::SOURCED;
+use super::java_flags::SOURCED_DIR_VAR;
 use super::{ConfigResult, Settings};
 use crate::ConfigError;
 use crate::keys::{self, PREFIXES, is_unknown_protection};
@@ -28,7 +28,7 @@ const CLIENTS_VARIABLES: [&str; 14] = [
 ];
 
 impl Settings {
-    /// Reads the environment variables named `ROO_` and a key.
+    /// Reads the environment variables that set keys, such as `ROO_CLIENT_PORT` for `clientPort`.
     ///
     /// # Errors
     /// When a value isn't text.
@@ -36,18 +36,18 @@ impl Settings {
         &mut self,
         variables: impl Iterator<Item = (OsString, OsString)>,
     ) -> ConfigResult<()> {
-        let known: BTreeMap<String, &str> = keys::all()
+        let keys_by_variable: BTreeMap<String, &str> = keys::all()
             .map(|key| (keys::variable(key.name), key.name))
             .collect();
         for (variable, value) in variables {
             let variable = variable.to_string_lossy().into_owned();
             if CLIENTS_VARIABLES.contains(&variable.as_str())
-                || variable == SOURCED
+                || variable == SOURCED_DIR_VAR
                 || is_kubernetes_variable(&variable, &value.to_string_lossy())
             {
                 continue;
             }
-            if let Some(name) = known.get(&variable) {
+            if let Some(name) = keys_by_variable.get(&variable) {
                 let value = value.into_string().map_err(|value| {
                     ConfigError::expected(
                         variable.clone(),
@@ -60,10 +60,10 @@ impl Settings {
             } else if let Some(name) = security_key(&variable) {
                 self.set(&name, value.to_string_lossy().trim().into(), variable);
             } else if variable.starts_with("ROO_") {
-                let names = known.keys().map(String::as_str);
-                let near = keys::nearest(&variable, names);
+                let names = keys_by_variable.keys().map(String::as_str);
+                let suggestion = keys::suggest_similar(&variable, names);
                 self.warnings
-                    .push(format!("{variable}: unknown variable{near}"));
+                    .push(format!("{variable}: unknown variable{suggestion}"));
             }
         }
         Ok(())
@@ -93,15 +93,15 @@ pub fn is_kubernetes_variable(variable: &str, value: &str) -> bool {
             .any(|(at, found)| is_port(&variable[at + found.len()..]))
 }
 
-/// The key of a variable that asks for protection but isn't a known name: one with a prefix that
-/// stops the start (`ROO_AUTH_PROVIDER_1`), or a misspelled one.
+/// For an unknown variable that looks like a security setting, the key under which to record it for
+/// later checks. That covers numbered variables such as `ROO_AUTH_PROVIDER_1`, and misspelled ones.
 fn security_key(variable: &str) -> Option<String> {
     let mut prefixes = PREFIXES.iter();
     let numbered = prefixes.find_map(|(prefix, status, _)| {
         let rest = variable.strip_prefix(&keys::variable(prefix))?;
-        matches!(status, Status::Stops(_)).then(|| format!("{prefix}{rest}"))
+        matches!(status, Status::PreventsStart(_)).then(|| format!("{prefix}{rest}"))
     });
-    // Other programs use names such as SSL_KEYSTORE_LOCATION, too.
+    // Require our prefix, because other programs use names such as SSL_KEYSTORE_LOCATION too.
     let is_misspelled = variable.starts_with("ROO_") && is_unknown_protection(variable);
     numbered.or_else(|| is_misspelled.then(|| variable.to_owned()))
 }

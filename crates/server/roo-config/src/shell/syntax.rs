@@ -3,7 +3,7 @@
 /// How deeply commands and expansions may be nested.
 const DEPTH_MAX: usize = 32;
 
-/// A line, and what can't be evaluated in it.
+/// A line number, and a description of the unsupported syntax in that line.
 pub(super) type SyntaxError = (usize, String);
 
 /// A piece of a word. Quoted pieces aren't split into several words.
@@ -26,7 +26,8 @@ pub(super) enum Part {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum Modifier {
     None,
-    /// `-`, `=` or `+`, and a word. With a colon, an empty value counts as unset.
+    /// `${NAME-word}`, `${NAME=word}` or `${NAME+word}`. With a colon before the operator, an empty
+    /// value counts as unset.
     Choice {
         operator: char,
         has_colon: bool,
@@ -44,11 +45,12 @@ pub(super) enum Command {
         line: usize,
         words: Vec<Word>,
     },
-    /// A command that only runs if a file can be opened.
+    /// A command with a redirection, which only runs if the file can be opened.
     Redirected(Box<Self>),
     List(Vec<Self>),
     /// The condition, and the commands for success and failure. Also stands for `&&`, `||` and `!`.
     If(Box<[Self; 3]>),
+    /// Does nothing, and succeeds (`true`) or fails.
     Status(bool),
     /// The variable and the body of a `for` loop.
     For(String, Box<Self>),
@@ -89,7 +91,7 @@ pub(super) fn parse(text: &str) -> Result<Command, SyntaxError> {
     }
 }
 
-/// The text of a word without quotes and expansions.
+/// The text of a word; `None` if it has quotes or expansions.
 pub(super) fn literal(word: &[Part]) -> Option<&str> {
     match word {
         [Part::Text { text, is_quoted }] if !is_quoted => Some(text),
@@ -139,9 +141,9 @@ impl Parser<'_> {
             self.rest = self.rest.trim_start_matches(|c| c != '\n');
         }
         self.token_line = self.line;
-        let unnumbered = self.rest.trim_start_matches(|c: char| c.is_ascii_digit());
-        if unnumbered.starts_with(['<', '>']) {
-            self.rest = unnumbered;
+        let after_fd_number = self.rest.trim_start_matches(|c: char| c.is_ascii_digit());
+        if after_fd_number.starts_with(['<', '>']) {
+            self.rest = after_fd_number;
         }
         let next = if self.rest.is_empty() {
             Token::End
@@ -156,11 +158,11 @@ impl Parser<'_> {
     }
 
     fn accept(&mut self, text: &str) -> Result<bool, SyntaxError> {
-        let is_there = self.current() == text;
-        if is_there {
+        let is_match = self.current() == text;
+        if is_match {
             self.advance()?;
         }
-        Ok(is_there)
+        Ok(is_match)
     }
 
     fn expect(&mut self, text: &str) -> Result<(), SyntaxError> {
@@ -234,7 +236,7 @@ impl Parser<'_> {
         }
         if self.accept("for")? {
             let name = self.current().to_owned();
-            self.simple()?;
+            self.simple_command()?;
             while self.accept(";")? {}
             self.expect("do")?;
             let body = self.list()?;
@@ -246,7 +248,7 @@ impl Parser<'_> {
             word @ ("case" | "while" | "until" | "function" | "select") => {
                 self.fail(&format!("`{word}`"))
             }
-            _ => self.simple(),
+            _ => self.simple_command(),
         }
     }
 
@@ -282,7 +284,7 @@ impl Parser<'_> {
         }
     }
 
-    fn simple(&mut self) -> Result<Command, SyntaxError> {
+    fn simple_command(&mut self) -> Result<Command, SyntaxError> {
         let (line, mut words) = (self.token_line, Vec::new());
         let mut may_fail = false;
         loop {
@@ -344,7 +346,7 @@ impl Parser<'_> {
                 '\\' if !is_quoted || self.rest.starts_with(['$', '`', '"', '\\']) => {
                     push(&mut word, &self.next_char()?.to_string(), true);
                 }
-                '\'' if !is_quoted => push(&mut word, &self.until('\'')?, true),
+                '\'' if !is_quoted => push(&mut word, &self.read_until('\'')?, true),
                 '"' => {
                     push(&mut word, "", true);
                     word.extend(self.nested(|parser| parser.word("\"", true))?);
@@ -361,7 +363,7 @@ impl Parser<'_> {
         Ok(word)
     }
 
-    fn until(&mut self, end: char) -> Result<String, SyntaxError> {
+    fn read_until(&mut self, end: char) -> Result<String, SyntaxError> {
         let mut text = String::new();
         loop {
             match self.next_char()? {
@@ -371,7 +373,7 @@ impl Parser<'_> {
         }
     }
 
-    /// Reads up to the closing bracket or quote, over nested ones.
+    /// Reads up to the closing bracket or quote `end`, skipping nested pairs.
     fn bracketed(&mut self, end: char) -> Result<String, SyntaxError> {
         let mut text = String::new();
         loop {
@@ -382,7 +384,7 @@ impl Parser<'_> {
                     continue;
                 }
                 '\'' if end != '"' && end != '`' => {
-                    text.push_str(&self.until('\'')?);
+                    text.push_str(&self.read_until('\'')?);
                     continue;
                 }
                 '#' if end == ')' && text.ends_with([' ', '\t', '\n']) => {
@@ -401,7 +403,7 @@ impl Parser<'_> {
         }
     }
 
-    /// What follows a `$`; `None` if it stands for itself.
+    /// Parses the expansion after a `$`; `None` if the `$` is a literal character.
     fn expansion(&mut self, is_quoted: bool) -> Result<Option<Part>, SyntaxError> {
         if self.skip("(") {
             let is_arithmetic = self.rest.starts_with('(');

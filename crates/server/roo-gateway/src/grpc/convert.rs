@@ -1,4 +1,5 @@
-//! Translates between the service's messages and operations.
+//! Converts between the generated protobuf messages of the gRPC service and the gateway's
+//! protocol-independent types, such as `Operation` and `Outcome`.
 
 use roo_client::{Acl, NodeKind, OpResult, WatchEvent, Zxid, acls};
 
@@ -15,16 +16,16 @@ use crate::feed;
 use crate::operation::{self, Create, Operation, Outcome, Page, Set, Watch, acl_entry, version};
 use crate::problem::Problem;
 
-/// The changes and permissions in a request.
-pub(super) fn items(call: &Call) -> usize {
-    let of_change = |change: &Change| match &change.change {
+/// Counts the multi operations and ACL entries in a request, for memory accounting.
+pub(super) fn count_items(call: &Call) -> usize {
+    let items_in_change = |change: &Change| match &change.change {
         Some(Kind::Create(create)) => 1 + create.acl.len(),
         _ => 1,
     };
     match call {
         Call::Create(create) => create.acl.len(),
         Call::SetAcl(set) => set.acl.len(),
-        Call::Multi(multi) => multi.changes.iter().map(of_change).sum(),
+        Call::Multi(multi) => multi.changes.iter().map(items_in_change).sum(),
         _ => 0,
     }
 }
@@ -165,8 +166,8 @@ fn permission(acl: Acl) -> Permission {
     }
 }
 
-/// The first or the last event of a watch.
-pub(super) fn notice(kind: EventKind, path: String) -> Event {
+/// An event that tells the client that a watch has started or ended.
+pub(super) fn watch_lifecycle_event(kind: EventKind, path: String) -> Event {
     Event {
         kind: kind.into(),
         path,

@@ -1,8 +1,9 @@
-//! Checks each message of a request before it's decoded: its length, and the items in its lists. An
-//! empty change takes two bytes in a message, but a hundred in memory.
+//! gRPC message framing with memory limits. Before a request is decoded, this module checks its
+//! length, and counts its *items*: multi operations and ACL entries. An empty operation takes two
+//! bytes on the wire, but about a hundred in memory.
 //!
-//! Also decodes and encodes the messages of long streams. tonic would keep buffers as large as the
-//! largest message for as long as the stream lives, and no budget counts those.
+//! Long-lived streams are also decoded and encoded here. tonic would keep buffers as large as the
+//! largest message for as long as the stream lives, outside of any memory budget.
 
 use std::convert::Infallible;
 use std::sync::Arc;
@@ -25,10 +26,10 @@ use crate::gateway::{BUFFER_BYTES, Gateway};
 use crate::problem::Problem;
 use crate::receive_budget::{ReceiveBudget, with_guard};
 
-/// Bytes before each message: a flag, and the length.
-const HEAD_BYTES: usize = 5;
+/// The length of the prefix of each gRPC message: a compression flag, and a four-byte length.
+const PREFIX_BYTES: usize = 5;
 
-/// A message of `proto/rookeeper.proto`.
+/// The message types in `proto/rookeeper.proto` that are items, or can contain items.
 #[derive(Clone, Copy, Debug)]
 pub(super) enum Shape {
     Session,
@@ -40,7 +41,7 @@ pub(super) enum Shape {
 }
 
 impl Shape {
-    /// The message in a field, if it's an item of a list or can contain one.
+    /// The type of the protobuf field `number`, if that field is an item or can contain items.
     const fn field(self, number: u32) -> Option<Self> {
         match (self, number) {
             (Self::Session, 6) | (Self::Change, 1) => Some(Self::Create),
@@ -52,8 +53,8 @@ impl Shape {
         }
     }
 
-    /// The changes and permissions in a message; `None` if it's malformed.
-    fn items(self, mut message: &[u8]) -> Option<usize> {
+    /// Counts the multi operations and ACL entries in an encoded message; `None` if it's malformed.
+    fn count_items(self, mut message: &[u8]) -> Option<usize> {
         let mut items = usize::from(matches!(self, Self::Change | Self::Permission));
         while !message.is_empty() {
             let (number, kind) = decode_key(&mut message).ok()?;
@@ -61,7 +62,7 @@ impl Shape {
                 Some(inner) if kind == WireType::LengthDelimited => {
                     let length = usize::try_from(decode_varint(&mut message).ok()?).ok()?;
                     let (content, rest) = message.split_at_checked(length)?;
-                    items += inner.items(content)?;
+                    items += inner.count_items(content)?;
                     message = rest;
                 }
                 _ => skip_field(kind, number, &mut message, DecodeContext::default()).ok()?,
@@ -71,13 +72,14 @@ impl Shape {
     }
 }
 
-/// The length of the message that begins with these bytes, as far as they tell, including its head.
-fn length(beginning: &[u8]) -> usize {
+/// The length of the message that starts with these bytes, including its prefix. While the prefix
+/// is incomplete, this is just the length of the prefix.
+fn framed_length(beginning: &[u8]) -> usize {
     match *beginning {
         [_flag, a, b, c, d, ..] => {
-            HEAD_BYTES.saturating_add(u32::from_be_bytes([a, b, c, d]) as usize)
+            PREFIX_BYTES.saturating_add(u32::from_be_bytes([a, b, c, d]) as usize)
         }
-        _ => HEAD_BYTES,
+        _ => PREFIX_BYTES,
     }
 }
 
@@ -89,9 +91,9 @@ fn malformed() -> Problem {
     Problem::bad_request("the message isn't valid protobuf")
 }
 
-/// Decodes a message with its head.
+/// Decodes a length-prefixed message.
 pub(super) fn decode<T: Message + Default>(message: &Bytes) -> Result<T, Problem> {
-    if message.len() < length(message) {
+    if message.len() < framed_length(message) {
         return Err(incomplete());
     }
     if message[0] != 0 {
@@ -102,13 +104,13 @@ pub(super) fn decode<T: Message + Default>(message: &Bytes) -> Result<T, Problem
             why,
         ));
     }
-    T::decode(message.slice(HEAD_BYTES..length(message))).map_err(|_| malformed())
+    T::decode(message.slice(PREFIX_BYTES..framed_length(message))).map_err(|_| malformed())
 }
 
-/// Encodes a message with its head. It keeps `guard` until it's sent.
+/// Encodes a length-prefixed message. The returned bytes keep `guard` alive.
 pub(super) fn encode(message: &impl Message, guard: impl Send + 'static) -> Bytes {
     let length = message.encoded_len();
-    let mut bytes = Vec::with_capacity(HEAD_BYTES + length);
+    let mut bytes = Vec::with_capacity(PREFIX_BYTES + length);
     bytes.push(0);
     bytes.extend(u32::try_from(length).unwrap_or(u32::MAX).to_be_bytes());
     // This only fails if a buffer can't grow.
@@ -116,7 +118,7 @@ pub(super) fn encode(message: &impl Message, guard: impl Send + 'static) -> Byte
     with_guard(bytes.into(), guard)
 }
 
-/// A response with these encoded messages. An error ends it.
+/// A streaming response with the encoded `messages`. An error ends it, and becomes the gRPC status.
 pub(super) fn respond(messages: BoxStream<'static, Result<Bytes, Status>>) -> Response {
     let frames = unfold(Some(messages), |messages| async {
         let mut messages = messages?;
@@ -126,7 +128,7 @@ pub(super) fn respond(messages: BoxStream<'static, Result<Bytes, Status>>) -> Re
             None => Status::ok(""),
         };
         let mut trailers = HeaderMap::new();
-        // The message is escaped, so it's a valid header.
+        // This can't fail: tonic percent-encodes the status message, so it's a valid header value.
         let _ = status.add_header(&mut trailers);
         Some((Frame::trailers(trailers), None))
     });
@@ -138,8 +140,9 @@ pub(super) fn respond(messages: BoxStream<'static, Result<Bytes, Status>>) -> Re
     response
 }
 
-/// Refuses whole messages with too long lists. Without a shape, they have no lists.
-pub(super) fn check_all(
+/// Checks that none of the concatenated `messages` has too many items. `shape` is `None` for
+/// message types without items.
+pub(super) fn check_item_counts(
     mut messages: &[u8],
     shape: Option<Shape>,
     gateway: &Gateway,
@@ -148,23 +151,27 @@ pub(super) fn check_all(
         return Ok(());
     };
     while !messages.is_empty() {
-        let parts = messages.split_at_checked(length(messages));
+        let parts = messages.split_at_checked(framed_length(messages));
         let (message, rest) = parts.ok_or_else(incomplete)?;
-        gateway.check_items(shape.items(&message[HEAD_BYTES..]).ok_or_else(malformed)?)?;
+        gateway.check_items(
+            shape
+                .count_items(&message[PREFIX_BYTES..])
+                .ok_or_else(malformed)?,
+        )?;
         messages = rest;
     }
     Ok(())
 }
 
-/// Cuts a stream where its messages end, so that each is counted by itself. It passes on only whole
-/// ones, because the decoder would allocate whatever their heads announce.
+/// Splits a request body into messages, so that each is charged to the budget separately. It only
+/// yields complete messages, because a decoder would allocate whatever length a prefix announces.
 pub(super) struct Messages {
     source: BodyDataStream,
     /// What is left of the last chunk.
     rest: Bytes,
     shape: Option<Shape>,
-    /// The longest message.
-    max: usize,
+    /// The maximum length of a message.
+    max_message_bytes: usize,
     gateway: Arc<Gateway>,
     budget: ReceiveBudget,
 }
@@ -180,16 +187,16 @@ impl Messages {
             source: source.into_data_stream(),
             rest: Bytes::new(),
             shape,
-            max: gateway.body_bytes(),
+            max_message_bytes: gateway.max_body_bytes(),
             gateway: Arc::clone(gateway),
             budget: budget.clone(),
         }
     }
 
-    /// A body with a frame for each message. It keeps the stream's permit. This is for tonic, so the
-    /// messages must be small.
+    /// Converts to a body with one frame per message, which keeps `permit` alive. The body is for a
+    /// tonic service, whose buffers aren't budgeted, so messages are limited to `BUFFER_BYTES`.
     pub(super) fn into_body(mut self, permit: Permit) -> Body {
-        self.max = BUFFER_BYTES;
+        self.max_message_bytes = BUFFER_BYTES;
         Body::from_stream(try_unfold((self, permit), |mut state| async {
             let message = state.0.next().await?;
             Ok::<_, Status>(message.map(|message| (message, state)))
@@ -197,9 +204,9 @@ impl Messages {
     }
 
     pub(super) async fn next(&mut self) -> Result<Option<Bytes>, Problem> {
-        let (mut message, max) = (BytesMut::new(), self.max);
-        while message.len() < length(&message) {
-            if length(&message) - HEAD_BYTES > max {
+        let (mut message, max) = (BytesMut::new(), self.max_message_bytes);
+        while message.len() < framed_length(&message) {
+            if framed_length(&message) - PREFIX_BYTES > max {
                 let hint = self.shape.map_or("", |_| " (see jute.maxbuffer)");
                 let why = format!("the message is larger than {max} bytes{hint}");
                 return Err(Problem::too_large(&why));
@@ -211,11 +218,11 @@ impl Messages {
                     None => return Err(incomplete()),
                 }
             }
-            let count = self.rest.len().min(length(&message) - message.len());
+            let count = self.rest.len().min(framed_length(&message) - message.len());
             self.budget.reserve(count).await?;
             message.extend_from_slice(&self.rest.split_to(count));
         }
-        check_all(&message, self.shape, &self.gateway)?;
+        check_item_counts(&message, self.shape, &self.gateway)?;
         Ok(Some(message.freeze()))
     }
 }
@@ -241,7 +248,7 @@ mod tests {
     fn messages(lengths: &[usize], chunk_bytes: usize, memory: &Arc<Semaphore>) -> Messages {
         let mut bytes = Vec::new();
         for length in lengths {
-            let content = vec![b'a'; length - HEAD_BYTES];
+            let content = vec![b'a'; length - PREFIX_BYTES];
             let head = u32::try_from(content.len()).unwrap().to_be_bytes();
             bytes.extend([&[0], &head[..], &content].concat());
         }
@@ -307,10 +314,10 @@ mod tests {
             (Call::SetAcl(set_acl), 3),
             (Call::Multi(MultiRequest { changes }), 5),
         ] {
-            assert_eq!(convert::items(&call), items);
+            assert_eq!(convert::count_items(&call), items);
             let request = Some(call);
             let message = SessionRequest { id: 1, request }.encode_to_vec();
-            assert_eq!(Shape::Session.items(&message), Some(items));
+            assert_eq!(Shape::Session.count_items(&message), Some(items));
         }
         // Five of them are in replies.
         let description = include_str!("../../proto/rookeeper.proto");
@@ -322,6 +329,6 @@ mod tests {
     fn a_field_cannot_reach_beyond_its_message() {
         // The decoder would only notice that after reading all permissions.
         let message = [&b"\x0a\x02\x0a\x64"[..], &b"\x2a\x00".repeat(50)].concat();
-        assert_eq!(Shape::Multi.items(&message), None);
+        assert_eq!(Shape::Multi.count_items(&message), None);
     }
 }

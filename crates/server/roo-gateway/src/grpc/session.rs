@@ -1,4 +1,5 @@
-//! Carries a session in the two streams of a call.
+//! The gRPC transport for sessions: the bidirectional streaming call `Session`. The
+//! protocol-independent request loop is in `crate::session`.
 
 use std::time::Duration;
 
@@ -14,7 +15,7 @@ use tonic::Status;
 use super::generated::session_reply::Reply as Kind;
 use super::generated::{self, EventKind, Failure, SessionReply, SessionRequest, State};
 use super::messages::{self, Messages, Shape};
-use super::{Call, convert, refuse};
+use super::{Call, convert, error_response};
 use crate::gateway::{RequestContext, ResponsePermit};
 use crate::problem::Problem;
 use crate::receive_budget::ReceiveBudget;
@@ -31,11 +32,11 @@ pub(super) async fn open(context: RequestContext, request: axum::extract::Reques
     let gateway = &context.gateway;
     let permit = match gateway.stream_permit(&context.caller) {
         Ok(permit) => permit,
-        Err(problem) => return refuse(problem),
+        Err(problem) => return error_response(problem),
     };
     let budget = gateway.session_budget();
     let requests = Messages::new(request.into_body(), Some(Shape::Session), gateway, &budget);
-    // Each waiting reply can have the data of a node.
+    // Buffer only one reply, because each can be as large as a node's data.
     let (replies, receiver) = mpsc::channel(1);
     let connection = Connection {
         context,
@@ -66,7 +67,7 @@ impl Connection {
 
     /// Ends the call with an error.
     async fn fail(&self, status: Status) -> End {
-        // The client may have left.
+        // Ignore a failure to send: the client has disconnected.
         let _ = self.replies.send(Err(status)).await;
         End::Lost
     }
@@ -78,7 +79,7 @@ impl Connection {
             Some(Call::Feed(feed)) => Ok(Request::Subscribe(Subscription::Feed(feed.into()))),
             Some(call) => {
                 let RequestContext { gateway, caller } = &self.context;
-                let items = gateway.hold_items(caller, convert::items(&call))?;
+                let items = gateway.reserve_items(caller, convert::count_items(&call))?;
                 Ok(Request::Operation(convert::operation(call)?, items))
             }
             None => Err(Problem::bad_request(
@@ -91,7 +92,7 @@ impl Connection {
 #[tonic::async_trait]
 impl Transport for Connection {
     const CALLS_MAX: usize = 1000;
-    const FREE_CALLS: usize = 16;
+    const UNCHARGED_CALLS: usize = 16;
     const CAN_UNWATCH: bool = false;
 
     async fn receive(&self) -> Result<Incoming, End> {
@@ -107,11 +108,11 @@ impl Transport for Connection {
     }
 
     async fn send(&self, id: u64, mut reply: Reply, mut permit: ResponsePermit) -> Result<(), End> {
-        let held = reply.take_held();
+        let event_memory = reply.take_event_memory();
         let reply = Some(encode(reply));
         let reply = SessionReply { id, reply };
         permit.shrink_to(reply.encoded_len());
-        let encoded = messages::encode(&reply, (permit, held));
+        let encoded = messages::encode(&reply, (permit, event_memory));
         drop(reply);
         self.replies.send(Ok(encoded)).await.map_err(|_| End::Lost)
     }
@@ -155,9 +156,13 @@ fn encode(reply: Reply) -> Kind {
             error: problem.error,
             outcome_unknown: problem.outcome_unknown,
         }),
-        Reply::Watching(path) => Kind::Event(convert::notice(EventKind::Watching, path)),
+        Reply::Watching(path) => {
+            Kind::Event(convert::watch_lifecycle_event(EventKind::Watching, path))
+        }
         Reply::Event(event, _) => Kind::Event(convert::event(event)),
-        Reply::WatchEnded(path) => Kind::Event(convert::notice(EventKind::Ended, path)),
+        Reply::WatchEnded(path) => {
+            Kind::Event(convert::watch_lifecycle_event(EventKind::Ended, path))
+        }
         Reply::State(state) => Kind::State(i32::from(match state {
             SessionState::Connected | SessionState::ConnectedReadOnly => State::Connected,
             SessionState::Connecting | SessionState::Disconnected => State::Disconnected,

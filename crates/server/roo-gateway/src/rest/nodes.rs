@@ -6,13 +6,13 @@ use hyper::StatusCode;
 use hyper::header::{IF_MATCH, IF_NONE_MATCH};
 use roo_client::{NodeKind, Revision, Version};
 
-use super::{Call, Condition, RAW, respond, with_etag};
+use super::{Call, Condition, OCTET_STREAM, respond, with_etag};
 use crate::http::{empty, with_body};
 use crate::json::{
     AccessList, Children, Committed, Identities, Mode, NewAccessList, NewData, NewNode, Node,
     Transaction, Written, data, permissions,
 };
-use crate::operation::{Create, Operation, Outcome, Page, Set, wrong_limit};
+use crate::operation::{Create, Operation, Outcome, Page, Set, invalid_limit_error};
 use crate::problem::Problem;
 
 /// Read a node.
@@ -35,8 +35,8 @@ use crate::problem::Problem;
     )
 )]
 pub(super) async fn get(mut call: Call) -> Result<Response, Problem> {
-    // A cache may have tags in another format, which match nothing. Servers change their own nodes,
-    // such as the counts of quotas, without a new revision.
+    // A malformed ETag is treated as a cache miss, not as an error. ETags are also ignored below
+    // /zookeeper/, where the server updates nodes such as quota statistics without a new revision.
     let cached = call.condition(&IF_NONE_MATCH).unwrap_or_default();
     let cached = cached.filter(|_| !call.path.starts_with("/zookeeper/"));
     let (path, sync) = (call.path.clone(), call.query.flag("sync")?);
@@ -49,7 +49,7 @@ pub(super) async fn get(mut call: Call) -> Result<Response, Problem> {
             )
         }
         Outcome::Node(_, node) if wants_raw => {
-            let response = with_body(StatusCode::OK, RAW, node.data.into());
+            let response = with_body(StatusCode::OK, OCTET_STREAM, node.data.into());
             with_etag(response, Some(Revision::of_data(&node.stat)))
         }
         outcome => respond(outcome),
@@ -104,7 +104,7 @@ pub(super) async fn exists(call: Call) -> Result<Response, Problem> {
 pub(super) async fn put(mut call: Call) -> Result<Response, Problem> {
     let conditions = (call.condition(&IF_MATCH)?, call.condition(&IF_NONE_MATCH)?);
     let data = if call.has_json() {
-        let new: NewData = call.read().await?;
+        let new: NewData = call.read_json().await?;
         data(new.text, new.base64)?.unwrap_or_default()
     } else {
         call.body.clone()
@@ -132,7 +132,7 @@ pub(super) async fn put(mut call: Call) -> Result<Response, Problem> {
     };
     call.execute(conditional)
         .await
-        .map_err(Problem::of_condition)
+        .map_err(Problem::for_conditional_request)
 }
 
 /// Create a node.
@@ -164,7 +164,7 @@ pub(super) async fn put(mut call: Call) -> Result<Response, Problem> {
 pub(super) async fn create(mut call: Call) -> Result<Response, Problem> {
     let (path, with_parents) = (call.path.clone(), call.query.flag("parents")?);
     let node = if call.has_json() {
-        call.read::<NewNode>().await?.at(path)?
+        call.read_json::<NewNode>().await?.into_create(path)?
     } else {
         let mode: Mode = call.query.value("mode")?.unwrap_or_default();
         let ttl_ms = call.query.value("ttl_ms")?;
@@ -217,7 +217,7 @@ pub(super) async fn delete(mut call: Call) -> Result<Response, Problem> {
         (false, _) if limit.is_some() => Err(Problem::bad_request("limit needs recursive=true")),
         (false, Some(Condition::Tag(revision))) => {
             let deleted = call.execute(Operation::DeleteIf(path, revision)).await;
-            deleted.map_err(Problem::of_condition)
+            deleted.map_err(Problem::for_conditional_request)
         }
         (false, _) => call.execute(Operation::Delete(path, Version::Any)).await,
     }
@@ -258,14 +258,14 @@ pub(super) async fn acl(call: Call) -> Result<Response, Problem> {
 )]
 pub(super) async fn set_acl(mut call: Call) -> Result<Response, Problem> {
     let (path, condition) = (call.path.clone(), call.condition(&IF_MATCH)?);
-    let acl = permissions(&call.read::<NewAccessList>().await?.acl)?;
+    let acl = permissions(&call.read_json::<NewAccessList>().await?.acl)?;
     let Some(Condition::Tag(revision)) = condition else {
         return call
             .execute(Operation::SetAcl(path, acl, Version::Any))
             .await;
     };
     let set = call.execute(Operation::SetAclIf(path, acl, revision));
-    set.await.map_err(Problem::of_condition)
+    set.await.map_err(Problem::for_conditional_request)
 }
 
 /// See who the server takes you for.
@@ -301,7 +301,10 @@ pub(super) async fn children(mut call: Call) -> Result<Response, Problem> {
     let page = Page {
         path: call.path.clone(),
         after: call.query.take("after"),
-        limit: call.query.value("limit").map_err(|_| wrong_limit())?,
+        limit: call
+            .query
+            .value("limit")
+            .map_err(|_| invalid_limit_error())?,
     };
     let sync = call.query.flag("sync")?;
     call.execute(Operation::Children { page, sync }).await
@@ -335,6 +338,6 @@ pub(super) async fn sync(call: Call) -> Result<Response, Problem> {
     )
 )]
 pub(super) async fn multi(mut call: Call) -> Result<Response, Problem> {
-    let operation = call.read::<Transaction>().await?.decode()?;
+    let operation = call.read_json::<Transaction>().await?.decode()?;
     call.execute(operation).await
 }

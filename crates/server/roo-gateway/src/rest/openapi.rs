@@ -1,4 +1,5 @@
-//! The description of the API, made from the operations themselves.
+//! The OpenAPI document at `/v1/openapi.json`, generated from the `utoipa` attributes of the
+//! handlers.
 
 use std::sync::OnceLock;
 
@@ -46,6 +47,7 @@ use crate::{json as types, problem, websocket};
 )]
 struct Api;
 
+/// Adds the security scheme for HTTP Basic authentication to the document.
 struct Logins;
 
 impl Modify for Logins {
@@ -57,18 +59,19 @@ impl Modify for Logins {
     }
 }
 
-/// The description as JSON.
+/// The OpenAPI document as JSON.
 pub(super) fn description() -> &'static Value {
     static DESCRIPTION: OnceLock<Value> = OnceLock::new();
     DESCRIPTION.get_or_init(|| {
         let mut description = serde_json::to_value(Api::openapi()).unwrap_or_default();
-        complete(&mut description);
+        fill_in_defaults(&mut description);
         description
     })
 }
 
-/// Adds what generators of clients need and the macros leave out.
-fn complete(description: &mut Value) {
+/// Adds what client generators need but `utoipa` leaves out: the schema of binary request bodies,
+/// and a description for every response.
+fn fill_in_defaults(description: &mut Value) {
     let paths = description.get_mut("paths").and_then(Value::as_object_mut);
     let operations = paths
         .into_iter()

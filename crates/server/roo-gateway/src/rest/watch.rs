@@ -13,13 +13,13 @@ use serde_json::{Value, json};
 use tokio::time::{Instant, MissedTickBehavior, interval_at};
 
 use super::{Call, EVENT_STREAM};
-use crate::feed::{FeedRequest, position};
+use crate::feed::{FeedRequest, parse_resume_zxid};
 use crate::http::{with_body, with_guard};
 use crate::json::{Event, FeedEvent, Stat};
 use crate::operation::Watch;
 use crate::problem::Problem;
 
-/// How often a stream shows that it's alive. Proxies close silent connections.
+/// The interval between keep-alive comments, which stop proxies from closing an idle stream.
 const HEARTBEAT: Duration = Duration::from_secs(15);
 
 /// Watch a node.
@@ -50,9 +50,10 @@ pub(super) async fn watch(mut call: Call) -> Result<Response, Problem> {
     let stat = client.exists(&watch.path).await?.map(Stat::from);
     let first = json!({ "event": "watching", "path": watch.path, "stat": stat });
     let first = encode(&first, None);
-    // When this ends, EventSource connects again, and learns from the first event that there was a gap.
+    // If the stream ends, EventSource reconnects. The repeated `watching` event then tells the
+    // client that it may have missed changes.
     let later =
-        events.map(|(event, held)| with_guard(encode(&json!(Event::from(event)), None), held));
+        events.map(|(event, memory)| with_guard(encode(&json!(Event::from(event)), None), memory));
     Ok(respond(stream::iter([first]).chain(later).boxed()))
 }
 
@@ -80,24 +81,29 @@ pub(super) async fn watch(mut call: Call) -> Result<Response, Problem> {
 pub(super) async fn feed(mut call: Call) -> Result<Response, Problem> {
     let since = call.query.take("since");
     call.query.finish()?;
-    // EventSource repeats the first URL when it reconnects.
+    // The header takes precedence, because EventSource reconnects with the original, stale `since`.
     let since = match call.headers.get("last-event-id") {
-        Some(id) => Some(position("Last-Event-ID", id.to_str().unwrap_or_default())?),
-        None => since.map(|text| position("since", &text)).transpose()?,
+        Some(id) => Some(parse_resume_zxid(
+            "Last-Event-ID",
+            id.to_str().unwrap_or_default(),
+        )?),
+        None => since
+            .map(|text| parse_resume_zxid("since", &text))
+            .transpose()?,
     };
     let path = call.path;
     let events = call.context.feed_shared(FeedRequest { path, since });
     let chunks = events.await?.map(|next| {
-        let (event, held) = match next {
-            Ok((event, held)) => (FeedEvent::from(Ok(event)), held),
+        let (event, memory) = match next {
+            Ok((event, memory)) => (FeedEvent::from(Ok(event)), memory),
             Err(problem) => (FeedEvent::from(Err(problem)), None),
         };
-        with_guard(encode(&json!(event), event.zxid.as_deref()), held)
+        with_guard(encode(&json!(event), event.zxid.as_deref()), memory)
     });
     Ok(respond(chunks.boxed()))
 }
 
-/// A response with these events, and heartbeats in between.
+/// A streaming response with the encoded events in `chunks`, and heartbeats in between.
 fn respond(chunks: BoxStream<'static, Bytes>) -> Response {
     let mut heartbeat = interval_at(Instant::now() + HEARTBEAT, HEARTBEAT);
     heartbeat.set_missed_tick_behavior(MissedTickBehavior::Delay);

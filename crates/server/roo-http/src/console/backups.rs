@@ -1,4 +1,5 @@
-//! Snapshots of this server, its continuous backup, and what has changed since a snapshot.
+//! The console's backups page: lists this server's snapshots and the status of its continuous
+//! backup, and compares the current tree with an earlier state.
 
 use std::collections::{BTreeMap, HashSet};
 use std::hash::{BuildHasher, RandomState};
@@ -17,7 +18,7 @@ use roo_state::snapshot::SavedNode;
 use roo_state::tree::{NodeKind, kind_of};
 use roo_store::error::StoreError;
 use roo_store::file_name::{SnapshotFile, list_snapshots};
-use roo_store::snapshot_file::looks_whole;
+use roo_store::snapshot_file::looks_complete;
 use serde::Serialize;
 
 use super::point_in_time::RestoreSource;
@@ -25,17 +26,17 @@ use super::restorable::Restorable;
 use super::trash::parent;
 use super::{Console, ConsoleError};
 
-/// Differences from a snapshot that the console shows.
-const CONSOLE_DIFFERENCES: usize = 500;
+/// The maximum number of differences that a comparison reports.
+const MAX_DIFFERENCES: usize = 500;
 
 #[derive(Clone, Debug, Serialize)]
 pub(crate) struct Backups {
-    /// Where changes are saved continuously.
+    /// The URL of the continuous backup, if one is configured.
     pub location: Option<String>,
-    /// Until when everything is saved, in ms since 1970.
+    /// The time up to which the continuous backup is complete, in ms since 1970.
     pub last_at: Option<i64>,
     pub lag_ms: Option<u64>,
-    /// `None` while that is being found out.
+    /// The time ranges that can be restored; `None` until the first scan has finished.
     pub restorable: Option<Restorable>,
     /// Newest first.
     pub snapshots: Vec<Snapshot>,
@@ -44,20 +45,20 @@ pub(crate) struct Backups {
 #[derive(Clone, Debug, Serialize)]
 pub(crate) struct Snapshot {
     pub name: String,
-    /// In ms since 1970.
+    /// The file's modification time, in ms since 1970.
     pub at: Option<i64>,
     #[serde(with = "roo_status::hexadecimal")]
     pub zxid: i64,
     pub bytes: u64,
-    /// Whether it's undamaged; `None` if nobody has read all of it.
+    /// Whether the file is intact; `None` if the console hasn't read it to its end yet.
     pub verified: Option<bool>,
 }
 
-/// How a part of the tree differs from the past.
+/// The differences between a subtree and an earlier state of it.
 #[derive(Clone, Debug, Default, Serialize)]
 pub(crate) struct Comparison {
     pub differences: Vec<Difference>,
-    /// Whether there are more.
+    /// Whether the comparison stopped at a limit, so that the list may be incomplete.
     pub cut: bool,
 }
 
@@ -70,46 +71,46 @@ pub(crate) struct Difference {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "lowercase")]
 pub(crate) enum Kind {
-    /// It's only in the tree.
+    /// The node exists now, but not in the earlier state.
     Added,
-    /// It only existed in the past.
+    /// The node existed in the earlier state, but no longer does.
     Removed,
     Changed,
 }
 
 impl Comparison {
     /// The nodes that no longer exist.
-    pub(super) fn missing(&self) -> HashSet<String> {
+    pub(super) fn removed_paths(&self) -> HashSet<String> {
         let missing = self.differences.iter();
         let missing = missing.filter(|it| it.kind == Kind::Removed);
         missing.map(|it| it.path.clone()).collect()
     }
 }
 
-/// Which snapshots were read to their end, and whether they were undamaged.
+/// For each snapshot that a comparison has checked, by zxid: whether the file is intact.
 #[derive(Debug, Default)]
 pub(crate) struct SnapshotChecks(Mutex<BTreeMap<i64, bool>>);
 
 impl SnapshotChecks {
-    fn add(&self, zxid: i64, is_sound: bool) {
-        let mut known = self.0.lock();
-        if known.len() >= limits::CONSOLE_PAGE {
-            known.pop_first();
+    fn add(&self, zxid: i64, is_intact: bool) {
+        let mut results = self.0.lock();
+        if results.len() >= limits::CONSOLE_PAGE {
+            results.pop_first();
         }
-        known.insert(zxid, is_sound);
+        results.insert(zxid, is_intact);
     }
 }
 
-fn name(file: &SnapshotFile) -> String {
+fn snapshot_name(file: &SnapshotFile) -> String {
     let name = file.path.file_name().unwrap_or_default();
     name.to_string_lossy().into_owned()
 }
 
 impl Console {
-    /// What this server has saved.
+    /// Lists this server's snapshots, with the status of its continuous backup.
     ///
     /// # Errors
-    /// If its files can't be listed.
+    /// If the snapshot directory can't be listed.
     pub(crate) fn backups(&self) -> Result<Backups, ConsoleError> {
         let disk = self.disk.as_ref();
         let files = self.snapshots()?;
@@ -119,13 +120,13 @@ impl Console {
         let age = backup.and_then(|backup| backup.age(clock.now()));
         let age = age.and_then(|age| u64::try_from(age.as_millis()).ok());
         let location = self.config.backup.location.as_ref();
-        let checks = self.checks.0.lock();
+        let checks = self.snapshot_checks.0.lock();
         let snapshot = |file: &SnapshotFile| Snapshot {
-            name: name(file),
+            name: snapshot_name(file),
             at: disk.modified(&file.path).ok().map(|WallTime(at)| at),
             zxid: file.zxid.0,
             bytes: file.len,
-            verified: match looks_whole(disk, file) {
+            verified: match looks_complete(disk, file) {
                 Ok(false) => Some(false),
                 Ok(true) | Err(_) => checks.get(&file.zxid.0).copied(),
             },
@@ -147,113 +148,122 @@ impl Console {
 
     fn snapshots(&self) -> Result<Vec<SnapshotFile>, ConsoleError> {
         let files = list_snapshots(self.disk.as_ref(), &self.dir.snapshots);
-        let mut files = files.map_err(|_| ConsoleError::NoFiles)?;
+        let mut files = files.map_err(|_| ConsoleError::DataDirUnreadable)?;
         files.retain(|file| !file.temporary);
         Ok(files)
     }
 
-    pub(super) fn snapshot(&self, wanted: &str) -> Result<SnapshotFile, ConsoleError> {
+    pub(super) fn find_snapshot(&self, wanted: &str) -> Result<SnapshotFile, ConsoleError> {
         let mut files = self.snapshots()?.into_iter();
-        let file = files.find(|file| name(file) == wanted);
+        let file = files.find(|file| snapshot_name(file) == wanted);
         file.ok_or(ConsoleError::NoSnapshot)
     }
 
-    /// How the nodes at and below a path differ from those of the past. Ephemeral nodes don't count.
+    /// Compares the subtree at `path` with the earlier state in `source`, ignoring ephemeral nodes.
     ///
     /// # Errors
     /// If the snapshot is damaged.
     pub(crate) fn compare(
         &self,
         principal: &Principal,
-        past: &RestoreSource,
+        source: &RestoreSource,
         path: &str,
     ) -> Result<Comparison, ConsoleError> {
-        let mut search = Search {
+        let mut differ = TreeDiffer {
             console: self,
             principal,
-            top: path,
+            subtree_root: path,
             rules: load_settings(&self.config).rules,
             hasher: RandomState::new(),
-            saved: HashSet::new(),
-            listable: HashSet::new(),
-            found: Comparison::default(),
+            saved_paths: HashSet::new(),
+            listable_paths: HashSet::new(),
+            comparison: Comparison::default(),
             path_bytes: 0,
         };
-        let examined = past.examine(self.disk.as_ref(), &mut |node| search.saved(node));
-        if let RestoreSource::Snapshot(file) = past {
-            self.checked(file, &examined);
+        let examined = source.visit_nodes(self.disk.as_ref(), &mut |node| {
+            differ.compare_saved_node(node)
+        });
+        if let RestoreSource::Snapshot(file) = source {
+            self.record_snapshot_check(file, &examined);
         }
-        if examined.map_err(|_| ConsoleError::Damaged)? {
-            search.look_for_new();
+        if examined.map_err(|_| ConsoleError::CorruptSnapshot)? {
+            differ.find_added_nodes();
         }
-        search.found.differences.sort_by(|a, b| a.path.cmp(&b.path));
-        Ok(search.found)
+        differ
+            .comparison
+            .differences
+            .sort_by(|a, b| a.path.cmp(&b.path));
+        Ok(differ.comparison)
     }
 
-    fn checked(&self, file: &SnapshotFile, examined: &Result<bool, StoreError>) {
+    /// Remembers whether a snapshot is intact. `examined` is `Ok(false)` if reading stopped before
+    /// the end of the file, which proves nothing.
+    fn record_snapshot_check(&self, file: &SnapshotFile, examined: &Result<bool, StoreError>) {
         match examined {
-            Ok(true) => self.checks.add(file.zxid.0, true),
+            Ok(true) => self.snapshot_checks.add(file.zxid.0, true),
             Ok(false) => {}
             Err(error) => {
                 tracing::warn!(%error, "a snapshot is damaged");
-                self.checks.add(file.zxid.0, false);
+                self.snapshot_checks.add(file.zxid.0, false);
             }
         }
     }
 }
 
-struct Search<'s> {
+/// The working state of a comparison between the current tree and a saved state.
+struct TreeDiffer<'s> {
     console: &'s Console,
     principal: &'s Principal,
-    top: &'s str,
+    subtree_root: &'s str,
     rules: Rules,
     hasher: RandomState,
-    /// Hashes of the paths that existed.
-    saved: HashSet<u64>,
-    /// Hashes of those that the user can find and read, then and now.
-    listable: HashSet<u64>,
-    found: Comparison,
-    /// The total length of the paths in `found`.
+    /// Hashes of the paths in the saved state.
+    saved_paths: HashSet<u64>,
+    /// Hashes of the saved paths that the user may list under both the saved and the current ACLs.
+    listable_paths: HashSet<u64>,
+    comparison: Comparison,
+    /// The total length of the paths in `comparison`.
     path_bytes: usize,
 }
 
-impl Search<'_> {
-    fn is_wanted(&self, path: &str) -> bool {
-        !path.is_empty() && is_under(path, self.top) && !is_under(path, "/zookeeper")
+impl TreeDiffer<'_> {
+    fn is_in_scope(&self, path: &str) -> bool {
+        !path.is_empty() && is_under(path, self.subtree_root) && !is_under(path, "/zookeeper")
     }
 
     /// Adds a difference. Returns false if there are too many.
     fn add(&mut self, path: &str, kind: Kind) -> bool {
         self.path_bytes += path.len();
-        if self.found.differences.len() >= CONSOLE_DIFFERENCES
+        if self.comparison.differences.len() >= MAX_DIFFERENCES
             || self.path_bytes > limits::LISTED_PATHS_BYTES
         {
-            self.found.cut = true;
+            self.comparison.cut = true;
             return false;
         }
         let path = path.to_owned();
-        self.found.differences.push(Difference { path, kind });
+        self.comparison.differences.push(Difference { path, kind });
         true
     }
 
-    /// Compares a node of the past. Returns whether to go on.
-    fn saved(&mut self, node: &SavedNode<'_>) -> bool {
+    /// Compares a saved node with the current tree. Returns false once a limit is reached.
+    fn compare_saved_node(&mut self, node: &SavedNode<'_>) -> bool {
         // Snapshots have an empty path for the root.
         let path = if node.path.is_empty() { "/" } else { node.path };
-        if !self.is_wanted(path) {
+        if !self.is_in_scope(path) {
             return true;
         }
-        if self.saved.len() >= limits::CONSOLE_COMPARED {
-            self.found.cut = true;
+        if self.saved_paths.len() >= limits::CONSOLE_COMPARED_NODES {
+            self.comparison.cut = true;
             return false;
         }
         let hash = self.hasher.hash_one(path);
-        self.saved.insert(hash);
-        let allows = |acl: &Arc<[Acl]>| permits(acl, PERM_READ, &self.principal.ids);
+        self.saved_paths.insert(hash);
+        let allows_read = |acl: &Arc<[Acl]>| permits(acl, PERM_READ, &self.principal.ids);
         let is_ephemeral = matches!(kind_of(node.owner, &self.rules), NodeKind::Ephemeral(_));
-        let above = self.hasher.hash_one(parent(path));
-        let is_listed = path == self.top || self.listable.contains(&above);
-        if is_ephemeral || !is_listed || !node.acl.is_some_and(allows) {
+        let parent_hash = self.hasher.hash_one(parent(path));
+        let is_discoverable =
+            path == self.subtree_root || self.listable_paths.contains(&parent_hash);
+        if is_ephemeral || !is_discoverable || !node.acl.is_some_and(allows_read) {
             return true;
         }
         let kind = {
@@ -265,24 +275,28 @@ impl Search<'_> {
                 Some(id) => (state.tree.data(id) != node.data).then_some(Kind::Changed),
             }
         };
-        self.listable.insert(hash);
+        self.listable_paths.insert(hash);
         kind.is_none_or(|kind| self.add(path, kind))
     }
 
-    /// Looks for nodes that didn't exist. Those below them aren't listed.
-    fn look_for_new(&mut self) {
-        let mut open = vec![self.top.to_owned()];
-        while let Some(path) = open.pop() {
-            for name in self.console.names_below(self.principal, &path) {
+    /// Reports the nodes that aren't in the saved state. Of a new subtree, only the root is
+    /// reported.
+    fn find_added_nodes(&mut self) {
+        let mut pending = vec![self.subtree_root.to_owned()];
+        while let Some(path) = pending.pop() {
+            for name in self.console.readable_child_names(self.principal, &path) {
                 let child = match path.as_str() {
                     "/" => format!("/{name}"),
                     path => format!("{path}/{name}"),
                 };
-                if !self.is_wanted(&child) {
+                if !self.is_in_scope(&child) {
                     continue;
                 }
-                if self.saved.contains(&self.hasher.hash_one(child.as_str())) {
-                    open.push(child);
+                if self
+                    .saved_paths
+                    .contains(&self.hasher.hash_one(child.as_str()))
+                {
+                    pending.push(child);
                 } else if !self.add(&child, Kind::Added) {
                     return;
                 }

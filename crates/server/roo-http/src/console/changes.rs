@@ -1,5 +1,7 @@
-//! What the console changes. All of it happens in sessions with the user's identities, so ACLs,
-//! quotas and the audit log treat it like the requests of any other client.
+//! The console's write actions: create, update, delete and restore nodes, and end sessions.
+//!
+//! Nodes are changed through a client session with the user's identities, so ACLs, quotas and the
+//! audit log apply as they do to any other client.
 
 use std::net::SocketAddr;
 
@@ -21,19 +23,19 @@ use tokio::runtime::Handle;
 
 use super::peer_query::PeerQuery;
 use super::point_in_time::RestoreSource;
-use super::trash::{Label, Nodes, acl_size, entry, entry_size, parent};
+use super::trash::{Label, Nodes, acl_size, entry_size, parent, restorable_entry};
 use super::tree::{Stat, find};
 use super::{Console, ConsoleError};
 use crate::gateway;
 
-/// Nodes that the console deletes at once.
-const CONSOLE_DELETED: usize = 10_000;
+/// The maximum number of descendants of a node that the console deletes recursively.
+const MAX_DELETED_NODES: usize = 10_000;
 
-/// Bytes of data and ACLs that the console restores from a snapshot at once, and bytes of ACLs that
-/// it keeps of a deletion.
-pub(super) const CONSOLE_RESTORED_BYTES: usize = 64 * 1024 * 1024;
+/// The maximum bytes of data and ACLs in one restore. It also limits the bytes of ACLs in the undo
+/// copy of a deleted subtree.
+pub(super) const MAX_RESTORED_BYTES: usize = 64 * 1024 * 1024;
 
-/// What a change of a node results in.
+/// The path and stat of a node after it was created or updated.
 #[derive(Clone, Debug, Serialize)]
 pub(crate) struct ChangedNode {
     pub path: String,
@@ -49,19 +51,21 @@ pub(crate) enum Mode {
     Sequential,
 }
 
-/// What a user of one server wants another one to restore.
+/// A user's request to undo a deletion, forwarded to the server that has the copy in its trash.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct UndoRequest {
+    /// The id of the trash entry.
     id: i64,
     address: SocketAddr,
     is_secure: bool,
-    /// Schemes and ids.
+    /// The user's identities, as `(scheme, id)`.
     ids: Vec<(String, String)>,
 }
 
 /// A deletion that can be undone.
 #[derive(Clone, Debug, Serialize)]
 pub(crate) struct Undo {
+    /// The id of the trash entry.
     #[serde(with = "roo_status::hexadecimal")]
     pub undo: i64,
 }
@@ -71,7 +75,7 @@ impl From<roo_client::Error> for ConsoleError {
         match error.kind() {
             ErrorKind::NoNode => Self::NoNode,
             ErrorKind::NodeExists => Self::Exists,
-            ErrorKind::BadVersion | ErrorKind::NotEmpty => Self::Changed,
+            ErrorKind::BadVersion | ErrorKind::NotEmpty => Self::ConcurrentChange,
             ErrorKind::NoAuth => Self::MayNotChange,
             ErrorKind::BadArguments(why) => Self::Invalid(format!("This isn't possible: {why}.")),
             ErrorKind::InvalidAcl => Self::Invalid(
@@ -106,7 +110,7 @@ impl Console {
     /// Creates a node with the ACL of its parent.
     ///
     /// # Errors
-    /// If the user may not, or the node exists.
+    /// If the user lacks permission, or the node already exists.
     pub(crate) async fn create(
         &self,
         principal: &Principal,
@@ -125,7 +129,7 @@ impl Console {
         };
         let client = self.session(principal).await?;
         let created = client
-            .create(path, data, CreateOptions::new(kind, or_open(acl)))
+            .create(path, data, CreateOptions::new(kind, acl_or_open(acl)))
             .await?;
         Ok(ChangedNode {
             path: created.path,
@@ -136,7 +140,7 @@ impl Console {
     /// Changes the data of a node, if nobody else has changed it in the meantime.
     ///
     /// # Errors
-    /// If the user may not, or the node has another revision.
+    /// If the user lacks permission, or `revision` is out of date.
     pub(crate) async fn set(
         &self,
         principal: &Principal,
@@ -155,7 +159,7 @@ impl Console {
     /// Replaces the ACL of a node, if nobody else has changed it in the meantime.
     ///
     /// # Errors
-    /// If the user may not, the ACL is invalid, or the node's ACL has another revision.
+    /// If the user lacks permission, the ACL is invalid, or `revision` is out of date.
     pub(crate) async fn set_acl(
         &self,
         principal: &Principal,
@@ -171,38 +175,41 @@ impl Console {
         })
     }
 
-    /// Checks that the user could see a node with this ACL, and change the ACL back.
+    /// Checks that the user would keep the read and admin permissions under a new ACL.
     ///
     /// # Errors
-    /// If the user couldn't.
+    /// If the ACL would lock the user out.
     pub(crate) fn check_access_remains(
         &self,
         principal: &Principal,
         acl: &[Acl],
     ) -> Result<(), ConsoleError> {
-        let remains = |permission: i32| {
+        let keeps_permission = |permission: i32| {
             // The server replaces `auth` with the user's logins, and rejects it if there are none.
-            let is_own = |entry: &Acl| entry.id.scheme == "auth" && entry.perms & permission != 0;
-            permits(acl, permission, &principal.ids) || acl.iter().any(is_own)
+            let is_auth_grant =
+                |entry: &Acl| entry.id.scheme == "auth" && entry.perms & permission != 0;
+            permits(acl, permission, &principal.ids) || acl.iter().any(is_auth_grant)
         };
-        let is_safe = self.config.skip_acl || (remains(PERM_READ) && remains(PERM_ADMIN));
+        let is_safe =
+            self.config.skip_acl || (keeps_permission(PERM_READ) && keeps_permission(PERM_ADMIN));
         is_safe.then_some(()).ok_or(ConsoleError::LockOut)
     }
 
-    /// Deletes a node and everything below it at once, and keeps a copy. `nodes` is how many there
-    /// are, as the user has seen.
+    /// Deletes a subtree atomically, after saving a copy in the trash. `nodes` is the number of
+    /// nodes that the user confirmed; nothing is deleted if the subtree has a different size by
+    /// now.
     ///
     /// # Errors
-    /// If the user may not, something has changed, or there are too many nodes.
+    /// If the user lacks permission, or the subtree has changed or is too large.
     pub(crate) async fn delete(
         &self,
         principal: &Principal,
         path: &str,
         nodes: usize,
     ) -> Result<Undo, ConsoleError> {
-        let (copies, deletions) = self.copy(principal, path)?;
+        let (copies, deletions) = self.plan_deletion(principal, path)?;
         if deletions.len() != nodes {
-            return Err(ConsoleError::Changed);
+            return Err(ConsoleError::ConcurrentChange);
         }
         let label = Label {
             path: path.to_owned(),
@@ -220,7 +227,7 @@ impl Console {
         let client = self.session(principal).await?;
         let written = subtree::write(&client, &deletions, Atomicity::Single, |_| {}).await;
         if let Err(error) = written.map_err(roo_client::Error::from) {
-            // If nobody knows whether it has happened, the copy stays.
+            // After a lost connection or a timeout, the nodes may have been deleted: keep the copy.
             if *error.kind() != ErrorKind::ConnectionLoss && *error.kind() != ErrorKind::TimedOut {
                 self.remove_trash(undo);
             }
@@ -232,32 +239,34 @@ impl Console {
         Ok(Undo { undo })
     }
 
-    /// A copy of everything at and below a path, and the changes that delete it. Ephemeral nodes aren't
-    /// copied: their sessions can't get them back.
-    fn copy(
+    /// Returns a copy of the subtree at `path`, and the operations that delete the subtree.
+    /// Ephemeral nodes aren't copied, because they can't be recreated for their original sessions.
+    fn plan_deletion(
         &self,
         principal: &Principal,
         path: &str,
     ) -> Result<(Nodes, Vec<(String, Change)>), ConsoleError> {
         let state = self.shared.state.read();
         let tree = &state.tree;
-        let top = find(&state, principal, path)?;
-        if top == state.root() || path == "/zookeeper" || path.starts_with("/zookeeper/") {
+        let root = find(&state, principal, path)?;
+        if root == state.root() || path == "/zookeeper" || path.starts_with("/zookeeper/") {
             return Err(ConsoleError::Invalid(
                 "This node is reserved for the servers.".into(),
             ));
         }
-        if tree.below(top).0 > CONSOLE_DELETED {
+        if tree.descendant_totals(root).0 > MAX_DELETED_NODES {
             return Err(too_many_nodes());
         }
         let rules = load_settings(&self.config).rules;
         let (mut copies, mut deletions) = (Vec::new(), Vec::new());
-        // Longer paths can't fit into a request, so they needn't take memory.
-        let mut left = self.config.jute_max_buffer;
-        let mut left_for_acls = CONSOLE_RESTORED_BYTES;
-        for id in std::iter::once(top).chain(tree.descendant_ids(top)) {
+        // All paths must fit into one request, so stop as soon as they exceed its maximum size.
+        let mut path_budget = self.config.jute_max_buffer;
+        let mut acl_budget = MAX_RESTORED_BYTES;
+        for id in std::iter::once(root).chain(tree.descendant_ids(root)) {
             let path = tree.path_of(id);
-            left = left.checked_sub(path.len()).ok_or_else(too_many_nodes)?;
+            path_budget = path_budget
+                .checked_sub(path.len())
+                .ok_or_else(too_many_nodes)?;
             if !principal.may_read(&state, id) {
                 return Err(ConsoleError::NoPermission);
             }
@@ -267,9 +276,9 @@ impl Console {
                 acl: Some(&tree.acls.list(tree.acl_id(id)).into()),
                 owner: tree.owner(id),
             };
-            let rest = left_for_acls.checked_sub(acl_size(&node));
-            left_for_acls = rest.ok_or_else(too_many_nodes)?;
-            copies.extend(entry(&node, &rules));
+            let rest = acl_budget.checked_sub(acl_size(&node));
+            acl_budget = rest.ok_or_else(too_many_nodes)?;
+            copies.extend(restorable_entry(&node, &rules));
             let version = Version::Exactly(tree.stat(id).version);
             deletions.push((path, Change::Delete { version }));
         }
@@ -278,11 +287,12 @@ impl Console {
         Ok((copies, deletions))
     }
 
-    /// Restores what the console of any server has deleted.
+    /// Undoes the deletion with the trash id `id`. `server` is the server that has the copy, or
+    /// `None` for this one.
     ///
     /// # Errors
-    /// If it's no longer kept, or the user may not create the nodes.
-    pub(crate) async fn undo_at(
+    /// If the copy is no longer in the trash, or the user may not create the nodes.
+    pub(crate) async fn undo_on_server(
         &self,
         server: Option<i64>,
         principal: &Principal,
@@ -300,18 +310,18 @@ impl Console {
         };
         let query = PeerQuery::Undo(request);
         let response: Option<Result<(), String>> = self.query_peer(ServerId(server), &query).await;
-        let silence = || {
+        let no_response = || {
             Err(format!(
                 "Server {server} didn't respond. Check in a moment whether the nodes were restored."
             ))
         };
         response
-            .unwrap_or_else(silence)
+            .unwrap_or_else(no_response)
             .map_err(ConsoleError::Failed)
     }
 
-    /// Restores what this server has kept for a user of another one.
-    pub(super) fn undo_for(&self, request: UndoRequest) -> Result<(), String> {
+    /// Handles an undo request that another server has forwarded on behalf of its user.
+    pub(super) fn handle_forwarded_undo(&self, request: UndoRequest) -> Result<(), String> {
         let ids = request.ids.into_iter();
         let principal = Principal {
             port: Port::Admin,
@@ -322,10 +332,10 @@ impl Console {
             ids: ids.map(|(scheme, id)| Id { scheme, id }).collect(),
         };
         let undone = Handle::current().block_on(self.undo(&principal, request.id));
-        undone.map_err(|refused| refused.to_string())
+        undone.map_err(|error| error.to_string())
     }
 
-    /// Restores what this server has kept.
+    /// Restores the entry `id` from this server's trash, and then removes the entry.
     async fn undo(&self, principal: &Principal, id: i64) -> Result<(), ConsoleError> {
         let (path, nodes) = self.read_trash(id).ok_or(ConsoleError::NotInTrash)?;
         if self.shared.state.read().tree.find(&path).is_some() {
@@ -336,7 +346,7 @@ impl Console {
         Ok(())
     }
 
-    /// Creates nodes again, and returns how many. Those that exist stay as they are.
+    /// Recreates those of `nodes` that don't exist, and returns how many were created.
     pub(super) async fn restore(
         &self,
         principal: &Principal,
@@ -345,7 +355,7 @@ impl Console {
         let client = self.session(principal).await?;
         let creations = nodes.into_iter().filter_map(|(path, mut entry)| {
             let is_missing = self.shared.state.read().tree.find(&path).is_none();
-            entry.acl = or_open(entry.acl);
+            entry.acl = acl_or_open(entry.acl);
             Some((path, entry.into_create().filter(|_| is_missing)?))
         });
         let creations: Vec<_> = creations.collect();
@@ -371,52 +381,53 @@ impl Console {
         Ok(())
     }
 
-    /// Creates the nodes at and below a path that no longer exist, and returns how many.
+    /// Recreates from `source` the nodes at and below `path` that no longer exist, and returns how
+    /// many were created.
     ///
     /// # Errors
     /// If the snapshot is damaged, or the user may not create the nodes.
     pub(crate) async fn restore_missing(
         &self,
         principal: &Principal,
-        past: &RestoreSource,
+        source: &RestoreSource,
         path: &str,
     ) -> Result<usize, ConsoleError> {
         self.require_parent(path)?;
-        let comparison = self.compare(principal, past, path)?;
+        let comparison = self.compare(principal, source, path)?;
         if comparison.cut {
             let text = "There are too many differences: restore a smaller part of the tree.";
             return Err(ConsoleError::Invalid(text.into()));
         }
-        let missing = comparison.missing();
+        let missing = comparison.removed_paths();
         let rules = load_settings(&self.config).rules;
         let mut nodes = Vec::new();
-        let mut left = CONSOLE_RESTORED_BYTES;
-        let examined = past.examine(self.disk.as_ref(), &mut |node| {
+        let mut budget = MAX_RESTORED_BYTES;
+        let examined = source.visit_nodes(self.disk.as_ref(), &mut |node| {
             if !missing.contains(node.path) {
                 return true;
             }
-            let rest = left.checked_sub(entry_size(node));
-            left = rest.unwrap_or(0);
-            nodes.extend(entry(node, &rules));
+            let rest = budget.checked_sub(entry_size(node));
+            budget = rest.unwrap_or(0);
+            nodes.extend(restorable_entry(node, &rules));
             rest.is_some()
         });
-        if !examined.map_err(|_| ConsoleError::Damaged)? {
+        if !examined.map_err(|_| ConsoleError::CorruptSnapshot)? {
             return Err(too_much_data());
         }
         self.restore(principal, nodes).await
     }
 
-    /// Whether the user may take a snapshot. As for `roo backup save`, this needs permission to read
-    /// every node.
+    /// Checks that the user may take a snapshot, and writes the audit line. As for `roo backup
+    /// save`, the user needs permission to read every node.
     ///
     /// # Errors
-    /// If the user may not.
-    pub(crate) fn may_save(&self, principal: &Principal) -> Result<(), ConsoleError> {
-        self.begin_command(principal, &SNAPSHOT_BEGIN, "")
+    /// If the user lacks permission.
+    pub(crate) fn authorize_snapshot(&self, principal: &Principal) -> Result<(), ConsoleError> {
+        self.authorize_and_audit(principal, &SNAPSHOT_BEGIN, "")
     }
 
-    /// Checks that the user may use a command for the server, and writes its audit line.
-    fn begin_command(
+    /// Checks that the user may run an admin command, and records the call in the audit log.
+    fn authorize_and_audit(
         &self,
         principal: &Principal,
         command: &Command,
@@ -427,7 +438,7 @@ impl Console {
             .admin
             .authorize(command, principal, SessionId(0), &line);
         checked.map_err(|error| match error {
-            AuthorizeError::Refused(refusal) => ConsoleError::Command(refusal),
+            AuthorizeError::Refused(refusal) => ConsoleError::CommandRefused(refusal),
             AuthorizeError::AuditStuck => {
                 ConsoleError::Failed("The audit log can't be written: see the server's log.".into())
             }
@@ -440,7 +451,7 @@ impl Console {
     /// because this deletes the session's ephemeral nodes.
     ///
     /// # Errors
-    /// If there is no such session, or the user may not.
+    /// If the session doesn't exist, or the user lacks permission.
     pub(crate) fn end_session(
         &self,
         principal: &Principal,
@@ -450,8 +461,8 @@ impl Console {
         if !self.shared.state.read().sessions().contains_key(&session) {
             return Err(ConsoleError::NoSession);
         }
-        self.begin_command(principal, &SESSION_KILL, &format!(" session={session}"))?;
-        // There is no connection that waits for a reply.
+        self.authorize_and_audit(principal, &SESSION_KILL, &format!(" session={session}"))?;
+        // A placeholder, because no client connection waits for a reply.
         let conn = ConnId(u64::MAX);
         let event = Event::SessionEnded {
             session,
@@ -473,8 +484,9 @@ fn too_many_nodes() -> ConsoleError {
     ConsoleError::Invalid(text.into())
 }
 
-/// A node without an ACL is open to everybody, but servers refuse to create one.
-fn or_open(acl: Vec<Acl>) -> Vec<Acl> {
+/// Replaces an empty ACL with the open ACL. Both allow everything, but the server rejects a create
+/// request with an empty ACL.
+fn acl_or_open(acl: Vec<Acl>) -> Vec<Acl> {
     if acl.is_empty() {
         return vec![Acl::open()];
     }

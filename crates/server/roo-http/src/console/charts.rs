@@ -1,4 +1,6 @@
-//! What all servers did in the last hour or day.
+//! The console's charts: time series of every server's metrics over the last hour or day.
+//!
+//! Samples are timestamped in *steps*: intervals of `STEP_MS` since 1970.
 
 use std::collections::BTreeMap;
 
@@ -6,7 +8,7 @@ use serde::Serialize;
 
 use super::Console;
 use super::peer_query::PeerQuery;
-use super::samples::{Election, Period, SAMPLES, STEP_MS, Sample};
+use super::samples::{Election, Period, SAMPLES_PER_PERIOD, STEP_MS, Sample};
 
 #[derive(Clone, Debug, Serialize)]
 pub(crate) struct Charts {
@@ -14,11 +16,12 @@ pub(crate) struct Charts {
     /// The time of the last point, in ms since 1970.
     pub end_at: i64,
     pub servers: Vec<Chart>,
-    /// By epoch.
+    /// The leader elections in the period, sorted by epoch.
     pub elections: Vec<Election>,
 }
 
-/// The points of one server, oldest first. They're `None` for the time when it wasn't running.
+/// The time series of one server, oldest point first. A point is `None` if it wasn't measured, such
+/// as while the server was down.
 #[derive(Clone, Debug, Serialize)]
 pub(crate) struct Chart {
     pub id: Option<i64>,
@@ -34,7 +37,7 @@ pub(crate) struct Chart {
 }
 
 impl Chart {
-    fn of(id: Option<i64>, samples: &[Sample], steps: &[i64]) -> Self {
+    fn from_samples(id: Option<i64>, samples: &[Sample], steps: &[i64]) -> Self {
         let by_step: BTreeMap<i64, &Sample> = samples.iter().map(|it| (it.step, it)).collect();
         let points = || steps.iter().map(|step| by_step.get(step));
         Self {
@@ -53,35 +56,38 @@ impl Chart {
 }
 
 impl Console {
-    /// The charts of all servers that record them.
+    /// Collects the samples of all servers, and aligns them on one time axis.
     pub(crate) async fn charts(&self, period: Period) -> Charts {
-        let own = self.recorder.samples(period);
-        // Clocks differ a little, and this server's counts.
-        let end = own.last().map_or(0, |sample| sample.step);
+        let local = self.recorder.samples(period);
+        // The servers' clocks differ slightly. The time axis ends at this server's latest sample.
+        let end = local.last().map_or(0, |sample| sample.step);
         let query = match period {
             Period::Hour => PeerQuery::Samples,
             Period::Day => PeerQuery::DaySamples,
         };
-        let mut all = self.with_peers(own, &query).await;
+        let mut all = self.gather_from_ensemble(local, &query).await;
         all.sort_by_key(|(id, _)| *id);
         let samples = || all.iter().flat_map(|(_, samples)| samples);
         let start = samples().map(|sample| sample.step).min().unwrap_or(end);
-        let steps = (0..).map(|back| end - back * period.steps()).take(SAMPLES);
+        let steps = (0..)
+            .map(|age| end - age * period.steps_per_sample())
+            .take(SAMPLES_PER_PERIOD);
         let mut steps: Vec<i64> = steps.take_while(|step| *step >= start).collect();
         steps.reverse();
         let charts = all.iter();
         Charts {
-            interval_ms: period.steps() * STEP_MS,
+            interval_ms: period.steps_per_sample() * STEP_MS,
             end_at: end * STEP_MS,
             servers: charts
-                .map(|(id, samples)| Chart::of(*id, samples, &steps))
+                .map(|(id, samples)| Chart::from_samples(*id, samples, &steps))
                 .collect(),
             elections: elections(samples()),
         }
     }
 }
 
-/// Each election once, at the time when the first server noticed it.
+/// The elections in the samples, without duplicates. Each has the earliest time that any server
+/// recorded for it.
 fn elections<'s>(samples: impl Iterator<Item = &'s Sample>) -> Vec<Election> {
     let mut all: Vec<Election> = samples.flat_map(|it| &it.elections).copied().collect();
     all.sort_by_key(|election| (election.epoch, election.at));
@@ -102,7 +108,7 @@ mod tests {
             ..Sample::default()
         };
         let samples = [sample(1), sample(10), sample(12), sample(99)];
-        let chart = Chart::of(Some(1), &samples, &[10, 11, 12]);
+        let chart = Chart::from_samples(Some(1), &samples, &[10, 11, 12]);
         assert_eq!(chart.reads, [Some(1.5), None, Some(1.5)]);
         assert_eq!(chart.connections, [Some(3), None, Some(3)]);
         assert_eq!(chart.p99_ms, [None; 3]);

@@ -1,4 +1,4 @@
-//! The clients of all servers.
+//! The console's list of client sessions, gathered from all servers of the ensemble.
 
 use std::collections::{BTreeMap, HashMap, HashSet};
 
@@ -13,23 +13,23 @@ use super::Console;
 use super::peer_query::PeerQuery;
 use super::recorder::per_second;
 
-/// Clients whose rates the console remembers from one look to the next.
-const CONSOLE_RATES: usize = 2_000;
+/// The maximum number of connections whose packet counts are kept to compute request rates.
+const MAX_TRACKED_RATES: usize = 2_000;
 
 /// Which clients to show.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Search {
-    /// Only sessions with higher ids.
+    /// The pagination cursor: only sessions with a higher id are returned.
     pub after: Option<i64>,
-    /// A part of the session's id, the address or the user.
+    /// A substring to look for in the session id, the address or the user name.
     pub filter: String,
 }
 
-/// The first clients that a server has found, in the order of their sessions.
+/// One server's page of matching clients, sorted by session id.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub(crate) struct ClientPage {
     pub clients: Vec<Client>,
-    /// How many there are, whatever their ids.
+    /// The number of matching clients on that server, on all pages.
     pub total: usize,
 }
 
@@ -66,37 +66,42 @@ pub(crate) struct Clients {
     pub next: Option<String>,
 }
 
-/// How many packets clients had sent when somebody last looked at them, to tell their current rates.
+/// Computes request rates. Maps a connection's id to the time of the previous measurement and the
+/// number of packets received by then.
 #[derive(Debug, Default)]
-pub(crate) struct Rates(Mutex<HashMap<u64, (Time, u64)>>);
+pub(crate) struct RequestRates(Mutex<HashMap<u64, (Time, u64)>>);
 
-impl Rates {
-    /// Requests per second since the last look, or since the client has connected.
-    fn of(&self, connection: &ConnectionInfo, now: Time) -> f64 {
-        const SOON_MS: u64 = 1_000;
-        const LATE_MS: u64 = 60_000;
+impl RequestRates {
+    /// A connection's requests per second since the previous measurement or, without a recent one,
+    /// since the client connected.
+    fn measure(&self, connection: &ConnectionInfo, now: Time) -> f64 {
+        const MIN_INTERVAL_MS: u64 = 1_000;
+        const MAX_AGE_MS: u64 = 60_000;
         let (id, received) = (connection.id, connection.received);
-        let mut seen = self.0.lock();
-        let before = seen.get(&id).copied();
-        let before = before.filter(|(at, _)| now.millis_since(*at) < LATE_MS);
-        let (since, count) = before.unwrap_or((connection.established, 0));
-        let ms = now.millis_since(since);
-        if ms >= SOON_MS {
-            if seen.len() >= CONSOLE_RATES {
-                seen.retain(|_, (at, _)| now.millis_since(*at) < LATE_MS);
+        let mut baselines = self.0.lock();
+        let baseline = baselines.get(&id).copied();
+        let baseline = baseline.filter(|(at, _)| now.millis_since(*at) < MAX_AGE_MS);
+        let (since, count) = baseline.unwrap_or((connection.established, 0));
+        let elapsed_ms = now.millis_since(since);
+        if elapsed_ms >= MIN_INTERVAL_MS {
+            if baselines.len() >= MAX_TRACKED_RATES {
+                baselines.retain(|_, (at, _)| now.millis_since(*at) < MAX_AGE_MS);
             }
-            if seen.len() < CONSOLE_RATES {
-                seen.insert(id, (now, received));
+            if baselines.len() < MAX_TRACKED_RATES {
+                baselines.insert(id, (now, received));
             }
         }
-        per_second(received.saturating_sub(count), ms.max(SOON_MS))
+        per_second(
+            received.saturating_sub(count),
+            elapsed_ms.max(MIN_INTERVAL_MS),
+        )
     }
 }
 
 impl Console {
     /// The clients that are connected to this server.
     #[must_use]
-    pub(crate) fn clients_here(&self, search: &Search) -> ClientPage {
+    pub(crate) fn local_clients(&self, search: &Search) -> ClientPage {
         let filter = search.filter.to_lowercase();
         let user_of = |it: &ConnectionInfo| user(&it.details(&self.shared)?.ids);
         let is_wanted = |it: &ConnectionInfo| {
@@ -113,7 +118,7 @@ impl Console {
         let page = found
             .into_iter()
             .filter(|(session, _)| after.is_none_or(|after| *session > after))
-            // One more shows that there is another page.
+            // The extra entry tells the caller that there is another page.
             .take(limits::CONSOLE_PAGE + 1);
         let clients = page.map(|(_, connection)| self.describe(&connection));
         ClientPage {
@@ -122,10 +127,10 @@ impl Console {
         }
     }
 
-    /// The clients of this server with these sessions. Those that have disconnected lately only have
-    /// an address and a user.
+    /// Looks up sessions among this server's clients. For a client that has recently disconnected,
+    /// only the address and the user are filled in.
     #[must_use]
-    pub(crate) fn clients_with(&self, sessions: &[i64]) -> Vec<Client> {
+    pub(crate) fn local_clients_by_session(&self, sessions: &[i64]) -> Vec<Client> {
         let is_wanted = |it: &ConnectionInfo| it.has_session() && sessions.contains(&it.session.0);
         let found = ConnectionInfo::all(&self.shared).filter(is_wanted);
         let found = found.map(|connection| self.describe(&connection));
@@ -148,12 +153,12 @@ impl Console {
 
     /// The clients of this server that watch a node, its data or its children.
     #[must_use]
-    pub(crate) fn watchers_here(&self, path: &str) -> Vec<Client> {
+    pub(crate) fn local_watchers(&self, path: &str) -> Vec<Client> {
         let mut sessions = Vec::new();
         for io in &self.shared.clients.io {
-            let own = io.shared.lock();
-            own.watches.for_each_watcher_of(path, |watcher| {
-                let client = own.clients.get(watcher.0 as usize);
+            let io_state = io.shared.lock();
+            io_state.watches.for_each_watcher_of(path, |watcher| {
+                let client = io_state.clients.get(watcher.0 as usize);
                 if let Some(client) = client
                     && sessions.len() < limits::CONSOLE_SESSIONS
                 {
@@ -164,7 +169,7 @@ impl Console {
         if sessions.is_empty() {
             return Vec::new();
         }
-        self.clients_with(&sessions)
+        self.local_clients_by_session(&sessions)
     }
 
     fn describe(&self, connection: &ConnectionInfo) -> Client {
@@ -178,7 +183,7 @@ impl Console {
             user: details.as_ref().and_then(|it| user(&it.ids)),
             connected_at: Some(shared.clock.wall_at(connection.established).0),
             timeout_ms: Some(connection.timeout_ms),
-            requests_per_s: Some(self.rates.of(connection, shared.clock.now())),
+            requests_per_s: Some(self.request_rates.measure(connection, shared.clock.now())),
             latency_ms: Some(Latency {
                 average: connection.latency.avg,
                 longest: connection.latency.max,
@@ -194,7 +199,7 @@ impl Console {
         let others = self.query_peers::<ClientPage>(&query).await;
         let others = others.into_iter().filter_map(|(_, found)| found);
         let (mut total, mut all) = (0, BTreeMap::new());
-        for found in others.chain([self.clients_here(&search)]) {
+        for found in others.chain([self.local_clients(&search)]) {
             total += found.total;
             for client in found.clients {
                 all.insert(client.session, client);
@@ -226,9 +231,9 @@ impl Console {
         }
     }
 
-    /// The clients with these sessions, whichever server they are connected to. Of those that no
-    /// server remembers, only the session is known. Of very many, the first ones are looked up.
-    pub(crate) async fn clients_anywhere(&self, mut sessions: Vec<i64>) -> BTreeMap<i64, Client> {
+    /// Looks up sessions on all servers. For a session that no server knows, only the id is filled
+    /// in. Sessions beyond the first `limits::CONSOLE_SESSIONS` are left out.
+    pub(crate) async fn look_up_sessions(&self, mut sessions: Vec<i64>) -> BTreeMap<i64, Client> {
         let mut seen = HashSet::new();
         sessions.retain(|session| seen.insert(*session));
         sessions.truncate(limits::CONSOLE_SESSIONS);
@@ -240,12 +245,12 @@ impl Console {
             ..Client::default()
         });
         let mut all: Vec<Client> = unknown.collect();
-        let own = self.clients_with(&sessions);
+        let own = self.local_clients_by_session(&sessions);
         let query = PeerQuery::Sessions(sessions);
         let others = self.query_peers::<Vec<Client>>(&query).await;
         let others = others.into_iter().filter_map(|(_, clients)| clients);
         all.extend(others.flatten().chain(own));
-        // A session may have left one server for another.
+        // A session that has moved is reported by several servers. Its latest connection wins.
         all.sort_by_key(|client| client.connected_at);
         all.into_iter()
             .map(|client| (client.session, client))
@@ -257,7 +262,7 @@ impl Console {
         let query = PeerQuery::Watchers(path.to_owned());
         let others = self.query_peers::<Vec<Client>>(&query).await;
         let others = others.into_iter().filter_map(|(_, clients)| clients);
-        let mut all: Vec<Client> = others.flatten().chain(self.watchers_here(path)).collect();
+        let mut all: Vec<Client> = others.flatten().chain(self.local_watchers(path)).collect();
         all.truncate(limits::CONSOLE_PAGE);
         all
     }

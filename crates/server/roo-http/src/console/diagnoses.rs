@@ -1,5 +1,5 @@
-//! Adds to the servers' reports what `roo doctor` asks them for, so that the same rules find the same
-//! problems.
+//! Fetches and caches each server's diagnostic details, such as its settings and open files. `roo
+//! doctor` uses the same details, so the console's health check reports the same problems.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -16,8 +16,8 @@ use super::peer_client::PEER_TIMEOUT;
 use super::peer_query::PeerQuery;
 
 /// How long details are reused. A server with many clients needs milliseconds to count its open files.
-const FRESH: Duration = Duration::from_secs(8);
-/// Shown instead of the name of an unknown key.
+const CACHE_TTL: Duration = Duration::from_secs(8);
+/// The placeholder for the name of an unrecognised configuration key.
 pub(super) const HIDDEN_KEY: &str = "***";
 
 /// The latest details of each server, by name, and when they were requested.
@@ -25,16 +25,24 @@ pub(super) const HIDDEN_KEY: &str = "***";
 pub(super) struct Diagnoses(BTreeMap<String, (Instant, Details)>);
 
 impl Diagnoses {
-    /// Adds details to the reports of the servers that respond. If a server is too busy to send new
-    /// ones, its problems don't disappear.
-    pub(super) async fn complete(&mut self, console: &Arc<Console>, reports: &mut [ServerReport]) {
-        // A restart may have changed the settings.
+    /// Adds details to the reports of the reachable servers. If a server doesn't send fresh details
+    /// in time, the cached ones are used, so that its problems stay visible.
+    pub(super) async fn add_details(
+        &mut self,
+        console: &Arc<Console>,
+        reports: &mut [ServerReport],
+    ) {
+        // Drop details from before a server's last restart, which may have changed its settings.
         self.0.retain(|name, (at, _)| {
             let report = reports.iter().find(|report| report.name == *name);
             let uptime = report.and_then(|report| report.probed()?.status.uptime_ms);
             uptime.is_some_and(|ms| at.elapsed() <= Duration::from_millis(ms))
         });
-        let is_fresh = |name| self.0.get(name).is_some_and(|(at, _)| at.elapsed() < FRESH);
+        let is_fresh = |name| {
+            self.0
+                .get(name)
+                .is_some_and(|(at, _)| at.elapsed() < CACHE_TTL)
+        };
         let mut requests = Vec::new();
         for report in reports.iter() {
             if report.result.is_ok() && !is_fresh(&report.name) {
@@ -58,9 +66,9 @@ impl Diagnoses {
 }
 
 impl Console {
-    /// A server's name and details.
+    /// Fetches the details of the server in `report`, and returns them with the server's name.
     async fn diagnose(self: &Arc<Self>, report: &ServerReport) -> Option<(String, Details)> {
-        let before = self.shared.clock.wall().0;
+        let sent_at = self.shared.clock.wall().0;
         let member = self.config.ensemble.as_ref();
         let diagnosis = match report.id().zip(member).filter(|(id, it)| *id != it.me) {
             Some((id, _)) if self.shared.ensemble.is_rookeeper(id) => {
@@ -73,15 +81,15 @@ impl Console {
                 spawn_blocking(move || admin.diagnosis()).await.ok()?
             }
         };
-        let asked = (before, self.shared.clock.wall().0);
-        let mut details = Details::new(diagnosis, asked, hint_if_unknown);
+        let round_trip = (sent_at, self.shared.clock.wall().0);
+        let mut details = Details::new(diagnosis, round_trip, hint_if_unknown);
         hide_unknown_keys(&mut details);
         Some((report.name.clone(), details))
     }
 }
 
-/// Replaces all unknown keys with one placeholder. A stray line in `zoo.cfg` may be a password, and
-/// nobody is an administrator in the console.
+/// Replaces all unrecognised configuration keys with one placeholder. A stray line in `zoo.cfg` may
+/// be a password, and console users never have the superuser's rights.
 fn hide_unknown_keys(details: &mut Details) {
     if details.unknown_keys.is_empty() {
         return;

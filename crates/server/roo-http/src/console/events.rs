@@ -1,4 +1,4 @@
-//! What has happened in the ensemble, merged by time.
+//! The console's event log: the warnings, errors and role changes of all servers, merged by time.
 
 use roo_base::limits;
 use serde::{Deserialize, Serialize};
@@ -7,18 +7,18 @@ use super::Console;
 use super::diagnoses::HIDDEN_KEY;
 use super::peer_query::PeerQuery;
 
-/// Events that the console shows.
-const CONSOLE_EVENTS: usize = 500;
+/// The maximum number of events in the merged list.
+const MAX_EVENTS: usize = 500;
 
-/// Bytes of an event's text.
-const CONSOLE_TEXT_BYTES: usize = 1_000;
+/// An event's text is truncated to this many bytes.
+const MAX_TEXT_BYTES: usize = 1_000;
 
 /// Something that has happened to a server.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Event {
     /// In ms since 1970.
     pub at: i64,
-    /// `None` for the server that answers.
+    /// The id of the server that recorded the event. It's only set when the lists are merged.
     #[serde(default)]
     pub server: Option<i64>,
     #[serde(default)]
@@ -42,8 +42,9 @@ pub(crate) struct Events {
     pub events: Vec<Event>,
 }
 
-/// Removes the name from a warning about an unknown key, because it may be a stray password.
-fn without_unknown_key(mut text: String) -> String {
+/// Removes the key's name from a warning about an unknown configuration key, because the name may
+/// be a password that ended up on a line of its own.
+fn redact_unknown_key(mut text: String) -> String {
     const MARK: &str = "unknown key ";
     if let Some(at) = text.find(MARK) {
         text.replace_range(at + MARK.len().., HIDDEN_KEY);
@@ -63,14 +64,14 @@ impl Console {
                 "ERROR" => Level::Error,
                 _ => Level::Warning,
             },
-            text: without_unknown_key(problem.text),
+            text: redact_unknown_key(problem.text),
         });
         let mut all: Vec<Event> = problems.chain(self.recorder.events()).collect();
         all.sort_by_key(|event| event.at);
         let surplus = all.len().saturating_sub(limits::RECENT_PROBLEMS);
         all.drain(..surplus);
         for event in &mut all {
-            let end = event.text.floor_char_boundary(CONSOLE_TEXT_BYTES);
+            let end = event.text.floor_char_boundary(MAX_TEXT_BYTES);
             event.text.truncate(end);
         }
         all
@@ -79,14 +80,14 @@ impl Console {
     /// The latest events of all servers.
     pub(crate) async fn all_events(&self) -> Events {
         let all = self
-            .with_peers(self.events(), &PeerQuery::Events)
+            .gather_from_ensemble(self.events(), &PeerQuery::Events)
             .await
             .into_iter();
         let mut events: Vec<Event> = all
             .flat_map(|(server, events)| events.into_iter().map(move |it| Event { server, ..it }))
             .collect();
         events.sort_by_key(|event| std::cmp::Reverse(event.at));
-        events.truncate(CONSOLE_EVENTS);
+        events.truncate(MAX_EVENTS);
         Events { events }
     }
 }
@@ -97,7 +98,7 @@ mod tests {
 
     #[test]
     fn warnings_do_not_name_unknown_keys() {
-        let shown = without_unknown_key("zoo.cfg:2: unknown key hunter2".into());
+        let shown = redact_unknown_key("zoo.cfg:2: unknown key hunter2".into());
         assert_eq!(shown, "zoo.cfg:2: unknown key ***");
     }
 }

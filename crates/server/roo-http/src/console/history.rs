@@ -1,4 +1,5 @@
-//! Who has changed a node, according to this server's logs.
+//! The change history of a node for the console: who changed what and when, read from this server's
+//! transaction logs. A change is only shown if the node's ACL at that time let the user read it.
 
 use base64::Engine;
 use base64::prelude::BASE64_STANDARD;
@@ -20,23 +21,24 @@ use super::clients::Client;
 use super::masks::is_masked;
 use super::{Console, ConsoleError, tree};
 
-/// Bytes of the latest logs that the console searches for changes of a node.
-const CONSOLE_LOG_BYTES: u64 = 512 * 1024 * 1024;
+/// The maximum total size of the transaction logs that the console scans, newest first.
+const MAX_SCANNED_LOG_BYTES: u64 = 512 * 1024 * 1024;
 
-/// Bytes of a node's data that the console shows from before and after each change.
-const CONSOLE_PAST_BYTES: usize = 16 * 1024;
+/// The data before and after each change is truncated to this many bytes.
+const MAX_CHANGE_DATA_BYTES: usize = 16 * 1024;
 
-/// What takes longer to find out about a node than what's in it.
+/// The information about a node that is slow to gather, because it comes from logs or other
+/// servers.
 #[derive(Clone, Debug, Default, Serialize)]
 pub(crate) struct Details {
-    /// Of an ephemeral node.
+    /// The client that owns the node, if it's ephemeral.
     pub owner: Option<Client>,
     pub watchers: Vec<Client>,
     /// Newest first.
     pub history: Vec<Change>,
-    /// Whether there are older changes: ask for those before the last one's position.
+    /// Whether there is another page. To get it, pass the position of the last change as `before`.
     pub has_older: bool,
-    /// Children that were deleted lately, newest first.
+    /// Recently deleted children, newest first.
     pub deleted: Vec<DeletedChild>,
     /// How far the logs that were read reach back, in ms since 1970.
     pub history_from_at: Option<i64>,
@@ -53,12 +55,14 @@ pub(crate) struct Change {
     pub zxid: i64,
     pub position: Position,
     pub what: ChangeKind,
-    /// In base64; `None` if there was no node, or if it's unknown or hidden.
+    /// The data before the change, in base64; `None` if the node didn't exist, or if the data is
+    /// unknown or hidden.
     pub before: Option<String>,
     pub after: Option<String>,
 }
 
-/// The place of a change in a node's history. A multi can change a node several times.
+/// Identifies a change in a node's history. The zxid alone doesn't, because a multi can change a
+/// node several times.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct Position {
     zxid: Zxid,
@@ -67,10 +71,10 @@ pub(crate) struct Position {
 }
 
 impl Position {
-    /// Reads what was serialized.
+    /// Parses the serialised form `ZXID.INDEX`, such as `0x1000000ab.0`.
     ///
     /// # Errors
-    /// If it's something else.
+    /// If the text has any other format.
     pub(crate) fn parse(text: &str) -> Result<Self, ConsoleError> {
         let position = text.split_once('.').and_then(|(zxid, index)| {
             let (zxid, index) = (Zxid(hexadecimal::parse(zxid)?), index.parse().ok()?);
@@ -101,7 +105,7 @@ pub(crate) struct Origin {
     pub at: i64,
     #[serde(with = "roo_status::hexadecimal")]
     pub session: i64,
-    /// Of the client, if a server remembers it.
+    /// The client's address, if any server still knows the session.
     pub address: Option<String>,
     pub user: Option<String>,
 }
@@ -136,39 +140,41 @@ impl From<Operation> for ChangeKind {
     }
 }
 
-/// A change as the log has it.
+/// A change of the node, as read from the transaction log.
 #[derive(Debug)]
 struct LoggedChange {
     header: TxnHeader,
     position: Position,
-    what: ChangeKind,
+    kind: ChangeKind,
     data: Option<Bytes>,
     /// Whether the user could read the node afterwards; `None` if its ACL isn't known yet.
     is_readable: Option<bool>,
 }
 
-/// What the logs say about a node.
+/// The changes of one node, accumulated while the logs are scanned.
 #[derive(Debug, Default)]
 struct NodeHistory {
     /// Oldest first.
-    found: Vec<LoggedChange>,
+    changes: Vec<LoggedChange>,
     /// Deleted children, oldest first, and whether the user could list them then.
     deleted: Vec<(DeletedChild, Option<bool>)>,
     /// Whether the user may read the node by the last ACL in these logs; `None` without any.
     is_readable: Option<bool>,
-    from: Option<i64>,
-    /// Changes from here on aren't kept; only their ACLs matter.
+    /// The time of the oldest scanned record, in ms since 1970.
+    first_record_at: Option<i64>,
+    /// Changes at or after this position aren't kept; they only update `is_readable`.
     end: Option<Position>,
-    /// Of the latest change that was added.
-    last: Option<Position>,
+    /// The position of the latest change of the node that was passed to `add`.
+    last_position: Option<Position>,
 }
 
-/// Changes that are kept while the logs are read. At least every other one is visible or may turn out
-/// to be, so these are enough for a page and the change before it.
-const KEPT: usize = 2 * limits::CONSOLE_CHANGES + 4;
+/// The number of changes kept while the logs are scanned. `NodeHistory::compact` merges consecutive
+/// hidden changes, so at most half of the kept ones are known to be hidden. That leaves a full
+/// page, plus the preceding change, which supplies the oldest entry's previous data.
+const MAX_KEPT_CHANGES: usize = 2 * limits::CONSOLE_CHANGES + 4;
 
 impl NodeHistory {
-    /// Adds a change, if it's of the node or the deletion of one of its children.
+    /// Records a write if it changes the node at `path`, or deletes one of that node's children.
     fn add(
         &mut self,
         header: &TxnHeader,
@@ -181,22 +187,22 @@ impl NodeHistory {
             if let Some(acl) = change.acl {
                 self.is_readable = Some(may_read(acl));
             }
-            let same = self.last.filter(|last| last.zxid == header.zxid);
-            let (zxid, index) = (header.zxid, same.map_or(0, |last| last.index + 1));
+            let in_same_txn = self.last_position.filter(|last| last.zxid == header.zxid);
+            let (zxid, index) = (header.zxid, in_same_txn.map_or(0, |last| last.index + 1));
             let position = Position { zxid, index };
-            self.last = Some(position);
+            self.last_position = Some(position);
             if self.end.is_some_and(|end| position >= end) {
                 return;
             }
-            // A copy, because the record is in the same memory as many others.
+            // Copy the data: a slice would keep the log reader's whole buffer alive.
             let prefix = |data: &[u8]| {
-                let prefix = data.get(..CONSOLE_PAST_BYTES).unwrap_or(data);
+                let prefix = data.get(..MAX_CHANGE_DATA_BYTES).unwrap_or(data);
                 Bytes::copy_from_slice(prefix)
             };
-            self.found.push(LoggedChange {
+            self.changes.push(LoggedChange {
                 header: *header,
                 position,
-                what,
+                kind: what,
                 data: change.data.map(prefix),
                 is_readable: self.is_readable,
             });
@@ -208,72 +214,73 @@ impl NodeHistory {
             self.deleted
                 .push((DeletedChild { name, origin }, self.is_readable));
         }
-        if self.found.len().max(self.deleted.len()) >= 2 * KEPT {
-            self.shorten();
+        if self.changes.len().max(self.deleted.len()) >= 2 * MAX_KEPT_CHANGES {
+            self.compact();
         }
     }
 
-    /// Merges hidden changes that follow each other, and drops the oldest of too many changes.
-    fn shorten(&mut self) {
-        self.found.dedup_by(|later, earlier| {
+    /// Merges consecutive changes that the user may not see, and drops the oldest excess entries.
+    fn compact(&mut self) {
+        self.changes.dedup_by(|later, earlier| {
             let are_hidden = later.is_readable == Some(false) && earlier.is_readable == Some(false);
-            // The last data becomes visible if the node is opened.
-            if are_hidden && later.what != ChangeKind::Acl {
+            // Keep the latest data: it's shown if a later ACL change makes the node readable.
+            if are_hidden && later.kind != ChangeKind::Acl {
                 std::mem::swap(later, earlier);
             }
             are_hidden
         });
-        self.found.drain(..self.found.len().saturating_sub(KEPT));
+        self.changes
+            .drain(..self.changes.len().saturating_sub(MAX_KEPT_CHANGES));
         let surplus = self.deleted.len().saturating_sub(limits::CONSOLE_CHANGES);
         self.deleted.drain(..surplus);
     }
 
-    /// Applies an earlier ACL to the changes before the first known one.
-    fn assume(&mut self, is_readable: Option<bool>) {
-        let found = self.found.iter_mut().map(|it| &mut it.is_readable);
-        for known in found.chain(self.deleted.iter_mut().map(|it| &mut it.1)) {
-            *known = known.or(is_readable);
+    /// Sets the readability of all changes whose ACL is still unknown.
+    fn fill_unknown_readability(&mut self, is_readable: Option<bool>) {
+        let found = self.changes.iter_mut().map(|it| &mut it.is_readable);
+        for readability in found.chain(self.deleted.iter_mut().map(|it| &mut it.1)) {
+            *readability = readability.or(is_readable);
         }
     }
 
-    /// Adds an older part.
-    fn begin_with(&mut self, mut older: Self) {
-        self.assume(older.is_readable);
+    /// Prepends the history that was read from an older log file.
+    fn prepend(&mut self, mut older: Self) {
+        self.fill_unknown_readability(older.is_readable);
         older.is_readable = self.is_readable.or(older.is_readable);
-        older.found.append(&mut self.found);
+        older.changes.append(&mut self.changes);
         older.deleted.append(&mut self.deleted);
-        older.from = older.from.or(self.from);
+        older.first_record_at = older.first_record_at.or(self.first_record_at);
         *self = older;
     }
 }
 
 impl Console {
-    /// Everything about a node that takes longer, with a page of the changes before a position. The
-    /// node may have been deleted.
+    /// Returns a node's owner, its watchers, and a page of the changes preceding `before`. This
+    /// also works for a deleted node.
     ///
     /// # Errors
-    /// If the user may not read the node, or the closest one above it.
+    /// If the user may not read the node or, for a deleted node, its nearest existing ancestor.
     pub(crate) async fn details(
         &self,
         principal: &Principal,
         path: &str,
         before: Option<Position>,
     ) -> Result<Details, ConsoleError> {
-        let (exists, owner) = self.owner(principal, path)?;
+        let (exists, owner) = self.existence_and_owner(principal, path)?;
         let logs = self.latest_logs();
-        let past = self.past(principal, path, exists, before, &logs);
-        let mut history = self.show(path, &past.found);
+        let logged = self.read_node_history(principal, path, exists, before, &logs);
+        let mut history = self.visible_changes(path, &logged.changes);
         let has_older = history.len() > limits::CONSOLE_CHANGES;
         history.truncate(limits::CONSOLE_CHANGES);
-        let deleted = past.deleted.into_iter().rev();
-        let deleted = deleted.filter_map(|(child, is_listed)| is_listed?.then_some(child));
+        let deleted = logged.deleted.into_iter().rev();
+        let deleted = deleted.filter_map(|(child, is_visible)| is_visible?.then_some(child));
         let mut deleted: Vec<DeletedChild> = deleted.collect();
         let origins = history.iter_mut().map(|change| &mut change.origin);
         let origins: Vec<_> = origins
             .chain(deleted.iter_mut().map(|it| &mut it.origin))
             .collect();
         let sessions = origins.iter().map(|origin| origin.session);
-        let clients = self.clients_anywhere(sessions.chain(owner).collect()).await;
+        let clients = self.look_up_sessions(sessions.chain(owner).collect()).await;
         for origin in origins {
             let client = clients.get(&origin.session).cloned().unwrap_or_default();
             (origin.address, origin.user) = (client.address, client.user);
@@ -284,39 +291,39 @@ impl Console {
             history,
             deleted,
             has_older,
-            history_from_at: past.from,
+            history_from_at: logged.first_record_at,
             has_unread_logs: self.has_logs_before(&logs),
         })
     }
 
     /// Whether the node exists, and the session that owns it if it's ephemeral.
-    pub(super) fn owner(
+    pub(super) fn existence_and_owner(
         &self,
         principal: &Principal,
         path: &str,
     ) -> Result<(bool, Option<i64>), ConsoleError> {
         let state = self.shared.state.read();
-        let mut top = path;
+        let mut current = path;
         loop {
-            match tree::find(&state, principal, top) {
-                Ok(node) if top == path => {
+            match tree::find(&state, principal, current) {
+                Ok(node) if current == path => {
                     let owner = state.tree.stat(node).ephemeral_owner;
                     return Ok((true, Some(owner).filter(|owner| *owner != 0)));
                 }
                 Ok(_) => return Ok((false, None)),
                 Err(ConsoleError::NoNode) => {}
-                Err(refused) => return Err(refused),
+                Err(error) => return Err(error),
             }
-            let Some((parent, _)) = top.rsplit_once('/') else {
+            let Some((parent, _)) = current.rsplit_once('/') else {
                 return Err(ConsoleError::NoNode);
             };
-            top = parent;
+            current = parent;
         }
     }
 
-    /// The latest changes of a node before a position. The logs after it are read, too, because they
-    /// say whether the node's present ACL applied then.
-    fn past(
+    /// Reads the latest changes of a node before the position `end`. Later records are scanned too,
+    /// because they show whether the node's ACL has changed since.
+    fn read_node_history(
         &self,
         principal: &Principal,
         path: &str,
@@ -326,11 +333,12 @@ impl Console {
     ) -> NodeHistory {
         let may_read =
             |acl: &[Acl]| self.config.skip_acl || permits(acl, PERM_READ, &principal.ids);
-        // If the logs lack the ACL, an existing node had the one that was checked, unless they have a
-        // later one.
-        let assumed =
-            |past: &NodeHistory| (exists && past.is_readable.is_none()) || self.config.skip_acl;
-        let mut past = NodeHistory::default();
+        // The fallback for changes whose ACL isn't in the logs. If the node exists and the logs
+        // never set its ACL, the current ACL applied, and the caller has already checked that one.
+        let readable_by_default = |history: &NodeHistory| {
+            (exists && history.is_readable.is_none()) || self.config.skip_acl
+        };
+        let mut history = NodeHistory::default();
         for log in logs {
             let mut older = NodeHistory {
                 end,
@@ -339,16 +347,17 @@ impl Console {
             let mut add = |header: &TxnHeader, change: NodeWrite<'_>| {
                 older.add(header, &change, path, may_read)
             };
-            older.from = self.changes_in(log, &mut add);
-            past.begin_with(older);
-            past.shorten();
-            let is_visible = |it: &&LoggedChange| it.is_readable.unwrap_or(assumed(&past));
-            if past.found.iter().filter(is_visible).count() > limits::CONSOLE_CHANGES {
+            older.first_record_at = self.scan_log(log, &mut add);
+            history.prepend(older);
+            history.compact();
+            let is_visible =
+                |it: &&LoggedChange| it.is_readable.unwrap_or(readable_by_default(&history));
+            if history.changes.iter().filter(is_visible).count() > limits::CONSOLE_CHANGES {
                 break;
             }
         }
-        past.assume(Some(assumed(&past)));
-        past
+        history.fill_unknown_readability(Some(readable_by_default(&history)));
+        history
     }
 
     fn has_logs_before(&self, latest: &[LogFile]) -> bool {
@@ -356,21 +365,21 @@ impl Console {
         (all.first()).is_some_and(|first| latest.last().is_none_or(|last| first.zxid < last.zxid))
     }
 
-    /// As many logs as can be read in little time, the latest first.
+    /// The newest log files that together fit into `MAX_SCANNED_LOG_BYTES`, newest first.
     pub(super) fn latest_logs(&self) -> Vec<LogFile> {
         let mut logs = list_logs(self.disk.as_ref(), &self.dir.logs).unwrap_or_default();
         logs.reverse();
-        let mut left = CONSOLE_LOG_BYTES;
-        let is_next = |log: &LogFile| {
-            let rest = left.checked_sub(log.len);
-            left = rest.unwrap_or(0);
+        let mut budget = MAX_SCANNED_LOG_BYTES;
+        let fits_budget = |log: &LogFile| {
+            let rest = budget.checked_sub(log.len);
+            budget = rest.unwrap_or(0);
             rest.is_some()
         };
-        logs.into_iter().take_while(is_next).collect()
+        logs.into_iter().take_while(fits_budget).collect()
     }
 
     /// Calls a function for each change of a node in a log. Returns the time of the first record.
-    pub(super) fn changes_in(
+    pub(super) fn scan_log(
         &self,
         log: &LogFile,
         visit: &mut dyn FnMut(&TxnHeader, NodeWrite<'_>),
@@ -393,14 +402,15 @@ impl Console {
         first
     }
 
-    /// The changes after which the user could read the node, newest first.
-    fn show(&self, path: &str, found: &[LoggedChange]) -> Vec<Change> {
+    /// Converts logged changes for display, newest first. A change is left out if the user couldn't
+    /// read the node after it.
+    fn visible_changes(&self, path: &str, logged: &[LoggedChange]) -> Vec<Change> {
         let is_hidden = is_masked(&self.config.admin.console_mask, path);
         let mut changes = Vec::new();
         let (mut data, mut was_readable): (Option<Bytes>, _) = (None, false);
-        for change in found {
+        for change in logged {
             let before = data.clone().filter(|_| was_readable && !is_hidden);
-            if change.what != ChangeKind::Acl {
+            if change.kind != ChangeKind::Acl {
                 data.clone_from(&change.data);
             }
             was_readable = change.is_readable == Some(true);
@@ -412,7 +422,7 @@ impl Console {
                 origin: Origin::from(&change.header),
                 zxid: change.header.zxid.0,
                 position: change.position,
-                what: change.what,
+                what: change.kind,
                 before: before.map(|data| BASE64_STANDARD.encode(data)),
                 after: after.map(|data| BASE64_STANDARD.encode(data)),
             });

@@ -1,7 +1,7 @@
 //! The load that this server's clients cause, by subtree and by session.
 //!
-//! Requests are only sampled while some console keeps asking. Each query ends an interval. As
-//! intervals grow older they are merged, so an hour takes a few dozen of them.
+//! Requests are only sampled while a console keeps polling. Each query closes the current sampling
+//! interval and starts the next. Older intervals are merged, so a few dozen cover an hour.
 
 use std::cell::Cell;
 use std::cmp::Ordering;
@@ -21,24 +21,23 @@ use super::Console;
 use super::recorder::STATE_TIMEOUT;
 use super::visibility::all_ancestors;
 
-/// Requests that an I/O thread keeps as a sample for the console, and that the console keeps of
-/// each interval.
+/// The maximum number of sampled requests, both per I/O thread and per stored interval.
 const CONSOLE_LOAD_SAMPLES: usize = 512;
 
-/// Watches that the console keeps as a sample, and visits at a time.
+/// The maximum number of sampled watches, and how many are visited per acquisition of a lock.
 const CONSOLE_WATCH_SAMPLES: usize = 2_048;
 
-/// Subtrees and clients that the console lists for each kind of load.
+/// The number of subtrees and of clients that the console lists for each kind of load.
 const CONSOLE_HOT_SPOTS: usize = 30;
 
-/// The longest period, in ms.
+/// How long samples are kept, in ms.
 pub(super) const HISTORY_MS: u64 = 3_600_000;
 /// How long sampling goes on after the last query, in ms.
 const LINGER_MS: u64 = 15_000;
-/// Shorter times say little about a rate, in ms.
-const SHORTEST_MS: u64 = 1_000;
-/// The levels of the tree that are told apart.
-const DEPTH: usize = 32;
+/// The minimum time over which a rate is computed, in ms. Shorter times would be too noisy.
+const MIN_INTERVAL_MS: u64 = 1_000;
+/// Load on deeper nodes is attributed to their ancestor at this depth.
+const MAX_DEPTH: usize = 32;
 /// A sample of the watches is reused for 1 ms per this many watches, to limit the cost of taking it.
 const WATCHES_PER_MS: u64 = 50;
 /// How long a query waits for a lock, which a hung thread may hold forever.
@@ -51,19 +50,19 @@ pub(crate) struct Scope {
     pub path: String,
     pub period_ms: u64,
     pub with_watches: bool,
-    /// The schemes and ids of a user. If present, sessions only get the load on nodes that this user
-    /// may find and read.
+    /// The user's identities, as `(scheme, id)`. If present, the per-session figures only include
+    /// nodes that this user may discover and read.
     pub reader: Option<Vec<(String, String)>>,
 }
 
-/// The load in a subtree, per second. It has names that not everybody may see.
+/// The load in a subtree, per second. The child names aren't filtered by ACL yet.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 #[serde(default)]
 pub(crate) struct LoadReport {
     /// For how much of the period requests were sampled.
     pub sampled_ms: u64,
     pub total: Load,
-    /// Of the subtree's top node alone.
+    /// The load on the subtree's root node alone.
     pub own: Load,
     /// The busiest children by name, each with everything below it.
     pub children: HashMap<String, Load>,
@@ -71,34 +70,37 @@ pub(crate) struct LoadReport {
     pub sessions: HashMap<i64, Load>,
 }
 
-/// Who causes some load, and where.
+/// The session and the node to which a sample's load is attributed.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
-struct Key {
+struct LoadKey {
     session: i64,
-    /// A node that existed at that time.
+    /// The requested node, or its deepest ancestor that existed throughout the interval.
     path: String,
-    /// When it was created. A later node with the same path may have another owner, so it doesn't
-    /// inherit the load.
+    /// The zxid that created the node. A node recreated at the same path may belong to another
+    /// user, so it doesn't inherit the load.
     czxid: i64,
-    /// The request was for something below it that was missing, short-lived, or too deep.
-    is_below: bool,
-    /// That was a node with another ACL.
+    /// Whether the request was for a descendant of `path` that was missing, too new, or too deep.
+    is_for_descendant: bool,
+    /// Whether the request was for a descendant whose ACL differs from that of `path`.
     has_other_acl: bool,
 }
 
-impl Key {
+impl LoadKey {
     /// Finds the deepest node on the path that has existed since `zxid`.
-    fn of(state: &State, (session, mut path): Source, zxid: i64) -> Self {
+    fn resolve(state: &State, (session, mut path): Source, zxid: i64) -> Self {
         let slashes = path.match_indices('/').skip(1).map(|(at, _)| at);
-        let nodes = slashes.chain([path.len()]).take(DEPTH).map_while(|end| {
-            let start = Some(&path[..end]).filter(|start| path::is_valid(start))?;
-            let czxid = state.tree.persisted(state.tree.find(start)?).czxid;
-            (czxid <= zxid).then_some((end, czxid))
-        });
+        let nodes = slashes
+            .chain([path.len()])
+            .take(MAX_DEPTH)
+            .map_while(|end| {
+                let start = Some(&path[..end]).filter(|start| path::is_valid(start))?;
+                let czxid = state.tree.persisted(state.tree.find(start)?).czxid;
+                (czxid <= zxid).then_some((end, czxid))
+            });
         let deepest = nodes.last();
-        let is_below = deepest.is_none_or(|(end, _)| end < path.len());
+        let is_for_descendant = deepest.is_none_or(|(end, _)| end < path.len());
         let acl = |path: &str| Some(state.tree.acl_id(state.tree.find(path)?));
-        let target_acl = (is_below && path::is_valid(&path)).then(|| acl(&path));
+        let target_acl = (is_for_descendant && path::is_valid(&path)).then(|| acl(&path));
         match deepest {
             Some((end, _)) => path.truncate(end),
             None => path = "/".into(),
@@ -110,18 +112,19 @@ impl Key {
             session: session.0,
             path,
             czxid: deepest.map_or(0, |(_, czxid)| czxid),
-            is_below,
+            is_for_descendant,
             has_other_acl,
         }
     }
 
-    /// Whether its node still exists, and a user who knows `top` may find and read it.
-    fn is_readable(&self, state: &State, top: &str, ids: &[Id]) -> bool {
+    /// Whether the key's node still exists, and a user with `ids` may read it and all of its
+    /// ancestors up to `root`.
+    fn is_readable(&self, state: &State, root: &str, ids: &[Id]) -> bool {
         let may_read = |node| state.permits(state.tree.acl_id(node), PERM_READ, ids);
         state.tree.find(&self.path).is_some_and(|node| {
             state.tree.persisted(node).czxid == self.czxid
                 && may_read(node)
-                && all_ancestors(state, top, &self.path, may_read)
+                && all_ancestors(state, root, &self.path, may_read)
         })
     }
 }
@@ -131,9 +134,9 @@ impl Key {
 struct Interval {
     from: Time,
     to: Time,
-    /// Less than its length if sampling has paused.
+    /// The time actually sampled. It's less than `to - from` if sampling was paused in between.
     sampled_ms: u64,
-    samples: Vec<(Key, Load)>,
+    samples: Vec<(LoadKey, Load)>,
 }
 
 /// Intervals, oldest first.
@@ -141,11 +144,12 @@ struct Interval {
 struct History(Vec<Interval>);
 
 impl History {
-    /// Adds the newest interval, and merges neighbours that are short for their age.
+    /// Adds the newest interval. Adjacent intervals are merged if together they span at most a
+    /// quarter of their age.
     fn add(&mut self, newest: Interval) {
         let now = newest.to;
         for interval in std::mem::take(&mut self.0).into_iter().chain([newest]) {
-            let longest_ms = (now.millis_since(interval.to) / 4).max(SHORTEST_MS);
+            let longest_ms = (now.millis_since(interval.to) / 4).max(MIN_INTERVAL_MS);
             match self.0.last_mut() {
                 Some(last) if interval.to.millis_since(last.from) <= longest_ms => {
                     last.to = interval.to;
@@ -168,9 +172,9 @@ impl History {
     }
 }
 
-/// Adds up equal keys, and keeps a sample if there are too many others.
-fn condense(samples: impl Iterator<Item = (Key, Load)>, seed: u64) -> Vec<(Key, Load)> {
-    let mut sums: HashMap<Key, Load> = HashMap::new();
+/// Sums the load per key, and downsamples the result to at most `CONSOLE_LOAD_SAMPLES` keys.
+fn condense(samples: impl Iterator<Item = (LoadKey, Load)>, seed: u64) -> Vec<(LoadKey, Load)> {
+    let mut sums: HashMap<LoadKey, Load> = HashMap::new();
     for (key, load) in samples {
         *sums.entry(key).or_default() += load;
     }
@@ -192,14 +196,14 @@ struct Records {
     /// The time and zxid at which the I/O threads' samples begin; `None` while they take none.
     sampling_since: Option<(Time, i64)>,
     history: History,
-    watches: Vec<(Key, Load)>,
+    watches: Vec<(LoadKey, Load)>,
     watches_valid_until: Time,
 }
 
 impl Console {
     /// Reports the load of this server's clients, and starts or continues to sample it.
     /// Returns `None` if a thread of the server seems to hang.
-    pub(crate) fn load_here(&self, scope: &Scope) -> Option<LoadReport> {
+    pub(crate) fn local_load(&self, scope: &Scope) -> Option<LoadReport> {
         let mut records = self.load.0.try_lock_for(LOCK_TIMEOUT)?;
         let now = self.shared.clock.now();
         let zxid = self.shared.state.read_within(LOCK_TIMEOUT)?.last_zxid().0;
@@ -209,7 +213,7 @@ impl Console {
         }
         let intervals = || records.history.within(now, scope.period_ms);
         let sampled_ms: u64 = intervals().map(|interval| interval.sampled_ms).sum();
-        let per_second = 1000.0 / sampled_ms.max(SHORTEST_MS) as f64;
+        let per_second = 1000.0 / sampled_ms.max(MIN_INTERVAL_MS) as f64;
         let requests = intervals().flat_map(|interval| &interval.samples);
         let requests = requests.map(|(key, load)| (key, load.times(per_second)));
         let watches = records.watches.iter().filter(|_| scope.with_watches);
@@ -227,7 +231,7 @@ impl Console {
         };
         let ids = scope.reader.iter().flatten();
         let ids: Vec<Id> = ids.map(|(scheme, id)| Id::new(scheme, id)).collect();
-        let shows_session = |key: &Key| {
+        let shows_session = |key: &LoadKey| {
             let is_readable = || state().is_some_and(|it| key.is_readable(&it, &scope.path, &ids));
             scope.reader.is_none() || (!key.has_other_acl && is_readable())
         };
@@ -238,9 +242,10 @@ impl Console {
         (!has_timed_out.get()).then_some(report)
     }
 
-    /// Stops sampling once no console asks any more, and forgets what is too old.
+    /// Stops sampling if no console has polled for `LINGER_MS`, and drops expired intervals.
     pub(super) fn expire_load(&self) {
-        // The caller must not wait for a query.
+        // This runs on the server's periodic tick, which must not block while a query holds the
+        // lock.
         let Some(mut records) = self.load.0.try_lock() else {
             return;
         };
@@ -254,8 +259,9 @@ impl Console {
         intervals.retain(|interval| now.millis_since(interval.to) < HISTORY_MS);
     }
 
-    /// Collects the I/O threads' samples. Sampling goes on if the `next` interval has a first zxid.
-    /// If a lock isn't free within `timeout`, the interval is dropped and the result is `None`.
+    /// Closes the current interval by collecting the I/O threads' samples. `next` is the zxid at
+    /// which the next interval starts, or `None` to stop sampling. If a lock isn't free within
+    /// `timeout`, the interval is dropped and the result is `None`.
     fn end_interval(
         &self,
         records: &mut Records,
@@ -264,7 +270,8 @@ impl Console {
         timeout: Duration,
     ) -> Option<()> {
         let (since, next) = (records.sampling_since, next.map(|zxid| (now, zxid)));
-        // As long as any thread may be sampling, it must be stopped later.
+        // If the loop returns early, some threads still sample. Keep this set until the loop is
+        // done, so that `expire_load` stops them later.
         records.sampling_since = next.or(since);
         let mut samples = Vec::new();
         for (index, io) in (0..).zip(&self.shared.clients.io) {
@@ -275,7 +282,7 @@ impl Console {
         }
         records.sampling_since = next;
         if let Some((from, zxid)) = since {
-            let located = self.locate(samples.into_iter(), zxid, timeout)?;
+            let located = self.resolve_keys(samples.into_iter(), zxid, timeout)?;
             records.history.add(Interval {
                 from,
                 to: now,
@@ -288,7 +295,7 @@ impl Console {
 
     fn sample_watches(&self, records: &mut Records, now: Time) -> Option<()> {
         let mut sampler = Sampler::new(CONSOLE_WATCH_SAMPLES, now.0);
-        let one = Load {
+        let one_watch = Load {
             watches: 1.0,
             ..Load::default()
         };
@@ -296,68 +303,69 @@ impl Console {
         for io in &self.shared.clients.io {
             let mut next = Some(0);
             while let Some(from) = next {
-                let own = io.shared.try_lock_for(LOCK_TIMEOUT)?;
-                next = own
+                let io_state = io.shared.try_lock_for(LOCK_TIMEOUT)?;
+                next = io_state
                     .watches
                     .visit(from, CONSOLE_WATCH_SAMPLES, |path, watcher| {
-                        if let Some(client) = own.clients.get(watcher.0 as usize) {
-                            sampler.offer(one, |_| source(client.session, path));
+                        if let Some(client) = io_state.clients.get(watcher.0 as usize) {
+                            sampler.offer(one_watch, |_| source(client.session, path));
                         }
                     });
-                // The I/O thread gets its turn.
-                MutexGuard::unlock_fair(own);
+                // Unlock fairly, so that the I/O thread isn't starved between batches.
+                MutexGuard::unlock_fair(io_state);
                 steps += u64::from(next.is_some());
             }
         }
-        records.watches = self.locate(sampler.finish(), i64::MAX, LOCK_TIMEOUT)?;
+        records.watches = self.resolve_keys(sampler.finish(), i64::MAX, LOCK_TIMEOUT)?;
         let valid_ms = steps * CONSOLE_WATCH_SAMPLES as u64 / WATCHES_PER_MS;
-        records.watches_valid_until = Time(now.0 + SHORTEST_MS + valid_ms);
+        records.watches_valid_until = Time(now.0 + MIN_INTERVAL_MS + valid_ms);
         Some(())
     }
 
-    fn locate(
+    fn resolve_keys(
         &self,
         samples: impl Iterator<Item = (Source, Load)>,
         zxid: i64,
         timeout: Duration,
-    ) -> Option<Vec<(Key, Load)>> {
-        let locate = |(source, load)| {
+    ) -> Option<Vec<(LoadKey, Load)>> {
+        let resolve = |(source, load)| {
             let state = self.shared.state.read_within(timeout)?;
-            Some((Key::of(&state, source, zxid), load))
+            Some((LoadKey::resolve(&state, source, zxid), load))
         };
-        samples.map(locate).collect()
+        samples.map(resolve).collect()
     }
 }
 
-/// Adds up the samples at and below `top`. `czxid` tells when a node was created, if it exists.
+/// Adds up the samples in the subtree at `root`. `czxid` returns the zxid that created a node, or
+/// `None` if the node doesn't exist.
 fn summarize<'k>(
-    top: &str,
-    samples: impl Iterator<Item = (&'k Key, Load)>,
+    root: &str,
+    samples: impl Iterator<Item = (&'k LoadKey, Load)>,
     czxid: impl Fn(&str) -> Option<i64>,
-    shows_session: impl Fn(&Key) -> bool,
+    shows_session: impl Fn(&LoadKey) -> bool,
 ) -> LoadReport {
     let mut report = LoadReport::default();
-    let Some(created) = czxid(top) else {
+    let Some(created) = czxid(root) else {
         return report;
     };
     let mut children: HashMap<&str, (Option<i64>, Load)> = HashMap::new();
-    // No node is older than the nodes above it.
+    // A sample whose node is older than `root` belongs to an earlier, deleted subtree.
     for (key, load) in
-        samples.filter(|(key, _)| created <= key.czxid && path::is_under(&key.path, top))
+        samples.filter(|(key, _)| created <= key.czxid && path::is_under(&key.path, root))
     {
         report.total += load;
         if shows_session(key) {
             *report.sessions.entry(key.session).or_default() += load;
         }
-        let rest = key.path[top.len()..].trim_start_matches('/');
+        let rest = key.path[root.len()..].trim_start_matches('/');
         let name = rest.split_once('/').map_or(rest, |(name, _)| name);
         if !name.is_empty() {
-            let find = || (czxid(&path::join(top, name)), Load::default());
+            let find = || (czxid(&path::join(root, name)), Load::default());
             let (created, sum) = children.entry(name).or_insert_with(find);
             if created.is_some_and(|created| created <= key.czxid) {
                 *sum += load;
             }
-        } else if !key.is_below {
+        } else if !key.is_for_descendant {
             report.own += load;
         }
     }
@@ -368,7 +376,7 @@ fn summarize<'k>(
     report
 }
 
-/// Keeps those that are among the highest in any kind of load.
+/// Keeps the entries that rank among the top `CONSOLE_HOT_SPOTS` for at least one kind of load.
 pub(super) fn busiest<K: Clone + Eq + Hash>(all: HashMap<K, Load>) -> HashMap<K, Load> {
     let mut all: Vec<(K, Load)> = all.into_iter().collect();
     let mut kept = HashMap::new();
@@ -380,7 +388,7 @@ pub(super) fn busiest<K: Clone + Eq + Hash>(all: HashMap<K, Load>) -> HashMap<K,
     kept
 }
 
-/// The highest items, in any order.
+/// The `CONSOLE_HOT_SPOTS` greatest items, in no particular order.
 pub(super) fn highest<T>(items: &mut [T], compare: impl Fn(&T, &T) -> Ordering) -> &[T] {
     if items.len() <= CONSOLE_HOT_SPOTS {
         return items;
@@ -394,12 +402,12 @@ pub(super) fn highest<T>(items: &mut [T], compare: impl Fn(&T, &T) -> Ordering) 
 mod tests {
     use super::*;
 
-    fn key(path: &str, czxid: i64) -> Key {
-        Key {
+    fn key(path: &str, czxid: i64) -> LoadKey {
+        LoadKey {
             session: 1,
             path: path.into(),
             czxid,
-            is_below: false,
+            is_for_descendant: false,
             has_other_acl: false,
         }
     }

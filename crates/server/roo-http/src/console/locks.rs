@@ -1,12 +1,13 @@
-//! Locks, elections and semaphores of Apache Curator, kazoo and our own recipes. The same walk through
-//! the ephemeral nodes finds the members of `systems`.
+//! Finds the locks, leader elections and semaphores of Apache Curator, kazoo and `roo-client` for
+//! the console, by scanning the ephemeral nodes. The scan also finds the members of well-known
+//! systems such as Kafka (see the `systems` module).
 
 use std::collections::{BTreeMap, HashMap};
 
 use parking_lot::Mutex;
 use roo_base::limits;
 use roo_client::recipes::Layout;
-use roo_client::recipes::inspect::{Claim, Entry, Recipe, Standing};
+use roo_client::recipes::inspect::{Claim, Entry, LockState, Recipe};
 use roo_proto::path::is_under;
 use roo_server::access::Principal;
 use roo_state::state::State;
@@ -17,19 +18,19 @@ use super::Console;
 use super::history::ChangeKind;
 use super::masks::is_masked;
 use super::systems::System;
-use super::visibility::may_find;
+use super::visibility::may_discover;
 
-/// Bytes of ephemeral nodes that the console decodes to name the members of systems.
-const CONSOLE_MEMBER_BYTES: usize = 32 * 1024 * 1024;
+/// The maximum bytes of paths and data that one scan copies to identify members of systems.
+const MAX_MEMBER_BYTES: usize = 32 * 1024 * 1024;
 
-/// Locks that the console shows.
-const CONSOLE_LOCKS: usize = 1_000;
+/// The maximum number of locks, and of systems, in a response.
+const MAX_LOCKS: usize = 1_000;
 
 #[derive(Clone, Debug, Default, Serialize)]
 pub(crate) struct Locks {
     pub locks: Vec<Lock>,
     pub systems: Vec<System>,
-    /// Whether there are more.
+    /// Whether a limit was reached, so that the lists may be incomplete.
     pub cut: bool,
 }
 
@@ -37,10 +38,10 @@ pub(crate) struct Locks {
 pub(crate) struct Lock {
     pub path: String,
     pub kind: &'static str,
-    /// Our recipes use the same names by default as Curator.
+    /// The library whose node naming the lock uses. By default, `roo-client` uses Curator's.
     pub layout: &'static str,
     pub holders: Vec<Holder>,
-    /// The next one first.
+    /// The waiting contenders, in the order in which they will get the lock.
     pub waiting: Vec<Holder>,
 }
 
@@ -52,41 +53,41 @@ pub(crate) struct Holder {
     #[serde(with = "roo_status::hexadecimal")]
     pub session: i64,
     pub address: Option<String>,
-    /// Since when it has held the lock or has been waiting, in ms since 1970.
+    /// When the client acquired the lock or began to wait, in ms since 1970.
     pub since_at: i64,
     /// `read` or `write`, in a read-write lock.
     pub mode: Option<&'static str>,
-    /// Whether the user may read the node, which says whose it is.
+    /// Whether the user may read the contender's node, and so may see who owns it.
     #[serde(skip)]
     is_readable: bool,
 }
 
-/// When holders got their locks, by their nodes. With the time when each node was created, because
-/// another one may get the same name.
+/// Maps the path of a lock holder's node to `(created_at, acquired_at)`, in ms since 1970. The
+/// creation time detects a node that was recreated with the same name.
 #[derive(Debug, Default)]
 pub(crate) struct AcquisitionCache(Mutex<HashMap<String, (i64, i64)>>);
 
-/// The contenders of each lock.
+/// The contenders of each lock, by the lock's path.
 type Queues = BTreeMap<String, Vec<Entry<Holder>>>;
 
 impl Console {
     /// All locks and systems at and below a path that the user may see, with their clients' addresses.
-    pub(crate) async fn locks(&self, principal: &Principal, top: &str) -> Locks {
-        let mut locks = self.find_locks(principal, top);
-        self.find_acquisitions(&mut locks.locks);
-        // Holders matter most, if there are too many sessions to look up.
+    pub(crate) async fn locks(&self, principal: &Principal, root: &str) -> Locks {
+        let mut locks = self.find_locks(principal, root);
+        self.fill_acquisition_times(&mut locks.locks);
+        // Holders go first, because only a limited number of sessions is looked up.
         let holders = locks.locks.iter().flat_map(|lock| &lock.holders);
         let mut sessions: Vec<i64> = holders.map(|holder| holder.session).collect();
         sessions.extend(locks.clients().map(|(session, _)| session));
-        let clients = self.clients_anywhere(sessions).await;
+        let clients = self.look_up_sessions(sessions).await;
         for (session, address) in locks.clients() {
             *address = clients.get(&session).and_then(|it| it.address.clone());
         }
         locks
     }
 
-    /// Looks through the ephemeral nodes of all sessions. Others can use the state in between.
-    fn find_locks(&self, principal: &Principal, top: &str) -> Locks {
+    /// Scans the ephemeral nodes of all sessions. The state's lock is released after each session.
+    fn find_locks(&self, principal: &Principal, root: &str) -> Locks {
         let owners: Vec<_> = {
             let state = self.shared.state.read();
             state.sessions_with_ephemerals().collect()
@@ -97,13 +98,14 @@ impl Console {
         for owner in owners {
             let state = self.shared.state.read();
             examined += 1 + state.tree.count_ephemerals_of(owner);
-            if examined > limits::CONSOLE_EPHEMERALS || queues.len() > CONSOLE_LOCKS {
+            if examined > limits::CONSOLE_EPHEMERALS || queues.len() > MAX_LOCKS {
                 cut = true;
                 break;
             }
-            for path in state.ephemerals(owner).filter(|path| is_under(path, top)) {
+            for path in state.ephemerals(owner).filter(|path| is_under(path, root)) {
                 let node = state.tree.find(&path);
-                let Some(node) = node.filter(|_| may_find(&state, principal, top, &path)) else {
+                let Some(node) = node.filter(|_| may_discover(&state, principal, root, &path))
+                else {
                     continue;
                 };
                 path_bytes += path.len();
@@ -112,7 +114,7 @@ impl Console {
                     break;
                 }
                 self.enqueue(&state, principal, &path, node, &mut queues);
-                if copied > CONSOLE_MEMBER_BYTES {
+                if copied > MAX_MEMBER_BYTES {
                     cut = true;
                 } else if let Some(candidate) = self.candidate(&state, principal, &path, node) {
                     copied += candidate.size();
@@ -124,12 +126,12 @@ impl Console {
             .into_iter()
             // Without some of its contenders, a lock would show the wrong holder.
             .filter(|(_, queue)| queue.iter().all(|entry| entry.value.is_readable))
-            .map(|(path, queue)| Lock::of(path, &Standing::of(queue)))
+            .map(|(path, queue)| Lock::from_contenders(path, &LockState::of(queue)))
             .collect();
         let mut systems = self.systems(candidates);
-        cut |= locks.len().max(systems.len()) > CONSOLE_LOCKS;
-        locks.truncate(CONSOLE_LOCKS);
-        systems.truncate(CONSOLE_LOCKS);
+        cut |= locks.len().max(systems.len()) > MAX_LOCKS;
+        locks.truncate(MAX_LOCKS);
+        systems.truncate(MAX_LOCKS);
         Locks {
             locks,
             systems,
@@ -137,17 +139,19 @@ impl Console {
         }
     }
 
-    /// Finds out when each holder got its lock: when the last one before it in the queue left. Nodes
-    /// don't say that, but the logs do.
-    fn find_acquisitions(&self, locks: &mut [Lock]) {
-        let mut known = self.acquisitions.0.lock();
-        // By the node above them, with their claims and when their nodes were created.
-        let mut unknown: HashMap<String, Vec<(Claim, i64, &mut Holder)>> = HashMap::new();
+    /// Sets each holder's `since_at` to the time when it acquired its lock, which is when its last
+    /// predecessor's node was deleted. That time is only recorded in the transaction logs.
+    fn fill_acquisition_times(&self, locks: &mut [Lock]) {
+        let mut cache = self.lock_acquisitions.0.lock();
+        // Maps a parent path to the `(claim, node creation time, holder)` of its uncached holders.
+        let mut uncached: HashMap<String, Vec<(Claim, i64, &mut Holder)>> = HashMap::new();
         let mut oldest = i64::MAX;
         for holder in locks.iter_mut().flat_map(|lock| &mut lock.holders) {
             let created = holder.since_at;
-            match known.get(&holder.node) {
-                Some((same, since)) if *same == created => holder.since_at = *since,
+            match cache.get(&holder.node) {
+                Some((cached_created, since)) if *cached_created == created => {
+                    holder.since_at = *since
+                }
                 _ => {
                     let Some((parent, name)) = holder.node.rsplit_once('/') else {
                         continue;
@@ -157,43 +161,44 @@ impl Console {
                         continue;
                     };
                     oldest = oldest.min(created);
-                    let queue = unknown.entry(parent.to_owned()).or_default();
+                    let queue = uncached.entry(parent.to_owned()).or_default();
                     queue.push((claim, created, holder));
                 }
             }
         }
-        if unknown.is_empty() {
+        if uncached.is_empty() {
             return;
         }
-        self.read_back(oldest, &mut |header, what, path| {
+        self.scan_writes_since(oldest, &mut |header, kind, path| {
             let Some((parent, name)) = path
                 .rsplit_once('/')
-                .filter(|_| what == ChangeKind::Deleted)
+                .filter(|_| kind == ChangeKind::Deleted)
             else {
                 return;
             };
-            let Some(queue) = unknown.get_mut(parent) else {
+            let Some(queue) = uncached.get_mut(parent) else {
                 return;
             };
-            let Some(left) = Claim::of_name(name) else {
+            let Some(released) = Claim::of_name(name) else {
                 return;
             };
             for (claim, _, holder) in queue {
                 // Readers don't wait for each other.
-                let waited = !left.is_shared || !claim.is_shared;
-                if waited && left.position < claim.position {
+                let waited = !released.is_shared || !claim.is_shared;
+                if waited && released.position < claim.position {
                     holder.since_at = holder.since_at.max(header.time);
                 }
             }
         });
-        if known.len() > limits::CONSOLE_EPHEMERALS {
-            known.clear();
+        if cache.len() > limits::CONSOLE_EPHEMERALS {
+            cache.clear();
         }
-        for (_, created, holder) in unknown.into_values().flatten() {
-            known.insert(holder.node.clone(), (created, holder.since_at));
+        for (_, created, holder) in uncached.into_values().flatten() {
+            cache.insert(holder.node.clone(), (created, holder.since_at));
         }
     }
 
+    /// Adds an ephemeral node to its lock's queue, if its path follows a known lock recipe.
     fn enqueue(
         &self,
         state: &State,
@@ -207,9 +212,11 @@ impl Console {
             return;
         };
         let stat = state.tree.stat(node);
-        let shows = !is_masked(&self.config.admin.console_mask, path);
+        let shows_data = !is_masked(&self.config.admin.console_mask, path);
         let holder = Holder {
-            name: shows.then(|| text(state.tree.data(node)?)).flatten(),
+            name: shows_data
+                .then(|| data_preview(state.tree.data(node)?))
+                .flatten(),
             node: path.to_owned(),
             session: stat.ephemeral_owner,
             address: None,
@@ -226,16 +233,17 @@ impl Console {
     }
 }
 
-/// A short text in a contender's node.
-fn text(data: &[u8]) -> Option<String> {
-    const LONGEST: usize = 200;
-    let data = data.get(..LONGEST).unwrap_or(data);
+/// The beginning of a contender's data as text, or `None` if it's empty.
+fn data_preview(data: &[u8]) -> Option<String> {
+    const MAX_BYTES: usize = 200;
+    let data = data.get(..MAX_BYTES).unwrap_or(data);
     let text = String::from_utf8_lossy(data);
     (!text.is_empty()).then(|| text.into_owned())
 }
 
 impl Locks {
-    /// The session of each contender and member, and the place for its address.
+    /// The session id of each contender and member, with its address field for the caller to fill
+    /// in.
     fn clients(&mut self) -> impl Iterator<Item = (i64, &mut Option<String>)> {
         let locks = self.locks.iter_mut();
         let contenders = locks.flat_map(|lock| lock.holders.iter_mut().chain(&mut lock.waiting));
@@ -248,25 +256,25 @@ impl Locks {
 }
 
 impl Lock {
-    fn of(path: String, standing: &Standing<Holder>) -> Self {
-        let shown = |side: &[Entry<Holder>]| {
+    fn from_contenders(path: String, contenders: &LockState<Holder>) -> Self {
+        let to_holders = |entries: &[Entry<Holder>]| {
             let holder = |entry: &Entry<Holder>| Holder {
-                mode: standing.mode(entry),
+                mode: contenders.mode(entry),
                 ..entry.value.clone()
             };
-            let first = side.iter().take(limits::CONSOLE_CONTENDERS);
+            let first = entries.iter().take(limits::CONSOLE_CONTENDERS);
             first.map(holder).collect()
         };
-        let first = standing.holders.iter().chain(&standing.waiting).next();
+        let first = contenders.holders.iter().chain(&contenders.waiting).next();
         Self {
             path,
-            kind: standing.recipe.name(),
+            kind: contenders.recipe.name(),
             layout: match first.map(|entry| entry.claim.layout).unwrap_or_default() {
                 Layout::Curator => "Curator",
                 Layout::Kazoo => "kazoo",
             },
-            holders: shown(&standing.holders),
-            waiting: shown(&standing.waiting),
+            holders: to_holders(&contenders.holders),
+            waiting: to_holders(&contenders.waiting),
         }
     }
 }

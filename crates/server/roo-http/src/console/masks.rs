@@ -1,7 +1,6 @@
 //! Hides the data of nodes whose path matches a pattern in `console.mask`.
 
-/// Whether a path matches one of the patterns, in which `*` stands for any text. Upper and lower case
-/// don't matter.
+/// Whether a path matches one of the patterns, ignoring case. In a pattern, `*` matches any text.
 #[must_use]
 pub(crate) fn is_masked(patterns: &[String], path: &str) -> bool {
     let path = path.to_lowercase();

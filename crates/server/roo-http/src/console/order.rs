@@ -1,9 +1,10 @@
-//! The order in which people expect names: 2 before 10, and a lock's nodes as they get the lock.
+//! The natural sort order of node names in the console: `2` sorts before `10`, and the nodes of a
+//! lock sort in the order in which they acquire it.
 
 use roo_client::recipes::inspect::Claim;
 
-/// Bytes that sort like the name should. Different names have different keys, so the last name of a
-/// page is enough to find the next page.
+/// A key whose byte order is the natural order of the names. Different names have different keys,
+/// so the last name of a page can serve as the pagination cursor.
 pub(super) fn sort_key(name: &str) -> Vec<u8> {
     let mut key = Vec::with_capacity(2 * name.len() + 16);
     write_sort_key(name, &mut key);
@@ -24,7 +25,7 @@ pub(super) fn write_sort_key(name: &str, key: &mut Vec<u8>) {
             let (digits, after) = number.split_at(length);
             let digits = digits.trim_start_matches('0');
             key.extend_from_slice(text.as_bytes());
-            // A longer number is a greater one.
+            // Prefix the number of digits, so that a longer number sorts after a shorter one.
             key.extend_from_slice(&[b'0', u8::try_from(digits.len()).unwrap_or(u8::MAX)]);
             key.extend_from_slice(digits.as_bytes());
             rest = after;

@@ -1,5 +1,5 @@
-//! How the ensemble is doing: the sentence of `roo status`, the findings of `roo doctor`, and a row for
-//! each server.
+//! The console's overview page: the one-sentence verdict of `roo status`, the findings of `roo
+//! doctor`, and a table row for each server.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -20,12 +20,12 @@ use tokio::task::spawn_blocking;
 
 use super::Console;
 use super::diagnoses::Diagnoses;
-use super::hot::Flood;
+use super::hot_spots::Flood;
 use super::peer_client::probe_client_port;
 use super::peer_query::PeerQuery;
 
-/// How long an overview is shown to others who ask. A page asks every two seconds.
-const FRESH: Duration = Duration::from_millis(1500);
+/// How long a computed overview is reused. Each open page needs one every two seconds.
+const CACHE_TTL: Duration = Duration::from_millis(1500);
 
 /// The first page of the console.
 #[derive(Clone, Debug, Serialize)]
@@ -45,10 +45,10 @@ pub(crate) struct Overview {
 }
 
 impl Overview {
-    fn of(health: &EnsembleHealth, at: i64) -> Self {
+    fn from_health(health: &EnsembleHealth, at: i64) -> Self {
         let row = |report: &ServerReport| Server {
             lag: health.lag(report).and_then(Lag::transactions),
-            restart: restart(report, health),
+            restart: restart_safety(report, health),
             ..row(report, at)
         };
         let has_problems = health
@@ -71,7 +71,8 @@ impl Overview {
         }
     }
 
-    /// For visitors who must log in. Findings may tell an attacker where the ensemble is weak.
+    /// Removes findings and settings, for visitors who haven't logged in but are required to.
+    /// Findings may tell an attacker where the ensemble is weak.
     fn without_details(self) -> Self {
         let findings = self.findings.iter();
         Self {
@@ -83,13 +84,13 @@ impl Overview {
     }
 }
 
-/// A row. What is unknown is `None`.
+/// One server's row in the overview table. Unknown values are `None`.
 #[derive(Clone, Debug, Default, Serialize)]
 pub(crate) struct Server {
-    /// What findings call it.
+    /// The name by which findings refer to the server.
     pub name: String,
     pub id: Option<i64>,
-    /// For clients.
+    /// The address that clients connect to.
     pub address: Option<String>,
     pub product: Option<Product>,
     pub role: &'static str,
@@ -105,26 +106,26 @@ pub(crate) struct Server {
     pub sessions: Option<u64>,
     /// When the first of its certificates expires, in ms since 1970.
     pub certificate_expires_at: Option<i64>,
-    /// The age of these facts.
+    /// How long ago the server reported these values; `None` if it never has.
     pub seen_ms: Option<u64>,
     pub restart: Option<Restart>,
 }
 
-/// Why a server may or may not be restarted now.
+/// Whether it's safe to restart a server now, and why.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "snake_case")]
 pub(crate) enum Restart {
-    /// No: there is no other server.
+    /// Unsafe: there is no other server.
     Standalone,
-    /// No: the ensemble doesn't serve.
+    /// Unsafe: the ensemble isn't serving clients.
     NotServing,
-    /// No: the quorum needs it.
+    /// Unsafe: the ensemble would lose its quorum.
     Needed,
-    /// Yes: it doesn't vote.
+    /// Safe: the server isn't a voter.
     NoVote,
-    /// Yes, but it causes an election.
+    /// Safe, but restarting the leader causes an election.
     Leader,
-    /// Yes: the others are a quorum.
+    /// Safe: the remaining servers form a quorum.
     Follower,
 }
 
@@ -135,7 +136,7 @@ pub(crate) struct Syncs {
     pub p99: Option<f64>,
 }
 
-/// The fuller one of a server's disks.
+/// The space on a server's fullest disk, in bytes.
 #[derive(Clone, Copy, Debug, Serialize)]
 pub(crate) struct Space {
     pub free: u64,
@@ -143,61 +144,62 @@ pub(crate) struct Space {
     pub days_until_full: Option<u64>,
 }
 
-/// Looks at the ensemble for all pages together, and only when one asks.
+/// Computes the overview on demand, and shares the result among all open console pages.
 #[derive(Debug, Default)]
 pub(crate) struct OverviewCache(Mutex<CachedOverview>);
 
 #[derive(Debug, Default)]
 struct CachedOverview {
-    latest: Option<(Instant, Texts)>,
-    /// What servers have said last, for when they no longer answer.
+    latest: Option<(Instant, OverviewJson)>,
+    /// The last row that each server reported, and when. It's shown while the server is
+    /// unreachable.
     servers: BTreeMap<String, (Instant, Server)>,
     diagnoses: Diagnoses,
 }
 
 /// An overview as JSON.
 #[derive(Debug)]
-struct Texts {
+struct OverviewJson {
     full: Arc<str>,
     without_details: Arc<str>,
 }
 
 impl OverviewCache {
-    /// The overview as JSON, at most `FRESH` old.
+    /// The overview as JSON, at most `CACHE_TTL` old.
     pub(crate) async fn get(&self, console: &Arc<Console>, needs_login: bool) -> Arc<str> {
-        let choose = |texts: &Texts| match needs_login {
+        let choose = |texts: &OverviewJson| match needs_login {
             true => Arc::clone(&texts.without_details),
             false => Arc::clone(&texts.full),
         };
-        let mut known = self.0.lock().await;
-        if let Some((at, latest)) = &known.latest
-            && at.elapsed() < FRESH
+        let mut cache = self.0.lock().await;
+        if let Some((at, latest)) = &cache.latest
+            && at.elapsed() < CACHE_TTL
         {
             return choose(latest);
         }
-        let overview = console.overview(&mut known.diagnoses);
+        let overview = console.overview(&mut cache.diagnoses);
         let (mut overview, floods) = join(overview, console.floods()).await;
         overview.floods = floods;
-        known.remember(&mut overview.servers);
-        let texts = Texts {
+        cache.merge_last_known_rows(&mut overview.servers);
+        let texts = OverviewJson {
             full: super::json(&overview).into(),
             without_details: super::json(&overview.without_details()).into(),
         };
         let text = choose(&texts);
-        known.latest = Some((Instant::now(), texts));
+        cache.latest = Some((Instant::now(), texts));
         text
     }
 }
 
 impl CachedOverview {
-    /// Completes the rows of silent servers with what they have said before.
-    fn remember(&mut self, servers: &mut [Server]) {
+    /// Caches the rows of reachable servers, and fills those of unreachable ones from the cache.
+    fn merge_last_known_rows(&mut self, servers: &mut [Server]) {
         let name = |server: &Server| match (server.id, &server.address) {
             (Some(id), _) => id.to_string(),
             (None, address) => address.clone().unwrap_or_default(),
         };
         let names: Vec<String> = servers.iter().map(name).collect();
-        self.servers.retain(|known, _| names.contains(known));
+        self.servers.retain(|key, _| names.contains(key));
         for (server, name) in servers.iter_mut().zip(names) {
             if server.seen_ms.is_some() {
                 self.servers.insert(name, (Instant::now(), server.clone()));
@@ -218,14 +220,14 @@ impl CachedOverview {
 impl Console {
     async fn overview(self: &Arc<Self>, diagnoses: &mut Diagnoses) -> Overview {
         let mut reports = self.reports().await;
-        diagnoses.complete(self, &mut reports).await;
+        diagnoses.add_details(self, &mut reports).await;
         let at = self.shared.clock.wall().0;
         let ensemble = self.config.ensemble.as_ref();
-        let listed = ensemble.map(|_| Ensemble::clone(&self.shared.ensemble.current.lock()));
-        Overview::of(&check(reports, ProbeScope::Listed(listed)), at)
+        let members = ensemble.map(|_| Ensemble::clone(&self.shared.ensemble.active.lock()));
+        Overview::from_health(&check(reports, ProbeScope::Discovered(members)), at)
     }
 
-    /// What all servers say about themselves, or why not.
+    /// Collects the status of every server, or the error that prevented getting it.
     async fn reports(self: &Arc<Self>) -> Vec<ServerReport> {
         let console = Arc::clone(self);
         let own = spawn_blocking(move || console.admin.status());
@@ -285,9 +287,9 @@ impl Console {
         reports
     }
 
-    /// Where other servers reach a member, with its port for clients if that's known.
+    /// A member's host name from its peer address, followed by `port` if there is one.
     fn host_of(&self, id: ServerId, port: Option<u16>) -> Option<String> {
-        let ensemble = self.shared.ensemble.current.lock().clone();
+        let ensemble = self.shared.ensemble.active.lock().clone();
         let host = &ensemble.members.get(&id)?.addresses.first()?.host;
         Some(match port {
             Some(port) if host.contains(':') => format!("[{host}]:{port}"),
@@ -342,9 +344,9 @@ fn row(report: &ServerReport, at: i64) -> Server {
     }
 }
 
-/// Whether the others serve without a server; `None` if only the leader would know, or if nobody
-/// knows whether the server runs.
-fn restart(report: &ServerReport, status: &EnsembleHealth) -> Option<Restart> {
+/// Whether it's safe to restart a server. `None` if the server is unreachable, or if it's unknown
+/// which voters are in sync.
+fn restart_safety(report: &ServerReport, status: &EnsembleHealth) -> Option<Restart> {
     report.probed()?;
     if status.is_standalone() {
         return Some(Restart::Standalone);
@@ -358,7 +360,7 @@ fn restart(report: &ServerReport, status: &EnsembleHealth) -> Option<Restart> {
         return Some(Restart::NoVote);
     }
     let all = || ensemble.voters().collect();
-    // Apache's leaders only tell how many are in sync.
+    // An Apache ZooKeeper leader only reports how many followers are in sync, not which.
     let are_all_synced = status.in_sync == Some(status.voters);
     let mut synced = status.synced().or_else(|| are_all_synced.then(all))?;
     synced.remove(&id);
@@ -387,15 +389,15 @@ mod tests {
             ..Server::default()
         };
         let mut known = CachedOverview::default();
-        known.remember(&mut [server("follower", Some(0))]);
+        known.merge_last_known_rows(&mut [server("follower", Some(0))]);
         let mut rows = [server("unreachable", None)];
-        known.remember(&mut rows);
+        known.merge_last_known_rows(&mut rows);
         let [row] = &rows;
         assert_eq!((row.role, row.connections), ("unreachable", Some(7)));
         assert_eq!(row.restart, None);
         assert!(row.seen_ms.is_some() && row.stalled_ms.is_none());
         // It is no longer in the ensemble.
-        known.remember(&mut []);
+        known.merge_last_known_rows(&mut []);
         assert!(known.servers.is_empty());
     }
 
@@ -408,8 +410,8 @@ mod tests {
         let report = ServerReport::new("zk:2181".into(), None, Ok(status.into()));
         let mut health = check(vec![report], ProbeScope::All);
         health.findings.push(note("a", "", ""));
-        assert_eq!(Overview::of(&health, 0).state, "green");
+        assert_eq!(Overview::from_health(&health, 0).state, "green");
         health.findings.push(warning("b", "", ""));
-        assert_eq!(Overview::of(&health, 0).state, "yellow");
+        assert_eq!(Overview::from_health(&health, 0).state, "yellow");
     }
 }

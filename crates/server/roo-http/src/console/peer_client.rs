@@ -1,5 +1,7 @@
-//! Asks the other servers of the ensemble: RooKeeper's servers over the peer port, because their
-//! admin ports usually listen on loopback only, and others by four-letter words.
+//! Sends the console's queries to the other servers of the ensemble.
+//!
+//! RooKeeper servers are queried over the peer port, because their admin ports usually listen only
+//! on loopback. Apache ZooKeeper servers are probed with four-letter words on the client port.
 
 use std::collections::HashMap;
 use std::io;
@@ -23,37 +25,39 @@ use super::peer_query::PeerQuery;
 /// How long a page waits for other servers.
 pub(super) const PEER_TIMEOUT: Duration = Duration::from_millis(1500);
 
-/// The size of a reply to a four-letter word.
+/// The maximum size of a reply to a four-letter word.
 const REPLY_BYTES_MAX: u64 = 1 << 20;
 
-/// What servers have said last about their past, for when they no longer answer.
+/// The last response of each server, by server id and serialised query. It keeps a server's charts
+/// and events visible while the server is unreachable.
 #[derive(Debug, Default)]
 pub(crate) struct PeerResponseCache(Mutex<HashMap<(ServerId, Vec<u8>), Bytes>>);
 
 impl Console {
     /// The other members of the ensemble.
-    pub(super) fn others(&self) -> Vec<ServerId> {
+    pub(super) fn peer_ids(&self) -> Vec<ServerId> {
         let Some(member) = &self.config.ensemble else {
             return Vec::new();
         };
-        let ensemble = self.shared.ensemble.current.lock().clone();
+        let ensemble = self.shared.ensemble.active.lock().clone();
         let ids = ensemble.members.keys().copied();
         ids.filter(|id| *id != member.me).collect()
     }
 
-    /// Where clients reach the members, as far as the configuration or their statuses say.
+    /// Each member's client address, if the ensemble's configuration or `statuses` provide it.
     pub(super) fn client_addresses<'s>(
         &self,
         statuses: impl Iterator<Item = &'s ServerStatus> + Clone,
     ) -> Vec<(ServerId, Option<String>)> {
-        let listed = self.shared.ensemble.current.lock().clone();
-        let ensemble = with_reported_ports(&listed, statuses);
+        let active = self.shared.ensemble.active.lock().clone();
+        let ensemble = with_reported_ports(&active, statuses);
         let own = self.admin.client_address();
         let port = own.map_or(DEFAULT_PORT, |address| address.port());
         roo_status::probe::client_addresses(&ensemble, port, false)
     }
 
-    /// Asks all other servers that respond to queries. `None` stands for those that haven't.
+    /// Sends a query to all other members. A member's response is `None` if it doesn't run
+    /// RooKeeper, or doesn't reply within `PEER_TIMEOUT`.
     pub(super) async fn query_peers<T: DeserializeOwned>(
         &self,
         query: &PeerQuery,
@@ -61,11 +65,14 @@ impl Console {
         let (Some(links), Ok(text)) = (&self.admin.links, serde_json::to_vec(query)) else {
             return Vec::new();
         };
-        let pending = self.others().into_iter().map(|id| {
-            let asks = self.shared.ensemble.is_rookeeper(id);
-            (id, asks.then(|| links.query(id, text.clone().into())))
+        let pending = self.peer_ids().into_iter().map(|id| {
+            let is_rookeeper = self.shared.ensemble.is_rookeeper(id);
+            (
+                id,
+                is_rookeeper.then(|| links.query(id, text.clone().into())),
+            )
         });
-        // All are asked before the first response is awaited.
+        // Collecting sends all queries before the first response is awaited.
         let pending: Vec<_> = pending.collect();
         let deadline = Instant::now() + PEER_TIMEOUT;
         let mut responses = Vec::new();
@@ -83,18 +90,18 @@ impl Console {
         responses
     }
 
-    /// This server's own value and the responses of the others, by their ids. Servers that don't
-    /// respond are represented by their last response.
-    pub(super) async fn with_peers<T: DeserializeOwned + Serialize>(
+    /// Returns the peers' responses to `query` and this server's value `own`, each with its server
+    /// id. For a peer that doesn't respond, its cached response is used.
+    pub(super) async fn gather_from_ensemble<T: DeserializeOwned + Serialize>(
         &self,
         own: T,
         query: &PeerQuery,
     ) -> Vec<(Option<i64>, T)> {
         let mut responses = self.query_peers::<T>(query).await;
-        let name = serde_json::to_vec(query).unwrap_or_default();
+        let query_json = serde_json::to_vec(query).unwrap_or_default();
         let mut peer_responses = self.peer_responses.0.lock();
         for (id, response) in &mut responses {
-            let key = (*id, name.clone());
+            let key = (*id, query_json.clone());
             if let Some(response) = response {
                 let text = serde_json::to_vec(response).unwrap_or_default();
                 peer_responses.insert(key, text.into());
@@ -109,20 +116,20 @@ impl Console {
         others.chain([(me, own)]).collect()
     }
 
-    /// Asks one server for something that it may need a while for.
+    /// Sends a query to one server, without the short `PEER_TIMEOUT`.
     pub(super) async fn query_peer<T: DeserializeOwned>(
         &self,
         id: ServerId,
         query: &PeerQuery,
     ) -> Option<T> {
         let query = serde_json::to_vec(query).ok()?;
-        // The link gives up after a few seconds.
+        // The peer link has its own timeout of a few seconds.
         let response = self.admin.links.as_ref()?.query(id, query.into());
         serde_json::from_slice(&response.await.ok()?).ok()
     }
 }
 
-/// Asks a server by four-letter words, which Apache's servers understand, too.
+/// Fetches a server's status with four-letter words, which Apache ZooKeeper supports too.
 pub(super) async fn probe_client_port(address: String) -> Result<ProbedStatus, ProbeError> {
     probe(|command| send(&address, command)).await
 }
@@ -138,14 +145,14 @@ async fn send(address: &str, command: &str) -> Result<String, ProbeError> {
             .await?;
         io::Result::Ok(String::from_utf8_lossy(&response).into_owned())
     };
-    let why = match timeout(PEER_TIMEOUT, exchange).await {
+    let failure = match timeout(PEER_TIMEOUT, exchange).await {
         Ok(Ok(response)) => return Ok(response),
         Ok(Err(error)) => error,
         Err(_) => io::ErrorKind::TimedOut.into(),
     };
-    let text = why.to_string();
+    let text = failure.to_string();
     let text = text.split(" (os error").next().unwrap_or_default();
-    let kind = match why.kind() {
+    let kind = match failure.kind() {
         io::ErrorKind::ConnectionRefused => ProbeErrorKind::Stopped,
         _ => ProbeErrorKind::Unreachable,
     };

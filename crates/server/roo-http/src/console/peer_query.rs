@@ -1,6 +1,7 @@
-//! What servers ask each other for the console. Queries and responses are JSON, and only get new
-//! variants and fields, so that different versions understand each other. A server doesn't answer
-//! what it doesn't know.
+//! The queries that servers send each other to gather data for the web console, and their handler.
+//!
+//! Queries and responses are JSON. To keep different versions compatible, only add variants and
+//! fields. A server sends an empty response to a query that it doesn't recognise.
 
 use roo_server::shared::ConsoleHooks;
 use serde::{Deserialize, Serialize};
@@ -12,32 +13,32 @@ use super::clients::Search;
 use super::load::Scope;
 use super::samples::Period;
 
-/// A query to another server. Its response has the type in brackets.
+/// A query to another server. Each variant's comment ends with the type of the response.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub(crate) enum PeerQuery {
-    /// How it is doing. [`roo_status::status::ServerStatus`]
+    /// The server's status: [`roo_status::status::ServerStatus`].
     Status,
-    /// What else the health rules need. [`roo_status::responses::Diagnosis`]
+    /// The details that the health rules check: [`roo_status::responses::Diagnosis`].
     Diagnosis,
-    /// The last hour. [`Vec<super::samples::Sample>`]
+    /// The metrics of the last hour: [`Vec<super::samples::Sample>`].
     Samples,
-    /// The last day. [`Vec<super::samples::Sample>`]
+    /// The metrics of the last day: [`Vec<super::samples::Sample>`].
     DaySamples,
-    /// What has happened. [`Vec<super::events::Event>`]
+    /// The server's recent events: [`Vec<super::events::Event>`].
     Events,
-    /// Some of its clients. [`super::clients::ClientPage`]
+    /// A page of the server's clients: [`super::clients::ClientPage`].
     Clients(Search),
-    /// Its clients with these sessions. [`Vec<super::clients::Client>`]
+    /// The server's clients with the given session ids: [`Vec<super::clients::Client>`].
     Sessions(Vec<i64>),
-    /// Its clients that watch a node. [`Vec<super::clients::Client>`]
+    /// The server's clients that watch the given path: [`Vec<super::clients::Client>`].
     Watchers(String),
-    /// The load that its clients cause. It keeps sampling for a while.
-    /// [`Option<super::load::LoadReport>`]
+    /// The load that the server's clients cause: [`Option<super::load::LoadReport>`].
     Load(Scope),
-    /// What its console has deleted. [`Vec<super::trash::TrashEntry>`]
+    /// The deleted subtrees in the server's trash: [`Vec<super::trash::TrashEntry>`].
     Deleted,
-    /// To restore some of that. [`Result<(), String>`], with the reason for people
+    /// Restores an entry from the server's trash, or returns a message for the user: [`Result<(),
+    /// String>`].
     Undo(UndoRequest),
 }
 
@@ -57,12 +58,12 @@ impl ConsoleHooks for Console {
             PeerQuery::Samples => to_vec(&self.recorder.samples(Period::Hour)),
             PeerQuery::DaySamples => to_vec(&self.recorder.samples(Period::Day)),
             PeerQuery::Events => to_vec(&self.events()),
-            PeerQuery::Clients(search) => to_vec(&self.clients_here(&search)),
-            PeerQuery::Sessions(sessions) => to_vec(&self.clients_with(&sessions)),
-            PeerQuery::Watchers(path) => to_vec(&self.watchers_here(&path)),
-            PeerQuery::Load(scope) => to_vec(&self.load_here(&scope)),
-            PeerQuery::Deleted => to_vec(&self.deleted_here()),
-            PeerQuery::Undo(request) => to_vec(&self.undo_for(request)),
+            PeerQuery::Clients(search) => to_vec(&self.local_clients(&search)),
+            PeerQuery::Sessions(sessions) => to_vec(&self.local_clients_by_session(&sessions)),
+            PeerQuery::Watchers(path) => to_vec(&self.local_watchers(&path)),
+            PeerQuery::Load(scope) => to_vec(&self.local_load(&scope)),
+            PeerQuery::Deleted => to_vec(&self.list_local_trash()),
+            PeerQuery::Undo(request) => to_vec(&self.handle_forwarded_undo(request)),
         };
         response.unwrap_or_default()
     }

@@ -1,5 +1,6 @@
-//! The nodes as they were: in a snapshot, or at any moment to which this server's snapshots and logs
-//! or the continuous backup reach back.
+//! Loads an earlier state of the tree for the console to compare with or restore from. The state is
+//! either a snapshot file, or is replayed up to a point in time from this server's snapshots and
+//! logs or from the continuous backup.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -24,33 +25,33 @@ use tokio::sync::OwnedMutexGuard;
 
 use super::{Console, ConsoleError};
 
-/// The directory in `dataDir` for what is downloaded from the backup.
-const DIRECTORY: &str = "console-past";
+/// The subdirectory of `dataDir` for temporary downloads from the backup.
+const DOWNLOAD_DIRECTORY: &str = "console-past";
 
-/// Nodes of the past.
+/// An earlier state of the tree.
 pub(crate) enum RestoreSource {
     Snapshot(SnapshotFile),
-    /// It's in memory, so there is only one at a time.
-    #[allow(dead_code)] // The guard is only held.
+    /// A state that was replayed into memory. The guard ensures that only one exists at a time.
+    #[allow(dead_code)] // The guard is never read: it unlocks when dropped.
     Moment(Box<State>, OwnedMutexGuard<()>),
 }
 
 impl RestoreSource {
-    /// Passes the nodes to `each`, parents first, until that returns false. Returns whether it has
-    /// passed all of them.
-    pub(super) fn examine(
+    /// Calls `visit` for each node, parents first, until it returns false. Returns whether all
+    /// nodes were visited.
+    pub(super) fn visit_nodes(
         &self,
         disk: &dyn Disk,
-        each: &mut dyn FnMut(&SavedNode<'_>) -> bool,
+        visit: &mut dyn FnMut(&SavedNode<'_>) -> bool,
     ) -> Result<bool, StoreError> {
         let state = match self {
-            Self::Snapshot(file) => return examine_snapshot(disk, file, each),
+            Self::Snapshot(file) => return examine_snapshot(disk, file, visit),
             Self::Moment(state, _) => state,
         };
         let tree = &state.tree;
-        let mut all = std::iter::once(state.root()).chain(tree.descendant_ids(state.root()));
-        Ok(all.all(|id| {
-            each(&SavedNode {
+        let mut ids = std::iter::once(state.root()).chain(tree.descendant_ids(state.root()));
+        Ok(ids.all(|id| {
+            visit(&SavedNode {
                 path: &tree.path_of(id),
                 data: tree.data(id),
                 acl: Some(&tree.acls.list(tree.acl_id(id)).into()),
@@ -60,19 +61,23 @@ impl RestoreSource {
     }
 }
 
-fn failed(error: &BackupError) -> ConsoleError {
+fn report_backup_error(error: &BackupError) -> ConsoleError {
     tracing::warn!(%error, "the console can't read the backup");
     ConsoleError::Failed(format!("The backup can't be read: {error}."))
 }
 
 impl Console {
-    /// Nodes of the past, by the name of a snapshot or a moment, such as `0x1000000ab`.
+    /// Opens an earlier state. `name` is a snapshot's file name or a point in time, such as the
+    /// zxid `0x1000000ab`.
     ///
     /// # Errors
-    /// If they aren't saved, or the server has too little memory for them.
-    pub(crate) async fn saved_nodes(&self, name: &str) -> Result<RestoreSource, ConsoleError> {
+    /// If that state isn't available, or the server has too little memory to load it.
+    pub(crate) async fn open_restore_source(
+        &self,
+        name: &str,
+    ) -> Result<RestoreSource, ConsoleError> {
         if name.starts_with("snapshot.") {
-            return self.snapshot(name).map(RestoreSource::Snapshot);
+            return self.find_snapshot(name).map(RestoreSource::Snapshot);
         }
         let moment: Moment = name.parse().map_err(ConsoleError::Invalid)?;
         let (replay, guard) = self.replay_to(moment).await?;
@@ -80,33 +85,34 @@ impl Console {
     }
 
     /// This server's snapshots and logs.
-    pub(super) fn own_history(&self) -> History {
+    pub(super) fn local_history(&self) -> History {
         let (snapshots, logs) = (&self.dir.snapshots, &self.dir.logs);
         History::open(&self.disk, snapshots, logs, load_settings(&self.config))
     }
 
-    /// The data of a moment, and a guard to hold while it's in memory.
+    /// Rebuilds the state at `moment`. The caller must hold the returned guard while the state is
+    /// in memory.
     pub(super) async fn replay_to(
         &self,
         moment: Moment,
     ) -> Result<(Replay, OwnedMutexGuard<()>), ConsoleError> {
         let guard = Arc::clone(&self.restore_source_lock).lock_owned().await;
-        let tree = self.shared.state.read().tree.memory();
-        if self.shared.memory.left(tree) < tree {
+        let tree_bytes = self.shared.state.read().tree.memory();
+        if self.shared.memory.remaining_bytes(tree_bytes) < tree_bytes {
             let text = "The server has too little memory for this. Use roo restore.";
             return Err(ConsoleError::Invalid(text.into()));
         }
-        let history = self.own_history();
+        let history = self.local_history();
         // This server may have applied a change that isn't in its log yet, so the log may end earlier.
-        let own = history
+        let local = history
             .zxid_at(moment)
             .and_then(|end| history.state_from(end, end));
-        let replay = match (own, &self.config.backup.location) {
+        let replay = match (local, &self.config.backup.location) {
             (Ok(replay), _) => replay,
             (_, Some(location)) => self.download(location, moment).await?,
             (Err(HistoryError::Store(error)), None) => {
                 tracing::warn!(%error, "the console can't read the logs");
-                return Err(ConsoleError::NoFiles);
+                return Err(ConsoleError::DataDirUnreadable);
             }
             (Err(_), None) => {
                 let text = "The server's snapshots and logs don't go back that far. To restore \
@@ -117,12 +123,15 @@ impl Console {
         Ok((replay, guard))
     }
 
-    /// The data of a moment from the continuous backup.
+    /// Rebuilds the state at `moment` from the continuous backup.
     async fn download(&self, location: &Location, moment: Moment) -> Result<Replay, ConsoleError> {
         let credentials = self.config.backup.credentials();
         let store = credentials.and_then(|credentials| Store::open(location, &credentials));
-        let store = store.map_err(|it| failed(&it))?;
-        let catalogue = store.catalogue().await.map_err(|it| failed(&it))?;
+        let store = store.map_err(|it| report_backup_error(&it))?;
+        let catalogue = store
+            .catalogue()
+            .await
+            .map_err(|it| report_backup_error(&it))?;
         let plan = catalogue.plan(moment).map_err(|error| match error {
             PlanError::Ambiguous { .. } => {
                 let text = "The backup has data of several ensembles. Choose one with roo restore.";
@@ -130,20 +139,20 @@ impl Console {
             }
             error => ConsoleError::Invalid(error.to_string()),
         })?;
-        let dir = self.config.data_dir.join(DIRECTORY);
+        let dir = self.config.data_dir.join(DOWNLOAD_DIRECTORY);
         let files = dir.join(VERSION_DIR);
-        // A server that was killed leaves files.
+        // Remove any files left over from a download during which the server was killed.
         remove(self.disk.as_ref(), &files);
         let settings = load_settings(&self.config);
         let history = History::download(&store, &plan, &self.disk, &dir, settings).await;
         let replay = history.map(|history| history.state_at(Moment::Latest));
         remove(self.disk.as_ref(), &files);
-        let replay = replay.map_err(|error| failed(&error))?;
-        replay.map_err(|_| ConsoleError::Damaged)
+        let replay = replay.map_err(|error| report_backup_error(&error))?;
+        replay.map_err(|_| ConsoleError::CorruptSnapshot)
     }
 }
 
-/// Removes a directory of files, as far as possible.
+/// Removes a directory and the files in it, ignoring errors.
 fn remove(disk: &dyn Disk, dir: &Path) {
     for file in disk.list(dir).unwrap_or_default() {
         let _ = disk.remove(&dir.join(file.name));

@@ -1,5 +1,5 @@
-//! Remembers the last day for the console: what the server did, in steps of ten seconds, and what
-//! happened to it. That takes a look at a few counters each second.
+//! Records this server's recent history for the web console: a sample of its metrics every ten
+//! seconds, and events such as role changes. The server calls it about once a second.
 
 use std::collections::VecDeque;
 use std::time::Duration;
@@ -14,10 +14,11 @@ use super::Console;
 use super::events::{Event, Level};
 use super::samples::{Election, Period, STEP_MS, Sample, Samples};
 
-/// How long a sample waits for the tree. Four-letter words wait meanwhile.
+/// How long sampling waits for the lock on the tree. It's short, because the same thread answers
+/// four-letter words.
 pub(super) const STATE_TIMEOUT: Duration = Duration::from_millis(100);
 
-/// What was counted until some moment.
+/// The cumulative bucket counts of the latency histograms at the time `at`.
 #[derive(Debug, Default)]
 struct Totals {
     at: Time,
@@ -33,16 +34,17 @@ struct Records {
     epoch: Option<u32>,
     /// Elections since the last sample.
     elections: Vec<Election>,
-    last: Totals,
+    last_totals: Totals,
     events: VecDeque<Event>,
     /// The last role that was recorded, and since when the server had it.
     role: Option<(Role, Time)>,
-    /// Servers that this leader has reported as lost.
-    lost: Vec<ServerId>,
+    /// The peers that this server, as the leader, has reported as unreachable.
+    unreachable_peers: Vec<ServerId>,
 }
 
 impl Records {
-    /// Followers record an election, too, because a leader forgets it when it restarts.
+    /// Records an election if the epoch is new. Followers do so too, because the leader's records
+    /// are lost when it restarts.
     fn record_election(&mut self, election: Election, is_leader: bool) {
         // A server that has just started may have joined a leader that was elected long ago.
         let before = self.epoch.replace(election.epoch);
@@ -58,7 +60,7 @@ impl Records {
             level,
             text,
         };
-        push(&mut self.events, limits::RECENT_PROBLEMS, event);
+        push_bounded(&mut self.events, limits::RECENT_PROBLEMS, event);
     }
 }
 
@@ -69,7 +71,7 @@ impl Recorder {
     /// The samples of a period, oldest first.
     #[must_use]
     pub(crate) fn samples(&self, period: Period) -> Vec<Sample> {
-        self.0.lock().samples.of(period)
+        self.0.lock().samples.for_period(period)
     }
 
     pub(super) fn events(&self) -> Vec<Event> {
@@ -83,7 +85,7 @@ impl Console {
         let now = self.shared.clock.now();
         let mut records = self.recorder.0.lock();
         self.record_role(&mut records);
-        self.record_servers(&mut records);
+        self.record_peer_changes(&mut records);
         let step = self.shared.clock.wall().0 / STEP_MS;
         if records.samples.last_step() == Some(step) {
             return;
@@ -99,9 +101,9 @@ impl Console {
             writes: stats.update_latency.counts(),
             syncs: stats.sync_flush_time.counts(),
         };
-        let last = std::mem::replace(&mut records.last, totals);
-        let reads = difference(&records.last.reads, &last.reads);
-        let writes = difference(&records.last.writes, &last.writes);
+        let last = std::mem::replace(&mut records.last_totals, totals);
+        let reads = difference(&records.last_totals.reads, &last.reads);
+        let writes = difference(&records.last_totals.writes, &last.writes);
         // The first sample covers the time since the start.
         let since = if last.at == Time(0) {
             self.admin.started
@@ -110,10 +112,11 @@ impl Console {
         };
         let ms = now.millis_since(since).max(1);
         let all: Vec<u64> = (0..reads.len().max(writes.len()))
-            .map(|at| reads.get(at).unwrap_or(&0) + writes.get(at).unwrap_or(&0))
+            .map(|bucket| reads.get(bucket).unwrap_or(&0) + writes.get(bucket).unwrap_or(&0))
             .collect();
-        let syncs = percentile(&difference(&records.last.syncs, &last.syncs), 990);
-        // A sync that hangs isn't counted yet.
+        // Percentiles are given in thousandths: 990 is p99.
+        let syncs = percentile(&difference(&records.last_totals.syncs, &last.syncs), 990);
+        // A stalled sync isn't in the histogram until it completes, so include its age.
         let stalled = self.shared.sync_timer.stalled_for();
         let stalled = stalled.and_then(|age| u64::try_from(age.as_millis()).ok());
         let state = self.shared.state.read_within(STATE_TIMEOUT);
@@ -134,7 +137,8 @@ impl Console {
         records.samples.push(sample);
     }
 
-    /// The log has a warning if there is no leader.
+    /// Records an event if the server's role has changed. Losing the leader needs no event here,
+    /// because the server logs a warning, which the console shows as well.
     fn record_role(&self, records: &mut Records) {
         let (role, since) = *self.shared.ensemble.role.lock();
         if records.role.is_some_and(|(_, at)| at == since) {
@@ -168,10 +172,11 @@ impl Console {
         }
     }
 
-    /// A leader records which servers leave and come back. The others would repeat it.
-    fn record_servers(&self, records: &mut Records) {
+    /// Records an event when a peer becomes unreachable or reachable again. Only the leader does
+    /// so, to avoid duplicates in the merged event log.
+    fn record_peer_changes(&self, records: &mut Records) {
         if !matches!(records.role, Some((Role::Leading { .. }, _))) {
-            records.lost.clear();
+            records.unreachable_peers.clear();
             return;
         }
         let peers = self.shared.ensemble.peers.lock();
@@ -179,15 +184,15 @@ impl Console {
             let (Some(id), Some((is_reachable, since))) = (id, info.reachable) else {
                 continue;
             };
-            let was_lost = records.lost.contains(&id);
+            let was_lost = records.unreachable_peers.contains(&id);
             if was_lost != is_reachable {
                 continue;
             }
             let (level, text) = if is_reachable {
-                records.lost.retain(|lost| *lost != id);
+                records.unreachable_peers.retain(|lost| *lost != id);
                 (Level::Info, format!("server {} is back", id.0))
             } else {
-                records.lost.push(id);
+                records.unreachable_peers.push(id);
                 (Level::Warning, format!("server {} is gone", id.0))
             };
             records.add_event(self.shared.clock.wall_at(since).0, level, text);
@@ -196,7 +201,7 @@ impl Console {
 }
 
 /// Adds an item, and drops the oldest one if there are too many.
-fn push<T>(records: &mut VecDeque<T>, max: usize, item: T) {
+fn push_bounded<T>(records: &mut VecDeque<T>, max: usize, item: T) {
     if records.len() >= max {
         records.pop_front();
     }
@@ -210,7 +215,7 @@ fn difference(now: &[u64], before: &[u64]) -> Vec<u64> {
         .collect()
 }
 
-/// With one decimal place.
+/// The rate of `count` events in `ms` milliseconds, per second, rounded to one decimal place.
 #[allow(clippy::cast_precision_loss)] // Nobody needs more than 52 bits of a rate.
 pub(super) fn per_second(count: u64, ms: u64) -> f64 {
     (count as f64 * 10_000.0 / ms.max(1) as f64).round() / 10.0

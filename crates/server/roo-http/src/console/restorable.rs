@@ -1,4 +1,5 @@
-//! The ranges of time that can be restored, from this server's files and from the continuous backup.
+//! Finds the time ranges to which the console can restore nodes, by scanning this server's files
+//! and the continuous backup. Scans are expensive, so their results are cached.
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -18,11 +19,12 @@ use tokio::time::timeout;
 
 use super::Console;
 
-/// A search reads all logs and lists the whole backup, so the pause after each part is this many
-/// times as long as that part, within [`PAUSE`].
+/// The result of a scan is reused for this many times as long as the scan took, clamped to
+/// [`PAUSE_BOUNDS`]. The local files and the backup are timed separately.
 const PAUSE_FACTOR: u32 = 200;
-const PAUSE: (Duration, Duration) = (Duration::from_secs(5), Duration::from_secs(1800));
-/// How long a request waits for a search before it returns the result of the last one.
+/// The minimum and maximum pause between two scans.
+const PAUSE_BOUNDS: (Duration, Duration) = (Duration::from_secs(5), Duration::from_secs(1800));
+/// How long a request waits for a running scan before it returns the previous result.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(2);
 const LISTING_TIMEOUT: Duration = Duration::from_secs(60);
 
@@ -31,7 +33,7 @@ const LISTING_TIMEOUT: Duration = Duration::from_secs(60);
 pub(crate) struct Restorable {
     /// When the backup was read.
     pub checked_at: i64,
-    /// This server's snapshots and logs have every moment from then until now.
+    /// This server's own snapshots and logs can restore any point from this time until now.
     pub local_from_at: Option<i64>,
     /// The ranges of the continuous backup, newest first; `None` if it can't be read.
     pub backup: Option<Vec<Range>>,
@@ -43,37 +45,39 @@ pub(crate) struct Range {
     pub to_at: i64,
 }
 
-/// Runs one search at a time for all pages, and only when one asks.
+/// The latest scan's result, shared by all console pages. Scans run on demand, one at a time.
 #[derive(Debug, Default)]
-pub(crate) struct RestorableCache(Mutex<Searches>);
+pub(crate) struct RestorableCache(Mutex<ScanState>);
 
 #[derive(Debug, Default)]
-struct Searches {
-    latest: Option<Found>,
+struct ScanState {
+    latest: Option<ScanResult>,
     is_running: bool,
+    /// No scan starts before this time.
     paused_until: Option<Instant>,
-    /// The same for the local files, which aren't read again for each retry of the backup.
+    /// The local files aren't scanned again before this time, even if the backup's scan is retried.
     local_paused_until: Option<Instant>,
 }
 
 #[derive(Clone, Debug)]
-struct Found {
+struct ScanResult {
     at: WallTime,
+    /// The earliest point that the local files can restore.
     local: Option<Point>,
     backup: Option<Vec<Range>>,
 }
 
 impl Console {
-    /// Starts a search if one is due, and waits for it briefly.
+    /// Starts a scan if one is due, and waits for it briefly.
     pub(crate) async fn refresh_restorable(self: &Arc<Self>) {
         {
-            let mut searches = self.restorable.0.lock();
-            let is_paused = searches.paused_until.is_some_and(|it| Instant::now() < it);
-            if is_paused || std::mem::replace(&mut searches.is_running, true) {
+            let mut scans = self.restorable_ranges.0.lock();
+            let is_paused = scans.paused_until.is_some_and(|it| Instant::now() < it);
+            if is_paused || std::mem::replace(&mut scans.is_running, true) {
                 return;
             }
         }
-        // The search continues after the timeout.
+        // The scan continues in the background after the timeout.
         let _ = timeout(
             REQUEST_TIMEOUT,
             tokio::spawn(Arc::clone(self).find_restorable()),
@@ -81,22 +85,22 @@ impl Console {
         .await;
     }
 
-    /// The result of the last search; `None` until the first one has ended. `snapshots` are those that
-    /// exist now, newest first.
+    /// The result of the last scan; `None` until the first one has finished. `snapshots` lists the
+    /// current snapshot files, newest first.
     pub(super) fn restorable(&self, snapshots: &[SnapshotFile]) -> Option<Restorable> {
-        let found = self.restorable.0.lock().latest.clone()?;
-        let local = found.local.and_then(|start| {
+        let scan = self.restorable_ranges.0.lock().latest.clone()?;
+        let local = scan.local.and_then(|start| {
             let oldest = snapshots.iter().rfind(|file| file.zxid >= start.zxid)?;
-            // The server may have purged files since the search.
+            // The server may have purged files since the scan.
             match oldest.zxid == start.zxid {
                 true => Some(start.time),
                 false => self.disk.modified(&oldest.path).ok(),
             }
         });
         Some(Restorable {
-            checked_at: found.at.0,
+            checked_at: scan.at.0,
             local_from_at: local.map(|time| time.0),
-            backup: found.backup,
+            backup: scan.backup,
         })
     }
 
@@ -105,34 +109,34 @@ impl Console {
         let (local, local_paused_until) = self.find_local_start().await;
         let began = Instant::now();
         let backup = timeout(LISTING_TIMEOUT, Arc::clone(&self).backup_spans()).await;
-        // The first page reports why a backup fails.
+        // The error can be dropped, because the overview page reports backup failures.
         let backup = backup.ok().and_then(Result::ok).map(ranges);
         let pause = match backup {
-            Some(_) => (began.elapsed() * PAUSE_FACTOR).clamp(PAUSE.0, PAUSE.1),
-            // The storage may be back soon.
-            None => (began.elapsed() * PAUSE_FACTOR).clamp(PAUSE.0, LISTING_TIMEOUT),
+            Some(_) => (began.elapsed() * PAUSE_FACTOR).clamp(PAUSE_BOUNDS.0, PAUSE_BOUNDS.1),
+            // Retry sooner after a failure: the backup storage may be back soon.
+            None => (began.elapsed() * PAUSE_FACTOR).clamp(PAUSE_BOUNDS.0, LISTING_TIMEOUT),
         };
-        *self.restorable.0.lock() = Searches {
-            latest: Some(Found { at, local, backup }),
+        *self.restorable_ranges.0.lock() = ScanState {
+            latest: Some(ScanResult { at, local, backup }),
             is_running: false,
             paused_until: Some(Instant::now() + pause),
             local_paused_until: Some(local_paused_until),
         };
     }
 
-    /// Where the local files begin, and until when that result is reused.
+    /// Returns the earliest point that the local files can restore, and when that result expires.
     async fn find_local_start(self: &Arc<Self>) -> (Option<Point>, Instant) {
         let began = Instant::now();
         {
-            let searches = self.restorable.0.lock();
-            let until = searches.local_paused_until.filter(|until| began < *until);
-            if let Some((found, until)) = searches.latest.as_ref().zip(until) {
-                return (found.local, until);
+            let scans = self.restorable_ranges.0.lock();
+            let until = scans.local_paused_until.filter(|until| began < *until);
+            if let Some((scan, until)) = scans.latest.as_ref().zip(until) {
+                return (scan.local, until);
             }
         }
         let console = Arc::clone(self);
         let local = spawn_blocking(move || console.local_start()).await;
-        let pause = (began.elapsed() * PAUSE_FACTOR).clamp(PAUSE.0, PAUSE.1);
+        let pause = (began.elapsed() * PAUSE_FACTOR).clamp(PAUSE_BOUNDS.0, PAUSE_BOUNDS.1);
         (local.ok().flatten(), Instant::now() + pause)
     }
 

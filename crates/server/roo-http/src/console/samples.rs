@@ -1,15 +1,16 @@
-//! What a server did in the last hour and the last day, for the charts.
+//! Stores samples of a server's metrics over the last hour and the last day, for the console's
+//! charts.
 
 use std::collections::VecDeque;
 
 use serde::{Deserialize, Serialize};
 
-/// The time between two samples, in ms.
+/// The length of a *step*, which is the time between two samples, in ms.
 pub(super) const STEP_MS: i64 = 10_000;
 /// The number of samples in a period.
-pub(super) const SAMPLES: usize = 360;
-/// The number of elections in a sample. A chart has no room for more.
-const ELECTIONS: usize = 4;
+pub(super) const SAMPLES_PER_PERIOD: usize = 360;
+/// The maximum number of elections in a sample. A chart has no room for more.
+const MAX_ELECTIONS: usize = 4;
 
 /// How far samples reach back.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -20,7 +21,7 @@ pub(crate) enum Period {
 
 impl Period {
     /// The number of steps that one sample covers.
-    pub(super) const fn steps(self) -> i64 {
+    pub(super) const fn steps_per_sample(self) -> i64 {
         match self {
             Self::Hour => 1,
             Self::Day => 24,
@@ -28,19 +29,19 @@ impl Period {
     }
 }
 
-/// What a server did in some time. Older servers don't send all fields.
+/// A server's metrics for one sampling interval. Missing fields get their defaults.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default)]
 pub(crate) struct Sample {
-    /// When it was taken, or the first of those that it combines, in steps since 1970.
+    /// The sample's timestamp, in steps since 1970. For a merged sample, it's the interval's start.
     pub step: i64,
     /// Per second.
     pub reads: f64,
     /// Per second.
     pub writes: f64,
-    /// `None` without requests.
+    /// The 99th percentile of the request latency; `None` if there were no requests.
     pub p99_ms: Option<u64>,
-    /// The same percentile of the disk's syncs.
+    /// The 99th percentile of the time to sync the log to disk.
     pub sync_ms: Option<u64>,
     pub connections: usize,
     pub sessions: Option<usize>,
@@ -61,8 +62,8 @@ pub(crate) struct Election {
 }
 
 impl Sample {
-    /// Adds another sample to one that combines `count`. Rates are averaged. Otherwise the highest
-    /// value counts, so that a peak stays visible.
+    /// Merges `other` into this sample, which already aggregates `count` samples. Rates are
+    /// averaged. All other metrics keep their maximum, so that peaks stay visible.
     fn combine(&mut self, count: u32, other: &Self) {
         let mean = |own: f64, other: f64| own + (other - own) / f64::from(count + 1);
         self.reads = mean(self.reads, other.reads);
@@ -75,7 +76,7 @@ impl Sample {
         self.watches = self.watches.max(other.watches);
         self.memory_bytes = self.memory_bytes.max(other.memory_bytes);
         self.elections.extend(&other.elections);
-        self.elections.truncate(ELECTIONS);
+        self.elections.truncate(MAX_ELECTIONS);
     }
 }
 
@@ -84,12 +85,12 @@ impl Sample {
 pub(super) struct Samples {
     hour: VecDeque<Sample>,
     day: VecDeque<Sample>,
-    /// How many samples the last one of the day combines.
-    combined: u32,
+    /// The number of samples that have been merged into the last entry of `day`.
+    merged_count: u32,
 }
 
 impl Samples {
-    pub(super) fn of(&self, period: Period) -> Vec<Sample> {
+    pub(super) fn for_period(&self, period: Period) -> Vec<Sample> {
         match period {
             Period::Hour => self.hour.clone().into(),
             Period::Day => self.day.clone().into(),
@@ -101,19 +102,19 @@ impl Samples {
     }
 
     pub(super) fn push(&mut self, mut sample: Sample) {
-        sample.elections.truncate(ELECTIONS);
-        let step = sample.step - sample.step.rem_euclid(Period::Day.steps());
+        sample.elections.truncate(MAX_ELECTIONS);
+        let step = sample.step - sample.step.rem_euclid(Period::Day.steps_per_sample());
         if let Some(last) = self.day.back_mut().filter(|last| last.step == step) {
-            last.combine(self.combined, &sample);
-            self.combined += 1;
+            last.combine(self.merged_count, &sample);
+            self.merged_count += 1;
         } else {
             let first = sample.clone();
             self.day.push_back(Sample { step, ..first });
-            self.combined = 1;
+            self.merged_count = 1;
         }
         self.hour.push_back(sample);
         for samples in [&mut self.hour, &mut self.day] {
-            samples.drain(..samples.len().saturating_sub(SAMPLES));
+            samples.drain(..samples.len().saturating_sub(SAMPLES_PER_PERIOD));
         }
     }
 }
@@ -140,8 +141,11 @@ mod tests {
                 ..Sample::default()
             });
         }
-        let [hour, day] = [Period::Hour, Period::Day].map(|period| samples.of(period));
-        assert_eq!((hour.len(), day.len()), (SAMPLES, SAMPLES));
+        let [hour, day] = [Period::Hour, Period::Day].map(|period| samples.for_period(period));
+        assert_eq!(
+            (hour.len(), day.len()),
+            (SAMPLES_PER_PERIOD, SAMPLES_PER_PERIOD)
+        );
         assert_eq!((day[0].step, day[0].p99_ms), (24, Some(900)));
         assert!((day[0].reads - 10.0).abs() < 1e-9, "{}", day[0].reads);
         assert_eq!(day[0].elections, [election]);

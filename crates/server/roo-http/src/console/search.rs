@@ -1,5 +1,5 @@
-//! Finds nodes by their name and data, like `roo find`. It goes only where a client with the user's
-//! identities could, so neither its results nor its counts depend on what is hidden.
+//! The console's search for nodes by name and data, like `roo find`. It only visits nodes that a
+//! client with the user's identities could list, so neither results nor counts reveal hidden nodes.
 
 use std::collections::{BTreeMap, VecDeque};
 
@@ -14,22 +14,23 @@ use super::order::sort_key;
 use super::tree::find;
 use super::{Console, ConsoleError};
 
-/// Work of one search in the console, in bytes of data; names and patterns count, too.
-const CONSOLE_SEARCH_BYTES: usize = 256 * 1024 * 1024;
+/// The cost budget of one search. Scanning one byte of data costs 1; visiting a node and matching
+/// its name are charged in the same unit.
+const SEARCH_BUDGET: usize = 256 * 1024 * 1024;
 
-/// What a node must have.
+/// The conditions that a node must meet to match.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Conditions {
     /// A pattern for the whole name.
     pub name: Option<String>,
-    /// A part of the data.
+    /// A substring of the data.
     pub data: Option<String>,
 }
 
 /// The result of a search.
 #[derive(Clone, Debug, Default, Serialize)]
 pub(crate) struct Matches {
-    /// The first page, those closest to the top first.
+    /// The first page of matching paths, shallowest first.
     pub paths: Vec<String>,
     pub total: usize,
     /// The number of nodes that were examined.
@@ -39,29 +40,30 @@ pub(crate) struct Matches {
 }
 
 const LONGEST_CONDITION: usize = 200;
-/// The work for any node, in the unit of [`CONSOLE_SEARCH_BYTES`].
+/// The fixed cost of visiting a node, charged to [`SEARCH_BUDGET`].
 const NODE_COST: usize = 256;
-/// The least work for a byte of a path. This also limits the memory for the paths.
+/// The cost per byte of a visited path. It also bounds the memory that queued paths take.
 const PATH_COST: usize = 4;
 
-/// The children of a node that a search can afford.
+/// As many children of a node as fit into the search's remaining budget.
 #[derive(Default)]
 struct Listing {
-    /// With whether the user can list children below them.
+    /// Each child's name, and whether it has children of its own that the user may list.
     names: Vec<(String, bool)>,
+    /// The cost of all children, including those that didn't fit.
     cost: usize,
 }
 
 impl Console {
-    /// Searches the nodes below `top`, level by level, until the limit for its work is reached. Others
-    /// can use the state in between.
+    /// Searches the nodes below `root` breadth-first, until the budget is used up. The state's lock
+    /// is released regularly, so that writes aren't blocked.
     ///
     /// # Errors
     /// If there is no such node, the user may not read it, or a condition is too long.
     pub(crate) fn search(
         &self,
         principal: &Principal,
-        top: &str,
+        root: &str,
         Conditions { name, data }: &Conditions,
     ) -> Result<Matches, ConsoleError> {
         if name
@@ -72,23 +74,23 @@ impl Console {
             let text = format!("Search for at most {LONGEST_CONDITION} bytes.");
             return Err(ConsoleError::Invalid(text));
         }
-        find(&self.shared.state.read(), principal, top)?;
+        find(&self.shared.state.read(), principal, root)?;
         let pattern_len = name.as_ref().map_or(0, String::len);
-        let (mut matches, mut first) = (Matches::default(), BTreeMap::new());
-        let mut left = CONSOLE_SEARCH_BYTES;
-        let mut parents = VecDeque::from([(top.to_owned(), 0_usize)]);
+        let (mut matches, mut page) = (Matches::default(), BTreeMap::new());
+        let mut budget = SEARCH_BUDGET;
+        let mut parents = VecDeque::from([(root.to_owned(), 0_usize)]);
         'search: while let Some((parent, depth)) = parents.pop_front() {
             let cost = |name: &str| {
                 NODE_COST + PATH_COST * (parent.len() + name.len()) + pattern_len * name.len()
             };
-            let listing = self.list_within(principal, &parent, left, cost);
-            matches.cut = listing.cost > left;
+            let listing = self.list_within(principal, &parent, budget, cost);
+            matches.cut = listing.cost > budget;
             for (child, is_parent) in listing.names {
-                let Some(rest) = left.checked_sub(cost(&child)) else {
+                let Some(rest) = budget.checked_sub(cost(&child)) else {
                     matches.cut = true;
                     break 'search;
                 };
-                left = rest;
+                budget = rest;
                 matches.searched += 1;
                 if is_parent {
                     parents.push_back((join(&parent, &child), depth + 1));
@@ -97,11 +99,12 @@ impl Console {
                     continue;
                 }
                 let path = join(&parent, &child);
-                if (data.as_ref()).is_none_or(|it| self.contains(principal, &path, it, &mut left)) {
+                if (data.as_ref()).is_none_or(|it| self.contains(principal, &path, it, &mut budget))
+                {
                     matches.total += 1;
-                    first.insert((depth, sort_key(&parent), sort_key(&child)), path);
-                    if first.len() > limits::CONSOLE_PAGE {
-                        first.pop_last();
+                    page.insert((depth, sort_key(&parent), sort_key(&child)), path);
+                    if page.len() > limits::CONSOLE_PAGE {
+                        page.pop_last();
                     }
                 }
             }
@@ -109,12 +112,12 @@ impl Console {
                 break;
             }
         }
-        matches.paths = first.into_values().collect();
+        matches.paths = page.into_values().collect();
         Ok(matches)
     }
 
-    /// The children of a node as long as their cost is at most `max`. A node that was deleted or
-    /// protected in the meantime has none.
+    /// Lists a node's children until their total cost exceeds `max`. The list is empty if the node
+    /// has been deleted or has become unreadable in the meantime.
     fn list_within(
         &self,
         principal: &Principal,
@@ -122,7 +125,7 @@ impl Console {
         max: usize,
         cost: impl Fn(&str) -> usize,
     ) -> Listing {
-        let listing = self.collect(
+        let listing = self.fold_children(
             |state| find(state, principal, path),
             |listing: &mut Listing, state, child| {
                 let name = state.tree.name(child);
@@ -137,19 +140,20 @@ impl Console {
         listing.unwrap_or_default()
     }
 
-    /// Whether the user can see a text in a node's data. Subtracts the work from `left`.
-    fn contains(&self, principal: &Principal, path: &str, text: &str, left: &mut usize) -> bool {
+    /// Whether a node's data contains `text` and is visible to the user. Subtracts the data's
+    /// length from `budget`.
+    fn contains(&self, principal: &Principal, path: &str, text: &str, budget: &mut usize) -> bool {
         if is_masked(&self.config.admin.console_mask, path) {
             return false;
         }
-        // A copy, so that writes don't wait for the comparison.
+        // Copy the data, so that the state's lock isn't held during the comparison.
         let data = {
             let state = self.shared.state.read();
             let node = find(&state, principal, path).ok();
             let data = node.and_then(|node| state.tree.data(node));
             data.unwrap_or_default().to_vec()
         };
-        *left = left.saturating_sub(data.len());
+        *budget = budget.saturating_sub(data.len());
         data_contains(&data, text)
     }
 }

@@ -1,5 +1,6 @@
-//! The leaders and members of well-known systems, recognised by their ephemeral nodes. To add a
-//! system, add its nodes to [`ROLES`].
+//! Recognises well-known systems that use ZooKeeper, such as Kafka and HBase, by their ephemeral
+//! nodes, so that the console can show their leaders and members. To add a system, add its nodes to
+//! [`ROLES`].
 
 use std::collections::BTreeMap;
 
@@ -17,7 +18,7 @@ use super::Console;
 use super::masks::is_masked;
 use super::order::sort_key;
 
-/// A kind of ephemeral node of a system.
+/// A role in a system, such as Kafka's broker, and how to recognise its ephemeral node.
 #[derive(Debug)]
 struct Role {
     system: &'static str,
@@ -26,24 +27,25 @@ struct Role {
     is_leader: bool,
     /// The path below the system's root, which may be anywhere. `*` is any name.
     pattern: &'static str,
-    root: Root,
-    name: Name,
+    root: RootCondition,
+    name: NameExtractor,
 }
 
-/// What tells a system's root from other nodes with such children.
+/// An extra condition on a system's root node, which avoids false matches of a generic pattern.
 #[derive(Clone, Copy, Debug)]
-enum Root {
+enum RootCondition {
     Any,
-    /// It has a child with this name.
+    /// The root has a child with this name.
     With(&'static str),
-    /// Its parent has this name.
+    /// The root's parent has this name.
     In(&'static str),
 }
 
-/// How to find the name of a node's owner. The functions get the names that `*` stands for, joined by
-/// `/`, and return `None` if the node isn't of their system after all.
+/// How to extract a member's name, from the node's path alone or also from its data. The functions
+/// get the path segments that `*` matched, joined by `/`, and return `None` if the node turns out
+/// not to belong to their system.
 #[derive(Clone, Copy, Debug)]
-enum Name {
+enum NameExtractor {
     Path(fn(&str) -> Option<String>),
     Data(fn(&str, &[u8]) -> Option<String>),
 }
@@ -51,13 +53,13 @@ enum Name {
 const LEADER: bool = true;
 const MEMBER: bool = false;
 
-/// The first row that fits a path applies.
+/// All known roles. The first row that matches a path applies.
 #[rustfmt::skip]
 const ROLES: &[Role] = {
-    use Name::{Data, Path};
-    use Root::{Any, In, With};
+    use NameExtractor::{Data, Path};
+    use RootCondition::{Any, In, With};
     const fn role(
-        system: &'static str, title: &'static str, is_leader: bool, pattern: &'static str, root: Root, name: Name,
+        system: &'static str, title: &'static str, is_leader: bool, pattern: &'static str, root: RootCondition, name: NameExtractor,
     ) -> Role {
         Role { system, title, is_leader, pattern, root, name }
     }
@@ -68,14 +70,14 @@ const ROLES: &[Role] = {
         role("HBase",      "Backup master",   MEMBER, "backup-masters/*",                   With("rs"),             Path(hbase_server)),
         role("HBase",      "RegionServer",    MEMBER, "rs/*",                               Any,                    Path(hbase_server)),
         role("Solr",       "Overseer",        LEADER, "overseer_elect/leader",              Any,                    Data(solr_overseer)),
-        role("Solr",       "Live node",       MEMBER, "live_nodes/*",                       With("overseer_elect"), Path(unchanged)),
+        role("Solr",       "Live node",       MEMBER, "live_nodes/*",                       With("overseer_elect"), Path(verbatim)),
         role("Solr",       "Shard leader",    LEADER, "collections/*/leaders/*/leader",     With("live_nodes"),     Data(solr_shard)),
         role("HDFS",       "Active NameNode", LEADER, "ActiveStandbyElectorLock",           Any,                    Data(hdfs_name_node)),
         role("Flink",      "JobManager",      LEADER, "leader/rest_server/connection_info", Any,                    Data(flink_address)),
         role("Flink",      "Candidate",       MEMBER, "leader/latch/*",                     Any,                    Path(flink_candidate)),
         role("Patroni",    "Leader",          LEADER, "leader",                             With("initialize"),     Data(text)),
-        role("Patroni",    "Member",          MEMBER, "members/*",                          With("initialize"),     Path(unchanged)),
-        role("ClickHouse", "Active replica",  MEMBER, "replicas/*/is_active",               Any,                    Path(unchanged)),
+        role("Patroni",    "Member",          MEMBER, "members/*",                          With("initialize"),     Path(verbatim)),
+        role("ClickHouse", "Active replica",  MEMBER, "replicas/*/is_active",               Any,                    Path(verbatim)),
         role("Dubbo",      "Provider",        MEMBER, "providers/*",                        Any,                    Path(dubbo_url)),
         role("Dubbo",      "Consumer",        MEMBER, "consumers/*",                        Any,                    Path(dubbo_url)),
         role("Dubbo",      "Instance",        MEMBER, "*",                                  In("services"),         Data(dubbo_instance)),
@@ -87,7 +89,7 @@ const ROLES: &[Role] = {
 pub(crate) struct System {
     pub system: &'static str,
     pub path: String,
-    /// The first ones, in the order of [`ROLES`].
+    /// At most `limits::CONSOLE_CONTENDERS` members, in the order of [`ROLES`].
     pub members: Vec<Member>,
     pub total: usize,
     /// The title of the leader, if the system should have one and has none.
@@ -100,7 +102,7 @@ pub(crate) struct Member {
     pub system: &'static str,
     pub title: &'static str,
     pub is_leader: bool,
-    /// Empty if the node doesn't say, or if it's masked.
+    /// The member's name. It's empty if the node doesn't contain one, or if the data is masked.
     pub name: String,
     pub node: String,
     #[serde(with = "roo_status::hexadecimal")]
@@ -117,22 +119,23 @@ pub(super) struct Candidate {
     row: usize,
     role: &'static Role,
     root: String,
+    /// The path segments that `*` matched, joined by `/`.
     wildcards: String,
     path: String,
     data: Vec<u8>,
-    /// Its data only decides whether it belongs to the system.
+    /// Whether `console.mask` hides the data, which may then identify the system but isn't shown.
     is_masked: bool,
     session: i64,
     created_at: i64,
 }
 
-/// Longer data isn't a registration.
-const LONGEST_DATA: usize = 64 * 1024;
-const LONGEST_NAME: usize = 200;
+/// Data is truncated to this many bytes before it's decoded. Real registrations are shorter.
+const MAX_DATA_BYTES: usize = 64 * 1024;
+const MAX_NAME_BYTES: usize = 200;
 
 impl Role {
-    /// The system's root and what the stars stand for, if a path fits.
-    fn locate<'p>(
+    /// If `path` matches this role, returns the system's root and the segments that `*` matched.
+    fn match_path<'p>(
         &self,
         path: &'p str,
         exists: impl Fn(&str) -> bool,
@@ -148,30 +151,30 @@ impl Role {
             root = parent;
         }
         let is_root = match self.root {
-            Root::Any => true,
-            Root::With(child) => exists(&join(root, child)),
-            Root::In(name) => split(split(root)?.0)?.1 == name,
+            RootCondition::Any => true,
+            RootCondition::With(child) => exists(&join(root, child)),
+            RootCondition::In(name) => split(split(root)?.0)?.1 == name,
         };
         is_root.then(|| (root, wildcards.join("/")))
     }
 }
 
 impl Candidate {
-    /// Roughly the memory that it takes.
+    /// The approximate memory that the candidate takes, in bytes.
     pub(super) fn size(&self) -> usize {
         2 * self.path.len() + self.data.len()
     }
 
-    /// Its owner, unless the node turns out to be something else.
+    /// Decodes the member that owns the node; `None` if the node doesn't belong to the system.
     pub(super) fn member(&self) -> Option<Member> {
         let mut name = match self.role.name {
-            Name::Path(name) => name(&self.wildcards)?,
-            Name::Data(name) => name(&self.wildcards, &self.data)?,
+            NameExtractor::Path(name) => name(&self.wildcards)?,
+            NameExtractor::Data(name) => name(&self.wildcards, &self.data)?,
         };
-        if self.is_masked && matches!(self.role.name, Name::Data(_)) {
+        if self.is_masked && matches!(self.role.name, NameExtractor::Data(_)) {
             name.clone_from(&self.wildcards);
         }
-        name.truncate(name.floor_char_boundary(LONGEST_NAME));
+        name.truncate(name.floor_char_boundary(MAX_NAME_BYTES));
         Some(Member {
             system: self.role.system,
             title: self.role.title,
@@ -201,9 +204,9 @@ impl Console {
         let exists = |path: &str| state.tree.find(path).is_some();
         let mut roles = ROLES.iter().enumerate();
         let (row, role, (root, wildcards)) =
-            roles.find_map(|(row, role)| Some((row, role, role.locate(path, exists)?)))?;
+            roles.find_map(|(row, role)| Some((row, role, role.match_path(path, exists)?)))?;
         let data = state.tree.data(node).unwrap_or_default();
-        let data = data.get(..LONGEST_DATA).unwrap_or(data);
+        let data = data.get(..MAX_DATA_BYTES).unwrap_or(data);
         Some(Candidate {
             row,
             role,
@@ -217,7 +220,8 @@ impl Console {
         })
     }
 
-    /// Groups nodes by their clusters. Those with a leader come first, because there are few of them.
+    /// Groups members by system and root path. Systems with a leader role come first, because they
+    /// have few entries, which shouldn't be lost when the list is truncated.
     pub(super) fn systems(&self, mut candidates: Vec<Candidate>) -> Vec<System> {
         candidates.sort_by_cached_key(|it| (it.row, sort_key(&it.wildcards)));
         let mut clusters: BTreeMap<_, Vec<Member>> = BTreeMap::new();
@@ -232,7 +236,7 @@ impl Console {
             }
         }
         let system = |((_, system, root), mut members): ((_, _, &String), Vec<Member>)| {
-            name_leader(&mut members);
+            resolve_leader_name(&mut members);
             let total = members.len();
             members.truncate(limits::CONSOLE_CONTENDERS);
             let is_vacant = |role: &&Role| {
@@ -255,18 +259,19 @@ fn leader_of(system: &str) -> Option<&'static Role> {
     ROLES.iter().find(|it| it.system == system && it.is_leader)
 }
 
-/// A leader that is only known by the name of a member's node gets that member's name.
-fn name_leader(members: &mut [Member]) {
+/// If the leader is identified only by the name of a member's node, such as a Kafka broker id,
+/// gives it that member's full display name.
+fn resolve_leader_name(members: &mut [Member]) {
     if let [leader, others @ ..] = members
         && leader.is_leader
-        && let Some(same) = (others.iter())
+        && let Some(member) = (others.iter())
             .find(|other| split(&other.node).is_some_and(|(_, name)| name == leader.name))
     {
-        leader.name.clone_from(&same.name);
+        leader.name.clone_from(&member.name);
     }
 }
 
-fn unchanged(name: &str) -> Option<String> {
+fn verbatim(name: &str) -> Option<String> {
     Some(name.to_owned())
 }
 
@@ -310,7 +315,8 @@ struct HbaseServer {
     port: u32,
 }
 
-/// The message follows 0xFF, the writer's id with its length, and `PBUF`.
+/// Extracts `HOST:PORT` from the data of HBase's master node: the byte 0xFF, a length-prefixed
+/// writer id, the magic `PBUF`, and a protobuf message.
 fn hbase_master(_: &str, data: &[u8]) -> Option<String> {
     let (length, rest) = data.strip_prefix(b"\xff")?.split_first_chunk()?;
     let rest = rest.get(usize::try_from(u32::from_be_bytes(*length)).ok()?..)?;
@@ -318,14 +324,14 @@ fn hbase_master(_: &str, data: &[u8]) -> Option<String> {
     master.server.map(|it| format!("{}:{}", it.host, it.port))
 }
 
-/// From `HOST,PORT,START`.
+/// Extracts `HOST:PORT` from a node name of the form `HOST,PORT,START`.
 fn hbase_server(name: &str) -> Option<String> {
     let (host, rest) = name.split_once(',')?;
     let port: u16 = rest.split_once(',')?.0.parse().ok()?;
     Some(format!("{host}:{port}"))
 }
 
-/// From `SESSION-NODE-n_SEQUENCE`, where the session may be negative.
+/// Extracts `NODE` from an id of the form `SESSION-NODE-n_SEQUENCE`. `SESSION` may be negative.
 fn solr_overseer(_: &str, data: &[u8]) -> Option<String> {
     let id = json_field(data, "/id")?;
     let (_, rest) = id.trim_start_matches('-').split_once('-')?;
@@ -346,7 +352,8 @@ struct NameNode {
     port: i32,
 }
 
-/// YARN has a node with the same name, but without a host.
+/// Decodes the id and address of the active NameNode. YARN uses the same node name, but its message
+/// has no host, and yields `None`.
 fn hdfs_name_node(_: &str, data: &[u8]) -> Option<String> {
     let NameNode { id, host, port } = NameNode::decode(data).ok()?;
     Some(format!("{id} ({}:{port})", host?))
@@ -355,7 +362,7 @@ fn hdfs_name_node(_: &str, data: &[u8]) -> Option<String> {
 /// The string at the beginning of a Java object stream.
 fn flink_address(_: &str, data: &[u8]) -> Option<String> {
     let stream = data.strip_prefix(b"\xac\xed\x00\x05")?;
-    // A short or a long block of data, each with its length.
+    // Skip the tag and length of Java's `TC_BLOCKDATA` or `TC_BLOCKDATALONG`.
     let ([0x77, _, block @ ..] | [0x7a, _, _, _, _, block @ ..]) = stream else {
         return None;
     };
@@ -363,12 +370,12 @@ fn flink_address(_: &str, data: &[u8]) -> Option<String> {
     text("", rest.get(..usize::from(u16::from_be_bytes(*length)))?)
 }
 
-/// Candidates don't say who they are.
+/// Recognises a Flink leader latch. The name is empty, because the node doesn't identify its owner.
 fn flink_candidate(name: &str) -> Option<String> {
     name.contains("-latch-").then(String::new)
 }
 
-/// From an encoded URL, without the password that it may contain.
+/// Extracts the application and address from a percent-encoded URL, leaving out any password.
 fn dubbo_url(name: &str) -> Option<String> {
     let url = percent_decode_str(name).decode_utf8().ok()?;
     let (location, query) = url.split_once("://")?.1.split_once('?')?;
@@ -378,7 +385,8 @@ fn dubbo_url(name: &str) -> Option<String> {
     Some(format!("{application} ({address})"))
 }
 
-/// Other users of Curator's service discovery have other classes.
+/// Returns the address if the payload's class is Dubbo's. Other users of Curator's service
+/// discovery have the same node layout.
 fn dubbo_instance(address: &str, data: &[u8]) -> Option<String> {
     let class = json_field(data, "/payload/@class")?;
     (class.starts_with("org.apache.dubbo.")).then(|| address.to_owned())

@@ -1,4 +1,4 @@
-//! Nodes, as far as the user may read them.
+//! The console's tree browser: reads a node and a page of its children, subject to the user's ACLs.
 
 use std::collections::BTreeMap;
 
@@ -19,8 +19,8 @@ use super::order::{sort_key, write_sort_key};
 use super::systems::Member;
 use super::{Console, ConsoleError};
 
-/// Bytes of a node's data that the console shows.
-const CONSOLE_DATA_BYTES: usize = 1024 * 1024;
+/// A node's data is truncated to this many bytes for display.
+const MAX_DATA_BYTES: usize = 1024 * 1024;
 
 /// A node with a page of its children.
 #[derive(Clone, Debug, Serialize)]
@@ -29,14 +29,14 @@ pub(crate) struct Node {
     pub stat: Stat,
     /// In base64.
     pub data: String,
-    /// Whether there is more data.
+    /// Whether `data` was truncated.
     pub cut: bool,
     /// Whether the data is hidden, see `console.mask`.
     pub masked: bool,
     pub acl: Vec<Permission>,
-    /// Whether the user may change the ACL, and `acl` has all of it.
+    /// Whether the user may change the ACL, and `acl` wasn't truncated.
     pub acl_is_editable: bool,
-    /// What the node's owner is in a well-known system.
+    /// The role of the node's owner, if the node belongs to a well-known system such as Kafka.
     pub member: Option<Member>,
     pub children: Vec<Child>,
     /// The number of children, or of those that match the filter.
@@ -58,9 +58,9 @@ pub(crate) struct Stat {
     pub version: i32,
     pub children_version: i32,
     pub acl_version: i32,
-    /// What a change of the data must name.
+    /// The token that an update of the data must send back, to detect concurrent changes.
     pub revision: String,
-    /// What a change of the ACL must name.
+    /// The token that an update of the ACL must send back, to detect concurrent changes.
     pub acl_revision: String,
     pub owner: Option<Session>,
     pub bytes: i32,
@@ -112,9 +112,9 @@ pub(crate) struct Child {
 /// Which children to show.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Page {
-    /// Only names behind this one.
+    /// The pagination cursor: only names that sort after this one are returned.
     pub after: Option<String>,
-    /// A part of the name.
+    /// A substring that the name must contain.
     pub filter: String,
 }
 
@@ -123,13 +123,13 @@ pub(crate) struct Page {
 pub(crate) struct Subtree {
     pub nodes: usize,
     pub bytes: u64,
-    /// Among the first nodes that were examined.
+    /// The number of ephemeral nodes among the first `limits::LISTING_STEP` nodes.
     pub ephemerals: usize,
     pub examples: Vec<String>,
 }
 
 impl Console {
-    /// A node that the user may read.
+    /// Returns a node with one page of its children.
     ///
     /// # Errors
     /// If there is no such node, or the user may not read it.
@@ -147,15 +147,15 @@ impl Console {
         };
         node.member = candidate.and_then(|candidate| candidate.member());
         let after = page.after.as_deref().map(sort_key).unwrap_or_default();
-        let children = self.collect(
+        let children = self.fold_children(
             |state| find(state, principal, path),
             |children: &mut Children, state, child| {
                 children.add(state, principal, child, &page.filter, &after)
             },
         )?;
         node.total = children.total;
-        let has_more = children.first.len() > limits::CONSOLE_PAGE;
-        let first = children.first.into_values().take(limits::CONSOLE_PAGE);
+        let has_more = children.page.len() > limits::CONSOLE_PAGE;
+        let first = children.page.into_values().take(limits::CONSOLE_PAGE);
         node.children = first.collect();
         let last = node.children.last().filter(|_| has_more);
         node.next = last.map(|child| child.name.clone());
@@ -167,7 +167,7 @@ impl Console {
         let data = tree.data(id).unwrap_or_default();
         let masked = is_masked(&self.config.admin.console_mask, path);
         let shown = if masked { &[] } else { data };
-        let shown = shown.get(..CONSOLE_DATA_BYTES).unwrap_or(shown);
+        let shown = shown.get(..MAX_DATA_BYTES).unwrap_or(shown);
         let is_admin = state.permits(tree.acl_id(id), PERM_ADMIN, &principal.ids);
         let acl = tree.acls.list(tree.acl_id(id));
         let acl_is_editable = is_admin && acl.len() <= limits::CONSOLE_PAGE;
@@ -178,7 +178,9 @@ impl Console {
             data: BASE64_STANDARD.encode(shown),
             cut: !masked && shown.len() < data.len(),
             masked,
-            acl: acl.map(|entry| Permission::of(entry, is_admin)).collect(),
+            acl: acl
+                .map(|entry| Permission::from_acl(entry, is_admin))
+                .collect(),
             acl_is_editable,
             member: None,
             children: Vec::new(),
@@ -187,48 +189,49 @@ impl Console {
         }
     }
 
-    /// Collects something about the children of a node in several steps, so that others can use the
-    /// state in between. It begins again if the children change meanwhile, but not for ever: then the
-    /// result may lack something that has just been created.
-    pub(super) fn collect<T: Default>(
+    /// Folds a node's children into a `T` in batches, releasing the state's lock between batches.
+    ///
+    /// If the children change in between, the fold restarts. After `limits::LISTING_RESTARTS`
+    /// restarts, it holds the lock until it's done.
+    pub(super) fn fold_children<T: Default>(
         &self,
         find: impl Fn(&State) -> Result<NodeId, ConsoleError>,
         mut add: impl FnMut(&mut T, &State, NodeId),
     ) -> Result<T, ConsoleError> {
-        let (mut found, mut next, mut stamp, mut begun) = (T::default(), None, None, 0);
+        let (mut result, mut next, mut seen_pzxid, mut attempts) = (T::default(), None, None, 0);
         loop {
             let state = self.shared.state.read();
             let id = find(&state)?;
             let latest = Some(state.tree.persisted(id).pzxid);
-            if stamp != latest {
-                (found, next) = (T::default(), state.tree.child_ids(id).next());
-                stamp = latest;
-                begun += 1;
+            if seen_pzxid != latest {
+                (result, next) = (T::default(), state.tree.child_ids(id).next());
+                seen_pzxid = latest;
+                attempts += 1;
             }
-            let is_last = begun > limits::LISTING_RESTARTS;
-            let max = if is_last {
+            let is_last_attempt = attempts > limits::LISTING_RESTARTS;
+            let batch_size = if is_last_attempt {
                 usize::MAX
             } else {
                 limits::LISTING_STEP
             };
-            for _ in 0..max {
+            for _ in 0..batch_size {
                 let Some(child) = next else {
-                    return Ok(found);
+                    return Ok(result);
                 };
                 next = state.tree.next_sibling(child);
-                add(&mut found, &state, child);
+                add(&mut result, &state, child);
             }
         }
     }
 
     /// The names of a node's children, without ephemeral ones and without those that the user may
     /// not read.
-    pub(super) fn names_below(&self, principal: &Principal, path: &str) -> Vec<String> {
-        let names = self.collect(
+    pub(super) fn readable_child_names(&self, principal: &Principal, path: &str) -> Vec<String> {
+        let names = self.fold_children(
             |state| find(state, principal, path),
             |names: &mut Vec<String>, state, child| {
                 let is_ephemeral = state.tree.stat(child).ephemeral_owner != 0;
-                let has_capacity = names.len() <= limits::CONSOLE_COMPARED;
+                let has_capacity = names.len() <= limits::CONSOLE_COMPARED_NODES;
                 if has_capacity && !is_ephemeral && principal.may_read(state, child) {
                     names.push(state.tree.name(child).to_owned());
                 }
@@ -249,16 +252,16 @@ impl Console {
         let state = self.shared.state.read();
         let id = find(&state, principal, path)?;
         let tree = &state.tree;
-        let (nodes, bytes) = tree.below(id);
+        let (nodes, bytes) = tree.descendant_totals(id);
         let mut subtree = Subtree {
             nodes: nodes + 1,
             bytes: bytes + tree.data(id).map_or(0, |data| data.len() as u64),
             ephemerals: 0,
             examples: Vec::new(),
         };
-        let mut open = vec![id];
+        let mut pending = vec![id];
         for _ in 0..limits::LISTING_STEP {
-            let Some(next) = open.pop() else {
+            let Some(next) = pending.pop() else {
                 break;
             };
             if !principal.may_read(&state, next) {
@@ -267,19 +270,19 @@ impl Console {
             if tree.stat(next).ephemeral_owner != 0 {
                 subtree.ephemerals += 1;
             }
-            if next != id && subtree.examples.len() < EXAMPLES {
+            if next != id && subtree.examples.len() < MAX_EXAMPLE_PATHS {
                 subtree.examples.push(tree.path_of(next));
             }
-            let capacity = limits::LISTING_STEP - open.len();
-            open.extend(tree.child_ids(next).take(capacity));
+            let capacity = limits::LISTING_STEP - pending.len();
+            pending.extend(tree.child_ids(next).take(capacity));
         }
         Ok(subtree)
     }
 }
 
-const EXAMPLES: usize = 10;
+const MAX_EXAMPLE_PATHS: usize = 10;
 
-/// A node that the user may read.
+/// Looks up a node, and checks that the user may read it.
 pub(super) fn find(
     state: &State,
     principal: &Principal,
@@ -292,12 +295,13 @@ pub(super) fn find(
         .ok_or(ConsoleError::NoPermission)
 }
 
+/// Accumulates one page of children in sort order.
 #[derive(Clone, Debug, Default)]
 struct Children {
-    /// The first ones, by the keys of their names.
-    first: BTreeMap<Vec<u8>, Child>,
+    /// The page by sort key, with one extra entry if another page follows.
+    page: BTreeMap<Vec<u8>, Child>,
     total: usize,
-    /// Reused for each child, because the state is locked meanwhile.
+    /// A buffer for sort keys, reused to avoid allocations while the state is locked.
     key: Vec<u8>,
 }
 
@@ -318,30 +322,30 @@ impl Children {
         self.total += 1;
         write_sort_key(name, &mut self.key);
         let key = &self.key;
-        let last = self.first.last_key_value().map(|(last, _)| last);
-        let is_late =
-            self.first.len() > limits::CONSOLE_PAGE && last.is_some_and(|last| key > last);
-        if is_late || key.as_slice() <= after {
+        let last = self.page.last_key_value().map(|(last, _)| last);
+        let is_beyond_page =
+            self.page.len() > limits::CONSOLE_PAGE && last.is_some_and(|last| key > last);
+        if is_beyond_page || key.as_slice() <= after {
             return;
         }
-        let mut shown = Child {
+        let mut row = Child {
             name: name.to_owned(),
             ..Child::default()
         };
         if principal.may_read(state, child) {
-            shown.children = tree.num_children(child);
-            shown.bytes = tree.data(child).map_or(0, <[u8]>::len);
-            shown.ephemeral = tree.stat(child).ephemeral_owner != 0;
+            row.children = tree.num_children(child);
+            row.bytes = tree.data(child).map_or(0, <[u8]>::len);
+            row.ephemeral = tree.stat(child).ephemeral_owner != 0;
         }
-        self.first.insert(key.clone(), shown);
-        if self.first.len() > limits::CONSOLE_PAGE + 1 {
-            self.first.pop_last();
+        self.page.insert(key.clone(), row);
+        if self.page.len() > limits::CONSOLE_PAGE + 1 {
+            self.page.pop_last();
         }
     }
 }
 
 impl Permission {
-    fn of(Acl { perms, id }: &Acl, shows_hashes: bool) -> Self {
+    fn from_acl(Acl { perms, id }: &Acl, shows_hashes: bool) -> Self {
         Self {
             scheme: id.scheme.clone(),
             id: if shows_hashes {

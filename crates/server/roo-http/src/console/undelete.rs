@@ -1,4 +1,5 @@
-//! Restores a deleted node from the logs, with the descendants that were deleted along with it.
+//! Lets the console restore a deleted node from the transaction logs, together with the descendants
+//! that were removed by the same recursive delete.
 
 use std::collections::{BTreeMap, HashSet};
 
@@ -11,12 +12,12 @@ use roo_server::storage::load_settings;
 use roo_state::access::permits;
 use serde::Serialize;
 
-use super::changes::{CONSOLE_RESTORED_BYTES, too_much_data};
+use super::changes::{MAX_RESTORED_BYTES, too_much_data};
 use super::history::ChangeKind;
-use super::trash::{entry, entry_size, parent};
+use super::trash::{entry_size, parent, restorable_entry};
 use super::{Console, ConsoleError};
 
-/// How many nodes came back, and how many didn't.
+/// The numbers of nodes that were and weren't restored.
 #[derive(Clone, Copy, Debug, Serialize)]
 pub(crate) struct Undeleted {
     pub restored: usize,
@@ -27,48 +28,48 @@ pub(crate) struct Undeleted {
 }
 
 impl Console {
-    /// Restores the subtree whose top node the transaction `zxid` has deleted.
+    /// Restores the subtree at `root`. `zxid` is the transaction that deleted `root` itself.
     ///
     /// # Errors
     /// If the logs don't reach back that far, or the user may not create the nodes.
     pub(crate) async fn undelete(
         &self,
         principal: &Principal,
-        top: &str,
+        root: &str,
         zxid: Zxid,
     ) -> Result<Undeleted, ConsoleError> {
-        let (exists, _) = self.owner(principal, top)?;
+        let (exists, _) = self.existence_and_owner(principal, root)?;
         if exists {
             return Err(ConsoleError::Exists);
         }
-        self.require_parent(top)?;
-        let deletion = self.find_deletion(top, zxid).ok_or(ConsoleError::NoNode)?;
-        let (mut replay, _guard) = self.replay_to(Moment::Zxid(deletion.before())).await?;
+        self.require_parent(root)?;
+        let deletion = self.find_deletion(root, zxid).ok_or(ConsoleError::NoNode)?;
+        let (mut replay, _guard) = self.replay_to(Moment::Zxid(deletion.zxid_before())).await?;
         let rules = load_settings(&self.config).rules;
         let (mut deleted, mut bytes) = (BTreeMap::new(), 0);
-        let read = deletion.nodes(&self.own_history(), &mut replay, &mut |node| {
+        let read = deletion.nodes(&self.local_history(), &mut replay, &mut |node| {
             bytes += entry_size(node);
-            if bytes <= CONSOLE_RESTORED_BYTES {
+            if bytes <= MAX_RESTORED_BYTES {
                 deleted.insert(
                     node.path.to_owned(),
-                    entry(node, &rules).map(|(_, entry)| entry),
+                    restorable_entry(node, &rules).map(|(_, entry)| entry),
                 );
             }
         });
         drop(replay);
         read.map_err(|error| {
             tracing::warn!(%error, "the console can't read the logs");
-            ConsoleError::NoFiles
+            ConsoleError::DataDirUnreadable
         })?;
-        if bytes > CONSOLE_RESTORED_BYTES {
+        if bytes > MAX_RESTORED_BYTES {
             return Err(too_much_data());
         }
-        if !matches!(deleted.get(top), Some(Some(_))) {
+        if !matches!(deleted.get(root), Some(Some(_))) {
             let text = "An ephemeral node can't be restored: it belongs to its session.";
             return Err(ConsoleError::Invalid(text.into()));
         }
         let total = deleted.len();
-        let (mut nodes, mut readable) = (Vec::new(), HashSet::from([parent(top).to_owned()]));
+        let (mut nodes, mut readable) = (Vec::new(), HashSet::from([parent(root).to_owned()]));
         // In sorted order, parents come before their children.
         for (path, entry) in deleted {
             if let Some(entry) = entry
@@ -85,24 +86,25 @@ impl Console {
         Ok(Undeleted {
             skipped: total - nodes.len(),
             restored: self.restore(principal, nodes).await?,
-            earlier: deletion.earlier(),
+            earlier: deletion.earlier_deletions(),
         })
     }
 
-    /// `None` unless the latest logs say that this transaction has deleted the node.
-    fn find_deletion<'p>(&self, top: &'p str, zxid: Zxid) -> Option<RecursiveDelete<'p>> {
+    /// Reconstructs the recursive delete that ended with the transaction `zxid`. `None` unless the
+    /// recent logs show that this transaction deleted `root`.
+    fn find_deletion<'p>(&self, root: &'p str, zxid: Zxid) -> Option<RecursiveDelete<'p>> {
         let mut logs = self.latest_logs();
         logs.retain(|log| log.zxid <= zxid);
-        let mut last = None;
-        self.changes_in(logs.first()?, &mut |header, write| {
-            let what = ChangeKind::from(write.operation);
-            if (header.zxid, write.path, what) == (zxid, top, ChangeKind::Deleted) {
-                last = Some(*header);
+        let mut root_deletion = None;
+        self.scan_log(logs.first()?, &mut |header, write| {
+            let kind = ChangeKind::from(write.operation);
+            if (header.zxid, write.path, kind) == (zxid, root, ChangeKind::Deleted) {
+                root_deletion = Some(*header);
             }
         });
-        let mut deletion = RecursiveDelete::ending_with(last?, top);
+        let mut deletion = RecursiveDelete::ending_with(root_deletion?, root);
         for log in logs.iter().rev() {
-            self.changes_in(log, &mut |header, write| deletion.observe(header, &write));
+            self.scan_log(log, &mut |header, write| deletion.observe(header, &write));
         }
         Some(deletion)
     }

@@ -1,5 +1,5 @@
-//! Which names and past changes a user may see: those that a client with the same identities could
-//! have found by listing and watching nodes.
+//! Decides which node names and past changes the console may show to a user: only those that a
+//! client with the same identities could have discovered by listing and watching nodes.
 
 use std::collections::HashMap;
 
@@ -14,53 +14,54 @@ use super::Console;
 use super::history::ChangeKind;
 use super::trash::parent;
 
-/// Whether all nodes exist and pass a test that must be listed to get from `top` to a path at or
-/// below it.
+/// Whether every ancestor of `path`, up to and including `root`, exists and passes `test`. This is
+/// trivially true if `path` is `root`.
 pub(super) fn all_ancestors(
     state: &State,
-    top: &str,
+    root: &str,
     path: &str,
     test: impl Fn(NodeId) -> bool,
 ) -> bool {
     let (tree, mut next) = (&state.tree, state.tree.find(parent(path)));
-    let last = tree.find(top);
+    let root_id = tree.find(root);
     while let Some(node) = next.filter(|node| test(*node)) {
-        if Some(node) == last {
+        if Some(node) == root_id {
             return true;
         }
         next = tree.parent(node);
     }
-    path == top
+    path == root
 }
 
-/// Whether a user who knows `top` can find a path by listing nodes.
-pub(super) fn may_find(state: &State, principal: &Principal, top: &str, path: &str) -> bool {
-    all_ancestors(state, top, path, |node| principal.may_read(state, node))
+/// Whether the user can discover `path` by listing children, starting at `root`.
+pub(super) fn may_discover(state: &State, principal: &Principal, root: &str, path: &str) -> bool {
+    all_ancestors(state, root, path, |node| principal.may_read(state, node))
 }
 
-/// Decides which changes in the logs a user may see. Only current ACLs are known, so a change is
-/// hidden if a node above it was deleted or got another ACL since.
+/// Decides which changes in the transaction logs a user may see. Only the current ACLs are known,
+/// so a change is hidden if an ancestor has been deleted or had its ACL changed since.
 pub(super) struct ChangeFilter<'a> {
     console: &'a Console,
     principal: &'a Principal,
-    top: &'a str,
+    root: &'a str,
     /// The latest change of each node's ACL.
     acl_changes: HashMap<NodeId, Zxid>,
-    /// The latest one among those that didn't fit.
+    /// The latest ACL change that didn't fit into `acl_changes`. It's assumed to affect every node.
     any_acl_change: Zxid,
 }
 
 impl<'a> ChangeFilter<'a> {
-    /// For changes at and below `top`, since a time in ms since 1970.
+    /// Creates a filter for the changes at and below `root` since the time `since`, in ms since
+    /// 1970.
     pub(super) fn new(
         console: &'a Console,
         principal: &'a Principal,
-        top: &'a str,
+        root: &'a str,
         since: i64,
     ) -> Self {
         let (mut acl_changes, mut any_acl_change) = (HashMap::new(), Zxid::ZERO);
-        console.read_back(since, &mut |header, what, path| {
-            let is_wanted = what == ChangeKind::Acl && is_under(path, top);
+        console.scan_writes_since(since, &mut |header, kind, path| {
+            let is_wanted = kind == ChangeKind::Acl && is_under(path, root);
             let node = is_wanted.then(|| console.shared.state.read().tree.find(path));
             let Some(node) = node.flatten() else {
                 return;
@@ -75,13 +76,13 @@ impl<'a> ChangeFilter<'a> {
         Self {
             console,
             principal,
-            top,
+            root,
             acl_changes,
             any_acl_change,
         }
     }
 
-    pub(super) fn shows(&self, zxid: Zxid, what: ChangeKind, path: &str) -> bool {
+    pub(super) fn is_visible(&self, zxid: Zxid, kind: ChangeKind, path: &str) -> bool {
         let state = self.console.shared.state.read();
         let was_readable = |node: NodeId| {
             let acl_change = self.acl_changes.get(&node).copied().unwrap_or(Zxid::ZERO);
@@ -89,10 +90,10 @@ impl<'a> ChangeFilter<'a> {
                 && state.tree.persisted(node).czxid < zxid.0
                 && self.principal.may_read(&state, node)
         };
-        // The list of the parent's children shows these.
-        let is_listed =
-            path != self.top && matches!(what, ChangeKind::Created | ChangeKind::Deleted);
-        all_ancestors(&state, self.top, path, was_readable)
-            && (is_listed || state.tree.find(path).is_some_and(was_readable))
+        // Anybody who may list the parent can observe creations and deletions of its children.
+        let is_visible_in_parent =
+            path != self.root && matches!(kind, ChangeKind::Created | ChangeKind::Deleted);
+        all_ancestors(&state, self.root, path, was_readable)
+            && (is_visible_in_parent || state.tree.find(path).is_some_and(was_readable))
     }
 }

@@ -1,4 +1,5 @@
-//! What a client has written, according to this server's latest logs.
+//! The console's view of one client session: its ephemeral nodes, and its recent writes according
+//! to this server's transaction logs.
 
 use std::collections::BTreeMap;
 
@@ -10,17 +11,17 @@ use serde::Serialize;
 
 use super::Console;
 use super::history::ChangeKind;
-use super::visibility::{ChangeFilter, may_find};
+use super::visibility::{ChangeFilter, may_discover};
 
 /// How far back a client's changes are shown, in ms.
-const CHANGES_MS: i64 = 3_600_000;
+const CHANGE_WINDOW_MS: i64 = 3_600_000;
 
-/// What a client has in the tree.
+/// A session's ephemeral nodes and recent writes.
 #[derive(Clone, Debug, Serialize)]
 pub(crate) struct SessionActivity {
-    /// Its ephemeral nodes.
+    /// The paths of the session's ephemeral nodes.
     pub nodes: Vec<String>,
-    /// Of the last hour, newest first.
+    /// The session's writes in the last hour, newest first.
     pub changes: Vec<SessionChange>,
 }
 
@@ -34,16 +35,19 @@ pub(crate) struct SessionChange {
 }
 
 impl Console {
-    /// Calls a function for each change of a node since a moment, as far as reading the logs takes
-    /// little time. The latest log comes first. Returns since when it has read them.
-    pub(super) fn read_back(
+    /// Calls `visit` for each logged write since the time `since`, starting with the newest log
+    /// file.
+    ///
+    /// Only a limited amount of logs is read, so this returns the time from which the scan is
+    /// complete. Both times are in ms since 1970.
+    pub(super) fn scan_writes_since(
         &self,
         since: i64,
         visit: &mut dyn FnMut(&TxnHeader, ChangeKind, &str),
     ) -> i64 {
         let mut from = self.shared.clock.wall().0;
         for log in self.latest_logs() {
-            let first = self.changes_in(&log, &mut |header, change| {
+            let first = self.scan_log(&log, &mut |header, change| {
                 if header.time >= since {
                     visit(header, change.operation.into(), change.path);
                 }
@@ -56,7 +60,7 @@ impl Console {
         from
     }
 
-    /// What a client has in the tree and has changed there, as far as the user may see it.
+    /// A session's ephemeral nodes and recent writes, limited to those that the user may see.
     #[must_use]
     pub(crate) fn session_activity(&self, principal: &Principal, session: i64) -> SessionActivity {
         let nodes = {
@@ -64,7 +68,7 @@ impl Console {
             let is_visible = |path: &String| {
                 let node = state.tree.find(path);
                 node.is_some_and(|node| principal.may_read(&state, node))
-                    && may_find(&state, principal, "/", path)
+                    && may_discover(&state, principal, "/", path)
             };
             let nodes = state.ephemerals(SessionId(session));
             let mut bytes = 0;
@@ -78,13 +82,13 @@ impl Console {
                 .collect()
         };
         let now = self.shared.clock.wall().0;
-        let filter = ChangeFilter::new(self, principal, "/", now - CHANGES_MS);
-        let (mut latest, mut number) = (BTreeMap::new(), 0);
-        self.read_back(now - CHANGES_MS, &mut |header, what, path| {
-            if header.client_id == session && filter.shows(header.zxid, what, path) {
+        let filter = ChangeFilter::new(self, principal, "/", now - CHANGE_WINDOW_MS);
+        let (mut latest, mut sequence) = (BTreeMap::new(), 0);
+        self.scan_writes_since(now - CHANGE_WINDOW_MS, &mut |header, what, path| {
+            if header.client_id == session && filter.is_visible(header.zxid, what, path) {
                 let (at, path) = (header.time, path.to_owned());
-                number += 1;
-                latest.insert((header.zxid, number), SessionChange { at, what, path });
+                sequence += 1;
+                latest.insert((header.zxid, sequence), SessionChange { at, what, path });
                 if latest.len() > limits::CONSOLE_CHANGES {
                     latest.pop_first();
                 }

@@ -1,5 +1,5 @@
-//! The API for clients, below `/v1/` and with gRPC. The crate `roo-gateway` has its routes. This
-//! module adds the login, CORS, and the memory for responses.
+//! Serves the client API: REST below `/v1/`, and gRPC. The routes come from `roo-gateway`. This
+//! module adds authentication, CORS, and memory accounting for responses.
 
 use std::sync::Arc;
 
@@ -33,8 +33,8 @@ pub(super) fn grpc(state: &Arc<AppState>) -> Router {
     grpc::router().route_layer(from_fn_with_state(Arc::clone(state), serve_grpc))
 }
 
-/// Tells a browser what a page of an allowed web site may do. The layer of `tower-http` would also
-/// reply to `OPTIONS` from everybody else, and with another status.
+/// Middleware that adds CORS headers for allowed origins. The CORS layer of `tower-http` isn't
+/// used, because it would also answer `OPTIONS` for other origins, and with a different status.
 async fn cors(State(state): State<Arc<AppState>>, request: Request, next: Next) -> Response {
     const METHODS: &str = "GET, HEAD, PUT, POST, DELETE";
     const HEADERS: &str =
@@ -59,8 +59,8 @@ async fn cors(State(state): State<Arc<AppState>>, request: Request, next: Next) 
     ([(ACCESS_CONTROL_ALLOW_ORIGIN, origin)], headers, response).into_response()
 }
 
-/// Checks the login, and reserves memory for the response. A stream gives up its connection's permit
-/// instead, because it may last for days.
+/// Middleware that authenticates a REST request, and reserves memory for its response. An event
+/// stream may last for days, so it stops counting towards the admin port's connection limit.
 async fn serve_rest(
     State(state): State<Arc<AppState>>,
     Extension(caller): Extension<Arc<Caller>>,
@@ -73,7 +73,7 @@ async fn serve_rest(
         Err(problem) => problem.into_response(),
     };
     if is_head {
-        // Its body isn't sent, and must not get a length if it has none.
+        // A `HEAD` response has no body to account for, and buffering would add a wrong length.
         return response;
     }
     let content_type = response.headers().get(CONTENT_TYPE);
@@ -97,7 +97,7 @@ async fn serve_grpc(
     request.extensions_mut().insert(grpc::Readiness(is_ready));
     match authenticate(&state, &caller, &mut request) {
         Ok(()) => next.run(request).await,
-        Err(problem) => grpc::refuse(problem),
+        Err(problem) => grpc::error_response(problem),
     }
 }
 
@@ -110,10 +110,10 @@ fn authenticate(state: &AppState, caller: &Caller, request: &mut Request) -> Res
     let admin = &backend.admin;
     access::check_api(&admin.current_config())
         .map_err(|why| Problem::new(StatusCode::NOT_FOUND, "UNIMPLEMENTED", &why.to_string()))?;
-    let mut principal = authorization::connected(admin, caller, request.headers());
+    let mut principal = authorization::connection_principal(admin, caller, request.headers());
     access::check_address(&principal).map_err(|why| Problem::forbidden(&why.to_string()))?;
     authorization::log_in(admin, &mut principal, request.headers())?;
-    // A WebSocket must not keep the connection's permit alive.
+    // `Caller` holds a slot of the connection limit, which a long-lived WebSocket must not keep.
     request.extensions_mut().remove::<Arc<Caller>>();
     request.extensions_mut().insert(RequestContext {
         gateway: Arc::clone(&backend.gateway),

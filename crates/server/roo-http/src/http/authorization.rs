@@ -1,4 +1,5 @@
-//! Collects what a request says about its sender, for [`roo_server::access`]. Java:
+//! Authenticates HTTP requests: builds the `Principal` that [`roo_server::access`] checks, from the
+//! caller's address, TLS certificate and `Authorization` header. Java:
 //! `Commands.handleAuthentication`.
 
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
@@ -17,19 +18,24 @@ use roo_server::security::auth;
 use super::cross_origin::may_be_from_browser;
 use super::listener::Caller;
 
-/// The login with which the user who runs the server becomes a superuser for one command.
+/// The `Authorization` scheme that makes the server's own OS user a superuser for one command.
 const SERVER_USER: &str = "server-user";
 
-/// A caller with the identities of its address and its certificate.
-pub(super) fn connected(admin: &Admin, caller: &Caller, headers: &HeaderMap) -> Principal {
-    let address = address(admin, caller, headers);
+/// The principal of a caller before any login, with the identities of its address and certificate.
+pub(super) fn connection_principal(
+    admin: &Admin,
+    caller: &Caller,
+    headers: &HeaderMap,
+) -> Principal {
+    let address = client_ip(admin, caller, headers);
     let location = match address {
         None => Location::BehindProxy,
-        // A proxy on another machine may have its own local callers.
+        // A remote proxy may forward a loopback address, which doesn't make the caller local to us.
         Some(_) if Location::of(caller.address) == Location::Remote => Location::Remote,
         Some(address) => Location::of((address, 0).into()),
     };
-    // Sessions and attempts to log in must not count as those of the proxy's machine.
+    // If a proxy hides the address, use 0.0.0.0, so that per-address limits on sessions and login
+    // attempts aren't charged to the proxy's machine.
     let ip = address.unwrap_or(IpAddr::V4(Ipv4Addr::UNSPECIFIED));
     let mut principal = Principal {
         port: Port::Admin,
@@ -39,7 +45,10 @@ pub(super) fn connected(admin: &Admin, caller: &Caller, headers: &HeaderMap) -> 
         is_server_user: false,
         ids: address.map(auth::address_id).into_iter().collect(),
     };
-    add_ids(&mut principal, certified(admin, caller).iter().cloned());
+    add_ids(
+        &mut principal,
+        certificate_ids(admin, caller).iter().cloned(),
+    );
     principal
 }
 
@@ -51,10 +60,15 @@ pub(super) fn add_ids(principal: &mut Principal, more: impl IntoIterator<Item = 
     principal.ids = ids.into();
 }
 
-/// The caller of a command for the server, before its login. Only here does it matter whose program
-/// it is: browsers send requests for the console and the API on behalf of others.
-pub(super) fn operator(admin: &Admin, caller: &Caller, headers: &HeaderMap) -> Principal {
-    let mut principal = connected(admin, caller, headers);
+/// The principal for an admin command, before any login. It also records whether the calling
+/// process belongs to the server's OS user. The console and the client API never trust that,
+/// because a browser run by that user sends requests on behalf of web sites.
+pub(super) fn admin_command_principal(
+    admin: &Admin,
+    caller: &Caller,
+    headers: &HeaderMap,
+) -> Principal {
+    let mut principal = connection_principal(admin, caller, headers);
     if caller.is_server_user && !is_forwarded(headers) && !may_be_from_browser(headers) {
         principal.is_server_user = true;
         add_ids(&mut principal, [server_user::id()]);
@@ -65,7 +79,7 @@ pub(super) fn operator(admin: &Admin, caller: &Caller, headers: &HeaderMap) -> P
 /// Adds the identities that the header `Authorization` proves, if there is one.
 ///
 /// # Errors
-/// If the login is wrong, or comes too soon after many wrong ones.
+/// If the credentials are wrong, or the address is throttled after too many failed logins.
 pub(super) fn log_in(
     admin: &Admin,
     principal: &mut Principal,
@@ -76,14 +90,14 @@ pub(super) fn log_in(
     };
     let login = String::from_utf8_lossy(login.as_bytes());
     let authenticator = admin.authenticator(principal.address.ip());
-    let ids = prove(authenticator, principal, login.trim_end());
+    let ids = verify_credentials(authenticator, principal, login.trim_end());
     let ids = ids.inspect_err(|denied| authenticator.record_failure(*denied))?;
     add_ids(principal, ids);
     Ok(())
 }
 
-/// The identities that `SCHEME [DATA]` adds.
-fn prove(
+/// Verifies an `Authorization` value of the form `SCHEME [DATA]`, and returns the new identities.
+fn verify_credentials(
     authenticator: Authenticator<'_>,
     principal: &Principal,
     login: &str,
@@ -94,15 +108,15 @@ fn prove(
         (_, Some(encoded)) if scheme.eq_ignore_ascii_case("basic") => {
             let decoded = BASE64_STANDARD.decode(encoded.trim()).ok();
             let decoded = decoded.and_then(|login| String::from_utf8(login).ok());
-            authenticator.password(&decoded.ok_or(Denied::Wrong)?)
+            authenticator.login_with_password(&decoded.ok_or(Denied::WrongCredentials)?)
         }
-        (_, Some(data)) if data.contains(' ') => Err(Denied::Wrong),
-        ("digest", Some(login)) => authenticator.digest(login),
-        // Compat: C-242
+        (_, Some(data)) if data.contains(' ') => Err(Denied::WrongCredentials),
+        ("digest", Some(login)) => authenticator.login_with_digest(login),
+        // Compat: C-242 Apache's AdminServer has neither the `server-user` nor the `Basic` login.
         (SERVER_USER, None) if principal.is_server_user => Ok(vec![Id::new(SUPER, "")]),
-        // The connection has proved these.
+        // The principal already has its `ip` and `x509` identities from the connection.
         ("ip" | X509, _) if principal.ids.iter().any(|id| id.scheme == scheme) => Ok(Vec::new()),
-        _ => Err(Denied::Wrong),
+        _ => Err(Denied::WrongCredentials),
     }
 }
 
@@ -111,10 +125,12 @@ fn is_forwarded(headers: &HeaderMap) -> bool {
     names.iter().any(|name| headers.contains_key(*name))
 }
 
-/// Where a caller connects from, according to the last proxy if the configuration trusts it. `None`
-/// if the caller would get the rights of this machine's address, or of a trusted proxy's.
-fn address(admin: &Admin, caller: &Caller, headers: &HeaderMap) -> Option<IpAddr> {
-    // A proxy may add a line of its own below the one that the caller has sent.
+/// The caller's IP address, taken from `X-Forwarded-For` if the configuration trusts that header.
+///
+/// `None` if the trusted header is malformed, or if an untrusted proxy on this machine forwarded
+/// the request. Using the socket's address then would give the caller the proxy's rights.
+fn client_ip(admin: &Admin, caller: &Caller, headers: &HeaderMap) -> Option<IpAddr> {
+    // Use the last header line: earlier ones may have been forged by the caller.
     let chain = headers.get_all("x-forwarded-for").iter().next_back();
     if let Some(chain) = chain.filter(|_| admin.config.admin.trusts_forwarded_for) {
         return chain.to_str().ok()?.rsplit(',').next()?.trim().parse().ok();
@@ -124,12 +140,12 @@ fn address(admin: &Admin, caller: &Caller, headers: &HeaderMap) -> Option<IpAddr
 }
 
 /// The identities that the client port would give the owner of the connection's certificate.
-fn certified<'c>(admin: &Admin, caller: &'c Caller) -> &'c [Id] {
-    caller.certified.get_or_init(|| {
+fn certificate_ids<'c>(admin: &Admin, caller: &'c Caller) -> &'c [Id] {
+    caller.certificate_ids.get_or_init(|| {
         let address = caller.address.ip().to_canonical();
         let tls = admin.shared.clients.tls.as_ref();
         tls.map_or_else(Vec::new, |tls| {
-            tls.identify_elsewhere(address, &caller.chain)
+            tls.identify_on_admin_port(address, &caller.chain)
         })
     })
 }

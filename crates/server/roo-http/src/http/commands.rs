@@ -9,19 +9,24 @@ use form_urlencoded::parse;
 use hyper::header::ALLOW;
 use hyper::{Method, StatusCode};
 use percent_encoding::percent_decode_str;
-use roo_gateway::finish;
+use roo_gateway::spawn_blocking_with_permit;
 use roo_server::admin::command::{COMMANDS, Command};
 use roo_server::admin::json;
 use roo_server::admin::response::Failure;
 use roo_server::client::administration::Arguments;
 
 use super::listener::Caller;
-use super::response::{JSON, page, respond};
+use super::response::{JSON, error_page, respond};
 use super::state::AppState;
 
 impl AppState {
-    /// Answers a request for a command, or without a name for the list of commands.
-    pub(super) async fn commands(&self, caller: &Caller, name: &str, request: Request) -> Response {
+    /// Runs the admin command `name`, or lists all commands if `name` is empty.
+    pub(super) async fn serve_command(
+        &self,
+        caller: &Caller,
+        name: &str,
+        request: Request,
+    ) -> Response {
         let method = request.method();
         if method == Method::OPTIONS {
             return [(ALLOW, "GET, HEAD, POST, TRACE, OPTIONS")].into_response();
@@ -49,22 +54,25 @@ impl AppState {
             };
             return respond(StatusCode::OK, JSON, json::render(&name, &Err(failure)));
         };
-        // Held until the response has its share of the memory. The semaphore is never closed.
+        // The permit is held until memory is reserved for the response. Acquiring it can't fail,
+        // because the semaphore is never closed.
         let permit = Arc::clone(&self.command_permits).acquire_owned().await;
         let admin = Arc::clone(&backend.admin);
-        let work = finish(permit, move || match Command::on_admin_port(&name) {
-            Some(command) if is_post && (!command.needs_leader || admin.is_serving()) => None,
-            _ => Some(admin.json(&name, &arguments(uri.query()))),
-        });
+        let work =
+            spawn_blocking_with_permit(permit, move || match Command::on_admin_port(&name) {
+                // `None` means that the request is rejected for using POST.
+                Some(command) if is_post && (!command.needs_leader || admin.is_serving()) => None,
+                _ => Some(admin.run_public_command(&name, &arguments(uri.query()))),
+            });
         match work.await {
             Ok((Some(text), _permit)) => {
                 respond(StatusCode::OK, JSON, self.reserve_response(text).await)
             }
-            Ok((None, _)) => page(
+            Ok((None, _)) => error_page(
                 StatusCode::INTERNAL_SERVER_ERROR,
                 "Use GET for this command.",
             ),
-            Err(_) => page(StatusCode::INTERNAL_SERVER_ERROR, "The command has failed."),
+            Err(_) => error_page(StatusCode::INTERNAL_SERVER_ERROR, "The command has failed."),
         }
     }
 }
@@ -74,7 +82,7 @@ pub(super) fn arguments(query: Option<&str>) -> Arguments {
     Arguments(pairs.into_owned().collect())
 }
 
-/// Links to all commands.
+/// An HTML list of links to all commands.
 fn list(url: &str) -> String {
     let commands = COMMANDS.iter().filter(|it| it.is_on_admin_port());
     let link = |name| format!("<a href=\"{url}/{name}\">{name}</a>\n<br/>\n");

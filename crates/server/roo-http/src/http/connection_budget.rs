@@ -1,13 +1,13 @@
-//! Limits the memory of connections with HTTP/2. The library `h2` doesn't report what it holds, so
-//! this module estimates it from above, and a connection that needs more than is left is closed.
+//! Limits the memory of HTTP/2 connections. The `h2` library doesn't report its memory use, so this
+//! module estimates an upper bound. A connection that exceeds the remaining budget is closed.
 //!
-//! - `h2` keeps the table of a connection's streams at its largest size.
-//! - An unread frame keeps the whole buffer that it was read into, including other frames. So what
-//!   counts is everything that has arrived since the oldest unread frame.
-//! - Headers have their own module, `header_frames`.
+//! - `h2` never shrinks a connection's stream table, so the peak number of streams counts.
+//! - An unread frame keeps its whole receive buffer alive, including other frames. So all bytes
+//!   received since the oldest unread frame count.
+//! - The memory for headers is estimated in the `header_frames` module.
 //!
-//! This depends on how `h2` works inside. In case it misses something, a process that is short of
-//! memory also counts a multiple of each connection's whole traffic.
+//! The estimate depends on the internals of `h2`. As a safety net, while the process is low on
+//! memory, each connection is charged a multiple of its total traffic.
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;
@@ -27,7 +27,7 @@ use roo_base::limits;
 use super::header_frames::{FRAME_HEADER_BYTES, HeaderFrames};
 use super::request_budget::{Permit, Pool};
 
-/// What each connection reserves, so that small requests never have to ask for more.
+/// The minimum reservation per connection, which is enough for small requests.
 const RESERVED_BYTES: usize = 96 * 1024;
 
 /// The buffers of an idle connection.
@@ -38,32 +38,34 @@ const STREAM_BYTES: usize = 1536;
 
 const WINDOW_BYTES: usize = limits::API_WINDOW_BYTES as usize;
 
-/// The most that unread frames can keep. `h2` accepts three of them for every 512 bytes of the window,
-/// and its buffers have up to 16 KiB.
+/// The most memory that unread frames can keep alive. `h2` accepts three frames for every 512 bytes
+/// of the flow-control window, and each can pin a buffer of up to 16 KiB.
 const MAX_UNREAD_BYTES: usize = WINDOW_BYTES / 512 * 3 * 16 * 1024;
 
-/// What each byte of traffic counts for while memory is short, up to [`MAX_UNREAD_BYTES`].
+/// The bytes charged per byte of traffic while memory is low, up to [`MAX_UNREAD_BYTES`] in total.
 const TRAFFIC_FACTOR: usize = 32;
 
-/// What a connection holds. Its socket, its streams and their bodies report to this.
+/// The memory accounting of one connection, updated by its socket, streams and request bodies.
 #[derive(Default)]
 pub(super) struct ConnectionBudget(Mutex<Usage>);
 
 #[derive(Default)]
 struct Usage {
-    /// Lasts until the connection and all of its streams are gone.
+    /// The reserved memory. It's released when the connection and all of its streams are gone.
     permit: Option<Permit>,
     /// Bytes read from the socket.
     received: usize,
     sent: usize,
     headers: HeaderFrames,
-    /// What was received at the last estimate. Frames that arrive later begin after this offset.
-    estimated: usize,
-    /// For each stream that may have unread frames, an offset before the first of them.
+    /// The value of `received` at the last estimate. Later frames begin after this offset.
+    received_at_estimate: usize,
+    /// For each stream that may have unread frames, a lower bound on the first such frame's offset
+    /// in the received bytes.
     unread: BTreeMap<u64, usize>,
     next_stream: u64,
     open_streams: usize,
-    /// Streams that have ended since the last flush. `h2` may still have to send their ends.
+    /// Streams that have ended since the last flush. `h2` may still have to send their final
+    /// frames.
     unflushed_streams: usize,
     peak_streams: usize,
 }
@@ -84,7 +86,7 @@ impl ConnectionBudget {
     }
 
     /// Counts a stream until the guard is dropped, and tracks whether its body is read.
-    pub(super) fn open<B: Body>(self: &Arc<Self>, body: B) -> (StreamGuard, TrackedBody<B>) {
+    pub(super) fn open_stream<B: Body>(self: &Arc<Self>, body: B) -> (StreamGuard, TrackedBody<B>) {
         let mut usage = self.0.lock();
         let stream = usage.next_stream;
         usage.next_stream += 1;
@@ -110,8 +112,8 @@ impl ConnectionBudget {
         (StreamGuard(Arc::clone(self)), body)
     }
 
-    /// Reserves what the connection holds now. If that fails, it must be closed: waiting would keep
-    /// the memory.
+    /// Resizes the reservation to the current estimate. If this returns false, the caller must
+    /// close the connection: the memory is already in use, and waiting wouldn't free it.
     pub(super) fn try_reserve(&self, pool: &Pool, address: IpAddr, is_memory_short: bool) -> bool {
         let bytes = self.estimate(is_memory_short).max(RESERVED_BYTES);
         let mut usage = self.0.lock();
@@ -124,7 +126,7 @@ impl ConnectionBudget {
 
     fn estimate(&self, is_memory_short: bool) -> usize {
         let mut usage = self.0.lock();
-        usage.estimated = usage.received;
+        usage.received_at_estimate = usage.received;
         let oldest = usage.unread.values().min();
         let span = oldest.map_or(0, |&oldest| usage.received.saturating_sub(oldest));
         let unread = if is_memory_short {
@@ -134,7 +136,7 @@ impl ConnectionBudget {
             span.saturating_mul(2)
         };
         let unread = unread.min(MAX_UNREAD_BYTES);
-        let streams = usage.peak_streams.min(limits::API_CALLS as usize);
+        let streams = usage.peak_streams.min(limits::HTTP2_MAX_STREAMS as usize);
         IDLE_BYTES + streams * STREAM_BYTES + unread + usage.headers.estimate()
     }
 }
@@ -162,7 +164,7 @@ impl Wake for Tracker {
     fn wake(self: Arc<Self>) {
         let mut usage = self.budget.0.lock();
         if !self.is_dropped.load(Ordering::Relaxed) {
-            let offset = usage.estimated;
+            let offset = usage.received_at_estimate;
             usage.unread.entry(self.stream).or_insert(offset);
         }
         drop(usage);
@@ -174,8 +176,8 @@ impl Wake for Tracker {
 pub(super) struct TrackedBody<B> {
     body: B,
     tracker: Arc<Tracker>,
-    /// An earlier offset of the connection. Once the handler has read more than a whole window since
-    /// then, no frame before it is left, even if the handler never catches up.
+    /// An earlier offset in the connection's received bytes. Once the handler has read a whole
+    /// flow-control window since then, all of the stream's earlier frames must have been consumed.
     checkpoint: usize,
     since_checkpoint: usize,
 }
@@ -203,11 +205,12 @@ impl<B: Body<Data = Bytes> + Unpin> Body for TrackedBody<B> {
         {
             let read = frame.data_ref().map_or(0, Bytes::len);
             let mut usage = tracker.budget.0.lock();
-            let mut offset = offset.unwrap_or(usage.estimated) + FRAME_HEADER_BYTES + read;
+            let mut offset =
+                offset.unwrap_or(usage.received_at_estimate) + FRAME_HEADER_BYTES + read;
             *since_checkpoint += read;
             if *since_checkpoint >= WINDOW_BYTES {
                 offset = offset.max(*checkpoint);
-                (*checkpoint, *since_checkpoint) = (usage.estimated, 0);
+                (*checkpoint, *since_checkpoint) = (usage.received_at_estimate, 0);
             }
             usage.unread.insert(tracker.stream, offset);
         }
@@ -265,7 +268,7 @@ mod tests {
         let budget = Arc::new(ConnectionBudget::default());
         let (sender, mut frames) = unbounded_channel::<Result<Frame<Bytes>, Infallible>>();
         let body = StreamBody::new(stream::poll_fn(|context| frames.poll_recv(context)));
-        let (_guard, mut body) = budget.open(body);
+        let (_guard, mut body) = budget.open_stream(body);
         let arrive = |bytes| {
             budget.0.lock().received += bytes;
             budget.estimate(false) - IDLE_BYTES - STREAM_BYTES
@@ -290,7 +293,7 @@ mod tests {
     fn a_reader_that_never_catches_up_counts_for_two_windows() {
         let budget = Arc::new(ConnectionBudget::default());
         let data = || Ok::<_, Infallible>(Frame::data(Bytes::from(vec![0; WINDOW_BYTES])));
-        let (_guard, mut body) = budget.open(StreamBody::new(stream::repeat_with(data)));
+        let (_guard, mut body) = budget.open_stream(StreamBody::new(stream::repeat_with(data)));
         for _ in 0..20 {
             // Another stream gets as much.
             budget.0.lock().received += 2 * WINDOW_BYTES;
@@ -313,9 +316,9 @@ mod tests {
     fn the_most_streams_that_were_open_or_unsent_count() {
         let budget = Arc::new(ConnectionBudget::default());
         for _ in 0..2 {
-            let _open = budget.open(String::new());
-            drop(budget.open(String::new()));
-            drop(budget.open(String::new()));
+            let _open = budget.open_stream(String::new());
+            drop(budget.open_stream(String::new()));
+            drop(budget.open_stream(String::new()));
             budget.record_flush();
         }
         assert_eq!(budget.estimate(false), IDLE_BYTES + 4 * STREAM_BYTES);

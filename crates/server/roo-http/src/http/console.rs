@@ -1,9 +1,12 @@
-//! Serves the web console: its files below `/console/`, and below `/console/api/` what they show and
-//! do. `crate::console` has the logic.
+//! Serves the web console: its static files below `/console/`, and its JSON API below
+//! `/console/api/`. The logic behind the API is in `crate::console`.
 //!
-//! In reading order: `sessions` knows who has logged in; `call` has what all requests for the API need;
-//! `queries` handles those that change nothing, and `mutations` the others; `stream` tells pages what
-//! changes.
+//! In reading order:
+//! - `sessions`: logins, cookies and CSRF tokens
+//! - `call`: the context and helpers that all API handlers share
+//! - `queries`: the read-only routes
+//! - `mutations`: the routes that change something
+//! - `stream`: live updates, as server-sent events
 
 mod call;
 mod mutations;
@@ -24,17 +27,17 @@ use roo_config::admin::ConsoleMode;
 use roo_gateway::Problem;
 
 use self::call::ConsoleState;
-use super::response::{page, respond};
+use super::response::{error_page, respond};
 use super::state::AppState;
 
-/// The page may only use files and facts of this server, and nobody may embed it. So text in nodes
-/// can't become a program, even if the page failed to escape it.
-const POLICY: &str = "default-src 'none'; script-src 'self'; style-src 'self'; img-src 'self' data:; \
+/// The page may only load files and data from this server, and can't be embedded in a frame. So a
+/// script in a node's data can't run, even if the page fails to escape it.
+const CONTENT_SECURITY_POLICY: &str = "default-src 'none'; script-src 'self'; style-src 'self'; img-src 'self' data:; \
                       connect-src 'self'; base-uri 'none'; form-action 'none'; \
                       frame-ancestors 'none'";
 
-const PROTECTION: [(&str, &str); 5] = [
-    ("content-security-policy", POLICY),
+const SECURITY_HEADERS: [(&str, &str); 5] = [
+    ("content-security-policy", CONTENT_SECURITY_POLICY),
     ("x-content-type-options", "nosniff"),
     ("referrer-policy", "no-referrer"),
     ("cross-origin-opener-policy", "same-origin"),
@@ -50,7 +53,7 @@ pub(super) fn files(state: &Arc<AppState>) -> Router {
         .route_layer(from_fn_with_state(Arc::clone(state), protect))
 }
 
-/// The routes of what the console shows and does.
+/// The routes of the console's JSON API.
 pub(super) fn api(state: &Arc<AppState>) -> Router {
     let unknown = async || {
         let text =
@@ -67,16 +70,17 @@ pub(super) fn api(state: &Arc<AppState>) -> Router {
         .with_state(Arc::new(ConsoleState::new(state)))
 }
 
-/// Middleware that sends browsers from `/` to the console, even from a link on another site: the
-/// response says nothing about the server. Other callers get a 404, as from Apache's AdminServer.
-pub(super) async fn lead_browsers(
+/// Middleware that redirects browsers from `/` to the console. This is safe even for cross-site
+/// links, because the redirect reveals no data. Other callers get a 404, as from Apache's
+/// AdminServer.
+pub(super) async fn redirect_browsers(
     State(state): State<Arc<AppState>>,
     request: Request,
     next: Next,
 ) -> Response {
     let accepted = request.headers().get(ACCEPT);
     let accepted = accepted.and_then(|it| it.to_str().ok()).unwrap_or_default();
-    // Java's HttpURLConnection also names HTML first, but only browsers accept XHTML.
+    // Test for XHTML, because Java's HttpURLConnection also accepts plain HTML.
     let is_browser = request.method() == Method::GET && accepted.contains("application/xhtml+xml");
     if is_browser && request.uri().path() == "/" && state.config.console != ConsoleMode::Off {
         // Relative, because a proxy may have removed a prefix.
@@ -85,23 +89,24 @@ pub(super) async fn lead_browsers(
     next.run(request).await
 }
 
-/// Middleware that hides the console if it's off, and tells browsers how to protect it.
+/// Middleware that returns 404 if the console is off, and otherwise adds security and cache
+/// headers.
 async fn protect(State(state): State<Arc<AppState>>, request: Request, next: Next) -> Response {
     if state.config.console == ConsoleMode::Off {
         let text = "The console is off: see the setting console.";
-        return page(StatusCode::NOT_FOUND, text);
+        return error_page(StatusCode::NOT_FOUND, text);
     }
     let response = next.run(request).await;
-    // Browsers may keep a file, but ask each time whether it has changed.
+    // Browsers may cache static files, but must revalidate them on each use.
     let is_file = response.headers().contains_key(ETAG);
     let cache = if is_file { "no-cache" } else { "no-store" };
-    (PROTECTION, [(CACHE_CONTROL, cache)], response).into_response()
+    (SECURITY_HEADERS, [(CACHE_CONTROL, cache)], response).into_response()
 }
 
 async fn file(uri: Uri, headers: HeaderMap) -> Response {
     let name = uri.path().strip_prefix("/console/");
     let Some(file) = name.and_then(crate::assets::find) else {
-        return page(StatusCode::NOT_FOUND, "There is no such page.");
+        return error_page(StatusCode::NOT_FOUND, "There is no such page.");
     };
     let etag = file.etag();
     let response = if headers.get(IF_NONE_MATCH).is_some_and(|it| *it == etag) {

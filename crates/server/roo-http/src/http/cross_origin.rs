@@ -1,4 +1,5 @@
-//! Refuses what a browser sends for other web sites than this server.
+//! Protects the HTTP ports against cross-site requests and DNS rebinding, by checking the headers
+//! `Sec-Fetch-Site`, `Origin` and `Host`.
 
 use std::net::IpAddr;
 use std::sync::Arc;
@@ -12,18 +13,18 @@ use hyper::header::{HOST, HeaderMap, HeaderValue, ORIGIN};
 use rustix::system::uname;
 
 use super::listener::Caller;
-use super::response::page;
+use super::response::error_page;
 use super::state::{AppState, Backend};
 
 /// Which check of [`guard`] doesn't apply to a route.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Exemption {
     None,
-    /// Supervisors and Prometheus may use any name for the server.
+    /// Skips the `Host` check: health probes and Prometheus may use any name for the server.
     AnyHost,
     /// The web sites in `admin.api.allowedOrigins` may send requests.
     AllowedOrigins,
-    /// Links on other web sites may lead to files that contain nothing about this server.
+    /// Skips the origin check: other sites may link to static files, which contain no server data.
     AnyOrigin,
 }
 
@@ -42,43 +43,44 @@ pub(super) async fn guard(
     };
     if !allows_origin && is_from_another_site(headers) {
         let text = "This request comes from another web site.";
-        return page(StatusCode::FORBIDDEN, text);
+        return error_page(StatusCode::FORBIDDEN, text);
     }
-    // Compat: C-218
-    // With HTTPS, browsers compare the name with the server's certificate.
+    // Compat: C-218 Apache's AdminServer checks neither the origin nor the host.
+    // HTTPS needs no `Host` check, because browsers verify the name against the certificate.
     let checks_host = exemption != Exemption::AnyHost && !caller.uses_tls;
     if checks_host && has_foreign_host(headers, |name| is_allowed_host(&state, name)) {
         let text = "This server doesn't know the host name in the request. Use localhost or an IP \
                     address, or add the name to admin.allowedHosts.";
-        return page(StatusCode::FORBIDDEN, text);
+        return error_page(StatusCode::FORBIDDEN, text);
     }
     next.run(request).await
 }
 
-/// The web site that has sent a request, if the operator lets it use the API.
+/// The request's `Origin` header, if `admin.api.allowedOrigins` lists it.
 pub(super) fn allowed_origin(state: &AppState, headers: &HeaderMap) -> Option<HeaderValue> {
     let is_allowed =
         |origin: &&HeaderValue| state.config.api_origins.iter().any(|it| *origin == it);
     headers.get(ORIGIN).filter(is_allowed).cloned()
 }
 
-/// Whether callers may use this name for the server, besides those of its machine.
+/// Whether `name` is in `admin.allowedHosts` or, unless the port is bound to loopback, is a private
+/// name or the host name of an ensemble member.
 fn is_allowed_host(state: &AppState, name: &str) -> bool {
-    let is = |known: &String| known == "*" || known.eq_ignore_ascii_case(name);
+    let matches_name = |allowed: &String| allowed == "*" || allowed.eq_ignore_ascii_case(name);
     let is_member = |backend: &Backend| {
-        let ensemble = Arc::clone(&backend.admin.shared.ensemble.current.lock());
+        let ensemble = Arc::clone(&backend.admin.shared.ensemble.active.lock());
         let mut addresses = ensemble.members.values().flat_map(|it| &it.addresses);
-        // Browsers connect to this machine for 0.0.0.0.
-        name.parse::<IpAddr>().is_err() && addresses.any(|address| is(&address.host))
+        // Ignore IP addresses: a member may be configured as 0.0.0.0, which must stay rejected.
+        name.parse::<IpAddr>().is_err() && addresses.any(|address| matches_name(&address.host))
     };
     // A server that is loading doesn't know its members yet, and has nothing to show.
-    let is_reached = || is_private_name(name) || state.backend().is_none_or(is_member);
+    let is_trusted_name = || is_private_name(name) || state.backend().is_none_or(is_member);
     let is_local = state.address.ip().to_canonical().is_loopback();
-    state.config.allowed_hosts.iter().any(is) || (!is_local && is_reached())
+    state.config.allowed_hosts.iter().any(matches_name) || (!is_local && is_trusted_name())
 }
 
-/// Whether another web site has caused a request. Browsers only say so with HTTPS, on the server's
-/// own machine, and for requests that aren't plain links.
+/// Whether the headers mark a request as cross-site. Browsers send `Sec-Fetch-Site` only over HTTPS
+/// or to localhost, and send no `Origin` for plain links.
 fn is_from_another_site(headers: &HeaderMap) -> bool {
     if let Some(site) = headers.get("sec-fetch-site") {
         return site != "same-origin" && site != "none";
@@ -86,30 +88,33 @@ fn is_from_another_site(headers: &HeaderMap) -> bool {
     let Some(origin) = headers.get(ORIGIN) else {
         return false;
     };
-    let own = origin
+    let authority = origin
         .to_str()
         .ok()
         .and_then(|origin| origin.split_once("://"));
-    !own.is_some_and(|(_, own)| host(headers).is_some_and(|host| host.eq_ignore_ascii_case(own)))
+    !authority.is_some_and(|(_, authority)| {
+        host(headers).is_some_and(|host| host.eq_ignore_ascii_case(authority))
+    })
 }
 
-/// Whether a request names a host that isn't this machine, and that `is_allowed` doesn't know. A web
-/// site can make its own name lead to this server, and a browser then takes it for a part of the site.
+/// Whether the `Host` header is neither a name of this machine nor accepted by `is_allowed`. This
+/// detects DNS rebinding, where a web site points its own name at this server.
 fn has_foreign_host(headers: &HeaderMap, is_allowed: impl Fn(&str) -> bool) -> bool {
-    let is_known = |name: &str| is_here(name) || is_allowed(name);
-    // Browsers always name one.
+    let is_known = |name: &str| is_ip_or_local_name(name) || is_allowed(name);
+    // Browsers always send `Host`, so a request without it is no threat.
     headers.contains_key(HOST) && !host(headers).map(without_port).is_some_and(is_known)
 }
 
-/// Whether a browser may have sent a request. Without HTTPS, a page's `GET` for its own site has
-/// neither of the two headers, so only the name shows that a site has made it lead to this server.
+/// Whether a browser may have sent a request. Over plain HTTP, a same-site `GET` has neither
+/// `Origin` nor `Sec-Fetch-Site`, so after DNS rebinding only the `Host` header gives it away.
 pub(super) fn may_be_from_browser(headers: &HeaderMap) -> bool {
     headers.contains_key(ORIGIN)
         || headers.contains_key("sec-fetch-site")
         || has_foreign_host(headers, |_| false)
 }
 
-/// Whether no web site can have this name, such as that of a container or a Kubernetes service.
+/// Whether a name can't belong to a public web site, like that of a container or Kubernetes
+/// service.
 fn is_private_name(name: &str) -> bool {
     let name = name.to_ascii_lowercase();
     let is_label = name.starts_with(|c: char| c.is_ascii_alphabetic()) && !name.contains('.');
@@ -128,16 +133,16 @@ fn without_port(host: &str) -> &str {
     }
 }
 
-fn is_here(name: &str) -> bool {
+fn is_ip_or_local_name(name: &str) -> bool {
     let address = name
         .strip_prefix('[')
         .and_then(|name| name.strip_suffix(']'));
-    let is = |known: &str| name.eq_ignore_ascii_case(known);
-    // Browsers connect to this machine for 0.0.0.0, but don't say there which site has sent a request.
+    let matches_name = |local: &str| name.eq_ignore_ascii_case(local);
+    // Reject 0.0.0.0: browsers connect to the local machine for it, but omit `Sec-Fetch-Site`.
     let is_usable = |address: IpAddr| !address.to_canonical().is_unspecified();
     address.unwrap_or(name).parse().is_ok_and(is_usable)
-        || is("localhost")
-        || is(&uname().nodename().to_string_lossy())
+        || matches_name("localhost")
+        || matches_name(&uname().nodename().to_string_lossy())
 }
 
 #[cfg(test)]

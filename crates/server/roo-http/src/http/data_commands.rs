@@ -1,4 +1,5 @@
-//! The commands that read or change all data, or other clients' connections. They need a login.
+//! Authorises, audits and runs the privileged admin commands: those that read or replace all data,
+//! such as `snapshot` and `restore`, or that affect clients' connections. They require a login.
 
 use std::time::{Duration, Instant};
 
@@ -22,10 +23,10 @@ use serde_json::{Value, json};
 use super::authorization;
 use super::commands::arguments;
 use super::listener::Caller;
-use super::response::{JSON, page, respond};
+use super::response::{JSON, error_page, respond};
 use super::state::AppState;
 
-/// Bytes of the arguments in the body of an admin command.
+/// The maximum size of the JSON arguments in the body of an admin command.
 const ADMIN_ARGUMENT_BYTES: usize = 64 * 1024;
 
 /// Writes the audit line about a use of a command.
@@ -35,17 +36,17 @@ pub(super) fn audit(admin: &Admin, principal: &Principal, command: &Command, out
 
 const NOT_AUTHENTICATED: &str = "Not authenticated";
 
-const LOGINS: &str = "the header Authorization must have one of these: `digest USER:PASSWORD`; \
+const LOGIN_HELP: &str = "the header Authorization must have one of these: `digest USER:PASSWORD`; \
     `Basic` with the right password of a user in the JAAS file; `x509`, with a certificate that the \
     client port accepts; `ip`, without an untrusted proxy in between; `server-user`, from a program \
     of the user who runs the server, on its machine, to localhost or an IP address, and not \
     from a browser (see admin.trustServerUser)";
 
-/// Why such a command has failed.
+/// The error response of a privileged admin command.
 pub(super) struct CommandError {
     status: StatusCode,
     error: String,
-    /// For a refusal: its reason and the remedy.
+    /// If access was denied: why, and how to get access.
     reason: Option<String>,
     retry_after_s: Option<u64>,
 }
@@ -60,8 +61,8 @@ impl CommandError {
         }
     }
 
-    /// A refusal with Apache's status and text, and with its reason and the remedy.
-    // Compat: C-242
+    /// An access error with Apache ZooKeeper's status and text, plus a `reason` that explains it.
+    // Compat: C-242 Apache's AdminServer gives no reason.
     fn unauthorized(status: StatusCode, error: &str, reason: &str) -> Self {
         Self {
             reason: Some(reason.into()),
@@ -69,7 +70,7 @@ impl CommandError {
         }
     }
 
-    pub(super) fn refused(admin: &Admin, refusal: Refusal) -> Self {
+    pub(super) fn from_refusal(admin: &Admin, refusal: Refusal) -> Self {
         let mut reason = refusal.to_string();
         if roo_server::access::server_user::is_trusted(&admin.config.admin) {
             reason.push_str(
@@ -85,16 +86,16 @@ impl CommandError {
         }
     }
 
-    fn denied(denied: Denied) -> Self {
+    fn from_failed_login(denied: Denied) -> Self {
         match denied {
-            Denied::Wrong => {
-                Self::unauthorized(StatusCode::UNAUTHORIZED, NOT_AUTHENTICATED, LOGINS)
+            Denied::WrongCredentials => {
+                Self::unauthorized(StatusCode::UNAUTHORIZED, NOT_AUTHENTICATED, LOGIN_HELP)
             }
             Denied::TooLong => {
                 let why = "the user and the password are longer than 16 KiB";
                 Self::unauthorized(StatusCode::UNAUTHORIZED, NOT_AUTHENTICATED, why)
             }
-            Denied::TooMany(wait) => {
+            Denied::TooManyAttempts(wait) => {
                 let wait = wait.as_secs() + 1;
                 let why = format!("too many wrong passwords came from your address: wait {wait} s");
                 Self {
@@ -130,7 +131,7 @@ impl RateLimits {
     pub(super) fn new(interval: Duration) -> Self {
         Self {
             restore: RateLimit::new(interval),
-            // Apache's server takes the interval of this command for microseconds.
+            // Apache ZooKeeper interprets the milliseconds as microseconds for this command.
             snapshot: RateLimit::new(interval / 1000),
         }
     }
@@ -149,8 +150,8 @@ impl RateLimit {
         }
     }
 
-    /// Whether enough time has passed since the last use that was allowed.
-    pub(super) fn allows(&self, now: Instant) -> bool {
+    /// Records a use and returns true, unless the last recorded use was less than `interval` ago.
+    pub(super) fn try_acquire(&self, now: Instant) -> bool {
         let mut last = self.last.lock();
         let is_allowed = last.is_none_or(|last| now >= last + self.interval);
         if is_allowed {
@@ -161,7 +162,8 @@ impl RateLimit {
 }
 
 impl AppState {
-    /// Runs a command for a caller who may use it. `alias` is the name or alias in the request.
+    /// Authorises the caller and runs a privileged command. `alias` is the name that the request
+    /// used.
     pub(super) async fn data_command(
         &self,
         caller: &Caller,
@@ -177,7 +179,7 @@ impl AppState {
             return respond(StatusCode::OK, JSON, json::text(&fields));
         };
         let (admin, headers) = (&*backend.admin, request.headers());
-        let mut principal = authorization::operator(admin, caller, headers);
+        let mut principal = authorization::admin_command_principal(admin, caller, headers);
         if let Err(error) = authorize(admin, &mut principal, headers, command) {
             let status = error.status;
             tracing::warn!(from = %caller.address, command = alias, %status, "admin command refused");
@@ -190,7 +192,7 @@ impl AppState {
         let is_head = request.method() == Method::HEAD && method == Method::GET;
         if *request.method() != method && !is_head {
             let text = format!("Use {method} for this command.");
-            return page(StatusCode::INTERNAL_SERVER_ERROR, &text);
+            return error_page(StatusCode::INTERNAL_SERVER_ERROR, &text);
         }
         let user = user(&principal.ids);
         tracing::info!(from = %caller.address, user, "admin command {}", command.name());
@@ -217,7 +219,8 @@ impl AppState {
         let response = response.unwrap_or_else(|error| error.response(command));
         match (response.status().is_success(), handler) {
             (false, _) => audit(admin, &principal, command, Outcome::Failure),
-            // It has its line already, because it also succeeds if the caller leaves.
+            // `restore` audits its own success, because it completes even if the caller
+            // disconnects.
             (true, HttpHandler::Restore) => {}
             (true, _) => audit(admin, &principal, command, Outcome::Success),
         }
@@ -246,21 +249,22 @@ fn authorize(
     headers: &HeaderMap,
     command: &Command,
 ) -> Result<(), CommandError> {
-    // Other web sites can't make a browser send this header, but they can use its certificate.
+    // Require the header even with a client certificate: a malicious site can make a browser
+    // present its certificate, but can't make it send `Authorization`.
     let login = if headers.contains_key(AUTHORIZATION) {
-        authorization::log_in(admin, principal, headers).map_err(CommandError::denied)
+        authorization::log_in(admin, principal, headers).map_err(CommandError::from_failed_login)
     } else {
         let error = "Auth info is missing for the command";
         Err(CommandError::unauthorized(
             StatusCode::UNAUTHORIZED,
             error,
-            LOGINS,
+            LOGIN_HELP,
         ))
     };
     login.inspect_err(|_| audit(admin, principal, command, Outcome::Failure))?;
     let checked = admin.authorize(command, principal, SessionId(0), command.name());
     checked.map_err(|error| match error {
-        AuthorizeError::Refused(refusal) => CommandError::refused(admin, refusal),
+        AuthorizeError::Refused(refusal) => CommandError::from_refusal(admin, refusal),
         AuthorizeError::AuditStuck => {
             let why = "the audit log can't be written: see the server's log";
             CommandError::new(StatusCode::SERVICE_UNAVAILABLE, why)
@@ -286,9 +290,9 @@ mod tests {
         let limits = RateLimits::new(Duration::from_secs(300));
         let now = Instant::now();
         let later = |ms| now + Duration::from_millis(ms);
-        let uses = [0, 299, 300, 599, 600].map(|ms| limits.snapshot.allows(later(ms)));
+        let uses = [0, 299, 300, 599, 600].map(|ms| limits.snapshot.try_acquire(later(ms)));
         assert_eq!(uses, [true, false, true, false, true]);
-        let uses = [0, 299_999, 300_000].map(|ms| limits.restore.allows(later(ms)));
+        let uses = [0, 299_999, 300_000].map(|ms| limits.restore.try_acquire(later(ms)));
         assert_eq!(uses, [true, false, true]);
     }
 }

@@ -1,14 +1,17 @@
-//! Follows the frames that a client sends over HTTP/2, to estimate what `h2` keeps of their headers.
+//! Scans the HTTP/2 frames that a client sends, to estimate how much memory the `h2` library
+//! retains for their headers.
 //!
-//! An entry in HPACK's dynamic table keeps the whole buffer that it arrived in. So the server allows no
-//! such table, but `h2` leaves it to the client to confirm that and to empty the table (RFC 7541, 4.2).
+//! An entry in HPACK's dynamic table keeps its whole receive buffer alive, so the server sets the
+//! table's size to 0. But `h2` keeps using the table until the client has acknowledged that setting
+//! and sent a size update (RFC 7541, 4.2). This module detects when that has happened.
 
-/// The bytes in front of a frame's payload.
+/// The length of a frame's header.
 pub(super) const FRAME_HEADER_BYTES: usize = 9;
 
-/// The bytes in front of the first frame.
+/// The length of the client's connection preface, which precedes the first frame.
 const PREFACE_BYTES: usize = 24;
 
+// Frame types and flags (RFC 9113, section 6).
 const HEADERS: u8 = 1;
 const SETTINGS: u8 = 4;
 const CONTINUATION: u8 = 9;
@@ -19,43 +22,44 @@ const PRIORITY: u8 = 0x20;
 /// HPACK's instruction to set the size of the table to 0.
 const EMPTY_TABLE: u8 = 0x20;
 
-/// The beginning of a HEADERS frame's payload that matters here: a priority, and one instruction.
+/// How much of a HEADERS payload is inspected: five bytes of priority, and one HPACK instruction.
 const PAYLOAD_BYTES: usize = 6;
 
-/// The most that the table can keep: 128 entries, each in the largest buffer for a block of headers.
+/// The most memory that the dynamic table can retain: 128 entries, each pinning a 256 KiB buffer.
 const MAX_TABLE_BYTES: usize = 128 * 256 * 1024;
 
-/// The most that the decoded trailers of a request take.
+/// The most memory that the decoded trailers of one request take.
 const TRAILERS_BYTES: usize = 100 * 1024;
 
 #[derive(Default)]
 pub(super) struct HeaderFrames {
     received: usize,
-    /// The offset of the next frame behind the preface.
+    /// The offset of the next frame, counted from the end of the preface.
     next_frame: usize,
-    /// What has arrived of its beginning.
-    beginning: Vec<u8>,
+    /// The leading bytes of the next frame that have arrived so far.
+    frame_prefix: Vec<u8>,
     last_stream: u32,
     are_settings_confirmed: bool,
     is_table_empty: bool,
-    /// The offset behind the last frame that may have added to the table.
+    /// The end offset of the last frame that may have added an entry to the dynamic table.
     table_end: usize,
-    /// Requests with trailers. These are rare, so they count for as long as the connection lives.
+    /// The number of requests with trailers. Trailers are rare, so this is never decremented.
     trailers: usize,
 }
 
 impl HeaderFrames {
-    /// Takes the next bytes of the connection.
+    /// Processes the next bytes received on the connection.
     pub(super) fn feed(&mut self, bytes: &[u8]) {
         let start = self.received;
         self.received += bytes.len();
         loop {
-            let wanted = PREFACE_BYTES + self.next_frame + self.beginning.len();
-            let Some(&byte) = bytes.get(wanted - start) else {
+            let offset = PREFACE_BYTES + self.next_frame + self.frame_prefix.len();
+            let Some(&byte) = bytes.get(offset - start) else {
                 return;
             };
-            self.beginning.push(byte);
-            let [a, b, c, kind, flags, d, e, f, g, ref payload @ ..] = self.beginning[..] else {
+            self.frame_prefix.push(byte);
+            // A frame header has three bytes of length, the type, the flags, and a stream id.
+            let [a, b, c, kind, flags, d, e, f, g, ref payload @ ..] = self.frame_prefix[..] else {
                 continue;
             };
             let length = u32::from_be_bytes([0, a, b, c]) as usize;
@@ -74,11 +78,11 @@ impl HeaderFrames {
                 self.table_end = self.next_frame;
             }
             self.are_settings_confirmed |= kind == SETTINGS && flags & ACK != 0;
-            self.beginning.clear();
+            self.frame_prefix.clear();
         }
     }
 
-    /// The most that `h2` keeps of headers, in bytes.
+    /// An upper bound on the memory that `h2` retains for headers, in bytes.
     pub(super) fn estimate(&self) -> usize {
         let table = if self.is_table_empty {
             0

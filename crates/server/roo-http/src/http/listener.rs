@@ -44,63 +44,64 @@ use super::router::{self, router};
 use super::slow_reader::SlowReader;
 use super::state::AppState;
 
-/// Connections of the admin server. Further ones wait, and slow and idle ones are closed.
-const ADMIN_CONNECTIONS: usize = 128;
+/// The maximum number of connections. At the limit, new ones wait, and slow or idle ones are
+/// closed.
+const MAX_CONNECTIONS: usize = 128;
 
-/// Bytes of a request to the admin server up to its body.
-const ADMIN_HEADER_BYTES: usize = 32 * 1024;
+/// The maximum size of a request line and its headers.
+const MAX_HEADER_BYTES: usize = 32 * 1024;
 
 /// How long the admin server waits after it couldn't accept a connection.
-const ADMIN_RETRY: Duration = Duration::from_millis(200);
+const ACCEPT_RETRY_DELAY: Duration = Duration::from_millis(200);
 
 /// The first byte of a TLS handshake. No HTTP request begins with it.
 const TLS_HANDSHAKE: u8 = 0x16;
 
-/// Whether a quarter of all descriptors is left for the clients' own ports, logs and snapshots. The
-/// system assigns the lowest free number.
-fn leaves_descriptors(stream: &impl AsRawFd, limit: Option<u64>) -> bool {
+/// Whether a quarter of the file descriptor limit is still free for client connections, logs and
+/// snapshots. The OS assigns the lowest free descriptor, so a new socket's number shows the usage.
+fn has_spare_descriptors(stream: &impl AsRawFd, limit: Option<u64>) -> bool {
     let number = u64::try_from(stream.as_raw_fd()).unwrap_or(0);
     limit.is_none_or(|limit| number < limit / 4 * 3)
 }
 
-/// The name of HTTP/2 in TLS handshakes.
+/// The ALPN protocol id of HTTP/2.
 const HTTP2: &[u8] = b"h2";
 
-/// How a client begins that speaks HTTP/2 without TLS. No request with HTTP/1 begins like this.
-const HTTP2_BEGINS: [u8; 3] = *b"PRI";
+/// The first bytes of the HTTP/2 connection preface. No HTTP/1 request begins with them.
+const HTTP2_PREFACE_START: [u8; 3] = *b"PRI";
 
-/// The same limit as for HTTP/1, in the type that hyper wants.
+/// `MAX_HEADER_BYTES` as the `u32` that hyper's HTTP/2 builder takes.
 #[allow(clippy::cast_possible_truncation)]
-const HEADER_BYTES: u32 = ADMIN_HEADER_BYTES as u32;
+const MAX_HTTP2_HEADER_BYTES: u32 = MAX_HEADER_BYTES as u32;
 
 /// How long a measurement of the memory of the process is used.
 const MEMORY_SAMPLE_INTERVAL: Duration = Duration::from_millis(100);
 
-/// Who sends requests on a connection.
+/// The client at the other end of an HTTP connection.
 #[derive(Debug)]
 pub(super) struct Caller {
     pub(super) address: SocketAddr,
     pub(super) uses_tls: bool,
-    /// Whether it's a program of the user who runs the server.
+    /// Whether the client process belongs to the OS user who runs the server.
     pub(super) is_server_user: bool,
-    /// The certificate that the caller has proved to own, and its authorities; empty without one.
+    /// The client's TLS certificate chain; empty if it presented none.
     pub(super) chain: Vec<CertificateDer<'static>>,
-    /// The identities that they prove, once a request has needed them.
-    pub(super) certified: OnceLock<Vec<Id>>,
-    /// The permit that the connection takes from others.
+    /// The identities derived from `chain`, computed on first use.
+    pub(super) certificate_ids: OnceLock<Vec<Id>>,
+    /// The connection's slot in the limit of `MAX_CONNECTIONS`.
     permit: Mutex<Option<OwnedSemaphorePermit>>,
 }
 
 impl Caller {
-    /// Leaves the connection's permit to others, because a response may take days. Another limit must
-    /// apply to it.
+    /// Stops counting this connection towards `MAX_CONNECTIONS`. This is for long-lived
+    /// connections, which must be covered by another limit.
     pub(super) fn release_permit(&self) {
         drop(self.permit.lock().take());
     }
 }
 
-/// Waits for a free permit. Meanwhile, slow and idle clients must go.
-async fn permit(
+/// Waits for a permit. If none is free, shortens the timeout to evict slow and idle clients.
+async fn acquire_permit(
     permits: &Arc<Semaphore>,
     timeout: &AdaptiveTimeout,
 ) -> Option<OwnedSemaphorePermit> {
@@ -110,7 +111,7 @@ async fn permit(
     timeout.acquire(permits, 1).await
 }
 
-/// Lets connections in.
+/// Accepts and serves the connections of one port.
 pub(super) struct Listener {
     state: Arc<AppState>,
     router: Router,
@@ -118,17 +119,18 @@ pub(super) struct Listener {
     tls: Option<Arc<ServerTls>>,
     accepts_plain: bool,
     timeout: AdaptiveTimeout,
-    permits: Arc<Semaphore>,
-    /// Bytes for connections with HTTP/2, which carry calls that last long.
+    connection_permits: Arc<Semaphore>,
+    /// The memory budget in bytes for HTTP/2 connections, which don't count towards
+    /// `MAX_CONNECTIONS`.
     http2_memory: Pool,
     /// When the memory of the process was last measured, and whether it was short.
     memory_sample: Mutex<(Instant, bool)>,
-    /// Requests with HTTP/2 that may wait for their responses.
+    /// Limits the number of HTTP/2 requests that are handled at the same time.
     requests: Arc<Semaphore>,
-    /// The part of them that one address may have.
-    shares: KeyedSemaphore<IpAddr>,
+    /// Limits each client address to half of the permits in `requests`.
+    requests_per_address: KeyedSemaphore<IpAddr>,
     request_budget: RequestBudget,
-    /// About too many connections.
+    /// Rate-limits the warning that `http2_memory` is exhausted.
     warning: RareWarning,
     clock: Clock,
 }
@@ -141,14 +143,14 @@ impl Listener {
             state,
             tls: config.certificates.clone(),
             accepts_plain: !config.force_https,
-            permits: Arc::new(Semaphore::new(ADMIN_CONNECTIONS)),
+            connection_permits: Arc::new(Semaphore::new(MAX_CONNECTIONS)),
             http2_memory: Pool::new(config.api_http2_max_bytes),
             memory_sample: Mutex::new((Instant::now(), false)),
             requests: Arc::new(Semaphore::new(limits::API_REQUESTS)),
             request_budget: RequestBudget::new(config.api_max_streams),
             warning: RareWarning::default(),
             clock: Clock::new(),
-            shares: KeyedSemaphore::new(limits::API_REQUESTS / 2),
+            requests_per_address: KeyedSemaphore::new(limits::API_REQUESTS / 2),
         }
     }
 
@@ -157,10 +159,10 @@ impl Listener {
         let mut connections = JoinSet::new();
         loop {
             while connections.try_join_next().is_some() {}
-            let permit = permit(&self.permits, &self.timeout).await;
+            let permit = acquire_permit(&self.connection_permits, &self.timeout).await;
             match listener.accept().await {
                 Ok((stream, address)) => {
-                    if !leaves_descriptors(&stream, getrlimit(Resource::Nofile).current) {
+                    if !has_spare_descriptors(&stream, getrlimit(Resource::Nofile).current) {
                         tracing::warn!(
                             "refused a connection for the admin server: too many files are open"
                         );
@@ -173,10 +175,10 @@ impl Listener {
                         }
                     });
                 }
-                // Probably the process has too many open files. Others may close theirs.
+                // The process is probably out of file descriptors. Wait for some to be closed.
                 Err(error) => {
                     tracing::debug!(%error, "cannot accept a connection for the admin server");
-                    tokio::time::sleep(ADMIN_RETRY).await;
+                    tokio::time::sleep(ACCEPT_RETRY_DELAY).await;
                 }
             }
         }
@@ -194,7 +196,7 @@ impl Listener {
             uses_tls: false,
             is_server_user: is_server_user(&self.state.config, &stream, address),
             chain: Vec::new(),
-            certified: OnceLock::new(),
+            certificate_ids: OnceLock::new(),
             permit: Mutex::new(permit),
         };
         let Some(tls) = &self.tls else {
@@ -224,11 +226,11 @@ impl Listener {
         self.serve_http1(stream, caller).await
     }
 
-    /// Finds out which version of HTTP a client without TLS speaks.
+    /// Serves a connection without TLS, detecting the HTTP version from its first bytes.
     async fn serve_plaintext(&self, stream: TcpStream, caller: Caller) -> io::Result<()> {
-        let mut first = [0; HTTP2_BEGINS.len()];
+        let mut first = [0; HTTP2_PREFACE_START.len()];
         let count = self.timeout.limit(stream.peek(&mut first)).await??;
-        if count == first.len() && first == HTTP2_BEGINS {
+        if count == first.len() && first == HTTP2_PREFACE_START {
             return self.serve_http2(stream, caller).await;
         }
         self.serve_http1(stream, caller).await
@@ -239,15 +241,15 @@ impl Listener {
         builder
             .timer(TokioTimer::new())
             .keep_alive_interval(Some(self.timeout.max()))
-            .max_concurrent_streams(limits::API_CALLS)
+            .max_concurrent_streams(limits::HTTP2_MAX_STREAMS)
             .initial_connection_window_size(limits::API_WINDOW_BYTES)
-            // See `header_frames`.
+            // Disable HPACK's dynamic table, which pins buffers: see the `header_frames` module.
             .header_table_size(0)
-            .max_header_list_size(HEADER_BYTES);
+            .max_header_list_size(MAX_HTTP2_HEADER_BYTES);
         builder
     }
 
-    /// Whether the process has used nine tenths of its memory.
+    /// Whether the process uses more than 90 % of its memory limit.
     fn is_memory_short(&self) -> bool {
         let mut sample = self.memory_sample.lock();
         if sample.0.elapsed() > MEMORY_SAMPLE_INTERVAL
@@ -262,7 +264,8 @@ impl Listener {
         sample.1
     }
 
-    /// Reserves the memory of a connection with HTTP/2. If there is none, slow clients must go, too.
+    /// Reserves the memory of an HTTP/2 connection. On failure, also shortens the timeout to evict
+    /// slow clients.
     fn reserve(&self, memory: &ConnectionBudget, client: SocketAddr) -> io::Result<()> {
         if memory.try_reserve(&self.http2_memory, client.ip(), self.is_memory_short()) {
             return Ok(());
@@ -285,7 +288,7 @@ impl Listener {
         self.reserve(&memory, address)?;
         caller.release_permit();
         let budget = ResponseBudget::new(&self.state.http2_memory, &self.timeout);
-        let share = self.shares.get(network(caller.address.ip()));
+        let share = self.requests_per_address.get(network(caller.address.ip()));
         let caller = Arc::new(caller);
         let service = service_fn(|request: Request<Incoming>| {
             let reserved = self.request_budget.reserve(address.ip(), &request);
@@ -293,17 +296,17 @@ impl Listener {
                 self.state.count(|it| &it.http2_requests);
             }
             let (mut head, body) = request.into_parts();
-            // The original would keep the whole buffer that it arrived in.
+            // Copy the URI, because the original keeps its whole receive buffer alive.
             head.uri = head.uri.to_string().parse().unwrap_or_default();
-            let (guard, body) = memory.open(body);
+            let (guard, body) = memory.open_stream(body);
             let request = Request::from_parts(head, Body::new(body));
             let response = router::serve(self.router.clone(), Arc::clone(&caller), request);
             let (share, requests) = (Arc::clone(&share), Arc::clone(&self.requests));
             let (budget, timeout) = (Arc::clone(&budget), self.timeout.clone());
             async move {
                 let mut response = if let Some([_head, stream]) = reserved {
-                    let _share = permit(&share, &timeout).await;
-                    let _permit = permit(&requests, &timeout).await;
+                    let _share = acquire_permit(&share, &timeout).await;
+                    let _permit = acquire_permit(&requests, &timeout).await;
                     let mut response = response.await;
                     response.extensions_mut().insert(Arc::new(stream));
                     response
@@ -331,11 +334,11 @@ impl Listener {
         });
         tokio::select! {
             served = served => served,
-            () = budget.is_overdue() => Err(io::ErrorKind::TimedOut.into()),
+            () = budget.wait_until_overdue() => Err(io::ErrorKind::TimedOut.into()),
         }
     }
 
-    /// Answers the requests on a connection.
+    /// Serves the requests on an HTTP/1 connection.
     async fn serve_http1<S>(&self, stream: S, caller: Caller) -> io::Result<()>
     where
         S: AsyncRead + AsyncWrite + Send + Unpin + 'static,
@@ -345,7 +348,7 @@ impl Listener {
             let request = request.map(Body::new);
             let response = router::serve(self.router.clone(), Arc::clone(caller), request);
             let mut response = response.await;
-            if self.permits.available_permits() == 0 {
+            if self.connection_permits.available_permits() == 0 {
                 let headers = response.headers_mut();
                 headers.insert(CONNECTION, HeaderValue::from_static("close"));
             }
@@ -356,8 +359,8 @@ impl Listener {
             .timer(self.timeout.clone())
             // This also ends connections on which no request arrives.
             .header_read_timeout(self.timeout.max())
-            .max_buf_size(ADMIN_HEADER_BYTES)
-            // Otherwise a response would be copied, and the copy not counted.
+            .max_buf_size(MAX_HEADER_BYTES)
+            // Without vectored writes, hyper would copy responses outside of the memory budget.
             .writev(true)
             .serve_connection(stream, service)
             .with_upgrades()

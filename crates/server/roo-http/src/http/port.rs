@@ -1,4 +1,4 @@
-//! The port of the admin server.
+//! Binds the listening sockets of the admin server and of the Prometheus exporter.
 
 use std::io;
 use std::net::{SocketAddr, TcpListener, ToSocketAddrs};
@@ -29,7 +29,7 @@ pub enum PortError {
         key: &'static str,
         source: io::Error,
     },
-    /// The operating system refuses something else.
+    /// Any other OS error, such as a failure to start a thread.
     #[error("cannot start the admin server: {0}")]
     System(#[from] io::Error),
 }
@@ -40,7 +40,7 @@ fn listen(address: impl ToSocketAddrs) -> io::Result<TcpListener> {
     Ok(listener)
 }
 
-/// Listens on the ports for Prometheus, and says how to serve each of them.
+/// Binds the ports for Prometheus, and returns each listener with its HTTP and TLS settings.
 ///
 /// # Errors
 /// When a port can't be used.
@@ -78,11 +78,11 @@ pub(super) fn open_metrics(
     Ok(opened)
 }
 
-/// Listens on the port; `None` if the admin server is off.
+/// Binds the admin port; `None` if the admin server is off.
 ///
 /// # Errors
-/// When the port can't be used, although the operator has chosen it. Without the default port, the
-/// server runs without the admin server: another one on this machine may have the port.
+/// If an explicitly configured port can't be bound. If the default port can't be bound, this only
+/// warns and returns `None`, because another server on this machine may be using it.
 pub(super) fn open(config: &AdminConfig) -> Result<Option<TcpListener>, PortError> {
     let Some(address) = config.address else {
         return Ok(None);

@@ -1,7 +1,8 @@
-//! Answers supervisors such as Kubernetes, with the reason in the body.
+//! Liveness and readiness probes for supervisors such as Kubernetes.
 //!
-//! `/livez` only fails to answer if the process hangs: a restart helps against nothing else.
-//! `/readyz` says whether this server should get clients.
+//! `/livez` succeeds unless the process hangs, because that is the only problem that a restart
+//! fixes. `/readyz` reports whether clients should be sent to this server, with the reason in the
+//! body.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -23,14 +24,19 @@ pub(super) async fn ready(State(state): State<Arc<AppState>>) -> (StatusCode, St
     }
 }
 
-/// Whether the server should get clients, and why.
+/// `Ok` if the server is ready for clients. Both variants contain an explanation.
 pub(super) fn readiness(backend: Option<&Backend>) -> Result<&'static str, &'static str> {
     let backend = backend.ok_or("not ready: loading the data")?;
     let admin = &backend.admin;
-    if admin.shared.clients.is_leaving.load(Ordering::Relaxed) {
+    if admin
+        .shared
+        .clients
+        .is_shutting_down
+        .load(Ordering::Relaxed)
+    {
         return Err("not ready: this server is stopping");
     }
-    // A read-only server refuses most clients, and these would retry here instead of elsewhere.
+    // A read-only server isn't ready: it rejects most clients, which should be routed elsewhere.
     match admin.shared.ensemble.role.lock().0 {
         Role::Standalone => Ok("ready: this server is standalone"),
         Role::Leading { .. } => Ok("ready: this server leads its ensemble"),

@@ -1,5 +1,8 @@
-//! Limits the memory for requests over HTTP/2, of which a client may send a thousand on each
-//! connection. A request's head is kept until it has a response, and its stream until that is read.
+//! Limits the memory for HTTP/2 requests, of which a client may have a thousand open per
+//! connection.
+//!
+//! A request's *head* (its URL and headers) is charged until the response is ready. Its stream is
+//! counted until the client has read the response.
 
 use std::net::IpAddr;
 use std::sync::Arc;
@@ -10,16 +13,17 @@ use roo_base::limits;
 use roo_gateway::KeyedSemaphore;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
-/// Bytes for the headers and URLs of unanswered requests over HTTP/2. An address gets at most half
-/// of them. Further requests are refused, and slow clients are ended.
+/// The total bytes for the heads of unanswered requests. One client address gets at most half. At
+/// the limit, requests are rejected and slow clients are disconnected.
 const API_HEADS_BYTES: usize = 64 * 1024 * 1024;
 
-/// About what a decoded header or query parameter takes besides its text.
+/// The approximate overhead of a decoded header or query parameter, in addition to its text.
 const FIELD_BYTES: usize = 128;
 
+/// A reservation in a [`Pool`]: permits from the address's share, and as many from the total.
 pub(super) type Permit = [OwnedSemaphorePermit; 2];
 
-/// Permits of which an address gets at most half.
+/// A pool of permits, of which one client address can hold at most half.
 pub(super) struct Pool {
     total: Arc<Semaphore>,
     shares: KeyedSemaphore<IpAddr>,
@@ -66,7 +70,7 @@ pub(super) struct RequestBudget {
 }
 
 impl RequestBudget {
-    /// Leaves room for `max_streams` watches and sessions besides single requests.
+    /// Creates a budget for `max_streams` long-lived watches and sessions, plus ordinary requests.
     pub(super) fn new(max_streams: usize) -> Self {
         Self {
             head_bytes: Pool::new(API_HEADS_BYTES),
@@ -74,15 +78,17 @@ impl RequestBudget {
         }
     }
 
-    /// The permits for a request's head and its stream. `None` if it must be refused: waiting would
-    /// keep both.
+    /// Returns the permits for a request's head and for its stream, or `None` if the request must
+    /// be rejected. It can't wait instead, because a waiting request already occupies the memory.
     pub(super) fn reserve<B>(&self, address: IpAddr, request: &Request<B>) -> Option<[Permit; 2]> {
-        let head = self.head_bytes.try_acquire(address, size(request))?;
+        let head = self
+            .head_bytes
+            .try_acquire(address, estimate_head_bytes(request))?;
         Some([head, self.streams.try_acquire(address, 1)?])
     }
 }
 
-fn size<B>(request: &Request<B>) -> usize {
+fn estimate_head_bytes<B>(request: &Request<B>) -> usize {
     let uri = request.uri();
     let host = uri.authority().map_or(0, |host| host.as_str().len());
     let parameters = uri.query().into_iter().flat_map(|query| query.split('&'));

@@ -1,4 +1,4 @@
-//! Builds responses.
+//! Helpers that build HTTP responses: plain bodies, HTML error pages, and streamed files.
 
 use std::io::{self, Read};
 
@@ -10,8 +10,8 @@ use hyper::ext::ReasonPhrase;
 use hyper::header::{CACHE_CONTROL, CONTENT_TYPE};
 use tokio::task::spawn_blocking;
 
-/// Bytes of a file that the admin server reads at a time.
-const ADMIN_PART_BYTES: usize = 256 * 1024;
+/// The size of the chunks in which a streamed file is read.
+const CHUNK_BYTES: usize = 256 * 1024;
 
 pub(super) const JSON: &str = "application/json";
 
@@ -28,8 +28,8 @@ pub(super) fn respond(
     response
 }
 
-/// An error page.
-pub(super) fn page(status: StatusCode, text: &str) -> Response {
+/// An HTML error page. `text` isn't escaped.
+pub(super) fn error_page(status: StatusCode, text: &str) -> Response {
     let body = format!(
         "<!doctype html>\n<html>\n<head><title>{status}</title></head>\n\
          <body><h2>{status}</h2>\n<p>{text}</p></body>\n</html>\n"
@@ -38,12 +38,12 @@ pub(super) fn page(status: StatusCode, text: &str) -> Response {
     ([(CACHE_CONTROL, "must-revalidate,no-cache,no-store")], page).into_response()
 }
 
-/// The next `len` bytes of a reader, which is read as fast as the client takes them. Between two
-/// chunks, the client may take its time without occupying a thread.
+/// A body that streams the next `len` bytes of `reader`. Each chunk is read on demand, so a slow
+/// client doesn't occupy a thread between chunks.
 pub(super) fn stream(reader: Box<dyn Read + Send>, len: u64) -> Body {
     let read = |mut reader: io::Take<Box<dyn Read + Send>>| {
-        let mut chunk = Vec::with_capacity(ADMIN_PART_BYTES);
-        let mut next = reader.by_ref().take(ADMIN_PART_BYTES as u64);
+        let mut chunk = Vec::with_capacity(CHUNK_BYTES);
+        let mut next = reader.by_ref().take(CHUNK_BYTES as u64);
         match (next.read_to_end(&mut chunk)?, reader.limit()) {
             (0, 0) => Ok(None),
             (0, _) => Err(io::Error::from(io::ErrorKind::UnexpectedEof)),

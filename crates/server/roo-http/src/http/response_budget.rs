@@ -1,5 +1,7 @@
-//! Limits what clients with HTTP/2 leave unread. They can stop a single response while their connection
-//! stays busy, so `slow_reader` doesn't notice.
+//! Limits how much response data HTTP/2 clients may leave unread, and for how long.
+//!
+//! With flow control, a client can stall one response while its connection stays busy, so the
+//! socket-level timeout in `slow_reader` doesn't notice.
 
 use std::collections::BTreeMap;
 use std::pin::Pin;
@@ -17,18 +19,18 @@ use roo_gateway::AdaptiveTimeout;
 use roo_gateway::http::with_guard;
 use tokio::sync::Semaphore;
 
-/// The parts of responses that a client must read.
+/// Tracks the response chunks of one connection that the client hasn't read yet.
 pub(super) struct ResponseBudget {
-    /// The memory for them on all connections, in KiB.
+    /// The memory budget for unread responses, shared by all connections, in KiB.
     memory: Arc<Semaphore>,
     timeout: AdaptiveTimeout,
-    parts: Mutex<Parts>,
+    unread: Mutex<UnreadChunks>,
 }
 
 #[derive(Default)]
-struct Parts {
-    next: u64,
-    /// When they were sent, by their numbers.
+struct UnreadChunks {
+    next_number: u64,
+    /// When each unread chunk was handed to hyper, by the chunk's number.
     sent: BTreeMap<u64, Instant>,
 }
 
@@ -37,59 +39,61 @@ impl ResponseBudget {
         Arc::new(Self {
             memory: Arc::clone(memory),
             timeout: timeout.clone(),
-            parts: Mutex::default(),
+            unread: Mutex::default(),
         })
     }
 
-    /// Ends when the client has left a part unread for too long.
-    pub(super) async fn is_overdue(&self) {
+    /// Completes when the client has left a chunk unread for too long.
+    pub(super) async fn wait_until_overdue(&self) {
         loop {
-            let longest = self.timeout.next_check().await;
-            let parts = self.parts.lock();
-            let oldest = parts.sent.first_key_value();
-            if oldest.is_some_and(|(_, sent)| sent.elapsed() > longest) {
+            let max_age = self.timeout.next_check().await;
+            let unread = self.unread.lock();
+            let oldest = unread.sent.first_key_value();
+            if oldest.is_some_and(|(_, sent)| sent.elapsed() > max_age) {
                 return;
             }
         }
     }
 
-    /// Waits for memory for data, and keeps it until all of the data is read.
-    async fn hold(self: Arc<Self>, data: Bytes, guards: Arc<Extensions>) -> Bytes {
+    /// Waits until memory is reserved for `data`. The returned bytes keep the reservation and
+    /// `guards` alive until they are dropped.
+    async fn reserve(self: Arc<Self>, data: Bytes, guards: Arc<Extensions>) -> Bytes {
         let size = data.len().min(limits::API_MEMORY_BYTES[0] - 1024) / 1024 + 1;
         let memory = self.timeout.acquire(&self.memory, size).await;
         with_guard(data, (memory, guards))
     }
 
-    fn send(self: &Arc<Self>, data: Bytes) -> Bytes {
-        let mut parts = self.parts.lock();
-        let number = parts.next;
-        parts.next += 1;
-        parts.sent.insert(number, Instant::now());
-        drop(parts);
+    /// Counts `data` as unread until the returned bytes are dropped.
+    fn track_chunk(self: &Arc<Self>, data: Bytes) -> Bytes {
+        let mut unread = self.unread.lock();
+        let number = unread.next_number;
+        unread.next_number += 1;
+        unread.sent.insert(number, Instant::now());
+        drop(unread);
         let budget = Arc::clone(self);
-        with_guard(data, Part { number, budget })
+        with_guard(data, ChunkGuard { number, budget })
     }
 }
 
-struct Part {
+struct ChunkGuard {
     number: u64,
     budget: Arc<ResponseBudget>,
 }
 
-impl Drop for Part {
+impl Drop for ChunkGuard {
     fn drop(&mut self) {
-        self.budget.parts.lock().sent.remove(&self.number);
+        self.budget.unread.lock().sent.remove(&self.number);
     }
 }
 
 /// The body of a response over HTTP/2.
 pub(super) struct BudgetedBody {
     body: Body,
-    /// Data of the body that waits for memory.
+    /// The next data frame, while it waits for its memory reservation.
     waiting: Option<Pin<Box<dyn Future<Output = Bytes> + Send>>>,
     /// Data of the body that isn't sent yet.
-    rest: Bytes,
-    /// What the response holds until it's read, such as its connection's share of the memory.
+    unsent: Bytes,
+    /// Permits and guards that must stay alive until the client has read the response.
     guards: Arc<Extensions>,
     budget: Arc<ResponseBudget>,
 }
@@ -99,7 +103,7 @@ impl BudgetedBody {
         Self {
             body,
             waiting: None,
-            rest: Bytes::new(),
+            unsent: Bytes::new(),
             guards: Arc::new(guards),
             budget: Arc::clone(budget),
         }
@@ -114,9 +118,9 @@ impl HttpBody for BudgetedBody {
         mut self: Pin<&mut Self>,
         context: &mut Context<'_>,
     ) -> Poll<Option<Result<Frame<Bytes>, axum::Error>>> {
-        while self.rest.is_empty() {
+        while self.unsent.is_empty() {
             if let Some(waiting) = &mut self.waiting {
-                self.rest = ready!(waiting.as_mut().poll(context));
+                self.unsent = ready!(waiting.as_mut().poll(context));
                 self.waiting = None;
                 continue;
             }
@@ -126,24 +130,24 @@ impl HttpBody for BudgetedBody {
             };
             match frame.into_data() {
                 Ok(data) if !data.is_empty() => {
-                    let held = Arc::clone(&self.budget).hold(data, Arc::clone(&self.guards));
+                    let held = Arc::clone(&self.budget).reserve(data, Arc::clone(&self.guards));
                     self.waiting = Some(Box::pin(held));
                 }
                 Ok(empty) => return Poll::Ready(Some(Ok(Frame::data(empty)))),
                 Err(trailers) => return Poll::Ready(Some(Ok(trailers))),
             }
         }
-        let end = self.rest.len().min(limits::ADMIN_STEP_BYTES);
-        let part = self.rest.split_to(end);
-        Poll::Ready(Some(Ok(Frame::data(self.budget.send(part)))))
+        let end = self.unsent.len().min(limits::ADMIN_STEP_BYTES);
+        let chunk = self.unsent.split_to(end);
+        Poll::Ready(Some(Ok(Frame::data(self.budget.track_chunk(chunk)))))
     }
 
     fn is_end_stream(&self) -> bool {
-        self.rest.is_empty() && self.waiting.is_none() && self.body.is_end_stream()
+        self.unsent.is_empty() && self.waiting.is_none() && self.body.is_end_stream()
     }
 
     fn size_hint(&self) -> SizeHint {
-        if self.rest.is_empty() && self.waiting.is_none() {
+        if self.unsent.is_empty() && self.waiting.is_none() {
             self.body.size_hint()
         } else {
             SizeHint::default()
@@ -172,10 +176,10 @@ mod tests {
         let mut third = pin!(third);
         let mut context = Context::from_waker(Waker::noop());
         assert!(third.as_mut().poll(&mut context).is_pending());
-        assert_eq!(budget.parts.lock().sent.len(), 2);
+        assert_eq!(budget.unread.lock().sent.len(), 2);
         drop(read);
         drop(third.await);
-        assert_eq!(budget.parts.lock().sent.len(), 0);
+        assert_eq!(budget.unread.lock().sent.len(), 0);
         assert_eq!(budget.memory.available_permits(), 2);
     }
 }

@@ -31,17 +31,18 @@ use super::data_commands::{CommandError, audit, success};
 use super::response::{JSON, respond};
 use super::state::{AppState, Backend};
 
-/// What a body brings, for a thread that reads it.
+/// Adapts the chunks of an asynchronous request body to `Read`, for a blocking thread.
 struct Upload {
     parts: mpsc::Receiver<io::Result<Bytes>>,
+    /// The unread remainder of the current chunk.
     part: Bytes,
 }
 
-/// The data has been replaced.
+/// The result of a successful restore.
 struct RestoreOutcome {
-    /// With which the server will continue.
+    /// The zxid from which the server will continue.
     zxid: Zxid,
-    /// The server starts again when this channel is closed, or soon after.
+    /// Dropped once the response is sent. The process restarts then, or after a short timeout.
     responded: oneshot::Sender<()>,
 }
 
@@ -60,7 +61,7 @@ impl Read for Upload {
 }
 
 impl AppState {
-    /// Replaces all data, answers, and starts the server again.
+    /// Replaces all data with the uploaded snapshot, responds, and restarts the server.
     pub(super) async fn restore(
         &self,
         backend: &Backend,
@@ -73,7 +74,8 @@ impl AppState {
             return Err(CommandError::new(StatusCode::SERVICE_UNAVAILABLE, why));
         }
         let shared = &backend.admin.shared;
-        // Compat: C-209 Apache's server replaces its own data only, and then differs from the others.
+        // Compat: C-209 Apache ZooKeeper restores a single member, which then diverges from the
+        // rest.
         if backend.admin.config.ensemble.is_some() {
             return Err(CommandError::new(
                 StatusCode::CONFLICT,
@@ -89,7 +91,7 @@ impl AppState {
             let why = "another restore is in progress";
             return Err(CommandError::new(StatusCode::CONFLICT, why));
         };
-        if !self.rate_limits.restore.allows(Instant::now()) {
+        if !self.rate_limits.restore.try_acquire(Instant::now()) {
             Counters::inc(&shared.stats.counters.restore_rate_limited_count);
             let why = "the last restore was too recent: see admin.rateLimiterIntervalInMS";
             return Err(CommandError::new(StatusCode::TOO_MANY_REQUESTS, why));
@@ -104,15 +106,15 @@ impl AppState {
             let _permit = permit;
             let zxid = admin.restore(Box::new(upload))?;
             audit(&admin, &principal, command, Outcome::Success);
-            // The process is about to start again, which loses the lines that wait.
+            // Flush now, because the imminent restart would lose buffered audit lines.
             if let Some(audit) = admin.shared.audit() {
-                audit.log.flush(limits::ADMIN_STOP);
+                audit.log.flush(limits::ADMIN_STOP_TIMEOUT);
             }
             Ok(zxid)
         });
         let (done, outcome) = oneshot::channel();
-        tokio::spawn(finish(work, done));
-        pass(body, &sender, &self.timeout).await;
+        tokio::spawn(restart_after_restore(work, done));
+        forward_upload(body, &sender, &self.timeout).await;
         drop(sender);
         let why = match outcome.await {
             Ok(Ok(RestoreOutcome { zxid, responded })) => {
@@ -129,8 +131,9 @@ impl AppState {
     }
 }
 
-/// Starts the server again if its data has been replaced, even if the caller has left.
-async fn finish(
+/// Reports the restore's result to `done`. After a success, restarts the process, even if the
+/// client has disconnected.
+async fn restart_after_restore(
     work: JoinHandle<Result<Zxid, RestoreError>>,
     done: oneshot::Sender<Result<RestoreOutcome, RestoreError>>,
 ) {
@@ -138,8 +141,8 @@ async fn finish(
         Ok(Ok(zxid)) => {
             let (responded, has_responded) = oneshot::channel();
             let _ = done.send(Ok(RestoreOutcome { zxid, responded }));
-            // The caller may not read the response.
-            let _ = timeout(limits::ADMIN_STOP, has_responded).await;
+            // Use a timeout, because the client might never read the response.
+            let _ = timeout(limits::ADMIN_STOP_TIMEOUT, has_responded).await;
             restart_process("the data was restored");
         }
         Ok(Err(error)) => drop(done.send(Err(error))),
@@ -148,14 +151,18 @@ async fn finish(
     }
 }
 
-/// Passes on what arrives. When nobody needs it any more, reads a little further, because a client
-/// that is still sending wouldn't see the response.
-async fn pass(mut body: Body, sender: &mpsc::Sender<io::Result<Bytes>>, timeout: &AdaptiveTimeout) {
-    let (mut unread, mut in_step) = (0, 0);
+/// Forwards the body's chunks to `sender`. If the receiver is gone, discards a limited amount of
+/// further data, because a client that is still sending wouldn't see the error response.
+async fn forward_upload(
+    mut body: Body,
+    sender: &mpsc::Sender<io::Result<Bytes>>,
+    timeout: &AdaptiveTimeout,
+) {
+    let (mut discarded, mut bytes_since_reset) = (0, 0);
     let mut deadline = timeout.deadline();
-    while !body.is_end_stream() && unread < limits::ADMIN_RESPONSES_BYTES {
+    while !body.is_end_stream() && discarded < limits::ADMIN_RESPONSES_BYTES {
         let part = tokio::select! {
-            // What has arrived while the server was busy isn't late.
+            // Poll the body first: data that arrived while the server was busy must not time out.
             biased;
             part = body.frame() => match part {
                 None => return,
@@ -165,13 +172,13 @@ async fn pass(mut body: Body, sender: &mpsc::Sender<io::Result<Bytes>>, timeout:
             () = &mut deadline => Err(io::ErrorKind::TimedOut.into()),
         };
         let (is_broken, count) = (part.is_err(), part.as_ref().map_or(0, Bytes::len));
-        in_step += count;
-        if in_step >= limits::ADMIN_STEP_BYTES {
-            in_step = 0;
+        bytes_since_reset += count;
+        if bytes_since_reset >= limits::ADMIN_STEP_BYTES {
+            bytes_since_reset = 0;
             deadline = timeout.deadline();
         }
         if sender.send(part).await.is_err() {
-            unread += count;
+            discarded += count;
         }
         if is_broken {
             return;

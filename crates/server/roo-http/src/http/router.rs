@@ -1,4 +1,5 @@
-//! The routes of a port, and the checks in front of them.
+//! Builds the router of the admin port or of a metrics port, with the cross-origin checks for each
+//! group of routes.
 
 use std::sync::Arc;
 
@@ -14,17 +15,17 @@ use tower::ServiceExt as _;
 use super::cross_origin::{Exemption, guard};
 use super::listener::Caller;
 use super::prometheus::metrics;
-use super::response::page;
-use super::state::{AppState, Pages};
+use super::response::error_page;
+use super::state::{AppState, RouteSet};
 use super::{api, console, probes};
 
 /// All routes of a port. Requests must come through [`serve`].
 pub(super) fn router(state: &Arc<AppState>) -> Router {
     let guard = |exemption| from_fn_with_state((Arc::clone(state), exemption), guard);
     let monitoring = Router::new().route("/metrics", get(metrics).post(metrics));
-    if state.pages == Pages::Metrics {
+    if state.pages == RouteSet::Metrics {
         return monitoring
-            .fallback(async || page(StatusCode::NOT_FOUND, "The metrics are at /metrics."))
+            .fallback(async || error_page(StatusCode::NOT_FOUND, "The metrics are at /metrics."))
             .layer(guard(Exemption::AnyHost))
             .with_state(Arc::clone(state));
     }
@@ -36,14 +37,14 @@ pub(super) fn router(state: &Arc<AppState>) -> Router {
         .layer(guard(Exemption::None))
         .layer(from_fn_with_state(
             Arc::clone(state),
-            console::lead_browsers,
+            console::redirect_browsers,
         ))
         .merge(monitoring.route_layer(guard(Exemption::AnyHost)))
         .with_state(Arc::clone(state))
-        // Compat: C-229
+        // Compat: C-229 Apache's AdminServer has no REST or gRPC API for clients.
         .merge(api::rest(state).route_layer(guard(Exemption::AllowedOrigins)))
         .merge(api::grpc(state).route_layer(guard(Exemption::None)))
-        // Compat: C-222
+        // Compat: C-222 Apache's AdminServer has no web console.
         .merge(console::files(state).route_layer(guard(Exemption::AnyOrigin)))
         .merge(console::api(state).route_layer(guard(Exemption::None)))
 }
@@ -68,8 +69,8 @@ pub(super) async fn serve(router: Router, caller: Arc<Caller>, mut request: Requ
     (hsts, router.oneshot(request).await).into_response()
 }
 
-/// The commands get what no route matches. `admin.commandURL` can't be a route: axum panics if it
-/// overlaps with another one, or looks like a pattern.
+/// The fallback handler, which serves the admin commands. `admin.commandURL` can't be a normal
+/// route, because axum panics if a route overlaps with another one or looks like a pattern.
 async fn commands(
     State(state): State<Arc<AppState>>,
     Extension(caller): Extension<Arc<Caller>>,
@@ -78,7 +79,7 @@ async fn commands(
     let rest = request.uri().path().strip_prefix(&state.config.command_url);
     let name = rest.and_then(|rest| rest.strip_prefix('/').or(rest.is_empty().then_some("")));
     match name.map(str::to_owned) {
-        Some(name) => state.commands(&caller, &name, request).await,
-        None => page(StatusCode::NOT_FOUND, "There is no such page."),
+        Some(name) => state.serve_command(&caller, &name, request).await,
+        None => error_page(StatusCode::NOT_FOUND, "There is no such page."),
     }
 }

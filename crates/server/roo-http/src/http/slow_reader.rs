@@ -11,15 +11,15 @@ use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 
 use super::connection_budget::ConnectionBudget;
 
-/// A stream that fails when its other end reads too slowly.
+/// Wraps a stream, and fails writes with `TimedOut` if the client reads too slowly.
 pub(super) struct SlowReader<S> {
     stream: S,
     timeout: AdaptiveTimeout,
-    /// Runs while the other end must read something.
+    /// Set when a write blocks. Cleared by a flush, or once `limits::ADMIN_STEP_BYTES` are written.
     deadline: Option<Deadline>,
-    /// Bytes read since the deadline was set.
-    read: usize,
-    /// Learns of the traffic, on a connection with HTTP/2.
+    /// Bytes written since the deadline was last cleared.
+    bytes_written: usize,
+    /// The memory accounting of an HTTP/2 connection, to which all traffic is reported.
     budget: Option<Arc<ConnectionBudget>>,
 }
 
@@ -33,40 +33,40 @@ impl<S> SlowReader<S> {
             stream,
             timeout,
             deadline: None,
-            read: 0,
+            bytes_written: 0,
             budget,
         }
     }
 
-    /// Passes on the result of a write, or an error if it takes too long.
-    fn watch(
+    /// Accounts for a completed write, or turns a blocked write into an error at the deadline.
+    fn track_write(
         &mut self,
         context: &mut Context<'_>,
         written: Poll<io::Result<usize>>,
     ) -> Poll<io::Result<usize>> {
         let Poll::Ready(written) = written else {
-            return self.wait(context).map(Err);
+            return self.poll_deadline(context).map(Err);
         };
         let count = written.as_ref().copied().unwrap_or(0);
         if let Some(budget) = &self.budget {
             budget.record_write(count);
         }
-        self.read += count;
-        if self.read >= limits::ADMIN_STEP_BYTES {
-            self.begin_again();
+        self.bytes_written += count;
+        if self.bytes_written >= limits::ADMIN_STEP_BYTES {
+            self.reset_deadline();
         }
         Poll::Ready(written)
     }
 
-    fn wait(&mut self, context: &mut Context<'_>) -> Poll<io::Error> {
-        let new = || self.timeout.deadline();
-        ready!(Pin::new(self.deadline.get_or_insert_with(new)).poll(context));
+    fn poll_deadline(&mut self, context: &mut Context<'_>) -> Poll<io::Error> {
+        let new_deadline = || self.timeout.deadline();
+        ready!(Pin::new(self.deadline.get_or_insert_with(new_deadline)).poll(context));
         Poll::Ready(io::ErrorKind::TimedOut.into())
     }
 
-    fn begin_again(&mut self) {
+    fn reset_deadline(&mut self) {
         self.deadline = None;
-        self.read = 0;
+        self.bytes_written = 0;
     }
 }
 
@@ -92,7 +92,7 @@ impl<S: AsyncWrite + Unpin> AsyncWrite for SlowReader<S> {
         bytes: &[u8],
     ) -> Poll<io::Result<usize>> {
         let written = Pin::new(&mut self.stream).poll_write(context, bytes);
-        self.watch(context, written)
+        self.track_write(context, written)
     }
 
     fn poll_write_vectored(
@@ -101,20 +101,20 @@ impl<S: AsyncWrite + Unpin> AsyncWrite for SlowReader<S> {
         bytes: &[io::IoSlice<'_>],
     ) -> Poll<io::Result<usize>> {
         let written = Pin::new(&mut self.stream).poll_write_vectored(context, bytes);
-        self.watch(context, written)
+        self.track_write(context, written)
     }
 
     fn is_write_vectored(&self) -> bool {
         self.stream.is_write_vectored()
     }
 
-    /// Everything is written, so the next response gets its own time.
+    /// A completed flush resets the deadline, so that the next response gets the full timeout.
     fn poll_flush(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
         let flushed = Pin::new(&mut self.stream).poll_flush(context);
         if flushed.is_pending() {
-            return self.wait(context).map(Err);
+            return self.poll_deadline(context).map(Err);
         }
-        self.begin_again();
+        self.reset_deadline();
         if let Some(budget) = &self.budget {
             budget.record_flush();
         }
@@ -124,7 +124,7 @@ impl<S: AsyncWrite + Unpin> AsyncWrite for SlowReader<S> {
     fn poll_shutdown(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
         let closed = Pin::new(&mut self.stream).poll_shutdown(context);
         if closed.is_pending() {
-            return self.wait(context).map(Err);
+            return self.poll_deadline(context).map(Err);
         }
         closed
     }

@@ -1,4 +1,4 @@
-//! Takes a snapshot and sends it to an operator.
+//! The admin command `snapshot`: takes a snapshot, and streams it in the HTTP response.
 
 use std::sync::Arc;
 use std::sync::mpsc::TrySendError;
@@ -44,15 +44,16 @@ impl AppState {
                 "this observer keeps no files (syncEnabled=false): use another server",
             ));
         }
-        if !self.rate_limits.snapshot.allows(Instant::now()) {
+        if !self.rate_limits.snapshot.try_acquire(Instant::now()) {
             Counters::inc(&counters.snapshot_rate_limited_count);
             let why = "the last snapshot was too recent: see admin.rateLimiterIntervalInMS";
             return Err(CommandError::new(StatusCode::TOO_MANY_REQUESTS, why));
         }
         let file = write(backend).await.map_err(failed)?;
-        // Nodes that have been protected since the login may be in it.
+        // Authorise again: the snapshot may contain nodes whose ACLs were restricted in the
+        // meantime.
         let checked = backend.admin.check_command(principal, command.right);
-        checked.map_err(|refusal| CommandError::refused(&backend.admin, refusal))?;
+        checked.map_err(|refusal| CommandError::from_refusal(&backend.admin, refusal))?;
         let zxid = file.zxid;
         let disk = Arc::clone(&backend.admin.disk);
         let opened = spawn_blocking(move || content(disk.as_ref(), &file)).await;
@@ -63,7 +64,7 @@ impl AppState {
             ("last_zxid", format!("0x{:x}", zxid.0)),
             ("snapshot_size", len.to_string()),
         ];
-        // As Java parses it: everything else means false.
+        // As with Java's `Boolean.parseBoolean`, any value other than "true" means false.
         let streaming = arguments.get("streaming").unwrap_or("true");
         let response = if streaming.eq_ignore_ascii_case("true") {
             let file = respond(
@@ -79,7 +80,7 @@ impl AppState {
     }
 }
 
-/// Lets the snapshot thread write the current state.
+/// Asks the snapshot thread to write the current state, and waits for the file.
 pub(super) async fn write(backend: &Backend) -> Result<SnapshotFile, &'static str> {
     let (done, written) = oneshot::channel();
     match backend.snapshots.try_send(SnapshotInput::TakeFor(done)) {

@@ -1,4 +1,4 @@
-//! What the handlers of a port share.
+//! The state that all request handlers of an HTTP port share: settings, limits, and the server.
 
 use std::net::SocketAddr;
 use std::sync::atomic::AtomicU64;
@@ -21,17 +21,17 @@ use crate::console::Console;
 /// Requests for metrics that are served at the same time; further ones wait.
 const METRICS_REQUESTS: usize = 2;
 
-/// What a port is for.
+/// Which routes a port serves.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Pages {
+pub(super) enum RouteSet {
     All,
     /// Only `/metrics`.
     Metrics,
 }
 
-/// What the handlers of a port share.
+/// The state that all request handlers of one port share.
 pub(super) struct AppState {
-    pub(super) pages: Pages,
+    pub(super) pages: RouteSet,
     /// Where the port listens.
     pub(super) address: SocketAddr,
     pub(super) config: AdminConfig,
@@ -42,16 +42,16 @@ pub(super) struct AppState {
     response_memory: Arc<Semaphore>,
     /// Memory for responses that clients with HTTP/2 haven't read yet, in KiB.
     pub(super) http2_memory: Arc<Semaphore>,
-    /// Commands that may run at the same time.
+    /// Limits the number of admin commands that run at the same time.
     pub(super) command_permits: Arc<Semaphore>,
-    /// Apart from those, so that a slow command doesn't delay metrics.
+    /// Limits concurrent metrics requests separately, so that slow commands don't delay them.
     pub(super) metrics_permits: Arc<Semaphore>,
     /// Only one restore at a time, because each occupies a thread while it receives data.
     pub(super) restore_permit: Arc<Semaphore>,
     pub(super) rate_limits: RateLimits,
 }
 
-/// A server that has loaded its data.
+/// The parts of the server that handlers use. They exist once the server has loaded its data.
 #[derive(Clone)]
 pub(crate) struct Backend {
     pub(crate) admin: Arc<Admin>,
@@ -62,7 +62,7 @@ pub(crate) struct Backend {
 }
 
 impl AppState {
-    pub(super) fn new(config: AdminConfig, pages: Pages, address: SocketAddr) -> Self {
+    pub(super) fn new(config: AdminConfig, pages: RouteSet, address: SocketAddr) -> Self {
         Self {
             pages,
             address,
@@ -78,14 +78,16 @@ impl AppState {
         }
     }
 
-    pub(super) fn open(&self, backend: Backend) {
-        if self.pages == Pages::All {
+    pub(super) fn attach_backend(&self, backend: Backend) {
+        if self.pages == RouteSet::All {
             backend.gateway.share_timeout(&self.timeout);
             let Admin { shared, config, .. } = &*backend.admin;
-            let more = shared.memory.for_api(config.jute_max_buffer) - limits::API_MEMORY_BYTES[0];
+            // `new` could only grant the minimum budget, `API_MEMORY_BYTES[0]`. Add the rest.
+            let more = shared.memory.api_budget_bytes(config.jute_max_buffer)
+                - limits::API_MEMORY_BYTES[0];
             self.http2_memory.add_permits(more / 1024);
         }
-        // The server opens it only once.
+        // This can't fail, because the backend is attached only once.
         let _ = self.backend.set(backend);
     }
 
@@ -93,7 +95,7 @@ impl AppState {
         self.backend.get()
     }
 
-    /// Waits until there is memory for this response.
+    /// Waits until memory is reserved for a response. The returned body releases it when dropped.
     pub(super) async fn reserve_response(&self, body: impl Into<Bytes>) -> Body {
         let body = body.into();
         let size = body.len().min(limits::ADMIN_RESPONSES_BYTES) / 1024;
@@ -108,9 +110,9 @@ impl AppState {
         }
     }
 
-    /// Counts a connection without TLS on an admin port that offers it.
+    /// Counts a plaintext connection to an admin port that also supports TLS.
     pub(super) fn count_insecure(&self) {
-        if self.pages == Pages::All {
+        if self.pages == RouteSet::All {
             self.count(|it| &it.insecure_admin_count);
         }
     }

@@ -2,7 +2,7 @@
 
 mod changes;
 mod ensemble;
-mod hot;
+mod hot_spots;
 mod login;
 mod nodes;
 mod systems;

@@ -13,11 +13,11 @@
 //!
 //! RooKeeper servers use gRPC among themselves, but they can't try it with an Apache ZooKeeper
 //! server, which would log an error. So a server first connects to the election port (see
-//! [`detect_kind`]). RooKeeper servers mark their `InitialMessage` and answer such a mark with their own. If
-//! nothing listens on that port, the member isn't a running Apache ZooKeeper server.
+//! [`detect_kind`]). RooKeeper servers mark their `InitialMessage` and answer such a mark with
+//! their own. If nothing listens on that port, the member isn't a running Apache ZooKeeper server.
 //!
-//! If servers log in, the one that has connected does so right after its `InitialMessage`, even if the
-//! connection is then closed.
+//! If servers log in, the one that has connected does so right after its `InitialMessage`, even if
+//! the connection is then closed.
 
 mod connection;
 
@@ -46,16 +46,16 @@ use crate::login::{OwnLogin, Protocol, host_of};
 use crate::refusal::{Refusal, RefusedPeer};
 use crate::stream::{PeerStream, read_until};
 use crate::tls::BoxError;
-use crate::transport::accept::{Inbound, secure};
+use crate::transport::accept::{Inbound, accept_tls};
 use crate::transport::admission::{self, Caller};
 use crate::transport::dial::begin_login;
-use crate::transport::kinds::KnownPeer;
+use crate::transport::kinds::DetectedKind;
 use crate::transport::listen::election_port;
 use crate::transport::unidentified::PeerPermit;
 use crate::transport::{LocalServer, Shared};
 
-/// Finds out what a member is. If it's an Apache ZooKeeper server, they now have an election
-/// connection.
+/// Finds out whether a member runs RooKeeper or Apache ZooKeeper. In the latter case, an election
+/// connection to the member is open when this returns.
 ///
 /// # Errors
 ///
@@ -63,9 +63,9 @@ use crate::transport::{LocalServer, Shared};
 pub(crate) async fn detect_kind(
     shared: &Arc<Shared>,
     member: ServerId,
-) -> Result<KnownPeer, String> {
+) -> Result<DetectedKind, String> {
     if !may_be_apache(shared, member) {
-        return Ok(KnownPeer::RooKeeper);
+        return Ok(DetectedKind::RooKeeper);
     }
     tokio::select! {
         biased;
@@ -75,8 +75,9 @@ pub(crate) async fn detect_kind(
     }
 }
 
-/// Waits until a member's election connection has ended and isn't replaced at once. That happens if
-/// both servers connect at the same moment, and doesn't mean that the member is unreachable.
+/// Waits until a member's election connection has ended and can't be replaced at once. A single
+/// closed connection doesn't mean that the member is unreachable: it also happens when both servers
+/// connect at the same moment.
 pub(crate) async fn stay_connected(
     shared: &Arc<Shared>,
     member: ServerId,
@@ -100,8 +101,8 @@ pub(crate) async fn stay_connected(
         sleep(pause).await;
         pause = (2 * pause).min(BACK_OFF_MAX);
         match timeout(DETECT_KIND_TIMEOUT, detect_kind(shared, member)).await {
-            Ok(Ok(KnownPeer::Apache(newer))) => connection = newer,
-            Ok(Ok(KnownPeer::RooKeeper) | Err(_)) | Err(_) => return,
+            Ok(Ok(DetectedKind::Apache(newer))) => connection = newer,
+            Ok(Ok(DetectedKind::RooKeeper) | Err(_)) | Err(_) => return,
         }
     }
 }
@@ -112,65 +113,67 @@ enum ProbeResult {
     RooKeeper,
     /// It has closed the connection.
     Closed,
-    /// It hasn't identified itself, or has accepted this server's login. Contains what it has sent.
+    /// It hasn't identified itself as a RooKeeper server, or it has accepted this server's login.
+    /// Contains the received bytes that haven't been processed.
     Other(BytesMut),
     /// The login failed for this reason.
     Refused(String),
 }
 
-/// Connects to a member's election port to find out what it is.
-async fn connect_and_probe(shared: &Arc<Shared>, id: ServerId) -> Result<KnownPeer, String> {
+/// Connects to a member's election port to find out which protocol it speaks.
+async fn connect_and_probe(shared: &Arc<Shared>, id: ServerId) -> Result<DetectedKind, String> {
     let member = shared.member(id);
     let member = member.ok_or_else(|| format!("server {} is not in the ensemble", id.0))?;
-    let rookeeper = || {
-        shared.kinds.learn(id, KnownPeer::RooKeeper);
-        Ok(KnownPeer::RooKeeper)
+    let record_rookeeper = || {
+        shared.kinds.record(id, DetectedKind::RooKeeper);
+        Ok(DetectedKind::RooKeeper)
     };
     let login = begin_login(shared, (id, host_of(&member)), Protocol::Apache).await?;
     let Some((mut stream, endpoint)) = connect(shared, id, &member).await else {
         if shared.kinds.was_apache(id) {
             return Err("nothing listens on its election port".into());
         }
-        return rookeeper();
+        return record_rookeeper();
     };
-    let is_kept = shared.parameters.id > id;
+    let keeps_connection = shared.parameters.id > id;
     let sent = send_initial(shared, &mut stream, login.as_ref());
     let result = match timeout(ELECTION_CONNECT_TIMEOUT, sent).await {
         Ok(Ok(())) => match login {
             Some(login) => probe_with_login(shared, (id, &endpoint), &mut stream, login).await,
-            None => probe(shared, &mut stream, is_kept).await,
+            None => probe(shared, &mut stream, keeps_connection).await,
         },
         Ok(Err(_)) | Err(_) => ProbeResult::Closed,
     };
     match result {
-        ProbeResult::RooKeeper => return rookeeper(),
+        ProbeResult::RooKeeper => return record_rookeeper(),
         ProbeResult::Refused(why) => return Err(why),
-        ProbeResult::Other(received) if is_kept => {
+        ProbeResult::Other(received) if keeps_connection => {
             return Ok(Connection::start(shared, id, (stream, received), None));
         }
         ProbeResult::Other(_) => return Err(format!("{endpoint}: it does not answer")),
         ProbeResult::Closed => drop(stream),
     }
-    if shared.kinds.is_unanswered(id) {
-        return rookeeper();
+    if shared.kinds.has_too_many_unanswered(id) {
+        return record_rookeeper();
     }
-    if !is_kept {
+    if !keeps_connection {
         // `detect_kind` notices when the member dials back.
         sleep(DIAL_BACK_TIMEOUT).await;
     }
     if shared.kinds.count_unanswered(id) {
-        return rookeeper();
+        return record_rookeeper();
     }
-    let why = if is_kept {
+    let why = if keeps_connection {
         "it has closed the connection".to_owned()
     } else {
-        not_called_back(&own_initial(&shared.local.lock()))
+        no_dial_back_message(&own_initial_message(&shared.local.lock()))
     };
     Err(format!("{endpoint}: {why}"))
 }
 
-/// Of two servers, Apache's keep the connection that the one with the higher number has opened.
-fn not_called_back(own: &InitialMessage) -> String {
+/// The error message for an Apache ZooKeeper server that has the larger id and should therefore
+/// have dialled back. `own` provides this server's election addresses.
+fn no_dial_back_message(own: &InitialMessage) -> String {
     let own = own.usable_addresses();
     let own: Vec<String> = own.map(|(host, port)| format!("{host}:{port}")).collect();
     let own = match own.is_empty() {
@@ -183,8 +186,9 @@ fn not_called_back(own: &InitialMessage) -> String {
     )
 }
 
-/// Connects to the first election port of a member that accepts a connection. A connection must be
-/// used once it's open: Java's servers warn about others.
+/// Connects to the first election port of a member that accepts a connection, and returns the
+/// stream and its `host:port`. The addresses are tried one at a time, because Apache ZooKeeper logs
+/// a warning for a connection that is opened but not used.
 async fn connect(
     shared: &Arc<Shared>,
     id: ServerId,
@@ -211,26 +215,27 @@ async fn connect(
         let addresses = found.iter().map(SocketAddr::ip);
         shared.unidentified.add_addresses(id, addresses);
         let endpoint = format!("{}:{port}", address.host);
-        if connection::prepare(&stream, &shared.parameters).is_err() {
+        if connection::set_socket_options(&stream, &shared.parameters).is_err() {
             continue;
         }
         let limit = shared.parameters.handshake_timeout;
         let encrypted = timeout(limit, shared.encrypt(stream, (id, member), &endpoint)).await;
-        // If TLS fails, the attempt over gRPC will too, and explains it.
+        // If TLS fails, the gRPC attempt that follows fails too, and reports the reason.
         let (stream, _) = encrypted.ok()?.ok()?;
         return Some((stream, endpoint));
     }
     None
 }
 
-/// Waits for the answer of a member that this server has dialled.
-async fn probe(shared: &Shared, stream: &mut PeerStream, is_kept: bool) -> ProbeResult {
+/// Waits for the answer of a member that this server has dialled. `keeps_connection` is true if
+/// this server has the larger id, so that the connection stays open.
+async fn probe(shared: &Shared, stream: &mut PeerStream, keeps_connection: bool) -> ProbeResult {
     let first = read_first_reply(stream, shared.parameters.election_reply_timeout).await;
-    if is_kept || !matches!(first, ProbeResult::Other(_)) {
+    if keeps_connection || !matches!(first, ProbeResult::Other(_)) {
         return first;
     }
-    // An Apache ZooKeeper server that accepts logins waits for one, and closes the connection only
-    // when it's clear that there is none.
+    // An Apache ZooKeeper server with SASL enabled waits for a login. Closing our sending side
+    // tells it that none will come.
     let _ = stream.shutdown().await;
     read_first_reply(stream, shared.parameters.handshake_timeout).await
 }
@@ -238,7 +243,7 @@ async fn probe(shared: &Shared, stream: &mut PeerStream, is_kept: bool) -> Probe
 /// Waits for the answer of a member, and logs in if it's an Apache ZooKeeper server.
 async fn probe_with_login(
     shared: &Shared,
-    whom: (ServerId, &str),
+    remote: (ServerId, &str),
     stream: &mut PeerStream,
     login: OwnLogin,
 ) -> ProbeResult {
@@ -246,8 +251,8 @@ async fn probe_with_login(
         ProbeResult::Other(received) => received,
         other => return other,
     };
-    match login::finish(shared, whom, login, stream, &mut received).await {
-        Ok(()) if shared.parameters.id > whom.0 => ProbeResult::Other(received),
+    match login::finish(shared, remote, login, stream, &mut received).await {
+        Ok(()) if shared.parameters.id > remote.0 => ProbeResult::Other(received),
         Ok(()) => read_first_reply(stream, shared.parameters.handshake_timeout).await,
         Err(why) => ProbeResult::Refused(why),
     }
@@ -256,7 +261,7 @@ async fn probe_with_login(
 /// Reads until it's clear whether the other side is a RooKeeper server, or `limit` has passed.
 async fn read_first_reply(stream: &mut PeerStream, limit: Duration) -> ProbeResult {
     let mut received = BytesMut::with_capacity(256);
-    let recognized = read_until(stream, &mut received, connection::recognize);
+    let recognized = read_until(stream, &mut received, connection::is_rookeeper_reply);
     match timeout(limit, recognized).await {
         Ok(Ok(true)) => ProbeResult::RooKeeper,
         Ok(Ok(false)) | Err(_) => ProbeResult::Other(received),
@@ -264,9 +269,9 @@ async fn read_first_reply(stream: &mut PeerStream, limit: Duration) -> ProbeResu
     }
 }
 
-/// How this server introduces itself.
-fn own_initial(local: &LocalServer) -> InitialMessage {
-    let addresses = local.own.iter().flat_map(|member| &member.addresses);
+/// Builds the `InitialMessage` with this server's id and election addresses.
+fn own_initial_message(local: &LocalServer) -> InitialMessage {
+    let addresses = local.own_member.iter().flat_map(|member| &member.addresses);
     let addresses = addresses.filter_map(|at| Some((at.host.clone(), election_port(at)?)));
     let mut addresses: Vec<(String, u16)> = addresses.collect();
     if addresses.is_empty() {
@@ -275,8 +280,8 @@ fn own_initial(local: &LocalServer) -> InitialMessage {
     }
     InitialMessage {
         from: local.id,
-        // Java's servers accept a configuration with several addresses only if they also know the
-        // second version, which old releases don't.
+        // Old Apache ZooKeeper releases only know V1, so V2 is used only for several addresses.
+        // Every release that accepts a configuration with several addresses also knows V2.
         version: match addresses[..] {
             [_] => InitialVersion::V1,
             _ => InitialVersion::V2,
@@ -289,22 +294,22 @@ fn own_initial(local: &LocalServer) -> InitialMessage {
 /// Serves a connection on the election port.
 pub(crate) async fn serve(shared: Arc<Shared>, stream: TcpStream, inbound: Inbound) {
     let from = inbound.from;
-    if let Err(error) = connection::prepare(&stream, &shared.parameters) {
+    if let Err(error) = connection::set_socket_options(&stream, &shared.parameters) {
         tracing::debug!("an election connection from {from} broke: {error}");
         return;
     }
     let identified = async {
-        let (mut stream, mut caller) = secure(&shared, stream, from).await.ok()?;
+        let (mut stream, mut caller) = accept_tls(&shared, stream, from).await.ok()?;
         let mut received = BytesMut::with_capacity(256);
         let initial = identify(&shared, &mut stream, from, &mut received).await?;
-        let who = format!("server {} at {from}", initial.from.0);
-        let whom = (&RefusedPeer::Caller(initial.from), who.as_str());
-        caller.is_logged_in = login::accept(&shared, whom, &mut stream, &mut received).await?;
+        let caller_name = format!("server {} at {from}", initial.from.0);
+        let remote = (&RefusedPeer::Caller(initial.from), caller_name.as_str());
+        caller.is_logged_in = login::accept(&shared, remote, &mut stream, &mut received).await?;
         check_caller(&shared, &initial, &caller).await?;
         Some((initial, stream, received))
     };
     let Some(Some((initial, stream, received))) =
-        inbound.limit(&shared, Box::pin(identified)).await
+        inbound.run_step(&shared, Box::pin(identified)).await
     else {
         return;
     };
@@ -324,13 +329,13 @@ pub(crate) async fn serve(shared: Arc<Shared>, stream: TcpStream, inbound: Inbou
         shared.kinds.disconnect(peer);
         shared.elections.dial_now(peer);
     } else if let Some((host, port)) = initial.usable_addresses().next() {
-        // Only the host that has connected: a stranger could name any other one.
+        // Dial the caller's IP address, not the host it names: a non-member could name any host.
         let address = SocketAddr::new(from.ip(), *port);
         if let Err(error) = dial_back(&shared, (peer, host), address, permit).await {
             match error.downcast_ref::<Refusal>() {
                 Some(refused) => {
-                    let whom = RefusedPeer::Server(peer);
-                    shared.refusal_log.report(&whom, refused.clone());
+                    let remote = RefusedPeer::Server(peer);
+                    shared.refusal_log.report(&remote, refused.clone());
                 }
                 None => tracing::debug!("cannot connect to joining server {}: {error}", peer.0),
             }
@@ -338,8 +343,8 @@ pub(crate) async fn serve(shared: Arc<Shared>, stream: TcpStream, inbound: Inbou
     }
 }
 
-/// Connects to a server that isn't a member yet, so that it can find out who leads. `host` is
-/// the one that it claims to have.
+/// Connects to a server that isn't a member yet, so that it can find out who leads. `host` is the
+/// host name from that server's `InitialMessage`.
 async fn dial_back(
     shared: &Arc<Shared>,
     (joiner, host): (ServerId, &str),
@@ -350,22 +355,24 @@ async fn dial_back(
     let login = begin_login(shared, (joiner, host), Protocol::Apache).await?;
     let connected = async {
         let stream = TcpStream::connect(address).await?;
-        connection::prepare(&stream, &shared.parameters)?;
-        // Its certificate must name a member, as when it connects itself.
+        connection::set_socket_options(&stream, &shared.parameters)?;
+        // The joiner's certificate must name the host of some member, as on incoming connections.
         let members = shared.ensemble().members;
-        let anyone = Member {
+        let any_member = Member {
             addresses: members.into_values().flat_map(|it| it.addresses).collect(),
             role: MemberRole::Observer,
             client: None,
             secure_client: None,
         };
-        let encrypted = shared.encrypt(stream, (joiner, &anyone), &endpoint).await;
+        let encrypted = shared
+            .encrypt(stream, (joiner, &any_member), &endpoint)
+            .await;
         let (mut stream, _) = encrypted?;
         let mut received = BytesMut::new();
         send_initial(shared, &mut stream, login.as_ref()).await?;
         if let Some(login) = login {
-            let whom = (joiner, endpoint.as_str());
-            login::finish(shared, whom, login, &mut stream, &mut received).await?;
+            let remote = (joiner, endpoint.as_str());
+            login::finish(shared, remote, login, &mut stream, &mut received).await?;
         }
         Ok::<_, BoxError>((stream, received))
     };
@@ -374,14 +381,14 @@ async fn dial_back(
     Ok(())
 }
 
-/// Introduces this server, and begins its login if it has one. Java's servers need the whole message
-/// at once.
+/// Sends this server's `InitialMessage`, followed by the first packet of `login`, if any. Apache
+/// ZooKeeper needs the whole message in one write.
 async fn send_initial(
     shared: &Shared,
     stream: &mut PeerStream,
     login: Option<&OwnLogin>,
 ) -> io::Result<()> {
-    let own = own_initial(&shared.local.lock());
+    let own = own_initial_message(&shared.local.lock());
     let mut bytes = Vec::new();
     own.encode(&mut bytes);
     bytes.extend(login.map(login::first_packet).unwrap_or_default());
@@ -389,7 +396,8 @@ async fn send_initial(
     stream.flush().await
 }
 
-/// Reads who has connected. Answers a RooKeeper server at once, and returns `None` for it.
+/// Reads the caller's `InitialMessage`. Returns `None` if that fails, or if the caller is a
+/// RooKeeper server, which only gets this server's `InitialMessage` in reply.
 async fn identify(
     shared: &Shared,
     stream: &mut PeerStream,
@@ -405,7 +413,7 @@ async fn identify(
             "{from} does not speak the protocol of Apache ZooKeeper's elections ({error}): a client \
              or another program may be using the wrong port"
         );
-        shared.refusal_log.not_a_peer(from, text);
+        shared.refusal_log.report_wrong_protocol(from, text);
     });
     let initial = initial.ok()?;
     if !initial.is_rookeeper {
@@ -414,7 +422,7 @@ async fn identify(
     // If this fails, the other server will try again.
     let _ = send_initial(shared, stream, None).await;
     let _ = stream.shutdown().await;
-    // The rest of its login. Closing the connection without reading it could discard the answer.
+    // Drain the caller's login packet: closing with unread data could discard our reply.
     let _ = copy(&mut stream.take(UNIDENTIFIED_BYTES as u64), &mut sink()).await;
     None
 }
@@ -422,12 +430,12 @@ async fn identify(
 /// Checks whether a server may take part in elections. `None` if it's refused.
 async fn check_caller(shared: &Shared, initial: &InitialMessage, caller: &Caller) -> Option<()> {
     let (id, from) = (initial.from, caller.from);
-    let is_old = initial.version == InitialVersion::IdOnly;
+    let is_id_only = initial.version == InitialVersion::IdOnly;
     // Many other protocols begin with bytes that look like an id.
-    if id == ANONYMOUS || (is_old && !shared.is_member(id)) {
+    if id == ANONYMOUS || (is_id_only && !shared.is_member(id)) {
         let text =
             format!("{from} connected to the election port, but isn't a server of this ensemble");
-        shared.refusal_log.not_a_peer(from, text);
+        shared.refusal_log.report_wrong_protocol(from, text);
         return None;
     }
     admit(shared, id, caller).await.then_some(())
@@ -440,7 +448,7 @@ mod tests {
     #[test]
     fn a_wildcard_address_is_not_named() {
         let advice = |hosts: &[&str]| {
-            not_called_back(&InitialMessage {
+            no_dial_back_message(&InitialMessage {
                 from: ServerId(1),
                 version: InitialVersion::V1,
                 addresses: hosts.iter().map(|host| ((*host).into(), 3888)).collect(),

@@ -1,4 +1,5 @@
-//! Links with Apache's servers on their sockets.
+//! Leader-learner links with Apache ZooKeeper servers, in either role. This module does the socket
+//! I/O; a `Translator` converts between their packets and our messages.
 
 use std::convert::Infallible;
 use std::io;
@@ -53,8 +54,8 @@ pub(crate) async fn dial(shared: &Arc<Shared>, link: &Link) {
     serve(shared, link, via, stream, received, translator).await;
 }
 
-/// Connects to a leader, or to a follower that serves observers in its place. Returns which of
-/// them it is, and what has arrived already.
+/// Connects to the leader or, if this server is an observer, to a follower that serves observers.
+/// Returns the id of the connected server, the stream, and the bytes already read from it.
 async fn open(
     shared: &Arc<Shared>,
     leader: ServerId,
@@ -68,7 +69,8 @@ async fn open(
     Ok((leader, open_to(shared, leader, member).await?))
 }
 
-/// Connects to a server, and logs in if this one does.
+/// Connects to a server, and logs in if configured to. Returns the stream and the bytes already
+/// read from it.
 pub(super) async fn open_to(
     shared: &Arc<Shared>,
     to: ServerId,
@@ -85,14 +87,14 @@ pub(super) async fn open_to(
         let sent = stream.write_all(&login::first_packet(&login)).await;
         sent.map_err(|error| format!("{endpoint}: {error}"))?;
         let finished = login::finish(shared, (to, &endpoint), login, &mut stream, &mut received);
-        // Apache's servers log an error each time.
-        finished.await.inspect_err(|_| shared.postpone(to))?;
+        // Delay the retry, because Apache ZooKeeper logs an error for each failed login.
+        finished.await.inspect_err(|_| shared.delay_redial(to))?;
     }
     Ok((stream, received))
 }
 
-/// Whether a connection begins like that of an Apache ZooKeeper server, which says who it is or logs
-/// in; `None` if there are too few bytes to tell.
+/// Whether the first bytes of a connection are those of an Apache ZooKeeper learner: a
+/// `FollowerInfo`, an `ObserverInfo` or a login packet. `None` if there are too few bytes to tell.
 pub(crate) fn is_learner(first: &[u8]) -> Option<bool> {
     let learners = [PacketKind::FollowerInfo, PacketKind::ObserverInfo];
     let learners = learners.map(|kind| kind.code().to_be_bytes());
@@ -102,7 +104,7 @@ pub(crate) fn is_learner(first: &[u8]) -> Option<bool> {
     if learners.iter().any(|kind| kind.starts_with(first)) {
         return None;
     }
-    AuthPacket::begins(first)
+    AuthPacket::starts_with_magic(first)
 }
 
 /// Serves an Apache learner that has connected.
@@ -115,9 +117,9 @@ pub(crate) async fn accept<S>(
     S: AsyncRead + AsyncWrite + Send + Unpin,
 {
     inbound.deadline = Instant::now() + shared.parameters.handshake_timeout;
-    let greeting = greet(&shared, &mut stream, &mut caller);
-    let (peer, received) = match inbound.limit(&shared, greeting).await {
-        Some(Ok(greeted)) => greeted,
+    let handshake = authenticate_learner(&shared, &mut stream, &mut caller);
+    let (peer, received) = match inbound.run_step(&shared, handshake).await {
+        Some(Ok(identified)) => identified,
         Some(Err(error)) => {
             return tracing::debug!(
                 "a learner at {} didn't identify itself: {error}",
@@ -133,16 +135,16 @@ pub(crate) async fn accept<S>(
         return;
     };
     drop(inbound);
-    let link = shared.registry.accept(peer, &shared.parameters);
+    let link = shared.registry.register_accepted(peer, &shared.parameters);
     let translator = LeaderTranslator::new(shared.parameters.max_message_bytes);
     serve(&shared, &link, peer, stream, received, translator).await;
 }
 
 /// Maximum size of the data in a learner's first packet, which normally has 20 bytes.
-const GREETING_BYTES: usize = 256;
+const MAX_LEARNER_INFO_BYTES: usize = 256;
 
-/// Lets a learner log in, and reads who it is. Returns its id, and everything that has arrived since.
-async fn greet<S: AsyncRead + AsyncWrite + Unpin>(
+/// Accepts a learner's login, if any. Returns its id and the bytes received after the login.
+async fn authenticate_learner<S: AsyncRead + AsyncWrite + Unpin>(
     shared: &Shared,
     stream: &mut S,
     caller: &mut Caller,
@@ -150,10 +152,10 @@ async fn greet<S: AsyncRead + AsyncWrite + Unpin>(
     let mut received = BytesMut::new();
     stream.read_buf(&mut received).await?;
     let from = caller.from;
-    let who = format!("an Apache ZooKeeper server at {from}");
+    let caller_name = format!("an Apache ZooKeeper server at {from}");
     let admitted = login::accept(
         shared,
-        (&RefusedPeer::Host(from.ip()), &who),
+        (&RefusedPeer::Host(from.ip()), &caller_name),
         stream,
         &mut received,
     )
@@ -170,7 +172,7 @@ async fn identify(
 ) -> io::Result<ServerId> {
     let invalid = |what: &str| io::Error::new(io::ErrorKind::InvalidData, what.to_owned());
     let peek = |bytes: &mut BytesMut| {
-        PacketDecoder::new(GREETING_BYTES)
+        PacketDecoder::new(MAX_LEARNER_INFO_BYTES)
             .take(&mut bytes.clone())
             .transpose()
     };
@@ -188,8 +190,8 @@ async fn identify(
     }
 }
 
-/// Serves a link until it ends for any reason. `via` is at the other end of the stream: the link's
-/// peer, or a follower in its place. `received` has arrived already.
+/// Serves a link until it ends for any reason. `via` is the server at the other end of the stream:
+/// the link's peer, or a follower that serves observers. `received` holds the bytes already read.
 async fn serve(
     shared: &Shared,
     link: &Link,
@@ -205,20 +207,20 @@ async fn serve(
         let mut reading = Box::pin(read(shared, link, input, received, &translator));
         let mut writing = Box::pin(write(link, output, &translator));
         let follower = (via != link.peer).then_some(via);
-        let unproven = || LinkEnd::Lost("the shared secret is required".into());
+        let secret_required = || LinkEnd::Lost("the shared secret is required".into());
         let end = tokio::select! {
-            () = admission::revoked(shared, Some(link.peer)) => unproven(),
-            () = admission::revoked(shared, follower) => unproven(),
+            () = admission::wait_until_secret_required(shared, Some(link.peer)) => secret_required(),
+            () = admission::wait_until_secret_required(shared, follower) => secret_required(),
             Err(end) = &mut reading => end,
             end = &mut writing => end,
         };
         link.log_end(&end);
         if matches!(end, LinkEnd::Closing) {
-            // The remaining messages.
+            // Flush the messages that are still queued.
             let _ = timeout(FLUSH_TIMEOUT, writing).await;
         }
     }
-    shared.registry.lose(link);
+    shared.registry.on_connection_lost(link);
 }
 
 async fn read<S: AsyncRead>(
@@ -229,7 +231,7 @@ async fn read<S: AsyncRead>(
     translator: &Mutex<impl Translator>,
 ) -> Result<Infallible, LinkEnd> {
     let mut reporter = shared.registry.reporter(Some(link.id));
-    let mut is_answered = !received.is_empty();
+    let mut has_received = !received.is_empty();
     loop {
         let translated = translator.lock().receive(&mut received);
         let messages = translated.map_err(|error| LinkEnd::ProtocolError(error.to_string()))?;
@@ -239,16 +241,16 @@ async fn read<S: AsyncRead>(
         received.reserve(READ_BYTES);
         match link.unless_ended(input.read_buf(&mut received)).await? {
             Ok(1..) => {
-                is_answered = true;
+                has_received = true;
                 reporter.on_bytes();
             }
-            Ok(0) | Err(_) if !is_answered => {
+            Ok(0) | Err(_) if !has_received => {
                 tracing::info!(
                     "cannot follow server {}: it has closed the connection, and its log says why; \
                      if it requires logins, set quorum.auth.learnerRequireSasl=true on this server",
                     link.peer.0
                 );
-                shared.postpone(link.peer);
+                shared.delay_redial(link.peer);
                 return Err(LinkEnd::by_peer());
             }
             Ok(0) => return Err(LinkEnd::by_peer()),
@@ -276,7 +278,7 @@ async fn write<S: AsyncWrite>(
                     }
                 }
             }
-            // Apache's protocol has no packet for the reason.
+            // Apache's protocol can't tell the peer why the link is closed.
             Batch::Close(_) | Batch::End => end = Some(LinkEnd::Lost("it is closed".into())),
         }
         if let Err(error) = output.write_all(&bytes).await {

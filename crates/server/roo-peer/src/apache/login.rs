@@ -1,9 +1,9 @@
-//! Logins of Apache ZooKeeper servers, and at them, with DIGEST-MD5 or GSSAPI. Java:
+//! SASL authentication to and from Apache ZooKeeper servers, with DIGEST-MD5 or GSSAPI. Java:
 //! `SaslQuorumAuthServer`, `SaslQuorumAuthLearner`.
 //!
-//! The server that has opened a connection logs in: on the peer port with its first bytes, and on the
-//! election port right after its `InitialMessage`. The last token from the other side proves that it knows
-//! the password or has the key, too.
+//! The server that has opened a connection logs in: on the peer port with its first bytes, and on
+//! the election port right after its `InitialMessage`. The last token from the other side proves
+//! that it knows the password or has the key, too.
 
 use std::io;
 
@@ -24,7 +24,7 @@ use crate::transport::Shared;
 
 /// The first packet of a server that logs in.
 pub(super) fn first_packet(login: &OwnLogin) -> Vec<u8> {
-    packet(AuthStatus::InProgress, &login.first)
+    packet(AuthStatus::InProgress, &login.first_token)
 }
 
 fn packet(status: AuthStatus, token: &[u8]) -> Vec<u8> {
@@ -38,11 +38,12 @@ fn packet(status: AuthStatus, token: &[u8]) -> Vec<u8> {
 enum LoginError {
     /// The connection has ended.
     Broken(io::Error),
-    /// The other side doesn't accept it.
+    /// The other side has rejected the login.
     Rejected,
     /// The other side has sent something that isn't part of a login.
-    Foreign,
-    Wrong(SaslError),
+    UnexpectedData,
+    /// The SASL mechanism has failed, for example because of a wrong password.
+    Sasl(SaslError),
     /// This server doesn't accept the other side's login.
     Refused(Refusal),
 }
@@ -55,7 +56,7 @@ impl From<io::Error> for LoginError {
 
 impl From<SaslError> for LoginError {
     fn from(error: SaslError) -> Self {
-        Self::Wrong(error)
+        Self::Sasl(error)
     }
 }
 
@@ -63,7 +64,7 @@ impl From<SaslError> for LoginError {
 ///
 /// # Errors
 ///
-/// With a short reason. Details have been reported.
+/// A short reason why the login failed. A refusal is also reported in detail to the refusal log.
 pub(super) async fn finish<S: AsyncRead + AsyncWrite + Unpin>(
     shared: &Shared,
     (to, endpoint): (ServerId, &str),
@@ -82,12 +83,12 @@ pub(super) async fn finish<S: AsyncRead + AsyncWrite + Unpin>(
             ));
         }
         Ok(Err(LoginError::Rejected)) => {
-            login.was_rejected();
+            login.on_rejected();
             login::rejected(to, endpoint)
         }
         Ok(Err(LoginError::Refused(refused))) => refused,
-        Ok(Err(LoginError::Wrong(error))) => login::failed_callee(to, endpoint, &error),
-        Ok(Err(LoginError::Foreign)) | Err(_) => login::unanswered(to, endpoint),
+        Ok(Err(LoginError::Sasl(error))) => login::outbound_failure(to, endpoint, &error),
+        Ok(Err(LoginError::UnexpectedData)) | Err(_) => login::unanswered(to, endpoint),
     };
     shared.refusal_log.report(&RefusedPeer::Server(to), refused);
     Err(format!("{endpoint}: the login failed"))
@@ -99,7 +100,7 @@ async fn log_in(
     received: &mut BytesMut,
 ) -> Result<(), LoginError> {
     loop {
-        let AuthPacket { status, token } = next(stream, received).await?;
+        let AuthPacket { status, token } = read_packet(stream, received).await?;
         let response = match status {
             AuthStatus::Error => return Err(LoginError::Rejected),
             AuthStatus::Success => return Ok(login.finish(&token)?),
@@ -111,29 +112,33 @@ async fn log_in(
     }
 }
 
-/// Serves the login of a server that has connected, if it logs in. Returns whether it has, or `None`
-/// if it is refused. `caller` is who it claims to be, and `received` what it has already sent.
+/// Accepts the login of a server that has connected. Returns `Some(true)` if it has logged in,
+/// `Some(false)` if it didn't try to, and `None` if the login failed. `refused_peer` and `caller`
+/// identify it in the refusal log, and `received` holds the bytes already read.
 pub(super) async fn accept<S: AsyncRead + AsyncWrite + Unpin>(
     shared: &Shared,
-    (whom, caller): (&RefusedPeer, &str),
+    (refused_peer, caller): (&RefusedPeer, &str),
     stream: &mut S,
     received: &mut BytesMut,
 ) -> Option<bool> {
     let Some(logins) = &shared.parameters.logins else {
-        if AuthPacket::begins(received) != Some(true) {
+        if AuthPacket::starts_with_magic(received) != Some(true) {
             return Some(false);
         }
-        refuse_unknown(shared, whom, caller);
+        report_sasl_disabled(shared, refused_peer, caller);
         let _ = send(stream, AuthStatus::Error, &[]).await;
         return None;
     };
     let limit = if logins.are_required {
         shared.parameters.handshake_timeout
     } else {
-        // It may have nothing to say, and wait for this server.
+        // A caller that doesn't log in may send nothing until this server does, so wait only
+        // briefly.
         ELECTION_REPLY_TIMEOUT
     };
-    let begins = read_until(stream, received, |bytes| AuthPacket::begins(bytes));
+    let begins = read_until(stream, received, |bytes| {
+        AuthPacket::starts_with_magic(bytes)
+    });
     if !matches!(timeout(limit, begins).await, Ok(Ok(true))) {
         return Some(false);
     }
@@ -143,20 +148,20 @@ pub(super) async fn accept<S: AsyncRead + AsyncWrite + Unpin>(
             tracing::debug!("{caller} did not finish its login");
             return None;
         }
-        Err(LoginError::Foreign) => {
-            login::failed_caller(caller, &SaslError::Malformed("it isn't part of a login"))
+        Err(LoginError::UnexpectedData) => {
+            login::inbound_failure(caller, &SaslError::Malformed("it isn't part of a login"))
         }
-        Err(LoginError::Wrong(error)) => login::failed_caller(caller, &error),
+        Err(LoginError::Sasl(error)) => login::inbound_failure(caller, &error),
         Err(LoginError::Refused(refused)) => refused,
     };
-    shared.refusal_log.report(whom, refused);
+    shared.refusal_log.report(refused_peer, refused);
     // The connection is closed in any case.
     let _ = send(stream, AuthStatus::Error, &[]).await;
     None
 }
 
-/// Reports a server that logs in although this one knows no users.
-pub(super) fn refuse_unknown(shared: &Shared, whom: &RefusedPeer, caller: &str) {
+/// Reports a server that tries to log in although SASL is disabled on this one.
+pub(super) fn report_sasl_disabled(shared: &Shared, refused_peer: &RefusedPeer, caller: &str) {
     let text = format!(
         "{caller} is refused: it logs in, but this server knows no users; set \
          quorum.auth.enableSasl=true on every server before quorum.auth.learnerRequireSasl=true on \
@@ -164,7 +169,7 @@ pub(super) fn refuse_unknown(shared: &Shared, whom: &RefusedPeer, caller: &str) 
     );
     shared
         .refusal_log
-        .report(whom, Refusal::new(RefusalReason::WrongLogin, text));
+        .report(refused_peer, Refusal::new(RefusalReason::WrongLogin, text));
 }
 
 async fn serve(
@@ -173,9 +178,9 @@ async fn serve(
     stream: &mut (impl AsyncRead + AsyncWrite + Unpin),
     received: &mut BytesMut,
 ) -> Result<(), LoginError> {
-    let mut login = logins.expect(caller, secret::nonce()?);
+    let mut login = logins.begin_accept(caller, secret::nonce()?);
     loop {
-        let AuthPacket { status, token } = next(stream, received).await?;
+        let AuthPacket { status, token } = read_packet(stream, received).await?;
         if status == AuthStatus::Error {
             return Err(LoginError::Rejected);
         }
@@ -201,12 +206,12 @@ async fn send(
     stream.flush().await
 }
 
-async fn next(
+async fn read_packet(
     stream: &mut (impl AsyncRead + Unpin),
     received: &mut BytesMut,
 ) -> Result<AuthPacket, LoginError> {
     let packet = read_until(stream, received, |bytes| {
         AuthPacket::take(bytes).transpose()
     });
-    packet.await?.map_err(|_| LoginError::Foreign)
+    packet.await?.map_err(|_| LoginError::UnexpectedData)
 }

@@ -1,8 +1,8 @@
-//! Observers that follow a follower instead of the leader, on a port of its own. Java:
-//! `ObserverMaster`.
+//! Lets observers replicate from a follower instead of the leader, through the follower's
+//! `observerMasterPort`. Java: `ObserverMaster`.
 //!
-//! As an observer, this server uses that port of Apache's followers if an Apache server leads. As a
-//! voter, it relays Apache's observers to its leader.
+//! As an observer under an Apache ZooKeeper leader, this server connects to that port of an Apache
+//! ZooKeeper follower. As a voter, it relays Apache ZooKeeper observers to its leader.
 
 use std::io;
 use std::net::SocketAddr;
@@ -29,9 +29,10 @@ use crate::transport::admission::comes_from_member;
 use crate::transport::dial::connect;
 use crate::transport::listen::{BIND_RETRY_PAUSE, bind};
 
-/// The followers that an observer should try before its leader, with the addresses for
-/// observers. Empty if `me` doesn't observe. Each search begins with another follower.
-fn find(
+/// The followers that an observer should try before its leader, with `port` in place of their peer
+/// ports. Empty if `me` isn't an observer or there is no `port`. The counter `searches` rotates the
+/// list, so that each call starts with a different follower.
+fn candidate_followers(
     searches: &AtomicUsize,
     (me, port): (ServerId, Option<u16>),
     ensemble: &Ensemble,
@@ -42,8 +43,8 @@ fn find(
         return Vec::new();
     };
     let followers = ensemble.members.iter().filter(|(id, member)| {
-        let votes = member.role == MemberRole::Voter;
-        votes && **id != leader
+        let is_voter = member.role == MemberRole::Voter;
+        is_voter && **id != leader
     });
     let mut followers: Vec<(ServerId, Member)> = followers
         .map(|(id, member)| {
@@ -60,8 +61,8 @@ fn find(
     followers
 }
 
-/// Connects to an Apache follower that serves observers. Waits a moment for one, since a follower that has
-/// just started doesn't serve them yet. `None` if this server must follow the leader.
+/// Connects to an Apache follower that serves observers. Waits a moment for one, since a follower
+/// that has just started doesn't serve them yet. `None` if this server must follow the leader.
 pub(crate) async fn open(
     shared: &Arc<Shared>,
     ensemble: &Ensemble,
@@ -69,10 +70,12 @@ pub(crate) async fn open(
 ) -> Option<(ServerId, (PeerStream, BytesMut))> {
     let parameters = &shared.parameters;
     let own = (parameters.id, parameters.observer_master_port);
-    let until = Instant::now() + parameters.connect_timeout;
+    let deadline = Instant::now() + parameters.connect_timeout;
     loop {
-        let mut may_serve = false;
-        for (follower, member) in find(&shared.observer_master_searches, own, ensemble, leader) {
+        let mut has_apache_follower = false;
+        for (follower, member) in
+            candidate_followers(&shared.observer_master_searches, own, ensemble, leader)
+        {
             if !is_apache(shared, follower).await {
                 continue;
             }
@@ -80,9 +83,9 @@ pub(crate) async fn open(
                 Ok(opened) => return Some((follower, opened)),
                 Err(why) => tracing::debug!("cannot observe server {}: {why}", follower.0),
             }
-            may_serve = true;
+            has_apache_follower = true;
         }
-        if !may_serve || Instant::now() >= until {
+        if !has_apache_follower || Instant::now() >= deadline {
             return None;
         }
         sleep(BACK_OFF_MAX).await;
@@ -162,7 +165,7 @@ async fn accept(shared: Arc<Shared>, listener: TcpListener, permits: Arc<Semapho
     }
 }
 
-// Compat: C-221
+// Compat: C-221 (observers are relayed to the leader, not served from this server's data)
 /// Carries an observer's bytes to the leader and back. The leader only sees this server's address,
 /// so the observer's own is checked here.
 async fn relay(shared: &Arc<Shared>, mut stream: TcpStream, from: SocketAddr) -> io::Result<()> {
@@ -177,8 +180,9 @@ async fn relay(shared: &Arc<Shared>, mut stream: TcpStream, from: SocketAddr) ->
             .report(&RefusedPeer::Host(from.ip()), refused);
         return Ok(());
     }
-    // Without a link to a leader, this server may lead itself. If it doesn't, it refuses.
-    let leader = shared.registry.followed();
+    // Without a link to a leader, this server may be the leader, so it relays to its own peer port.
+    // If it isn't the leader, the observer is refused there.
+    let leader = shared.registry.followed_leader();
     let leader = leader.unwrap_or(shared.parameters.id);
     let addresses = ensemble
         .members
@@ -186,11 +190,11 @@ async fn relay(shared: &Arc<Shared>, mut stream: TcpStream, from: SocketAddr) ->
         .map(|leader| &leader.addresses);
     let addresses = addresses.map_or(&[][..], Vec::as_slice);
     let connected = connect(shared, leader, addresses).await;
-    let (mut onward, _) = connected.map_err(io::Error::other)?;
+    let (mut upstream, _) = connected.map_err(io::Error::other)?;
     stream.set_nodelay(true)?;
-    // If one side is gone, the other one has to connect again.
+    // When either side closes, both connections are dropped, and the observer must reconnect.
     let (mut observer, mut to_observer) = stream.split();
-    let (mut leader, mut to_leader) = onward.split();
+    let (mut leader, mut to_leader) = upstream.split();
     tokio::select! {
         ended = copy(&mut observer, &mut to_leader) => ended?,
         ended = copy(&mut leader, &mut to_observer) => ended?,
@@ -207,16 +211,21 @@ mod tests {
         let text = "server.1=a:1:2\nserver.2=b:1:2\nserver.3=c:1:2\nserver.4=d:1:2:observer";
         let ensemble = Ensemble::parse(text).unwrap();
         let searches = AtomicUsize::new(0);
-        let find = |me: i64, port| {
-            let found = find(&searches, (ServerId(me), port), &ensemble, ServerId(1));
+        let candidate_followers = |me: i64, port| {
+            let found =
+                candidate_followers(&searches, (ServerId(me), port), &ensemble, ServerId(1));
             let found = found.into_iter();
             found
                 .map(|(id, member)| (id.0, member.addresses[0].peer_port))
                 .collect::<Vec<_>>()
         };
-        assert_eq!(find(4, Some(7)), [(2, 7), (3, 7)]);
-        assert_eq!(find(4, Some(7)), [(3, 7), (2, 7)]);
-        assert_eq!(find(4, None), []);
-        assert_eq!(find(3, Some(7)), [], "a voter follows the leader");
+        assert_eq!(candidate_followers(4, Some(7)), [(2, 7), (3, 7)]);
+        assert_eq!(candidate_followers(4, Some(7)), [(3, 7), (2, 7)]);
+        assert_eq!(candidate_followers(4, None), []);
+        assert_eq!(
+            candidate_followers(3, Some(7)),
+            [],
+            "a voter follows the leader"
+        );
     }
 }

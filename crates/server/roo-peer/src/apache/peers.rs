@@ -1,4 +1,5 @@
-//! Which servers may speak Apache's protocol.
+//! Decides whether a member is an Apache ZooKeeper server, and whether to accept an incoming
+//! connection that uses Apache ZooKeeper's protocol.
 
 use roo_proto::ids::ServerId;
 use tokio::time::timeout;
@@ -9,7 +10,7 @@ use crate::refusal::{Refusal, RefusedPeer};
 use crate::secret::SecretPolicy;
 use crate::transport::Shared;
 use crate::transport::admission::{self, Caller, comes_from_member};
-use crate::transport::kinds::KnownPeer;
+use crate::transport::kinds::DetectedKind;
 use crate::transport::listen::election_port;
 
 /// Whether a member could be an Apache ZooKeeper server.
@@ -22,7 +23,7 @@ pub(crate) fn may_be_apache(shared: &Shared, member: ServerId) -> bool {
         addresses.any(|address| election_port(&address).is_some())
     };
     let demands_proof = |policy: &SecretPolicy| policy.requires_proof(member, true);
-    shared.parameters.apache
+    shared.parameters.allows_apache
         && !shared.secret_policy.as_ref().is_some_and(demands_proof)
         && has_port()
 }
@@ -35,25 +36,26 @@ pub(crate) async fn is_apache(shared: &Shared, member: ServerId) -> bool {
     }
     shared.elections.dial_now(member);
     match timeout(DETECT_KIND_TIMEOUT, shared.kinds.wait(member)).await {
-        Ok(KnownPeer::Apache(_)) => true,
-        Ok(KnownPeer::RooKeeper) => false,
+        Ok(DetectedKind::Apache(_)) => true,
+        Ok(DetectedKind::RooKeeper) => false,
         Err(_) => shared.kinds.was_apache(member),
     }
 }
 
-/// Whether a caller may speak Apache's protocol as server `id`. Reports it if not.
+/// Whether a caller may speak Apache's protocol as server `id`. A refusal goes to the refusal log.
 pub(super) async fn admit(shared: &Shared, id: ServerId, caller: &Caller) -> bool {
-    let whom = RefusedPeer::Caller(id);
+    let refused_peer = RefusedPeer::Caller(id);
     if let Err(refused) = check(shared, id, caller).await {
-        shared.refusal_log.report(&whom, refused);
+        shared.refusal_log.report(&refused_peer, refused);
         return false;
     }
-    shared.refusal_log.forget(&whom);
+    shared.refusal_log.forget(&refused_peer);
     true
 }
 
-/// Apache's protocol can't prove the shared secret, so a server that must prove it is refused. Without
-/// a certificate or a login, the caller must at least come from the address of a member.
+/// Checks a caller that claims to be server `id`. Apache's protocol can't authenticate with the
+/// shared secret, so the caller is refused if the secret is required. Without a certificate or a
+/// login, the caller must at least come from the address of a member.
 async fn check(shared: &Shared, id: ServerId, caller: &Caller) -> Result<(), Refusal> {
     let refused = |reason, why: &str| {
         let text = format!(
@@ -62,7 +64,7 @@ async fn check(shared: &Shared, id: ServerId, caller: &Caller) -> Result<(), Ref
         );
         Refusal { reason, text }
     };
-    if !shared.parameters.apache {
+    if !shared.parameters.allows_apache {
         let why = "this server only accepts RooKeeper servers (peer.apache=false)";
         return Err(refused(RefusalReason::NotAPeer, why));
     }

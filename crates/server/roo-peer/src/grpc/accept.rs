@@ -18,7 +18,7 @@ use tokio_util::sync::CancellationToken;
 use tonic::codegen::Service;
 use tonic::{Request, Response, Status};
 
-use super::dial::{chain, is_other_protocol};
+use super::dial::{error_chain, is_other_protocol};
 use super::gate::{Gate, GateStep};
 use super::generated as pb;
 use super::generated::frame::Kind;
@@ -37,7 +37,7 @@ use crate::secret::{self, Exchange, Nonce, Side};
 use crate::stream::{PeekedStream, PeerStream, Purpose};
 use crate::transport::accept::Inbound;
 use crate::transport::admission::{self, Caller};
-use crate::transport::kinds::KnownPeer;
+use crate::transport::kinds::DetectedKind;
 use crate::transport::registry::ProgressReporter;
 use crate::transport::unidentified::PeerPermit;
 use crate::transport::{LocalServer, Shared};
@@ -45,7 +45,7 @@ use crate::transport::{LocalServer, Shared};
 /// The response stream of the service.
 type ResponseStream = BoxStream<Result<pb::Frame, Status>>;
 /// Sends the frames of the handshake.
-type Steps = mpsc::Sender<GateStep<Result<pb::Frame, Status>>>;
+type HandshakeSender = mpsc::Sender<GateStep<Result<pb::Frame, Status>>>;
 
 /// Serves the single stream of a connection.
 pub(crate) async fn serve(
@@ -59,13 +59,13 @@ pub(crate) async fn serve(
         reporter: reporter.clone(),
         shared: Arc::clone(&shared),
         caller,
-        greeted: CancellationToken::new(),
+        admitted: CancellationToken::new(),
         ended: CancellationToken::new(),
         permit: Arc::default(),
-        unproven: Arc::default(),
+        peer_without_secret: Arc::default(),
     };
-    let unproven = Arc::clone(&acceptor.unproven);
-    let (greeted, ended) = (acceptor.greeted.clone(), acceptor.ended.clone());
+    let peer_without_secret = Arc::clone(&acceptor.peer_without_secret);
+    let (admitted, ended) = (acceptor.admitted.clone(), acceptor.ended.clone());
     let service = PeerServer::new(acceptor)
         .max_decoding_message_size(max_frame_bytes(&shared))
         .max_encoding_message_size(usize::MAX);
@@ -82,7 +82,7 @@ pub(crate) async fn serve(
         .keep_alive_interval(parameters.keep_alive_interval)
         .keep_alive_timeout(parameters.keep_alive_timeout)
         .serve_connection(
-            TokioIo::new(ReadLimit::new(stream, UNIDENTIFIED_BYTES, greeted.clone())),
+            TokioIo::new(ReadLimit::new(stream, UNIDENTIFIED_BYTES, admitted.clone())),
             service_fn(move |request: hyper::Request<Incoming>| {
                 let reporter = reporter.clone();
                 let request = request.map(|body| ProgressBody { body, reporter });
@@ -93,20 +93,20 @@ pub(crate) async fn serve(
     let handshake = async {
         tokio::select! {
             done = &mut connection => Some(done),
-            () = greeted.cancelled() => None,
+            () = admitted.cancelled() => None,
             () = ended.cancelled() => None,
         }
     };
-    match inbound.limit_and_report(&shared, handshake).await {
+    match inbound.run_step_or_report(&shared, handshake).await {
         Some(None) => {}
-        Some(Some(Err(error))) => return explain(&shared, inbound.from, &error),
+        Some(Some(Err(error))) => return report_handshake_error(&shared, inbound.from, &error),
         Some(Some(Ok(()))) | None => return,
     }
     // Limit: a refused caller counts as unidentified until its connection is closed.
-    let _unidentified = (!greeted.is_cancelled()).then_some(inbound);
+    let _unidentified = (!admitted.is_cancelled()).then_some(inbound);
     tokio::select! {
         _ = &mut connection => return,
-        () = admission::revoked(&shared, unproven.get().copied()) => return,
+        () = admission::wait_until_secret_required(&shared, peer_without_secret.get().copied()) => return,
         () = ended.cancelled() => {}
         () = shared.stop.cancelled() => {}
     }
@@ -116,8 +116,8 @@ pub(crate) async fn serve(
 }
 
 /// Reports callers that speak another protocol, but not port scans and broken connections.
-fn explain(shared: &Shared, from: SocketAddr, error: &hyper::Error) {
-    let causes = decode::text(&chain(error));
+fn report_handshake_error(shared: &Shared, from: SocketAddr, error: &hyper::Error) {
+    let causes = decode::sanitize_text(&error_chain(error));
     if !is_other_protocol(error) {
         tracing::debug!("a connection from {from} broke: {causes}");
         return;
@@ -127,7 +127,7 @@ fn explain(shared: &Shared, from: SocketAddr, error: &hyper::Error) {
          ZooKeeper server may be using the wrong port, or a server uses TLS (sslQuorum=true) and \
          this one has no certificate for it"
     );
-    shared.refusal_log.not_a_peer(from, text);
+    shared.refusal_log.report_wrong_protocol(from, text);
 }
 
 /// The gRPC service of one connection.
@@ -136,12 +136,14 @@ struct Acceptor {
     reporter: ProgressReporter,
     shared: Arc<Shared>,
     caller: Caller,
-    greeted: CancellationToken,
+    /// Cancelled to signal that the handshake has succeeded.
+    admitted: CancellationToken,
+    /// Cancelled to close the connection.
     ended: CancellationToken,
     /// Counts the connection towards its peer's limit, once the peer is known.
     permit: Arc<Mutex<Option<PeerPermit>>>,
-    /// The peer, if it was accepted without the shared secret. Set before `greeted` is cancelled.
-    unproven: Arc<OnceLock<ServerId>>,
+    /// The peer, if it was accepted without the shared secret. Set before `admitted` is cancelled.
+    peer_without_secret: Arc<OnceLock<ServerId>>,
 }
 
 #[tonic::async_trait]
@@ -159,13 +161,13 @@ impl Peer for Acceptor {
         let hello = hello.map_err(|what| {
             let from = self.caller.from;
             let text = format!("{from} did not identify itself as a server: {what}");
-            self.shared.refusal_log.not_a_peer(from, text);
+            self.shared.refusal_log.report_wrong_protocol(from, text);
             self.ended.cancel();
             Status::invalid_argument("the first frame must be a Hello")
         })?;
-        let proves = hello.nonce.is_some() && self.shared.secret_policy.is_some();
-        let logs_in = hello.login.is_some() && self.shared.parameters.logins.is_some();
-        if !proves && !logs_in {
+        let uses_secret = hello.nonce.is_some() && self.shared.secret_policy.is_some();
+        let uses_login = hello.login.is_some() && self.shared.parameters.logins.is_some();
+        if !uses_secret && !uses_login {
             let response = self.admit(&hello, incoming, Credentials::default());
             return response.map(Response::new);
         }
@@ -183,12 +185,12 @@ impl Peer for Acceptor {
     }
 }
 
-/// What this server shows to a caller that has authenticated itself.
+/// What this server sends back to authenticate itself, after the caller has authenticated.
 #[derive(Default)]
 struct Credentials {
-    /// The ensemble's secret.
+    /// MACs that prove the shared secret. Empty unless the caller has proved it first.
     proof: Vec<Vec<u8>>,
-    /// The end of the caller's login.
+    /// The final SASL token. `None` unless the caller has logged in.
     login: Option<Bytes>,
 }
 
@@ -196,41 +198,48 @@ impl Acceptor {
     /// Serves the stream or refuses it.
     fn admit(
         &self,
-        theirs: &Hello,
+        their_hello: &Hello,
         incoming: Frames,
         credentials: Credentials,
     ) -> Result<ResponseStream, Status> {
-        // This server has credentials to show exactly if the caller's were right.
+        // Each field of `credentials` is only set once the caller has passed the matching check.
         let caller = Caller {
             has_secret: !credentials.proof.is_empty(),
             is_logged_in: credentials.login.is_some(),
             ..self.caller.clone()
         };
-        match self.check(theirs, &caller) {
-            Ok(()) => self.begin(theirs, incoming, credentials),
-            Err(refused) => Ok(self.refuse(refused, theirs, credentials)),
+        match self.check(their_hello, &caller) {
+            Ok(()) => self.start_stream(their_hello, incoming, credentials),
+            Err(refused) => Ok(self.refuse(refused, their_hello, credentials)),
         }
     }
 
     /// Whether to accept the caller.
-    fn check(&self, theirs: &Hello, caller: &Caller) -> Result<(), Refusal> {
+    fn check(&self, their_hello: &Hello, caller: &Caller) -> Result<(), Refusal> {
         let local = self.shared.local.lock().clone();
-        let refused = |reason| self.refusal(reason, &local, theirs);
-        local.check(theirs).map_err(refused)?;
-        if theirs.to != local.id {
+        let refused = |reason| self.refusal(reason, &local, their_hello);
+        local.check(their_hello).map_err(refused)?;
+        if their_hello.to != local.id {
             return Err(refused(RefusalReason::WrongId));
         }
-        let who = (theirs.from, caller);
-        admission::check(&self.shared, &local.ensemble, who, refused)?;
+        let claim = (their_hello.from, caller);
+        admission::check(&self.shared, &local.ensemble, claim, refused)?;
         if let Some(policy) = &self.shared.secret_policy {
-            let reported = caller.has_secret.then_some(&theirs.proven[..]);
-            policy.record(theirs.from, reported, local.others());
+            let reported = caller
+                .has_secret
+                .then_some(&their_hello.members_with_secret[..]);
+            policy.record(their_hello.from, reported, local.others());
         }
         Ok(())
     }
 
-    fn refusal(&self, reason: RefusalReason, local: &LocalServer, theirs: &Hello) -> Refusal {
-        let text = handshake::refused_caller(reason, local, theirs, &self.caller.from.to_string());
+    fn refusal(&self, reason: RefusalReason, local: &LocalServer, their_hello: &Hello) -> Refusal {
+        let text = handshake::inbound_refusal_text(
+            reason,
+            local,
+            their_hello,
+            &self.caller.from.to_string(),
+        );
         Refusal { reason, text }
     }
 
@@ -238,37 +247,39 @@ impl Acceptor {
     fn refuse(
         &self,
         refused: Refusal,
-        theirs: &Hello,
+        their_hello: &Hello,
         Credentials { proof, login }: Credentials,
     ) -> ResponseStream {
-        let (whom, reason) = (RefusedPeer::Caller(theirs.from), refused.reason);
-        self.shared.refusal_log.report(&whom, refused);
+        let (refused_peer, reason) = (RefusedPeer::Caller(their_hello.from), refused.reason);
+        self.shared.refusal_log.report(&refused_peer, refused);
         self.ended.cancel();
         let local = self.shared.local.lock().clone();
-        let ours = Hello {
+        let our_hello = Hello {
             proof,
             login,
-            ..local.hello(theirs.from, theirs.purpose)
+            ..local.hello(their_hello.from, their_hello.purpose)
         };
-        Box::pin(tokio_stream::once(Ok(encode::refusal(reason, &ours))))
+        Box::pin(tokio_stream::once(Ok(encode::refusal(reason, &our_hello))))
     }
 
     /// Checks the caller's proof and login. `None` if the caller disconnects.
     async fn authenticate(
         &self,
-        theirs: &Hello,
+        their_hello: &Hello,
         mut incoming: Frames,
-        steps: &Steps,
+        steps: &HandshakeSender,
     ) -> Option<Result<ResponseStream, Status>> {
         let mut credentials = Credentials::default();
         let checked = async {
-            credentials.proof = self.check_proof(theirs, &mut incoming, steps).await?;
-            credentials.login = self.check_login(theirs, &mut incoming, steps).await?;
+            credentials.proof = self.check_proof(their_hello, &mut incoming, steps).await?;
+            credentials.login = self.check_login(their_hello, &mut incoming, steps).await?;
             Ok(())
         };
         match checked.await {
-            Ok(()) => Some(self.admit(theirs, incoming, credentials)),
-            Err(AuthError::Refused(refused)) => Some(Ok(self.refuse(refused, theirs, credentials))),
+            Ok(()) => Some(self.admit(their_hello, incoming, credentials)),
+            Err(AuthError::Refused(refused)) => {
+                Some(Ok(self.refuse(refused, their_hello, credentials)))
+            }
             Err(AuthError::Aborted) => None,
         }
     }
@@ -276,19 +287,20 @@ impl Acceptor {
     /// Challenges a caller that can prove the secret, and returns this server's own proof.
     async fn check_proof(
         &self,
-        theirs: &Hello,
+        their_hello: &Hello,
         incoming: &mut Frames,
-        steps: &Steps,
+        steps: &HandshakeSender,
     ) -> Result<Vec<Vec<u8>>, AuthError> {
-        let (Some(policy), Some(dialler_nonce)) = (&self.shared.secret_policy, theirs.nonce) else {
+        let (Some(policy), Some(dialler_nonce)) = (&self.shared.secret_policy, their_hello.nonce)
+        else {
             return Ok(Vec::new());
         };
         let exchange = Exchange {
-            dialler: theirs.from,
-            acceptor: theirs.to,
-            purpose: theirs.purpose,
+            dialler: their_hello.from,
+            acceptor: their_hello.to,
+            purpose: their_hello.purpose,
             dialler_nonce,
-            acceptor_nonce: random()?,
+            acceptor_nonce: new_nonce()?,
             binding: self.caller.tls.as_ref().map(|peer| peer.binding),
         };
         let challenge = encode::challenge(exchange.acceptor_nonce);
@@ -296,26 +308,31 @@ impl Acceptor {
             Some(Kind::Proof(proof)) => decode::proof(&proof),
             _ => Vec::new(),
         };
-        let Some(common) = policy.secret.common(Side::Dialler, &exchange, &proof) else {
+        let Some(common) = policy
+            .secret
+            .matching_keys(Side::Dialler, &exchange, &proof)
+        else {
             let local = self.shared.local.lock().clone();
-            let refused = self.refusal(RefusalReason::WrongSecret, &local, theirs);
+            let refused = self.refusal(RefusalReason::WrongSecret, &local, their_hello);
             return Err(AuthError::Refused(refused));
         };
         Ok(common.prove(Side::Acceptor, &exchange))
     }
 
-    /// Serves the login of a caller, and returns the last token for it.
+    /// Runs the SASL exchange with a caller, and returns the final token to send to it. `None` if
+    /// the caller doesn't log in, or this server accepts no logins.
     async fn check_login(
         &self,
-        theirs: &Hello,
+        their_hello: &Hello,
         incoming: &mut Frames,
-        steps: &Steps,
+        steps: &HandshakeSender,
     ) -> Result<Option<Bytes>, AuthError> {
-        let (Some(logins), Some(first)) = (&self.shared.parameters.logins, &theirs.login) else {
+        let (Some(logins), Some(first)) = (&self.shared.parameters.logins, &their_hello.login)
+        else {
             return Ok(None);
         };
-        let caller = format!("server {} at {}", theirs.from.0, self.caller.from);
-        let mut login = logins.expect(&caller, random()?);
+        let caller = format!("server {} at {}", their_hello.from.0, self.caller.from);
+        let mut login = logins.begin_accept(&caller, new_nonce()?);
         let mut token = first.clone();
         loop {
             let step = login.step(&self.shared.ensemble(), &token);
@@ -331,50 +348,51 @@ impl Acceptor {
     }
 
     /// Serves the stream of an accepted caller.
-    fn begin(
+    fn start_stream(
         &self,
-        theirs: &Hello,
+        their_hello: &Hello,
         incoming: Frames,
         Credentials { proof, login }: Credentials,
     ) -> Result<ResponseStream, Status> {
         let shared = &self.shared;
         let local = shared.local.lock().clone();
-        let (peer, from) = (theirs.from, self.caller.from);
+        let (peer, from) = (their_hello.from, self.caller.from);
         if proof.is_empty() {
-            self.unproven.get_or_init(|| peer);
+            self.peer_without_secret.get_or_init(|| peer);
         }
         let policy = shared.secret_policy.as_ref().filter(|_| !proof.is_empty());
-        let ours = Hello {
-            proven: policy.map_or_else(Vec::new, |it| it.proven_among(local.others())),
+        let our_hello = Hello {
+            members_with_secret: policy.map_or_else(Vec::new, |it| it.proven_among(local.others())),
             proof,
             login,
-            ..local.hello(peer, theirs.purpose)
+            ..local.hello(peer, their_hello.purpose)
         };
         let Some(permit) = admission::count_connection(shared, peer) else {
             self.ended.cancel();
             return Err(Status::resource_exhausted("too many connections"));
         };
         *self.permit.lock() = Some(permit);
-        self.greeted.cancel();
+        self.admitted.cancel();
         if shared.is_member(peer) {
-            shared.kinds.learn(peer, KnownPeer::RooKeeper);
+            shared.kinds.record(peer, DetectedKind::RooKeeper);
         }
         shared.refusal_log.forget(&RefusedPeer::Caller(peer));
         tracing::debug!(
             "server {} at {from} ({}, config {:x}) has connected: {:?}",
             peer.0,
-            theirs.software,
-            theirs.config_version,
-            theirs.purpose
+            their_hello.software,
+            their_hello.config_version,
+            their_hello.purpose
         );
-        let hello = encode::hello(&ours);
-        Ok(match theirs.purpose {
+        let hello = encode::hello(&our_hello);
+        Ok(match their_hello.purpose {
             Purpose::Election => {
-                let back = elections::accept(shared, (peer, from), hello, incoming, &self.ended);
-                Box::pin(back.map(Ok))
+                let outgoing =
+                    elections::accept(shared, (peer, from), hello, incoming, &self.ended);
+                Box::pin(outgoing.map(Ok))
             }
             Purpose::Follow => {
-                let link = shared.registry.accept(peer, &shared.parameters);
+                let link = shared.registry.register_accepted(peer, &shared.parameters);
                 self.reporter.attach(link.id);
                 let frames = tokio_stream::once(hello).chain(OutgoingFrames(Arc::clone(&link)));
                 let (shared, ended) = (Arc::clone(shared), self.ended.clone());
@@ -403,7 +421,7 @@ enum AuthError {
 async fn round_trip(
     frame: pb::Frame,
     incoming: &mut Frames,
-    steps: &Steps,
+    steps: &HandshakeSender,
 ) -> Result<Option<Kind>, AuthError> {
     let sent = steps.send(GateStep::Send(Box::new(Ok(frame)))).await;
     sent.map_err(|_| AuthError::Aborted)?;
@@ -411,7 +429,7 @@ async fn round_trip(
     Ok(next.ok_or(AuthError::Aborted)?.kind)
 }
 
-fn random() -> Result<Nonce, AuthError> {
+fn new_nonce() -> Result<Nonce, AuthError> {
     secret::nonce().map_err(|error| {
         tracing::error!("cannot get random numbers: {error}");
         AuthError::Aborted

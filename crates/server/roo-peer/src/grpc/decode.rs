@@ -1,5 +1,6 @@
-//! Decodes protobuf messages. Never panics: invalid input results in an error that says what is
-//! wrong.
+//! Converts the protobuf messages that other servers send into this server's own types. Most
+//! functions are named after the message that they decode. Never panics: invalid input results in
+//! an error that says what is wrong.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -13,14 +14,14 @@ use roo_proto::recovery::Position;
 use roo_replica::peer_message::{
     ForwardedRequest, PeerMessage, SnapshotPart, ToLeader, ToLearner, Verdict,
 };
-use roo_zab::Standing;
+use roo_zab::RecoveryStatus;
 use roo_zab::message::{PeerKind, PeerState, Report, Vote};
 use roo_zab::{Message, Notification, Proposal};
 
 use super::generated as pb;
 use super::generated::packet::Kind;
 use super::handshake::{Hello, MAJOR};
-use crate::events::{ClientPortNumbers, HistoryId, RefusalReason};
+use crate::events::{ClientPortNumbers, ClusterId, RefusalReason};
 use crate::secret::Nonce;
 use crate::stream::Purpose;
 
@@ -31,7 +32,7 @@ pub(super) struct ProtocolError(pub(super) String);
 
 type Result<T> = std::result::Result<T, ProtocolError>;
 
-fn wrong<T>(what: impl Into<String>) -> Result<T> {
+fn protocol_error<T>(what: impl Into<String>) -> Result<T> {
     Err(ProtocolError(what.into()))
 }
 
@@ -42,13 +43,14 @@ const MAX_ROUND: u64 = i64::MAX.unsigned_abs();
 const MAX_TEXT: usize = 200;
 
 /// Makes a peer's text fit for a single log line.
-pub(super) fn text(text: &str) -> String {
+pub(super) fn sanitize_text(text: &str) -> String {
     text.chars()
         .filter(|c| !c.is_control())
         .take(MAX_TEXT)
         .collect()
 }
 
+/// Decodes a Hello. The protobuf field `history` carries the cluster id.
 pub(super) fn hello(hello: &pb::Hello) -> Result<Hello> {
     let purpose = match hello.purpose() {
         pb::Purpose::Election => Purpose::Election,
@@ -57,10 +59,11 @@ pub(super) fn hello(hello: &pb::Hello) -> Result<Hello> {
         // The purpose doesn't matter if the major version differs.
         pb::Purpose::Unspecified if hello.major != MAJOR => Purpose::Election,
         pb::Purpose::Unspecified => {
-            return wrong(format!("purpose {} of a Hello", hello.purpose));
+            return protocol_error(format!("purpose {} of a Hello", hello.purpose));
         }
     };
-    // Limit: the sender hasn't proved anything yet.
+    // Limit: the sender isn't authenticated yet, so cap its list of the members with the shared
+    // secret.
     let proven = hello.proven.iter().take(MAX_MEMBERS);
     let port = |number| u16::try_from(number).ok().filter(|port| *port != 0);
     Ok(Hello {
@@ -71,13 +74,13 @@ pub(super) fn hello(hello: &pb::Hello) -> Result<Hello> {
         to: ServerId(hello.to),
         purpose,
         config_version: hello.config_version,
-        software: text(&hello.software),
+        software: sanitize_text(&hello.software),
         client_ports: ClientPortNumbers {
             plain: port(hello.client_port),
             secure: port(hello.secure_client_port),
         },
-        proven: proven.map(|id| ServerId(*id)).collect(),
-        history: hello.history.map(|history| HistoryId {
+        members_with_secret: proven.map(|id| ServerId(*id)).collect(),
+        cluster_id: hello.history.map(|history| ClusterId {
             id: history.id,
             is_settled: history.settled,
             is_original: history.original,
@@ -92,7 +95,7 @@ pub(super) fn hello(hello: &pb::Hello) -> Result<Hello> {
 }
 
 pub(super) fn nonce(bytes: &[u8]) -> Result<Nonce> {
-    Nonce::try_from(bytes).or_else(|_| wrong(format!("a nonce of {} bytes", bytes.len())))
+    Nonce::try_from(bytes).or_else(|_| protocol_error(format!("a nonce of {} bytes", bytes.len())))
 }
 
 pub(super) fn proof(proof: &pb::Proof) -> Vec<Vec<u8>> {
@@ -117,6 +120,7 @@ pub(super) fn refusal(refusal: &pb::Refusal) -> RefusalReason {
     }
 }
 
+/// Decodes an election vote. The protobuf field `had` carries the highest known position.
 pub(super) fn notification(notification: pb::Notification) -> Result<Notification> {
     let state = match notification.state() {
         pb::State::Looking => PeerState::Looking,
@@ -124,11 +128,11 @@ pub(super) fn notification(notification: pb::Notification) -> Result<Notificatio
         pb::State::Leading => PeerState::Leading,
         pb::State::Observing => PeerState::Observing,
         pb::State::Unspecified => {
-            return wrong(format!("state {} of a notification", notification.state));
+            return protocol_error(format!("state {} of a notification", notification.state));
         }
     };
     if notification.peer_epoch > MAX_EPOCH || notification.round > MAX_ROUND {
-        return wrong(format!(
+        return protocol_error(format!(
             "epoch {} and round {} in a notification",
             notification.peer_epoch, notification.round
         ));
@@ -141,7 +145,7 @@ pub(super) fn notification(notification: pb::Notification) -> Result<Notificatio
         },
         round: notification.round,
         state,
-        had: notification.had.map(position),
+        highest_known_position: notification.had.map(position),
         report: notification.report.map(|it| Report {
             position: it.position.map(position).unwrap_or_default(),
             reaches_receiver: it.reaches_receiver,
@@ -166,14 +170,14 @@ pub(super) fn packets(packets: pb::Packets) -> Result<Vec<PeerMessage>> {
 
 fn packet(packet: pb::Packet) -> Result<PeerMessage> {
     let Some(kind) = packet.kind else {
-        return wrong("a packet of an unknown kind: the peer's software is newer");
+        return protocol_error("a packet of an unknown kind: the peer's software is newer");
     };
     let zab = match kind {
         Kind::FollowerInfo(it) => follower_info(it)?,
         Kind::LeaderInfo(epoch) => Message::LeaderInfo {
             epoch,
             kind: PeerKind::RooKeeper,
-            in_force: packet.in_force.map(ensemble).transpose()?.map(Arc::new),
+            active: packet.active.map(ensemble).transpose()?.map(Arc::new),
         },
         Kind::AckEpoch(it) => Message::AckEpoch {
             current_epoch: it.current_epoch,
@@ -193,7 +197,7 @@ fn packet(packet: pb::Packet) -> Result<PeerMessage> {
         Kind::Inform(it) => Message::Inform(proposal(it)?),
         Kind::InformAndActivate(it) => {
             let Some(inner) = it.proposal else {
-                return wrong("an InformAndActivate without proposal");
+                return protocol_error("an InformAndActivate without proposal");
             };
             Message::InformAndActivate {
                 proposal: proposal(inner)?,
@@ -216,29 +220,30 @@ fn packet(packet: pb::Packet) -> Result<PeerMessage> {
                 .collect(),
         },
         Kind::Pong(round) => Message::Pong { round },
-        other => return replica(other),
+        other => return replica_message(other),
     };
     Ok(PeerMessage::Zab(zab))
 }
 
+/// Decodes a learner's first message. The protobuf field `listed` carries its configured ensemble.
 fn follower_info(it: pb::FollowerInfo) -> Result<Message> {
     Ok(Message::FollowerInfo {
         accepted_epoch: it.accepted_epoch,
         config_version: it.config_version,
         observer: it.observer,
-        standing: match (it.is_recovering, it.may_have_promised) {
-            (false, _) => Standing::Intact,
-            (true, false) => Standing::Recovering,
-            (true, true) => Standing::MayHavePromised,
+        recovery_status: match (it.is_recovering, it.may_have_promised) {
+            (false, _) => RecoveryStatus::Intact,
+            (true, false) => RecoveryStatus::Recovering,
+            (true, true) => RecoveryStatus::MayHavePromised,
         },
         kind: PeerKind::RooKeeper,
         priority: it.priority,
-        listed: it.listed.map(ensemble).transpose()?.map(Arc::new),
+        configured: it.listed.map(ensemble).transpose()?.map(Arc::new),
     })
 }
 
 /// Decodes the messages that don't belong to Zab.
-fn replica(kind: Kind) -> Result<PeerMessage> {
+fn replica_message(kind: Kind) -> Result<PeerMessage> {
     Ok(match kind {
         Kind::Slice(bytes) => PeerMessage::Snapshot(SnapshotPart::Slice(bytes)),
         Kind::SliceEnd(it) => PeerMessage::Snapshot(SnapshotPart::End {
@@ -274,7 +279,7 @@ fn replica(kind: Kind) -> Result<PeerMessage> {
         Kind::Touched(it) => {
             let (sessions, timeouts) = (it.sessions, it.timeouts_ms);
             if sessions.len() != timeouts.len() {
-                return wrong(format!(
+                return protocol_error(format!(
                     "{} sessions with {} timeouts",
                     sessions.len(),
                     timeouts.len()
@@ -299,7 +304,7 @@ fn replica(kind: Kind) -> Result<PeerMessage> {
         }),
         Kind::DigestMismatch(_) => PeerMessage::ToLeader(ToLeader::DigestMismatch),
         Kind::DigestVerdict(it) => PeerMessage::ToLearner(digest_verdict(it)?),
-        other => return wrong(format!("{other:?} is Zab's")),
+        other => return protocol_error(format!("{other:?} is Zab's")),
     })
 }
 
@@ -308,7 +313,9 @@ fn digest_verdict(it: pb::DigestVerdict) -> Result<ToLearner> {
         pb::Verdict::Confirmed => Verdict::Confirmed,
         pb::Verdict::Disputed => Verdict::Disputed,
         pb::Verdict::Diverged => Verdict::Diverged,
-        pb::Verdict::Unspecified => return wrong(format!("verdict {} on a digest", it.verdict)),
+        pb::Verdict::Unspecified => {
+            return protocol_error(format!("verdict {} on a digest", it.verdict));
+        }
     };
     let zxid = Zxid(it.zxid);
     Ok(ToLearner::DigestVerdict { zxid, verdict })
@@ -325,7 +332,7 @@ fn proposal(proposal: pb::Proposal) -> Result<Proposal> {
 fn required_ensemble(it: Option<pb::Ensemble>) -> Result<Ensemble> {
     match it {
         Some(it) => ensemble(it),
-        None => wrong("no ensemble where one must be"),
+        None => protocol_error("no ensemble where one must be"),
     }
 }
 
@@ -335,13 +342,13 @@ fn ensemble(it: pb::Ensemble) -> Result<Ensemble> {
         || it.groups.len() > MAX_MEMBERS
         || it.weights.len() > MAX_MEMBERS
     {
-        return wrong(format!("an ensemble of more than {MAX_MEMBERS} servers"));
+        return protocol_error(format!("an ensemble of more than {MAX_MEMBERS} servers"));
     }
     let mut members = BTreeMap::new();
-    for member_ in it.members {
-        let id = ServerId(member_.id);
-        if members.insert(id, member(member_)?).is_some() {
-            return wrong(format!("an ensemble with two servers {}", id.0));
+    for encoded in it.members {
+        let id = ServerId(encoded.id);
+        if members.insert(id, member(encoded)?).is_some() {
+            return protocol_error(format!("an ensemble with two servers {}", id.0));
         }
     }
     let voting = if it.hierarchical {
@@ -356,7 +363,7 @@ fn ensemble(it: pb::Ensemble) -> Result<Ensemble> {
             .map(|weight| (ServerId(weight.id), weight.weight));
         let groups: BTreeMap<_, _> = groups.collect();
         if groups.len() != group_count {
-            return wrong("an ensemble with a group that is listed twice");
+            return protocol_error("an ensemble with a group that is listed twice");
         }
         Voting::Hierarchical {
             groups,
@@ -372,13 +379,16 @@ fn ensemble(it: pb::Ensemble) -> Result<Ensemble> {
     };
     match ensemble.check() {
         Ok(()) => Ok(ensemble),
-        Err(error) => wrong(format!("an invalid ensemble: {}", text(&error.to_string()))),
+        Err(error) => protocol_error(format!(
+            "an invalid ensemble: {}",
+            sanitize_text(&error.to_string())
+        )),
     }
 }
 
 fn member(member: pb::Member) -> Result<Member> {
     if member.addresses.is_empty() {
-        return wrong(format!("server {} without an address", member.id));
+        return protocol_error(format!("server {} without an address", member.id));
     }
     let role = if member.observer {
         MemberRole::Observer
@@ -407,5 +417,5 @@ fn member(member: pb::Member) -> Result<Member> {
 }
 
 fn port(port: u32) -> Result<u16> {
-    u16::try_from(port).or_else(|_| wrong(format!("port {port}")))
+    u16::try_from(port).or_else(|_| protocol_error(format!("port {port}")))
 }

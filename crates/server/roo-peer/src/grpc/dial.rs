@@ -57,10 +57,10 @@ pub(super) async fn dial(
     let local = shared.local.lock().clone();
     let mut hello = local.hello(to, purpose);
     let member = local.ensemble.members.get(&to).cloned();
-    let no_random = |error: io::Error| DialError::Unreachable(error.to_string());
+    let random_error = |error: io::Error| DialError::Unreachable(error.to_string());
     if let Some(policy) = &shared.secret_policy {
-        hello.nonce = Some(secret::nonce().map_err(no_random)?);
-        hello.proven = policy.proven_among(local.others());
+        hello.nonce = Some(secret::nonce().map_err(random_error)?);
+        hello.members_with_secret = policy.proven_among(local.others());
     }
     let Some(member) = member else {
         let why = format!("server {} is not in the ensemble", to.0);
@@ -68,12 +68,12 @@ pub(super) async fn dial(
     };
     let login = begin_login(shared, (to, login::host_of(&member)), Protocol::Grpc).await;
     let login = login.map_err(DialError::Unreachable)?;
-    hello.login = login.as_ref().map(|login| login.first.clone());
+    hello.login = login.as_ref().map(|login| login.first_token.clone());
     let (stream, endpoint) = connect(shared, to, &member.addresses)
         .await
         .map_err(DialError::Unreachable)?;
     let (steps, gate) = mpsc::channel(3);
-    // The channel is empty.
+    // Can't fail: the new channel has room.
     let _ = steps.try_send(GateStep::Send(Box::new(encode::hello(&hello))));
     let errors = PrefaceErrors::default();
     let open_stream = async {
@@ -89,36 +89,45 @@ pub(super) async fn dial(
         };
         handshake.read_reply(shared, incoming, &steps).await
     };
-    let theirs = match timeout(shared.parameters.handshake_timeout, open_stream).await {
-        Ok(Ok(theirs)) => {
-            let is_unproven = theirs.exchange.is_none();
-            let checked = check_reply(shared, to, &endpoint, theirs);
-            if checked.is_ok() && is_unproven {
-                shared
-                    .tasks
-                    .spawn(end_when_revoked(Arc::clone(shared), to, ended.clone()));
+    let reply = match timeout(shared.parameters.handshake_timeout, open_stream).await {
+        Ok(Ok(reply)) => {
+            let lacks_secret = reply.exchange.is_none();
+            let checked = check_reply(shared, to, &endpoint, reply);
+            if checked.is_ok() && lacks_secret {
+                shared.tasks.spawn(end_when_secret_required(
+                    Arc::clone(shared),
+                    to,
+                    ended.clone(),
+                ));
             }
             checked
         }
-        Ok(Err(error)) => Err(explain(shared, to, &endpoint, error.as_ref(), &errors)),
+        Ok(Err(error)) => Err(classify_error(
+            shared,
+            to,
+            &endpoint,
+            error.as_ref(),
+            &errors,
+        )),
         Err(_) => Err(DialError::Unreachable(format!("{endpoint} did not answer"))),
     };
-    match theirs {
-        // The stream reads this step once it has sent the earlier ones.
+    match reply {
+        // Release `frames`. They are sent after the handshake frames that are already queued.
         Ok(_) => drop(steps.try_send(GateStep::Open(Box::pin(frames)))),
         Err(_) => ended.cancel(),
     }
-    theirs
+    reply
 }
 
-/// Ends a stream to a peer that has not proved the shared secret, once it must.
-async fn end_when_revoked(shared: Arc<Shared>, peer: ServerId, ended: CancellationToken) {
-    let revoked = admission::revoked(&shared, Some(peer));
+/// Ends a stream that was opened without the shared secret, as soon as the peer is required to
+/// authenticate with that secret.
+async fn end_when_secret_required(shared: Arc<Shared>, peer: ServerId, ended: CancellationToken) {
+    let revoked = admission::wait_until_secret_required(&shared, Some(peer));
     ended.run_until_cancelled(revoked).await;
     ended.cancel();
 }
 
-/// What this server says about itself to a peer.
+/// The dialling side's state during the handshake.
 struct Handshake<'d> {
     hello: &'d Hello,
     binding: Option<Binding>,
@@ -128,6 +137,7 @@ struct Handshake<'d> {
 
 /// The peer's answer to our Hello.
 struct HelloReply {
+    /// The first frame after authentication, normally the peer's Hello or Refusal.
     first: pb::Frame,
     incoming: Frames,
     /// What the peer's own proof must cover; `None` if the peer didn't ask for ours.
@@ -145,10 +155,10 @@ impl Handshake<'_> {
         mut incoming: Frames,
         steps: &mpsc::Sender<GateStep<pb::Frame>>,
     ) -> Result<HelloReply, BoxError> {
-        let ended = || io::Error::from(io::ErrorKind::UnexpectedEof);
+        let eof_error = || io::Error::from(io::ErrorKind::UnexpectedEof);
         let mut exchange = None;
         loop {
-            let first = incoming.message().await?.ok_or_else(ended)?;
+            let first = incoming.message().await?.ok_or_else(eof_error)?;
             let reply = match (&first.kind, &shared.secret_policy, self.hello.nonce) {
                 (Some(Kind::Challenge(challenge)), Some(policy), Some(nonce))
                     if exchange.is_none() =>
@@ -158,7 +168,7 @@ impl Handshake<'_> {
                     exchange = Some(it);
                     Some(encode::proof(proof))
                 }
-                (Some(Kind::Login(theirs)), ..) => self.log_in(&theirs.token)?,
+                (Some(Kind::Login(peer_login)), ..) => self.log_in(&peer_login.token)?,
                 _ => None,
             };
             let Some(reply) = reply else {
@@ -170,7 +180,7 @@ impl Handshake<'_> {
                 });
             };
             let sent = steps.send(GateStep::Send(Box::new(reply))).await;
-            sent.map_err(|_| ended())?;
+            sent.map_err(|_| eof_error())?;
         }
     }
 
@@ -185,14 +195,18 @@ impl Handshake<'_> {
         }
     }
 
-    /// Answers a token of the peer. `None` if that isn't possible.
+    /// Answers a SASL token. `None` if this server doesn't log in, or has nothing more to send.
     fn log_in(&mut self, token: &[u8]) -> Result<Option<pb::Frame>, Refusal> {
         let Some(login) = &mut self.login else {
             return Ok(None);
         };
         match login.respond(token) {
-            Ok(theirs) => Ok(theirs.map(encode::login)),
-            Err(error) => Err(login::failed_callee(self.hello.to, self.endpoint, &error)),
+            Ok(response) => Ok(response.map(encode::login)),
+            Err(error) => Err(login::outbound_failure(
+                self.hello.to,
+                self.endpoint,
+                &error,
+            )),
         }
     }
 }
@@ -274,7 +288,7 @@ where
     }
 }
 
-/// Replaces tonic's own transport.
+/// Adapts one HTTP/2 connection for tonic's client, in place of tonic's own transport.
 struct Channel(http2::SendRequest<Body>, ProgressReporter);
 
 impl Service<http::Request<Body>> for Channel {
@@ -304,7 +318,7 @@ fn check_reply(
         login,
     }: HelloReply,
 ) -> Result<Frames, DialError> {
-    let (theirs, refusal) = match first.kind {
+    let (their_hello, refusal) = match first.kind {
         Some(Kind::Hello(hello)) => (Some(hello), None),
         Some(Kind::Refusal(refusal)) => {
             let reason = decode::refusal(&refusal);
@@ -312,60 +326,65 @@ fn check_reply(
         }
         _ => (None, None),
     };
-    let whom = RefusedPeer::Server(to);
-    let Some(Ok(theirs)) = theirs.as_ref().map(decode::hello) else {
+    let refused_peer = RefusedPeer::Server(to);
+    let Some(Ok(their_hello)) = their_hello.as_ref().map(decode::hello) else {
         let text = format!("server {} at {endpoint} did not identify itself", to.0);
         shared
             .refusal_log
-            .report(&whom, Refusal::new(RefusalReason::NotAPeer, text));
+            .report(&refused_peer, Refusal::new(RefusalReason::NotAPeer, text));
         return Err(DialError::Refused);
     };
     if let (Some(RefusalReason::WrongLogin), Some(login)) = (refusal, &login) {
-        login.was_rejected();
+        login.on_rejected();
     }
-    let trust = check_trust(shared, to, endpoint, &theirs, exchange.as_ref(), login);
-    // Only a trusted peer may report its history, because a mismatch can stop this server.
-    if trust.is_ok() && theirs.from == to && theirs.major == MAJOR {
+    let trust = check_trust(shared, to, endpoint, &their_hello, exchange.as_ref(), login);
+    // Only a trusted peer may report its cluster id, because a mismatch can stop this server.
+    if trust.is_ok() && their_hello.from == to && their_hello.major == MAJOR {
         shared
             .events
-            .on_handshake(to, theirs.history, PeerKind::RooKeeper);
-        shared.events.on_client_ports(to, theirs.client_ports);
+            .on_handshake(to, their_hello.cluster_id, PeerKind::RooKeeper);
+        shared.events.on_client_ports(to, their_hello.client_ports);
     }
     let local = shared.local.lock().clone();
     let verdict = match refusal {
         Some(reason) => Err(reason),
-        None => local.check(&theirs).and(match theirs.from == to {
+        None => local.check(&their_hello).and(match their_hello.from == to {
             true => Ok(()),
             false => Err(RefusalReason::WrongId),
         }),
     };
     let verdict = verdict.map_err(|reason| Refusal {
         reason,
-        text: handshake::refused_callee(reason, &local, to, &theirs, endpoint),
+        text: handshake::outbound_refusal_text(reason, &local, to, &their_hello, endpoint),
     });
     if let Err(refused) = verdict.and(trust) {
-        shared.refusal_log.report(&whom, refused);
+        shared.refusal_log.report(&refused_peer, refused);
         return Err(DialError::Refused);
     }
     if let Some(policy) = &shared.secret_policy {
-        let reported = exchange.is_some().then_some(&theirs.proven[..]);
+        let reported = exchange
+            .is_some()
+            .then_some(&their_hello.members_with_secret[..]);
         policy.record(to, reported, local.others());
     }
-    shared.refusal_log.forget(&whom);
+    shared.refusal_log.forget(&refused_peer);
     Ok(incoming)
 }
 
-/// Whether the peer has proved the secret, and completed the login, where it must.
+/// Checks that the peer has proved the shared secret and completed the login, if these are
+/// required.
 fn check_trust(
     shared: &Shared,
     to: ServerId,
     endpoint: &str,
-    theirs: &Hello,
+    their_hello: &Hello,
     exchange: Option<&Exchange>,
     login: Option<OwnLogin>,
 ) -> Result<(), Refusal> {
     let proves = |policy: &SecretPolicy, it| {
-        let common = policy.secret.common(Side::Acceptor, it, &theirs.proof);
+        let common = policy
+            .secret
+            .matching_keys(Side::Acceptor, it, &their_hello.proof);
         common.is_some()
     };
     let is_proved = match (&shared.secret_policy, exchange) {
@@ -376,22 +395,22 @@ fn check_trust(
     if !is_proved {
         return Err(Refusal {
             reason: RefusalReason::NoSecret,
-            text: handshake::unproven_callee(to, endpoint),
+            text: handshake::missing_secret_text(to, endpoint),
         });
     }
     let Some(mut login) = login else {
         return Ok(());
     };
-    let last = theirs.login.as_ref();
-    let last = last.ok_or_else(|| login::unanswered(to, endpoint))?;
+    let last_token = their_hello.login.as_ref();
+    let last_token = last_token.ok_or_else(|| login::unanswered(to, endpoint))?;
     login
-        .finish(last)
-        .map_err(|error| login::failed_callee(to, endpoint, &error))
+        .finish(last_token)
+        .map_err(|error| login::outbound_failure(to, endpoint, &error))
 }
 
-/// Reports an error only if the two servers can't understand or trust each other; broken connections
-/// are normal.
-fn explain(
+/// Classifies a failed handshake. Protocol and authentication failures go to the refusal log; a
+/// broken connection is normal, and only makes the peer unreachable.
+fn classify_error(
     shared: &Arc<Shared>,
     to: ServerId,
     endpoint: &str,
@@ -401,16 +420,19 @@ fn explain(
     let refused = match (error.downcast_ref::<Refusal>(), errors.first()) {
         (Some(refused), _) => refused.clone(),
         (None, Some(PrefaceError::RequiresTls)) => tls::requires_tls(to, endpoint),
-        (None, Some(PrefaceError::Tls(error))) => tls::refused_callee(to, endpoint, &error),
+        (None, Some(PrefaceError::Tls(error))) => tls::outbound_refusal(to, endpoint, &error),
         (None, None) if !is_other_protocol(error) => {
-            return DialError::Unreachable(format!("{endpoint}: {}", decode::text(&chain(error))));
+            return DialError::Unreachable(format!(
+                "{endpoint}: {}",
+                decode::sanitize_text(&error_chain(error))
+            ));
         }
         (None, Some(PrefaceError::NotHttp2) | None) => Refusal::new(
             RefusalReason::NotAPeer,
             format!(
                 "the program at {endpoint} does not speak the protocol of RooKeeper servers ({}): \
              check the port in the server.{} line",
-                decode::text(&chain(error)),
+                decode::sanitize_text(&error_chain(error)),
                 to.0
             ),
         ),
@@ -445,8 +467,8 @@ pub(super) fn is_other_protocol(error: &(dyn Error + Send + Sync + 'static)) -> 
     false
 }
 
-/// Formats an error and its causes on one line. Some causes repeat the error.
-pub(super) fn chain(error: &(dyn Error + 'static)) -> String {
+/// Formats an error and its causes on one line, without causes that repeat earlier text.
+pub(super) fn error_chain(error: &(dyn Error + 'static)) -> String {
     let mut line = own_message(error);
     let mut next = error.source();
     while let Some(error) = next {
@@ -459,7 +481,7 @@ pub(super) fn chain(error: &(dyn Error + 'static)) -> String {
     line
 }
 
-/// What an error says itself; `Status` also formats its cause, as Rust code.
+/// An error's message without its causes. `Status` would also print its cause in `Debug` format.
 fn own_message(error: &(dyn Error + 'static)) -> String {
     match error.downcast_ref::<Status>() {
         Some(status) if !status.message().is_empty() => status.message().to_owned(),

@@ -1,4 +1,4 @@
-//! Streams for notifications.
+//! The gRPC streams that carry notifications (leader election votes) between RooKeeper servers.
 
 use std::net::SocketAddr;
 use std::pin::Pin;
@@ -21,15 +21,15 @@ use crate::transport::elections::{ReceiveBudget, Subscription, notifications};
 pub(crate) async fn dial(
     shared: &Arc<Shared>,
     peer: ServerId,
-    newest: Subscription,
+    subscription: Subscription,
     ended: &CancellationToken,
 ) -> Result<Frames, DialError> {
-    let frames = UntilCancelled::new(frames(newest), ended.clone());
+    let frames = UntilCancelled::new(frames(subscription), ended.clone());
     dial::dial(shared, peer, Purpose::Election, None, frames, ended).await
 }
 
-fn frames(newest: Subscription) -> impl Stream<Item = pb::Frame> {
-    notifications(newest).map(|notification| encode::notification(&notification))
+fn frames(subscription: Subscription) -> impl Stream<Item = pb::Frame> {
+    notifications(subscription).map(|notification| encode::notification(&notification))
 }
 
 /// Serves a stream that a peer has dialled: reads its notifications, and returns the frames to send
@@ -41,9 +41,9 @@ pub(super) fn accept(
     incoming: Frames,
     ended: &CancellationToken,
 ) -> impl Stream<Item = pb::Frame> + Send + 'static + use<> {
-    let (seen, has_displaced) = shared.elections.register(peer, ended);
-    if has_displaced {
-        shared.elections.on_displaced(shared, peer, remote);
+    let (to_send, replaced_older) = shared.elections.register(peer, ended);
+    if replaced_older {
+        shared.elections.on_stream_replaced(shared, peer, remote);
     }
     shared.elections.dial_now(peer);
     shared.tasks.spawn({
@@ -54,8 +54,8 @@ pub(super) fn accept(
             shared.elections.forget_ended(peer);
         }
     });
-    let back = tokio_stream::once(hello).chain(frames(seen));
-    UntilCancelled::new(back, ended.clone())
+    let outgoing = tokio_stream::once(hello).chain(frames(to_send));
+    UntilCancelled::new(outgoing, ended.clone())
 }
 
 /// Reports received notifications until the stream ends.
@@ -77,7 +77,7 @@ pub(crate) async fn receive(
             Ok(Some(frame)) => frame.kind,
             Ok(None) => return,
             Err(status) => {
-                let why = decode::text(&dial::chain(&status));
+                let why = decode::sanitize_text(&dial::error_chain(&status));
                 tracing::debug!("the election stream with server {} broke: {why}", from.0);
                 return;
             }

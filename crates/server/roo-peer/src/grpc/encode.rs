@@ -1,11 +1,12 @@
-//! Encodes messages as protobuf. Payloads are shared, not copied.
+//! Converts messages for other servers to protobuf. Most functions are named after the message that
+//! they encode. Payloads are shared, not copied.
 
 use bytes::Bytes;
 use roo_proto::ensemble::{ClientAddress, Ensemble, Member, MemberRole, Voting};
 use roo_proto::ids::{ServerId, Zxid};
 use roo_proto::recovery::Position;
 use roo_replica::peer_message::{PeerMessage, SnapshotPart, ToLeader, ToLearner, Verdict};
-use roo_zab::Standing;
+use roo_zab::RecoveryStatus;
 use roo_zab::message::PeerState;
 use roo_zab::{Message, Notification, Proposal};
 
@@ -22,10 +23,11 @@ fn frame(kind: FrameKind) -> pb::Frame {
 }
 
 pub(super) fn hello(hello: &Hello) -> pb::Frame {
-    frame(FrameKind::Hello(bare_hello(hello)))
+    frame(FrameKind::Hello(hello_message(hello)))
 }
 
-fn bare_hello(hello: &Hello) -> pb::Hello {
+/// Encodes a Hello without its frame. The protobuf field `history` carries the cluster id.
+fn hello_message(hello: &Hello) -> pb::Hello {
     let purpose = match hello.purpose {
         Purpose::Election => pb::Purpose::Election,
         Purpose::Follow => pb::Purpose::Follow,
@@ -42,8 +44,8 @@ fn bare_hello(hello: &Hello) -> pb::Hello {
         software: hello.software.clone(),
         client_port: hello.client_ports.plain.map_or(0, u32::from),
         secure_client_port: hello.client_ports.secure.map_or(0, u32::from),
-        proven: hello.proven.iter().map(|id| id.0).collect(),
-        history: hello.history.map(|history| pb::History {
+        proven: hello.members_with_secret.iter().map(|id| id.0).collect(),
+        history: hello.cluster_id.map(|history| pb::History {
             id: history.id,
             settled: history.is_settled,
             original: history.is_original,
@@ -51,7 +53,7 @@ fn bare_hello(hello: &Hello) -> pb::Hello {
         nonce: hello
             .nonce
             .map_or_else(Bytes::new, |nonce| Bytes::copy_from_slice(&nonce)),
-        proof: (!hello.proof.is_empty()).then(|| bare_proof(hello.proof.clone())),
+        proof: (!hello.proof.is_empty()).then(|| proof_message(hello.proof.clone())),
         login: hello.login.clone().map(|token| pb::Login { token }),
     }
 }
@@ -66,16 +68,16 @@ pub(super) fn challenge(nonce: Nonce) -> pb::Frame {
 }
 
 pub(super) fn proof(macs: Vec<Vec<u8>>) -> pb::Frame {
-    frame(FrameKind::Proof(bare_proof(macs)))
+    frame(FrameKind::Proof(proof_message(macs)))
 }
 
-fn bare_proof(macs: Vec<Vec<u8>>) -> pb::Proof {
+fn proof_message(macs: Vec<Vec<u8>>) -> pb::Proof {
     pb::Proof {
         macs: macs.into_iter().map(Bytes::from).collect(),
     }
 }
 
-pub(super) fn refusal(reason: RefusalReason, ours: &Hello) -> pb::Frame {
+pub(super) fn refusal(reason: RefusalReason, our_hello: &Hello) -> pb::Frame {
     let reason = match reason {
         RefusalReason::WrongId => pb::Reason::WrongId,
         RefusalReason::SameId => pb::Reason::SameId,
@@ -88,12 +90,12 @@ pub(super) fn refusal(reason: RefusalReason, ours: &Hello) -> pb::Frame {
         RefusalReason::WrongCertificate => pb::Reason::WrongCertificate,
         RefusalReason::NoLogin => pb::Reason::NoLogin,
         RefusalReason::WrongLogin => pb::Reason::WrongLogin,
-        // Servers that differ in these can't exchange frames.
+        // These reasons are never sent: without a common protocol, no frames can be exchanged.
         RefusalReason::NotAPeer | RefusalReason::NoTls => pb::Reason::Unspecified,
     };
     frame(FrameKind::Refusal(pb::Refusal {
         reason: reason.into(),
-        hello: Some(bare_hello(ours)),
+        hello: Some(hello_message(our_hello)),
     }))
 }
 
@@ -109,6 +111,7 @@ pub(super) fn response(text: Bytes) -> pb::Frame {
     frame(FrameKind::Answer(pb::Answer { text }))
 }
 
+/// Encodes an election vote. The protobuf field `had` carries the highest known position.
 pub(super) fn notification(notification: &Notification) -> pb::Frame {
     let state = match notification.state {
         PeerState::Looking => pb::State::Looking,
@@ -123,7 +126,7 @@ pub(super) fn notification(notification: &Notification) -> pb::Frame {
         round: notification.round,
         state: state.into(),
         ensemble: Some(ensemble(&notification.ensemble)),
-        had: notification.had.map(position),
+        had: notification.highest_known_position.map(position),
         report: notification.report.map(|it| pb::Report {
             position: Some(position(it.position)),
             reaches_receiver: it.reaches_receiver,
@@ -142,7 +145,7 @@ const fn position(it: Position) -> pb::Position {
 }
 
 pub(super) fn packets(mut messages: Vec<PeerMessage>) -> pb::Frame {
-    // A commit includes all earlier ones.
+    // Commits are cumulative, so of consecutive commits only the last one is sent.
     messages.dedup_by(|next, kept| match (next, kept) {
         (
             PeerMessage::Zab(Message::Commit { zxid }),
@@ -156,14 +159,14 @@ pub(super) fn packets(mut messages: Vec<PeerMessage>) -> pb::Frame {
     let packets = messages
         .into_iter()
         .map(|message| {
-            let in_force = match &message {
-                PeerMessage::Zab(Message::LeaderInfo { in_force, .. }) => {
-                    in_force.as_deref().map(ensemble)
+            let active = match &message {
+                PeerMessage::Zab(Message::LeaderInfo { active, .. }) => {
+                    active.as_deref().map(ensemble)
                 }
                 _ => None,
             };
             let kind = Some(packet(message));
-            pb::Packet { kind, in_force }
+            pb::Packet { kind, active }
         })
         .collect();
     frame(FrameKind::Packets(pb::Packets { packets }))
@@ -259,23 +262,24 @@ fn to_learner(message: ToLearner) -> Kind {
     }
 }
 
+/// Encodes a Zab message. The protobuf field `listed` carries the learner's configured ensemble.
 fn zab(message: Message) -> Kind {
     match message {
         Message::FollowerInfo {
             accepted_epoch,
             config_version,
             observer,
-            standing,
-            listed,
+            recovery_status,
+            configured,
             kind: _,
             priority,
         } => Kind::FollowerInfo(pb::FollowerInfo {
             accepted_epoch,
             config_version,
             observer,
-            listed: listed.as_deref().map(ensemble),
-            is_recovering: standing != Standing::Intact,
-            may_have_promised: standing == Standing::MayHavePromised,
+            listed: configured.as_deref().map(ensemble),
+            is_recovering: recovery_status != RecoveryStatus::Intact,
+            may_have_promised: recovery_status == RecoveryStatus::MayHavePromised,
             priority,
         }),
         Message::LeaderInfo { epoch, .. } => Kind::LeaderInfo(epoch),
@@ -318,7 +322,7 @@ fn zab(message: Message) -> Kind {
             round,
             timeout_ms,
             zxid: zxid.0,
-            witnessed: witnessed.into_iter().map(witness).collect(),
+            witnessed: witnessed.into_iter().map(witnessed_entry).collect(),
         }),
         Message::Pong { round } => Kind::Pong(round),
     }
@@ -331,7 +335,8 @@ fn inform_and_activate(it: Proposal, leader: ServerId) -> Kind {
     })
 }
 
-const fn witness((id, zxid): (ServerId, Zxid)) -> pb::Witnessed {
+/// Encodes one entry of a ping's `witnessed` list.
+const fn witnessed_entry((id, zxid): (ServerId, Zxid)) -> pb::Witnessed {
     pb::Witnessed {
         id: id.0,
         zxid: zxid.0,

@@ -1,5 +1,5 @@
-//! The first frames of a stream, in which both sides prove the ensemble's secret or a password.
-//! Other frames are held back until that is done.
+//! Holds back the regular frames of an outgoing gRPC stream until the handshake, in which the two
+//! servers authenticate each other, has succeeded.
 
 use std::pin::Pin;
 use std::task::{Context, Poll, ready};
@@ -17,7 +17,9 @@ pub(super) enum GateStep<T> {
     Open(BoxStream<T>),
 }
 
-/// What one side of a stream sends. It ends if the handshake fails.
+/// An outgoing stream that yields the handshake frames, and the regular frames after
+/// [`GateStep::Open`]. It ends early if the sender of the steps is dropped because the handshake
+/// failed.
 pub(super) struct Gate<T> {
     steps: mpsc::Receiver<GateStep<T>>,
     frames: Option<BoxStream<T>>,

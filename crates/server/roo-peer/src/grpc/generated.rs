@@ -305,7 +305,7 @@ pub struct Packets {
 pub struct Packet {
     /// With `leader_info`: the ensemble in force at the leader, unless the learner must have it already.
     #[prost(message, optional, tag = "27")]
-    pub in_force: ::core::option::Option<Ensemble>,
+    pub active: ::core::option::Option<Ensemble>,
     #[prost(
         oneof = "packet::Kind",
         tags = "1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15, 16, 17, 18, 19, 20, 21, 22, 23, 24, 25, 26, 28, 29, 30, 31, 33, 34, 35"

@@ -3,7 +3,7 @@
 use bytes::Bytes;
 use roo_proto::ids::ServerId;
 
-use crate::events::{ClientPortNumbers, HistoryId, RefusalReason};
+use crate::events::{ClientPortNumbers, ClusterId, RefusalReason};
 use crate::login;
 use crate::secret::Nonce;
 use crate::stream::Purpose;
@@ -19,6 +19,7 @@ pub(crate) const MINOR: u32 = 0;
 pub(crate) struct Hello {
     pub(crate) major: u32,
     pub(crate) minor: u32,
+    /// A hash of the name of the sender's ensemble, if a name is configured.
     pub(crate) identity: Option<u64>,
     pub(crate) from: ServerId,
     pub(crate) to: ServerId,
@@ -26,16 +27,18 @@ pub(crate) struct Hello {
     pub(crate) config_version: i64,
     /// Name and version, for the other server's log.
     pub(crate) software: String,
-    pub(crate) history: Option<HistoryId>,
+    pub(crate) cluster_id: Option<ClusterId>,
     pub(crate) client_ports: ClientPortNumbers,
-    /// Set by a dialler that can prove the ensemble's secret.
+    /// Set by the dialling server if it has the ensemble's shared secret.
     pub(crate) nonce: Option<Nonce>,
-    /// Set by an acceptor that was challenged itself.
+    /// MACs that prove the shared secret. Set by the accepting server after the dialler has proved
+    /// it.
     pub(crate) proof: Vec<Vec<u8>>,
-    /// The first token of a dialler that logs in, and the last one of the acceptor.
+    /// A SASL token: the first one if the dialling server sends it, the last one if the acceptor
+    /// does.
     pub(crate) login: Option<Bytes>,
-    /// The members that the sender knows to have the secret.
-    pub(crate) proven: Vec<ServerId>,
+    /// The members that the sender knows to have the shared secret.
+    pub(crate) members_with_secret: Vec<ServerId>,
 }
 
 impl LocalServer {
@@ -49,12 +52,12 @@ impl LocalServer {
             purpose,
             config_version: self.ensemble.version,
             software: concat!("RooKeeper ", env!("CARGO_PKG_VERSION")).to_owned(),
-            history: self.history,
+            cluster_id: self.cluster_id,
             client_ports: self.client_ports,
             nonce: None,
             proof: Vec::new(),
             login: None,
-            proven: Vec::new(),
+            members_with_secret: Vec::new(),
         }
     }
 
@@ -71,7 +74,7 @@ impl LocalServer {
         {
             return Err(RefusalReason::OtherEnsemble);
         }
-        if let (Some(ours), Some(theirs)) = (self.history, theirs.history)
+        if let (Some(ours), Some(theirs)) = (self.cluster_id, theirs.cluster_id)
             && (ours.is_settled && theirs.is_settled && ours.id != theirs.id)
         {
             return Err(RefusalReason::OtherEnsemble);
@@ -84,7 +87,7 @@ impl LocalServer {
 }
 
 /// Describes a refusal and its remedy in one line, for the server that was dialled from `remote`.
-pub(crate) fn refused_caller(
+pub(crate) fn inbound_refusal_text(
     reason: RefusalReason,
     local: &LocalServer,
     theirs: &Hello,
@@ -109,12 +112,12 @@ pub(crate) fn refused_caller(
         RefusalReason::NoLogin => format!(
             "{caller} is refused: it does not log in; set quorum.auth.learnerRequireSasl=true there"
         ),
-        _ => common(reason, local, theirs, &caller),
+        _ => common_refusal_text(reason, local, theirs, &caller),
     }
 }
 
-/// The same for the server that dialled `to` at `endpoint`.
-pub(crate) fn refused_callee(
+/// Describes a refusal and its remedy in one line, for the server that dialled `to` at `endpoint`.
+pub(crate) fn outbound_refusal_text(
     reason: RefusalReason,
     local: &LocalServer,
     to: ServerId,
@@ -152,62 +155,68 @@ pub(crate) fn refused_callee(
         ),
         _ => {
             let callee = format!("server {} at {endpoint}", to.0);
-            common(reason, local, theirs, &callee)
+            common_refusal_text(reason, local, theirs, &callee)
         }
     }
 }
 
 /// Advice for a new server that has the secret before the rest of its ensemble.
-const WITHOUT_SECRET: &str = "To join servers that don't have the secret yet, stop this \
+const JOIN_WITHOUT_SECRET_ADVICE: &str = "To join servers that don't have the secret yet, stop this \
     server, delete roo.secret and roo.proven from its dataDir, and add the secret once it has served";
 
-/// The same if the dialled server doesn't prove the secret.
-pub(crate) fn unproven_callee(to: ServerId, endpoint: &str) -> String {
+/// Describes the problem and its remedy when the dialled server doesn't prove the shared secret.
+pub(crate) fn missing_secret_text(to: ServerId, endpoint: &str) -> String {
     format!(
         "the server at {endpoint} is not trusted: it does not prove the ensemble's shared secret, \
          which server {} must; copy roo.secret from this server's dataDir to its dataDir and \
-         restart it. {WITHOUT_SECRET}",
+         restart it. {JOIN_WITHOUT_SECRET_ADVICE}",
         to.0
     )
 }
 
-fn common(reason: RefusalReason, local: &LocalServer, theirs: &Hello, who: &str) -> String {
+/// Describes the refusals that read the same on both sides. `peer_name` names the other server.
+fn common_refusal_text(
+    reason: RefusalReason,
+    local: &LocalServer,
+    theirs: &Hello,
+    peer_name: &str,
+) -> String {
     let hex = |identity: Option<u64>| {
-        identity.map_or_else(|| "unknown".to_owned(), |known| format!("{known:016x}"))
+        identity.map_or_else(|| "unknown".to_owned(), |id_bits| format!("{id_bits:016x}"))
     };
     match reason {
         RefusalReason::SameId => format!(
-            "{who} claims to be server {}, like this server: give each server its own myid",
+            "{peer_name} claims to be server {}, like this server: give each server its own myid",
             local.id.0
         ),
         RefusalReason::OtherEnsemble if local.identity == theirs.identity => format!(
-            "{who} has the data of another ensemble (history {}, here {}): a server.N line has a \
+            "{peer_name} has the data of another ensemble (history {}, here {}): a server.N line has a \
              wrong address, or one of the two started on a copy or on data of its own. To let a \
              server copy everything from its ensemble, stop it and move version-2 and \
              roo.identity out of its dataDir",
-            hex(theirs.history.map(|history| history.id)),
-            hex(local.history.map(|history| history.id))
+            hex(theirs.cluster_id.map(|cluster| cluster.id)),
+            hex(local.cluster_id.map(|cluster| cluster.id))
         ),
         RefusalReason::OtherEnsemble => format!(
-            "{who} belongs to another ensemble ({}, here {}): check the server lines, or empty \
+            "{peer_name} belongs to another ensemble ({}, here {}): check the server lines, or empty \
              the data directory of the one that moves",
             hex(theirs.identity),
             hex(local.identity)
         ),
         RefusalReason::TooOld => format!(
-            "{who} ({1:?}) uses version {0} of the protocol between servers, this server uses \
+            "{peer_name} ({1:?}) uses version {0} of the protocol between servers, this server uses \
              {MAJOR}: upgrade it",
             theirs.major, theirs.software
         ),
         RefusalReason::TooNew => format!(
-            "{who} ({1:?}) uses version {0} of the protocol between servers, this server uses \
+            "{peer_name} ({1:?}) uses version {0} of the protocol between servers, this server uses \
              {MAJOR}: upgrade this server",
             theirs.major, theirs.software
         ),
         RefusalReason::WrongSecret => format!(
-            "{who} has a different shared secret from this server: copy the same roo.secret to \
+            "{peer_name} has a different shared secret from this server: copy the same roo.secret to \
              the dataDir of every server"
         ),
-        _ => format!("{who} does not speak the protocol of RooKeeper servers"),
+        _ => format!("{peer_name} does not speak the protocol of RooKeeper servers"),
     }
 }

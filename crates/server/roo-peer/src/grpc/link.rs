@@ -1,4 +1,5 @@
-//! A link on an open stream. After the handshake, both sides work in the same way.
+//! Carries a link, the connection between a learner and its leader, over a gRPC stream. After the
+//! handshake, both sides work in the same way.
 
 use std::convert::Infallible;
 use std::pin::Pin;
@@ -42,18 +43,18 @@ pub(super) async fn serve(shared: &Shared, link: &Link, mut incoming: Frames) {
         LinkEnd::Closing => drain(&mut incoming).await,
         LinkEnd::Lost(_) => {}
         LinkEnd::ProtocolError(what) => {
-            shared.registry.give_up(link, what);
+            shared.registry.abort_with_reason(link, what);
             drain(&mut incoming).await;
         }
     }
-    shared.registry.lose(link);
+    shared.registry.on_connection_lost(link);
 }
 
 /// Waits until the peer closes its side, which it does after receiving our reason for closing.
 async fn drain(incoming: &mut Frames) {
-    let all = async { while let Ok(Some(_)) = incoming.message().await {} };
+    let read_to_end = async { while let Ok(Some(_)) = incoming.message().await {} };
     // If the peer doesn't react in time, cut it off.
-    let _ = timeout(FLUSH_TIMEOUT, all).await;
+    let _ = timeout(FLUSH_TIMEOUT, read_to_end).await;
 }
 
 async fn receive(
@@ -65,12 +66,14 @@ async fn receive(
     loop {
         let frame = link.unless_ended(incoming.message()).await?;
         let packets = match frame
-            .map_err(|status| explain(&status))?
+            .map_err(|status| status_to_link_end(&status))?
             .ok_or_else(LinkEnd::by_peer)?
             .kind
         {
             Some(Kind::Packets(packets)) => packets,
-            Some(Kind::Close(close)) => return Err(LinkEnd::Lost(decode::text(&close.why))),
+            Some(Kind::Close(close)) => {
+                return Err(LinkEnd::Lost(decode::sanitize_text(&close.why)));
+            }
             Some(_) => return Err(violation("a frame that doesn't belong on a link")),
             None => return Err(violation("a frame of an unknown kind")),
         };
@@ -79,13 +82,13 @@ async fn receive(
     }
 }
 
-fn explain(status: &tonic::Status) -> LinkEnd {
+fn status_to_link_end(status: &tonic::Status) -> LinkEnd {
     if status.code() != tonic::Code::OutOfRange {
-        return LinkEnd::Lost(decode::text(&dial::chain(status)));
+        return LinkEnd::Lost(decode::sanitize_text(&dial::error_chain(status)));
     }
     LinkEnd::ProtocolError(format!(
         "a message that is too long ({}); raise jute.maxbuffer on this server",
-        decode::text(status.message())
+        decode::sanitize_text(status.message())
     ))
 }
 

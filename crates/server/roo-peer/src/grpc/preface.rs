@@ -1,4 +1,4 @@
-//! Detects from what a server answers whether it speaks HTTP/2 at all.
+//! Checks the first bytes from a dialled server, to detect whether it speaks HTTP/2 at all.
 //!
 //! The HTTP/2 library checks this too, but it reports the problem only if it can still send a
 //! GOAWAY. If the other side answers something else and disconnects at once, the error is just a
@@ -19,8 +19,9 @@ use crate::tls;
 const HEADER_BYTES: usize = 4;
 /// The required type of a server's first frame (RFC 9113, section 3.4).
 const SETTINGS: u8 = 4;
-/// Maximum first byte of the first frame's length. SETTINGS frames never exceed it, but text does.
-const MAX_SETTINGS_BYTES: u8 = 16;
+/// Upper limit for the most significant byte of the first frame's length. A SETTINGS frame stays
+/// below it, while printable text and TLS records begin with a larger byte.
+const MAX_LENGTH_HIGH_BYTE: u8 = 16;
 
 /// What is wrong with a server's answer.
 #[derive(Clone, Debug, PartialEq)]
@@ -33,7 +34,7 @@ pub(super) enum PrefaceError {
     Tls(rustls::Error),
 }
 
-/// What is wrong with the answers on a stream, if anything.
+/// A shared slot for the first error that a [`PrefaceCheck`] finds.
 #[derive(Clone, Debug, Default)]
 pub(super) struct PrefaceErrors(Arc<Mutex<Option<PrefaceError>>>);
 
@@ -52,7 +53,7 @@ pub(super) struct PrefaceCheck<S> {
     stream: S,
     errors: PrefaceErrors,
     header: [u8; HEADER_BYTES],
-    seen: usize,
+    header_len: usize,
 }
 
 impl<S> PrefaceCheck<S> {
@@ -61,20 +62,23 @@ impl<S> PrefaceCheck<S> {
             stream,
             errors,
             header: [0; HEADER_BYTES],
-            seen: 0,
+            header_len: 0,
         }
     }
 
     fn inspect(&mut self, bytes: &[u8]) {
-        let more = bytes.len().min(HEADER_BYTES - self.seen);
-        for (kept, byte) in self.header[self.seen..].iter_mut().zip(&bytes[..more]) {
-            *kept = *byte;
+        let count = bytes.len().min(HEADER_BYTES - self.header_len);
+        for (slot, byte) in self.header[self.header_len..]
+            .iter_mut()
+            .zip(&bytes[..count])
+        {
+            *slot = *byte;
         }
-        self.seen += more;
+        self.header_len += count;
         let [first, _, _, kind] = self.header;
-        let too_long = self.seen > 0 && first > MAX_SETTINGS_BYTES;
-        if too_long || (self.seen == HEADER_BYTES && kind != SETTINGS) {
-            let requires_tls = self.seen > 0 && first == tls::ALERT;
+        let too_long = self.header_len > 0 && first > MAX_LENGTH_HIGH_BYTE;
+        if too_long || (self.header_len == HEADER_BYTES && kind != SETTINGS) {
+            let requires_tls = self.header_len > 0 && first == tls::ALERT;
             self.errors.add(if requires_tls {
                 PrefaceError::RequiresTls
             } else {
@@ -93,12 +97,12 @@ impl<S: AsyncRead + Unpin> AsyncRead for PrefaceCheck<S> {
         let before = buffer.filled().len();
         let read = ready!(Pin::new(&mut self.stream).poll_read(context, buffer));
         if let Err(error) = &read
-            && let Some(error) = tls::error_in(error)
+            && let Some(error) = tls::as_tls_error(error)
         {
             self.errors.add(PrefaceError::Tls(error.clone()));
         }
         read?;
-        if self.seen < HEADER_BYTES {
+        if self.header_len < HEADER_BYTES {
             self.inspect(&buffer.filled()[before..]);
         }
         Poll::Ready(Ok(()))

@@ -1,7 +1,8 @@
-//! Reports the parts of a message as they arrive; gRPC only shows whole messages.
+//! Reports that a peer is still sending while a large message arrives; gRPC only delivers complete
+//! messages.
 //!
-//! This watches the body and not the socket, because HTTP/2's own frames keep coming from a server
-//! whose replica thread hangs.
+//! This watches the HTTP body and not the socket, because HTTP/2 control frames, such as pings,
+//! keep arriving even from a server whose replication is stuck.
 
 use std::pin::Pin;
 use std::task::{Context, Poll, ready};

@@ -1,6 +1,6 @@
-//! Streams for queries, such as how another server is doing. They are for people who look at the
-//! ensemble; nothing else depends on them. Each stream has its own connection, which is opened for
-//! the first query and closed when there are no more.
+//! The gRPC streams for diagnostic queries between servers, such as for another server's status.
+//! Replication doesn't depend on them. Each stream has its own connection, which is opened for the
+//! first query and closed when idle.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -30,20 +30,20 @@ pub(crate) struct Queries(Mutex<BTreeMap<ServerId, mpsc::Sender<PendingQuery>>>)
 
 struct PendingQuery {
     query: Bytes,
-    /// Dropping this says that there is no response.
+    /// Dropped without sending if the query fails.
     response: oneshot::Sender<Bytes>,
 }
 
 /// Sends a query on the open stream to a server, or opens one. Must be called in the runtime.
 pub(crate) fn send(
     shared: &Arc<Shared>,
-    open: &Queries,
+    open_streams: &Queries,
     to: ServerId,
     query: Bytes,
     response: oneshot::Sender<Bytes>,
 ) {
     let mut pending = PendingQuery { query, response };
-    let mut streams = open.0.lock();
+    let mut streams = open_streams.0.lock();
     if let Some(stream) = streams.get(&to) {
         match stream.try_send(pending) {
             // If too many queries are waiting, this one is dropped.
@@ -52,7 +52,7 @@ pub(crate) fn send(
         }
     }
     let (stream, queries) = mpsc::channel(MAX_PENDING_QUERIES);
-    // The channel is empty.
+    // Can't fail: the new channel has room.
     let _ = stream.try_send(pending);
     streams.retain(|_, stream| !stream.is_closed());
     streams.insert(to, stream);
@@ -80,7 +80,7 @@ async fn send_queries(
     loop {
         let next = tokio::select! {
             next = timeout(QUERY_IDLE_TIMEOUT, queries.recv()) => next,
-            // Nothing may arrive now, so the stream has ended.
+            // No query is outstanding, so this is the end of the stream or a protocol violation.
             _ = incoming.message() => break,
             () = ended.cancelled() => break,
         };
@@ -91,13 +91,13 @@ async fn send_queries(
             break;
         }
         let Ok(Ok(Some(pb::Frame {
-            kind: Some(Kind::Answer(theirs)),
+            kind: Some(Kind::Answer(answer)),
         }))) = timeout(QUERY_TIMEOUT, incoming.message()).await
         else {
             break;
         };
         // The caller may no longer be waiting.
-        let _ = response.send(theirs.text);
+        let _ = response.send(answer.text);
     }
     ended.cancel();
 }
@@ -134,7 +134,8 @@ pub(super) fn accept(
     tokio_stream::once(hello).chain(ReceiverStream::new(outgoing))
 }
 
-/// The server's response, which is empty if it has none.
+/// Asks the local server to answer a query. Returns no bytes if it refuses or times out, or if the
+/// query or the response is too large.
 async fn respond(shared: &Shared, peer: ServerId, query: Bytes) -> Bytes {
     if query.len() > MAX_QUERY_BYTES {
         return Bytes::new();

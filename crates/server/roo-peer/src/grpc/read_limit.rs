@@ -9,23 +9,23 @@ use tokio_util::sync::{CancellationToken, WaitForCancellationFutureOwned};
 
 use crate::stream::writes_through;
 
-/// How many bytes to read at a time until the peer is known.
-const PART_BYTES: usize = 2048;
+/// How many bytes to read at a time until the peer has identified itself.
+const CHUNK_BYTES: usize = 2048;
 
-/// A stream that limits how much is read until its peer is known.
+/// A stream that limits how much is read until its peer has identified itself.
 pub(super) struct ReadLimit<S> {
     stream: S,
-    left: usize,
-    /// Resolves when the peer becomes known; `None` after that.
-    known: Option<Pin<Box<WaitForCancellationFutureOwned>>>,
+    remaining_bytes: usize,
+    /// Resolves when the peer has identified itself; `None` after that.
+    identified: Option<Pin<Box<WaitForCancellationFutureOwned>>>,
 }
 
 impl<S> ReadLimit<S> {
-    pub(super) fn new(stream: S, bytes: usize, known: CancellationToken) -> Self {
+    pub(super) fn new(stream: S, bytes: usize, identified: CancellationToken) -> Self {
         Self {
             stream,
-            left: bytes,
-            known: Some(Box::pin(known.cancelled_owned())),
+            remaining_bytes: bytes,
+            identified: Some(Box::pin(identified.cancelled_owned())),
         }
     }
 }
@@ -37,24 +37,26 @@ impl<S: AsyncRead + Unpin> AsyncRead for ReadLimit<S> {
         buffer: &mut ReadBuf<'_>,
     ) -> Poll<io::Result<()>> {
         let this = &mut *self;
-        if let Some(known) = &mut this.known
-            && known.as_mut().poll(context).is_ready()
+        if let Some(identified) = &mut this.identified
+            && identified.as_mut().poll(context).is_ready()
         {
-            this.known = None;
+            this.identified = None;
         }
-        if this.known.is_none() {
+        if this.identified.is_none() {
             return Pin::new(&mut this.stream).poll_read(context, buffer);
         }
-        if this.left == 0 {
-            // The `known` future will wake this task.
+        if this.remaining_bytes == 0 {
+            // The `identified` future will wake this task.
             return Poll::Pending;
         }
-        let mut part = [0; PART_BYTES];
-        let most = PART_BYTES.min(this.left).min(buffer.remaining());
-        let mut part = ReadBuf::new(&mut part[..most]);
-        ready!(Pin::new(&mut this.stream).poll_read(context, &mut part))?;
-        this.left -= part.filled().len();
-        buffer.put_slice(part.filled());
+        let mut chunk = [0; CHUNK_BYTES];
+        let max_len = CHUNK_BYTES
+            .min(this.remaining_bytes)
+            .min(buffer.remaining());
+        let mut chunk = ReadBuf::new(&mut chunk[..max_len]);
+        ready!(Pin::new(&mut this.stream).poll_read(context, &mut chunk))?;
+        this.remaining_bytes -= chunk.filled().len();
+        buffer.put_slice(chunk.filled());
         Poll::Ready(Ok(()))
     }
 }

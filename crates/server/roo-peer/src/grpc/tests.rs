@@ -41,9 +41,9 @@ fn notification_round_trip(it: &Notification) -> Result<Notification, decode::Pr
 fn a_broken_connection_is_explained_without_rust_code() {
     let broken = std::io::Error::new(ErrorKind::BrokenPipe, "broken pipe");
     let mut status = tonic::Status::from_error(Box::new(broken));
-    assert_eq!(dial::chain(&status), "broken pipe");
+    assert_eq!(dial::error_chain(&status), "broken pipe");
     status = tonic::Status::unavailable("");
-    assert!(!dial::chain(&status).contains("code:"));
+    assert!(!dial::error_chain(&status).contains("code:"));
 }
 
 #[test]
@@ -55,10 +55,10 @@ fn another_major_version_is_reported_on_both_sides() {
         let local = LocalServer {
             id: ServerId(1),
             identity: None,
-            history: None,
+            cluster_id: None,
             client_ports: crate::ClientPortNumbers::default(),
             ensemble: ensemble(&[(1, 1), (2, 2)]),
-            own: None,
+            own_member: None,
         };
         let theirs = Hello {
             major,
@@ -200,7 +200,7 @@ proptest! {
             match frame.kind {
                 Some(Kind::Hello(hello)) => drop(decode::hello(&hello)),
                 Some(Kind::Refusal(refusal)) => drop(decode::refusal(&refusal)),
-                Some(Kind::Close(close)) => drop(decode::text(&close.why)),
+                Some(Kind::Close(close)) => drop(decode::sanitize_text(&close.why)),
                 Some(Kind::Notification(it)) => drop(decode::notification(it)),
                 Some(Kind::Packets(packets)) => drop(decode::packets(packets)),
                 Some(Kind::Challenge(challenge)) => drop(decode::nonce(&challenge.nonce)),
@@ -250,7 +250,7 @@ fn invalid_messages_are_refused_with_a_reason() {
     let no_kind = generated::Packets {
         packets: vec![generated::Packet {
             kind: None,
-            in_force: None,
+            active: None,
         }],
     };
     let error = decode::packets(no_kind).unwrap_err();
@@ -262,7 +262,7 @@ fn invalid_messages_are_refused_with_a_reason() {
     let packets = generated::Packets {
         packets: vec![generated::Packet {
             kind: Some(generated::packet::Kind::Touched(no_timeouts)),
-            in_force: None,
+            active: None,
         }],
     };
     assert_eq!(

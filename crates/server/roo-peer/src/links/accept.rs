@@ -1,4 +1,5 @@
-//! Hands each new connection to the protocol that its caller speaks.
+//! Dispatches each incoming connection from another server to the handler for its protocol:
+//! RooKeeper's gRPC protocol, or one of Apache ZooKeeper's.
 
 use std::sync::Arc;
 
@@ -6,11 +7,17 @@ use tokio::net::TcpStream;
 
 use crate::stream::PeekedStream;
 use crate::transport::Shared;
-use crate::transport::accept::{Inbound, secure};
+use crate::transport::accept::{Inbound, accept_tls};
 use crate::transport::listen::Port;
 use crate::{apache, grpc, tls};
 
-pub(super) fn handle(shared: &Arc<Shared>, port: Port, stream: TcpStream, inbound: Inbound) {
+/// Spawns the task that serves a connection that was accepted on `port`.
+pub(super) fn handle_connection(
+    shared: &Arc<Shared>,
+    port: Port,
+    stream: TcpStream,
+    inbound: Inbound,
+) {
     let (this, tasks) = (Arc::clone(shared), &shared.tasks);
     match port {
         Port::Peer => tasks.spawn(serve(this, stream, inbound)),
@@ -18,29 +25,30 @@ pub(super) fn handle(shared: &Arc<Shared>, port: Port, stream: TcpStream, inboun
     };
 }
 
-/// Serves a connection on the peer port, which both protocols use.
+/// Serves a connection on the peer port. After the TLS handshake, if any, its first bytes show
+/// whether it comes from an Apache ZooKeeper learner or is gRPC.
 async fn serve(shared: Arc<Shared>, stream: TcpStream, inbound: Inbound) {
     let from = inbound.from;
-    let broke = |error| tracing::debug!("a connection from {from} broke: {error}");
+    let log_broken = |error| tracing::debug!("a connection from {from} broke: {error}");
     if let Err(error) = stream.set_nodelay(true) {
-        return broke(error);
+        return log_broken(error);
     }
-    let secured = secure(&shared, stream, from);
-    let (stream, caller) = match inbound.limit_and_report(&shared, secured).await {
+    let secured = accept_tls(&shared, stream, from);
+    let (stream, caller) = match inbound.run_step_or_report(&shared, secured).await {
         Some(Ok(secured)) => secured,
         Some(Err(Some(stream))) => {
-            inbound.limit(&shared, tls::linger(stream)).await;
+            inbound.run_step(&shared, tls::linger(stream)).await;
             return;
         }
         Some(Err(None)) | None => return,
     };
     let peeked = PeekedStream::new(stream, apache::link::is_learner);
-    match inbound.limit_and_report(&shared, peeked).await {
+    match inbound.run_step_or_report(&shared, peeked).await {
         Some(Ok((Some(true), stream))) => {
             apache::link::accept(shared, stream, caller, inbound).await
         }
         Some(Ok((_, stream))) => grpc::accept::serve(shared, stream, caller, inbound).await,
-        Some(Err(error)) => broke(error),
+        Some(Err(error)) => log_broken(error),
         None => {}
     }
 }

@@ -1,5 +1,6 @@
-//! Dials each member in the protocol that it speaks: permanently for notifications, and once for
-//! each link.
+//! Dials the other members, with gRPC or with Apache ZooKeeper's protocol. Connections for
+//! notifications (election votes) are redialled whenever they break. A link to a leader is dialled
+//! only once.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -17,7 +18,7 @@ use crate::limits::{BACK_OFF_MAX, BACK_OFF_MIN};
 use crate::transport::Shared;
 use crate::transport::dial::DialError;
 use crate::transport::elections::{LatestNotification, MemberDialler};
-use crate::transport::kinds::KnownPeer;
+use crate::transport::kinds::DetectedKind;
 use crate::transport::registry::Link;
 use crate::{apache, grpc};
 
@@ -38,16 +39,16 @@ pub(super) async fn dial_link(shared: Arc<Shared>, link: Arc<Link>) {
 
 /// Starts dialling new members, and stops dialling removed ones.
 pub(super) fn dial_members(shared: &Arc<Shared>, ensemble: &Ensemble) {
-    if !shared.listens.load(Ordering::SeqCst) {
+    if !shared.is_listening.load(Ordering::SeqCst) {
         return;
     }
     let mut members = shared.elections.members.lock();
     members.retain(|id, member| {
-        let stays = ensemble.members.contains_key(id);
-        if !stays {
+        let is_member = ensemble.members.contains_key(id);
+        if !is_member {
             member.removed.cancel();
         }
-        stays
+        is_member
     });
     for peer in ensemble.members.keys().copied() {
         if peer == shared.parameters.id || members.contains_key(&peer) {
@@ -60,8 +61,8 @@ pub(super) fn dial_members(shared: &Arc<Shared>, ensemble: &Ensemble) {
             is_open: AtomicBool::new(false),
             removed: shared.stop.child_token(),
         });
-        let keep = keep_dialling(Arc::clone(shared), peer, Arc::clone(&member));
-        shared.tasks.spawn(keep);
+        let dial_task = keep_dialling(Arc::clone(shared), peer, Arc::clone(&member));
+        shared.tasks.spawn(dial_task);
         members.insert(peer, member);
     }
 }
@@ -129,7 +130,7 @@ async fn keep_dialling(shared: Arc<Shared>, peer: ServerId, member: Arc<MemberDi
             shared.events.deliver(PeerEvent::Unreachable { peer });
             was_reachable = Some(false);
         }
-        pause = wait(began, pause, &member).await;
+        pause = back_off(began, pause, &member).await;
     }
 }
 
@@ -149,15 +150,15 @@ async fn connect(
     ended: &CancellationToken,
 ) -> Result<ElectionConnection, DialError> {
     let kind = apache::elections::detect_kind(shared, peer).await;
-    if let KnownPeer::Apache(connection) = kind.map_err(DialError::Unreachable)? {
+    if let DetectedKind::Apache(connection) = kind.map_err(DialError::Unreachable)? {
         return Ok(ElectionConnection::Apache(connection));
     }
     let incoming = grpc::elections::dial(shared, peer, newest.subscribe(), ended).await?;
     Ok(ElectionConnection::Grpc(Box::new(incoming)))
 }
 
-/// Waits before the next attempt, and returns the following pause.
-async fn wait(began: Instant, pause: Duration, member: &MemberDialler) -> Duration {
+/// Waits until the next attempt is due, and returns the pause to use after that attempt.
+async fn back_off(began: Instant, pause: Duration, member: &MemberDialler) -> Duration {
     tokio::select! {
         () = member.removed.cancelled() => pause,
         () = sleep_until(began + pause) => (2 * pause).min(BACK_OFF_MAX),

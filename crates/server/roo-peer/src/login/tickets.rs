@@ -1,7 +1,7 @@
 //! This server's Kerberos tickets: one for the host of each member.
 //!
-//! A task for each host renews its ticket in the background, also while no connection needs it. So an
-//! election doesn't wait for a KDC, and succeeds while all KDCs are down.
+//! A task for each host renews its ticket in the background, also while no connection needs it. So
+//! an election doesn't wait for a KDC, and succeeds while all KDCs are down.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -37,18 +37,18 @@ pub trait TicketSource: fmt::Debug + Send + Sync {
 /// What has happened to this server's tickets.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum TicketEvent {
-    /// It has requested the first ticket for a host.
+    /// The first ticket for a host was requested.
     Login,
-    /// It has requested another one.
+    /// A replacement for a ticket was requested.
     Renewal,
-    /// It no longer uses its tickets.
+    /// This server no longer uses its tickets.
     Logout,
 }
 
-/// What tickets need from the links.
+/// The parts of the transport's state that the renewal tasks need.
 #[derive(Clone)]
 pub(crate) struct Context {
-    /// Whether a member of the current ensemble has this host.
+    /// Whether a member of the active ensemble has this host.
     pub(crate) is_member_host: Arc<dyn Fn(&str) -> bool + Send + Sync>,
     /// How long to wait for the first ticket.
     pub(crate) timeout: Duration,
@@ -87,7 +87,7 @@ impl CachedTicket {
 }
 
 impl Tickets {
-    /// Tickets are requested when members are first dialled.
+    /// Creates an empty cache. Tickets are requested when members are first dialled.
     #[must_use]
     pub fn new(source: Box<dyn TicketSource>) -> Self {
         Self {
@@ -103,7 +103,7 @@ impl Tickets {
         context: &Context,
         host: &str,
     ) -> Result<(Credential, Arc<CachedTicket>), String> {
-        // Limit: a caller can name any host, and must not cause requests for all of them.
+        // Limit: a connecting server can claim any host name, so only request tickets for members.
         if !(context.is_member_host)(host) {
             return Err(format!("no server.N line here names the host {host:?}"));
         }
@@ -111,10 +111,10 @@ impl Tickets {
         let mut changes = ticket.state.subscribe();
         let answered =
             changes.wait_for(|state| state.credential.is_some() || state.error.is_some());
-        // The state says what came of it.
+        // A timeout needs no handling here: the state is checked below.
         let _ = timeout(context.timeout, answered).await;
         let State { credential, error } = ticket.state.borrow().clone();
-        if let Some(credential) = credential.filter(|credential| credential.end > now()) {
+        if let Some(credential) = credential.filter(|credential| credential.expires_at > now()) {
             return Ok((credential, ticket));
         }
         if error.is_none() && ticket.state.borrow().credential.is_some() {
@@ -124,6 +124,8 @@ impl Tickets {
         Err(error.unwrap_or_else(|| "the KDC hasn't answered yet".into()))
     }
 
+    /// Returns the cache entry for a host. A new entry gets a task that fetches and renews its
+    /// ticket.
     fn cached(self: &Arc<Self>, context: &Context, host: String) -> Arc<CachedTicket> {
         let mut by_host = self.by_host.lock();
         let ticket = by_host.entry(host).or_insert_with_key(|host| {
@@ -143,15 +145,16 @@ impl Tickets {
         while (context.is_member_host)(&host) {
             let lifetime = self.request(&host, &ticket).await;
             sleep(pause).await;
-            // The second half of its lifetime is left for a KDC that is down.
-            let is_regular = match lifetime {
+            // Renew at half of the lifetime, which leaves the other half for retries if the KDC is
+            // down.
+            let is_scheduled_renewal = match lifetime {
                 Some(lifetime) => {
                     let due = (lifetime / 2).saturating_sub(pause);
                     timeout(due, ticket.renewal.notified()).await.is_err()
                 }
                 None => false,
             };
-            pause = match is_regular {
+            pause = match is_scheduled_renewal {
                 true => KDC_PAUSE_MIN,
                 false => (2 * pause).min(KDC_PAUSE_MAX),
             };
@@ -178,7 +181,7 @@ impl Tickets {
                     tracing::info!("got a Kerberos ticket for {host}");
                 }
                 self.has_logged_in.store(true, Ordering::Relaxed);
-                let lifetime = credential.end.saturating_sub(now());
+                let lifetime = credential.expires_at.saturating_sub(now());
                 ticket.state.send_replace(State {
                     credential: Some(credential),
                     error: None,
@@ -187,9 +190,9 @@ impl Tickets {
             }
             Err(error) => {
                 if let (Some(old), None) = (&before.credential, &before.error) {
-                    let left = old.end.saturating_sub(now()).as_secs();
+                    let remaining_secs = old.expires_at.saturating_sub(now()).as_secs();
                     tracing::warn!(
-                        "cannot renew the Kerberos ticket for {host}, which expires in {left} s: \
+                        "cannot renew the Kerberos ticket for {host}, which expires in {remaining_secs} s: \
                          {error}"
                     );
                 }

@@ -29,7 +29,8 @@ fn new_policy(persist: impl Fn(&ProvenServers) + Send + Sync + 'static) -> Secre
 
 fn accepts(by: &Secret, from: &Secret) -> bool {
     let proof = from.prove(Side::Dialler, &exchange());
-    by.common(Side::Dialler, &exchange(), &proof).is_some()
+    by.matching_keys(Side::Dialler, &exchange(), &proof)
+        .is_some()
 }
 
 #[test]
@@ -66,7 +67,8 @@ fn a_secret_is_never_shown() {
 fn a_proof_is_for_one_stream_and_one_side() {
     let (secret, exchange) = (secret(OLD), exchange());
     let proof = secret.prove(Side::Dialler, &exchange);
-    let refuses = |side, exchange: &Exchange| secret.common(side, exchange, &proof).is_none();
+    let refuses =
+        |side, exchange: &Exchange| secret.matching_keys(side, exchange, &proof).is_none();
     assert!(!refuses(Side::Dialler, &exchange));
     assert!(refuses(Side::Acceptor, &exchange), "reflected");
     let changes: [(_, fn(&mut Exchange)); 6] = [
@@ -88,7 +90,11 @@ fn a_proof_is_for_one_stream_and_one_side() {
         &[proof[0][..31].to_vec()],
         &[vec![0; 32]],
     ] {
-        assert!(secret.common(Side::Dialler, &exchange, wrong).is_none());
+        assert!(
+            secret
+                .matching_keys(Side::Dialler, &exchange, wrong)
+                .is_none()
+        );
     }
 }
 
@@ -139,9 +145,9 @@ fn members_known_only_from_votes_must_prove_it() {
     let policy = new_policy(|_| {});
     let two = ServerId(2);
     assert!(!policy.requires_proof(two, true));
-    policy.set_strangers([two].into());
+    policy.set_unconfirmed_members([two].into());
     assert!(policy.requires_proof(two, true));
-    policy.set_strangers(BTreeSet::new());
+    policy.set_unconfirmed_members(BTreeSet::new());
     assert!(!policy.requires_proof(two, true));
 }
 

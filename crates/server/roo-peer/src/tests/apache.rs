@@ -4,7 +4,7 @@ use roo_proto::quorum::content::{LearnerInfo, PROTOCOL_VERSION};
 use roo_proto::quorum::election::{self, InitialMessage, InitialVersion, ServerState};
 use roo_proto::quorum::packet::{Packet, PacketKind};
 use roo_testkit::wait::await_true;
-use roo_zab::Standing;
+use roo_zab::RecoveryStatus;
 
 use super::outsiders::{SECRET, report_proof, with_secret};
 use super::*;
@@ -384,7 +384,7 @@ fn garbage_and_silence_on_the_election_port_disturb_nobody() {
 #[test]
 fn without_apache_servers_nothing_listens_on_the_election_port() {
     let parameters = Parameters {
-        apache: false,
+        allows_apache: false,
         ..parameters(1)
     };
     let alone = ensemble_at(&[(1, (0, 0))]);
@@ -415,10 +415,10 @@ fn links_with_apache_servers_use_their_protocol() {
         accepted_epoch: 1,
         config_version: 0,
         observer: false,
-        standing: Standing::Intact,
+        recovery_status: RecoveryStatus::Intact,
         kind: PeerKind::Apache,
         priority: 1,
-        listed: None,
+        configured: None,
     };
     two.links.send(LinkId(2), PeerMessage::Zab(message));
     let mut leader = peers.accept().unwrap().0;

@@ -7,7 +7,7 @@ use roo_proto::ids::SessionId;
 use roo_proto::recovery::WitnessedZxids;
 use roo_replica::peer_message::{ForwardedRequest, ToLearner, Verdict};
 use roo_zab::effect::CloseReason;
-use roo_zab::{Message, Proposal, Standing};
+use roo_zab::{Message, Proposal, RecoveryStatus};
 
 use super::certificates::Trusted;
 use super::tls::{HERE, strict};
@@ -168,29 +168,29 @@ fn every_kind_of_zab(ensemble: Arc<Ensemble>) -> Vec<Message> {
             accepted_epoch: 3,
             config_version: -1,
             observer: true,
-            standing: Standing::Intact,
+            recovery_status: RecoveryStatus::Intact,
             kind: PeerKind::RooKeeper,
             priority: 1,
-            listed: None,
+            configured: None,
         },
         Message::FollowerInfo {
             accepted_epoch: 3,
             config_version: 0,
             observer: false,
-            standing: Standing::MayHavePromised,
+            recovery_status: RecoveryStatus::MayHavePromised,
             kind: PeerKind::RooKeeper,
             priority: 1,
-            listed: Some(Arc::clone(&ensemble)),
+            configured: Some(Arc::clone(&ensemble)),
         },
         Message::LeaderInfo {
             epoch: 4,
-            in_force: None,
+            active: None,
             kind: PeerKind::RooKeeper,
         },
         Message::LeaderInfo {
             kind: PeerKind::RooKeeper,
             epoch: 4,
-            in_force: Some(Arc::clone(&ensemble)),
+            active: Some(Arc::clone(&ensemble)),
         },
         Message::AckEpoch {
             current_epoch: None,
@@ -559,15 +559,15 @@ fn servers_of_different_ensembles_refuse_each_other(transport: &Transport) {
 }
 
 fn servers_with_different_histories_refuse_each_other_once_both_are_settled(transport: &Transport) {
-    let history = |id, is_settled| HistoryId {
+    let history = |id, is_settled| ClusterId {
         id,
         is_settled,
         is_original: !is_settled,
     };
     let [one, two, three] = [1, 2, 3].map(|id| transport.server(defaults(id)));
-    one.links.set_history(history(0x11, true));
-    two.links.set_history(history(0x22, true));
-    three.links.set_history(history(0x33, false));
+    one.links.set_cluster_id(history(0x11, true));
+    two.links.set_cluster_id(history(0x22, true));
+    three.links.set_cluster_id(history(0x33, false));
     let [one, two, three] = introduced([one, two, three]);
     let (reason, text) = refused(&one, two.id);
     assert_eq!(reason, RefusalReason::OtherEnsemble);

@@ -10,7 +10,7 @@ const OTHER: &str = "fedcba9876543210fedcba9876543210";
 
 pub(super) fn with_secret(id: i64, secret: &str, proven: &[i64]) -> Parameters {
     Parameters {
-        trust: Some(SecretConfig {
+        shared_secret: Some(SecretConfig {
             secret: Secret::parse(secret).unwrap(),
             proven: ProvenServers {
                 all: false,
@@ -80,9 +80,10 @@ fn a_server_learns_from_the_others_which_absent_members_have_the_secret() {
     for (informed, other) in [(1, 2), (2, 1)] {
         let (sender, remembered) = mpsc::channel();
         let mut parameters = with_secret(other, SECRET, &[]);
-        parameters.trust.as_mut().unwrap().persist = Arc::new(move |proven: &ProvenServers| {
-            let _ = sender.send(proven.clone());
-        });
+        parameters.shared_secret.as_mut().unwrap().persist =
+            Arc::new(move |proven: &ProvenServers| {
+                let _ = sender.send(proven.clone());
+            });
         let one = start(with_secret(informed, SECRET, &[3]));
         let two = start(parameters);
         let all = ensemble(&[(informed, one.port()), (other, two.port()), (3, 1)]);

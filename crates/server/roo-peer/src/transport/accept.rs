@@ -1,4 +1,5 @@
-//! A connection that another server has opened, until that server has identified itself.
+//! The first phase of an incoming connection, until the other server has identified itself: the
+//! handshake's deadline, and TLS.
 
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -32,7 +33,7 @@ impl Inbound {
 
     /// Runs a step of the handshake. `None` if the connection must be closed: it has timed out, a
     /// newer one has displaced it, or this server shuts down.
-    pub(crate) async fn limit<T>(
+    pub(crate) async fn run_step<T>(
         &self,
         shared: &Shared,
         step: impl Future<Output = T>,
@@ -50,25 +51,25 @@ impl Inbound {
         None
     }
 
-    /// Like [`Inbound::limit`], but reports a timeout as a refusal.
-    pub(crate) async fn limit_and_report<T>(
+    /// Runs a step of the handshake like [`Inbound::run_step`], and reports a timeout as a refusal.
+    pub(crate) async fn run_step_or_report<T>(
         &self,
         shared: &Shared,
         step: impl Future<Output = T>,
     ) -> Option<T> {
-        let done = self.limit(shared, Box::pin(step)).await;
+        let done = self.run_step(shared, Box::pin(step)).await;
         if done.is_none() && Instant::now() >= self.deadline {
             let from = self.from;
             let text = format!("{from} connected and sent nothing: closing the connection");
-            shared.refusal_log.not_a_peer(from, text);
+            shared.refusal_log.report_wrong_protocol(from, text);
         }
         done
     }
 }
 
-/// Performs the TLS handshake, if this server uses TLS. If the peer is refused, returns the
-/// connection, so that the peer can read why.
-pub(crate) async fn secure(
+/// Performs the TLS handshake, if this server uses TLS. The error contains the socket, if
+/// available, so that it can stay open until the peer has read the TLS alert.
+pub(crate) async fn accept_tls(
     shared: &Shared,
     stream: TcpStream,
     from: SocketAddr,

@@ -1,4 +1,5 @@
-//! Decides which callers are served, whatever protocol they speak.
+//! Decides whether to accept a caller (a server that has connected to this one), whatever protocol
+//! it speaks.
 
 use std::collections::BTreeSet;
 use std::future::pending;
@@ -33,8 +34,8 @@ pub(crate) struct Caller {
     pub(crate) has_secret: bool,
 }
 
-/// Checks whether a caller may act as server `id`. The protocols differ in their advice, so
-/// `explain` provides it, except for certificates.
+/// Checks whether a caller may act as server `id`. `explain` builds the message for a refusal,
+/// which depends on the protocol; only messages about certificates are built here.
 pub(crate) fn check(
     shared: &Shared,
     ensemble: &Ensemble,
@@ -49,11 +50,11 @@ pub(crate) fn check(
     if !is_member && parameters.joiners == Joiners::Refused {
         return Err(explain(RefusalReason::NotAMember));
     }
-    let is_proved = caller.has_secret || caller.is_logged_in;
+    let is_authenticated = caller.has_secret || caller.is_logged_in;
     if let (Some(tls), Some(peer)) = (&shared.tls, &caller.tls)
-        && !tls.rules.admits(peer, id, ensemble, is_proved)
+        && !tls.rules.admits(peer, id, ensemble, is_authenticated)
     {
-        return Err(tls::misnamed_caller(id, caller.from, ensemble, peer));
+        return Err(tls::inbound_name_mismatch(id, caller.from, ensemble, peer));
     }
     let logins = parameters.logins.as_ref();
     if !caller.is_logged_in && logins.is_some_and(|logins| logins.are_required) {
@@ -66,10 +67,14 @@ pub(crate) fn check(
     Ok(())
 }
 
-/// Returns once the shared secret is required of `unproven`, the server at the other end of a stream
-/// that has not proved it. The stream must end then, because it may be an impostor's.
-pub(crate) async fn revoked(shared: &Shared, unproven: Option<ServerId>) {
-    let (Some(policy), Some(peer)) = (&shared.secret_policy, unproven) else {
+/// Waits until the shared secret becomes mandatory for a peer that connected without it. Its stream
+/// must then be closed, because it may be an impostor's. Never returns if `peer_without_secret` is
+/// `None`.
+pub(crate) async fn wait_until_secret_required(
+    shared: &Shared,
+    peer_without_secret: Option<ServerId>,
+) {
+    let (Some(policy), Some(peer)) = (&shared.secret_policy, peer_without_secret) else {
         return pending().await;
     };
     loop {
@@ -89,7 +94,7 @@ pub(crate) async fn revoked(shared: &Shared, unproven: Option<ServerId>) {
 pub(crate) fn count_connection(shared: &Shared, peer: ServerId) -> Option<PeerPermit> {
     let ensemble = shared.ensemble();
     let is_member = |id| ensemble.members.contains_key(&id);
-    let permit = shared.callers.enter(peer, is_member);
+    let permit = shared.peer_connections.enter(peer, is_member);
     if permit.is_none() {
         tracing::debug!("server {} has too many connections", peer.0);
     }
@@ -102,9 +107,11 @@ pub(crate) async fn comes_from_member(
     ensemble: &Ensemble,
     from: SocketAddr,
 ) -> bool {
-    let limit = shared.parameters.connect_timeout;
+    let lookup_timeout = shared.parameters.connect_timeout;
     let addresses = &shared.member_addresses;
-    addresses.contains(ensemble, from.ip(), limit).await
+    addresses
+        .contains(ensemble, from.ip(), lookup_timeout)
+        .await
 }
 
 /// The resolved addresses of all members.
@@ -117,10 +124,10 @@ pub(crate) struct MemberAddresses {
 
 #[derive(Default)]
 struct ResolvedHosts {
-    /// The hosts in the ensemble at that time.
+    /// The members' host names at the time of the lookup.
     hosts: BTreeSet<String>,
     addresses: BTreeSet<IpAddr>,
-    at: Option<Instant>,
+    resolved_at: Option<Instant>,
 }
 
 impl ResolvedHosts {
@@ -130,32 +137,33 @@ impl ResolvedHosts {
         is_local || self.addresses.contains(&from)
     }
 
-    fn is_younger(&self, age: Duration, hosts: &BTreeSet<String>) -> bool {
-        self.hosts == *hosts && self.at.is_some_and(|at| at.elapsed() < age)
+    /// Whether the lookup was for the same `hosts`, and is more recent than `max_age`.
+    fn is_fresh(&self, max_age: Duration, hosts: &BTreeSet<String>) -> bool {
+        self.hosts == *hosts && self.resolved_at.is_some_and(|at| at.elapsed() < max_age)
     }
 }
 
 impl MemberAddresses {
     /// Whether a member's host has this address. Addresses can change, so they are resolved again
     /// for a caller that isn't known.
-    async fn contains(&self, ensemble: &Ensemble, from: IpAddr, limit: Duration) -> bool {
+    async fn contains(&self, ensemble: &Ensemble, from: IpAddr, lookup_timeout: Duration) -> bool {
         let from = from.to_canonical();
         let members = ensemble.members.values();
         let hosts = members.flat_map(|member| member.addresses.iter().map(|at| at.host.clone()));
         let hosts: BTreeSet<String> = hosts.collect();
         {
             let resolved = self.resolved.lock();
-            if resolved.is_younger(DNS_CACHE_TTL, &hosts) && resolved.contains(from) {
+            if resolved.is_fresh(DNS_CACHE_TTL, &hosts) && resolved.contains(from) {
                 return true;
             }
         }
         let _resolving = self.resolving.lock().await;
-        if !self.resolved.lock().is_younger(DNS_NEGATIVE_TTL, &hosts) {
-            let addresses = resolve(&hosts, limit).await;
+        if !self.resolved.lock().is_fresh(DNS_NEGATIVE_TTL, &hosts) {
+            let addresses = resolve(&hosts, lookup_timeout).await;
             *self.resolved.lock() = ResolvedHosts {
                 hosts: hosts.clone(),
                 addresses,
-                at: Some(Instant::now()),
+                resolved_at: Some(Instant::now()),
             };
         }
         self.resolved.lock().contains(from)
@@ -163,10 +171,10 @@ impl MemberAddresses {
 }
 
 /// Resolves all names at once. Leaves out those that can't be resolved in time.
-async fn resolve(hosts: &BTreeSet<String>, limit: Duration) -> BTreeSet<IpAddr> {
+async fn resolve(hosts: &BTreeSet<String>, lookup_timeout: Duration) -> BTreeSet<IpAddr> {
     let mut lookups = JoinSet::new();
     for host in hosts.clone() {
-        lookups.spawn(timeout(limit, async move {
+        lookups.spawn(timeout(lookup_timeout, async move {
             let found = lookup_host((host, 0)).await;
             let found = found.into_iter().flatten();
             found
@@ -190,10 +198,10 @@ mod tests {
     #[tokio::test]
     async fn only_the_hosts_of_members_have_their_addresses() {
         let ensemble = |text| Ensemble::parse(text).unwrap();
-        let limit = Duration::from_secs(30);
+        let lookup_timeout = Duration::from_secs(30);
         let contains = async |addresses: &MemberAddresses, ensemble: &Ensemble, from: &str| {
             let from = from.parse().unwrap();
-            addresses.contains(ensemble, from, limit).await
+            addresses.contains(ensemble, from, lookup_timeout).await
         };
         let addresses = MemberAddresses::default();
         let remote = ensemble("server.1=192.0.2.1:1:2\nserver.2=[2001:db8::2]:1:2");

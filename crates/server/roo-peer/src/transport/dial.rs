@@ -23,8 +23,8 @@ pub(crate) enum DialError {
     Refused,
 }
 
-/// Connects to all of the peer's addresses at once. Returns the first connection, with its address
-/// for messages.
+/// Connects to all of the peer's addresses at once. Returns the first connection that succeeds,
+/// with its `host:port` for log messages.
 pub(crate) async fn connect(
     shared: &Arc<Shared>,
     to: ServerId,
@@ -33,7 +33,7 @@ pub(crate) async fn connect(
     let mut attempts = JoinSet::new();
     for address in addresses {
         let (host, port) = (address.host.clone(), address.peer_port);
-        let limit = shared.parameters.connect_timeout;
+        let connect_timeout = shared.parameters.connect_timeout;
         let unidentified = Arc::clone(&shared.unidentified);
         attempts.spawn(async move {
             let name = format!("{host}:{port}");
@@ -44,10 +44,13 @@ pub(crate) async fn connect(
                 stream.set_nodelay(true)?;
                 io::Result::Ok(stream)
             };
-            match timeout(limit, connected).await {
+            match timeout(connect_timeout, connected).await {
                 Ok(Ok(stream)) => Ok((stream, name)),
                 Ok(Err(error)) => Err(format!("{name}: {error}")),
-                Err(_) => Err(format!("{name}: no answer in {} ms", limit.as_millis())),
+                Err(_) => Err(format!(
+                    "{name}: no answer in {} ms",
+                    connect_timeout.as_millis()
+                )),
             }
         });
     }
@@ -62,10 +65,11 @@ pub(crate) async fn connect(
     Err(errors.join("; "))
 }
 
-/// See [`login::begin`].
+/// Begins a SASL login to `peer`, given as its id and host; see [`login::begin`]. Returns `None` if
+/// this server doesn't log in.
 pub(crate) async fn begin_login(
     shared: &Arc<Shared>,
-    whom: (ServerId, &str),
+    peer: (ServerId, &str),
     protocol: Protocol,
 ) -> Result<Option<OwnLogin>, String> {
     let Some(logins) = &shared.parameters.logins else {
@@ -78,19 +82,20 @@ pub(crate) async fn begin_login(
         stop: shared.stop.clone(),
         tasks: shared.tasks.clone(),
     };
-    login::begin(logins, whom, protocol, &context, &shared.refusal_log).await
+    login::begin(logins, peer, protocol, &context, &shared.refusal_log).await
 }
 
-/// Opens the connection of a new link with `open`, and reports the result.
+/// Opens the connection of a new link to a leader with `open`, and sends the server a `LinkOpened`
+/// or `LinkClosed` event.
 pub(crate) async fn open_link<T>(
     shared: &Shared,
     link: &Link,
     open: impl Future<Output = Result<T, DialError>>,
 ) -> Option<T> {
     let open = Box::pin(open);
-    let stale_until = shared.stale.lock().remove(&link.peer);
+    let not_before = shared.redial_not_before.lock().remove(&link.peer);
     let open = async {
-        if let Some(until) = stale_until {
+        if let Some(until) = not_before {
             sleep_until(until).await;
         }
         open.await
@@ -103,15 +108,15 @@ pub(crate) async fn open_link<T>(
     };
     match opened {
         Some(Ok(connection)) => {
-            shared.refusal_log.follows(link.peer);
-            shared.registry.opened(link);
+            shared.refusal_log.on_leader_reached(link.peer);
+            shared.registry.report_opened(link);
             return Some(connection);
         }
         Some(Err(DialError::Unreachable(why))) => {
-            shared.refusal_log.cannot_follow(link.peer, &why);
+            shared.refusal_log.log_unreachable_leader(link.peer, &why);
         }
         Some(Err(DialError::Refused)) | None => {}
     }
-    shared.registry.lose(link);
+    shared.registry.on_connection_lost(link);
     None
 }

@@ -1,5 +1,5 @@
-//! The newest notification for each peer, and the connections that carry it. Each server dials all
-//! members and sends its notifications on these connections.
+//! The newest notification (election vote) for each peer, and the connections that carry it. Each
+//! server dials all members and sends its notifications on these connections.
 //!
 //! A joiner isn't a member yet, so it can't be dialled, and neither can a member that doesn't know
 //! yet that it was added. Notifications to them go back on the connections that they dialled.
@@ -33,8 +33,8 @@ pub(crate) struct Elections {
     pub(crate) members: Mutex<BTreeMap<ServerId, Arc<MemberDialler>>>,
     /// The streams that peers have dialled; a new one replaces the peer's older one.
     callers: Mutex<BTreeMap<ServerId, CallerConnection>>,
-    /// How often a peer's open stream was replaced, and since when.
-    displaced: Mutex<BTreeMap<ServerId, (u32, Instant)>>,
+    /// For each peer, how many times its open stream was replaced, and when counting began.
+    replacements: Mutex<BTreeMap<ServerId, (u32, Instant)>>,
 }
 
 /// A member that this server keeps dialling.
@@ -46,6 +46,7 @@ pub(crate) struct MemberDialler {
     pub(crate) redial: Notify,
     /// Whether the stream to the member is open.
     pub(crate) is_open: AtomicBool,
+    /// Cancelled when the member leaves the ensemble, or this server shuts down.
     pub(crate) removed: CancellationToken,
 }
 
@@ -68,27 +69,28 @@ impl Elections {
         }
     }
 
-    /// A single replacement means that a server restarted before we noticed the broken stream. Many
-    /// of them mean that two servers have the same id and keep replacing each other.
-    pub(crate) fn on_displaced(&self, shared: &Shared, peer: ServerId, remote: SocketAddr) {
+    /// Records that a peer's new stream has replaced one that was still open. Once, this means that
+    /// the peer restarted before we noticed the broken stream. If it keeps happening, two servers
+    /// have the same id, which is reported.
+    pub(crate) fn on_stream_replaced(&self, shared: &Shared, peer: ServerId, remote: SocketAddr) {
         let now = Instant::now();
-        let often = {
-            let mut displaced = self.displaced.lock();
-            displaced.retain(|_, (_, since)| now.duration_since(*since) < DUPLICATE_ID_WINDOW);
-            let (count, _) = displaced.entry(peer).or_insert((0, now));
+        let is_duplicate_id = {
+            let mut replacements = self.replacements.lock();
+            replacements.retain(|_, (_, since)| now.duration_since(*since) < DUPLICATE_ID_WINDOW);
+            let (count, _) = replacements.entry(peer).or_insert((0, now));
             *count += 1;
             *count >= DUPLICATE_ID_COUNT
         };
-        if often {
+        if is_duplicate_id {
             let id = peer.0;
             let text = format!(
                 "two servers claim to be server {id}: one keeps connecting from {remote} while \
                  the other is connected; give each server its own myid"
             );
-            let whom = RefusedPeer::DuplicateId(peer);
+            let refused_peer = RefusedPeer::DuplicateId(peer);
             shared
                 .refusal_log
-                .report(&whom, Refusal::new(RefusalReason::SameId, text));
+                .report(&refused_peer, Refusal::new(RefusalReason::SameId, text));
         }
     }
 
@@ -108,14 +110,17 @@ impl Elections {
         peer: ServerId,
         ended: &CancellationToken,
     ) -> (Subscription, bool) {
-        let (newest, seen) = watch::channel(None);
+        let (newest, subscription) = watch::channel(None);
         let caller = CallerConnection {
             newest,
             ended: ended.clone(),
         };
         let older = self.callers.lock().insert(peer, caller);
         let open = older.filter(|older| !older.ended.is_cancelled());
-        (seen, open.inspect(|older| older.ended.cancel()).is_some())
+        (
+            subscription,
+            open.inspect(|older| older.ended.cancel()).is_some(),
+        )
     }
 
     /// Forgets a connection that a peer has dialled, if it has ended.
@@ -135,7 +140,8 @@ impl Elections {
     }
 }
 
-/// Replaces the stream to a peer. One that this server doesn't dial counts as reachable.
+/// Closes and redials the election stream to a peer. A non-member is never dialled, and is reported
+/// as reachable at once.
 pub(crate) fn redial(shared: &Shared, peer: ServerId) {
     let member = shared.elections.members.lock().get(&peer).cloned();
     let Some(member) = member else {
@@ -159,7 +165,7 @@ impl ReceiveBudget {
         Self(Arc::new(Semaphore::new(NOTIFICATION_BUDGET_BYTES)))
     }
 
-    /// Reports a notification as soon as it fits.
+    /// Waits until the budget has room for a notification, then passes it to the server.
     pub(crate) async fn deliver(
         &self,
         shared: &Shared,

@@ -14,16 +14,16 @@ use tokio_util::sync::CancellationToken;
 
 use crate::limits::{APACHE_GRACE_PERIOD, MAX_UNANSWERED};
 
-/// What a member is at the moment.
+/// The software that a connected member was found to run.
 #[derive(Clone, Debug)]
-pub(crate) enum KnownPeer {
+pub(crate) enum DetectedKind {
     /// It speaks gRPC.
     RooKeeper,
     /// It speaks Apache's protocol. The token is cancelled when its election connection ends.
     Apache(CancellationToken),
 }
 
-impl KnownPeer {
+impl DetectedKind {
     fn has_ended(&self) -> bool {
         matches!(self, Self::Apache(connection) if connection.is_cancelled())
     }
@@ -32,83 +32,84 @@ impl KnownPeer {
 /// The kinds of the members that are connected.
 #[derive(Default)]
 pub(crate) struct PeerKinds {
-    known: watch::Sender<BTreeMap<ServerId, KnownPeer>>,
-    /// How often in a row a member has closed election connections without dialling back.
+    detected: watch::Sender<BTreeMap<ServerId, DetectedKind>>,
+    /// How many times in a row each member has closed an election connection without dialling back,
+    /// as an Apache ZooKeeper server with a larger id would.
     unanswered: Mutex<BTreeMap<ServerId, u32>>,
     /// The Apache ZooKeeper servers whose election connection has ended, and when.
-    left: Mutex<BTreeMap<ServerId, Instant>>,
+    disconnected_at: Mutex<BTreeMap<ServerId, Instant>>,
 }
 
 impl PeerKinds {
-    /// Records what a member is. If it had an election connection, that ends.
-    pub(crate) fn learn(&self, member: ServerId, kind: KnownPeer) {
-        if matches!(kind, KnownPeer::Apache(_)) {
+    /// Records a member's kind, and ends its previous election connection, if any.
+    pub(crate) fn record(&self, member: ServerId, kind: DetectedKind) {
+        if matches!(kind, DetectedKind::Apache(_)) {
             self.unanswered.lock().remove(&member);
         }
-        self.left.lock().remove(&member);
-        self.known.send_modify(|known| {
-            if let Some(KnownPeer::Apache(older)) = known.insert(member, kind) {
+        self.disconnected_at.lock().remove(&member);
+        self.detected.send_modify(|detected| {
+            if let Some(DetectedKind::Apache(older)) = detected.insert(member, kind) {
                 older.cancel();
             }
         });
     }
 
-    /// Waits until it is known what a member is.
-    pub(crate) async fn wait(&self, member: ServerId) -> KnownPeer {
-        let mut known = self.known.subscribe();
+    /// Waits until a member's kind has been detected.
+    pub(crate) async fn wait(&self, member: ServerId) -> DetectedKind {
+        let mut detected = self.detected.subscribe();
         loop {
-            let kind = known.borrow_and_update().get(&member).cloned();
+            let kind = detected.borrow_and_update().get(&member).cloned();
             if let Some(kind) = kind
                 && !kind.has_ended()
             {
                 return kind;
             }
-            if known.changed().await.is_err() {
-                // The sender lives as long as `self`.
-                return KnownPeer::RooKeeper;
+            if detected.changed().await.is_err() {
+                // Unreachable: the sender lives as long as `self`.
+                return DetectedKind::RooKeeper;
             }
         }
     }
 
     /// Ends the election connection of a member, if it has one.
     pub(crate) fn disconnect(&self, member: ServerId) {
-        if let Some(KnownPeer::Apache(connection)) = self.known.borrow().get(&member) {
+        if let Some(DetectedKind::Apache(connection)) = self.detected.borrow().get(&member) {
             connection.cancel();
         }
     }
 
     /// Forgets a member whose election connection has ended.
     pub(crate) fn forget_ended(&self, member: ServerId) {
-        if self.forget(member, KnownPeer::has_ended) {
-            self.left.lock().insert(member, Instant::now());
+        if self.forget(member, DetectedKind::has_ended) {
+            self.disconnected_at.lock().insert(member, Instant::now());
         }
     }
 
     /// Whether a member was an Apache ZooKeeper server a moment ago. Such a server closes its
     /// election port for a moment when the ensemble changes.
     pub(crate) fn was_apache(&self, member: ServerId) -> bool {
-        let left = self.left.lock().get(&member).copied();
-        left.is_some_and(|at| at.elapsed() < APACHE_GRACE_PERIOD)
+        let disconnected_at = self.disconnected_at.lock().get(&member).copied();
+        disconnected_at.is_some_and(|at| at.elapsed() < APACHE_GRACE_PERIOD)
     }
 
     /// Forgets a member that spoke gRPC.
     pub(crate) fn forget_rookeeper(&self, member: ServerId) {
-        self.forget(member, |kind| matches!(kind, KnownPeer::RooKeeper));
+        self.forget(member, |kind| matches!(kind, DetectedKind::RooKeeper));
     }
 
-    fn forget(&self, member: ServerId, fits: impl Fn(&KnownPeer) -> bool) -> bool {
-        self.known.send_if_modified(|known| {
-            let fits = known.get(&member).is_some_and(fits);
-            fits && known.remove(&member).is_some()
+    fn forget(&self, member: ServerId, should_forget: impl Fn(&DetectedKind) -> bool) -> bool {
+        self.detected.send_if_modified(|detected| {
+            let should_forget = detected.get(&member).is_some_and(should_forget);
+            should_forget && detected.remove(&member).is_some()
         })
     }
 
     /// Forgets all servers that are no longer members.
-    pub(crate) fn keep(&self, is_member: impl Fn(ServerId) -> bool) {
+    pub(crate) fn retain_members(&self, is_member: impl Fn(ServerId) -> bool) {
         self.unanswered.lock().retain(|id, _| is_member(*id));
-        self.left.lock().retain(|id, _| is_member(*id));
-        self.known.send_if_modified(|known| {
-            known.retain(|id, _| is_member(*id));
+        self.disconnected_at.lock().retain(|id, _| is_member(*id));
+        self.detected.send_if_modified(|detected| {
+            detected.retain(|id, _| is_member(*id));
             false
         });
     }
@@ -122,8 +123,8 @@ impl PeerKinds {
         *count == MAX_UNANSWERED
     }
 
-    /// Whether [`Self::count_unanswered`] has returned true, and nothing has changed since.
-    pub(crate) fn is_unanswered(&self, member: ServerId) -> bool {
+    /// Whether a member has failed to dial back `MAX_UNANSWERED` times in a row.
+    pub(crate) fn has_too_many_unanswered(&self, member: ServerId) -> bool {
         self.unanswered.lock().get(&member) == Some(&MAX_UNANSWERED)
     }
 }

@@ -56,17 +56,18 @@ impl Listeners {
 
     /// The key of a listener that already covers this address, perhaps on a port chosen by the
     /// system.
-    fn serving(&self, (host, port): &ListenAddress) -> Option<ListenAddress> {
+    fn find_listener(&self, (host, port): &ListenAddress) -> Option<ListenAddress> {
         self.open
             .iter()
             .find(|((open_host, open_port), open)| {
-                let is_port = open_port == port || open.iter().any(|it| it.address.port() == *port);
-                open_host == host && is_port
+                let port_matches =
+                    open_port == port || open.iter().any(|it| it.address.port() == *port);
+                open_host == host && port_matches
             })
             .map(|(key, _)| key.clone())
     }
 
-    /// Takes out the sockets with these addresses.
+    /// Removes and returns the sockets that are bound to one of `addresses`.
     fn take(&mut self, addresses: &[SocketAddr]) -> Vec<OpenSocket> {
         let all = self.open.values_mut();
         all.flat_map(|open| open.extract_if(.., move |it| addresses.contains(&it.address)))
@@ -74,13 +75,13 @@ impl Listeners {
     }
 }
 
-/// The port for elections, if the address has one of its own.
+/// The election port of an address, unless it's missing or the same as the peer port.
 pub(crate) fn election_port(address: &PeerAddress) -> Option<u16> {
     let port = address.election_port;
     port.filter(|port| *port != address.peer_port || *port == 0)
 }
 
-fn wanted(shared: &Shared, port: Port) -> Vec<ListenAddress> {
+fn desired_addresses(shared: &Shared, port: Port) -> Vec<ListenAddress> {
     let own = shared.member(shared.parameters.id);
     let addresses = own.map(|member| member.addresses).unwrap_or_default();
     let mut addresses: Vec<ListenAddress> = addresses
@@ -101,7 +102,7 @@ fn wanted(shared: &Shared, port: Port) -> Vec<ListenAddress> {
     addresses
 }
 
-/// Binds this server's addresses in the current ensemble, then closes the listeners that are no
+/// Binds this server's addresses in the active ensemble, then closes the listeners that are no
 /// longer needed.
 pub(crate) async fn listen(
     shared: &Arc<Shared>,
@@ -112,24 +113,24 @@ pub(crate) async fn listen(
         Port::Peer => shared.listeners.lock().await,
         Port::Election => shared.election_listeners.lock().await,
     };
-    let wanted = wanted(shared, port);
+    let desired_addresses = desired_addresses(shared, port);
     // A removed server keeps listening for servers that don't know about the removal yet.
-    if wanted.is_empty() {
+    if desired_addresses.is_empty() {
         return Ok(());
     }
     let mut kept = BTreeMap::new();
-    for key in wanted {
-        let served = listeners.serving(&key);
-        let open = match served.and_then(|at| listeners.open.remove(&at)) {
+    for key in desired_addresses {
+        let existing = listeners.find_listener(&key);
+        let open = match existing.and_then(|at| listeners.open.remove(&at)) {
             Some(open) => open,
-            None => match bind_others(&key, &listeners.addresses()).await {
-                Ok((bound, known)) => {
-                    let mut open = listeners.take(&known);
+            None => match bind_missing(&key, &listeners.addresses()).await {
+                Ok((bound, already_open)) => {
+                    let mut open = listeners.take(&already_open);
                     for listener in bound {
-                        open.extend(begin(shared, port, handler, listener));
+                        open.extend(spawn_accept_loop(shared, port, handler, listener));
                     }
                     if port == Port::Peer {
-                        warn_if_hidden(shared, &key, &open);
+                        warn_if_loopback_only(shared, &key, &open);
                     }
                     open
                 }
@@ -154,28 +155,34 @@ pub(crate) async fn listen(
     Ok(())
 }
 
-/// Warns about loopback addresses: Debian maps a host's own name to 127.0.1.1 in /etc/hosts.
-fn warn_if_hidden(shared: &Shared, (host, _): &ListenAddress, open: &[OpenSocket]) {
+/// Warns if this server only listens on loopback addresses although there are members on other
+/// hosts. A common cause is that Debian maps a host's own name to 127.0.1.1 in /etc/hosts.
+fn warn_if_loopback_only(shared: &Shared, (host, _): &ListenAddress, open: &[OpenSocket]) {
     let Some(host) = host else {
         return;
     };
     let addresses: Vec<IpAddr> = open.iter().map(|it| it.address.ip()).collect();
     let local = shared.local.lock();
-    if let Some(text) = hidden(local.id, host, &addresses, &local.ensemble) {
+    if let Some(text) = loopback_warning(local.id, host, &addresses, &local.ensemble) {
         tracing::warn!("{text}");
     }
 }
 
 /// Returns a warning if servers on other hosts can't reach this server.
-fn hidden(me: ServerId, host: &str, bound: &[IpAddr], ensemble: &Ensemble) -> Option<String> {
+fn loopback_warning(
+    me: ServerId,
+    host: &str,
+    bound: &[IpAddr],
+    ensemble: &Ensemble,
+) -> Option<String> {
     let is_local = |host: &str| {
         let address = host.parse::<IpAddr>();
         host == "localhost" || address.is_ok_and(|address| address.is_loopback())
     };
     let others = ensemble.members.iter().filter(|(id, _)| **id != me);
     let mut hosts = others.flat_map(|(_, other)| other.addresses.iter().map(|at| &at.host));
-    let is_alone = hosts.all(|other| other == host || is_local(other));
-    if is_alone || !bound.iter().all(IpAddr::is_loopback) {
+    let is_single_host = hosts.all(|other| other == host || is_local(other));
+    if is_single_host || !bound.iter().all(IpAddr::is_loopback) {
         return None;
     }
     let line = format!("server.{}", me.0);
@@ -194,13 +201,14 @@ fn hidden(me: ServerId, host: &str, bound: &[IpAddr], ensemble: &Ensemble) -> Op
 
 /// Binds all addresses of a host name; succeeds if at least one works.
 pub(crate) async fn bind(key: &ListenAddress) -> io::Result<Vec<TcpListener>> {
-    let (bound, _) = bind_others(key, &[]).await?;
+    let (bound, _) = bind_missing(key, &[]).await?;
     Ok(bound)
 }
 
-/// The same for a host that may have addresses that are open already, because it had another name.
-/// Returns these, too.
-async fn bind_others(
+/// Binds the addresses of a host name that aren't in `open`. Some may be open already, if a
+/// reconfiguration has only renamed the host. Returns the new listeners, and the addresses that
+/// were already open.
+async fn bind_missing(
     (host, port): &ListenAddress,
     open: &[SocketAddr],
 ) -> io::Result<(Vec<TcpListener>, Vec<SocketAddr>)> {
@@ -212,7 +220,7 @@ async fn bind_others(
         return Ok((vec![one], Vec::new()));
     };
     let found = lookup_host((host.as_str(), *port)).await?;
-    let (known, new): (Vec<_>, Vec<_>) = found.partition(|address| open.contains(address));
+    let (already_open, new): (Vec<_>, Vec<_>) = found.partition(|address| open.contains(address));
     let (mut bound, mut failed) = (Vec::new(), None);
     for address in new {
         match bind_one(address) {
@@ -220,10 +228,10 @@ async fn bind_others(
             Err(error) => failed = Some(error),
         }
     }
-    if bound.is_empty() && known.is_empty() {
+    if bound.is_empty() && already_open.is_empty() {
         return Err(failed.unwrap_or_else(|| io::ErrorKind::AddrNotAvailable.into()));
     }
-    Ok((bound, known))
+    Ok((bound, already_open))
 }
 
 fn bind_one(address: SocketAddr) -> io::Result<TcpListener> {
@@ -243,7 +251,7 @@ fn bind_one(address: SocketAddr) -> io::Result<TcpListener> {
 }
 
 /// Accepts connections until the listener is closed.
-fn begin(
+fn spawn_accept_loop(
     shared: &Arc<Shared>,
     port: Port,
     handler: Handler,
@@ -280,7 +288,7 @@ mod tests {
         let said = |host: &str, bound: &str, other: &str| {
             let lines = format!("server.1={host}:2888:3888\nserver.2={other}:2888:3888");
             let ensemble = Ensemble::parse(&lines).unwrap();
-            hidden(ServerId(1), host, &[bound.parse().unwrap()], &ensemble)
+            loopback_warning(ServerId(1), host, &[bound.parse().unwrap()], &ensemble)
         };
         let text = said("zk-1", "127.0.1.1", "zk-2").unwrap();
         for part in [

@@ -1,42 +1,44 @@
-//! Estimates the size of a message for budgets. Cheap to compute, and never less than the size of
-//! its protobuf encoding.
+//! Estimates the size of a message between servers, for the byte limits of the send and receive
+//! queues. An estimate is cheap to compute, and never less than the size of the protobuf encoding.
+//! The numbers below are upper bounds for the fixed-size fields, tags and lengths of each element.
 
 use roo_proto::ensemble::{Ensemble, Voting};
 use roo_replica::peer_message::{ForwardedRequest, PeerMessage, SnapshotPart, ToLeader};
 use roo_zab::{Message, Notification, Proposal};
 
 /// Covers the numbers, tags and lengths in a packet, and its entry in our queues.
-const BASE: usize = 64;
+const OVERHEAD_BYTES: usize = 64;
 
 /// The size of a message in bytes.
 pub(crate) fn of(message: &PeerMessage) -> usize {
-    BASE + match message {
-        PeerMessage::Zab(message) => of_zab(message),
-        PeerMessage::Snapshot(SnapshotPart::Slice(bytes)) => bytes.len(),
-        PeerMessage::ToLeader(ToLeader::Request(ForwardedRequest { body, ids, .. })) => {
-            let ids: usize = ids
-                .iter()
-                .map(|id| 16 + id.scheme.len() + id.id.len())
-                .sum();
-            body.len() + ids
+    OVERHEAD_BYTES
+        + match message {
+            PeerMessage::Zab(message) => of_zab(message),
+            PeerMessage::Snapshot(SnapshotPart::Slice(bytes)) => bytes.len(),
+            PeerMessage::ToLeader(ToLeader::Request(ForwardedRequest { body, ids, .. })) => {
+                let ids: usize = ids
+                    .iter()
+                    .map(|id| 16 + id.scheme.len() + id.id.len())
+                    .sum();
+                body.len() + ids
+            }
+            PeerMessage::ToLeader(ToLeader::Touched { sessions }) => sessions.len() * 20,
+            PeerMessage::Snapshot(SnapshotPart::End { .. })
+            | PeerMessage::ToLeader(
+                ToLeader::Sync
+                | ToLeader::Revalidate { .. }
+                | ToLeader::Renew { .. }
+                | ToLeader::ReadIndex { .. }
+                | ToLeader::Digest { .. }
+                | ToLeader::DigestMismatch,
+            )
+            | PeerMessage::ToLearner(_) => 0,
         }
-        PeerMessage::ToLeader(ToLeader::Touched { sessions }) => sessions.len() * 20,
-        PeerMessage::Snapshot(SnapshotPart::End { .. })
-        | PeerMessage::ToLeader(
-            ToLeader::Sync
-            | ToLeader::Revalidate { .. }
-            | ToLeader::Renew { .. }
-            | ToLeader::ReadIndex { .. }
-            | ToLeader::Digest { .. }
-            | ToLeader::DigestMismatch,
-        )
-        | PeerMessage::ToLearner(_) => 0,
-    }
 }
 
 /// The size of a notification in bytes.
 pub(crate) fn of_notification(notification: &Notification) -> usize {
-    2 * BASE + of_ensemble(&notification.ensemble)
+    2 * OVERHEAD_BYTES + of_ensemble(&notification.ensemble)
 }
 
 fn of_zab(message: &Message) -> usize {
@@ -45,8 +47,8 @@ fn of_zab(message: &Message) -> usize {
         | Message::Inform(proposal)
         | Message::InformAndActivate { proposal, .. } => of_proposal(proposal),
         Message::NewLeader { ensemble, .. } => of_ensemble(ensemble),
-        Message::FollowerInfo { listed, .. } => listed.as_deref().map_or(0, of_ensemble),
-        Message::LeaderInfo { in_force, .. } => in_force.as_deref().map_or(0, of_ensemble),
+        Message::FollowerInfo { configured, .. } => configured.as_deref().map_or(0, of_ensemble),
+        Message::LeaderInfo { active, .. } => active.as_deref().map_or(0, of_ensemble),
         Message::AckEpoch { .. }
         | Message::Fetch { .. }
         | Message::Diff { .. }

@@ -1,5 +1,6 @@
-//! The send queue of a link, limited in bytes. Threads that must not block add messages without
-//! waiting; bulk senders wait for room. A single task sends the messages in batches.
+//! The send queue of a link between a learner and its leader, limited in bytes. Threads that must
+//! not block add messages without waiting; senders of bulk data, such as snapshots, wait for room.
+//! A single task, the writer, sends the messages in batches.
 
 use std::collections::VecDeque;
 use std::task::{Context, Poll, Waker};
@@ -15,8 +16,8 @@ use crate::limits::BATCH_BYTES;
 const IDLE_CAPACITY: usize = 512;
 
 pub(crate) struct SendQueue {
-    limit: usize,
-    bulk_limit: usize,
+    max_bytes: usize,
+    max_bulk_bytes: usize,
     state: Mutex<State>,
     drained: Condvar,
 }
@@ -25,14 +26,14 @@ struct State {
     messages: VecDeque<PeerMessage>,
     bytes: usize,
     /// The number of batches that the writer has taken.
-    taken: u64,
-    end: QueueState,
+    batches_taken: u64,
+    status: QueueState,
     writer: Option<Waker>,
 }
 
 enum QueueState {
     Open,
-    /// The queue accepts nothing more. Contains the reason for the peer.
+    /// The queue accepts nothing more. Contains the reason for closing, which is sent to the peer.
     Closing(String),
     Gone,
 }
@@ -51,7 +52,7 @@ pub(crate) enum Batch {
 pub(crate) enum BulkError {
     Gone,
     /// The peer hasn't read anything for too long.
-    Stuck,
+    Stalled,
 }
 
 /// Why a message was not accepted.
@@ -63,15 +64,15 @@ pub(crate) enum PushError {
 }
 
 impl SendQueue {
-    pub(crate) fn new(limit: usize, bulk_limit: usize) -> Self {
+    pub(crate) fn new(max_bytes: usize, max_bulk_bytes: usize) -> Self {
         Self {
-            limit,
-            bulk_limit,
+            max_bytes,
+            max_bulk_bytes,
             state: Mutex::new(State {
                 messages: VecDeque::new(),
                 bytes: 0,
-                taken: 0,
-                end: QueueState::Open,
+                batches_taken: 0,
+                status: QueueState::Open,
                 writer: None,
             }),
             drained: Condvar::new(),
@@ -81,12 +82,12 @@ impl SendQueue {
     /// Adds messages, until one doesn't fit.
     pub(crate) fn push(&self, messages: Vec<PeerMessage>) -> Result<(), PushError> {
         let mut state = self.state.lock();
-        if !matches!(state.end, QueueState::Open) {
+        if !matches!(state.status, QueueState::Open) {
             return Err(PushError::Gone);
         }
         for message in messages {
             let bytes = message_size::of(&message);
-            if state.bytes > 0 && state.bytes + bytes > self.limit {
+            if state.bytes > 0 && state.bytes + bytes > self.max_bytes {
                 return Err(PushError::Full(state.bytes));
             }
             state.append(message, bytes);
@@ -102,7 +103,8 @@ impl SendQueue {
         timeout: Duration,
     ) -> Result<(), BulkError> {
         let bytes = message_size::of(&message);
-        let fits = |waiting: usize| waiting == 0 || waiting + bytes <= self.bulk_limit;
+        let fits =
+            |queued_bytes: usize| queued_bytes == 0 || queued_bytes + bytes <= self.max_bulk_bytes;
         let mut state = self.wait_until(fits, timeout)?;
         state.append(message, bytes);
         wake_writer(state);
@@ -112,24 +114,25 @@ impl SendQueue {
     /// Whether the queue has room for bulk data; `None` if it accepts nothing more.
     pub(crate) fn has_space(&self) -> Option<bool> {
         let state = self.state.lock();
-        matches!(state.end, QueueState::Open).then_some(state.bytes <= self.bulk_limit)
+        matches!(state.status, QueueState::Open).then_some(state.bytes <= self.max_bulk_bytes)
     }
 
-    /// Waits until `fits` returns true, as long as the peer keeps reading.
+    /// Waits until `fits` accepts the number of queued bytes. Fails if the queue is closed, or if
+    /// the writer takes nothing for `timeout`.
     fn wait_until(
         &self,
         fits: impl Fn(usize) -> bool,
         timeout: Duration,
     ) -> Result<MutexGuard<'_, State>, BulkError> {
         let mut state = self.state.lock();
-        while matches!(state.end, QueueState::Open) && !fits(state.bytes) {
-            let taken = state.taken;
+        while matches!(state.status, QueueState::Open) && !fits(state.bytes) {
+            let taken = state.batches_taken;
             let timed_out = self.drained.wait_for(&mut state, timeout).timed_out();
-            if timed_out && state.taken == taken && !fits(state.bytes) {
-                return Err(BulkError::Stuck);
+            if timed_out && state.batches_taken == taken && !fits(state.bytes) {
+                return Err(BulkError::Stalled);
             }
         }
-        match state.end {
+        match state.status {
             QueueState::Open => Ok(state),
             QueueState::Closing(_) | QueueState::Gone => Err(BulkError::Gone),
         }
@@ -141,7 +144,7 @@ impl SendQueue {
     }
 
     /// Like [`SendQueue::close`], but drops the remaining messages.
-    pub(crate) fn cut(&self, reason: String) {
+    pub(crate) fn discard_and_close(&self, reason: String) {
         self.end(QueueState::Closing(reason), State::clear);
     }
 
@@ -150,12 +153,12 @@ impl SendQueue {
         self.end(QueueState::Gone, State::clear);
     }
 
-    fn end(&self, end: QueueState, first: impl FnOnce(&mut State)) {
+    fn end(&self, end: QueueState, cleanup: impl FnOnce(&mut State)) {
         let mut state = self.state.lock();
-        first(&mut state);
+        cleanup(&mut state);
         // Keep the first reason, even if the link is abandoned later.
-        if matches!(state.end, QueueState::Open) {
-            state.end = end;
+        if matches!(state.status, QueueState::Open) {
+            state.status = end;
         }
         wake_writer(state);
         self.drained.notify_all();
@@ -166,9 +169,9 @@ impl SendQueue {
         let mut state = self.state.lock();
         if state.messages.is_empty() {
             state.messages.shrink_to(IDLE_CAPACITY);
-            return match std::mem::replace(&mut state.end, QueueState::Gone) {
+            return match std::mem::replace(&mut state.status, QueueState::Gone) {
                 QueueState::Open => {
-                    state.end = QueueState::Open;
+                    state.status = QueueState::Open;
                     state.writer = Some(context.waker().clone());
                     Poll::Pending
                 }
@@ -187,7 +190,7 @@ impl SendQueue {
             batch.extend(state.messages.pop_front());
         }
         state.bytes -= taken;
-        state.taken += 1;
+        state.batches_taken += 1;
         drop(state);
         self.drained.notify_all();
         Poll::Ready(Batch::Messages(batch))
@@ -206,7 +209,7 @@ impl State {
     }
 }
 
-/// Releases the lock first, because the writer needs it.
+/// Wakes the writer task. Releases the lock first, because the writer needs it.
 fn wake_writer(mut state: MutexGuard<'_, State>) {
     let writer = state.writer.take();
     drop(state);

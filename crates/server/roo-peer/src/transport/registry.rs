@@ -1,5 +1,6 @@
-//! The links of a server: their ids and queues. Each link ends with exactly one `LinkClosed`, or
-//! with none if the server closed it itself.
+//! The table of a server's links (connections between a learner and its leader), with their ids and
+//! queues. Links that this server dials have even ids, accepted ones odd ids. Each link ends with
+//! exactly one `LinkClosed` event, or with none if the server closed it itself.
 
 use std::collections::HashMap;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
@@ -29,15 +30,17 @@ pub(crate) struct Link {
     pub(crate) closing: CancellationToken,
     /// The link is broken in both directions.
     pub(crate) gone: CancellationToken,
+    /// Limits the received bytes that wait to be processed: `receive_bytes` permits, one per byte.
     budget: Arc<Semaphore>,
     receive_bytes: usize,
-    live: AtomicBool,
+    /// False once the link has been removed from the registry; no more messages are delivered then.
+    is_registered: AtomicBool,
 }
 
 pub(crate) struct Registry {
     events: Arc<dyn PeerEvents>,
     links: Mutex<HashMap<LinkId, Arc<Link>>>,
-    next_accepted: AtomicU64,
+    next_accepted_id: AtomicU64,
     max_message_bytes: usize,
     bulk_timeout: Duration,
 }
@@ -52,7 +55,7 @@ pub(crate) struct ProgressReporter {
 }
 
 impl ProgressReporter {
-    /// Names the link, also for the clones of this reporter.
+    /// Sets the link to report on, for this reporter and all its clones.
     pub(crate) fn attach(&self, link: LinkId) {
         self.link.get_or_init(|| link);
     }
@@ -72,7 +75,7 @@ pub(crate) enum LinkEnd {
     Closing,
     /// The connection is lost, or the peer has closed its side.
     Lost(String),
-    /// The peer has sent this, which violates the protocol.
+    /// The peer has violated the protocol. Contains a description of what it sent.
     ProtocolError(String),
 }
 
@@ -101,7 +104,7 @@ impl Link {
             gone: CancellationToken::new(),
             budget: Arc::new(Semaphore::new(receive_bytes)),
             receive_bytes,
-            live: AtomicBool::new(true),
+            is_registered: AtomicBool::new(true),
         }
     }
 
@@ -129,9 +132,9 @@ impl Link {
         }
     }
 
-    /// Ends a link that can't go on. Its task reports that.
-    fn cut(&self, why: &str) {
-        self.queue.cut(why.to_owned());
+    /// Aborts the link and discards its queued messages. The link's task then reports `LinkClosed`.
+    fn abort(&self, why: &str) {
+        self.queue.discard_and_close(why.to_owned());
         self.gone.cancel();
     }
 }
@@ -141,13 +144,18 @@ impl Registry {
         Self {
             events,
             links: Mutex::default(),
-            next_accepted: AtomicU64::new(1),
+            next_accepted_id: AtomicU64::new(1),
             max_message_bytes: parameters.max_message_bytes,
             bulk_timeout: parameters.bulk_timeout,
         }
     }
 
-    pub(crate) fn dial(&self, id: LinkId, peer: ServerId, parameters: &Parameters) -> Arc<Link> {
+    pub(crate) fn register_dialled(
+        &self,
+        id: LinkId,
+        peer: ServerId,
+        parameters: &Parameters,
+    ) -> Arc<Link> {
         assert!(
             id.0.is_multiple_of(2),
             "dialled links have even ids: {id:?}"
@@ -166,14 +174,14 @@ impl Registry {
         }
     }
 
-    pub(crate) fn opened(&self, link: &Link) {
-        if link.live.load(Ordering::Acquire) {
+    pub(crate) fn report_opened(&self, link: &Link) {
+        if link.is_registered.load(Ordering::Acquire) {
             self.events.deliver(PeerEvent::LinkOpened { link: link.id });
         }
     }
 
-    pub(crate) fn accept(&self, peer: ServerId, parameters: &Parameters) -> Arc<Link> {
-        let id = LinkId(self.next_accepted.fetch_add(2, Ordering::Relaxed));
+    pub(crate) fn register_accepted(&self, peer: ServerId, parameters: &Parameters) -> Arc<Link> {
+        let id = LinkId(self.next_accepted_id.fetch_add(2, Ordering::Relaxed));
         let link = Arc::new(Link::new(id, peer, parameters));
         self.links.lock().insert(id, Arc::clone(&link));
         self.events
@@ -202,7 +210,7 @@ impl Registry {
                 permit: Permit::new(permit),
             });
         }
-        if !link.live.load(Ordering::Acquire) {
+        if !link.is_registered.load(Ordering::Acquire) {
             return Err(LinkEnd::Closing);
         }
         self.events.deliver_all(events);
@@ -210,22 +218,22 @@ impl Registry {
     }
 
     /// Ends a link whose connection is lost.
-    pub(crate) fn lose(&self, link: &Link) {
+    pub(crate) fn on_connection_lost(&self, link: &Link) {
         link.queue.abandon();
         self.report_end(link);
         link.gone.cancel();
     }
 
     /// Ends a link and tells the peer why.
-    pub(crate) fn give_up(&self, link: &Link, why: String) {
-        link.queue.cut(why);
+    pub(crate) fn abort_with_reason(&self, link: &Link, why: String) {
+        link.queue.discard_and_close(why);
         self.report_end(link);
     }
 
     fn report_end(&self, link: &Link) {
-        let known = self.links.lock().remove(&link.id).is_some();
-        link.live.store(false, Ordering::Release);
-        if known {
+        let was_registered = self.links.lock().remove(&link.id).is_some();
+        link.is_registered.store(false, Ordering::Release);
+        if was_registered {
             self.events.deliver(PeerEvent::LinkClosed { link: link.id });
         }
     }
@@ -235,8 +243,8 @@ impl Registry {
         self.link(id).map(|link| link.peer)
     }
 
-    /// The server at the other end of the last link that this server has dialled, if that's open.
-    pub(crate) fn followed(&self) -> Option<ServerId> {
+    /// The leader that this server follows: the peer of the newest open link that it has dialled.
+    pub(crate) fn followed_leader(&self) -> Option<ServerId> {
         let links = self.links.lock();
         let dialled = links.values().filter(|link| link.id.0.is_multiple_of(2));
         dialled.max_by_key(|link| link.id.0).map(|link| link.peer)
@@ -250,27 +258,30 @@ impl Registry {
         let Some(link) = self.link(id) else {
             return;
         };
-        if !messages.iter().all(|message| self.fits(&link, message)) {
+        if !messages
+            .iter()
+            .all(|message| self.check_message_size(&link, message))
+        {
             return;
         }
         if let Err(PushError::Full(bytes)) = link.queue.push(messages) {
-            // Only the links' own threads may report events.
+            // This runs on the caller's thread, so `LinkClosed` is left to the link's own task.
             tracing::warn!(
                 "server {} is too slow, {bytes} bytes are waiting for it: closing link {}",
                 link.peer.0,
                 id.0
             );
-            link.cut("the send queue is full");
+            link.abort("the send queue is full");
         }
     }
 
     pub(crate) fn send_bulk(&self, id: LinkId, message: PeerMessage) -> Result<(), LinkGone> {
         let link = self.link(id).ok_or(LinkGone)?;
-        if !self.fits(&link, &message) {
+        if !self.check_message_size(&link, &message) {
             return Err(LinkGone);
         }
         let pushed = link.queue.push_bulk(message, self.bulk_timeout);
-        self.close_if_stuck(&link, pushed)
+        self.close_if_stalled(&link, pushed)
     }
 
     pub(crate) fn has_space(&self, id: LinkId) -> Result<bool, LinkGone> {
@@ -280,20 +291,21 @@ impl Registry {
 
     /// Closes a link whose peer has stopped reading, so that it doesn't block the sender or hold
     /// its data.
-    fn close_if_stuck(&self, link: &Link, result: Result<(), BulkError>) -> Result<(), LinkGone> {
-        if result == Err(BulkError::Stuck) {
+    fn close_if_stalled(&self, link: &Link, result: Result<(), BulkError>) -> Result<(), LinkGone> {
+        if result == Err(BulkError::Stalled) {
             tracing::warn!(
                 "server {} has not received anything for {:?}: closing link {}",
                 link.peer.0,
                 self.bulk_timeout,
                 link.id.0
             );
-            link.cut("nothing is taken");
+            link.abort("nothing is taken");
         }
         result.map_err(|_| LinkGone)
     }
 
-    fn fits(&self, link: &Link, message: &PeerMessage) -> bool {
+    /// Whether a message is within the size limit. If not, aborts the link.
+    fn check_message_size(&self, link: &Link, message: &PeerMessage) -> bool {
         let bytes = message_size::of(message);
         if bytes <= self.max_message_bytes {
             return true;
@@ -305,7 +317,7 @@ impl Registry {
             self.max_message_bytes,
             link.id.0
         );
-        link.cut("a message is too long");
+        link.abort("a message is too long");
         false
     }
 
@@ -324,7 +336,7 @@ impl Registry {
 }
 
 fn close(link: &Link, why: &str) {
-    link.live.store(false, Ordering::Release);
+    link.is_registered.store(false, Ordering::Release);
     // Safety of order: the writer cancels `gone` when it has emptied a closed queue. A reader that
     // saw that first would reset the connection, and the peer could miss the last messages.
     link.closing.cancel();

@@ -14,7 +14,7 @@ use tokio_util::sync::CancellationToken;
 use crate::limits::{MAX_CONNECTIONS_PER_PEER, MAX_JOINERS, MAX_UNIDENTIFIED, RESERVED_PER_MEMBER};
 
 /// How many addresses to remember for each member.
-const MAX_KNOWN: usize = 32;
+const MAX_ADDRESSES_PER_MEMBER: usize = 32;
 
 #[derive(Default)]
 pub(crate) struct UnidentifiedConnections(Mutex<Connections>);
@@ -22,7 +22,7 @@ pub(crate) struct UnidentifiedConnections(Mutex<Connections>);
 #[derive(Default)]
 struct Connections {
     next: u64,
-    /// In the order in which they were opened.
+    /// The source network and the eviction token of each connection, by sequence number.
     open: BTreeMap<u64, (IpAddr, CancellationToken)>,
     /// The addresses at which the members were last dialled.
     members: BTreeMap<ServerId, BTreeSet<IpAddr>>,
@@ -63,40 +63,46 @@ impl UnidentifiedConnections {
     /// Records a member's addresses, for which some connections are reserved.
     pub(crate) fn add_addresses(&self, member: ServerId, addresses: impl Iterator<Item = IpAddr>) {
         let mut connections = self.0.lock();
-        let known = connections.members.entry(member).or_default();
-        // Limit: pods change their addresses, and the old ones are useless.
-        if known.len() >= MAX_KNOWN {
-            known.clear();
+        let networks = connections.members.entry(member).or_default();
+        // Limit: a member's address can keep changing, as in Kubernetes, so discard the old ones.
+        if networks.len() >= MAX_ADDRESSES_PER_MEMBER {
+            networks.clear();
         }
-        known.extend(addresses.map(network_of).take(MAX_KNOWN));
+        networks.extend(addresses.map(network_of).take(MAX_ADDRESSES_PER_MEMBER));
     }
 
     /// Forgets the addresses of servers that are no longer members.
-    pub(crate) fn keep(&self, is_member: impl Fn(ServerId) -> bool) {
+    pub(crate) fn retain_members(&self, is_member: impl Fn(ServerId) -> bool) {
         self.0.lock().members.retain(|id, _| is_member(*id));
     }
 }
 
 impl Connections {
-    /// The oldest connection from the address that has the most.
+    /// The connection to evict: the oldest one from the address that has the most connections, not
+    /// counting those reserved for members.
     fn victim(&self) -> Option<u64> {
-        let mut taken: BTreeMap<IpAddr, (usize, u64)> = BTreeMap::new();
+        let mut count_and_oldest: BTreeMap<IpAddr, (usize, u64)> = BTreeMap::new();
         for (number, (address, _)) in &self.open {
-            taken.entry(*address).or_insert((0, *number)).0 += 1;
+            count_and_oldest.entry(*address).or_insert((0, *number)).0 += 1;
         }
-        let is_member =
-            |address: &IpAddr| self.members.values().any(|known| known.contains(address));
-        let weighed = taken.into_iter().map(|(address, (count, oldest))| {
-            let reserved = if is_member(&address) {
-                RESERVED_PER_MEMBER
-            } else {
-                0
-            };
-            (count.saturating_sub(reserved), oldest)
-        });
+        let is_member = |address: &IpAddr| {
+            self.members
+                .values()
+                .any(|networks| networks.contains(address))
+        };
+        let unreserved = count_and_oldest
+            .into_iter()
+            .map(|(address, (count, oldest))| {
+                let reserved = if is_member(&address) {
+                    RESERVED_PER_MEMBER
+                } else {
+                    0
+                };
+                (count.saturating_sub(reserved), oldest)
+            });
         // If several addresses have the most, pick the oldest connection.
-        let most = weighed.max_by(|a, b| a.0.cmp(&b.0).then(b.1.cmp(&a.1)));
-        most.map(|(_, oldest)| oldest)
+        let busiest = unreserved.max_by(|a, b| a.0.cmp(&b.0).then(b.1.cmp(&a.1)));
+        busiest.map(|(_, oldest)| oldest)
     }
 }
 
@@ -104,7 +110,7 @@ impl Connections {
 #[derive(Default)]
 pub(crate) struct PeerConnections(Mutex<BTreeMap<ServerId, usize>>);
 
-/// A connection with an identified peer; dropping it releases its place.
+/// Counts one connection towards the limit of an identified peer, until it's dropped.
 pub(crate) struct PeerPermit {
     callers: Arc<PeerConnections>,
     peer: ServerId,
@@ -119,8 +125,8 @@ impl PeerConnections {
         is_member: impl Fn(ServerId) -> bool,
     ) -> Option<PeerPermit> {
         let mut counts = self.0.lock();
-        let joiners = counts.keys().filter(|id| !is_member(**id)).count();
-        if !counts.contains_key(&peer) && !is_member(peer) && joiners >= MAX_JOINERS {
+        let non_members = counts.keys().filter(|id| !is_member(**id)).count();
+        if !counts.contains_key(&peer) && !is_member(peer) && non_members >= MAX_JOINERS {
             return None;
         }
         let count = counts.entry(peer).or_insert(0);
@@ -154,7 +160,8 @@ impl Drop for UnidentifiedPermit {
     }
 }
 
-/// The network of an IPv6 address, because its owner usually controls all addresses in it.
+/// The key by which connections are counted: an IPv4 address itself, or the /64 prefix of an IPv6
+/// address, because one party usually controls the whole prefix.
 fn network_of(address: IpAddr) -> IpAddr {
     match address.to_canonical() {
         IpAddr::V6(v6) if !v6.is_loopback() => {
@@ -198,7 +205,7 @@ mod tests {
         let crowd: Vec<_> = crowd.map(|from| unidentified.enter(from)).collect();
         assert!(member.iter().all(|it| !it.evicted.is_cancelled()));
         assert!(crowd[0].evicted.is_cancelled());
-        unidentified.keep(|_| false);
+        unidentified.retain_members(|_| false);
         let _more = unidentified.enter(address(9));
         assert!(member[0].evicted.is_cancelled(), "it is no longer a member");
     }

@@ -26,17 +26,18 @@ pub struct Authenticator<'a> {
 }
 
 impl Authenticator<'_> {
-    /// The identities that `addauth` proves. The connection limits their size.
+    /// Checks the scheme and credentials of an `addauth` request, and returns the resulting
+    /// identities. The caller must limit their size.
     ///
     /// # Errors
-    /// If the credentials prove nothing, or come too soon after many others.
-    pub(crate) fn scheme(
+    /// If the credentials are invalid, or the login throttle rejects the attempt.
+    pub(crate) fn login_with_scheme(
         &self,
         scheme: Option<&str>,
         data: Option<&[u8]>,
     ) -> Result<Vec<Id>, Denied> {
         let ids = auth::authenticate(scheme, data, self.address, self.settings);
-        let ids = ids.ok_or(Denied::Wrong)?;
+        let ids = ids.ok_or(Denied::WrongCredentials)?;
         if let (Some("digest"), Some(data)) = (scheme, data) {
             let throttle = &self.shared.clients.login_throttle;
             throttle.check_digest(self.address, &jute::decode_utf8(data), Instant::now())?;
@@ -44,43 +45,50 @@ impl Authenticator<'_> {
         Ok(ids)
     }
 
-    /// The identities that `USER:PASSWORD` of the scheme `digest` proves over HTTP.
+    /// Returns the identities for a `digest` login over HTTP. `login` is `USER:PASSWORD`.
     ///
     /// # Errors
-    /// If it's too long, proves nothing, or comes too soon after many others.
-    pub fn digest(&self, login: &str) -> Result<Vec<Id>, Denied> {
+    /// If the login is too long or invalid, or the login throttle rejects the attempt.
+    pub fn login_with_digest(&self, login: &str) -> Result<Vec<Id>, Denied> {
         if login.len() > limits::LOGIN_BYTES {
             Counters::inc(&self.shared.stats.counters.login);
             return Err(Denied::TooLong);
         }
-        self.scheme(Some("digest"), Some(login.as_bytes()))
+        self.login_with_scheme(Some("digest"), Some(login.as_bytes()))
     }
 
-    /// The identities of a user in the JAAS file.
+    /// Checks a password against the JAAS file, and returns the user's identities.
     ///
     /// # Errors
-    /// If the user or the password is wrong, or comes too soon after many wrong ones.
-    pub fn jaas_user(&self, user: &str, password: &str) -> Result<Vec<Id>, Denied> {
-        let known = self.settings.login.as_ref();
-        let known = known.and_then(|login| login.users.password(user));
+    /// If the user or the password is wrong, or the login throttle rejects the attempt.
+    pub fn login_as_jaas_user(&self, user: &str, password: &str) -> Result<Vec<Id>, Denied> {
+        let expected = self.settings.login.as_ref();
+        let expected = expected.and_then(|login| login.users.password(user));
         // Comparing hashes takes the same time for all wrong passwords.
-        let is_right = known.is_some_and(|known| Sha256::digest(known) == Sha256::digest(password));
+        let is_correct =
+            expected.is_some_and(|expected| Sha256::digest(expected) == Sha256::digest(password));
         let throttle = &self.shared.clients.login_throttle;
-        throttle.check(self.address, user, Some(password), is_right, Instant::now())?;
+        throttle.check(
+            self.address,
+            user,
+            Some(password),
+            is_correct,
+            Instant::now(),
+        )?;
         Ok(auth::sasl_ids(user, self.settings))
     }
 
-    /// The identities that `USER:PASSWORD` proves without a scheme: those of a user in the JAAS file,
-    /// or of the scheme `digest` on a server without one.
+    /// Returns the identities for a `USER:PASSWORD` login that names no scheme. It's checked
+    /// against the JAAS file if the server has one, and is treated as a `digest` login otherwise.
     ///
     /// # Errors
-    /// As for these two.
-    pub fn password(&self, login: &str) -> Result<Vec<Id>, Denied> {
+    /// If the login is invalid, or the login throttle rejects the attempt.
+    pub fn login_with_password(&self, login: &str) -> Result<Vec<Id>, Denied> {
         if self.settings.login.is_none() {
-            return self.digest(login);
+            return self.login_with_digest(login);
         }
-        let (user, password) = login.split_once(':').ok_or(Denied::Wrong)?;
-        self.jaas_user(user, password)
+        let (user, password) = login.split_once(':').ok_or(Denied::WrongCredentials)?;
+        self.login_as_jaas_user(user, password)
     }
 
     /// Counts a failed login on the admin port, and writes its audit line.
@@ -92,12 +100,12 @@ impl Authenticator<'_> {
             address: self.address,
         };
         let reason = match denied {
-            Denied::Wrong => "wrong login on the admin port",
+            Denied::WrongCredentials => "wrong login on the admin port",
             Denied::TooLong => "too long a login on the admin port",
-            Denied::TooMany(_) => "too many logins on the admin port",
+            Denied::TooManyAttempts(_) => "too many logins on the admin port",
         };
         if let Some(audit) = self.shared.audit() {
-            audit.denied(&client, "authenticate", reason);
+            audit.log_denied(&client, "authenticate", reason);
         }
     }
 }

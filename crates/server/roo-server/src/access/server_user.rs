@@ -1,4 +1,5 @@
-//! Recognises connections from programs of the user who runs the server.
+//! Recognises connections from local processes that run as the same operating system user as the
+//! server (the *server user*).
 
 use std::net::SocketAddr;
 use std::os::fd::AsFd;
@@ -8,7 +9,8 @@ use roo_os::socket;
 use roo_proto::acl::Id;
 use rustix::process::geteuid;
 
-/// Whether the operator trusts that user, and the system can recognise it.
+/// Whether the configuration trusts the server user, and this platform can identify the owner of a
+/// connection.
 #[must_use]
 pub const fn is_trusted(config: &AdminConfig) -> bool {
     config.trusts_server_user && socket::KNOWS_USERS
@@ -21,7 +23,7 @@ pub fn is_server_user(config: &AdminConfig, accepted: &impl AsFd, peer: SocketAd
     is_trusted(config) && socket::is_own_user(accepted, peer)
 }
 
-/// The name of that user in the audit log. No ACL can contain it.
+/// The identity of the server user in the audit log. No ACL can contain it.
 #[must_use]
 pub fn id() -> Id {
     Id::new("unix", &format!("uid:{}", geteuid().as_raw()))

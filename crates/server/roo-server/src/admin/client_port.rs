@@ -27,17 +27,17 @@ use crate::shared::Shared;
 use crate::shared::io_handle::{ConnectionKey, OutboxItem};
 use crate::storage::snapshot_thread::SnapshotInput;
 
-/// Clients or sessions in one answer.
-const ADMIN_PAGE: usize = 1000;
+/// The maximum number of clients or sessions in one page of a list.
+const PAGE_SIZE: usize = 1000;
 
 /// What a command returns.
 pub(super) enum Reply {
     Now {
         json: String,
-        /// Bytes that don't fit into JSON.
+        /// Binary data that is sent with the JSON, such as a part of a snapshot.
         data: Vec<u8>,
     },
-    /// The replica answers.
+    /// The replica thread sends the reply when the command has taken effect.
     Later,
 }
 
@@ -52,11 +52,11 @@ impl Reply {
     }
 }
 
-/// The command with which a client asks why it may not use the one in the argument `command`. The
-/// reply to a refused request has only a code.
+/// The command that explains why the client may not run another command, which is named in the
+/// argument `command`. It exists because the reply to a refused request has only an error code.
 const CHECK_ACCESS: &str = "check_access";
 
-/// What commands use.
+/// The state that is passed to each command handler.
 pub(super) struct Context {
     admin: Arc<Admin>,
     transfers: Transfers,
@@ -70,7 +70,7 @@ pub fn run(admin: Arc<Admin>, snapshots: SyncSender<SnapshotInput>, calls: &Rece
     };
     loop {
         match calls.recv_timeout(limits::ADMIN_TRANSFER_IDLE) {
-            // A client that has left wants nothing any more.
+            // Skip the requests of clients that have disconnected.
             Ok(call) if is_connected(&context.admin.shared, call.key) => {
                 serve(&mut context, &call);
             }
@@ -88,7 +88,7 @@ fn is_connected(shared: &Shared, key: ConnectionKey) -> bool {
 }
 
 /// Checks that the client may use a command. The error says why not, and what to do.
-fn check(admin: &Admin, call: &Call, command: &str) -> Result<(), String> {
+fn check_access(admin: &Admin, call: &Call, command: &str) -> Result<(), String> {
     let right = Command::on_client_port(command).right;
     let checked = admin.check_command(&call.principal, right);
     checked.map_err(|refusal| {
@@ -105,13 +105,13 @@ fn serve(context: &mut Context, call: &Call) {
     let shared = &*admin.shared;
     if call.command == CHECK_ACCESS {
         let command = call.required("command");
-        let checked = command.and_then(|command| check(&admin, call, command));
+        let checked = command.and_then(|command| check_access(&admin, call, command));
         let json = checked.map_or_else(|why| error_json(&why), |()| "{}".to_owned());
         send_reply(shared, call, ErrorCode::OK, &json, &[]);
         return;
     }
-    let (command, line) = (Command::on_client_port(&call.command), describe(call));
-    if let Err(error) = admin.authorize(command, &call.principal, call.session, &line) {
+    let (command, audit_text) = (Command::on_client_port(&call.command), describe(call));
+    if let Err(error) = admin.authorize(command, &call.principal, call.session, &audit_text) {
         let code = match error {
             AuthorizeError::Refused(_) => ErrorCode::NO_AUTH,
             AuthorizeError::AuditStuck => ErrorCode::THROTTLED_OP,
@@ -119,13 +119,16 @@ fn serve(context: &mut Context, call: &Call) {
         send_reply(shared, call, code, "", &[]);
         return;
     }
-    // Otherwise, a client could push the arguments that matter out of its audit line.
-    let result = if command.is_audited && line.len() > limits::REASON_BYTES {
+    // Audit lines are truncated, so a client could hide arguments behind a very long one.
+    let result = if command.is_audited && audit_text.len() > limits::REASON_BYTES {
         Err(format!("{}: the arguments are too long", command.name()))
     } else if let Handler::ClientPort(run) = command.handler {
         run(context, call)
     } else {
-        let (json, data) = (admin.json(&call.command, &call.arguments), Vec::new());
+        let (json, data) = (
+            admin.run_public_command(&call.command, &call.arguments),
+            Vec::new(),
+        );
         Ok(Reply::Now { json, data })
     };
     if command.is_audited {
@@ -134,7 +137,8 @@ fn serve(context: &mut Context, call: &Call) {
             Ok(Reply::Later) => Outcome::Invoked,
             Err(_) => Outcome::Failure,
         };
-        call.principal.audit(shared, call.session, &line, outcome);
+        call.principal
+            .audit(shared, call.session, &audit_text, outcome);
     }
     match result {
         Ok(Reply::Now { json, data }) => send_reply(shared, call, ErrorCode::OK, &json, &data),
@@ -145,11 +149,11 @@ fn serve(context: &mut Context, call: &Call) {
 
 /// A command with its arguments, for the audit log.
 fn describe(call: &Call) -> String {
-    let mut what = call.command.clone();
+    let mut text = call.command.clone();
     for (name, value) in &call.arguments.0 {
-        what.push_str(&format!(" {name}={value}"));
+        text.push_str(&format!(" {name}={value}"));
     }
-    what
+    text
 }
 
 fn error_json(error: &str) -> String {
@@ -183,8 +187,8 @@ fn send_reply(shared: &Shared, call: &Call, code: ErrorCode, json: &str, data: &
     io.notify();
 }
 
-/// The page of a list that begins after the key in the argument `after`. Clients ask for the next
-/// page with the last key of this one.
+/// Returns the page of `items` that begins after the key `after`. If more pages follow, also
+/// returns the page's last key, with which the client requests the next one.
 fn page<K: Ord + Copy, V>(
     items: impl Iterator<Item = (K, V)>,
     after: Option<K>,
@@ -193,8 +197,8 @@ fn page<K: Ord + Copy, V>(
         .filter(|(key, _)| after.is_none_or(|after| *key > after))
         .collect();
     items.sort_unstable_by_key(|(key, _)| *key);
-    let more = items.len() > ADMIN_PAGE;
-    items.truncate(ADMIN_PAGE);
+    let more = items.len() > PAGE_SIZE;
+    items.truncate(PAGE_SIZE);
     let next = items.last().map(|(key, _)| *key).filter(|_| more);
     (items, next)
 }

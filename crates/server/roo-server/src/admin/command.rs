@@ -16,29 +16,30 @@ use crate::client::keeper::API_VERSION;
 /// One command.
 #[derive(Clone, Copy, Debug)]
 pub struct Command {
-    /// The name, then its aliases. A four-letter word is one of them.
+    /// The command's name, followed by its aliases, including its four-letter word if it has one.
     names: &'static [&'static str],
-    /// What a caller needs, on the ports where `handler` asks for a login.
+    /// The permissions that a caller needs, on the ports where `handler` requires a login.
     pub right: Right,
     /// Whether each use needs a line in the audit log. Refusals always get one.
     pub(super) is_audited: bool,
     /// Whether the command fails on a server that doesn't serve clients.
     pub needs_leader: bool,
     pub(super) handler: Handler,
-    /// The text of its four-letter word, which `4lw.commands.whitelist` must allow.
-    pub(super) text: Option<Text>,
+    /// Produces the response to the command's four-letter word, if it has one.
+    /// `4lw.commands.whitelist` must allow the word.
+    pub(super) text: Option<TextHandler>,
 }
 
 /// The ports that offer a command, and what runs it there.
 #[derive(Clone, Copy, Debug)]
 pub(super) enum Handler {
-    /// The admin port offers it to everybody, and the client port to those with the right.
+    /// Available to everybody on the admin port, and to authorised callers on the client port.
     Public(PublicHandler),
-    /// Only the admin port offers it, to those with the right.
+    /// Available only on the admin port, to authorised callers.
     AdminPort(HttpHandler),
-    /// Only the client port offers it, to those with the right.
+    /// Available only on the client port, to authorised callers.
     ClientPort(ClientHandler),
-    /// It's only a four-letter word.
+    /// Available only as a four-letter word.
     None,
 }
 
@@ -55,11 +56,11 @@ pub enum HttpHandler {
 
 type PublicHandler = for<'a> fn(&'a Admin, &Arguments) -> CommandResult<'a>;
 type ClientHandler = fn(&mut Context, &Call) -> Result<Reply, String>;
-type Text = fn(&Admin) -> String;
+type TextHandler = fn(&Admin) -> String;
 
 /// All commands, sorted by name.
 pub const COMMANDS: &[Command] = &[
-    word(&["apiv"], |_| API_VERSION.into()),
+    four_letter_only(&["apiv"], |_| API_VERSION.into()),
     client_port(&["client_kill"], Right::ChangeAll, clients::kill).audited(),
     client_port(&["client_list"], Right::ChangeAll, clients::list),
     public(&["configuration", "conf", "config"], |admin, _| {
@@ -90,7 +91,7 @@ pub const COMMANDS: &[Command] = &[
     })
     .text(|_| environment::text())
     .without_leader(),
-    word(&["ftfl"], Admin::feature_flags),
+    four_letter_only(&["ftfl"], Admin::feature_flags),
     public(&["get_trace_mask", "gtmk"], |admin, _| {
         json(object! { tracemask: admin.trace_mask() })
     })
@@ -107,15 +108,17 @@ pub const COMMANDS: &[Command] = &[
     public(&["last_snapshot", "lsnp"], |admin, _| admin.last_snapshot()),
     public(&["leader", "lead"], |admin, _| admin.leader()),
     client_port(&["leader_transfer"], Right::ChangeAll, leadership::transfer).audited(),
-    word(&["lgif"], Admin::log_info),
+    four_letter_only(&["lgif"], Admin::log_info),
     public(&["monitor", "mntr"], |admin, _| json(admin.monitor())).text(Admin::monitor_text),
     // Observers' connections have no statistics of their own.
     public(&["observer_connection_stat_reset", "orst"], |_, _| json(())),
     public(&["observers", "obsr"], |admin, _| json(admin.observers())),
     admin_port(&["restore", "rest"], Right::ChangeAll, HttpHandler::Restore),
     public(&["ruok"], |_, _| json(())).text(|_| "imok".into()),
-    public(&["server_stats", "srvr"], |admin, _| json(admin.server()))
-        .text(|admin| admin.server_text("")),
+    public(&["server_stats", "srvr"], |admin, _| {
+        json(admin.server_stats())
+    })
+    .text(|admin| admin.server_text("")),
     SESSION_KILL,
     client_port(&["session_list"], Right::ChangeAll, sessions::list),
     public(&["set_trace_mask", "stmk"], Admin::set_trace_mask)
@@ -130,11 +133,11 @@ pub const COMMANDS: &[Command] = &[
     SNAPSHOT_BEGIN,
     client_port(&["snapshot_read"], Right::SeeAll, snapshots::read),
     public(&["stat_reset", "srst"], |admin, _| {
-        admin.reset_server();
+        admin.reset_server_stats();
         json(())
     })
     .text(|admin| {
-        admin.reset_server();
+        admin.reset_server_stats();
         "Server stats reset.\n".into()
     }),
     public(&["stats", "stat"], |admin, _| json(admin.stats())).text(Admin::stats_text),
@@ -171,7 +174,8 @@ pub const SESSION_KILL: Command =
 pub const SNAPSHOT_BEGIN: Command =
     client_port(&["snapshot_begin"], Right::SeeAll, snapshots::begin).audited();
 
-/// Stands in for what the client port doesn't offer, so that only operators learn what it does.
+/// The fallback for unknown commands on the client port. It requires all permissions, so that
+/// unauthorised callers can't probe which commands exist.
 const UNKNOWN: Command = client_port(&[], Right::ChangeAll, |_, call| {
     let name = call.command.escape_debug();
     Err(format!(
@@ -202,7 +206,7 @@ const fn client_port(names: &'static [&'static str], right: Right, run: ClientHa
     row(names, right, Handler::ClientPort(run))
 }
 
-const fn word(names: &'static [&'static str], text: Text) -> Command {
+const fn four_letter_only(names: &'static [&'static str], text: TextHandler) -> Command {
     row(names, Right::ChangeAll, Handler::None).text(text)
 }
 
@@ -217,7 +221,7 @@ impl Command {
         self
     }
 
-    const fn text(mut self, text: Text) -> Self {
+    const fn text(mut self, text: TextHandler) -> Self {
         self.text = Some(text);
         self
     }
@@ -240,13 +244,13 @@ impl Command {
         Self::find(name).filter(|it| it.is_on_admin_port())
     }
 
-    /// Whether the admin port offers it.
+    /// Whether the command is available on the admin port.
     #[must_use]
     pub const fn is_on_admin_port(&self) -> bool {
         matches!(self.handler, Handler::Public(_) | Handler::AdminPort(_))
     }
 
-    /// What runs it on the admin port, if it needs a login there.
+    /// The command's handler on the admin port, if it requires a login there.
     #[must_use]
     pub const fn http_handler(&self) -> Option<HttpHandler> {
         match self.handler {
@@ -275,7 +279,8 @@ impl Admin {
     /// Checks that a caller may run a command now. `line` describes the request in the audit log.
     ///
     /// # Errors
-    /// Why not. A refusal is audited.
+    /// If the caller lacks the command's right, which is audited, or if the audit log can't be
+    /// written.
     pub fn authorize(
         &self,
         command: &Command,

@@ -1,4 +1,5 @@
-//! The connections of clients. Whatever shows one is a view of [`ConnectionInfo`].
+//! Admin commands about client connections, such as `cons` and `stat`. All their output is derived
+//! from [`ConnectionInfo`].
 
 use std::fmt::Write;
 use std::net::SocketAddr;
@@ -30,14 +31,14 @@ pub struct ConnectionInfo {
     pub session: SessionId,
     pub timeout_ms: i32,
     pub established: Time,
-    /// Packets, pings included.
+    /// The number of packets received, including pings.
     pub received: u64,
     pub(super) sent: u64,
     pub(super) outstanding: u32,
     pub latency: Latencies,
     pub(super) last_response: u64,
-    /// The average, rounded down.
-    whole_latency: u64,
+    /// The average latency, rounded down to whole milliseconds.
+    avg_latency_floor: u64,
     last_latency: u64,
     last_op: i32,
     last_cxid: i32,
@@ -49,7 +50,7 @@ pub struct ConnectionInfo {
 /// What a connection's I/O thread knows about it.
 pub struct ConnectionDetails {
     pub ids: Arc<[Id]>,
-    pub last_heard: Time,
+    pub last_active: Time,
     pub watches: usize,
 }
 
@@ -77,7 +78,7 @@ impl ConnectionInfo {
                 max: stats.latency.max(),
             },
             last_response: stats.last_response.load(Ordering::Relaxed),
-            whole_latency: stats.latency.total() / stats.latency.count().max(1),
+            avg_latency_floor: stats.latency.total() / stats.latency.count().max(1),
             last_latency: stats.last_latency.load(Ordering::Relaxed),
             last_op: stats.last_op.load(Ordering::Relaxed),
             last_cxid: stats.last_cxid.load(Ordering::Relaxed),
@@ -93,7 +94,7 @@ impl ConnectionInfo {
         self.session != NO_SESSION
     }
 
-    /// Asks its I/O thread for more; `None` if the connection has ended.
+    /// Reads further details from the connection's I/O thread; `None` if the connection has closed.
     #[must_use]
     pub fn details(&self, shared: &Shared) -> Option<ConnectionDetails> {
         let key = ConnectionKey::of(ConnId(self.id));
@@ -102,12 +103,12 @@ impl ConnectionInfo {
         let client = locked.client(key)?;
         Some(ConnectionDetails {
             ids: Arc::clone(&client.ids),
-            last_heard: client.last_heard,
+            last_active: client.last_active,
             watches: locked.watches.count_of(WatcherId(key.slot)),
         })
     }
 
-    /// Java: `InetSocketAddress.toString`.
+    /// The client's address, formatted like Java's `InetSocketAddress.toString`.
     pub(super) fn java_address(&self) -> String {
         let (address, port) = (address_text(self.address.ip()), self.address.port());
         if self.address.ip().to_canonical().is_ipv4() {
@@ -117,7 +118,7 @@ impl ConnectionInfo {
         }
     }
 
-    /// What `stats` shows.
+    /// The connection's entry in the response to the command `stats`.
     fn brief(&self) -> impl Serialize + use<> {
         object! {
             // Java: Jackson's `InetSocketAddressSerializer`.
@@ -129,7 +130,7 @@ impl ConnectionInfo {
         }
     }
 
-    /// What `connections` shows.
+    /// The connection's entry in the response to the command `connections`.
     fn full(&self, sessionless_timeout: i32) -> impl Serialize + use<> {
         let has_session = self.has_session();
         object! {
@@ -144,12 +145,13 @@ impl ConnectionInfo {
             last_response_time: self.last_response,
             last_latency: self.last_latency,
             min_latency: self.latency.min,
-            avg_latency: self.whole_latency,
+            avg_latency: self.avg_latency_floor,
             max_latency: self.latency.max,
         }
     }
 
-    /// A line of `stat`, or the longer one of `cons`. Java: `NIOServerCnxn.dumpConnectionInfo`.
+    /// The connection's line in `stat`, or with `is_full` its longer line in `cons`. Java:
+    /// `NIOServerCnxn.dumpConnectionInfo`.
     fn line(&self, is_full: bool) -> String {
         let (address, interest) = (self.java_address(), u8::from(self.is_reading));
         let mut out = format!(
@@ -170,7 +172,7 @@ impl ConnectionInfo {
             let _ = write!(
                 out,
                 ",lzxid=0x{:x},lresp={},llat={},minlat={min},avglat={},maxlat={max}",
-                self.last_zxid, self.last_response, self.last_latency, self.whole_latency,
+                self.last_zxid, self.last_response, self.last_latency, self.avg_latency_floor,
             );
         }
         out + ")\n"
@@ -186,7 +188,8 @@ pub fn users(ids: &[Id]) -> Vec<String> {
 }
 
 impl Admin {
-    /// A view of each connection, in one list for those without TLS and one for the others.
+    /// Applies `view` to each connection, and splits the results into plaintext and TLS
+    /// connections.
     fn list_connections<T>(&self, view: impl Fn(&ConnectionInfo) -> T) -> ConnectionLists<T> {
         let (mut connections, mut secure_connections) = (Vec::new(), Vec::new());
         for connection in ConnectionInfo::all(&self.shared) {
@@ -220,7 +223,7 @@ impl Admin {
     pub(super) fn stats(&self) -> impl Serialize {
         object! {
             #[serde(flatten)]
-            server: self.server(),
+            server: self.server_stats(),
             #[serde(flatten)]
             connections: self.list_connections(ConnectionInfo::brief),
         }

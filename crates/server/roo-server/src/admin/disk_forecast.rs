@@ -7,57 +7,57 @@ use roo_proto::ids::Time;
 use roo_store::data_dir::DataDir;
 use roo_store::disk::Disk;
 
-/// The time between two looks at the free space, in ms.
-pub const SPACE_STEP_MS: u64 = 600_000;
-/// Looks at the free space that are kept: those of a day.
-pub const SPACES: usize = 144;
+/// The interval between two samples of the free disk space.
+pub const SAMPLE_INTERVAL_MS: u64 = 600_000;
+/// The number of samples that are kept: one day's worth.
+pub const MAX_SAMPLES: usize = 144;
 
-/// Free bytes on the disk with the logs, and when.
+/// Samples of the free space on the log disk, as (time, free bytes), oldest first.
 #[derive(Debug, Default)]
 pub(super) struct DiskForecast(Mutex<VecDeque<(Time, u64)>>);
 
 impl DiskForecast {
-    /// Looks at the free space, if that's due.
+    /// Samples the free space, if the next sample is due.
     pub(super) fn record(&self, disk: &dyn Disk, dir: &DataDir, now: Time) {
         let last = self.0.lock().back().map(|(at, _)| *at);
-        if last.is_none_or(|last| now.millis_since(last) >= SPACE_STEP_MS)
+        if last.is_none_or(|last| now.millis_since(last) >= SAMPLE_INTERVAL_MS)
             && let Ok(Some(space)) = disk.space(&dir.logs)
         {
-            let mut spaces = self.0.lock();
-            if spaces.len() >= SPACES {
-                spaces.pop_front();
+            let mut samples = self.0.lock();
+            if samples.len() >= MAX_SAMPLES {
+                samples.pop_front();
             }
-            spaces.push_back((now, space.free));
+            samples.push_back((now, space.free));
         }
     }
 
-    /// How many days the disk with the logs lasts if it fills up as during the last day; `None` if it
-    /// doesn't fill up, or nobody knows yet.
+    /// The days until the log disk is full at the last day's rate; `None` if it isn't filling up,
+    /// or there are too few samples.
     pub(super) fn days_until_full(&self) -> Option<u64> {
-        lasts(&self.0.lock())
+        estimate_days_until_full(&self.0.lock())
     }
 }
 
-/// Compares the averages of the older and the newer half, because servers delete old files in
-/// between.
-pub fn lasts(spaces: &VecDeque<(Time, u64)>) -> Option<u64> {
-    // Two hours are the least that says anything.
-    const FEWEST: usize = 12;
+/// Estimates the days until a disk is full from samples of (time, free bytes). Compares the
+/// averages of the older and the newer half, because purges make single samples jump.
+pub fn estimate_days_until_full(samples: &VecDeque<(Time, u64)>) -> Option<u64> {
+    // An estimate needs at least two hours of samples.
+    const MIN_SAMPLES: usize = 12;
     const DAY_MS: u64 = 24 * 3_600_000;
-    if spaces.len() < FEWEST {
+    if samples.len() < MIN_SAMPLES {
         return None;
     }
-    let half = spaces.len() / 2;
+    let half = samples.len() / 2;
     let average = |from: usize| {
-        let part = spaces.iter().skip(from).take(half);
+        let part = samples.iter().skip(from).take(half);
         part.map(|(_, free)| *free).sum::<u64>() / half as u64
     };
-    let (before, after) = (average(0), average(spaces.len() - half));
+    let (before, after) = (average(0), average(samples.len() - half));
     let used = before.checked_sub(after).filter(|used| *used > 0)?;
-    let took = spaces.get(half)?.0.millis_since(spaces.front()?.0).max(1);
-    let per_day = u128::from(used) * u128::from(DAY_MS) / u128::from(took);
+    let elapsed_ms = samples.get(half)?.0.millis_since(samples.front()?.0).max(1);
+    let per_day = u128::from(used) * u128::from(DAY_MS) / u128::from(elapsed_ms);
     let days = u128::from(after) / per_day.max(1);
-    // Beyond a year, it's only a guess.
+    // An estimate of more than a year is too unreliable to report.
     u64::try_from(days).ok().filter(|days| *days <= 365)
 }
 
@@ -67,14 +67,14 @@ mod tests {
 
     #[test]
     fn a_disk_lasts_as_long_as_its_trend_says() {
-        let step = |index: u64| Time(index * SPACE_STEP_MS);
+        let step = |index: u64| Time(index * SAMPLE_INTERVAL_MS);
         // 144 steps are a day, in which the disk loses 14.4 GB.
         let filling = |steps: u64| (0..steps).map(|i| (step(i), 100_000 - i * 100)).collect();
-        assert_eq!(lasts(&filling(11)), None);
-        assert_eq!(lasts(&filling(144)), Some(6));
+        assert_eq!(estimate_days_until_full(&filling(11)), None);
+        assert_eq!(estimate_days_until_full(&filling(144)), Some(6));
         let steady = (0..144).map(|i| (step(i), 100_000 + i % 2)).collect();
-        assert_eq!(lasts(&steady), None);
+        assert_eq!(estimate_days_until_full(&steady), None);
         let slow = (0..144).map(|i| (step(i), 100_000_000 - i)).collect();
-        assert_eq!(lasts(&slow), None);
+        assert_eq!(estimate_days_until_full(&slow), None);
     }
 }

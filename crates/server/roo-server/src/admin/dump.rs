@@ -1,4 +1,4 @@
-//! Sessions, their ephemeral nodes and their connections, for `dump`.
+//! The admin command `dump`, which lists sessions, their ephemeral nodes and their connections.
 
 use std::collections::BTreeMap;
 use std::fmt::Write;
@@ -14,13 +14,14 @@ use super::connections::ConnectionInfo;
 use super::ensemble::Mode;
 use super::response::{Pairs, object};
 
-/// Bytes that are shown of each path after [`limits::LISTED_PATHS_BYTES`].
+/// Once the listed paths exceed [`limits::LISTED_PATHS_BYTES`] in total, further paths are
+/// truncated to this length.
 const SHORTENED_PATH_BYTES: usize = 1024;
 
 impl Admin {
     pub(super) fn dump(&self) -> impl Serialize {
         object! {
-            expiry_time_to_session_ids: self.expiring_globally().unwrap_or(Pairs(Vec::new())),
+            expiry_time_to_session_ids: self.global_sessions_by_expiry().unwrap_or(Pairs(Vec::new())),
             session_id_to_ephemeral_paths: self.ephemerals(),
         }
     }
@@ -31,16 +32,21 @@ impl Admin {
         let has_local = member.is_some_and(|member| member.local_sessions);
         if has_local {
             out.push_str("Local ");
-            put_sets(&mut out, "Session", &self.expiring(|it| it.local), session);
+            write_expiry_sets(
+                &mut out,
+                "Session",
+                &self.sessions_by_expiry(|it| it.local),
+                format_session_id,
+            );
         }
-        if let Some(expiring) = self.expiring_globally() {
+        if let Some(expiring) = self.global_sessions_by_expiry() {
             out.push_str(if has_local { "Global " } else { "" });
-            put_sets(&mut out, "Session", &expiring, session);
+            write_expiry_sets(&mut out, "Session", &expiring, format_session_id);
         } else {
             // Java: `UpgradeableSessionTracker.dumpSessions`.
-            let known = self.shared.state.read().sessions().clone();
-            let _ = writeln!(out, "Global Sessions({}):", known.len());
-            for (id, timeout_ms) in known {
+            let sessions = self.shared.state.read().sessions().clone();
+            let _ = writeln!(out, "Global Sessions({}):", sessions.len());
+            for (id, timeout_ms) in sessions {
                 let _ = writeln!(out, "{id}\t{timeout_ms}ms");
             }
         }
@@ -54,7 +60,7 @@ impl Admin {
             }
         }
         out.push_str("Connections dump:\n");
-        put_sets(
+        write_expiry_sets(
             &mut out,
             "Connections",
             &self.expiring_connections(),
@@ -64,18 +70,18 @@ impl Admin {
     }
 
     /// The sessions that aren't local, by expiry time; `None` if another server expires them.
-    fn expiring_globally(&self) -> Option<Pairs<i64, Vec<i64>>> {
+    fn global_sessions_by_expiry(&self) -> Option<Pairs<i64, Vec<i64>>> {
         match self.mode()? {
-            Mode::Standalone => Some(self.expiring(|_| true)),
-            Mode::Leader => Some(self.expiring(|tracked| !tracked.local)),
+            Mode::Standalone => Some(self.sessions_by_expiry(|_| true)),
+            Mode::Leader => Some(self.sessions_by_expiry(|tracked| !tracked.local)),
             Mode::Follower | Mode::Observer | Mode::ReadOnly => None,
         }
     }
 
-    /// Sessions by expiry time, on the server that expires them.
-    fn expiring(&self, wanted: fn(&TrackedSession) -> bool) -> Pairs<i64, Vec<i64>> {
+    /// The ids of the sessions that match `filter`, grouped by expiry time in ms since 1970.
+    fn sessions_by_expiry(&self, filter: fn(&TrackedSession) -> bool) -> Pairs<i64, Vec<i64>> {
         let sessions = self
-            .query(move |replica| replica.sessions().by_expiry(wanted))
+            .query(move |replica| replica.sessions().by_expiry(filter))
             .unwrap_or_default();
         let clock = self.shared.clock;
         let sets = sessions.into_iter().map(|(at, ids)| {
@@ -114,14 +120,14 @@ impl Admin {
         let sessionless_timeout = self.shared.config.lock().sessionless_cnxn_timeout_ms;
         for connection in ConnectionInfo::all(&self.shared) {
             let timeout = u64::from(connection.timeout_ms.unsigned_abs());
-            let heard = connection.last_response.max(connection.established.0);
+            let last_active = connection.last_response.max(connection.established.0);
             let timeout = if timeout == 0 {
                 sessionless_timeout
             } else {
                 timeout
             };
             let interval = sessionless_timeout.max(1);
-            let bucket = ((heard + timeout) / interval + 1) * interval;
+            let bucket = ((last_active + timeout) / interval + 1) * interval;
             sets.entry(bucket).or_default().push(connection);
         }
         let clock = self.shared.clock;
@@ -133,12 +139,17 @@ impl Admin {
     }
 }
 
-fn session(id: &i64) -> String {
+fn format_session_id(id: &i64) -> String {
     SessionId(*id).to_string()
 }
 
-/// Writes what expires when. Java: `ExpiryQueue.dump`.
-fn put_sets<T>(out: &mut String, kind: &str, sets: &Pairs<i64, Vec<T>>, text: fn(&T) -> String) {
+/// Writes sessions or connections, grouped by their expiry time. Java: `ExpiryQueue.dump`.
+fn write_expiry_sets<T>(
+    out: &mut String,
+    kind: &str,
+    sets: &Pairs<i64, Vec<T>>,
+    text: fn(&T) -> String,
+) {
     let count: usize = sets.0.iter().map(|(_, set)| set.len()).sum();
     let _ = writeln!(out, "{kind} Sets ({})/({count}):", sets.0.len());
     for (at, set) in &sets.0 {

@@ -16,15 +16,15 @@ pub(super) const LOOKING: &str = "looking";
 /// The mode in which a server serves clients. Java: `ServerStats.Provider.getState`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Mode {
-    /// It has no ensemble.
+    /// The server has no ensemble.
     Standalone,
-    /// It decides writes.
+    /// The server orders and proposes writes.
     Leader,
-    /// It votes.
+    /// The server follows a leader, and votes.
     Follower,
-    /// It has no vote.
+    /// The server follows a leader, but doesn't vote.
     Observer,
-    /// It has no leader, and serves clients that accept old data.
+    /// The server has no leader, and serves clients that accept stale data.
     ReadOnly,
 }
 
@@ -84,17 +84,19 @@ impl Admin {
     /// The part of the configuration that only a member has. Java: `QuorumPeer.getConf`.
     pub(super) fn membership_text(&self) -> Option<String> {
         let member = self.config.ensemble.as_ref()?;
-        let ensemble = self.shared.ensemble.current.lock().clone();
+        let ensemble = self.shared.ensemble.active.lock().clone();
         // The server listens on the addresses in its own configuration.
-        let known = ensemble_files::reachable(member.listed.as_ref(), &ensemble);
-        let mine = known.members.get(&member.me);
-        let addresses = mine.map(|mine| mine.addresses.as_slice());
+        let servers =
+            ensemble_files::with_configured_servers(member.configured.as_ref(), &ensemble);
+        let own_entry = servers.members.get(&member.me);
+        let addresses = own_entry.map(|own_entry| own_entry.addresses.as_slice());
         let addresses = addresses.unwrap_or_default();
         let ports = |port: fn(&PeerAddress) -> u16| {
             let ports: Vec<String> = addresses.iter().map(|it| port(it).to_string()).collect();
             ports.join("|")
         };
-        let list = (!self.is_read_only()).then(|| format!("membership: \n{}", ensemble.to_text()));
+        let membership =
+            (!self.is_read_only()).then(|| format!("membership: \n{}", ensemble.to_text()));
         Some(format!(
             "initLimit={}\nsyncLimit={}\nelectionAlg=3\nelectionPort={}\nquorumPort={}\n\
              peerType={}\n{}",
@@ -103,11 +105,11 @@ impl Admin {
             ports(election_port),
             ports(|address| address.peer_port),
             u8::from(!ensemble.is_voter(member.me)),
-            list.unwrap_or_default(),
+            membership.unwrap_or_default(),
         ))
     }
 
-    /// Whether the server knows a leader that it serves clients with.
+    /// Whether the server is serving clients as a leader, follower or observer.
     fn has_leader(&self) -> bool {
         let mode = self.mode();
         matches!(mode, Some(Mode::Leader | Mode::Follower | Mode::Observer))
@@ -117,7 +119,7 @@ impl Admin {
         let status = self.metrics.zab().filter(|_| self.has_leader());
         let leader = status.and_then(|status| status.leader);
         let leader = leader.ok_or_else(|| Failure::Failed("server is not initialized".into()))?;
-        let ensemble = self.shared.ensemble.current.lock().clone();
+        let ensemble = self.shared.ensemble.active.lock().clone();
         let address = ensemble.members.get(&leader);
         let address = address.and_then(|member| member.addresses.first());
         json(object! {
@@ -134,9 +136,9 @@ impl Admin {
             .zab()
             .filter(|_| self.mode() == Some(Mode::Leader));
         let links = status.map(|status| status.links).unwrap_or_default();
-        let ensemble = self.shared.ensemble.current.lock().clone();
+        let ensemble = self.shared.ensemble.active.lock().clone();
         let peers = self.shared.ensemble.peers.lock();
-        let since = |id| {
+        let connected_since = |id| {
             let mut peers = peers.iter();
             let (_, info) = peers.find(|(peer, _)| *peer == Some(id))?;
             Some(self.shared.clock.wall_at(info.reachable?.1).0)
@@ -149,7 +151,7 @@ impl Admin {
             object! {
                 remote_socket_address: format!("/{}", address.unwrap_or_default()),
                 sid: link.peer.0,
-                established: since(link.peer).unwrap_or_default(),
+                established: connected_since(link.peer).unwrap_or_default(),
                 queued_packets: 0,
                 queued_packets_size: 0,
                 packets_received: 0,
@@ -164,7 +166,7 @@ impl Admin {
 
     pub(super) fn voting_view(&self) -> impl Serialize {
         let has_leader = self.has_leader();
-        let ensemble = self.shared.ensemble.current.lock().clone();
+        let ensemble = self.shared.ensemble.active.lock().clone();
         let voters = ensemble.voters().filter(|_| has_leader).filter_map(|id| {
             let member = ensemble.members.get(&id)?;
             let voter = object! {
@@ -184,7 +186,7 @@ impl Admin {
         let (Some(status), Some(config)) = (status, &self.config.ensemble) else {
             return json(object! { voting: false, zabstate: "" });
         };
-        let ensemble = self.shared.ensemble.current.lock().clone();
+        let ensemble = self.shared.ensemble.active.lock().clone();
         let zxid = self.shared.state.read().last_zxid();
         let member = ensemble.members.get(&config.me).map(|member| {
             object! {
@@ -223,8 +225,9 @@ fn client_address(member: &Member) -> String {
     member.client.as_ref().map(text).unwrap_or_default()
 }
 
-/// The addresses of a server for one purpose. Java: `MultipleAddresses`, with all its getters. This
-/// server doesn't probe which of its own addresses can be reached, so all count as reachable.
+/// A member's quorum or election addresses, as selected by `port`, with one field for each getter
+/// of Java's `MultipleAddresses`. The server doesn't probe its own addresses, so all are shown as
+/// reachable.
 fn addresses(member: &Member, port: fn(&PeerAddress) -> u16) -> impl Serialize + use<> {
     let all = peer_addresses(member, port);
     let ports: Vec<u16> = member.addresses.iter().map(port).collect();

@@ -1,4 +1,5 @@
-//! The word `envi`. Java: `Environment.list`.
+//! The four-letter word `envi`, which shows the server's version, host and process environment.
+//! Java: `Environment.list`.
 
 use super::response::Pairs;
 
@@ -20,7 +21,7 @@ pub(super) fn environment() -> Pairs<String, String> {
         ("zookeeper.version".to_owned(), VERSION.to_owned()),
         ("host.name".to_owned(), host),
     ];
-    all.extend(process());
+    all.extend(process_properties());
     let memory = roo_os::memory::machine().unwrap_or_default();
     for (key, bytes) in [
         ("jvm.memory.free", memory.free_bytes),
@@ -39,8 +40,8 @@ pub(super) fn text() -> String {
     "Environment:\n".to_owned() + &lines.collect::<String>()
 }
 
-/// The part that is also among Java's system properties.
-pub(super) fn process() -> Vec<(String, String)> {
+/// The entries that describe this process. The command `system_properties` shows them, too.
+pub(super) fn process_properties() -> Vec<(String, String)> {
     let variable = |name: &str| std::env::var(name).unwrap_or_default();
     let directory = std::env::current_dir().unwrap_or_default();
     let uname = rustix::system::uname();

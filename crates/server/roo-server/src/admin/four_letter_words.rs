@@ -48,7 +48,7 @@ pub fn run(admin: &Admin, requests: &Receiver<WordRequest>) {
                 return;
             }
         };
-        let response = admin.word(request.word, request.argument);
+        let response = admin.respond_to_word(request.word, request.argument);
         let Some(io) = admin.shared.clients.io.get(request.key.io) else {
             continue;
         };
@@ -70,7 +70,7 @@ pub fn run(admin: &Admin, requests: &Receiver<WordRequest>) {
 
 impl Admin {
     /// The response to a four-letter word.
-    fn word(&self, word: FourLetterWord, argument: Option<i64>) -> String {
+    fn respond_to_word(&self, word: FourLetterWord, argument: Option<i64>) -> String {
         let name = word.name();
         if !self.shared.config.lock().allows_word(name) {
             return format!("{name} is not executed because it is not in the whitelist.\n");
@@ -84,8 +84,9 @@ impl Admin {
             let mask = argument.unwrap_or(TRACE_MASK);
             self.trace_mask.store(mask, Ordering::Relaxed);
         }
-        // Probes such as `roo ping --ready` use these responses.
-        let is_leaving = self.shared.clients.is_leaving.load(Ordering::Relaxed);
+        // A server that is shutting down reports that it isn't serving, so that readiness probes
+        // such as `roo ping --ready` fail.
+        let is_leaving = self.shared.clients.is_shutting_down.load(Ordering::Relaxed);
         if !command.needs_leader || (self.is_serving() && !is_leaving) {
             return text(self);
         }
@@ -93,9 +94,11 @@ impl Admin {
             FourLetterWord::Ruok => text(self),
             FourLetterWord::Isro => "null".into(),
             FourLetterWord::Hash => NOT_SERVING.into(),
-            // Compat: C-143 so that our tools needn't send words that Apache's servers don't know.
+            // Compat: C-143 Apache omits the version here. It lets our tools recognise RooKeeper
+            // without sending a word that Apache doesn't know.
             FourLetterWord::Srvr => format!("{NOT_SERVING}\nServer version: {VERSION}\n"),
-            // Compat: C-143 the parts that need no quorum follow the line that scripts look for.
+            // Compat: C-143 Apache sends only the "not serving" line. We append the output that
+            // needs no quorum.
             FourLetterWord::Mntr | FourLetterWord::Conf | FourLetterWord::Dirs => {
                 format!("{NOT_SERVING}\n{}", text(self))
             }
@@ -103,8 +106,8 @@ impl Admin {
         }
     }
 
-    /// The word `peer`, which is allowed by default. So the names of nodes are only in it if the
-    /// operator has allowed `mntr`, which shows them, too.
+    /// The response to the four-letter word `peer`. Because `peer` is allowed by default, it only
+    /// includes node names if the operator has allowed `mntr`, which reveals them anyway.
     pub(super) fn status_text(&self) -> String {
         let mut status = self.status();
         if !self.shared.config.lock().allows_word("mntr") {

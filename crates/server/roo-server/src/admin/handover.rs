@@ -16,7 +16,7 @@ use crate::admin::Admin;
 use crate::shared::Shared;
 use crate::shared::inbox::Input;
 
-/// How long a leader that stops tries to hand over.
+/// How long a stopping leader tries to hand over leadership.
 const HANDOVER_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// Time between two checks of a transfer in progress.
@@ -24,7 +24,7 @@ const INTERVAL: Duration = Duration::from_millis(2);
 
 /// The followers that can lead next: by priority, then the most up-to-date first.
 pub(crate) fn candidates(shared: &Shared, zab: &Status) -> Vec<ServerId> {
-    let ensemble = shared.ensemble.current.lock().clone();
+    let ensemble = shared.ensemble.active.lock().clone();
     let can_lead = |link: &&LinkStatus| {
         link.synced && !link.observer && roo_zab::weight(&ensemble, link.peer) > 0
     };
@@ -46,8 +46,9 @@ pub(crate) fn transfer(admin: &Admin, to: ServerId, epoch: u32, deadline: Instan
     has_stepped_down
 }
 
-/// If this server leads, hands over and waits until its successor has a quorum without it, for at
-/// most about [`HANDOVER_TIMEOUT`]. Returns false if it led and that didn't succeed.
+/// If this server is the leader, hands over leadership and waits until the successor no longer
+/// needs this server for a quorum, for at most about [`HANDOVER_TIMEOUT`]. Returns false if a
+/// handover was needed and failed.
 pub(crate) fn before_stop(admin: &Admin) -> bool {
     if !matches!(admin.shared.ensemble.role.lock().0, Role::Leading { .. }) {
         return true;
@@ -90,22 +91,22 @@ fn hand_over(admin: &Admin, deadline: Instant) -> Result<(), &'static str> {
     // A successor that loses its quorum steps down, so it needs this server until enough of the
     // others have caught up. They never will if they are stopping, too.
     let mut is_dispensable = false;
-    await_zab(admin, deadline, Zab::is_dispensable, |now| {
-        is_dispensable = now;
+    await_zab(admin, deadline, Zab::is_dispensable, |latest| {
+        is_dispensable = latest;
         is_dispensable || !may_reach_quorum(admin)
     });
     is_dispensable.then_some(()).ok_or(NO_RESPONSE)
 }
 
 fn is_quorum(shared: &Shared, servers: impl Iterator<Item = ServerId>) -> bool {
-    let ensemble = shared.ensemble.current.lock().clone();
+    let ensemble = shared.ensemble.active.lock().clone();
     ensemble.tolerated_failures(&servers.collect()).is_some()
 }
 
-/// Whether the other voters are a quorum without those that are known to be unreachable.
+/// Whether the other voters can form a quorum, not counting those known to be unreachable.
 fn may_reach_quorum(admin: &Admin) -> bool {
     let view = &admin.shared.ensemble;
-    let mut others: BTreeSet<ServerId> = view.current.lock().voters().collect();
+    let mut others: BTreeSet<ServerId> = view.active.lock().voters().collect();
     if let Some(member) = &admin.config.ensemble {
         others.remove(&member.me);
     }
@@ -123,15 +124,16 @@ fn query<T: Send + 'static>(admin: &Admin, deadline: Instant, read: fn(&Zab) -> 
     admin.query_within(left, move |replica| replica.zab().map(read))?
 }
 
-/// Whether the result of `read` fits before the deadline.
+/// Polls Zab with `read` until the result satisfies `condition`. Returns false if the deadline
+/// passes first.
 fn await_zab<T: Send + 'static>(
     admin: &Admin,
     deadline: Instant,
     read: fn(&Zab) -> T,
-    mut fits: impl FnMut(T) -> bool,
+    mut condition: impl FnMut(T) -> bool,
 ) -> bool {
     while let Some(value) = query(admin, deadline, read) {
-        if fits(value) {
+        if condition(value) {
             return true;
         }
         thread::park_timeout(INTERVAL);

@@ -13,11 +13,11 @@ use roo_zab::status::Phase;
 use super::Admin;
 use super::local_status::millis;
 
-/// How often a server looks for the file of `roo recover`, in ms.
+/// How often the server checks for the marker file with which `roo recover` forces a start.
 const HEALTH_INTERVAL_MS: u64 = 500;
 
 impl Admin {
-    pub(super) fn health(&self, facts: DiskUsage) -> HealthStatus {
+    pub(super) fn health(&self, disk_usage: DiskUsage) -> HealthStatus {
         let health = self.shared.health.lock().clone();
         let now = self.shared.clock.wall();
         let ago_ms = |time: WallTime| now.0.saturating_sub(time.0).max(0).cast_unsigned();
@@ -29,19 +29,20 @@ impl Admin {
         HealthStatus {
             recovering: health.recovering.map(|it| it.cause.name().to_owned()),
             findings: health.findings.iter().map(damage).collect(),
-            old_files: facts.old_files,
+            old_files: disk_usage.old_files,
             is_failing: health.is_failing(now),
             stalled_ms: self.shared.sync_timer.stalled_for().map(millis),
             forced_ago_ms: health.forced_at.map(ago_ms),
-            lost_files: facts.lost_files,
+            lost_files: disk_usage.lost_files,
             has_digest_mismatch: self.shared.has_digest_mismatch.load(Ordering::Relaxed),
         }
     }
 }
 
+/// Removes the location of the data directory from the paths in a message.
 fn without_paths(text: &str, dir: &DataDir) -> String {
     let [snapshots, logs] = [&dir.snapshots, &dir.logs].map(|dir| dir.display().to_string());
-    // One path may end with the other.
+    // Replace the longer path first, because it may contain the shorter one.
     let [long, short] = match snapshots.len() > logs.len() {
         true => [snapshots, logs],
         false => [logs, snapshots],
@@ -55,8 +56,8 @@ fn without_paths(text: &str, dir: &DataDir) -> String {
 /// Logs a failing disk, and carries out `roo recover` in a running server.
 #[derive(Debug, Default)]
 pub(super) struct HealthWatch {
-    checked: Option<Time>,
-    /// The newest finding that the log has reported as a failing disk.
+    last_checked: Option<Time>,
+    /// The time of the newest damage for which a "failing disk" error has been logged.
     reported: Option<WallTime>,
 }
 
@@ -65,10 +66,10 @@ impl HealthWatch {
     pub(super) fn check(&mut self, admin: &Admin) {
         let now = admin.shared.clock.now();
         let is_recent = |at: Time| now.millis_since(at) < HEALTH_INTERVAL_MS;
-        if self.checked.is_some_and(is_recent) {
+        if self.last_checked.is_some_and(is_recent) {
             return;
         }
-        self.checked = Some(now);
+        self.last_checked = Some(now);
         let (health, now) = (
             admin.shared.health.lock().clone(),
             admin.shared.clock.wall(),
@@ -85,21 +86,23 @@ impl HealthWatch {
         }
         // After an error, the next check tries again.
         if matches!(admin.dir.has_force_mark(admin.disk.as_ref()), Ok(true)) {
-            obey_force_mark(admin);
+            handle_force_marker(admin);
         }
     }
 }
 
-fn obey_force_mark(admin: &Admin) {
+/// Handles the marker file of `roo recover`, which tells a recovering server to accept its data
+/// loss.
+fn handle_force_marker(admin: &Admin) {
     if admin.shared.health.lock().recovering.is_some() {
-        // A server that has found a leader recovers without any loss.
+        // Only restart while there is no leader: with one, the server recovers without any loss.
         let zab = admin.metrics.zab();
         if zab.is_none_or(|zab| zab.phase == Phase::AwaitVotes) {
             restart_process("continuing with the remaining data, as requested by `roo recover`");
         }
         return;
     }
-    // Otherwise it would cover damage that a later start finds.
+    // Remove the unneeded marker. Otherwise, a later start would silently accept new damage.
     match admin.dir.remove_force_mark(admin.disk.as_ref()) {
         Ok(()) => tracing::warn!("removed {FORCE_FILE}, because this server isn't recovering"),
         Err(error) => tracing::debug!(%error, "cannot remove {FORCE_FILE}"),

@@ -10,7 +10,7 @@ use super::response::{CommandResult, Failure, Pairs, object};
 
 /// A command's response, whatever its type.
 pub trait Response {
-    /// Its fields, followed by the command's name and an empty error.
+    /// Serialises the response's fields, followed by the command's name and a null error.
     fn to_json(&self, command: &str) -> String;
 }
 
@@ -50,15 +50,16 @@ pub fn text(value: &impl Serialize) -> String {
     String::from_utf8(out).unwrap_or_default()
 }
 
-/// Java: Jackson's `DefaultPrettyPrinter`.
+/// Formats JSON with the same whitespace as Jackson's `DefaultPrettyPrinter` in Java.
 #[derive(Default)]
 struct Layout {
     depth: usize,
+    /// Whether the current object or array has any entries so far.
     has_value: bool,
 }
 
 impl Layout {
-    fn line<W: ?Sized + Write>(&self, writer: &mut W) -> io::Result<()> {
+    fn write_newline<W: ?Sized + Write>(&self, writer: &mut W) -> io::Result<()> {
         writer.write_all(b"\n")?;
         (0..self.depth).try_for_each(|_| writer.write_all(b"  "))
     }
@@ -101,7 +102,7 @@ impl Formatter for Layout {
     fn end_object<W: ?Sized + Write>(&mut self, writer: &mut W) -> io::Result<()> {
         self.depth = self.depth.saturating_sub(1);
         if self.has_value {
-            self.line(writer)?;
+            self.write_newline(writer)?;
             return writer.write_all(b"}");
         }
         self.has_value = true;
@@ -116,7 +117,7 @@ impl Formatter for Layout {
         if !first {
             writer.write_all(b",")?;
         }
-        self.line(writer)
+        self.write_newline(writer)
     }
 
     fn begin_object_value<W: ?Sized + Write>(&mut self, writer: &mut W) -> io::Result<()> {

@@ -1,5 +1,6 @@
-//! Four-letter words of ClickHouse Keeper. Those that change something aren't offered, because anybody
-//! who reaches the port could use them: `roo` has commands for the same.
+//! The read-only four-letter words of ClickHouse Keeper. Words that change something aren't
+//! supported, because anybody who can reach the port could send them; `roo` has equivalent
+//! commands.
 
 use std::fmt::Write;
 
@@ -31,7 +32,7 @@ const FLAGS: [&str; 16] = [
 ];
 
 impl Admin {
-    /// Which extensions the server offers.
+    /// The response to `ftfl`: each of ClickHouse Keeper's feature flags, and whether it's enabled.
     pub(super) fn feature_flags(&self) -> String {
         let config = self.shared.config.lock().clone();
         let flags = offered_flags(&self.shared, &config, &self.shared.state.read());
@@ -42,7 +43,8 @@ impl Admin {
         out
     }
 
-    /// The positions of the log and the snapshots. An index is a zxid, and a term its epoch.
+    /// The response to `lgif`: the positions of the log and the snapshots. ClickHouse Keeper uses
+    /// Raft's terms, so zxids are shown as indexes, and epochs as terms.
     pub(super) fn log_info(&self) -> String {
         let disk = self.disk.as_ref();
         let logs = list_logs(disk, &self.dir.logs).unwrap_or_default();
@@ -55,7 +57,7 @@ impl Admin {
             .query(|replica| replica.zab().map(Zab::status))
             .flatten();
         let last = zab.as_ref().map_or(committed, |zab| zab.last_proposed);
-        let leaders = zab.map_or(committed, |zab| zab.committed.max(committed));
+        let leader_committed = zab.map_or(committed, |zab| zab.committed.max(committed));
         let index = |zxid: Option<Zxid>| zxid.map_or(0, |zxid| zxid.0);
         let values = [
             ("first_log_idx", index(first)),
@@ -63,8 +65,8 @@ impl Admin {
             ("last_log_idx", last.0),
             ("last_log_term", last.0 >> 32),
             ("last_committed_log_idx", committed.0),
-            ("leader_committed_log_idx", leaders.0),
-            ("target_committed_log_idx", leaders.0),
+            ("leader_committed_log_idx", leader_committed.0),
+            ("target_committed_log_idx", leader_committed.0),
             ("last_snapshot_idx", index(newest)),
             ("latest_logs_cache_entries", 0),
             ("latest_logs_cache_size", 0),

@@ -19,13 +19,14 @@ use crate::shared::Shared;
 pub(super) struct LeaderlessWarning {
     /// Since when there has been no leader.
     since: Option<Time>,
-    said: Option<Time>,
-    /// What the ensemble last waited for, according to the log.
+    last_warned: Option<Time>,
+    /// The last logged reason why recovering voters block the election.
     waiting: Option<Waiting>,
 }
 
 impl LeaderlessWarning {
-    /// Checks for a leader. Must be called about once a second.
+    /// Warns if there has been no leader for too long. While there is a leader, finalises the
+    /// cluster id instead, once that is safe. Must be called about once a second.
     pub(super) fn check(&mut self, admin: &Admin) {
         let shared = &admin.shared;
         let me = admin.config.ensemble.as_ref().map(|member| member.me);
@@ -35,9 +36,9 @@ impl LeaderlessWarning {
         let (role, _) = *shared.ensemble.role.lock();
         if !is_leaderless(role) {
             *self = Self::default();
-            let ensemble = Arc::clone(&shared.ensemble.current.lock());
-            if shared.ensemble.history.settle(me, &ensemble) {
-                save_origin(shared);
+            let ensemble = Arc::clone(&shared.ensemble.active.lock());
+            if shared.ensemble.cluster_id.try_mark_settled(me, &ensemble) {
+                save_cluster_id(shared);
             }
             return;
         }
@@ -46,18 +47,21 @@ impl LeaderlessWarning {
         if now.millis_since(since) < limits::LEADERLESS_MS {
             return;
         }
-        let waiting = admin.metrics.zab().and_then(|zab| admin.waiting(&zab));
+        let waiting = admin
+            .metrics
+            .zab()
+            .and_then(|zab| admin.election_wait_reason(&zab));
         let is_new = waiting.is_some() && waiting != self.waiting;
-        let is_said = |said: Time| now.millis_since(said) < limits::WARN_INTERVAL_MS;
-        if self.said.is_some_and(is_said) && !is_new {
+        let is_recent = |warned_at: Time| now.millis_since(warned_at) < limits::WARN_INTERVAL_MS;
+        if self.last_warned.is_some_and(is_recent) && !is_new {
             return;
         }
-        self.said = Some(now);
+        self.last_warned = Some(now);
         if is_new {
             self.waiting.clone_from(&waiting);
         }
-        let ensemble = shared.ensemble.current.lock().clone();
-        let reached: BTreeSet<ServerId> = shared
+        let ensemble = shared.ensemble.active.lock().clone();
+        let reachable_servers: BTreeSet<ServerId> = shared
             .ensemble
             .peers
             .lock()
@@ -68,15 +72,15 @@ impl LeaderlessWarning {
             .collect();
         let voters: Vec<ServerId> = ensemble.voters().collect();
         let cause = shared.health.lock().recovering.map(|it| it.cause);
-        let own = match cause.filter(|_| ensemble.is_voter(me)) {
-            Some(Cause::Empty) if !shared.ensemble.history.is_settled() => OwnData::New,
+        let own_data = match cause.filter(|_| ensemble.is_voter(me)) {
+            Some(Cause::Empty) if !shared.ensemble.cluster_id.is_settled() => OwnData::New,
             Some(_) => OwnData::Recovering,
             None => OwnData::Intact,
         };
-        let text = trouble(
+        let text = warning_text(
             &voters,
-            &reached,
-            own,
+            &reachable_servers,
+            own_data,
             waiting.as_ref(),
             now.millis_since(since),
         );
@@ -92,12 +96,12 @@ const fn is_leaderless(role: Role) -> bool {
     matches!(role, Role::Looking | Role::ReadOnly)
 }
 
-/// Saves the history's identity on a separate thread, because a slow disk must not delay
-/// four-letter words, which are needed most at such times. The next check retries after a failure.
-fn save_origin(shared: &Arc<Shared>) {
+/// Saves the cluster id on a separate thread, because a slow disk must not delay four-letter words.
+/// After a failure, the next check retries.
+fn save_cluster_id(shared: &Arc<Shared>) {
     let shared = Arc::clone(shared);
     let save = move || {
-        if let Err(error) = shared.ensemble.history.save() {
+        if let Err(error) = shared.ensemble.cluster_id.save() {
             tracing::debug!(%error, "cannot write the identity");
         }
     };
@@ -107,33 +111,37 @@ fn save_origin(shared: &Arc<Shared>) {
     }
 }
 
-/// What this server's vote is worth.
+/// The state of this server's data, which determines how many voters an election needs.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum OwnData {
     Intact,
-    /// It's empty, and has never served.
+    /// The server has no data, and has never served.
     New,
     Recovering,
 }
 
-fn trouble(
+fn warning_text(
     voters: &[ServerId],
-    reached: &BTreeSet<ServerId>,
-    own: OwnData,
+    reachable: &BTreeSet<ServerId>,
+    own_data: OwnData,
     waiting: Option<&Waiting>,
-    ms: u64,
+    leaderless_ms: u64,
 ) -> String {
     let missing: Vec<String> = voters
         .iter()
-        .filter(|id| !reached.contains(id))
+        .filter(|id| !reachable.contains(id))
         .map(|id| id.0.to_string())
         .collect();
     let (all, needed) = (voters.len(), voters.len() / 2 + 1);
-    let here = all - missing.len();
-    let seconds = ms / 1000;
+    let present = all - missing.len();
+    let seconds = leaderless_ms / 1000;
     let are_all_empty =
-        |waiting: &Waiting| waiting.had.is_none() && waiting.recovering.len() >= here;
-    if own == OwnData::New && here < all && here >= needed && waiting.is_none_or(are_all_empty) {
+        |waiting: &Waiting| waiting.had.is_none() && waiting.recovering.len() >= present;
+    if own_data == OwnData::New
+        && present < all
+        && present >= needed
+        && waiting.is_none_or(are_all_empty)
+    {
         format!(
             "no leader for {seconds} s: the first start needs all {all} voting servers; start {} \
              (an empty server waits for all of them, because one may have the data. Only if this \
@@ -144,8 +152,8 @@ fn trouble(
         )
     } else if let Some(waiting) = waiting {
         format!("no leader for {seconds} s: {waiting}")
-    } else if here < needed {
-        let needed = match own {
+    } else if present < needed {
+        let needed = match own_data {
             OwnData::New => "all are needed for the first start".to_owned(),
             OwnData::Recovering => {
                 format!("but an election needs {needed} with intact data, or all {all}")
@@ -153,33 +161,35 @@ fn trouble(
             OwnData::Intact => format!("{needed} are needed"),
         };
         format!(
-            "no leader for {seconds} s: {here} of {all} voting servers reachable, {needed}; start \
-             {} or check why they are unreachable",
+            "no leader for {seconds} s: {present} of {all} voting servers reachable, {needed}; \
+             start {} or check why they are unreachable",
             missing.join(", ")
         )
     } else {
         format!(
-            "no leader for {seconds} s although {here} of {all} voting servers are reachable: \
+            "no leader for {seconds} s although {present} of {all} voting servers are reachable: \
              check the logs of the others"
         )
     }
 }
 
 impl Admin {
-    /// `None` unless recovering voters are the reason why there is no leader.
-    pub(super) fn waiting(&self, zab: &Status) -> Option<Waiting> {
+    /// Describes what the election is waiting for, if recovering voters are the reason why there is
+    /// no leader.
+    pub(super) fn election_wait_reason(&self, zab: &Status) -> Option<Waiting> {
         let me = self.config.ensemble.as_ref()?.me;
-        let ensemble = self.shared.ensemble.current.lock().clone();
+        let ensemble = self.shared.ensemble.active.lock().clone();
         let mut missing = BTreeSet::from_iter(zab.missing_voters.iter().copied());
-        // The election remembers voters that have stopped since they took part.
+        // The election still counts voters that took part and have stopped since. Treat them as
+        // missing.
         let peers = self.shared.ensemble.peers.lock();
-        let gone = peers
+        let unreachable = peers
             .iter()
             .filter(|(_, it)| matches!(it.reachable, Some((false, _))));
-        missing.extend(gone.filter_map(|(id, _)| id));
+        missing.extend(unreachable.filter_map(|(id, _)| id));
         drop(peers);
         missing.retain(|id| ensemble.is_voter(*id));
-        let own = zab.recovering.map(|it| (me, it.had));
+        let own = zab.recovering.map(|it| (me, it.highest_known_position));
         let recovering = zab.recovering_voters.iter().copied().chain(own).collect();
         let offered = ensemble
             .is_voter(zab.vote.leader)
@@ -188,10 +198,10 @@ impl Admin {
             missing,
             recovering,
             positions: zab.positions.iter().copied().collect(),
-            offered,
+            candidate_position: offered,
             is_forced: zab.is_forced,
         };
-        Waiting::of(&ensemble, voters).filter(|_| zab.phase == Phase::AwaitVotes)
+        Waiting::diagnose(&ensemble, voters).filter(|_| zab.phase == Phase::AwaitVotes)
     }
 }
 
@@ -203,7 +213,7 @@ mod tests {
     fn the_missing_servers_are_named() {
         let voters = [1, 2, 3].map(ServerId);
         let reached = |ids: &[i64]| ids.iter().copied().map(ServerId).collect();
-        let one = |own| trouble(&voters, &reached(&[1]), own, None, 3_100);
+        let one = |own| warning_text(&voters, &reached(&[1]), own, None, 3_100);
         assert_eq!(
             one(OwnData::Intact),
             "no leader for 3 s: 1 of 3 voting servers reachable, 2 are needed; start 2, 3 or \
@@ -212,7 +222,7 @@ mod tests {
         assert!(
             one(OwnData::New).contains("all are needed for the first start; start 2, 3 or check")
         );
-        let two = |own| trouble(&voters, &reached(&[1, 3]), own, None, 3_100);
+        let two = |own| warning_text(&voters, &reached(&[1, 3]), own, None, 3_100);
         assert!(two(OwnData::Intact).contains("although 2 of 3"));
         let first = "no leader for 3 s: the first start needs all 3 voting servers; start 2 (";
         assert!(

@@ -1,4 +1,5 @@
-//! The status of this server, which the word `peer` answers whether or not there is a leader.
+//! Collects this server's status for `roo status` and the four-letter word `peer`. It's available
+//! even without a leader.
 
 use std::collections::BTreeMap;
 use std::sync::atomic::Ordering;
@@ -22,12 +23,12 @@ use crate::security::acceptor::time_left;
 use crate::shared::peer_table::PeerInfo;
 use crate::storage::ensemble_files;
 
-/// The status must arrive while `roo` still waits for it, even if a thread hangs.
-const REPLICA_TIMEOUT: Duration = Duration::from_millis(500);
+/// How long to wait for the state's lock. Even if a thread hangs, the status must arrive before
+/// `roo` times out.
+const STATE_LOCK_TIMEOUT: Duration = Duration::from_millis(500);
 
 impl Admin {
-    /// The status of this server. Nothing here waits long for other threads; what they can't tell is
-    /// missing.
+    /// The status of this server. Values that other threads don't provide in time are omitted.
     #[must_use]
     pub fn status(&self) -> ServerStatus {
         let shared = &self.shared;
@@ -35,12 +36,12 @@ impl Admin {
         let since = shared.ensemble.role.lock().1;
         let stats = &shared.stats;
         let counters = &stats.counters;
-        let state = shared.state.read_within(REPLICA_TIMEOUT);
+        let state = shared.state.read_within(STATE_LOCK_TIMEOUT);
         let tree = state.map(|state| {
             let nodes = state.tree.node_count() + 1;
             (state.last_zxid(), state.sessions().len(), nodes)
         });
-        let facts = shared.disk_usage.get();
+        let disk_usage = shared.disk_usage.get();
         let secure_address = shared.config.lock().client_tls.secure_address;
         ServerStatus {
             role: Role::parse(self.mode().map_or(LOOKING, Mode::name)),
@@ -61,9 +62,9 @@ impl Admin {
             reads: Some(latency(&stats.read_latency)),
             writes: Some(latency(&stats.update_latency)),
             syncs: Some(latency(&stats.sync_flush_time)),
-            written: self.written(),
-            log_disk: facts.log_space.map(disk),
-            snapshot_disk: facts.snapshot_space.map(disk),
+            written: self.writes_per_namespace(),
+            log_disk: disk_usage.log_space.map(disk),
+            snapshot_disk: disk_usage.snapshot_space.map(disk),
             client_port: self.client_address().map(|address| address.port()),
             secure_client_port: secure_address.map(|address| address.port()),
             is_disk_full: self.is_disk_full(),
@@ -71,7 +72,7 @@ impl Admin {
             client_certificate_ms: self.client_certificate_left().map(millis),
             peer_certificate_ms: self.peer_certificate_left().map(millis),
             backup: self.backup(now),
-            health: Some(self.health(facts)),
+            health: Some(self.health(disk_usage)),
             ensemble: self
                 .config
                 .ensemble
@@ -85,9 +86,9 @@ impl Admin {
         self.config.ensemble.is_some() && !self.shared.ensemble.is_member
     }
 
-    /// Writes below each top-level node since the start.
+    /// The number of writes below each top-level node since the server started.
     #[must_use]
-    pub fn written(&self) -> BTreeMap<String, u64> {
+    pub fn writes_per_namespace(&self) -> BTreeMap<String, u64> {
         let namespaces = self.shared.stats.write_per_namespace.lock();
         let counts = namespaces.iter();
         counts
@@ -111,7 +112,7 @@ impl Admin {
         tls.time_left(self.shared.clock.wall())
     }
 
-    /// The same for the one that other servers see.
+    /// How long the certificate that other servers see is still valid.
     fn peer_certificate_left(&self) -> Option<Duration> {
         let member = self.config.ensemble.as_ref()?;
         let expiry = member.certificates.as_ref()?.expires_at()?;
@@ -119,12 +120,16 @@ impl Admin {
     }
 
     fn ensemble_status(&self, member: &EnsembleConfig, now: Time) -> EnsembleStatus {
-        let ensemble = self.shared.ensemble.current.lock().clone();
-        let listed = member.listed.as_ref().filter(|_| !member.is_guest);
+        let ensemble = self.shared.ensemble.active.lock().clone();
+        let configured = member
+            .configured
+            .as_ref()
+            .filter(|_| !member.is_unlisted_observer);
         let status = EnsembleStatus {
             name: member.name.clone(),
             servers: Some(ensemble.to_text()),
-            configured: listed.and_then(|it| ensemble_files::difference(it, &ensemble, member.me)),
+            configured: configured
+                .and_then(|it| ensemble_files::difference(it, &ensemble, member.me)),
             was_removed: self.shared.ensemble.was_removed.load(Ordering::Relaxed),
             peers: self.peers(now),
             ..EnsembleStatus::default()
@@ -134,21 +139,23 @@ impl Admin {
         };
         let synced = zab.links.iter();
         let synced = synced.filter(|link| link.synced && ensemble.is_voter(link.peer));
-        let leads = self.mode() == Some(Mode::Leader);
+        let is_leader = self.mode() == Some(Mode::Leader);
         let since = self.shared.ensemble.role.lock().1;
-        // Every election waits for a moment.
-        let is_late = now.millis_since(since) >= limits::LEADERLESS_MS;
+        // A short wait is normal in every election, so only a long one is reported.
+        let is_election_overdue = now.millis_since(since) >= limits::LEADERLESS_MS;
         EnsembleStatus {
-            waiting: self.waiting(&zab).filter(|_| is_late),
-            synced_followers: leads.then_some(synced.count() as u64),
-            learners: leads.then(|| zab.links.iter().map(learner).collect()),
+            waiting: self
+                .election_wait_reason(&zab)
+                .filter(|_| is_election_overdue),
+            synced_followers: is_leader.then_some(synced.count() as u64),
+            learners: is_leader.then(|| zab.links.iter().map(learner).collect()),
             ..with_zab(status, &zab)
         }
     }
 
     fn peers(&self, now: Time) -> Vec<Peer> {
         let mut peers = self.shared.ensemble.peers.lock();
-        peers.forget_old(now);
+        peers.expire_refusals(now);
         let peer = |(id, info): (Option<roo_proto::ids::ServerId>, &PeerInfo)| Peer {
             id: id.map(|id| id.0),
             is_reachable: info.reachable.map(|(is_reachable, _)| is_reachable),

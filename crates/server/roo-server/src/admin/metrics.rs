@@ -1,9 +1,9 @@
-//! The server's metrics. [`registry`] has one row for each, from which come the word `mntr` and the
-//! answers to Prometheus ([`prometheus`]).
+//! The server's metrics. [`registry`] defines them all, and is the source for both the four-letter
+//! word `mntr` and the Prometheus endpoint ([`prometheus`]).
 //!
-//! Counting must not slow down requests: threads only add to counters, and most do so once per
-//! batch. Everything else happens when somebody asks, on the thread of that question. It never
-//! needs a quorum, and never waits long for other threads.
+//! Counting must not slow down requests: threads only add to counters, mostly once per batch.
+//! Everything else is computed on demand, by the thread that serves the metrics request. Collecting
+//! metrics never needs a quorum, and never waits long for other threads.
 
 mod mntr;
 mod process;
@@ -20,23 +20,23 @@ use roo_proto::ids::Time;
 use roo_zab::status::Status;
 
 use crate::shared::Shared;
-use recent::Recent;
+use recent::PercentileWindow;
 use sample::{MetricsSample, ReplicaView};
 
-/// Answers questions about metrics.
+/// Collects the server's metrics on demand.
 pub struct Metrics {
     shared: Arc<Shared>,
     config: Arc<ServerConfig>,
     /// When the server started.
     started: Time,
-    /// What questions leave for the next ones.
+    /// State that is kept from one metrics request to the next.
     cache: Mutex<Cache>,
 }
 
 #[derive(Default)]
 struct Cache {
     replica: ReplicaView,
-    recent: Recent,
+    recent: PercentileWindow,
 }
 
 impl Metrics {
@@ -50,24 +50,24 @@ impl Metrics {
         }
     }
 
-    /// This server's part in its ensemble; `None` for a standalone server.
+    /// The status of the Zab protocol on this server; `None` for a standalone server.
     #[must_use]
     pub fn zab(&self) -> Option<Status> {
         self.cache.lock().replica.refresh(&self.shared.inbox).zab
     }
 
-    /// The number of watches; `None` if a thread is too busy to tell.
+    /// The number of watches; `None` if an I/O thread's lock can't be taken in time.
     #[must_use]
     pub fn watches(&self) -> Option<usize> {
         sample::watches(&self.shared)
     }
 
-    /// Passes the current facts to `f`.
-    fn collect<T>(&self, f: impl FnOnce(&MetricsSample<'_>, &Recent) -> T) -> T {
+    /// Samples the server's state, and passes the sample and the window for percentiles to `f`.
+    fn collect<T>(&self, f: impl FnOnce(&MetricsSample<'_>, &PercentileWindow) -> T) -> T {
         let mut cache = self.cache.lock();
         let Cache { replica, recent } = &mut *cache;
-        let facts = MetricsSample::new(self, replica);
-        recent.advance(facts.now, || registry::counts(&self.shared.stats));
-        f(&facts, recent)
+        let sample = MetricsSample::new(self, replica);
+        recent.advance(sample.now, || registry::counts(&self.shared.stats));
+        f(&sample, recent)
     }
 }

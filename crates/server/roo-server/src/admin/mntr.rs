@@ -1,4 +1,5 @@
-//! The word `mntr` and the command `monitor`. Java: `MonitorCommand`.
+//! The four-letter word `mntr` and the admin command `monitor`, which list the server's role and
+//! metrics. Java: `MonitorCommand`.
 
 use roo_base::java_text::double;
 
@@ -21,18 +22,21 @@ impl Admin {
                 mode.map_or(LOOKING, Mode::name).into(),
             ),
         ];
-        let doing = match mode {
+        let peer_state = match mode {
             None => Some(LOOKING),
             Some(Mode::Standalone | Mode::ReadOnly) => None,
             Some(Mode::Leader) => Some("leading"),
             Some(Mode::Follower) => Some("following"),
             Some(Mode::Observer) => Some("observing"),
         };
-        if let Some(doing) = doing
+        if let Some(peer_state) = peer_state
             && let Some(zab) = self.metrics.zab()
         {
             let phase = zab_state(zab.phase);
-            out.push(("peer_state".into(), format!("{doing} - {phase}").into()));
+            out.push((
+                "peer_state".into(),
+                format!("{peer_state} - {phase}").into(),
+            ));
             if mode == Some(Mode::Observer) {
                 let leader = zab.leader.map_or(-1, |leader| leader.0);
                 out.push(("observer_master_id".into(), leader.into()));

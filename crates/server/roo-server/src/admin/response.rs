@@ -1,5 +1,5 @@
-//! What admin commands return: any value that can be serialised. Fields have the names and the order
-//! of Apache's.
+//! The results of admin commands: any value that can be serialised. Fields have the same names and
+//! order as in Apache ZooKeeper's responses.
 
 use serde::ser::{Serialize, Serializer};
 
@@ -13,8 +13,8 @@ pub(super) fn json<'a>(value: impl Serialize + 'a) -> CommandResult<'a> {
     Ok(Box::new(value))
 }
 
-/// A value with these fields, which may have serde's attributes. Unlike `serde_json::json!`, it keeps
-/// their order.
+/// Builds a serialisable value from `name: value` pairs, which may have serde attributes. Unlike
+/// `serde_json::json!`, it preserves the order of the fields.
 macro_rules! object {
     ($($(#[$attribute:meta])* $name:ident: $value:expr),* $(,)?) => {{
         // Each field's type is a parameter with the field's name.

@@ -6,7 +6,7 @@
 use std::io::Read;
 use std::path::Path;
 
-use roo_base::java_text::stamp;
+use roo_base::java_text::file_timestamp;
 use roo_history::snapshot::{LoadedSnapshot, read_state, write_snapshot};
 use roo_proto::ids::Zxid;
 use roo_store::error::StoreError;
@@ -20,13 +20,13 @@ use crate::storage::disk_space::{self, snapshot_bytes};
 use crate::storage::history_replacement::log_replaced_files;
 use crate::storage::load_settings;
 
-/// Bytes of a node or an ACL in an uploaded snapshot, unless `jute.maxbuffer` allows more. A longer
-/// one fails the restore, which `restore_error_count` counts.
+/// The maximum size of a node or ACL in an uploaded snapshot, unless `jute.maxbuffer` allows more.
+/// A larger one fails the restore, and increments `restore_error_count`.
 const RESTORED_RECORD_BYTES: usize = 16 * 1024 * 1024;
 
-/// Zxids that are left out after the last one, for writes that are still in progress. Clients refuse
-/// a server that is behind what they have seen.
-const GAP: u32 = 100_000_000;
+/// How many zxids a restore skips, to get past the writes that are still in progress. A client
+/// can't connect to a server whose zxid is lower than one that it has seen.
+const ZXID_GAP: u32 = 100_000_000;
 
 /// Why nothing was restored. The data hasn't changed.
 #[derive(Debug, Error)]
@@ -41,8 +41,8 @@ pub enum RestoreError {
     Disk(#[from] StoreError),
 }
 
-/// Without advice about files.
-fn unusable(error: StoreError) -> RestoreError {
+/// Converts a read error. Drops the advice on repairing files, which doesn't apply to an upload.
+fn to_restore_error(error: StoreError) -> RestoreError {
     match error {
         StoreError::Corrupt { offset, what, .. } => RestoreError::Unusable { offset, what },
         error => RestoreError::Disk(error),
@@ -58,37 +58,39 @@ impl Admin {
     pub fn restore(&self, input: Box<dyn Read + Send>) -> Result<Zxid, RestoreError> {
         let name = Path::new("the uploaded snapshot");
         // Nodes take about twice as much memory as bytes in a snapshot.
-        let left = self
+        let max_bytes = self
             .shared
             .memory
-            .left(self.shared.state.read().tree.memory())
+            .remaining_bytes(self.shared.state.read().tree.memory())
             / 2;
         let max_record = self.config.max_record_bytes().max(RESTORED_RECORD_BYTES);
-        let reader = SnapshotReader::of(input, name, left, max_record);
+        let reader = SnapshotReader::from_stream(input, name, max_bytes, max_record);
         let settings = load_settings(&self.config);
         let read = reader.and_then(|reader| read_state(reader, &settings));
-        let LoadedSnapshot { mut state, trailer } = read.map_err(unusable)?;
+        let LoadedSnapshot { mut state, trailer } = read.map_err(to_restore_error)?;
         let restored = trailer.last_zxid.ok_or(RestoreError::NoZxid)?;
         state.repair_after_load();
-        let zxid = behind(restored.max(self.shared.state.read().last_zxid()));
+        let zxid = zxid_after_gap(restored.max(self.shared.state.read().last_zxid()));
         state.set_last_zxid(zxid);
         let (disk, dir) = (self.disk.as_ref(), &self.dir.snapshots);
         let compression = self.config.snapshot_compression;
         disk_space::fits(disk, dir, snapshot_bytes(&state), compression)
-            .map_err(|missing| RestoreError::NoSpace(missing.needed >> 20))?;
-        // From its end on, a start uses the restored data, because its zxid is the highest.
+            .map_err(|shortage| RestoreError::NoSpace(shortage.needed >> 20))?;
+        // This is the commit point: once the snapshot is complete, the next start loads it, because
+        // its zxid is the highest.
         let path = write_snapshot(&self.disk, dir, &mut state, compression)?.path;
         self.put_old_files_aside(&path)?;
         Ok(zxid)
     }
 
     fn put_old_files_aside(&self, restored: &Path) -> Result<(), StoreError> {
-        let (disk, history) = (self.disk.as_ref(), &self.shared.ensemble.history);
-        let date = stamp(self.shared.clock.wall());
+        let (disk, cluster_id) = (self.disk.as_ref(), &self.shared.ensemble.cluster_id);
+        let date = file_timestamp(self.shared.clock.wall());
         let mut replaced = ReplacedFiles::new(disk, &self.dir, Reason::Replaced, &date)?;
-        // The storage thread goes on writing to its log, wherever that is.
+        // The storage thread keeps writing to its open log file, even after the file has been
+        // moved.
         keep_only(disk, &self.dir, restored, &mut replaced)?;
-        history.gave_up_behind(None);
+        cluster_id.lower_purge_exemption(None);
         log_replaced_files(
             &replaced,
             disk,
@@ -98,10 +100,10 @@ impl Admin {
     }
 }
 
-/// A zxid that no write has reached when the server starts again.
-fn behind(last: Zxid) -> Zxid {
-    match last.counter().checked_add(GAP) {
-        Some(counter) if counter < u32::MAX - GAP => Zxid::new(last.epoch(), counter),
+/// A zxid so far after `last` that no write reaches it before the server restarts.
+fn zxid_after_gap(last: Zxid) -> Zxid {
+    match last.counter().checked_add(ZXID_GAP) {
+        Some(counter) if counter < u32::MAX - ZXID_GAP => Zxid::new(last.epoch(), counter),
         _ => Zxid::new(last.epoch() + 1, 0),
     }
 }
@@ -112,8 +114,11 @@ mod tests {
 
     #[test]
     fn the_server_continues_behind_all_writes_in_progress() {
-        assert_eq!(behind(Zxid::new(0, 7)), Zxid::new(0, GAP + 7));
-        assert_eq!(behind(Zxid::new(3, u32::MAX)), Zxid::new(4, 0));
-        assert_eq!(behind(Zxid::new(3, u32::MAX - GAP - 1)), Zxid::new(4, 0));
+        assert_eq!(zxid_after_gap(Zxid::new(0, 7)), Zxid::new(0, ZXID_GAP + 7));
+        assert_eq!(zxid_after_gap(Zxid::new(3, u32::MAX)), Zxid::new(4, 0));
+        assert_eq!(
+            zxid_after_gap(Zxid::new(3, u32::MAX - ZXID_GAP - 1)),
+            Zxid::new(4, 0)
+        );
     }
 }

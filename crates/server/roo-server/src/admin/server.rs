@@ -1,4 +1,4 @@
-//! Facts about this server alone: its configuration, files and activity.
+//! Admin commands about the local server: its configuration, files and statistics.
 
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -13,12 +13,13 @@ use serde::Serialize;
 
 use super::Admin;
 use super::ensemble::{LOOKING, Mode};
-use super::environment::{VERSION, process};
+use super::environment::{VERSION, process_properties};
 use super::response::{CommandResult, Failure, Pairs, json, object};
 use crate::client::administration::Arguments;
 
 impl Admin {
-    /// The configuration in force. A reconfiguration can close the client ports that `config` names.
+    /// The current configuration. Unlike the field `config`, it reflects reloads and
+    /// reconfigurations, which can close client ports.
     pub fn current_config(&self) -> Arc<ServerConfig> {
         Arc::clone(&self.shared.config.lock())
     }
@@ -65,9 +66,9 @@ impl Admin {
         )
     }
 
-    /// The bytes of the snapshots and of the logs.
+    /// The total sizes in bytes of (snapshots, logs).
     pub(super) fn directory_sizes(&self) -> (u64, u64) {
-        // A stalled disk could block all other four-letter words.
+        // Don't touch a stalled disk: that could block all other four-letter words.
         let responds = self.shared.sync_timer.stalled_for().is_none();
         let sizes = responds.then(|| self.dir.sizes(self.disk.as_ref()).ok());
         sizes.flatten().unwrap_or_default()
@@ -78,9 +79,9 @@ impl Admin {
         format!("datadir_size: {snapshots}\nlogdir_size: {logs}\n")
     }
 
-    /// The latest digests of the tree, each with its zxid.
+    /// The latest digests of the tree, as (zxid, digest).
     fn digest_ring(&self) -> impl Iterator<Item = (i64, i64)> + use<> {
-        let ring: Vec<_> = self.shared.state.read().digest_ring().collect();
+        let ring: Vec<_> = self.shared.state.read().recent_digests().collect();
         let ring = ring.into_iter();
         ring.map(|(zxid, digest)| (zxid.0, digest.cast_signed()))
     }
@@ -95,8 +96,8 @@ impl Admin {
         self.digest_ring().map(line).collect()
     }
 
-    /// The configuration file, without comments and secrets. Only a standalone server tells, as
-    /// Apache's does.
+    /// The configuration file, without comments and secrets. As in Apache ZooKeeper, only a
+    /// standalone server returns it.
     pub(super) fn initial_configuration(&self) -> Option<&str> {
         let text = self.config.file_text.as_deref();
         text.filter(|_| self.config.ensemble.is_none())
@@ -135,15 +136,15 @@ impl Admin {
         json(object! { tracemask: tracemask })
     }
 
-    /// The process and what was configured, under the names of Java's system properties.
+    /// The process environment and the configured settings, named like Java's system properties.
     pub(super) fn system_properties(&self) -> Pairs<String, String> {
-        let mut all = process();
+        let mut all = process_properties();
         all.extend(self.shared.config.lock().properties.iter().cloned());
         all.sort();
         Pairs(all)
     }
 
-    pub(super) fn reset_server(&self) {
+    pub(super) fn reset_server_stats(&self) {
         let stats = &self.shared.stats;
         stats.latency.reset();
         stats.response_size.reset();
@@ -167,8 +168,8 @@ impl Admin {
         (state.last_zxid(), state.tree.node_count() + 1)
     }
 
-    /// What the server has done since its start or the last reset. Times are in ms.
-    pub(super) fn server(&self) -> impl Serialize {
+    /// The server's statistics since its start or the last reset. Times are in ms.
+    pub(super) fn server_stats(&self) -> impl Serialize {
         let (zxid, nodes) = self.zxid_and_nodes();
         let (snapshots, logs) = self.directory_sizes();
         let stats = &self.shared.stats;
@@ -205,8 +206,8 @@ impl Admin {
         }
     }
 
-    /// The text of `srvr`, or with the clients' lines that of `stat`. It doesn't use the disk,
-    /// which may hang.
+    /// The response to `srvr`, or to `stat` if `clients` contains the list of connections. Doesn't
+    /// access the disk, which may hang.
     pub(super) fn server_text(&self, clients: &str) -> String {
         let (zxid, nodes) = self.zxid_and_nodes();
         let stats = &self.shared.stats;
@@ -234,7 +235,7 @@ impl Admin {
         )
     }
 
-    /// Only a leader has them.
+    /// Statistics about the sizes of proposals; `None` unless this server is the leader.
     fn proposal_sizes(&self) -> Option<Sizes> {
         let stats = &self.shared.stats;
         let leads = self.mode() == Some(Mode::Leader);
@@ -242,12 +243,12 @@ impl Admin {
     }
 }
 
-/// -1 for a port that isn't open.
+/// The port number of `address`, or -1 if the port isn't open.
 fn port(address: Option<SocketAddr>) -> i32 {
     address.map_or(-1, |address| address.port().into())
 }
 
-/// 0 on a standalone server.
+/// This server's id, or 0 on a standalone server.
 fn server_id(config: &ServerConfig) -> i64 {
     config.ensemble.as_ref().map_or(0, |member| member.me.0)
 }

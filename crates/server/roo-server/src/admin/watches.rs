@@ -1,4 +1,5 @@
-//! Watches on nodes and their data. Watches on children aren't listed, as in Apache's server.
+//! The admin commands that list data watches: `wchs`, `wchc` and `wchp`. As in Apache's server,
+//! child watches aren't listed.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::{self, Display, Write};
@@ -30,15 +31,15 @@ impl Admin {
             // holding it. Watches on the same path follow each other.
             let mut paths: Vec<String> = Vec::new();
             let mut watches = Vec::new();
-            let mut last = std::ptr::null();
+            let mut last_path = std::ptr::null();
             let locked = io.shared.lock();
             locked.watches.for_each_node_watch(|path, watcher| {
-                if let Some(peer) = locked.clients.get(watcher.0 as usize) {
-                    if path.as_ptr() != last {
-                        last = path.as_ptr();
+                if let Some(client) = locked.clients.get(watcher.0 as usize) {
+                    if path.as_ptr() != last_path {
+                        last_path = path.as_ptr();
                         paths.push(path.to_owned());
                     }
-                    watches.push((paths.len() - 1, peer.session));
+                    watches.push((paths.len() - 1, client.session));
                 }
             });
             drop(locked);
@@ -57,7 +58,7 @@ impl Admin {
     }
 
     pub(super) fn watches_by_session_text(&self) -> String {
-        groups(self.watches_by_session(), SessionId, |path| path)
+        format_groups(self.watches_by_session(), SessionId, |path| path)
     }
 
     pub(super) fn watches_by_path(&self) -> BTreeMap<String, Vec<i64>> {
@@ -67,7 +68,7 @@ impl Admin {
     }
 
     pub(super) fn watches_by_path_text(&self) -> String {
-        groups(self.watches_by_path(), |path| path, SessionId)
+        format_groups(self.watches_by_path(), |path| path, SessionId)
     }
 
     pub(super) fn watch_summary(&self) -> WatchSummary {
@@ -86,8 +87,8 @@ impl Admin {
     }
 }
 
-/// Each key, followed by its members on lines of their own.
-fn groups<K, V, A: Display, B: Display>(
+/// Formats each key on a line, followed by one indented line for each of its values.
+fn format_groups<K, V, A: Display, B: Display>(
     groups: BTreeMap<K, Vec<V>>,
     key_text: fn(K) -> A,
     member_text: fn(V) -> B,

@@ -1,5 +1,5 @@
-//! Passes requests for administration to the thread that answers them. Until then, the connection's
-//! next requests wait, so that replies stay in order.
+//! Forwards admin requests from the client port to the admin thread. The connection's later
+//! requests wait for the reply, so that replies stay in order.
 
 use std::sync::atomic::Ordering;
 
@@ -18,17 +18,17 @@ use crate::client::serving::Round;
 use crate::client::work_budget;
 use crate::shared::io_handle::ConnectionKey;
 
-/// Bytes of a request for administration.
+/// The maximum size of an admin request.
 const ADMIN_REQUEST_BYTES: usize = 64 * 1024;
 
 impl Connection {
-    /// Whether a request for administration is in progress. It's always the only request.
+    /// Whether an admin request is in flight. If so, it's the connection's only request in flight.
     pub(super) fn awaits_administration(&self) -> bool {
         let first = self.in_flight.front();
         first.is_some_and(|pending| pending.op == op_code::ADMIN)
     }
 
-    /// Whether the client is a program of the user who runs the server.
+    /// Whether the client process runs as the same operating system user as the server.
     pub(super) fn is_server_user(&self, config: &ServerConfig) -> bool {
         let socket = self.stream.socket();
         socket.is_some_and(|socket| server_user::is_server_user(&config.admin, socket, self.peer))
@@ -40,7 +40,7 @@ impl Connection {
         Principal {
             port: Port::Client,
             address: self.peer,
-            // What reaches the server through the gateway may come from elsewhere.
+            // An in-process stream comes from the HTTP gateway, whose caller may be remote.
             location: if self.stream.is_local() {
                 Location::Remote
             } else {
@@ -54,8 +54,8 @@ impl Connection {
 }
 
 impl Round<'_> {
-    /// Queues a request for administration, on a connection without other requests in flight.
-    pub(super) fn administer(
+    /// Queues an admin request. The connection must have no other requests in flight.
+    pub(super) fn queue_admin_request(
         &mut self,
         slot: u32,
         conn: &mut Connection,
@@ -63,7 +63,7 @@ impl Round<'_> {
         body: &[u8],
     ) {
         self.work += work_budget::work_of(body.len(), 0, conn.ids.len());
-        let refused = match AdminRequest::decode(body) {
+        let error_code = match AdminRequest::decode(body) {
             Ok(_) if body.len() > ADMIN_REQUEST_BYTES => {
                 Counters::inc(&self.shared.stats.counters.admin_request_size);
                 ErrorCode::BAD_ARGUMENTS
@@ -79,9 +79,10 @@ impl Round<'_> {
                     command: request.command.into_owned(),
                     arguments: Arguments(arguments.collect()),
                 };
-                // The answer can't come before this thread has released its data.
-                if self.calls.try_send(call).is_ok() {
-                    self.submitted(conn, header.op, header.xid, body.len(), 0);
+                // It's safe to record the request after sending it: the admin thread can't reply
+                // while this thread holds the lock on its outbox.
+                if self.admin_calls.try_send(call).is_ok() {
+                    self.record_in_flight(conn, header.op, header.xid, body.len(), 0);
                     return;
                 }
                 Counters::inc(&self.shared.stats.counters.admin_queue);
@@ -90,9 +91,9 @@ impl Round<'_> {
             Err(_) => ErrorCode::MARSHALLING_ERROR,
         };
         let zxid = self.state.last_zxid();
-        let out = conn.output(self.spare);
-        reply::header_only(out, header.xid, zxid, refused);
-        self.replied(conn, header.op, header.xid, zxid, reply::HEADER_SIZE);
+        let out = conn.output(self.buffer_pool);
+        reply::header_only(out, header.xid, zxid, error_code);
+        self.record_reply(conn, header.op, header.xid, zxid, reply::HEADER_SIZE);
     }
 }
 
@@ -101,7 +102,7 @@ impl Round<'_> {
 pub struct WordRequest {
     pub key: ConnectionKey,
     pub word: FourLetterWord,
-    /// The mask after `stmk`.
+    /// The trace mask that follows the word `stmk`.
     pub argument: Option<i64>,
 }
 

@@ -1,10 +1,11 @@
-//! Applies the limits of tenants to each request: whether it's served now, later or not at all.
+//! Enforces the limits of tenants (subtrees or client identities with their own limits): decides
+//! whether each request is served now, delayed or rejected.
 //!
-//! A request pays when it arrives, and then waits until it would have been its turn. So connections
-//! of the same tenant take turns. A wait never takes more than a third of the session timeout, the
-//! interval at which idle clients send pings, so no session is lost. A request whose turn is later than
-//! that is only served if it's small, so what a client can do beyond its limit costs little more than
-//! the pings that nobody limits.
+//! A request is charged to its tenants' rate limiters when it arrives, and is then delayed until
+//! the rate allows it. The delay is capped at a third of the session timeout, the interval at which
+//! idle clients ping, so that no session expires. A request that would need a longer delay is
+//! served at that cap if it's small, and rejected otherwise. So a client can exceed its limit only
+//! by about as much work as its pings cause, which are never limited.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -26,12 +27,13 @@ use crate::client::serving::Round;
 use crate::client::work_budget;
 use crate::shared::tenants::{Limit, SMALL_BYTES, Tenant, Tenants, is_superuser};
 
-/// The tenants of a connection, as far as its identities decide.
+/// Caches the tenants to which a connection belongs because of its identities.
 #[derive(Debug)]
 pub struct Membership {
     tenants: Arc<Tenants>,
     ids: Arc<[Id]>,
-    own: Arc<[usize]>,
+    /// The indexes in `tenants` of the tenants that match `ids`.
+    identity_tenants: Arc<[usize]>,
     is_superuser: bool,
 }
 
@@ -41,7 +43,7 @@ impl Membership {
         Self {
             tenants: Arc::clone(tenants),
             ids: Arc::clone(ids),
-            own: if is_superuser {
+            identity_tenants: if is_superuser {
                 Arc::from([])
             } else {
                 tenants.of_client(ids)
@@ -57,15 +59,16 @@ struct TenantShare {
     tenant: usize,
     /// How many of the request's operations are the tenant's.
     operations: u64,
-    /// Whether the client may use the tenant's limits for any of them. The others count too then,
-    /// because an operation in a multi can change what the next one may do.
+    /// Whether the client has a permission in the tenant's subtree for at least one operation. If
+    /// so, all of these operations are charged, because one in a multi can change what the next one
+    /// may do.
     is_permitted: bool,
 }
 
-/// What an I/O thread keeps to slow clients down.
+/// The connections of an I/O thread that are delayed by a rate limit or by an outdated lease.
 #[derive(Debug, Default)]
 pub struct Delays {
-    /// The connections that wait, with slot and generation, and when to continue.
+    /// The rate-limited connections, as (time to resume, slot, generation).
     pub connections: BTreeSet<(Time, usize, u32)>,
     /// The slots of the connections that wait for a newer lease than `old_lease`.
     pub awaiting_lease: BTreeSet<usize>,
@@ -74,8 +77,12 @@ pub struct Delays {
     shares: Vec<TenantShare>,
 }
 
-/// Adds an operation to the share of a subtree.
-fn add(shares: &mut Vec<TenantShare>, tenant: usize, is_permitted: impl FnOnce() -> bool) {
+/// Counts one operation of the current request for a subtree tenant.
+fn add_operation(
+    shares: &mut Vec<TenantShare>,
+    tenant: usize,
+    is_permitted: impl FnOnce() -> bool,
+) {
     if let Some(share) = shares.iter_mut().find(|share| share.tenant == tenant) {
         share.operations += 1;
         share.is_permitted = share.is_permitted || is_permitted();
@@ -88,7 +95,7 @@ fn add(shares: &mut Vec<TenantShare>, tenant: usize, is_permitted: impl FnOnce()
     }
 }
 
-/// Passes the path of each operation to `f`; an empty one if it has none.
+/// Calls `f` with the path of each operation in a request, or with "" if it has no path.
 pub(super) fn each_path(op: i32, body: &[u8], max_length: usize, f: &mut dyn FnMut(&str)) {
     let decoded = match op {
         op_code::MULTI
@@ -111,9 +118,9 @@ pub(super) fn each_path(op: i32, body: &[u8], max_length: usize, f: &mut dyn FnM
         Some(Request::KeeperMultiRead(reads)) if !reads.is_empty() => {
             reads.iter().for_each(|read| f(path_of(read)));
         }
-        Some(Request::SetWatches(again)) => again.paths().for_each(f),
+        Some(Request::SetWatches(set_watches)) => set_watches.paths().for_each(f),
         Some(_) => f(""),
-        // Others begin with the path, or with something that can't be one.
+        // All other requests begin with their path, or with bytes that aren't a valid path.
         None => f(&Reader::new(body)
             .string()
             .ok()
@@ -145,7 +152,7 @@ pub(crate) fn path_of<'r>(read: &'r Request<'_>) -> &'r str {
 }
 
 /// The path on which a read sets a watch.
-fn watched<'r>(request: &'r Request<'_>) -> Option<&'r str> {
+fn watched_path<'r>(request: &'r Request<'_>) -> Option<&'r str> {
     match request {
         Request::Exists { path, watch: true }
         | Request::GetData { path, watch: true }
@@ -159,8 +166,8 @@ fn watched<'r>(request: &'r Request<'_>) -> Option<&'r str> {
     }
 }
 
-/// Whether an operation can set a watch. Those that a client registers again after reconnecting are
-/// always accepted.
+/// Whether an operation can set a new watch. This excludes setWatches: watches that a client
+/// restores after reconnecting are always accepted.
 const fn may_watch(op: i32) -> bool {
     matches!(
         op,
@@ -176,17 +183,18 @@ const fn may_watch(op: i32) -> bool {
     )
 }
 
-/// The longest time that a request of this connection waits.
+/// The maximum delay for a request of this connection.
 fn longest_wait_ms(conn: &Connection) -> u64 {
     let timeout_ms = conn.stats.timeout_ms.load(Ordering::Relaxed);
-    (u64::try_from(timeout_ms).unwrap_or(0) / 3).min(limits::RATE_DEBT_MS)
+    (u64::try_from(timeout_ms).unwrap_or(0) / 3).min(limits::MAX_THROTTLE_DELAY_MS)
 }
 
 pub(super) const fn is_set_watches(op: i32) -> bool {
     matches!(op, op_code::SET_WATCHES | op_code::SET_WATCHES2)
 }
 
-/// Lets a request wait. If its client has gone, closes the connection instead.
+/// Returns the result of `apply_tenant_limits` for a request that must wait. Closes the connection
+/// if the client has hung up.
 fn postpone(conn: &mut Connection) -> Option<bool> {
     if conn.hung_up {
         conn.phase = Phase::Dead;
@@ -195,9 +203,9 @@ fn postpone(conn: &mut Connection) -> Option<bool> {
 }
 
 impl<'a> Round<'a> {
-    /// Applies the limits of the client's tenants to a request. Returns `None` if it's served now,
-    /// false if it must wait, and true if it was refused.
-    pub(super) fn limit(
+    /// Applies the limits of the client's tenants to a request. Returns `None` if it may be served
+    /// now, `Some(false)` if it must wait, and `Some(true)` if it was rejected.
+    pub(super) fn apply_tenant_limits(
         &mut self,
         tenants: &'a Arc<Tenants>,
         slot: u32,
@@ -217,27 +225,28 @@ impl<'a> Round<'a> {
             return postpone(conn);
         }
         self.find_shares(tenants, slot, conn, header.op, body);
-        // A request that has waited, or was served in part, has paid already.
-        if conn.budget.is_within_request() {
+        // A request that was partly served or already delayed has been charged before.
+        if conn.budget.has_partial_request() {
             return None;
         }
         if conn.delayed_until.take().is_none() {
-            // Only the replies that this thread makes are charged.
-            let is_behind = !conn.in_flight.is_empty() && !op_code::is_write(header.op);
-            let counts_bytes = |(it, _): (&Tenant, u64)| it.limits.bytes_per_second.is_some();
-            if is_behind && self.tenants_of_request(tenants).any(counts_bytes) {
+            // Only replies that the I/O thread produces are charged. So under a byte limit, a read
+            // waits for earlier requests instead of following them to the replica thread.
+            let is_queued_read = !conn.in_flight.is_empty() && !op_code::is_write(header.op);
+            let has_byte_limit = |(it, _): (&Tenant, u64)| it.limits.bytes_per_second.is_some();
+            if is_queued_read && self.tenants_of_request(tenants).any(has_byte_limit) {
                 return Some(false);
             }
-            if let Some(waits) = self.pay(tenants, slot, conn, header.op, body) {
-                return Some(waits);
+            if let Some(outcome) = self.charge_request(tenants, slot, conn, header.op, body) {
+                return Some(outcome);
             }
         }
         if !std::mem::take(&mut conn.is_over_limit) {
-            let (tenant, max) = self.full_of_watches(tenants, slot, header.op, body)?;
+            let (tenant, max) = self.exceeded_watch_limit(tenants, slot, header.op, body)?;
             tenant.usage.watches_refused.fetch_add(1, Ordering::Relaxed);
             self.warn(conn, tenant, "refused a watch", ("watches", max));
         }
-        self.received(conn);
+        self.count_received(conn);
         self.refuse(slot, conn, header, ErrorCode::THROTTLED_OP);
         Some(true)
     }
@@ -250,7 +259,7 @@ impl<'a> Round<'a> {
 
     /// Whether a request would exceed a rate by so much that it must be refused.
     fn is_over_limit(&self, tenants: &'a Tenants, conn: &Connection, op: i32, body: &[u8]) -> bool {
-        // The client believes that it has these watches.
+        // Never reject setWatches: the client assumes that these watches are still registered.
         if is_set_watches(op) {
             return false;
         }
@@ -263,7 +272,7 @@ impl<'a> Round<'a> {
                         || work_budget::is_heavy(self.state, op, body));
                 Some((
                     tenant,
-                    tenant.refusal(self.now, operations, is_large, longest_ms)?,
+                    tenant.exceeded_limit(self.now, operations, is_large, longest_ms)?,
                 ))
             });
         if let Some((tenant, limit)) = refusal {
@@ -276,9 +285,10 @@ impl<'a> Round<'a> {
         refusal.is_some()
     }
 
-    /// Charges a request to its tenants. Returns false if it must wait. A refusal waits and is charged
-    /// like a small request, because the client may try again at once.
-    fn pay(
+    /// Charges a request to its tenants. Returns `Some(false)` if it must wait, otherwise `None`. A
+    /// request that will be rejected is delayed and charged like a small one, because the client
+    /// may retry at once.
+    fn charge_request(
         &mut self,
         tenants: &'a Tenants,
         slot: u32,
@@ -289,7 +299,7 @@ impl<'a> Round<'a> {
         let now = self.now;
         conn.is_over_limit = self.is_over_limit(tenants, conn, op, body);
         let slowest = self.tenants_of_request(tenants).filter_map(|(tenant, _)| {
-            let (wait_ms, limit) = tenant.wait(now)?;
+            let (wait_ms, limit) = tenant.required_delay(now)?;
             Some((wait_ms, limit, tenant))
         });
         let slowest = slowest.max_by_key(|(wait_ms, ..)| *wait_ms);
@@ -336,30 +346,32 @@ impl<'a> Round<'a> {
         op: i32,
         body: &[u8],
     ) {
-        let is_known = conn.membership.as_ref().is_some_and(|known| {
-            Arc::ptr_eq(&known.tenants, tenants) && Arc::ptr_eq(&known.ids, &conn.ids)
+        let is_cached = conn.membership.as_ref().is_some_and(|cached| {
+            Arc::ptr_eq(&cached.tenants, tenants) && Arc::ptr_eq(&cached.ids, &conn.ids)
         });
-        if !is_known {
+        if !is_cached {
             let membership = Membership::of(tenants, &conn.ids);
-            let own = Arc::clone(&membership.own);
-            self.io.watches.assign_meters(WatcherId(slot), own);
+            let identity_tenants = Arc::clone(&membership.identity_tenants);
+            self.io
+                .watches
+                .assign_meters(WatcherId(slot), identity_tenants);
             conn.membership = Some(Box::new(membership));
         }
         let membership = conn.membership.as_deref();
-        let Some(membership) = membership.filter(|known| !known.is_superuser) else {
+        let Some(membership) = membership.filter(|cached| !cached.is_superuser) else {
             return;
         };
-        // Decoding it again for each of its parts would take long.
-        if is_set_watches(op) && conn.budget.is_within_request() {
+        // A long setWatches is served in steps, and decoding it again for each step would be slow.
+        if is_set_watches(op) && conn.budget.has_partial_request() {
             return;
         }
         let (state, shares) = (self.state, &mut self.delays.shares);
         let mut operations = 0;
         each_path(op, body, self.config.max_record_bytes(), &mut |path| {
             operations += 1;
-            if let Some((top, tenant)) = tenants.subtree_of(state, path) {
-                add(shares, tenant, || {
-                    state.may_use_subtree(top, path, &conn.ids)
+            if let Some((root, tenant)) = tenants.subtree_of(state, path) {
+                add_operation(shares, tenant, || {
+                    state.may_use_subtree(root, path, &conn.ids)
                 });
             }
         });
@@ -371,19 +383,24 @@ impl<'a> Round<'a> {
         }
         let is_too_long = op == op_code::MULTI_READ && operations > state.rules.reads.max_ops;
         if is_too_long || is_set_watches(op) {
-            // Neither reads anything in the subtrees.
+            // Neither an oversized multiRead nor a setWatches reads any data in the subtrees.
             shares.clear();
             operations = 1;
         }
-        shares.extend(membership.own.iter().map(|tenant| TenantShare {
-            tenant: *tenant,
-            operations: operations as u64,
-            is_permitted: true,
-        }));
+        shares.extend(
+            membership
+                .identity_tenants
+                .iter()
+                .map(|tenant| TenantShare {
+                    tenant: *tenant,
+                    operations: operations as u64,
+                    is_permitted: true,
+                }),
+        );
     }
 
-    /// The tenant that would have more watches than it may have, if the request sets new ones.
-    fn full_of_watches(
+    /// The tenant whose watch limit this request would exceed, and that limit.
+    fn exceeded_watch_limit(
         &mut self,
         tenants: &'a Tenants,
         slot: u32,
@@ -394,21 +411,21 @@ impl<'a> Round<'a> {
         if watches.meters().is_none() || !may_watch(op) {
             return None;
         }
-        tenants.show_watches(self.io_index, watches);
+        tenants.publish_watch_counts(self.io_index, watches);
         let request = request::decode(op, body, self.config.max_record_bytes()).ok()?;
         let reads = match &request {
             Request::KeeperMultiRead(reads) => reads.as_slice(),
             one => std::slice::from_ref(one),
         };
-        let paths = reads.iter().filter_map(watched);
-        let new = paths.filter(|path| !watches.has_watch(WatcherId(slot), path));
-        let new = new.count() as u64;
+        let paths = reads.iter().filter_map(watched_path);
+        let new_watches = paths.filter(|path| !watches.has_watch(WatcherId(slot), path));
+        let new_watches = new_watches.count() as u64;
         let all = self.tenants_of_request(tenants);
         let mut limited = all.filter_map(|(tenant, operations)| {
-            Some((tenant, tenant.limits.watches?, new.min(operations)))
+            Some((tenant, tenant.limits.watches?, new_watches.min(operations)))
         });
-        let full = limited.find(|(tenant, max, more)| {
-            *more > 0 && (tenant.usage.watches() as u64).saturating_add(*more) > *max
+        let full = limited.find(|(tenant, max, added)| {
+            *added > 0 && (tenant.usage.watches() as u64).saturating_add(*added) > *max
         });
         full.map(|(tenant, max, _)| (tenant, max))
     }

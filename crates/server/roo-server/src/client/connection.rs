@@ -27,7 +27,7 @@ use crate::client::transport::Transport;
 use crate::client::work_budget::WorkBudget;
 use crate::shared::io_handle::NO_SESSION;
 
-/// Most pieces of the output in one system call.
+/// The maximum number of slices in one vectored write.
 const WRITE_PIECES: usize = 32;
 
 /// The phase of a connection.
@@ -35,7 +35,7 @@ const WRITE_PIECES: usize = 32;
 pub enum Phase {
     /// Waiting for a handshake or a four-letter word.
     AwaitHandshake,
-    /// Waiting for the answer to one of them, or to closeSession.
+    /// Waiting for the response to a handshake, a four-letter word or closeSession.
     AwaitAnswer,
     /// Serving a session.
     Serving,
@@ -52,7 +52,7 @@ pub struct Pending {
     pub xid: i32,
     /// When it arrived.
     pub arrived: Time,
-    /// The same in the unit of `Clock::now_us`.
+    /// When the request arrived, in microseconds (`Clock::now_us`).
     pub arrived_us: u64,
     /// Its size if it counts as a large request, otherwise 0.
     pub large_bytes: usize,
@@ -84,12 +84,13 @@ pub struct Connection {
     pub output: Vec<u8>,
     /// How many bytes of `output` have been sent.
     pub sent: usize,
-    /// Further output, which belongs between the bytes of `output`.
+    /// Large reply bodies that are shared with other connections, and are sent interleaved with
+    /// `output`.
     pub shared_output: SharedOutput,
     /// The socket may have more to read.
     pub readable: bool,
-    /// The client will send no more.
-    pub at_end: bool,
+    /// All input has been read: the stream is at its end.
+    pub at_eof: bool,
     /// The complete packets in `input` must wait for replies to earlier ones.
     pub paused: bool,
     /// How far the reads at the front of `input` may be served, if they need a read index.
@@ -98,27 +99,27 @@ pub struct Connection {
     pub read_index_since: Time,
     /// The kernel has reported that the client will send no more. Earlier data may still be unread.
     pub hung_up: bool,
-    /// Since when the first packet in `input` has been waiting for other clients' requests.
-    pub stalled: Option<Time>,
+    /// Since when the request throttle has been holding back the first packet in `input`.
+    pub throttled_since: Option<Time>,
     /// Since when `input` has been waiting for a renewal of the server's lease.
-    pub awaits_lease: Option<Time>,
+    pub awaiting_lease_since: Option<Time>,
     /// When its next request is served, if a tenant's limit slows it down.
     pub delayed_until: Option<Time>,
-    /// That request is refused then, because it's too large to be served out of turn.
+    /// The delayed request will be rejected, because it exceeds a tenant's rate limit by too much.
     pub is_over_limit: bool,
-    /// Its tenants, once a limit needs them.
+    /// The cached tenants of this connection; `None` until a limit is first checked.
     pub membership: Option<Box<Membership>>,
-    /// The limit on the requests of all connections holds back some of `input`.
-    pub held: bool,
-    /// The connection is in its thread's `line`, because its first packet is waiting.
-    pub in_line: bool,
+    /// `globalOutstandingLimit` is holding back some of `input`.
+    pub is_held_by_global_limit: bool,
+    /// The connection is in its thread's `wait_queue` for the request throttle.
+    pub is_in_wait_queue: bool,
     pub stats: Arc<ConnectionStats>,
     pub budget: WorkBudget,
     /// The client knows about the extensions of ClickHouse Keeper.
     pub speaks_keeper: bool,
     /// The wire format, if it isn't Apache's.
     pub dialect: Option<Box<Dialect>>,
-    /// The client's login with SASL. A connection has only one, also if it fails.
+    /// The state of the client's SASL login. A connection gets only one attempt.
     pub login: Option<Box<ServerExchange>>,
 }
 
@@ -148,18 +149,18 @@ impl Connection {
             sent: 0,
             shared_output: SharedOutput::default(),
             readable: true,
-            at_end: false,
+            at_eof: false,
             paused: false,
             read_index: ReadIndexState::Idle,
             read_index_since: Time(0),
             hung_up: false,
-            stalled: None,
-            awaits_lease: None,
+            throttled_since: None,
+            awaiting_lease_since: None,
             delayed_until: None,
             is_over_limit: false,
             membership: None,
-            held: false,
-            in_line: false,
+            is_held_by_global_limit: false,
+            is_in_wait_queue: false,
             stats,
             budget: WorkBudget::default(),
             speaks_keeper: false,
@@ -173,22 +174,27 @@ impl Connection {
     pub fn record_reply(&mut self, op: i32, xid: i32, zxid: Zxid, now: Time, latency_ms: u64) {
         self.last_zxid = self.last_zxid.max(zxid);
         self.stats.sent.fetch_add(1, Ordering::Relaxed);
-        self.stats.replied(op, xid, zxid.0, now, latency_ms);
+        self.stats.record_reply(op, xid, zxid.0, now, latency_ms);
     }
 
     /// Memory used by its buffers and its requests in flight, in bytes.
     #[must_use]
     pub fn memory(&self) -> usize {
         let listing = self.budget.listing.as_ref();
-        let listed = listing.map_or(0, |listing| listing.names().capacity());
+        let listing_bytes = listing.map_or(0, |listing| listing.names().capacity());
         let buffers = self.input.capacity() + self.output.capacity() + self.transport.memory();
-        let layers = self.stream.memory() + self.dialect.as_ref().map_or(0, |it| it.memory());
-        let registered = self
+        let stream_and_dialect =
+            self.stream.memory() + self.dialect.as_ref().map_or(0, |it| it.memory());
+        let set_watches_bytes = self
             .budget
             .registration
             .as_ref()
             .map_or(0, |it| it.progress.memory() + it.bytes);
-        buffers + layers + self.budget.bytes_in_flight + listed + registered
+        buffers
+            + stream_and_dialect
+            + self.budget.bytes_in_flight
+            + listing_bytes
+            + set_watches_bytes
     }
 
     /// Number of bytes that wait to be sent.
@@ -197,13 +203,14 @@ impl Connection {
         self.output.len() - self.sent + self.shared_output.unsent()
     }
 
-    /// Whether to send these bytes from a shared body instead of a copy. A dialect rewrites them.
+    /// Whether to send `bytes` from a shared body instead of copying them. That isn't possible with
+    /// ClickHouse's wire format, which rewrites the output.
     #[must_use]
-    pub const fn shares(&self, bytes: &[u8]) -> bool {
+    pub const fn should_share_body(&self, bytes: &[u8]) -> bool {
         bytes.len() > limits::LIGHT_DATA_BYTES && self.dialect.is_none()
     }
 
-    /// How long the reads that can now be served have waited for a read index or a turn, in ms.
+    /// How long the reads that can now be served have waited for a read index or for the scheduler.
     #[must_use]
     pub const fn waited_ms(&self, now: Time) -> u64 {
         match self.read_index {
@@ -217,22 +224,22 @@ impl Connection {
         }
     }
 
-    /// Whether to read from the socket. While reads wait for a read index, a limited amount is
-    /// read, so that the next request for one covers more reads.
+    /// Whether to read from the socket. While requests wait for a read index, a limited amount of
+    /// further input is accepted, so that the next read index covers more requests.
     #[must_use]
     pub fn wants_read(&self) -> bool {
-        let takes_more =
-            !self.paused || (self.read_index.waits() && self.input.len() < limits::READ_STEP_BYTES);
+        let takes_more = !self.paused
+            || (self.read_index.is_waiting() && self.input.len() < limits::READ_STEP_BYTES);
         self.readable && takes_more && self.phase != Phase::Dead
     }
 
-    /// Reads once from the socket and returns the number of bytes. Sets `readable` and `at_end`.
+    /// Reads once from the socket and returns the number of bytes. Sets `readable` and `at_eof`.
     pub fn read(&mut self, buffer: &mut [u8]) -> usize {
         loop {
             match self.stream.read(buffer) {
                 Ok(0) => {
                     self.readable = false;
-                    self.at_end = true;
+                    self.at_eof = true;
                     return 0;
                 }
                 Ok(n) => {
@@ -257,8 +264,8 @@ impl Connection {
         }
     }
 
-    /// Translates what the client has sent, and keeps it as input. `bytes` is empty if only earlier
-    /// bytes are left to be translated.
+    /// Translates received bytes from ClickHouse's wire format, and appends them to `input`. With
+    /// empty `bytes`, continues with the data that is already buffered.
     pub fn translate(&mut self, bytes: &[u8]) {
         let Some(dialect) = &mut self.dialect else {
             return;
@@ -267,9 +274,10 @@ impl Connection {
             tracing::debug!(peer = %self.peer, %error, "closed a client");
             self.phase = Phase::Dead;
         } else if dialect.has_block() {
-            // The socket is read again after that, so its end will be noticed then.
+            // Decompress the remaining blocks first. A later read detects the end of the stream
+            // again.
             self.readable = true;
-            self.at_end = false;
+            self.at_eof = false;
         }
     }
 
@@ -278,7 +286,7 @@ impl Connection {
         let pieces = self.shared_output.pieces(&self.output, self.sent);
         if let Transport::Tls(tls) = &mut self.transport {
             let sent = tls.send(&mut self.stream, pieces, max)?;
-            return Ok((sent.taken, sent.is_all));
+            return Ok((sent.taken, sent.is_flushed));
         }
         let mut pieces = pieces.map_while(|piece| {
             let piece = piece.get(..max).unwrap_or(piece);
@@ -305,8 +313,8 @@ impl Connection {
         }
     }
 
-    /// Sends pending output, up to one step. Returns whether the socket may take more of it. An
-    /// emptied buffer goes to `spare`.
+    /// Sends up to `WRITE_STEP_BYTES` of pending output. Returns whether output remains that the
+    /// socket may accept. An emptied buffer is returned to the pool `spare`.
     pub fn flush(&mut self, spare: &mut BufferPool) -> bool {
         if let Some(dialect) = &mut self.dialect {
             dialect.send(&mut self.output);
@@ -329,7 +337,7 @@ impl Connection {
         }
         self.sent = 0;
         if let Some(dialect) = &mut self.dialect {
-            dialect.sent();
+            dialect.on_output_sent();
         }
         spare.put(std::mem::take(&mut self.output));
         if self.phase == Phase::Flushing {
@@ -386,7 +394,7 @@ impl Connection {
         self.stats.reading.store(false, Ordering::Relaxed);
     }
 
-    /// Closes it at once, or after its output has been sent.
+    /// Closes the connection: after its output has been sent if `flush` is set, otherwise at once.
     pub fn close(&mut self, flush: bool) {
         if flush {
             self.end();

@@ -1,29 +1,31 @@
-//! The wire format that ClickHouse's settings for its connections select: compression, 64-bit numbers of
-//! requests, and tracing data behind requests.
+//! ClickHouse's variants of the client wire format: compression, 64-bit xids (request ids), and
+//! tracing data after each request.
 //!
-//! A [`Dialect`] translates between it and Apache's format at the edge of a connection. The rest of the
-//! server doesn't know about it.
+//! A [`Dialect`] translates a connection's input and output to and from Apache ZooKeeper's format,
+//! so the rest of the server only sees that format.
 
 use roo_base::limits;
 use roo_proto::frame::LENGTH_SIZE;
 use thiserror::Error;
 
-/// The hash, the method, and the sizes before and after compression.
-const BLOCK_HEADER: usize = HASH + 9;
-const HASH: usize = 16;
+/// The size of a compressed block's header: the hash, the compression method, and the compressed
+/// and uncompressed sizes.
+const BLOCK_HEADER: usize = HASH_BYTES + 9;
+const HASH_BYTES: usize = 16;
 const LZ4: u8 = 0x82;
 
 /// The size from which ClickHouse begins a new block.
 const BLOCK_BYTES: usize = 1024 * 1024;
 
-/// The lines of tracing data behind a request.
+/// The number of lines of tracing data that follow a request.
 const TRACE_LINES: usize = 4;
 const TRACE_BYTES: usize = 4096;
 
-/// The low bits of a long xid, as the server sees them. Negative xids have a special meaning.
-const XID: i64 = i32::MAX as i64;
+/// The bits of a 64-bit xid that are kept in its 32-bit form. The sign bit is excluded, because
+/// negative xids have special meanings.
+const XID_MASK: i64 = i32::MAX as i64;
 
-/// Why a client can't be understood.
+/// A client's violation of the wire format.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Error)]
 pub enum Violation {
     #[error("a compressed block is damaged, or larger than ClickHouse makes them")]
@@ -34,10 +36,10 @@ pub enum Violation {
     Trace,
 }
 
-/// A part that is complete, and the bytes after it.
+/// A complete frame and the bytes after it; `None` if the frame is incomplete.
 type Split<'a> = Option<(&'a [u8], &'a [u8])>;
 
-/// What a client has selected with the protocol version in its first packet.
+/// The format options that a client has selected in its first packet.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Selection {
     version: i32,
@@ -67,9 +69,10 @@ impl Selection {
         })
     }
 
-    /// How many bytes behind the version are additional. The packet's length doesn't count them.
+    /// The number of flag bytes that follow the version. The packet's length prefix doesn't include
+    /// them.
     #[must_use]
-    pub const fn additional(self) -> usize {
+    pub const fn flag_bytes(self) -> usize {
         match self.version {
             11 => 1,
             12 => 2,
@@ -82,31 +85,32 @@ impl Selection {
 #[derive(Debug)]
 pub struct Dialect {
     selection: Selection,
-    /// The longest request.
-    most: usize,
+    /// The maximum length of a request.
+    max_request_bytes: usize,
     /// Received blocks that haven't been decompressed yet.
     blocks: Vec<u8>,
-    /// The beginning of a request.
+    /// The bytes of a request that has only partly arrived.
     request: Vec<u8>,
     last_xid: i64,
+    /// The client has sent the xid `i64::MAX`, with which it closes its session.
     is_closing: bool,
     /// The response to the handshake has been translated.
-    is_answered: bool,
+    is_handshake_done: bool,
     /// How much of the connection's output has been translated.
     translated: usize,
 }
 
 impl Dialect {
     #[must_use]
-    pub const fn new(selection: Selection, most: usize) -> Self {
+    pub const fn new(selection: Selection, max_request_bytes: usize) -> Self {
         Self {
             selection,
-            most,
+            max_request_bytes,
             blocks: Vec::new(),
             request: Vec::new(),
             last_xid: 0,
             is_closing: false,
-            is_answered: false,
+            is_handshake_done: false,
             translated: 0,
         }
     }
@@ -117,8 +121,8 @@ impl Dialect {
         self.blocks.capacity() + self.request.capacity()
     }
 
-    /// Translates what the client has sent, and appends it to `input`. Stops when that's enough for one
-    /// turn; [`Dialect::has_block`] says whether to call this again.
+    /// Translates received bytes, and appends them to `input`. Stops after decompressing about
+    /// `READ_STEP_BYTES`; [`Dialect::has_block`] says whether to call this again.
     ///
     /// # Errors
     /// When the client violates the format. The connection can't go on.
@@ -138,7 +142,7 @@ impl Dialect {
             rest = after;
         }
         let unread = rest.len();
-        self.blocks = keep(blocks, unread);
+        self.blocks = keep_tail(blocks, unread);
         Ok(())
     }
 
@@ -170,7 +174,7 @@ impl Dialect {
             rest = after;
         }
         let unread = rest.len();
-        self.request = keep(requests, unread);
+        self.request = keep_tail(requests, unread);
         Ok(())
     }
 
@@ -180,7 +184,7 @@ impl Dialect {
             return Ok(None);
         };
         let length = usize::try_from(i32::from_be_bytes(*length)).ok();
-        let length = length.filter(|length| *length <= self.most);
+        let length = length.filter(|length| *length <= self.max_request_bytes);
         let length = length.ok_or(Violation::Length)?;
         let Some((request, rest)) = rest.split_at_checked(length) else {
             return Ok(None);
@@ -217,21 +221,21 @@ impl Dialect {
         }
         let short = match i32::try_from(xid) {
             Ok(xid) => xid,
-            Err(_) => i32::try_from(xid & XID).unwrap_or_default(),
+            Err(_) => i32::try_from(xid & XID_MASK).unwrap_or_default(),
         };
         put_frame(input, &short.to_be_bytes(), rest);
         Ok(())
     }
 
-    /// The long form of the xid in a reply. The request can't be older than 2^31 requests.
+    /// Restores the 64-bit xid for a reply, assuming that its request is among the last 2^31.
     const fn lengthen_xid(&self, short: i32) -> i64 {
         let short = short as i64;
         if short < 0 {
             short
-        } else if self.is_closing && short == XID {
+        } else if self.is_closing && short == XID_MASK {
             i64::MAX
         } else {
-            self.last_xid - ((self.last_xid - short) & XID)
+            self.last_xid - ((self.last_xid - short) & XID_MASK)
         }
     }
 
@@ -242,12 +246,12 @@ impl Dialect {
         }
         let frames = output.split_off(self.translated);
         let mut frames = frames.as_slice();
-        if !self.is_answered
+        if !self.is_handshake_done
             && let Some((response, rest)) = split_frame(frames)
         {
             let (_, fields) = response.split_at_checked(4).unwrap_or_default();
             put_frame(output, &self.selection.version.to_be_bytes(), fields);
-            self.is_answered = true;
+            self.is_handshake_done = true;
             frames = rest;
         }
         let mut long = Vec::new();
@@ -271,14 +275,14 @@ impl Dialect {
         self.translated = output.len();
     }
 
-    /// The whole output has been sent, so the next one begins anew.
-    pub const fn sent(&mut self) {
+    /// Must be called when the connection's output buffer has been sent and cleared.
+    pub const fn on_output_sent(&mut self) {
         self.translated = 0;
     }
 }
 
 /// Keeps only the last `unread` bytes.
-fn keep(mut bytes: Vec<u8>, unread: usize) -> Vec<u8> {
+fn keep_tail(mut bytes: Vec<u8>, unread: usize) -> Vec<u8> {
     if unread == 0 {
         return Vec::new();
     }
@@ -300,7 +304,7 @@ fn split_frame(frames: &[u8]) -> Split<'_> {
 }
 
 struct Block<'a> {
-    hash: [u8; HASH],
+    hash: [u8; HASH_BYTES],
     /// Everything after the hash.
     hashed: &'a [u8],
     plain_size: usize,
@@ -315,15 +319,15 @@ fn split_block(bytes: &[u8]) -> Result<Option<(Block<'_>, &[u8])>, Violation> {
     };
     let size = |bytes| usize::try_from(u32::from_le_bytes(bytes)).unwrap_or(usize::MAX);
     let (size, plain_size) = (size([*a, *b, *c, *d]), size([*e, *f, *g, *h]));
-    let most = BLOCK_BYTES;
+    let max_plain_size = BLOCK_BYTES;
     if *method != LZ4
-        || plain_size > most
-        || size < BLOCK_HEADER - HASH
-        || size > lz4_flex::block::get_maximum_output_size(most) + BLOCK_HEADER
+        || plain_size > max_plain_size
+        || size < BLOCK_HEADER - HASH_BYTES
+        || size > lz4_flex::block::get_maximum_output_size(max_plain_size) + BLOCK_HEADER
     {
         return Err(Violation::Block);
     }
-    let block = bytes.get(HASH..).unwrap_or_default();
+    let block = bytes.get(HASH_BYTES..).unwrap_or_default();
     let Some((hashed, rest)) = block.split_at_checked(size) else {
         return Ok(None);
     };
@@ -335,14 +339,14 @@ fn split_block(bytes: &[u8]) -> Result<Option<(Block<'_>, &[u8])>, Violation> {
     Ok(Some((block, rest)))
 }
 
-fn hash_of(bytes: &[u8]) -> [u8; HASH] {
+fn hash_of(bytes: &[u8]) -> [u8; HASH_BYTES] {
     // ClickHouse writes the lower half first.
     let hash = cityhash_rs::cityhash_102_128(bytes);
     hash.rotate_left(64).to_le_bytes()
 }
 
 fn decompress(block: Block<'_>) -> Result<Vec<u8>, Violation> {
-    let compressed = block.hashed.get(BLOCK_HEADER - HASH..);
+    let compressed = block.hashed.get(BLOCK_HEADER - HASH_BYTES..);
     let mut plain = vec![0; block.plain_size];
     let size = lz4_flex::block::decompress_into(compressed.unwrap_or_default(), &mut plain);
     if hash_of(block.hashed) == block.hash && size.is_ok_and(|size| size == block.plain_size) {
@@ -356,16 +360,16 @@ fn compress(plain: &[u8], out: &mut Vec<u8>) {
     let compressed = lz4_flex::block::compress(plain);
     let size = |size| u32::try_from(size).unwrap_or(u32::MAX).to_le_bytes();
     let start = out.len();
-    out.extend_from_slice(&[0; HASH]);
+    out.extend_from_slice(&[0; HASH_BYTES]);
     out.push(LZ4);
-    out.extend_from_slice(&size(compressed.len() + BLOCK_HEADER - HASH));
+    out.extend_from_slice(&size(compressed.len() + BLOCK_HEADER - HASH_BYTES));
     out.extend_from_slice(&size(plain.len()));
     out.extend_from_slice(&compressed);
-    if let Some((place, hashed)) = out
+    if let Some((hash_field, hashed)) = out
         .get_mut(start..)
-        .and_then(|block| block.split_first_chunk_mut::<HASH>())
+        .and_then(|block| block.split_first_chunk_mut::<HASH_BYTES>())
     {
-        *place = hash_of(hashed);
+        *hash_field = hash_of(hashed);
     }
 }
 

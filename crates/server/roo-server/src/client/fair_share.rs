@@ -1,8 +1,8 @@
 //! How connections share the requests that may be in flight at once (`globalOutstandingLimit`).
 //!
-//! The limit alone would favour the first connections. The replies to a group of writes arrive
-//! together, and connections continue in the order of their replies, so the first ones took all the
-//! room again with their pipelined requests. With 50 connections of 100 requests each, ten had a
+//! The limit alone would be unfair. The replies to a group of writes arrive together, and
+//! connections resume in the order of their replies, so the first ones would use up the limit again
+//! with their pipelined requests. In a test with 50 connections of 100 requests each, ten had a
 //! hundred requests in flight and forty had one. Therefore, connections that are held back get an
 //! equal share.
 

@@ -58,8 +58,9 @@ use crate::shared::io_handle::{ConnectionKey, IoHandle, IoShared, NO_SESSION, Ou
 use crate::shared::recent_disconnects::DisconnectedClient;
 use crate::shared::tenants::Tenants;
 
-/// Connections of a thread that get the same watch event in a light turn.
-const LIGHT_RECEIVERS: usize = 16;
+/// How many connections are sent the same watch event at once. Further receivers are deferred, so
+/// that the round stays short.
+const MAX_IMMEDIATE_RECEIVERS: usize = 16;
 
 /// The waker's token.
 pub const WAKE: Token = Token(usize::MAX);
@@ -67,7 +68,7 @@ const CLIENT_PORT: Token = Token(usize::MAX - 1);
 const SECURE_PORT: Token = Token(usize::MAX - 2);
 
 /// Longest sleep of an idle thread, which then checks its connections' deadlines.
-const IDLE: Duration = Duration::from_secs(1);
+const MAX_POLL_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Delay before accepting connections again after a failure.
 const ACCEPT_RETRY_DELAY: Duration = Duration::from_millis(100);
@@ -80,42 +81,46 @@ pub struct IoThread {
     sockets: Sockets,
 }
 
-/// The sockets of a thread; see the module.
+/// The listeners and connections of an I/O thread, with its buffers and queues.
 struct Sockets {
     index: usize,
     shared: Arc<Shared>,
     config: Arc<ServerConfig>,
     registry: Registry,
     listeners: Listeners,
+    /// Selects the I/O thread for the next accepted connection, round-robin.
     next_io: usize,
     connections: Slab<Connection>,
     generation: u32,
-    /// When to accept connections again without an event: the system reports each new connection
-    /// only once.
+    /// When to call `accept` again without waiting for an event. Readiness is edge-triggered, so
+    /// waiting connections aren't reported twice.
     accept_at: Option<Time>,
     refusals: LogBudget,
-    /// Connections without a session and their handshake deadlines, oldest first.
+    /// Connections without a session, as (handshake deadline, slot, generation), oldest first.
     sessionless: VecDeque<(Time, usize, u32)>,
-    /// Connections past their deadline. They are closed only after all their input is read: the
-    /// handshake may have arrived while this thread or the whole process was suspended.
+    /// Connections past their handshake deadline, as (slot, generation). They are closed only after
+    /// all their input is read: the handshake may have arrived while this thread or the whole
+    /// process was suspended.
     overdue: Vec<(usize, u32)>,
     /// When this round began, in the unit of `Clock::now_us`.
     began_us: u64,
     scheduler: Scheduler,
-    /// The input of this round, and which part belongs to which connection.
+    /// The buffer for all input that is read in this round.
     arena: Box<[u8]>,
+    /// Each connection's part of `arena`, as (slot, start, end).
     chunks: Vec<(usize, usize, usize)>,
     events: Vec<Input>,
-    spare: BufferPool,
+    buffer_pool: BufferPool,
     outbox_timer: ShrinkTimer,
     cache: ReplyCache,
     chunk_pool: ChunkPool,
+    /// The queue of the thread that answers four-letter words.
     words: SyncSender<WordRequest>,
-    calls: SyncSender<Call>,
-    /// Connections whose next request waits for other clients' requests, in order of arrival, and
-    /// when to check all of them again.
-    line: VecDeque<(usize, u32)>,
-    next_look: Time,
+    admin_calls: SyncSender<Call>,
+    /// Connections that wait for the request throttle, as (slot, generation), in order of arrival.
+    wait_queue: VecDeque<(usize, u32)>,
+    /// When to check all connections in `wait_queue` for stale requests.
+    next_stale_check: Time,
     tenants: Arc<Tenants>,
     delays: Delays,
     read_indexes: ReadIndexRequests,
@@ -124,11 +129,11 @@ struct Sockets {
     auditing: PendingAudits,
     /// Set once the server is stopping.
     drain: Option<Drain>,
-    /// Bytes used by the connections' buffers and requests in flight, and by their watches.
+    /// Bytes used by the connections' buffers and requests in flight.
     buffer_bytes: usize,
     watch_bytes: usize,
-    /// The sum of both that was last added to the server's total.
-    shown_bytes: usize,
+    /// The memory usage that this thread last added to the server's total.
+    reported_bytes: usize,
 }
 
 /// How to wait for the next round.
@@ -138,7 +143,7 @@ struct PollPlan {
     /// How long to wait for events.
     timeout: Duration,
     /// A request for a read index is due.
-    asks: bool,
+    is_read_index_due: bool,
 }
 
 impl IoThread {
@@ -181,14 +186,14 @@ impl IoThread {
             arena: vec![0; limits::READ_ROUND_BYTES].into_boxed_slice(),
             chunks: Vec::new(),
             events: Vec::new(),
-            spare: BufferPool::default(),
+            buffer_pool: BufferPool::default(),
             outbox_timer: ShrinkTimer::default(),
             cache: ReplyCache::default(),
             chunk_pool: ChunkPool::new(),
             words,
-            calls,
-            line: VecDeque::new(),
-            next_look: Time(0),
+            admin_calls: calls,
+            wait_queue: VecDeque::new(),
+            next_stale_check: Time(0),
             tenants: Arc::default(),
             delays: Delays::default(),
             read_indexes: ReadIndexRequests::new(index),
@@ -197,10 +202,10 @@ impl IoThread {
             drain: None,
             buffer_bytes: 0,
             watch_bytes: 0,
-            shown_bytes: 0,
+            reported_bytes: 0,
         };
-        // The ensemble in force may have ports that the configuration lacks.
-        sockets.take_replacements();
+        // The active ensemble may give this server client ports that its configuration lacks.
+        sockets.apply_pending_changes();
         Ok(Self {
             index,
             shared,
@@ -214,10 +219,10 @@ impl IoThread {
         let mut polled = Events::with_capacity(1024);
         while !self.shared.clients.stopping.load(Ordering::Relaxed) {
             self.wait(&mut polled);
-            self.sockets.round(&polled);
+            self.sockets.run_round(&polled);
             let is_overloaded = self.sockets.scheduler.is_overloaded();
-            // In a storm, the I/O threads occupy every core, and never sleep. The threads that
-            // writes pass through would wait for a time slice at each step.
+            // Under overload, the I/O threads occupy every core and never sleep. Yield, or a write
+            // would wait for a time slice at each thread that it passes through.
             if is_overloaded && self.shared.clients.outstanding.load(Ordering::Relaxed) > 0 {
                 std::thread::yield_now();
             }
@@ -235,7 +240,7 @@ impl IoThread {
 }
 
 impl Sockets {
-    fn round(&mut self, polled: &Events) {
+    fn run_round(&mut self, polled: &Events) {
         self.began_us = self.shared.clock.now_us();
         let now = self.shared.clock.at(self.began_us);
         for event in polled {
@@ -251,51 +256,51 @@ impl Sockets {
                 }
             }
         }
-        self.take_replacements();
+        self.apply_pending_changes();
         if self.accept_at.is_some_and(|at| at <= now) {
             self.accept_at = None;
             self.accept(Port::Client, now);
             self.accept(Port::Secure, now);
         }
-        self.adopt(now);
+        self.handle_arrivals(now);
         self.find_overdue(now);
-        self.advance_line(now);
-        self.end_delays(now);
+        self.advance_wait_queue(now);
+        self.resume_delayed(now);
         self.scheduler.begin_round(now);
         self.read_sockets(now);
         self.serve(now);
         self.expire_sessionless();
         self.advance_drain(now);
-        self.finish();
-        self.spare.expire(now);
+        self.finish_round();
+        self.buffer_pool.expire(now);
     }
 
     fn poll_plan(&self, io: &IoHandle) -> PollPlan {
-        let can_admit = !self.line.is_empty() && self.available_permits() > 0;
-        let is_told =
+        let can_admit = !self.wait_queue.is_empty() && self.available_permits() > 0;
+        let is_notified =
             io.has_output.load(Ordering::SeqCst) || io.has_arrivals.load(Ordering::SeqCst);
-        let busy = can_admit || !self.scheduler.is_idle() || is_told;
+        let busy = can_admit || !self.scheduler.is_idle() || is_notified;
         let timeout = if busy {
             Duration::ZERO
         } else if self.drain.is_some() {
             draining::INTERVAL
         } else if let Some(at) = self.accept_at {
             Duration::from_millis(at.millis_since(self.shared.clock.now()))
-        } else if self.line.is_empty() {
-            IDLE
+        } else if self.wait_queue.is_empty() {
+            MAX_POLL_TIMEOUT
         } else {
-            self.stall().min(IDLE)
+            self.throttle_stall_time().min(MAX_POLL_TIMEOUT)
         };
         let timeout = self.next_delay().map_or(timeout, |next| next.min(timeout));
         PollPlan {
             busy,
             timeout,
-            asks: self.read_indexes.is_due(),
+            is_read_index_due: self.read_indexes.is_due(),
         }
     }
 
     #[allow(clippy::indexing_slicing)]
-    fn own(&self) -> &IoHandle {
+    fn io_handle(&self) -> &IoHandle {
         &self.shared.clients.io[self.index]
     }
 
@@ -309,7 +314,7 @@ impl Sockets {
         }
     }
 
-    fn stall(&self) -> Duration {
+    fn throttle_stall_time(&self) -> Duration {
         Duration::from_millis(self.config.request_throttle.stall_time_ms.max(1))
     }
 
@@ -322,39 +327,40 @@ impl Sockets {
 
     /// Resumes as many waiting connections as the request throttle admits. At regular intervals it
     /// checks all of them, because requests may have become stale.
-    fn advance_line(&mut self, now: Time) {
-        if self.line.is_empty() {
+    fn advance_wait_queue(&mut self, now: Time) {
+        if self.wait_queue.is_empty() {
             return;
         }
         let mut permits = self.available_permits();
-        if now >= self.next_look {
-            self.next_look = now.after(self.stall());
-            permits = self.line.len();
+        if now >= self.next_stale_check {
+            self.next_stale_check = now.after(self.throttle_stall_time());
+            permits = self.wait_queue.len();
         }
         for _ in 0..permits {
-            let Some((slot, generation)) = self.line.pop_front() else {
+            let Some((slot, generation)) = self.wait_queue.pop_front() else {
                 return;
             };
             if let Some(conn) = self.connections.get_mut(slot)
                 && conn.generation == generation
             {
-                conn.in_line = false;
+                conn.is_in_wait_queue = false;
                 self.enqueue(slot);
             }
         }
     }
 
-    fn take_outbox(&mut self, shared: &Shared, own: &mut IoShared, now: Time) {
+    /// Moves the replies and watch events in the outbox to their connections' output buffers.
+    fn take_outbox(&mut self, shared: &Shared, io_shared: &mut IoShared, now: Time) {
         let slow_ms = self.config.slow_request_threshold_ms;
-        let mut answers = ReplyCounter::new(shared, (now, self.began_us), slow_ms);
+        let mut replies = ReplyCounter::new(shared, (now, self.began_us), slow_ms);
         let mut event_sizes = Tally::default();
-        let mut outbox = std::mem::take(&mut own.outbox);
-        let mut at = 0;
+        let mut outbox = std::mem::take(&mut io_shared.outbox);
+        let mut offset = 0;
         let mut receivers = Receivers::default();
         for (slot, generation, item) in outbox.items.drain(..) {
             let len = item.size();
-            let bytes = outbox.bytes.get(at..at + len).unwrap_or_default();
-            at += len;
+            let bytes = outbox.bytes.get(offset..offset + len).unwrap_or_default();
+            offset += len;
             let key = slot as usize;
             let conn = self.connections.get_mut(key);
             let Some(conn) = conn.filter(|conn| conn.generation == generation) else {
@@ -365,11 +371,11 @@ impl Sockets {
                 continue;
             };
             if let OutboxItem::SlowCommit { commit_ms, .. } = item {
-                answers.explain(bytes, commit_ms);
+                replies.add_slow_details(bytes, commit_ms);
                 continue;
             }
             if conn.phase != Phase::Dead && conn.phase != Phase::Flushing {
-                conn.output(&mut self.spare).extend_from_slice(bytes);
+                conn.output(&mut self.buffer_pool).extend_from_slice(bytes);
             }
             match item {
                 OutboxItem::SlowCommit { .. } => {}
@@ -380,13 +386,13 @@ impl Sockets {
                 OutboxItem::Events { .. } => {
                     conn.stats.sent.fetch_add(1, Ordering::Relaxed);
                     event_sizes.add(len.saturating_sub(frame::LENGTH_SIZE) as u64);
-                    if receivers.add(bytes) > LIGHT_RECEIVERS {
+                    if receivers.add(bytes) > MAX_IMMEDIATE_RECEIVERS {
                         self.scheduler.defer(key);
                         continue;
                     }
                 }
                 OutboxItem::Reply { .. } => {
-                    let audited = answers.add(conn, bytes);
+                    let audited = replies.add(conn, bytes);
                     self.auditing.record_reply(audited, bytes);
                 }
                 OutboxItem::Connected {
@@ -394,8 +400,8 @@ impl Sockets {
                     timeout_ms,
                     ..
                 } => {
-                    answers.add(conn, &[]);
-                    connected(own, conn, slot, session, timeout_ms, now);
+                    replies.add(conn, &[]);
+                    complete_handshake(io_shared, conn, slot, session, timeout_ms, now);
                 }
                 OutboxItem::Close { why, flush } => {
                     note_close(shared, &mut self.auditing, conn, why, now);
@@ -404,14 +410,14 @@ impl Sockets {
             }
             self.enqueue(key);
         }
-        answers.show();
+        replies.publish();
         if event_sizes.count > 0 {
             let bytes = &shared.stats.counters.watch_bytes;
             count_sent(&shared.stats, event_sizes.count, &event_sizes, bytes);
         }
         outbox.bytes.clear();
         if outbox.bytes.capacity() <= limits::READ_ROUND_BYTES && !self.outbox_timer.is_due(now) {
-            own.outbox = outbox;
+            io_shared.outbox = outbox;
         }
     }
 
@@ -419,24 +425,29 @@ impl Sockets {
         let Some(mut conn) = self.connections.try_remove(slot) else {
             return;
         };
-        if let Err(error) = conn.stream.unwatch(&self.registry) {
+        if let Err(error) = conn.stream.deregister(&self.registry) {
             tracing::debug!(%error, "cannot stop watching a client's socket");
         }
         let shared = &self.shared;
-        if conn.at_end {
+        if conn.at_eof {
             Counters::inc(&shared.stats.counters.connection_drop_count);
         }
-        if conn.held {
-            shared.clients.held.fetch_sub(1, Ordering::Relaxed);
+        if conn.is_held_by_global_limit {
+            shared
+                .clients
+                .held_connections
+                .fetch_sub(1, Ordering::Relaxed);
         }
-        self.buffer_bytes -= conn.budget.counted;
+        self.buffer_bytes -= conn.budget.accounted_bytes;
         self.scheduler.forget(slot);
         self.delays.awaiting_lease.remove(&slot);
         drain_and_close(&mut conn, &mut self.arena);
         let large_bytes = conn.in_flight.iter().map(|pending| pending.large_bytes);
         let large_bytes = large_bytes.sum();
-        shared.clients.release(conn.in_flight.len(), large_bytes);
-        self.auditing.leave(
+        shared
+            .clients
+            .remove_outstanding(conn.in_flight.len(), large_bytes);
+        self.auditing.on_disconnect(
             (slot_of(slot), conn.generation),
             shared.clock.now(),
             &mut conn.in_flight,
@@ -454,32 +465,34 @@ impl Sockets {
         });
         {
             let state = shared.state.read();
-            let mut own = shared.clients.io[self.index].shared.lock();
-            own.watches.remove_watcher(WatcherId(slot_of(slot)));
-            self.tenants.show_watches(self.index, &mut own.watches);
-            let mut heard = None;
-            if let Some(peer) = own.clients.get_mut(slot) {
-                heard = Some((peer.session, peer.last_heard));
-                peer.generation = 0;
-                peer.session = NO_SESSION;
-                peer.ids = Arc::from([]);
+            let mut io_shared = shared.clients.io[self.index].shared.lock();
+            io_shared.watches.remove_watcher(WatcherId(slot_of(slot)));
+            self.tenants
+                .publish_watch_counts(self.index, &mut io_shared.watches);
+            let mut last_activity = None;
+            if let Some(client) = io_shared.clients.get_mut(slot) {
+                last_activity = Some((client.session, client.last_active));
+                client.generation = 0;
+                client.session = NO_SESSION;
+                client.ids = Arc::from([]);
             }
-            own.touched_gone
-                .extend(heard.filter(|(session, _)| *session != NO_SESSION));
-            drop(own);
+            io_shared
+                .touched_disconnected
+                .extend(last_activity.filter(|(session, _)| *session != NO_SESSION));
+            drop(io_shared);
             drop(state);
         }
         self.events.push(Input::Event(Event::Disconnected {
             conn: key.conn(),
             session: conn.session,
         }));
-        self.forget_address(conn.peer.ip());
+        self.release_address(conn.peer.ip());
         self.linger(conn);
     }
 }
 
-/// Counts the consecutive receivers of the same watch event. Each write is cheap, but there may be
-/// thousands.
+/// Counts consecutive outbox items with the same watch event. Sending one is cheap, but an event
+/// may have thousands of receivers.
 #[derive(Default)]
 struct Receivers<'a> {
     event: &'a [u8],
@@ -496,7 +509,7 @@ impl<'a> Receivers<'a> {
     }
 }
 
-/// Tells the log and the audit log that the replica closes a connection.
+/// Records in the log and the audit log that the replica is closing a connection.
 fn note_close(
     shared: &Shared,
     auditing: &mut PendingAudits,
@@ -507,13 +520,13 @@ fn note_close(
     tracing::debug!(peer = %conn.peer, session = %conn.session, ?why, "close");
     report_close(shared, conn, why, now);
     if matches!(why, CloseReason::NotServing | CloseReason::LeaseLapsed) {
-        // The replica has given up all requests.
-        auditing.lose(conn.in_flight.iter_mut());
+        // The replica has abandoned the requests in flight, so their outcome is unknown.
+        auditing.abandon(conn.in_flight.iter_mut());
     }
 }
 
 /// Adds the counts of a round to the server's statistics.
-fn account(shared: &Shared, tally: &RoundTally, began_us: u64) {
+fn publish_round_stats(shared: &Shared, tally: &RoundTally, began_us: u64) {
     let stats = &shared.stats;
     let received = &stats.counters.packets_received;
     received.fetch_add(tally.received, Ordering::Relaxed);
@@ -532,10 +545,10 @@ fn account(shared: &Shared, tally: &RoundTally, began_us: u64) {
                 stats.request_durations.add(operation, took_us, *reads);
             }
         }
-        let at_once = reads - tally.waited;
-        if at_once > 0 {
-            stats.latency.add_many(took, at_once);
-            stats.read_latency.add_many(took, at_once);
+        let immediate_reads = reads - tally.waited;
+        if immediate_reads > 0 {
+            stats.latency.add_many(took, immediate_reads);
+            stats.read_latency.add_many(took, immediate_reads);
         }
         count_sent(stats, reads, &tally.replies, &stats.counters.response_bytes);
     }
@@ -547,7 +560,7 @@ fn drain_and_close(conn: &mut Connection, scratch: &mut [u8]) {
     if let Transport::Tls(tls) = &mut conn.transport {
         tls.close(&mut conn.stream);
     }
-    if conn.stream.finish().is_err() {
+    if conn.stream.shutdown_write().is_err() {
         return;
     }
     let mut budget = limits::READ_ROUND_BYTES;
@@ -574,8 +587,8 @@ pub(super) fn report_lapsed_lease(shared: &Shared, now: Time) {
     }
 }
 
-fn connected(
-    own: &mut IoShared,
+fn complete_handshake(
+    io_shared: &mut IoShared,
     conn: &mut Connection,
     slot: u32,
     session: SessionId,
@@ -592,8 +605,8 @@ fn connected(
     conn.session = session;
     conn.stats.session.store(session.0, Ordering::Relaxed);
     conn.stats.timeout_ms.store(timeout_ms, Ordering::Relaxed);
-    if let Some(peer) = own.clients.get_mut(slot as usize) {
-        peer.session = session;
+    if let Some(client) = io_shared.clients.get_mut(slot as usize) {
+        client.session = session;
     }
-    own.touch(slot, now);
+    io_shared.touch(slot, now);
 }

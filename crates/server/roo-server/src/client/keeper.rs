@@ -1,9 +1,9 @@
-//! The dialect of ClickHouse Keeper's clients.
+//! Supports the protocol extensions of ClickHouse Keeper.
 //!
-//! Such a client first reads a node that only ClickHouse Keeper has, to learn which requests it may
-//! send. Here, the node isn't in the tree: this module answers for it, so that other clients never see
-//! it. From then on, the connection may send all requests of [`op_code::is_keepers`], and some of
-//! Apache's have another form.
+//! A ClickHouse client first reads a node below `/keeper`, to learn which requests the server
+//! supports. These nodes are virtual here: they aren't in the tree, so other clients never see
+//! them. After reading one, the connection may send all requests of [`op_code::is_keepers`], and
+//! its multi and multiRead requests use ClickHouse's format.
 
 use roo_config::ServerConfig;
 use roo_proto::error_code::ErrorCode;
@@ -23,7 +23,8 @@ use crate::client::connection::Connection;
 use crate::client::serving::Round;
 use crate::shared::Shared;
 
-/// ClickHouse Keeper's own node. If it exists in the tree, it belongs to a user.
+/// The parent of the virtual nodes. If a user has created a real node with this path, ClickHouse's
+/// extensions are disabled.
 const KEEPER: &str = "/keeper";
 
 /// The version of the protocol for clients that are too old for feature flags. It stands for flags 0
@@ -38,7 +39,7 @@ const CREATE_TTL_FLAG: u16 = 0x8000 >> 12;
 pub(super) enum Translation {
     /// Serve it as this operation.
     Request(i32),
-    /// Nothing more.
+    /// The request has already been answered with an error.
     Answered,
     /// Wait for the replies to earlier requests.
     Later,
@@ -57,14 +58,14 @@ pub fn offered_flags(shared: &Shared, config: &ServerConfig, state: &State) -> u
     }
 }
 
-/// Whether a path without a node could belong to ClickHouse Keeper.
-pub(super) fn is_below(path: &str) -> bool {
+/// Whether `path` could be that of a virtual node.
+pub(super) fn may_be_virtual_node(path: &str) -> bool {
     path.starts_with(KEEPER)
 }
 
 impl Round<'_> {
-    /// Translates a request of a client that speaks the dialect, or with a number that only such
-    /// clients may use. Other requests don't need this.
+    /// Maps a request's opcode to the operation to serve, and rejects ClickHouse's opcodes from
+    /// other clients. Only needed for ClickHouse clients and for the opcodes of extensions.
     pub(super) fn translate(
         &mut self,
         conn: &mut Connection,
@@ -78,7 +79,7 @@ impl Round<'_> {
                 return Translation::Request(op_code::KEEPER_MULTI_READ);
             }
             op_code::KEEPER_MULTI | op_code::KEEPER_MULTI_READ => false,
-            op => conn.speaks_keeper || !op_code::is_keepers(op),
+            op => conn.speaks_keeper || !op_code::is_keeper_extension(op),
         };
         if is_known {
             Translation::Request(header.op)
@@ -90,13 +91,19 @@ impl Round<'_> {
         }
     }
 
-    /// Replaces the reply to a getData of a missing node, which begins at `at` in the output, if this
-    /// server pretends to have that node.
-    pub(super) fn announce(&self, conn: &mut Connection, xid: i32, path: &str, at: usize) {
-        if !is_below(path) {
+    /// If `path` is a virtual node, replaces the "no node" reply to a getData with the node's
+    /// content. The reply begins at offset `at` in the output.
+    pub(super) fn reply_with_virtual_node(
+        &self,
+        conn: &mut Connection,
+        xid: i32,
+        path: &str,
+        at: usize,
+    ) {
+        if !may_be_virtual_node(path) {
             return;
         }
-        let Some(data) = self.announcement(path) else {
+        let Some(data) = self.virtual_node_data(path) else {
             return;
         };
         // RooKeeper's own extensions don't change the form of other requests.
@@ -113,16 +120,16 @@ impl Round<'_> {
         reply::finish(out, mark, zxid, ErrorCode::OK);
     }
 
-    /// The content of a node that this server only pretends to have.
-    // Compat: C-220
-    fn announcement(&self, path: &str) -> Option<Vec<u8>> {
-        // Compat: C-227
+    /// The content of the virtual node at `path`, if there is one.
+    /// Compat: C-220 Apache has none of the nodes that announce ClickHouse's extensions.
+    fn virtual_node_data(&self, path: &str) -> Option<Vec<u8>> {
+        // Compat: C-227 announces paginated lists of children, which Apache lacks.
         if path == pages::ANNOUNCEMENT {
             return Some(pages::EXTENSIONS.into());
         }
-        // Compat: C-331
+        // Compat: C-331 announces the feed of changes, which Apache lacks.
         if path == feed::ANNOUNCEMENT {
-            return self.state.history().is_on().then(Vec::new);
+            return self.state.change_buffer().is_enabled().then(Vec::new);
         }
         let flags = offered_flags(self.shared, self.config, self.state);
         let data = match path {
@@ -137,12 +144,12 @@ impl Round<'_> {
     /// Refuses a request as Apache's server refuses unknown ones.
     fn refuse_unknown(&mut self, conn: &mut Connection, header: RequestHeader) {
         let (xid, zxid, bad) = (header.xid, Zxid(-1), BadRequest::Unknown);
-        self.received(conn);
-        let out = conn.output(self.spare);
+        self.count_received(conn);
+        let out = conn.output(self.buffer_pool);
         let before = out.len();
         put_bad_request(out, xid, zxid, bad, ErrorCode::UNIMPLEMENTED);
         let size = out.len() - before - frame::LENGTH_SIZE;
-        self.replied(conn, header.op, xid, zxid, size);
+        self.record_reply(conn, header.op, xid, zxid, size);
         conn.end();
     }
 }

@@ -48,19 +48,19 @@ pub(super) fn report_watch(shared: &Shared, conn: &Connection, now: Time) {
     warn(&shared.clients.warnings.watches, conn, now, text);
 }
 
-/// Reports a client that needs changes which the server no longer has.
+/// Reports a client that asked for changes that are no longer in the change buffer.
 pub(super) fn report_gap(shared: &Shared, conn: &Connection, now: Time) {
     Counters::inc(&shared.stats.counters.change_history);
     let text = "a client may have missed changes: its position is older than the history; unless \
                 this server has just started or caught up, raise changeHistoryBytes";
-    warn(&shared.clients.warnings.history, conn, now, text);
+    warn(&shared.clients.warnings.change_buffer, conn, now, text);
 }
 
-/// Reports a four-letter word that isn't answered.
+/// Reports a four-letter word that was rejected because the queue is full.
 pub(super) fn report_word(shared: &Shared, conn: &Connection, now: Time) {
     Counters::inc(&shared.stats.counters.four_letter_queue);
     let text = "refused a four-letter word: too many are queued; send them less often";
-    warn(&shared.clients.warnings.words, conn, now, text);
+    warn(&shared.clients.warnings.four_letter_words, conn, now, text);
 }
 
 /// Reports why the replica thread closes a connection, if the operator should know.

@@ -1,5 +1,6 @@
-//! The ports for clients, which are bound at the start. A reconfiguration can open, move and close
-//! those in this server's line. Java: `QuorumPeer.processReconfig`.
+//! The listening sockets for clients, which are bound at the start. A reconfiguration can open,
+//! move and close the ports in this server's `server.N` line of the ensemble's configuration. Java:
+//! `QuorumPeer.processReconfig`.
 //!
 //! If a port moves, its connections stay open; only new ones need the new address.
 
@@ -60,7 +61,7 @@ pub struct ListenError {
     pub address: SocketAddr,
     /// The operating system's error.
     pub source: io::Error,
-    /// What to do.
+    /// How the operator can fix the problem.
     pub advice: String,
 }
 
@@ -79,7 +80,7 @@ impl BoundPort {
     ///
     /// # Errors
     /// When the port cannot be used.
-    pub fn take(port: Port, address: SocketAddr) -> Result<Self, ListenError> {
+    pub fn bind(port: Port, address: SocketAddr) -> Result<Self, ListenError> {
         let open = || -> io::Result<Self> {
             let socket = Socket::new(Domain::for_address(address), Type::STREAM, None)?;
             socket.set_reuse_address(true)?;
@@ -122,12 +123,12 @@ impl ClientPorts {
     ///
     /// # Errors
     /// When one of them cannot be used.
-    pub fn take(config: &ServerConfig) -> Result<Self, ListenError> {
+    pub fn bind(config: &ServerConfig) -> Result<Self, ListenError> {
         let take = |port, address: Option<_>| {
-            let bound = address.map(|address| BoundPort::take(port, address));
+            let bound = address.map(|address| BoundPort::bind(port, address));
             bound
                 .transpose()
-                .map_err(|error| advise_member(error, port, config))
+                .map_err(|error| with_member_advice(error, port, config))
         };
         Ok(Self {
             client: take(Port::Client, config.client_address)?,
@@ -158,9 +159,9 @@ impl ClientPorts {
     }
 }
 
-/// The port of a member is usually in its own line. On a machine with several members, it's taken
-/// if `myid` was copied from another one.
-fn advise_member(mut error: ListenError, port: Port, config: &ServerConfig) -> ListenError {
+/// Adapts the advice for a port in use, if the port comes from this server's `server.N` line. On a
+/// machine with several members, a likely cause is a `myid` file that was copied from another one.
+fn with_member_advice(mut error: ListenError, port: Port, config: &ServerConfig) -> ListenError {
     let member = config.ensemble.as_ref();
     let line = member.and_then(EnsembleConfig::my_member);
     let has_port = line.is_some_and(|line| port.in_line(line).is_some());
@@ -197,40 +198,42 @@ fn cannot_listen(port: Port, address: SocketAddr, source: io::Error) -> ListenEr
     }
 }
 
-/// Makes the ports of an ensemble member follow its line.
+/// Keeps a member's client ports in sync with its `server.N` line.
 pub struct ClientListener {
     /// The thread that accepts connections.
     pub io: Arc<IoHandle>,
-    /// The ports that this server's line had last. Other open ports come from keys in zoo.cfg.
-    pub listed: Mutex<Vec<Port>>,
+    /// The ports that this server's `server.N` line had last. Other open ports come from keys in
+    /// zoo.cfg.
+    pub ports_in_line: Mutex<Vec<Port>>,
 }
 
 impl ClientListener {
-    /// Listens on the client addresses in this server's line, and closes a port that the line no
-    /// longer has.
-    pub fn follow(&self, ensemble: &Ensemble, me: ServerId) {
-        // Compat: C-270 a line without any port for clients changes nothing.
+    /// Listens on the client addresses in this server's `server.N` line, and closes the ports that
+    /// the line no longer has.
+    pub fn update_ports(&self, ensemble: &Ensemble, me: ServerId) {
+        // Compat: C-270 if the line has no client port at all, the ports stay open; Apache closes
+        // them.
         let line = ensemble.members.get(&me);
         let Some(line) = line.filter(|line| line.client_addresses().next().is_some()) else {
             return;
         };
-        let mut listed = self.listed.lock();
+        let mut ports_in_line = self.ports_in_line.lock();
         let mut changes = Vec::new();
         for port in Port::ALL {
             match port.in_line(line).map(resolve) {
                 Some(Ok(address)) => changes.push((port, PortChange::Listen(address))),
                 Some(Err(error)) => report_unusable(port, &error),
-                None if listed.contains(&port) => changes.push((port, PortChange::Close)),
+                None if ports_in_line.contains(&port) => changes.push((port, PortChange::Close)),
                 None => {}
             }
         }
-        *listed = Port::listed_in(line);
-        self.io.replacements.lock().ports.push(changes);
+        *ports_in_line = Port::listed_in(line);
+        self.io.pending_changes.lock().ports.push(changes);
         self.io.notify();
     }
 }
 
-/// Logs that a port in this server's line stays as it was.
+/// Logs that a port in this server's `server.N` line can't be used.
 pub(super) fn report_unusable(port: Port, error: &str) {
     tracing::error!(
         "cannot use the {} in this server's line: {error}",
@@ -262,13 +265,13 @@ mod tests {
 
     #[test]
     fn a_port_that_is_taken_refuses_connections_until_it_listens() {
-        let port = BoundPort::take(Port::Client, SocketAddr::from(([127, 0, 0, 1], 0))).unwrap();
+        let port = BoundPort::bind(Port::Client, SocketAddr::from(([127, 0, 0, 1], 0))).unwrap();
         let address = port.address;
         let refused = TcpStream::connect(address).unwrap_err();
         assert_eq!(refused.kind(), io::ErrorKind::ConnectionRefused);
         let _listener = port.listen(-1).unwrap();
         TcpStream::connect(address).unwrap();
-        let taken = BoundPort::take(Port::Secure, address).unwrap_err();
+        let taken = BoundPort::bind(Port::Secure, address).unwrap_err();
         assert_eq!(taken.source.kind(), io::ErrorKind::AddrInUse);
         assert!(
             taken
@@ -285,7 +288,7 @@ mod tests {
             }),
             ..ServerConfig::default()
         };
-        let text = ClientPorts::take(&config).unwrap_err().to_string();
+        let text = ClientPorts::bind(&config).unwrap_err().to_string();
         assert!(
             text.ends_with("if this isn't server 7, correct myid"),
             "{text}"

@@ -1,4 +1,4 @@
-//! How clients prove their identity: with a single packet, or by logging in with SASL. Java:
+//! Authenticates clients, with a single `addauth` packet or with a SASL exchange. Java:
 //! `ZooKeeperServer.processPacket` and `processSasl`.
 
 use std::sync::Arc;
@@ -15,7 +15,7 @@ use roo_proto::jute;
 use roo_proto::reply;
 use roo_proto::request::{self, Request, RequestHeader};
 use roo_sasl::{SaslError, SaslServer, ServerExchange, Step};
-use roo_telemetry::audit::line::beginning;
+use roo_telemetry::audit::line::truncate;
 use roo_telemetry::counters::Counters;
 
 use crate::access::login::Authenticator;
@@ -24,9 +24,10 @@ use crate::client::serving::Round;
 use crate::client::work_budget;
 use crate::security::auth;
 
-/// The work of adding an identity, which copies and sorts all identities of the connection.
+/// A factor for the scheduling cost of adding an identity, which copies and sorts all identities of
+/// the connection.
 const AUTH_WORK: usize = 4;
-/// The work of checking a password.
+/// The scheduling cost of checking a password, in work units of about 10 ns.
 const PASSWORD_WORK: usize = 500;
 
 impl Round<'_> {
@@ -53,15 +54,16 @@ impl Round<'_> {
                 Some(false) => {
                     Counters::inc(&counters.ensemble_auth_fail);
                     tracing::warn!(peer = %conn.peer, "closed a client that expects another ensemble");
-                    // An error would end the client, but it should try its other servers.
+                    // Close without an error code, which would make the client give up instead of
+                    // trying its other servers.
                     conn.phase = Phase::Dead;
                     return;
                 }
             }
         }
-        // The TLS handshake has already proved the certificate.
-        let is_proved = scheme == Some(X509) && conn.ids.iter().any(|id| id.scheme == X509);
-        let proved = if is_proved {
+        // The TLS handshake has already verified the certificate.
+        let is_verified = scheme == Some(X509) && conn.ids.iter().any(|id| id.scheme == X509);
+        let authenticated = if is_verified {
             Ok(Vec::new())
         } else {
             let authenticator = Authenticator {
@@ -69,36 +71,37 @@ impl Round<'_> {
                 settings,
                 address: conn.peer.ip(),
             };
-            authenticator.scheme(scheme, data)
+            authenticator.login_with_scheme(scheme, data)
         };
-        let code = match proved {
+        let code = match authenticated {
             Ok(ids) => self.add_ids(slot, conn, ids),
-            Err(Denied::TooMany(_)) => return self.drop_throttled(conn),
-            Err(Denied::Wrong | Denied::TooLong) => {
+            Err(Denied::TooManyAttempts(_)) => return self.drop_throttled(conn),
+            Err(Denied::WrongCredentials | Denied::TooLong) => {
                 Counters::inc(&self.shared.stats.counters.auth_failed_count);
-                let scheme = shown(scheme.unwrap_or("null"));
+                let scheme = truncate_for_log(scheme.unwrap_or("null"));
                 tracing::warn!(peer = %conn.peer, scheme, "authentication failed");
                 self.audit_denied(conn, &format!("scheme {scheme}"));
                 ErrorCode::AUTH_FAILED
             }
         };
-        reply::header_only(conn.output(self.spare), header.xid, Zxid::ZERO, code);
+        reply::header_only(conn.output(self.buffer_pool), header.xid, Zxid::ZERO, code);
         conn.stats.sent.fetch_add(1, Ordering::Relaxed);
         if code != ErrorCode::OK {
             conn.end();
         }
     }
 
-    /// Closes a connection without telling whether its password was right. An error would end the
-    /// client, but it should try again later.
-    // Compat: C-241
+    /// Closes a connection without revealing whether its password was right. No error code is sent,
+    /// because the client would give up instead of retrying later.
+    /// Compat: C-241 Apache doesn't limit password attempts.
     fn drop_throttled(&self, conn: &mut Connection) {
         Counters::inc(&self.shared.stats.counters.auth_failed_count);
         self.audit_denied(conn, "too many different passwords");
         conn.phase = Phase::Dead;
     }
 
-    /// Counts a step of SASL that has checked a password, and returns whether there were too many.
+    /// Reports a SASL step that has checked a password to the login throttle. Returns whether the
+    /// client has made too many attempts.
     fn is_throttled(&self, conn: &Connection, step: &Result<Step, SaslError>) -> bool {
         let (user, is_right) = match step {
             Ok(Step::Done { identity, .. }) => (identity, true),
@@ -107,7 +110,7 @@ impl Round<'_> {
         };
         let throttle = &self.shared.clients.login_throttle;
         let checked = throttle.check(conn.peer.ip(), user, None, is_right, Instant::now());
-        matches!(checked, Err(Denied::TooMany(_)))
+        matches!(checked, Err(Denied::TooManyAttempts(_)))
     }
 
     /// Adds proven identities to a connection, unless it already has too many.
@@ -118,7 +121,7 @@ impl Round<'_> {
         }
         // Every request carries the identities to the leader, and every ACL with the scheme `auth`
         // copies them.
-        // Compat: C-80
+        // Compat: C-80 Apache doesn't limit their size.
         if auth::bytes_of(&all) > limits::IDENTITIES_BYTES {
             Counters::inc(&self.shared.stats.counters.identities);
             tracing::warn!(peer = %conn.peer, "closed a client with too many identities");
@@ -131,7 +134,7 @@ impl Round<'_> {
         ErrorCode::OK
     }
 
-    /// Answers a token of a client that logs in.
+    /// Handles one token of a client's SASL exchange, and replies to it.
     pub(super) fn sasl(
         &mut self,
         slot: u32,
@@ -146,12 +149,12 @@ impl Round<'_> {
         };
         self.work += work_budget::work_of(body.len(), 0, 0);
         let (code, token) = match &self.shared.sasl {
-            // A server without logins accepts every token as the last one.
+            // If SASL isn't configured, the server replies with success, but adds no identity.
             None => (ErrorCode::OK, None),
             Some(server) => {
                 self.work += PASSWORD_WORK;
                 let now = self.shared.clock.wall();
-                let step = step(server, conn, token, now);
+                let step = advance_sasl_exchange(server, conn, token, now);
                 if self.is_throttled(conn, &step) {
                     return self.drop_throttled(conn);
                 }
@@ -165,7 +168,7 @@ impl Round<'_> {
                 }
             }
         };
-        let out = conn.output(self.spare);
+        let out = conn.output(self.buffer_pool);
         let mark = reply::begin(out, header.xid);
         jute::put_buffer(out, token.as_deref());
         reply::finish(out, mark, Zxid::ZERO, code);
@@ -178,11 +181,12 @@ impl Round<'_> {
     /// Records a failed login, and returns the code for the client.
     fn failed_login(&self, conn: &Connection, error: &SaslError) -> ErrorCode {
         let auth = &self.config.auth;
-        // A client that stays connected could repeat this without end, and fill the logs.
+        // Don't log further tokens after the exchange has ended: a client that stays connected
+        // could fill the logs with them.
         if !auth.keeps_failed_logins || *error != SaslError::Over {
             Counters::inc(&self.shared.stats.counters.auth_failed_count);
             let error = error.to_string();
-            let error = shown(&error);
+            let error = truncate_for_log(&error);
             tracing::warn!(peer = %conn.peer, error, "a client couldn't log in");
             self.audit_denied(conn, &format!("scheme sasl: {error}"));
         }
@@ -196,13 +200,13 @@ impl Round<'_> {
     }
 }
 
-/// The part of a client's text that is logged. Otherwise, strangers could fill the disk, and the queue
-/// of the audit log, where the lines about others would be lost.
-fn shown(text: &str) -> &str {
-    beginning(text, limits::REASON_BYTES)
+/// Truncates client-supplied text for logging. Otherwise, unauthenticated clients could fill the
+/// disk, or overflow the audit log's queue so that other clients' lines are lost.
+fn truncate_for_log(text: &str) -> &str {
+    truncate(text, limits::REASON_BYTES)
 }
 
-fn step(
+fn advance_sasl_exchange(
     server: &Arc<SaslServer>,
     conn: &mut Connection,
     token: &[u8],
@@ -215,7 +219,7 @@ fn step(
             getrandom::fill(&mut random).map_err(|_| SaslError::NoRandomNumbers)?;
             let now = Duration::from_millis(now.0.try_into().unwrap_or_default());
             let exchange = ServerExchange::new(Arc::clone(server), random);
-            none.insert(Box::new(exchange.at(now)))
+            none.insert(Box::new(exchange.with_time(now)))
         }
     };
     login.step(token)

@@ -1,5 +1,6 @@
-//! Reads that take too long for one turn and are served in parts: setWatches with long lists, and
-//! getChildren and getEphemerals with very many results. Also the replies that the cache may have.
+//! Serves expensive reads in steps, one per scheduler turn, so that other connections aren't
+//! delayed: setWatches with long lists, and getChildren and getEphemerals with very many results.
+//! Also serves getData and getChildren through the reply cache.
 
 use std::sync::Arc;
 
@@ -18,7 +19,7 @@ use roo_state::watch::{Modes, WatcherId};
 use crate::client::admission::is_set_watches;
 use crate::client::connection::Connection;
 use crate::client::limit_warnings::report_gap;
-use crate::client::reply_cache::{Content, Lookup};
+use crate::client::reply_cache::{CacheKey, Lookup};
 use crate::client::serving::Round;
 use crate::client::shared_output::SharedBody;
 use crate::client::work_budget;
@@ -27,7 +28,8 @@ use crate::client::work_budget;
 const SET_WATCHES_STEP: usize = 2_000;
 
 impl Round<'_> {
-    /// Serves a read of these kinds, and returns whether it's done; `None` for other reads.
+    /// Serves a read that may need several steps or may use the reply cache. Returns whether it's
+    /// complete, or `None` if the caller must serve it as an ordinary read.
     #[inline]
     pub(super) fn long_read(
         &mut self,
@@ -37,7 +39,9 @@ impl Round<'_> {
         request: &Request<'_>,
     ) -> Option<bool> {
         match request {
-            Request::SetWatches(again) => Some(self.set_watches(slot, conn, header, again)),
+            Request::SetWatches(set_watches) => {
+                Some(self.set_watches(slot, conn, header, set_watches))
+            }
             Request::GetChildren {
                 path,
                 watch,
@@ -48,17 +52,17 @@ impl Round<'_> {
                     watch: *watch,
                     with_stat: *with_stat,
                 };
-                self.list(slot, conn, header, request)
+                self.get_children_step(slot, conn, header, request)
             }
             Request::GetData { path, watch } => {
-                let node = read::listable(self.state, &conn.ids, path)?;
+                let node = read::find_listable(self.state, &conn.ids, path)?;
                 self.get_data(slot, conn, header, (path, node), *watch);
                 Some(true)
             }
             Request::GetEphemerals { prefix }
                 if self.state.tree.count_ephemerals_of(conn.session) > limits::LISTING_STEP =>
             {
-                Some(self.search(conn, header, prefix.as_deref()))
+                Some(self.get_ephemerals_step(conn, header, prefix.as_deref()))
             }
             _ => None,
         }
@@ -70,12 +74,12 @@ impl Round<'_> {
         slot: u32,
         conn: &mut Connection,
         header: RequestHeader,
-        again: &SetWatches<'_>,
+        request: &SetWatches<'_>,
     ) -> bool {
         let mut progress = Registration::new(SET_WATCHES_STEP);
-        let is_done = self.register(slot, conn, header, again, &mut progress);
+        let is_done = self.set_watches_step(slot, conn, header, request, &mut progress);
         if !is_done {
-            let pending = PendingWatches::new(progress, again);
+            let pending = PendingWatches::new(progress, request);
             self.work += work_budget::work_of(pending.bytes, 0, 0);
             conn.budget.registration = Some(Box::new(pending));
         }
@@ -92,18 +96,19 @@ impl Round<'_> {
     ) -> Option<bool> {
         let pending = conn.budget.registration.take();
         let mut pending = pending.filter(|_| is_set_watches(header.op))?;
-        let is_done = self.register(slot, conn, header, &pending.request, &mut pending.progress);
+        let is_done =
+            self.set_watches_step(slot, conn, header, &pending.request, &mut pending.progress);
         conn.budget.registration = (!is_done).then_some(pending);
         Some(is_done)
     }
 
     /// Does one step of a setWatches, and replies after the last one.
-    fn register(
+    fn set_watches_step(
         &mut self,
         slot: u32,
         conn: &mut Connection,
         header: RequestHeader,
-        again: &SetWatches<'_>,
+        request: &SetWatches<'_>,
         registration: &mut Registration,
     ) -> bool {
         let RequestHeader { xid, op } = header;
@@ -113,35 +118,35 @@ impl Round<'_> {
             ids: &ids,
             watcher: WatcherId(slot),
         };
-        let out = conn.output(self.spare);
+        let out = conn.output(self.buffer_pool);
         let watches = &mut self.io.watches;
-        let more = registration.advance(self.state, watches, reader, again, out);
+        let more = registration.advance(self.state, watches, reader, request, out);
         self.work += registration.work;
-        let paths = again.paths().take(SET_WATCHES_STEP).count();
+        let paths = request.paths().take(SET_WATCHES_STEP).count();
         self.work += paths.max(1) * work_budget::work_of(0, 0, ids.len());
         if more == Ok(true) {
-            conn.budget.is_over = true;
+            conn.budget.is_exhausted = true;
             return false;
         }
         if registration.has_gap {
             report_gap(self.shared, conn, self.now);
         }
-        let zxid = Registration::reply_zxid(self.state, again, conn.last_zxid);
+        let zxid = Registration::reply_zxid(self.state, request, conn.last_zxid);
         let code = more.err().unwrap_or(ErrorCode::OK);
-        reply::header_only(conn.output(self.spare), xid, zxid, code);
-        self.replied(conn, op, xid, zxid, reply::HEADER_SIZE);
+        reply::header_only(conn.output(self.buffer_pool), xid, zxid, code);
+        self.record_reply(conn, op, xid, zxid, reply::HEADER_SIZE);
         if code == ErrorCode::THROTTLED_OP {
-            // The client believes that it has these watches. After it has reconnected, it registers
-            // them again.
+            // The client assumes that its watches are registered. Disconnect it, so that it
+            // reconnects and sends them again.
             conn.end();
         }
         true
     }
 
     /// Answers a request for the changes in a subtree. The client asks again for the next part.
-    pub(super) fn feed(&mut self, conn: &mut Connection, header: RequestHeader, body: &[u8]) {
+    pub(super) fn serve_feed(&mut self, conn: &mut Connection, header: RequestHeader, body: &[u8]) {
         let ids = Arc::clone(&conn.ids);
-        let out = conn.output(self.spare);
+        let out = conn.output(self.buffer_pool);
         let before = out.len();
         let served = read::serve_feed(self.state, &ids, header.xid, body, out);
         let size = out.len() - before - frame::LENGTH_SIZE;
@@ -149,11 +154,12 @@ impl Round<'_> {
             report_gap(self.shared, conn, self.now);
         }
         self.work += served.work + work_budget::work_of(body.len(), size, ids.len());
-        self.replied(conn, header.op, header.xid, self.state.last_zxid(), size);
+        self.record_reply(conn, header.op, header.xid, self.state.last_zxid(), size);
     }
 
-    /// Searches the ephemeral nodes of a session that has very many, a part of them in each turn.
-    fn search(
+    /// Serves one step of a getEphemerals for a session with very many ephemeral nodes. Returns
+    /// whether the request is complete.
+    fn get_ephemerals_step(
         &mut self,
         conn: &mut Connection,
         header: RequestHeader,
@@ -162,25 +168,25 @@ impl Round<'_> {
         let (state, unfinished) = (self.state, conn.budget.search.take());
         let begin = || Box::new(EphemeralSearch::new(state, conn.session));
         let mut search = unfinished.unwrap_or_else(begin);
-        self.work += limits::LISTING_STEP * LISTED_WORK;
+        self.work += limits::LISTING_STEP * WORK_PER_CHILD;
         if search.collect(state, prefix, limits::LISTING_STEP) {
             conn.budget.search = Some(search);
-            conn.budget.is_over = true;
+            conn.budget.is_exhausted = true;
             return false;
         }
-        let out = conn.output(self.spare);
+        let out = conn.output(self.buffer_pool);
         let (zxid, size) = (state.last_zxid(), search.paths().map_or(0, <[u8]>::len));
         match search.paths() {
             Ok(paths) => read::serve_collected(state, header.xid, paths, out),
             Err(code) => reply::header_only(out, header.xid, zxid, code),
         }
-        self.replied(conn, header.op, header.xid, zxid, size);
+        self.record_reply(conn, header.op, header.xid, zxid, size);
         true
     }
 
-    /// Lists the children of a node, a part of them in each turn if there are very many; `None` if
-    /// the request is refused.
-    fn list(
+    /// Serves a getChildren, or one step of it if there are very many children. Returns whether the
+    /// request is complete; `None` if the node is missing or the client may not read it.
+    fn get_children_step(
         &mut self,
         slot: u32,
         conn: &mut Connection,
@@ -189,12 +195,12 @@ impl Round<'_> {
     ) -> Option<bool> {
         let unfinished = conn.budget.listing.take();
         let state = self.state;
-        let node = read::listable(state, &conn.ids, request.path)?;
-        let content = Content::children(state, self.shared.state.generation(), node);
+        let node = read::find_listable(state, &conn.ids, request.path)?;
+        let content = CacheKey::children(state, self.shared.state.generation(), node);
         let count = state.tree.num_children(node) as usize;
         let lookup = self.cache.look_up(content);
         if !matches!(lookup, Lookup::Found(_)) {
-            self.work += count.min(limits::LISTING_STEP) * LISTED_WORK;
+            self.work += count.min(limits::LISTING_STEP) * WORK_PER_CHILD;
         }
         let names = match lookup {
             Lookup::Found(names) => Some(names),
@@ -204,16 +210,18 @@ impl Round<'_> {
                 if listing.collect(state, node, limits::LISTING_STEP) {
                     if listing.restarts() <= limits::LISTING_RESTARTS {
                         conn.budget.listing = Some(listing);
-                        conn.budget.is_over = true;
+                        conn.budget.is_exhausted = true;
                         return Some(false);
                     }
                     listing.collect(state, node, usize::MAX);
-                    self.work += count * LISTED_WORK;
+                    self.work += count * WORK_PER_CHILD;
                 }
-                Some(self.cache.keep(content, listing.names().clone()))
+                Some(self.cache.insert(content, listing.names().clone()))
             }
         };
-        let shared = names.clone().filter(|names| conn.shares(names.bytes()));
+        let shared = names
+            .clone()
+            .filter(|names| conn.should_share_body(names.bytes()));
         let ids = Arc::clone(&conn.ids);
         let reader = Reader {
             session: conn.session,
@@ -221,17 +229,17 @@ impl Round<'_> {
             watcher: WatcherId(slot),
         };
         let children = Children {
-            of: node,
+            parent: node,
             collected: match shared {
                 Some(_) => Some(&[]),
                 None => names.as_deref().map(SharedBody::bytes),
             },
         };
-        let (out, watches) = (conn.output(self.spare), &mut self.io.watches);
+        let (out, watches) = (conn.output(self.buffer_pool), &mut self.io.watches);
         let at = out.len();
-        let code = read::serve_listed(state, watches, reader, header.xid, request, children, out);
+        let code = read::serve_children(state, watches, reader, header.xid, request, children, out);
         let shared = shared.filter(|_| code == ErrorCode::OK);
-        self.complete(conn, header, request.path, at, shared);
+        self.finish_reply(conn, header, request.path, at, shared);
         Some(true)
     }
 
@@ -247,38 +255,38 @@ impl Round<'_> {
         let (state, at) = (self.state, conn.output.len());
         let zxid = state.last_zxid();
         if watch && !self.io.watches.add(WatcherId(slot), path, Modes::DATA) {
-            let out = conn.output(self.spare);
+            let out = conn.output(self.buffer_pool);
             reply::header_only(out, header.xid, zxid, ErrorCode::THROTTLED_OP);
-            return self.complete(conn, header, path, at, None);
+            return self.finish_reply(conn, header, path, at, None);
         }
         let data = state.tree.data(node);
         let mut shared = None;
-        // The server changes its own nodes without a transaction.
-        if conn.shares(data.unwrap_or_default()) && !path.starts_with("/zookeeper/") {
-            let content = Content::data(state, self.shared.state.generation(), node);
+        // Nodes below `/zookeeper` can change without a new zxid, so they can't be cached.
+        if conn.should_share_body(data.unwrap_or_default()) && !path.starts_with("/zookeeper/") {
+            let content = CacheKey::data(state, self.shared.state.generation(), node);
             shared = match self.cache.look_up(content) {
                 Lookup::Found(body) => Some(body),
                 Lookup::First => None,
                 Lookup::Repeated => {
                     let mut encoded = Vec::new();
                     jute::put_buffer(&mut encoded, data);
-                    Some(self.cache.keep(content, encoded))
+                    Some(self.cache.insert(content, encoded))
                 }
             };
         }
-        let out = conn.output(self.spare);
+        let out = conn.output(self.buffer_pool);
         let mark = reply::begin(out, header.xid);
         if shared.is_none() {
             jute::put_buffer(out, data);
         }
         state.tree.stat(node).encode(out);
         reply::finish(out, mark, zxid, ErrorCode::OK);
-        self.complete(conn, header, path, at, shared);
+        self.finish_reply(conn, header, path, at, shared);
     }
 
-    /// Counts the reply that begins at `at` in the output. If it lacks a shared body, inserts that
-    /// after its header.
-    fn complete(
+    /// Finishes the reply that begins at offset `at` in the output: inserts the `shared` body, if
+    /// any, after its header, and records the reply's statistics.
+    fn finish_reply(
         &mut self,
         conn: &mut Connection,
         header: RequestHeader,
@@ -296,9 +304,9 @@ impl Round<'_> {
                 .push(header_at + reply::HEADER_SIZE, body);
         }
         self.work += work_budget::work_of(path.len(), size, conn.ids.len());
-        self.replied(conn, header.op, header.xid, self.state.last_zxid(), size);
+        self.record_reply(conn, header.op, header.xid, self.state.last_zxid(), size);
     }
 }
 
-/// Work of listing one child.
-const LISTED_WORK: usize = 4;
+/// The cost of listing one child, in work units of about 10 ns.
+const WORK_PER_CHILD: usize = 4;

@@ -1,4 +1,4 @@
-//! Lists of children and large values that clients request again and again.
+//! A cache for the encoded child lists and large node values that clients request repeatedly.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -8,43 +8,43 @@ use roo_state::tree::NodeId;
 
 use crate::client::shared_output::SharedBody;
 
-/// Bytes of lists and values that an I/O thread keeps for further replies.
+/// The capacity of each I/O thread's cache.
 const REPLY_CACHE_BYTES: usize = 4 * 1024 * 1024;
 
 /// The encoded bodies of one I/O thread's recent replies.
 ///
-/// A body is kept from the second request on, so nodes that change between any two requests cost
-/// nothing more. Each has only one possible slot, which is simple and needs little memory.
+/// A body is only cached on the second request, so nodes that change between any two requests add
+/// no cost. The cache is direct-mapped: each body has only one possible slot.
 #[derive(Debug, Default)]
 pub struct ReplyCache {
     slots: Vec<Slot>,
-    /// Bytes of all bodies, including those that only connections still have.
+    /// The total size of all bodies, including evicted ones that connections are still sending.
     total: Arc<AtomicUsize>,
 }
 
 #[derive(Clone, Debug, Default)]
 struct Slot {
-    of: Option<Content>,
+    key: Option<CacheKey>,
     body: Option<Arc<SharedBody>>,
 }
 
-/// Identifies a version of a node's list or data.
+/// Identifies one version of a node's child list or data.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Content {
+pub struct CacheKey {
     /// How often the whole state has been replaced.
     generation: u64,
     node: NodeId,
-    /// Another node may have used the same slot before.
+    /// The zxid of the node's creation, because a `NodeId` can be reused after a deletion.
     czxid: i64,
-    /// The last change.
+    /// The zxid of the last change to the data or the child list.
     zxid: i64,
-    /// `None` for data. A create doesn't change the `pzxid` if the parent's `cversion` can't grow
-    /// any more.
+    /// The number of children; `None` for data. The zxid isn't enough, because a create doesn't
+    /// change the parent's `pzxid` once its `cversion` has reached the maximum.
     children: Option<u32>,
 }
 
-impl Content {
-    /// The current data of a node.
+impl CacheKey {
+    /// The key for the current data of a node.
     #[must_use]
     pub fn data(state: &State, generation: u64, node: NodeId) -> Self {
         let stat = state.tree.persisted(node);
@@ -57,7 +57,7 @@ impl Content {
         }
     }
 
-    /// The current children of a node.
+    /// The key for the current child list of a node.
     #[must_use]
     pub fn children(state: &State, generation: u64, node: NodeId) -> Self {
         Self {
@@ -68,48 +68,49 @@ impl Content {
     }
 }
 
-/// What the cache knows about some content.
+/// The result of a cache lookup.
 #[derive(Debug)]
 pub enum Lookup {
     Found(Arc<SharedBody>),
-    /// It hasn't been requested recently.
+    /// A miss for a key that hasn't been requested recently.
     First,
-    /// It's worth keeping.
+    /// A miss for a key that was requested before, so the caller should insert the body.
     Repeated,
 }
 
 impl ReplyCache {
     const SLOTS: u8 = 64;
 
-    fn slot(&mut self, content: Content) -> &mut Slot {
+    fn slot(&mut self, key: CacheKey) -> &mut Slot {
         self.slots.resize(Self::SLOTS.into(), Slot::default());
-        let [low, ..] = content.czxid.to_le_bytes();
-        let offset = content.children.map_or(Self::SLOTS / 2, |_| 0);
+        let [low, ..] = key.czxid.to_le_bytes();
+        let offset = key.children.map_or(Self::SLOTS / 2, |_| 0);
         &mut self.slots[usize::from(low.wrapping_add(offset) % Self::SLOTS)]
     }
 
     /// Looks for a body, and remembers the request.
-    pub fn look_up(&mut self, content: Content) -> Lookup {
-        let slot = self.slot(content);
-        if slot.of.replace(content) != Some(content) {
+    pub fn look_up(&mut self, key: CacheKey) -> Lookup {
+        let slot = self.slot(key);
+        if slot.key.replace(key) != Some(key) {
             slot.body = None;
             return Lookup::First;
         }
         slot.body.clone().map_or(Lookup::Repeated, Lookup::Found)
     }
 
-    /// Makes a body, and keeps it unless it's too large. If there is no room, drops all others.
-    pub fn keep(&mut self, content: Content, bytes: Vec<u8>) -> Arc<SharedBody> {
+    /// Wraps `bytes` in a shared body, and caches it unless it's too large. If there is no room,
+    /// evicts all other bodies.
+    pub fn insert(&mut self, key: CacheKey, bytes: Vec<u8>) -> Arc<SharedBody> {
         let length = bytes.len();
         let body = SharedBody::new(bytes, &self.total);
         if length <= REPLY_CACHE_BYTES {
-            let kept = self.slots.iter().flat_map(|slot| &slot.body);
-            let kept: usize = kept.map(|body| body.bytes().len()).sum();
-            if kept + length > REPLY_CACHE_BYTES {
+            let cached = self.slots.iter().flat_map(|slot| &slot.body);
+            let cached: usize = cached.map(|body| body.bytes().len()).sum();
+            if cached + length > REPLY_CACHE_BYTES {
                 self.slots.clear();
             }
-            *self.slot(content) = Slot {
-                of: Some(content),
+            *self.slot(key) = Slot {
+                key: Some(key),
                 body: Some(Arc::clone(&body)),
             };
         }
@@ -170,22 +171,22 @@ mod tests {
         let mut found = |content, length| match cache.look_up(content) {
             Lookup::Found(_) => true,
             Lookup::First => false,
-            Lookup::Repeated => cache.keep(content, vec![0; length]).bytes().is_empty(),
+            Lookup::Repeated => cache.insert(content, vec![0; length]).bytes().is_empty(),
         };
         let mut kept = |content, length| [(); 3].map(|()| found(content, length));
         let (new, known) = ([false, false, true], [true; 3]);
-        assert_eq!(kept(Content::children(&state, 0, d), 1), new);
-        assert_eq!(kept(Content::data(&state, 0, d), 1), new);
-        assert_eq!(kept(Content::children(&state, 0, d), 1), known);
-        assert_eq!(kept(Content::children(&state, 1, d), 1), new, "new state");
+        assert_eq!(kept(CacheKey::children(&state, 0, d), 1), new);
+        assert_eq!(kept(CacheKey::data(&state, 0, d), 1), new);
+        assert_eq!(kept(CacheKey::children(&state, 0, d), 1), known);
+        assert_eq!(kept(CacheKey::children(&state, 1, d), 1), new, "new state");
         create(&mut state, "/d/c");
-        assert_eq!(kept(Content::children(&state, 1, d), 1), new);
+        assert_eq!(kept(CacheKey::children(&state, 1, d), 1), new);
         let path = "/d/b".into();
         apply(&mut state, Txn::Delete { path });
-        assert_eq!(kept(Content::children(&state, 1, d), 1), new);
-        let (other, max) = (Content::children(&state, 1, e), REPLY_CACHE_BYTES);
+        assert_eq!(kept(CacheKey::children(&state, 1, d), 1), new);
+        let (other, max) = (CacheKey::children(&state, 1, e), REPLY_CACHE_BYTES);
         assert_eq!(kept(other, max + 1), [false; 3], "too long");
         assert_eq!(kept(other, max), [false, true, true]);
-        assert_eq!(kept(Content::children(&state, 1, d), 1), new, "no room");
+        assert_eq!(kept(CacheKey::children(&state, 1, d), 1), new, "no room");
     }
 }

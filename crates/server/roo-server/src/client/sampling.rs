@@ -1,4 +1,5 @@
-//! Offers requests to the thread's sampler, which only exists while a console is open.
+//! Samples requests, so that the web console can show which clients and paths cause load. An I/O
+//! thread only has a sampler while a console is open.
 
 use roo_proto::op_code;
 use roo_proto::request::{self, MultiOp, Request, RequestHeader};
@@ -9,7 +10,8 @@ use crate::client::serving::Round;
 use crate::shared::sampler::{Load, source};
 
 impl Round<'_> {
-    /// Like `read`. A read that takes several turns counts in its last one.
+    /// Serves a read, and offers it to the sampler once it's complete. Returns false if the read
+    /// needs further steps.
     #[inline]
     pub(super) fn read_and_sample(
         &mut self,
@@ -42,7 +44,8 @@ impl Round<'_> {
         sampler.offer(load, |random| {
             let mut chosen = source(conn.session, "");
             let mut count = 0.0;
-            // A request with several paths counts for a random one, which is right on average.
+            // A request with several paths is attributed to a random one of them (reservoir
+            // sampling), which is unbiased.
             each_target(op, body, self.config.max_record_bytes(), &mut |path| {
                 count += 1.0;
                 if random.fraction() * count <= 1.0 {
@@ -54,7 +57,7 @@ impl Round<'_> {
     }
 }
 
-/// Like [`each_path`], without the nodes whose versions a multi only checks.
+/// Calls `f` with each path in a request, except for those of the version checks in a multi.
 fn each_target(op: i32, body: &[u8], max_length: usize, f: &mut dyn FnMut(&str)) {
     if matches!(op, op_code::MULTI | op_code::KEEPER_MULTI)
         && let Ok(Request::Multi(ops)) = request::decode(op, body, max_length)

@@ -1,9 +1,10 @@
-//! Decides which connections an I/O thread serves in each round, so that a cheap request waits for
-//! at most one slice of expensive work per round (ADR 0046).
+//! Decides which connections an I/O thread serves in each round of its event loop. Each round has a
+//! fixed budget for expensive work, its *slice*, which bounds the delay for cheap requests (ADR
+//! 0046).
 //!
-//! A connection with something to do gets a *light turn*, in order of arrival. Whatever doesn't fit
-//! into one is *deferred*, and gets a *full turn* from the slice of a later round. While nothing is
-//! deferred, the slice goes to the connections as they come.
+//! Each ready connection gets a *light turn* for cheap requests, in order of arrival. If it needs
+//! more, it's *deferred*, and later gets a *full turn*, which is charged to that round's slice.
+//! While no connection is deferred, ready connections use the slice directly.
 
 use std::collections::{BTreeSet, VecDeque};
 
@@ -13,26 +14,29 @@ use roo_proto::ids::Time;
 /// Work of all full turns of a round, in units of about 10 ns.
 const SLICE_WORK: usize = 50_000;
 
-/// After this time, only half of a connection's work counts against it, in ms.
+/// The half-life with which a connection's recorded work (its usage) decays.
 const USAGE_HALF_LIFE_MS: u64 = 1000;
 
 /// TLS handshakes that an I/O thread advances before it serves other clients: each takes about a
 /// millisecond.
 const HANDSHAKES_PER_ROUND: usize = 2;
 
-/// The queues of one I/O thread. They contain slots: if a slot is reused, its new connection may get
-/// a turn in which it has nothing to do.
+/// The run queues of one I/O thread. They identify connections by their slot in the thread's table.
+/// If a slot is reused, the new connection may get a harmless extra turn.
 #[derive(Debug, Default)]
 pub struct Scheduler {
     slots: Vec<SlotState>,
     woken: VecDeque<usize>,
     handshakes: VecDeque<usize>,
-    /// The deferred connections, in two orders: (ticket, slot) and (usage, ticket, slot).
+    /// The deferred connections as (ticket, slot). Tickets are sequence numbers, so the oldest is
+    /// first.
     by_age: BTreeSet<(u64, usize)>,
+    /// The deferred connections as (usage, ticket, slot), so the one with the least recent work is
+    /// first.
     by_usage: BTreeSet<(usize, u64, usize)>,
     next_ticket: u64,
-    /// Rounds alternate between the two orders: one favours modest clients, and the other ensures
-    /// that nobody starves.
+    /// Whether this round uses `by_age`. Rounds alternate between `by_usage`, which favours clients
+    /// that cause little work, and `by_age`, which prevents starvation.
     serves_oldest: bool,
     /// The connections of this round.
     round: Vec<usize>,
@@ -48,10 +52,10 @@ struct SlotState {
     is_handshaking: bool,
     is_deferred: bool,
     is_in_round: bool,
-    /// Its recent work, as of `epoch`.
+    /// The connection's recent work, decayed up to `epoch`.
     usage: usize,
     epoch: u64,
-    /// Its usage and its ticket when it was last deferred.
+    /// The connection's (usage, ticket) when it was last deferred.
     rank: (usize, u64),
 }
 
@@ -96,7 +100,8 @@ impl Scheduler {
         }
     }
 
-    /// Returns a connection to the place that it had before its full turn.
+    /// Inserts a connection into the deferred queues with its existing rank, so that it keeps its
+    /// position.
     pub fn put_back(&mut self, slot: usize) {
         let state = self.state(slot);
         state.is_deferred = true;
@@ -140,7 +145,7 @@ impl Scheduler {
         for _ in 0..HANDSHAKES_PER_ROUND {
             if let Some(slot) = self.handshakes.pop_front() {
                 self.state(slot).is_handshaking = false;
-                self.join(slot);
+                self.add_to_round(slot);
             }
         }
     }
@@ -151,11 +156,11 @@ impl Scheduler {
             && let Some(slot) = self.woken.pop_front()
         {
             self.state(slot).is_woken = false;
-            self.join(slot);
+            self.add_to_round(slot);
         }
     }
 
-    fn join(&mut self, slot: usize) {
+    fn add_to_round(&mut self, slot: usize) {
         if !std::mem::replace(&mut self.state(slot).is_in_round, true) {
             self.round.push(slot);
         }
@@ -169,11 +174,11 @@ impl Scheduler {
 
     /// The work that is left of the slice, if no deferred connection needs it.
     #[must_use]
-    pub fn spare_work(&self) -> Option<usize> {
+    pub fn unused_budget(&self) -> Option<usize> {
         (self.slice > 0 && !self.has_deferred()).then_some(self.slice)
     }
 
-    /// Adds the next deferred connection to the round. Returns it, and the work that it may cause.
+    /// Adds the next deferred connection to the round. Returns (slot, work budget).
     pub fn next_full_turn(&mut self) -> Option<(usize, usize)> {
         if self.slice == 0 {
             return None;
@@ -188,11 +193,12 @@ impl Scheduler {
         let (usage, ticket) = state.rank;
         self.by_age.remove(&(ticket, slot));
         self.by_usage.remove(&(usage, ticket, slot));
-        self.join(slot);
+        self.add_to_round(slot);
         Some((slot, self.slice))
     }
 
-    /// Records the work of a turn. A full turn uses up the slice.
+    /// Adds the work of a turn to the connection's usage. With `is_full`, also subtracts it from
+    /// the round's slice.
     pub fn charge(&mut self, slot: usize, work: usize, is_full: bool) {
         let state = self.state(slot);
         state.usage = state.usage.saturating_add(work);

@@ -1,6 +1,9 @@
-//! Serves packets: handshakes, four-letter words and reads here and now, while requests that must
-//! be ordered go to the replica. Reads that take several turns are in `long_reads`, and logins in
-//! `login`.
+//! Handles the packets of client connections on an I/O thread. Reads are answered directly;
+//! handshakes and requests that must be ordered go to the replica thread.
+//!
+//! Each connection is served in a *turn*: a *light* one for cheap requests, or a *full* one with a
+//! larger work budget (see `scheduler`). Reads that take several turns are in `long_reads`, and
+//! authentication is in `login`.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -28,7 +31,7 @@ use roo_state::state::State;
 use roo_state::watch::WatcherId;
 use roo_telemetry::audit::request::AuditedReply;
 use roo_telemetry::counters::Counters;
-use roo_telemetry::stats::histogram::Runs;
+use roo_telemetry::stats::histogram::ValueBatcher;
 use roo_telemetry::stats::{Tally, durations};
 
 use crate::access;
@@ -61,34 +64,34 @@ pub struct Round<'a> {
     pub io_index: usize,
     /// When the round began.
     pub now: Time,
-    /// The same in the unit of `Clock::now_us`.
+    /// When the round began, in microseconds (`Clock::now_us`).
     pub now_us: u64,
     /// Events to pass to the replica at the end of the round.
     pub events: &'a mut Vec<Input>,
     /// Free output buffers.
-    pub spare: &'a mut BufferPool,
+    pub buffer_pool: &'a mut BufferPool,
     pub cache: &'a mut ReplyCache,
     /// Memory for requests to the replica.
     pub chunk_pool: &'a mut ChunkPool,
     /// The queue of four-letter words.
     pub words: &'a SyncSender<WordRequest>,
     /// The queue of requests for administration.
-    pub calls: &'a SyncSender<Call>,
-    /// Connections waiting for other clients' requests, in order of arrival.
-    pub line: &'a mut VecDeque<(usize, u32)>,
+    pub admin_calls: &'a SyncSender<Call>,
+    /// Connections that wait for the request throttle, as (slot, generation), in order of arrival.
+    pub wait_queue: &'a mut VecDeque<(usize, u32)>,
     /// The limits of tenants; `None` if there are none.
     pub tenants: Option<&'a Arc<Tenants>>,
     pub delays: &'a mut Delays,
     pub read_indexes: &'a mut ReadIndexRequests,
-    /// How long requests to the replica waited for those of other clients.
-    pub stall_times: Runs<'a>,
+    /// How long requests waited for the request throttle, in ms.
+    pub stall_times: ValueBatcher<'a>,
     pub tally: RoundTally,
     /// Work done since the state was locked; see [`work_budget`].
     pub work: usize,
-    /// The work that the current connection may cause; `None` in a light turn.
+    /// The work budget of the current connection's full turn; `None` in a light turn.
     pub full_turn: Option<usize>,
     /// The server's connections use more memory than they should.
-    pub is_tight: bool,
+    pub is_memory_low: bool,
 }
 
 /// The counts of one round, which are published when it ends.
@@ -96,11 +99,11 @@ pub struct Round<'a> {
 pub struct RoundTally {
     /// Packets received.
     pub received: u64,
-    /// Writes among them, which go to the replica.
+    /// Write requests passed to the replica.
     pub writes: u64,
     /// Sizes of the replies to reads.
     pub replies: Tally,
-    /// The same replies by operation, see [`durations`].
+    /// The number of replies to reads for each operation, indexed as in [`durations`].
     pub reads: [u64; durations::OPERATIONS.len()],
     /// Replies that waited for a read index or a full turn. Their latency includes that time.
     pub waited: u64,
@@ -119,7 +122,7 @@ impl Round<'_> {
     pub fn serve(&mut self, slot: u32, conn: &mut Connection, bytes: &[u8]) -> usize {
         let mut at = 0;
         conn.paused = false;
-        let was_held = std::mem::take(&mut conn.held);
+        let was_held = std::mem::take(&mut conn.is_held_by_global_limit);
         let (waited_ms, replies) = (conn.waited_ms(self.now), self.tally.replies.count);
         let mut old_lease = None;
         if conn.phase == Phase::Serving && !bytes.is_empty() {
@@ -130,7 +133,7 @@ impl Round<'_> {
         while let Some(rest) = bytes.get(at..) {
             if self.work > max_work && !rest.is_empty() {
                 conn.paused = true;
-                conn.budget.is_over = true;
+                conn.budget.is_exhausted = true;
                 break;
             }
             if !matches!(conn.phase, Phase::AwaitHandshake | Phase::Serving) {
@@ -159,7 +162,7 @@ impl Round<'_> {
                 }
             };
             if conn.phase == Phase::AwaitHandshake {
-                let Some(length) = self.greet(slot, conn, packet, rest) else {
+                let Some(length) = self.handle_first_packet(slot, conn, packet, rest) else {
                     break;
                 };
                 at += length;
@@ -169,29 +172,38 @@ impl Round<'_> {
                 self.await_lease(slot, conn, lease);
                 break;
             }
-            if !self.packet(slot, conn, packet, at + frame::LENGTH_SIZE + packet.len()) {
+            if !self.handle_packet(slot, conn, packet, at + frame::LENGTH_SIZE + packet.len()) {
                 conn.paused = true;
                 break;
             }
             at += frame::LENGTH_SIZE + packet.len();
         }
-        match (was_held, conn.held) {
-            (false, true) => self.shared.clients.held.fetch_add(1, Ordering::Relaxed),
-            (true, false) => self.shared.clients.held.fetch_sub(1, Ordering::Relaxed),
+        match (was_held, conn.is_held_by_global_limit) {
+            (false, true) => self
+                .shared
+                .clients
+                .held_connections
+                .fetch_add(1, Ordering::Relaxed),
+            (true, false) => self
+                .shared
+                .clients
+                .held_connections
+                .fetch_sub(1, Ordering::Relaxed),
             (false, false) | (true, true) => 0,
         };
         conn.read_index.consume(at);
-        self.account_waiting(waited_ms, replies);
+        self.record_wait_latency(waited_ms, replies);
         at
     }
 
-    /// Returns the lease if it's too old for the connection's input.
+    /// Checks that the server's lease from the leader allows serving the connection's input.
+    /// Returns the lease if it's too old.
     fn check_lease(&self, conn: &mut Connection) -> Option<Lease> {
         let lease = self.shared.state.lease();
-        let arrived = conn.awaits_lease.unwrap_or(self.now);
+        let arrived = conn.awaiting_lease_since.unwrap_or(self.now);
         let timeout_ms = conn.stats.timeout_ms.load(Ordering::Relaxed);
         if lease.since >= self.now || lease.covers(timeout_ms, arrived, self.now) {
-            conn.awaits_lease = None;
+            conn.awaiting_lease_since = None;
             return None;
         }
         Some(lease)
@@ -200,14 +212,14 @@ impl Round<'_> {
     /// Holds the connection's input until the lease is renewed, or the replica closes the connection.
     fn await_lease(&mut self, slot: u32, conn: &mut Connection, lease: Lease) {
         conn.paused = true;
-        conn.awaits_lease.get_or_insert(self.now);
+        conn.awaiting_lease_since.get_or_insert(self.now);
         self.delays.old_lease.get_or_insert(lease);
         self.delays.awaiting_lease.insert(slot as usize);
     }
 
     fn refuse_length(&self, conn: &Connection, length: i32, bytes: &[u8]) {
         if conn.phase == Phase::Serving {
-            // The client only sees a lost connection, and probably tries the same again.
+            // Warn the operator: the client only sees a lost connection, and will probably retry.
             let limit = self.config.jute_max_buffer;
             tracing::warn!(
                 peer = %conn.peer,
@@ -215,7 +227,7 @@ impl Round<'_> {
                 "closed a client: its request has {length} bytes, and jute.maxbuffer allows {limit}"
             );
         } else if transport::is_tls(bytes) {
-            // A server that has no certificates can't offer another port.
+            // The advice only applies if the server has TLS configured.
             if let Some(tls) = &self.shared.clients.tls {
                 let why = "this port doesn't use TLS; let the client connect to secureClientPort, \
                            or set client.portUnification=true";
@@ -226,8 +238,9 @@ impl Round<'_> {
         }
     }
 
-    /// Records `waited_ms` as the latency of all replies after the first `before`.
-    fn account_waiting(&mut self, waited_ms: u64, before: u64) {
+    /// Records `waited_ms` as the latency of the replies made since the round's reply count was
+    /// `before`.
+    fn record_wait_latency(&mut self, waited_ms: u64, before: u64) {
         let replies = self.tally.replies.count - before;
         if waited_ms > 0 && replies > 0 {
             self.tally.waited += replies;
@@ -266,9 +279,9 @@ impl Round<'_> {
         }
     }
 
-    /// Serves a connection's first packet, with which `bytes` begin. Returns its length; `None` if it's
-    /// incomplete.
-    fn greet(
+    /// Handles a connection's first packet, which is at the start of `bytes`. Returns the number of
+    /// bytes consumed; `None` if more are needed.
+    fn handle_first_packet(
         &mut self,
         slot: u32,
         conn: &mut Connection,
@@ -276,21 +289,22 @@ impl Round<'_> {
         bytes: &[u8],
     ) -> Option<usize> {
         let length = frame::LENGTH_SIZE + packet.len();
-        // Compat: C-228
+        // Compat: C-228 protocol versions 10 to 12 select ClickHouse's wire format; Apache ignores
+        // them.
         let selection = Selection::of(packet).filter(|_| self.config.keeper_extensions);
         let Some(selection) = selection else {
             self.handshake(slot, conn, packet);
             return Some(length);
         };
-        let length = length + selection.additional();
+        let length = length + selection.flag_bytes();
         let fields = bytes.get(frame::LENGTH_SIZE..length)?;
         let (version, fields) = fields.split_at_checked(4)?;
-        let fields = fields.get(selection.additional()..)?;
+        let fields = fields.get(selection.flag_bytes()..)?;
         let dialect = Dialect::new(selection, self.config.jute_max_buffer);
         conn.dialect = Some(Box::new(dialect));
         self.handshake(slot, conn, &[version, fields].concat());
         if bytes.len() > length {
-            // ClickHouse waits for the response.
+            // ClickHouse sends nothing more before the response, so further bytes are an error.
             conn.end();
         }
         Some(length)
@@ -303,12 +317,12 @@ impl Round<'_> {
             return;
         };
         Counters::inc(&self.shared.stats.counters.connection_request_count);
-        self.received(conn);
-        let renewed = connect.session != NO_SESSION;
-        if renewed {
+        self.count_received(conn);
+        let is_reconnect = connect.session != NO_SESSION;
+        if is_reconnect {
             Counters::inc(&self.shared.stats.counters.connection_revalidate_count);
         }
-        if !self.admit(renewed) {
+        if !self.admit_handshake(is_reconnect) {
             Counters::inc(&self.shared.stats.counters.connection_throttle_tokens);
             Counters::inc(&self.shared.stats.counters.connection_rejected);
             conn.end();
@@ -322,7 +336,7 @@ impl Round<'_> {
         {
             client.ids = Arc::clone(&conn.ids);
         }
-        self.submitted(conn, op_code::CREATE_SESSION, 0, 0, 0);
+        self.record_in_flight(conn, op_code::CREATE_SESSION, 0, 0, 0);
         let connect = Connect {
             last_zxid_seen: connect.last_zxid_seen,
             timeout_ms: connect.timeout_ms,
@@ -335,17 +349,17 @@ impl Round<'_> {
             .push(Input::Event(Event::Connecting { conn, connect }));
     }
 
-    fn admit(&self, renewed: bool) -> bool {
+    fn admit_handshake(&self, is_reconnect: bool) -> bool {
         let mut throttle = self.shared.clients.throttle.lock();
         self.shared
             .stats
             .connection_token_deficit
             .add(throttle.deficit());
-        throttle.admit(self.now, renewed)
+        throttle.admit(self.now, is_reconnect)
     }
 
     /// Records a request that has been passed to the replica.
-    pub(super) fn submitted(
+    pub(super) fn record_in_flight(
         &self,
         conn: &mut Connection,
         op: i32,
@@ -357,7 +371,7 @@ impl Round<'_> {
         if let Some(traces) = &self.shared.traces {
             traces.begin(conn.session, xid, op);
         }
-        let arrived = conn.stalled.unwrap_or(self.now);
+        let arrived = conn.throttled_since.unwrap_or(self.now);
         let stalled_us = self.now.millis_since(arrived) * 1000;
         conn.in_flight.push_back(Pending {
             op,
@@ -369,12 +383,18 @@ impl Round<'_> {
             audited: None,
         });
         conn.stats.outstanding.fetch_add(1, Ordering::Relaxed);
-        self.shared.clients.requested(large_bytes);
+        self.shared.clients.add_outstanding(large_bytes);
     }
 
     /// Serves one packet of a session. `end` is the packet's end in the input. Returns false if the
     /// packet must wait.
-    fn packet(&mut self, slot: u32, conn: &mut Connection, packet: &[u8], end: usize) -> bool {
+    fn handle_packet(
+        &mut self,
+        slot: u32,
+        conn: &mut Connection,
+        packet: &[u8],
+        end: usize,
+    ) -> bool {
         let Some((mut header, body)) = RequestHeader::split(packet) else {
             conn.end();
             return true;
@@ -385,16 +405,17 @@ impl Round<'_> {
             }
         } else {
             let is_server_user = || conn.is_server_user(self.config);
-            if !access::serves_request(self.config, &conn.ids, header.op, is_server_user) {
-                self.demand_login(conn, header);
+            if !access::is_request_allowed(self.config, &conn.ids, header.op, is_server_user) {
+                self.reject_unauthenticated(conn, header);
                 return true;
             }
             if conn.awaits_administration() {
                 if header.op != op_code::PING {
                     return false;
                 }
-                // The command may take longer than a client waits for a sign of life.
-                self.received(conn);
+                // Answer pings at once: the admin command may take longer than the client's read
+                // timeout.
+                self.count_received(conn);
                 return self.read(slot, conn, header, body);
             }
             if self.must_wait(conn) {
@@ -407,12 +428,12 @@ impl Round<'_> {
                     Translation::Later => return false,
                 }
             }
-            let is_behind = !conn.in_flight.is_empty();
-            let ordered = is_behind || op_code::is_write(header.op);
-            if is_behind && work_budget::is_heavy(self.state, header.op, body) {
+            let has_in_flight = !conn.in_flight.is_empty();
+            let ordered = has_in_flight || op_code::is_write(header.op);
+            if has_in_flight && work_budget::is_heavy(self.state, header.op, body) {
                 return false;
             }
-            if ordered && self.stalls(slot, conn) {
+            if ordered && self.is_held_by_throttle(slot, conn) {
                 return false;
             }
             let is_read = !ordered && !self.must_order(header.op);
@@ -422,38 +443,38 @@ impl Round<'_> {
             }
             let is_light_turn = self.full_turn.is_none();
             if is_read && is_light_turn && work_budget::is_heavy(self.state, header.op, body) {
-                conn.budget.is_over = true;
+                conn.budget.is_exhausted = true;
                 return false;
             }
             if let Some(tenants) = self.tenants
-                && let Some(is_done) = self.limit(tenants, slot, conn, header, body)
+                && let Some(is_done) = self.apply_tenant_limits(tenants, slot, conn, header, body)
             {
                 return is_done;
             }
         }
-        if !conn.budget.is_within_request() {
-            self.received(conn);
+        if !conn.budget.has_partial_request() {
+            self.count_received(conn);
         }
         match header.op {
             op_code::AUTH => self.auth(slot, conn, header, body),
             op_code::SASL => self.sasl(slot, conn, header, body),
             op_code::ADMIN if self.config.admin_requests => {
-                self.administer(slot, conn, header, body);
+                self.queue_admin_request(slot, conn, header, body);
             }
             op if conn.in_flight.is_empty() && !op_code::is_write(op) && !self.must_order(op) => {
                 return self.read_and_sample(slot, conn, header, body);
             }
-            _ => self.order(slot, conn, header, body),
+            _ => self.submit_to_replica(slot, conn, header, body),
         }
         true
     }
 
     /// Refuses a request of a client that hasn't authenticated, and closes its connection.
-    fn demand_login(&mut self, conn: &mut Connection, header: RequestHeader) {
+    fn reject_unauthenticated(&mut self, conn: &mut Connection, header: RequestHeader) {
         let code = ErrorCode::SESSION_CLOSED_REQUIRE_SASL_AUTH;
         self.audit_denied(conn, "the client must authenticate first");
-        reply::header_only(conn.output(self.spare), header.xid, Zxid::ZERO, code);
-        self.received(conn);
+        reply::header_only(conn.output(self.buffer_pool), header.xid, Zxid::ZERO, code);
+        self.count_received(conn);
         conn.end();
     }
 
@@ -461,20 +482,20 @@ impl Round<'_> {
         op_code::reads_tree(op) && self.shared.state.needs_read_index.load(Ordering::Relaxed)
     }
 
-    /// Whether the leader must order an operation among the writes although it isn't one.
+    /// Whether `op` isn't a write, but must still be ordered by the leader.
     fn must_order(&self, op: i32) -> bool {
         op == op_code::SYNC && self.shared.ensemble.is_member
     }
 
     fn await_read_index(&mut self, slot: u32, conn: &mut Connection) {
-        if !conn.read_index.waits() {
+        if !conn.read_index.is_waiting() {
             conn.read_index = ReadIndexState::Waiting;
             conn.read_index_since = self.now;
-            self.read_indexes.wait(self.key(slot, conn).conn());
+            self.read_indexes.add_waiter(self.key(slot, conn).conn());
         }
     }
 
-    pub(super) fn received(&mut self, conn: &Connection) {
+    pub(super) fn count_received(&mut self, conn: &Connection) {
         conn.stats.received.fetch_add(1, Ordering::Relaxed);
         self.tally.received += 1;
     }
@@ -499,9 +520,9 @@ impl Round<'_> {
             return false;
         }
         let outstanding = self.shared.clients.outstanding.load(Ordering::Relaxed);
-        let held = self.shared.clients.held.load(Ordering::Relaxed);
+        let held = self.shared.clients.held_connections.load(Ordering::Relaxed);
         let limit = self.config.max_in_flight_per_connection;
-        let limit = if (limit > 0 && in_flight >= limit) || self.is_tight {
+        let limit = if (limit > 0 && in_flight >= limit) || self.is_memory_low {
             &counters.max_in_flight_per_connection
         } else if fair_share::must_wait(
             self.config.global_outstanding_limit,
@@ -509,7 +530,7 @@ impl Round<'_> {
             in_flight,
             held,
         ) {
-            conn.held = true;
+            conn.is_held_by_global_limit = true;
             &counters.global_outstanding_limit
         } else {
             return false;
@@ -518,20 +539,22 @@ impl Round<'_> {
         true
     }
 
-    /// Whether a request must wait for other clients' requests. If it became stale while it waited,
-    /// closes the connection, because later requests must not overtake it.
-    fn stalls(&mut self, slot: u32, conn: &mut Connection) -> bool {
+    /// Whether the request throttle holds back a request. If the request became stale while it
+    /// waited, closes the connection, because later requests must not overtake it.
+    fn is_held_by_throttle(&mut self, slot: u32, conn: &mut Connection) -> bool {
         let throttle = &self.config.request_throttle;
         if throttle.max_requests == 0 {
             return false;
         }
         let counters = &self.shared.stats.counters;
-        let waited_ms = conn.stalled.map_or(0, |since| self.now.millis_since(since));
+        let waited_ms = conn
+            .throttled_since
+            .map_or(0, |since| self.now.millis_since(since));
         let timeout_ms = conn.stats.timeout_ms.load(Ordering::Relaxed);
-        let stale = throttle.is_stale(conn.at_end || conn.hung_up, waited_ms, timeout_ms);
+        let stale = throttle.is_stale(conn.at_eof || conn.hung_up, waited_ms, timeout_ms);
         if stale && throttle.drop_stale {
             Counters::inc(&counters.stale_requests_dropped);
-            conn.stalled = None;
+            conn.throttled_since = None;
             conn.phase = Phase::Dead;
             return true;
         }
@@ -543,10 +566,10 @@ impl Round<'_> {
             return false;
         }
         Counters::inc(&counters.request_throttle_wait_count);
-        conn.stalled.get_or_insert(self.now);
-        if !conn.in_line {
-            conn.in_line = true;
-            self.line.push_back((slot as usize, conn.generation));
+        conn.throttled_since.get_or_insert(self.now);
+        if !conn.is_in_wait_queue {
+            conn.is_in_wait_queue = true;
+            self.wait_queue.push_back((slot as usize, conn.generation));
         }
         true
     }
@@ -562,7 +585,7 @@ impl Round<'_> {
     ) -> bool {
         let RequestHeader { xid, op } = header;
         if op == op_code::FEED {
-            self.feed(conn, header, body);
+            self.serve_feed(conn, header, body);
             return true;
         }
         if let Some(is_done) = self.continue_set_watches(slot, conn, header) {
@@ -575,7 +598,7 @@ impl Round<'_> {
             return is_done;
         }
         let (session, ids) = (conn.session, Arc::clone(&conn.ids));
-        let out = conn.output(self.spare);
+        let out = conn.output(self.buffer_pool);
         let before = out.len();
         let mut zxid = self.state.last_zxid();
         match decoded {
@@ -590,7 +613,7 @@ impl Round<'_> {
                 match (code, &request) {
                     (ErrorCode::OK, _) => {}
                     (ErrorCode::NO_NODE, Request::GetData { path, .. }) => {
-                        self.announce(conn, xid, path, before);
+                        self.reply_with_virtual_node(conn, xid, path, before);
                     }
                     _ => report_read(self.shared, conn, &request, code, self.now),
                 }
@@ -613,7 +636,7 @@ impl Round<'_> {
         }
         let size = (conn.output.len().saturating_sub(before)).saturating_sub(frame::LENGTH_SIZE);
         self.work += work_budget::work_of(body.len(), size, ids.len());
-        self.replied(conn, op, xid, zxid, size);
+        self.record_reply(conn, op, xid, zxid, size);
         true
     }
 
@@ -621,7 +644,7 @@ impl Round<'_> {
     /// at `at` in the output.
     fn audit_read(&self, conn: &Connection, op: i32, body: &[u8], at: usize) {
         if let Some(audit) = self.shared.audit()
-            && audit.follows(op)
+            && audit.is_audited(op)
         {
             let audited = conn.audited_request(op, Bytes::copy_from_slice(body));
             let reply = conn.output.get(at + frame::LENGTH_SIZE..);
@@ -631,7 +654,7 @@ impl Round<'_> {
         }
     }
 
-    pub(super) fn replied(
+    pub(super) fn record_reply(
         &mut self,
         conn: &mut Connection,
         op: i32,
@@ -642,7 +665,7 @@ impl Round<'_> {
         let latency_ms = conn.waited_ms(self.now);
         conn.record_reply(op, xid, zxid, self.now, latency_ms);
         self.tally.replies.add(size as u64);
-        self.work += size / work_budget::SENT;
+        self.work += size / work_budget::SENT_BYTES_PER_UNIT;
         if let Some(tenants) = self.tenants {
             self.charge_reply(tenants, size);
         }
@@ -656,11 +679,17 @@ impl Round<'_> {
     }
 
     /// Passes a request to the replica, which orders it: a write, or a request that follows one.
-    fn order(&mut self, slot: u32, conn: &mut Connection, header: RequestHeader, body: &[u8]) {
+    fn submit_to_replica(
+        &mut self,
+        slot: u32,
+        conn: &mut Connection,
+        header: RequestHeader,
+        body: &[u8],
+    ) {
         let RequestHeader { xid, op } = header;
         let audit = self.shared.audit();
-        // The line about this write couldn't be written.
-        if audit.is_some_and(|audit| audit.refuses(op)) {
+        // Reject the write if its audit line couldn't be written.
+        if audit.is_some_and(|audit| audit.must_refuse(op)) {
             Counters::inc(&self.shared.stats.counters.audit_writes_refused);
             self.refuse(slot, conn, header, ErrorCode::THROTTLED_OP);
             return;
@@ -683,15 +712,15 @@ impl Round<'_> {
             conn.end();
             return;
         }
-        self.submitted(conn, op, xid, body.len(), large);
+        self.record_in_flight(conn, op, xid, body.len(), large);
         self.sample(conn, op, body, 0);
         self.work += work_budget::work_of(body.len(), 0, 0);
-        let arrived = conn.stalled.take().unwrap_or(self.now);
+        let arrived = conn.throttled_since.take().unwrap_or(self.now);
         let stalled_ms = self.now.millis_since(arrived);
         self.stall_times.add(stalled_ms);
         self.tally.writes += u64::from(op_code::is_write(op));
         let body = self.chunk_pool.copy(body);
-        if audit.is_some_and(|audit| audit.follows(op)) {
+        if audit.is_some_and(|audit| audit.is_audited(op)) {
             conn.audit(op, &body);
         }
         self.events
@@ -718,7 +747,7 @@ impl Round<'_> {
         code: ErrorCode,
     ) {
         let RequestHeader { xid, op } = header;
-        self.submitted(conn, op, xid, 0, 0);
+        self.record_in_flight(conn, op, xid, 0, 0);
         let conn = self.key(slot, conn).conn();
         self.events
             .push(Input::Event(Event::Refused { conn, xid, code }));
@@ -727,7 +756,7 @@ impl Round<'_> {
     /// Writes an audit line about a failed authentication.
     pub(super) fn audit_denied(&self, conn: &Connection, reason: &str) {
         if let Some(audit) = self.shared.audit() {
-            audit.denied(&conn.client(), "authenticate", reason);
+            audit.log_denied(&conn.client(), "authenticate", reason);
         }
     }
 }

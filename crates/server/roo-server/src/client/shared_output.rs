@@ -1,10 +1,11 @@
-//! Large parts of replies that many connections send without a copy for each.
+//! Large reply bodies that many connections can send without each making a copy.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
-/// Encoded data or names. Their memory is counted once, for as long as anybody needs them.
+/// A node's encoded data or child list. Its size is counted once in `total`, until the last
+/// reference is dropped.
 #[derive(Debug)]
 pub struct SharedBody {
     bytes: Vec<u8>,
@@ -36,15 +37,15 @@ impl Drop for SharedBody {
 /// The shared bodies in a connection's output.
 #[derive(Debug, Default)]
 pub struct SharedOutput {
-    /// Each with the position in the connection's own buffer before which it belongs.
+    /// Each body, with the offset in the connection's output buffer at which it's inserted.
     bodies: VecDeque<(usize, Arc<SharedBody>)>,
-    /// How much of the first one has been sent.
+    /// How many bytes of the first body have been sent.
     sent: usize,
     unsent: usize,
 }
 
 impl SharedOutput {
-    /// Inserts a body at a position after all others.
+    /// Inserts a body at offset `at` of the connection's output buffer. Offsets must not decrease.
     pub fn push(&mut self, at: usize, body: Arc<SharedBody>) {
         self.unsent += body.bytes.len();
         self.bodies.push_back((at, body));
@@ -56,18 +57,26 @@ impl SharedOutput {
         self.unsent
     }
 
-    /// The output in pieces, none of them empty, given that `own` has been sent up to `from`.
-    pub fn pieces<'a>(&'a self, own: &'a [u8], mut from: usize) -> impl Iterator<Item = &'a [u8]> {
+    /// The unsent output as non-empty slices: the connection's `buffer` from offset `from` on,
+    /// interleaved with the shared bodies.
+    pub fn pieces<'a>(
+        &'a self,
+        buffer: &'a [u8],
+        mut from: usize,
+    ) -> impl Iterator<Item = &'a [u8]> {
         let bodies = self.bodies.iter().map(|(at, body)| (*at, body.bytes()));
         let mut sent = self.sent;
-        let pairs = bodies.chain([(own.len(), &[][..])]).map(move |(at, body)| {
-            let before = own.get(std::mem::replace(&mut from, at)..at);
-            [before, body.get(std::mem::take(&mut sent)..)]
-        });
+        let pairs = bodies
+            .chain([(buffer.len(), &[][..])])
+            .map(move |(at, body)| {
+                let before = buffer.get(std::mem::replace(&mut from, at)..at);
+                [before, body.get(std::mem::take(&mut sent)..)]
+            });
         pairs.flatten().flatten().filter(|piece| !piece.is_empty())
     }
 
-    /// Skips `count` bytes that have been sent. `from` is the position in the own buffer.
+    /// Skips `count` bytes that have been sent, and advances `from`, the offset in the connection's
+    /// output buffer.
     pub fn advance(&mut self, from: &mut usize, mut count: usize) {
         while let Some((at, body)) = self.bodies.front()
             && *from + count > *at

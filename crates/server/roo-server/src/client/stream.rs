@@ -1,4 +1,4 @@
-//! What a connection is made of: a socket, or a pair of buffers inside the process.
+//! The byte stream of a client connection: a TCP socket, or an in-process pipe.
 
 use std::io::{self, IoSlice, Read, Write};
 use std::net::Shutdown;
@@ -29,50 +29,51 @@ impl Stream {
         }
     }
 
-    /// Begins to report events for a slot. Returns whether the client has already left.
+    /// Registers the stream for readiness events, with `slot` as its token. Returns whether the
+    /// client has already disconnected.
     ///
     /// # Errors
     /// When the system can't watch the socket.
-    pub fn watch(&mut self, registry: &Registry, slot: usize) -> io::Result<bool> {
+    pub fn register(&mut self, registry: &Registry, slot: usize) -> io::Result<bool> {
         match self {
             Self::Socket(socket) => {
                 let interest = Interest::READABLE | Interest::WRITABLE;
                 registry.register(socket, Token(slot), interest)?;
                 Ok(false)
             }
-            Self::Local(end) => Ok(end.watch(slot)),
+            Self::Local(end) => Ok(end.register(slot)),
         }
     }
 
-    /// Ends what [`Stream::watch`] has begun.
+    /// Stops the readiness events for this stream.
     ///
     /// # Errors
-    /// When the system doesn't know the socket.
-    pub fn unwatch(&mut self, registry: &Registry) -> io::Result<()> {
+    /// When the socket isn't registered.
+    pub fn deregister(&mut self, registry: &Registry) -> io::Result<()> {
         match self {
             Self::Socket(socket) => registry.deregister(socket),
             Self::Local(_) => Ok(()),
         }
     }
 
-    /// Tells the client that no more will follow.
+    /// Shuts down the sending side, so that the client sees the end of the stream.
     ///
     /// # Errors
     /// When the client has already left.
-    pub fn finish(&self) -> io::Result<()> {
+    pub fn shutdown_write(&self) -> io::Result<()> {
         match self {
             Self::Socket(socket) => socket.shutdown(Shutdown::Write),
             Self::Local(end) => {
-                end.finish();
+                end.close();
                 Ok(())
             }
         }
     }
 
-    /// Reads the next bytes and leaves them in place. Without a socket, there are none.
+    /// Reads the next bytes without consuming them.
     ///
     /// # Errors
-    /// As for reading.
+    /// When the read fails or would block, or the stream isn't a socket.
     pub fn peek(&self, buffer: &mut [u8]) -> io::Result<usize> {
         match self {
             Self::Socket(socket) => socket.peek(buffer),
@@ -80,7 +81,7 @@ impl Stream {
         }
     }
 
-    /// Memory of the process that it uses, in bytes.
+    /// The bytes of heap memory in the stream's buffers. A socket's kernel buffers don't count.
     #[must_use]
     pub fn memory(&self) -> usize {
         match self {
@@ -107,7 +108,7 @@ impl Write for Stream {
         }
     }
 
-    /// TLS sends many small records at once.
+    /// Lets TLS send many small records with one system call.
     fn write_vectored(&mut self, parts: &[IoSlice<'_>]) -> io::Result<usize> {
         match self {
             Self::Socket(socket) => socket.write_vectored(parts),

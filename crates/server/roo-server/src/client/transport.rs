@@ -1,6 +1,6 @@
-//! What lies between a client's socket and the buffers of its connection: nothing, or TLS.
+//! The transport layer between a client's socket and its connection's buffers: plaintext or TLS.
 //!
-//! Only I/O threads use TLS, because encryption takes time that the replica thread doesn't have.
+//! All encryption happens on the I/O threads, so that it doesn't slow down the replica thread.
 
 use std::io::{self, Read, Write};
 use std::sync::Arc;
@@ -13,13 +13,13 @@ use rustls::{ServerConfig, ServerConnection};
 use crate::client::stream::Stream;
 use crate::security::acceptor::{Handshake, TlsAcceptor};
 
-/// How long an I/O thread decrypts what one client has sent before others get their turn, unless
-/// that is a single record.
+/// How long an I/O thread decrypts one client's input before it serves others. A single record may
+/// take longer.
 const TLS_TIME_SLICE: Duration = Duration::from_micros(200);
 
-/// The first byte of every TLS connection: the type of the record with the client's greeting.
-/// Clients without TLS begin with the length of a packet or with a four-letter word.
-const GREETING: u8 = 22;
+/// The first byte of every TLS connection: the record type of the `ClientHello`. Plaintext clients
+/// begin with the length of a packet or with a four-letter word.
+const HANDSHAKE_RECORD_TYPE: u8 = 22;
 
 /// The memory of an idle TLS connection: its keys, the client's certificates, and a small buffer.
 const IDLE_BYTES: usize = 8 * 1024;
@@ -54,7 +54,7 @@ impl Transport {
     }
 }
 
-/// Whether the client of a new connection speaks TLS; `None` if it hasn't said anything yet.
+/// Whether the client of a new connection uses TLS; `None` if it hasn't sent anything yet.
 ///
 /// # Errors
 /// When the connection is broken or closed.
@@ -71,14 +71,14 @@ pub fn speaks_tls(socket: &Stream) -> io::Result<Option<bool>> {
 /// Whether the first bytes of a connection are those of TLS.
 #[must_use]
 pub fn is_tls(first: &[u8]) -> bool {
-    first.first() == Some(&GREETING)
+    first.first() == Some(&HANDSHAKE_RECORD_TYPE)
 }
 
-/// The TLS of one connection.
+/// The TLS state of one connection.
 #[derive(Debug)]
 pub struct Tls {
     session: ServerConnection,
-    /// `None` once the client may send requests.
+    /// Counts the connection as a handshake in progress; `None` once the handshake is complete.
     handshake: Option<Handshake>,
     /// Decrypted bytes that the connection hasn't taken yet.
     unread: usize,
@@ -88,7 +88,7 @@ pub struct Tls {
     packet_rest: usize,
 }
 
-/// What a client has sent.
+/// The result of [`Tls::receive`].
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct ReadOutcome {
     /// Decrypted bytes in the buffer.
@@ -96,9 +96,9 @@ pub struct ReadOutcome {
     /// The socket or the TLS state may have more.
     pub has_more: bool,
     /// The client will send no more.
-    pub at_end: bool,
-    /// These bytes have completed the handshake.
-    pub is_welcome: bool,
+    pub at_eof: bool,
+    /// This read has completed the handshake.
+    pub has_completed_handshake: bool,
 }
 
 /// Why a connection with TLS can't go on.
@@ -109,17 +109,17 @@ pub enum TlsFailure {
     Tls(rustls::Error),
 }
 
-/// What happened to output.
+/// The result of [`Tls::send`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct WriteOutcome {
     /// How many bytes of the output are encrypted. They must not be passed again.
     pub taken: usize,
     /// Whether the socket has taken everything that it was offered.
-    pub is_all: bool,
+    pub is_flushed: bool,
 }
 
 impl Tls {
-    /// Prepares for a client's greeting.
+    /// Creates the TLS state for a new connection, before its handshake.
     ///
     /// # Errors
     /// When the configuration is unusable.
@@ -139,12 +139,12 @@ impl Tls {
         self.session.peer_certificates().unwrap_or_default()
     }
 
-    /// Reads from the socket and decrypts into `buffer`, until either has nothing left for the
-    /// other, or the connection's turn is over. `hung_up` means that the socket must be read to its
-    /// end, because no further event will report that.
+    /// Reads from the socket and decrypts into `buffer`, until the socket is empty, the buffer is
+    /// full, or the connection has used up its time or byte budget. `hung_up` means that the socket
+    /// must be read to its end, because no further event will report that.
     ///
     /// # Errors
-    /// When the connection can't go on. The client has been told why.
+    /// When the connection must be closed. After a TLS error, the client is sent an alert.
     pub fn receive(
         &mut self,
         socket: &mut Stream,
@@ -161,7 +161,7 @@ impl Tls {
             ..ReadOutcome::default()
         };
         let mut budget = limits::READ_STEP_BYTES;
-        let end = Instant::now() + TLS_TIME_SLICE;
+        let deadline = Instant::now() + TLS_TIME_SLICE;
         loop {
             let space = buffer.get_mut(received.bytes..).unwrap_or_default();
             if space.is_empty() {
@@ -174,16 +174,17 @@ impl Tls {
                     continue;
                 }
                 Err(error) if would_block(&error) => {}
-                // Many clients close the socket without TLS's farewell. That's harmless, because an
-                // incomplete packet is never served.
+                // Many clients close the socket without sending `close_notify`. That's harmless,
+                // because an incomplete packet is never served.
                 Ok(_) | Err(_) => {
                     received.has_more = false;
-                    received.at_end = true;
+                    received.at_eof = true;
                     return Ok(received);
                 }
             }
-            // The time matters, too: a client can choose new keys with every second record.
-            if source.is_empty || budget == 0 || Instant::now() > end {
+            // Limit the time as well as the bytes: a client can force a costly key update with
+            // every second record.
+            if source.is_empty || budget == 0 || Instant::now() > deadline {
                 received.has_more = !source.is_empty;
                 return Ok(received);
             }
@@ -197,22 +198,25 @@ impl Tls {
             match self.session.process_new_packets() {
                 Ok(state) => self.unread = state.plaintext_bytes_to_read(),
                 Err(error) => {
-                    // The reason. If the socket doesn't take it, the client sees only the end.
+                    // Try to send the alert. If that fails, the client only sees the connection
+                    // close.
                     let _ = self.session.write_tls(source.socket);
                     return Err(TlsFailure::Tls(error));
                 }
             }
             if self.handshake.is_some() && !self.session.is_handshaking() {
                 self.handshake = None;
-                received.is_welcome = true;
+                received.has_completed_handshake = true;
             }
         }
     }
 
-    /// Encrypts about `max` bytes of output at most and sends them, together with what TLS itself has to say.
+    /// Encrypts and sends up to about `max` bytes of output, together with pending TLS protocol
+    /// messages.
     ///
-    /// No record contains more than one packet. kazoo reads one packet after `select` and then waits
-    /// for the socket again, so it would find a second one in the same record only when more arrives.
+    /// No record contains more than one packet. The Python client kazoo reads one packet after
+    /// `select` and then waits for the socket again, so it would only notice a second packet in the
+    /// same record when more data arrives.
     ///
     /// # Errors
     /// When the connection is broken.
@@ -232,7 +236,7 @@ impl Tls {
                     Err(error) if would_block(&error) => {
                         return Ok(WriteOutcome {
                             taken,
-                            is_all: false,
+                            is_flushed: false,
                         });
                     }
                     Err(error) => return Err(error),
@@ -240,8 +244,8 @@ impl Tls {
             }
             self.unsent = 0;
             if taken >= max {
-                let is_all = true;
-                return Ok(WriteOutcome { taken, is_all });
+                let is_flushed = true;
+                return Ok(WriteOutcome { taken, is_flushed });
             }
             let before = taken;
             while let Some(rest) = piece {
@@ -254,8 +258,8 @@ impl Tls {
                 piece = pieces.next();
             }
             if taken == before {
-                let is_all = piece.is_none();
-                return Ok(WriteOutcome { taken, is_all });
+                let is_flushed = piece.is_none();
+                return Ok(WriteOutcome { taken, is_flushed });
             }
         }
     }
@@ -279,16 +283,17 @@ impl Tls {
         Ok(taken)
     }
 
-    /// Tells the client that no more will follow.
+    /// Sends `close_notify`, which tells the client that no more data follows.
     pub fn close(&mut self, socket: &mut Stream) {
         self.session.send_close_notify();
-        // If the socket doesn't take it, the client sees only the end.
+        // If this fails, the client only sees the connection close.
         let _ = self.session.write_tls(socket);
     }
 }
 
-/// The size of the packet at the start of the output, with its length. The answer to a four-letter
-/// word isn't a packet: its first letters are a length beyond its end.
+/// The size of the packet at the start of `output`, including its length prefix. The response to a
+/// four-letter word has no prefix, but its first letters decode as a huge length, so it's treated
+/// as one packet.
 fn packet_size(output: &[u8]) -> usize {
     let length = output.first_chunk().map_or(0, |it| u32::from_be_bytes(*it));
     usize::try_from(length)
@@ -300,7 +305,8 @@ fn would_block(error: &io::Error) -> bool {
     error.kind() == io::ErrorKind::WouldBlock
 }
 
-/// A socket that knows when it's empty, which saves a call for most packets.
+/// Wraps a socket and remembers when a short read has emptied it, which saves a system call for
+/// most packets.
 struct Source<'a> {
     socket: &'a mut Stream,
     hung_up: bool,
@@ -310,14 +316,14 @@ struct Source<'a> {
 impl Read for Source<'_> {
     fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
         let n = self.socket.read(buffer)?;
-        // New data will cause another event.
+        // A short read has emptied the socket. New data will cause another readiness event.
         self.is_empty = n < buffer.len() && !self.hung_up && n > 0;
         Ok(n)
     }
 }
 
 impl TlsAcceptor {
-    /// Prepares for a client's greeting.
+    /// Creates the TLS state for a new connection, and counts its handshake as in progress.
     ///
     /// # Errors
     /// When the configuration is unusable.

@@ -1,4 +1,5 @@
-//! How much work a connection may cause before others get their turn.
+//! Estimates the cost of requests, so that the scheduler can limit each connection's turn. Cheap
+//! requests are served at once, in a *light turn*; expensive ones wait for a *full turn*.
 //!
 //! Two requests of the same length can differ by a factor of a million in what they cost. So the
 //! limits count work rather than bytes received, in units of about 10 ns.
@@ -17,79 +18,82 @@ use crate::client::keeper;
 const LIGHT_ENTRIES: usize = 512;
 
 /// Work of receiving a request and finding a node.
-const REQUEST: usize = 32;
+const REQUEST_WORK: usize = 32;
 
 /// Bytes copied per unit of work.
-const COPIED: usize = 64;
+const COPIED_BYTES_PER_UNIT: usize = 64;
 
 /// Work of a system call that writes to a socket.
-const WRITE: usize = 600;
+const SOCKET_WRITE_WORK: usize = 600;
 
 /// Bytes sent per unit of work.
-pub const SENT: usize = 32;
+pub const SENT_BYTES_PER_UNIT: usize = 32;
 
 /// State that a connection keeps from turn to turn.
 #[derive(Debug, Default)]
 pub struct WorkBudget {
     /// More of the connection's input could be served, but has to wait for a full turn.
-    pub is_over: bool,
-    /// Since when it has been waiting.
+    pub is_exhausted: bool,
+    /// Since when the connection has been waiting for a full turn.
     pub deferred_at: Option<Time>,
     /// The socket may take more of its output, which has to wait for a full turn.
     pub is_sending: bool,
-    /// It may send a large output at the end of this round.
+    /// The connection has had a full turn, so it may send a large output at the end of this round.
     pub had_full_turn: bool,
     /// The progress of the setWatches at the front of its input.
     pub registration: Option<Box<PendingWatches>>,
     /// The partial result of the getChildren at the front of its input.
     pub listing: Option<Box<Listing>>,
-    /// The same for a getEphemerals.
+    /// The partial result of the getEphemerals at the front of the connection's input.
     pub search: Option<Box<EphemeralSearch>>,
     /// Bytes of its requests in flight.
     pub bytes_in_flight: usize,
-    /// Bytes of memory that its thread has counted for it.
-    pub counted: usize,
+    /// The connection's memory usage in bytes, as last added to its thread's total.
+    pub accounted_bytes: usize,
 }
 
 impl WorkBudget {
-    /// Whether a part of the request at the front of the input is done.
+    /// Whether the request at the front of the input has been partly served.
     #[must_use]
-    pub const fn is_within_request(&self) -> bool {
+    pub const fn has_partial_request(&self) -> bool {
         self.registration.is_some() || self.listing.is_some() || self.search.is_some()
     }
 
-    /// Whether a full turn serves requests, besides sending `unsent` bytes. If it can't send them all,
-    /// replies could pile up faster than its turns send them. If it can, the requests must not wait:
-    /// there may be new events before every turn.
+    /// Whether a full turn may serve requests in addition to sending the `unsent` bytes. It may not
+    /// if the backlog is too large for one turn, because replies would pile up. A smaller backlog
+    /// must not block requests, or a steady stream of watch events would starve them.
     #[must_use]
     pub const fn may_serve(&self, unsent: usize) -> bool {
         !self.is_sending || unsent <= limits::WRITE_STEP_BYTES
     }
 
-    /// Whether its unfinished request continues before those of others. Long lists are collected one
-    /// after the other: each needs memory until it's complete, and the next client may want the same one.
+    /// Whether the connection keeps its position in the scheduler's queue, to finish its partly
+    /// served request first. Long lists are collected one at a time, because each needs memory
+    /// until it's complete, and the next client may be able to reuse it.
     #[must_use]
-    pub fn keeps_place(&self) -> bool {
+    pub fn keeps_queue_position(&self) -> bool {
         let replay = self.registration.as_ref().map(|it| &it.progress);
-        self.is_over && (self.listing.is_some() || replay.is_some_and(Registration::is_catching_up))
+        self.is_exhausted
+            && (self.listing.is_some() || replay.is_some_and(Registration::is_catching_up))
     }
 }
 
-/// The work of serving a request or passing it on. Each check of an ACL compares all the identities
-/// of the connection.
+/// The work of serving or forwarding a request, given the sizes of its `body` and `reply` in bytes.
+/// The number of `identities` matters because each ACL check compares them all.
 #[must_use]
 pub const fn work_of(body: usize, reply: usize, identities: usize) -> usize {
-    REQUEST + (body + reply) / COPIED + identities * 4
+    REQUEST_WORK + (body + reply) / COPIED_BYTES_PER_UNIT + identities * 4
 }
 
 /// The work of writing to a socket in one turn, if this many bytes wait.
 #[must_use]
 pub fn work_of_write(unsent: usize) -> usize {
-    WRITE + unsent.min(limits::WRITE_STEP_BYTES) / SENT
+    SOCKET_WRITE_WORK + unsent.min(limits::WRITE_STEP_BYTES) / SENT_BYTES_PER_UNIT
 }
 
-/// Whether a read needs a full turn. After a write, it also waits until the write is answered:
-/// otherwise the replica thread would serve it in order, while no other thread can use the state.
+/// Whether a read is expensive enough to need a full turn. An expensive read that follows a write
+/// also waits for the write's reply. Otherwise, the replica thread would serve it while holding the
+/// state's write lock.
 #[must_use]
 pub fn is_heavy(state: &State, op: i32, body: &[u8]) -> bool {
     match op {
@@ -100,7 +104,7 @@ pub fn is_heavy(state: &State, op: i32, body: &[u8]) -> bool {
         | op_code::SET_WATCHES
         | op_code::SET_WATCHES2
         | op_code::GET_EPHEMERALS => true,
-        _ if op_code::is_keepers(op) => !op_code::is_write(op),
+        _ if op_code::is_keeper_extension(op) => !op_code::is_write(op),
         op_code::GET_DATA
         | op_code::GET_ACL
         | op_code::GET_CHILDREN
@@ -111,8 +115,8 @@ pub fn is_heavy(state: &State, op: i32, body: &[u8]) -> bool {
                 return false;
             };
             let Some(node) = state.tree.find(&path) else {
-                // Only I/O threads announce extensions.
-                return keeper::is_below(&path);
+                // Only I/O threads can serve the virtual nodes below `/keeper`.
+                return keeper::may_be_virtual_node(&path);
             };
             let tree = &state.tree;
             let entries = tree.acls.list(tree.acl_id(node)).len();

@@ -22,7 +22,7 @@ use roo_state::state::{Change, State};
 use roo_state::watch::WatcherId;
 use roo_telemetry::counters::{Counters, ServerStats};
 use roo_telemetry::stats::Tally;
-use roo_telemetry::stats::histogram::Runs;
+use roo_telemetry::stats::histogram::ValueBatcher;
 use roo_telemetry::traces::Step;
 
 use crate::client::{admission, work_budget};
@@ -34,33 +34,39 @@ use crate::shared::sampler::{Load, source};
 /// committed, in units of about 10 ns.
 const COMMIT_WORK: usize = 400_000;
 
-/// Time in ms from the decision about a write until it's applied, above which a client's thread
-/// gets the details, in case the request is slow.
+/// If a write takes at least this long from its proposal until it's applied, the client's I/O
+/// thread is sent the details for its log of slow requests.
 const SLOW_COMMIT_MS: u64 = 100;
 
-/// Work of applying a transaction, or each change of one that has several.
+/// The work of applying one change to the tree, in units of about 10 ns.
 const APPLIED_WORK: usize = 200;
 
-/// Longer watch events are only queued within an eighth of `memoryLimitBytes`.
+/// Watch events longer than this are only queued while the outbox is within its share of an eighth
+/// of `memoryLimitBytes`.
 const LONG_EVENT_BYTES: usize = 4096;
 
 /// Holds the locks of all I/O threads' shared data while a batch is applied.
 pub struct Dispatcher<'a> {
     shared: &'a Shared,
+    /// For each I/O thread: its handle, its locked data, and whether it has new output.
     threads: Vec<(&'a Arc<IoHandle>, MutexGuard<'a, IoShared>, bool)>,
-    /// The last encoded watch event, and its type and path, so that it can be reused.
+    /// The last encoded watch event, which is reused for further watchers.
     frame: Vec<u8>,
-    framed: Option<(EventType, String)>,
+    /// The type and path of the event in `frame`.
+    frame_key: Option<(EventType, String)>,
     /// When the batch is applied.
     wall: WallTime,
     role: Role,
     /// Transactions applied.
     applied: u64,
-    propagation: Runs<'a>,
-    /// The same times again, under the name that Apache's server has for them in this role.
-    commits: Option<Runs<'a>>,
-    /// The namespace of the last write, and the sizes of the writes to it.
+    /// The times from each transaction's proposal until it was applied, in ms.
+    propagation: ValueBatcher<'a>,
+    /// Records the propagation times a second time, for the metric that Apache ZooKeeper uses in
+    /// this role; `None` if there is none.
+    commits: Option<ValueBatcher<'a>>,
+    /// The namespace (top-level node) of the last write.
     namespace: String,
+    /// The sizes of the writes to `namespace` that haven't been published yet.
     written: Tally,
     /// Work done since the state was locked, in the unit of [`work_budget`].
     work: usize,
@@ -81,11 +87,11 @@ impl<'a> Dispatcher<'a> {
             shared,
             threads,
             frame: Vec::new(),
-            framed: None,
+            frame_key: None,
             wall: shared.clock.wall(),
             role,
             applied: 0,
-            propagation: Runs::of(&shared.stats.propagation_latency),
+            propagation: ValueBatcher::new(&shared.stats.propagation_latency),
             commits: commit_times(&shared.stats, role),
             namespace: String::new(),
             written: Tally::default(),
@@ -96,12 +102,12 @@ impl<'a> Dispatcher<'a> {
     /// Unlocks the I/O threads and wakes those with output.
     pub fn finish(mut self) {
         self.count_applied();
-        self.show_written();
+        self.publish_write_sizes();
         for (io, guard, has_output) in self.threads {
             drop(guard);
             if has_output {
-                // Wake the thread while the state is still locked. Afterwards, a single write took
-                // 187 us instead of 165 (ADR 0022).
+                // Wake the thread while the state is still locked. Waking it after unlocking raised
+                // the latency of a single write from 165 us to 187 us (ADR 0022).
                 io.notify();
             }
         }
@@ -142,11 +148,12 @@ impl<'a> Dispatcher<'a> {
     }
 
     /// Closes a connection at once and discards its unsent output.
-    pub fn cut(&mut self, conn: ConnId, why: CloseReason) {
+    pub fn close_now(&mut self, conn: ConnId, why: CloseReason) {
         self.post(conn, |_| {}, |_| OutboxItem::Close { why, flush: false });
     }
 
-    /// Counts the watches of each kind that a change has triggered.
+    /// Counts the watches that a change has triggered. `fired` is in the order created, deleted,
+    /// data changed, children changed.
     fn count_events(&self, fired: [u64; 4]) {
         let stats = &self.shared.stats;
         let counts = [
@@ -174,7 +181,7 @@ impl<'a> Dispatcher<'a> {
             .strip_prefix(&*self.namespace)
             .is_some_and(|rest| rest.is_empty() || rest.starts_with('/'));
         if !is_same {
-            self.show_written();
+            self.publish_write_sizes();
             let name = below_root.split('/').next().unwrap_or_default();
             name.clone_into(&mut self.namespace);
         }
@@ -220,10 +227,12 @@ impl<'a> Dispatcher<'a> {
         }
     }
 
-    fn show_written(&mut self) {
+    fn publish_write_sizes(&mut self) {
         let sizes = std::mem::take(&mut self.written);
         if sizes.count > 0 {
-            self.shared.stats.wrote(&self.namespace, &sizes);
+            self.shared
+                .stats
+                .record_namespace_writes(&self.namespace, &sizes);
         }
     }
 
@@ -231,7 +240,7 @@ impl<'a> Dispatcher<'a> {
         let count = std::mem::take(&mut self.applied);
         let counters = &self.shared.stats.counters;
         let add = |counter: &AtomicU64| counter.fetch_add(count, Ordering::Relaxed);
-        if self.role.decides() {
+        if self.role.is_proposer() {
             add(&counters.outstanding_changes_removed);
         }
         match self.role {
@@ -248,7 +257,7 @@ impl<'a> Dispatcher<'a> {
 
 impl Deliveries for Dispatcher<'_> {
     fn changed(&mut self, state: &State, zxid: Zxid, change: &Change) {
-        self.framed = None;
+        self.frame_key = None;
         self.count_bytes(change);
         self.count_ttl(change);
         let mut fired = [0; 4];
@@ -272,13 +281,13 @@ impl Deliveries for Dispatcher<'_> {
                         return;
                     }
                     let same = self
-                        .framed
+                        .frame_key
                         .as_ref()
                         .is_some_and(|(e, p)| *e == event && p == path);
                     if !same {
                         self.frame.clear();
                         reply::watch_event(&mut self.frame, zxid, event, path);
-                        self.framed = Some((event, path.to_owned()));
+                        self.frame_key = Some((event, path.to_owned()));
                     }
                     if let Some(count) = fired.get_mut(event as usize - 1) {
                         *count += 1;
@@ -313,9 +322,9 @@ impl Deliveries for Dispatcher<'_> {
 
     fn ephemeral_deleted(&mut self, state: &State, header: &TxnHeader, change: &Change) {
         self.work += APPLIED_WORK;
-        // As in an ensemble of Apache's, every server writes this line.
+        // As in Apache ZooKeeper, every server of the ensemble writes this audit line.
         if let Some(audit) = self.shared.audit() {
-            audit.ephemeral_deleted(SessionId(header.client_id), change.path());
+            audit.log_ephemeral_deleted(SessionId(header.client_id), change.path());
         }
         self.changed(state, header.zxid, change);
     }
@@ -331,7 +340,8 @@ impl Deliveries for Dispatcher<'_> {
         };
         let without_reply = (key.slot, key.generation, OutboxItem::Reply { len: 0 });
         if io.client(key).is_none() {
-            // There's no hurry to tell the audit log.
+            // The connection has closed. Only the audit log needs this item, so don't wake the
+            // thread.
             io.outbox.items.push(without_reply);
             return;
         }
@@ -371,14 +381,14 @@ impl Deliveries for Dispatcher<'_> {
             .push((key.slot, key.generation, OutboxItem::Reply { len }));
         self.work += work_budget::work_of(0, len, ordered.ids.len());
         if let Some(sampler) = sampler {
-            // The I/O thread has counted the request.
+            // Sample only the reply's bytes: the I/O thread has already counted the request.
             sampler.offer(Load::bytes(len), |_| {
                 source(ordered.session, admission::path_of(&ordered.request))
             });
         }
     }
 
-    fn must_rest(&self) -> bool {
+    fn should_yield(&self) -> bool {
         self.work > COMMIT_WORK
     }
 
@@ -433,10 +443,10 @@ impl Deliveries for Dispatcher<'_> {
                 );
             }
         }
-        // Only a client's request has a cxid. The leader ends the sessions that have expired, and
-        // counts them for the whole ensemble, as in Apache's.
+        // An expiry is a closeSession without a cxid, which only clients' requests have. As in
+        // Apache ZooKeeper, the leader counts expiries for the whole ensemble.
         let has_expired = op == op_code::CLOSE_SESSION && conn.is_none() && header.cxid == 0;
-        if has_expired && self.role.decides() {
+        if has_expired && self.role.is_proposer() {
             Counters::inc(&self.shared.stats.counters.stale_sessions_expired);
         }
     }
@@ -471,23 +481,24 @@ impl Deliveries for Dispatcher<'_> {
 
     fn digest_mismatch(&mut self, zxid: Zxid, expected: u64, actual: u64) {
         Counters::inc(&self.shared.stats.counters.digest_mismatches_count);
-        // This repeats with every record. The replica's loop logs a warning.
+        // Debug level only, because a mismatch repeats with every record. The replica loop logs a
+        // warning.
         tracing::debug!(%zxid, expected, actual, "the digest of the tree differs from the one in the transaction");
     }
 }
 
-/// Whether a watch event of `len` bytes fits into an outbox that has `queued` bytes. A small tree with
-/// a long name can fill all outboxes in one transaction, which a server with little memory wouldn't
-/// survive.
+/// Whether a watch event of `len` bytes fits into an outbox that holds `queued` bytes. Long events
+/// have a lower limit: one transaction on nodes with very long paths could otherwise fill all
+/// outboxes, and exhaust a small server's memory.
 fn has_room(shared: &Shared, handle: &IoHandle, queued: usize, len: usize) -> bool {
     let share = || shared.memory.limit() / 8 / shared.clients.io.len() as u64;
     queued + len <= handle.max_outbox_bytes && (len <= LONG_EVENT_BYTES || queued as u64 <= share())
 }
 
-fn commit_times(stats: &ServerStats, role: Role) -> Option<Runs<'_>> {
+fn commit_times(stats: &ServerStats, role: Role) -> Option<ValueBatcher<'_>> {
     match role {
-        Role::Leading { .. } => Some(Runs::of(&stats.quorum_ack_latency)),
-        Role::Learning { .. } => Some(Runs::of(&stats.commit_propagation_latency)),
+        Role::Leading { .. } => Some(ValueBatcher::new(&stats.quorum_ack_latency)),
+        Role::Learning { .. } => Some(ValueBatcher::new(&stats.commit_propagation_latency)),
         Role::Standalone | Role::Looking | Role::ReadOnly => None,
     }
 }

@@ -1,9 +1,9 @@
-//! Holds back new proposals briefly, so that clients that wait for their replies share a sync
-//! (ADR 0047).
+//! Adaptive group commit: holds back new proposals briefly, so that the writes of synchronous
+//! clients (which wait for each reply) share one disk sync (ADR 0047).
 //!
-//! Otherwise such clients form two groups: while one is synced, the other arrives, misses the sync,
-//! and waits for two. The leader holds the proposals back from its followers as well as from its own
-//! log, so that all servers sync the same batch.
+//! Without this, those clients split into two alternating groups: while one group's writes are
+//! synced, the other's arrive, and have to wait for two syncs. The leader holds the proposals back
+//! from its followers as well as from its own log, so that all servers sync the same batch.
 
 use std::time::{Duration, Instant};
 
@@ -11,8 +11,9 @@ use roo_proto::ids::Zxid;
 use roo_replica::peer_message::PeerMessage;
 use roo_zab::message::{LinkId, Message};
 
-/// A wait earns a point if all clients come back in time, and costs two otherwise. Waiting pauses
-/// when there aren't enough points left.
+/// The maximum of `credit`, a score of how well waiting works. A wait earns one point if all
+/// answered clients send their next write in time, and costs two otherwise. When the points run
+/// out, waiting is paused.
 const MAX_CREDIT: u32 = 8;
 
 /// The first pause lasts for this many commits, and each further one twice as long, up to the
@@ -20,15 +21,15 @@ const MAX_CREDIT: u32 = 8;
 const FIRST_PAUSE: u32 = 8;
 const MAX_PAUSE: u32 = 512;
 
-/// A group of at least this size is passed on at once. Holding it back would leave the disk idle while
-/// the processor works.
+/// A batch of at least this many proposals is released at once. Holding it back would leave the
+/// disk idle while the CPU works.
 const FULL_GROUP: i64 = 100;
 
-/// Decides how long proposals wait. Consecutive zxids serve to count them.
+/// Decides how long proposals are held back. It counts proposals by subtracting their zxids.
 #[derive(Debug, Default)]
 pub struct AdaptiveGroupCommit {
     applied: Zxid,
-    /// The last proposal that has been passed on.
+    /// The last proposal that has been released to the log and the followers.
     released: Zxid,
     /// The zxid that is reached when every client that was answered has written again, and when to
     /// stop waiting for it.
@@ -36,14 +37,16 @@ pub struct AdaptiveGroupCommit {
     /// Since when proposals have been held back.
     held_since: Option<Instant>,
     credit: u32,
-    /// The number of commits until proposals wait again, and the length of that pause.
+    /// The number of commits until proposals may be held back again.
     pause_left: u32,
-    pause: u32,
+    /// The length of the latest pause, in commits.
+    pause_length: u32,
 }
 
 impl AdaptiveGroupCommit {
-    /// Everything up to `applied` has been answered, while the proposals up to `held` wait. `max_delay`
-    /// is how long it's worth waiting for the clients: the time of a sync.
+    /// Records that all writes up to `applied` have been answered. `held` is the last proposal that
+    /// is being held back, if any. `max_delay` is how long to wait for the answered clients' next
+    /// writes: the duration of one sync.
     pub fn on_commit(
         &mut self,
         applied: Zxid,
@@ -70,7 +73,8 @@ impl AdaptiveGroupCommit {
             return None;
         }
         let mut until = self.held_since.unwrap_or(now) + 3 * max_delay;
-        // While the disks are busy with earlier proposals, these would wait anyway.
+        // While earlier proposals are uncommitted, the disks are busy, so holding back new ones
+        // costs nothing. Otherwise, wait only for the expected writes.
         if self.released <= self.applied {
             let (expected, deadline) = self.expected?;
             if held >= expected {
@@ -94,17 +98,17 @@ impl AdaptiveGroupCommit {
         if has_helped {
             self.credit = (self.credit + 1).min(MAX_CREDIT);
             if self.credit == MAX_CREDIT {
-                self.pause = 0;
+                self.pause_length = 0;
             }
         } else if let Some(credit) = self.credit.checked_sub(2) {
             self.credit = credit;
         } else {
-            self.pause = (2 * self.pause).clamp(FIRST_PAUSE, MAX_PAUSE);
-            self.pause_left = self.pause;
+            self.pause_length = (2 * self.pause_length).clamp(FIRST_PAUSE, MAX_PAUSE);
+            self.pause_left = self.pause_length;
         }
     }
 
-    /// The proposals up to `zxid` have been passed on.
+    /// Records that the proposals up to `zxid` have been released to the log and the followers.
     pub const fn on_release(&mut self, zxid: Zxid) {
         self.released = zxid;
         self.expected = None;
@@ -112,11 +116,12 @@ impl AdaptiveGroupCommit {
     }
 }
 
-/// The messages of a round, for each link.
+/// The outgoing messages of one iteration of the replica loop, for each link.
 pub type Messages = Vec<(LinkId, Vec<PeerMessage>)>;
 
-/// Whether a link's proposals can stay behind. Only commits of earlier proposals may overtake them:
-/// to a learner, that looks as if the writes had reached the leader a little later.
+/// Whether the proposals in `messages` can be held back while the other messages are sent. Only
+/// commits of earlier proposals may overtake them: to a learner, that looks as if the writes had
+/// reached the leader a little later.
 #[must_use]
 pub fn can_hold(messages: &[PeerMessage]) -> bool {
     let mut first = None;
@@ -132,7 +137,7 @@ pub fn can_hold(messages: &[PeerMessage]) -> bool {
 }
 
 /// Removes and returns all messages other than proposals.
-pub fn take_others(messages: &mut Messages) -> Messages {
+pub fn take_non_proposals(messages: &mut Messages) -> Messages {
     let is_other = |it: &mut PeerMessage| !matches!(it, PeerMessage::Zab(Message::Proposal(_)));
     let mut others = Messages::new();
     for (link, queue) in messages {

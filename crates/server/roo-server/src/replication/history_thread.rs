@@ -1,8 +1,9 @@
-//! The thread that reads the log for learners.
+//! The leader's thread that reads the transaction log for learners that need to catch up.
 //!
-//! A learner reads nothing while it loads a snapshot, which can take minutes. So this thread never
-//! waits for a single one, and leaves it to Zab to close the links of those that are silent. Each job
-//! reads one part in its turn, also while its log is checked.
+//! A learner receives nothing while it loads a snapshot, which can take minutes. So this thread
+//! never blocks on one learner, and leaves it to Zab to close the links of unresponsive ones.
+//! Transfers proceed round-robin, one part at a time, both while their log is verified and while
+//! it's sent.
 
 use std::sync::Arc;
 use std::sync::mpsc::{self, Receiver, RecvTimeoutError};
@@ -29,18 +30,18 @@ const HISTORY_PART_BYTES: usize = 1024 * 1024;
 /// How often the server checks whether a learner has room for more of the log.
 const HISTORY_POLL: Duration = Duration::from_millis(2);
 
-/// How long this thread waits for the replica thread to take a part before it reads on.
-const HISTORY_HANDOVER: Duration = Duration::from_secs(1);
+/// How long this thread waits for the replica thread to handle a part before it reads the next.
+const REPLICA_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// The thread that reads the log for learners.
 pub struct HistoryThread {
-    /// Its inbox receives the records.
+    /// Provides the files, and the replica's inbox to which the records are sent.
     pub shared: Arc<Shared>,
     /// The links to the learners.
     pub links: Arc<PeerLinks>,
 }
 
-/// A job in progress.
+/// The transfer of a range of the log to one learner.
 struct Transfer {
     job: HistoryJob,
     /// `None` before the first part.
@@ -49,12 +50,13 @@ struct Transfer {
     check: Option<CheckLimits>,
 }
 
-/// When a snapshot is better than the log.
+/// Limits on the size of the log and on the time to verify it. Beyond them, the learner gets a
+/// snapshot instead.
 #[derive(Clone, Copy)]
 struct CheckLimits {
     snapshot_size_factor: f64,
-    /// The longest log that is sent; `None` before the first part.
-    bytes: Option<u64>,
+    /// The maximum size of the log to send; `None` until the first part is checked.
+    max_bytes: Option<u64>,
     arrived: Instant,
     timeout: Duration,
 }
@@ -62,7 +64,7 @@ struct CheckLimits {
 impl HistoryThread {
     /// Runs until the sender is dropped.
     pub fn run(self, jobs: &Receiver<HistoryJob>) {
-        // Limit: each link has at most one.
+        // Limit: each link has at most one transfer.
         let mut transfers = Vec::new();
         let mut wait = limits::LONG_WAIT;
         loop {
@@ -85,7 +87,7 @@ impl HistoryThread {
         }
     }
 
-    /// Returns whether more parts follow.
+    /// Checks or sends the next part of a transfer. Returns whether more parts follow.
     fn send_part(&self, transfer: &mut Transfer) -> bool {
         let link = transfer.job.link;
         let history = transfer.read(&self.shared).unwrap_or_else(|error| {
@@ -93,23 +95,24 @@ impl HistoryThread {
             Some(History::Unavailable)
         });
         let Some(history) = history else { return true };
-        let goes_on = matches!(history, History::Records { end: false, .. });
+        let has_more = matches!(history, History::Records { end: false, .. });
         let event = roo_zab::Event::HistoryRead { link, history };
         self.shared.inbox.push(Input::Event(Event::Zab(event)));
-        if goes_on {
+        if has_more {
             self.await_replica();
         }
-        goes_on
+        has_more
     }
 
-    /// Otherwise parts would pile up in the replica's inbox while the link seems to have room.
+    /// Waits until the replica thread has handled the last part. Otherwise, parts would pile up in
+    /// its inbox while the link still seems to have room.
     fn await_replica(&self) {
         let (done, handled) = mpsc::sync_channel::<()>(0);
         self.shared
             .inbox
             .push(Input::Query(Box::new(move |_| drop(done))));
         // The replica may have stopped.
-        let _ = handled.recv_timeout(HISTORY_HANDOVER);
+        let _ = handled.recv_timeout(REPLICA_TIMEOUT);
     }
 
     fn log_error(&self, link: LinkId, error: &StoreError) {
@@ -135,12 +138,12 @@ impl Transfer {
         let member = config.ensemble.as_ref();
         let member = member.filter(|_| job.purpose == HistoryPurpose::Begin);
         let check = member.map(|member| {
-            // The learner hears nothing during the check. After initLimit it connects again, and
-            // would never get further.
+            // The learner receives nothing during the check, and reconnects after initLimit. So the
+            // check must end sooner, or the learner would never make progress.
             let init_ms = member.init_limit.saturating_mul(config.tick_time_ms);
             CheckLimits {
                 snapshot_size_factor: member.snapshot_size_factor,
-                bytes: None,
+                max_bytes: None,
                 arrived: Instant::now(),
                 timeout: Duration::from_millis(init_ms / 2),
             }
@@ -177,7 +180,7 @@ impl Transfer {
         };
         let records = records.into_iter();
         let records = records.map(|(zxid, record)| proposal_of(zxid, Bytes::from(record)));
-        let current = Arc::clone(&shared.ensemble.current.lock());
+        let current = Arc::clone(&shared.ensemble.active.lock());
         let config = Arc::clone(&shared.config.lock());
         let next = config
             .ensemble
@@ -193,14 +196,14 @@ impl Transfer {
 impl CheckLimits {
     fn next_part(&mut self, log: &mut CheckedReader, shared: &Shared) -> Result<Check, StoreError> {
         let (disk, snapshots) = (shared.disk.as_ref(), &shared.dir.snapshots);
-        let worth = match self.bytes {
+        let max_bytes = match self.max_bytes {
             Some(bytes) => bytes,
-            None => history::worth_reading(disk, snapshots, self.snapshot_size_factor)?,
+            None => history::log_transfer_limit(disk, snapshots, self.snapshot_size_factor)?,
         };
-        self.bytes = Some(worth);
+        self.max_bytes = Some(max_bytes);
         log.check_part(|bytes| {
-            let is_short = bytes <= history::ALWAYS_WORTH_READING;
-            bytes <= worth && (is_short || self.arrived.elapsed() < self.timeout)
+            let is_short = bytes <= history::MIN_LOG_TRANSFER_LIMIT;
+            bytes <= max_bytes && (is_short || self.arrived.elapsed() < self.timeout)
         })
     }
 }
@@ -234,7 +237,7 @@ mod tests {
             let mut transfer = Transfer::new(job, shared);
             transfer.check = Some(CheckLimits {
                 snapshot_size_factor: 0.33,
-                bytes,
+                max_bytes: bytes,
                 arrived: Instant::now(),
                 timeout: Duration::ZERO,
             });

@@ -17,14 +17,14 @@ use roo_replica::peer_message::proposal_of;
 use roo_replica::{Config as ReplicaConfig, LocalSessions, Replica};
 use roo_store::recovery::OpenReport;
 use roo_zab::Zab;
-use roo_zab::config::{Config as ZabConfig, ListedEnsemble, RecoveredState};
+use roo_zab::config::{Config as ZabConfig, ConfiguredEnsemble, RecoveredState};
 
 use crate::replication::peer_inbox::PeerInbox;
 use crate::replication::peer_logins;
 use crate::shared::Shared;
 use crate::start_error::StartError;
 use crate::storage::clones::without_foreign_ensemble;
-use crate::storage::ensemble_files::reachable;
+use crate::storage::ensemble_files::with_configured_servers;
 
 /// How long a winning vote waits for a better one, in ms. Java waits 200.
 const FINALIZE_WAIT_MS: u64 = 50;
@@ -58,7 +58,7 @@ pub fn replica(
         recovering: opened.recovering,
         is_forced: opened.is_forced,
         witnessed: opened.witnessed,
-        listed: member.listed.clone().map(|listed| ListedEnsemble {
+        configured: member.configured.clone().map(|listed| ConfiguredEnsemble {
             ensemble: Arc::new(listed),
             has_served: member.has_served,
         }),
@@ -71,7 +71,7 @@ pub fn replica(
         (true, false) => LocalSessions::On,
         (true, true) => LocalSessions::Upgrading,
     };
-    // Java: `ReadOnlyZooKeeperServer` waits as long.
+    // Java: `ReadOnlyZooKeeperServer` uses the same delay.
     let timeout_ms = config.tick_time_ms.max(READ_ONLY_AFTER_MS);
     replica.read_only_after_ms = member.read_only_mode.then_some(timeout_ms);
     let mut zab = Zab::new(zab_config(config, member), recovered, now);
@@ -79,13 +79,17 @@ pub fn replica(
         zab.enable_trace();
     }
     let mut replica = Replica::member(replica, zab, now);
-    if opened.doubts.iter().any(|it| it.0 == Cause::Mismatch) {
+    if opened
+        .recovery_reasons
+        .iter()
+        .any(|it| it.0 == Cause::Mismatch)
+    {
         replica.suspect_tree();
     }
     replica
 }
 
-/// The ensemble in force when the server starts; empty for a standalone server.
+/// The active ensemble when the server starts; empty for a standalone server.
 pub fn initial_ensemble(config: &ServerConfig) -> Arc<Ensemble> {
     let member = config.ensemble.as_ref();
     Arc::new(member.map(|m| m.ensemble.clone()).unwrap_or_default())
@@ -93,8 +97,9 @@ pub fn initial_ensemble(config: &ServerConfig) -> Arc<Ensemble> {
 
 fn zab_config(config: &ServerConfig, member: &EnsembleConfig) -> ZabConfig {
     let tick_ms = config.tick_time_ms.max(1);
-    // A lease serves for a third of a session's timeout, and a renewal takes up to two heartbeats.
-    let longest_ms = u64::try_from(config.min_session_timeout_ms / 12).unwrap_or(0);
+    // Heartbeats renew the lease under which a server serves clients. A lease is valid for a third
+    // of a session's timeout, and a renewal takes up to two heartbeats; a twelfth leaves a margin.
+    let max_heartbeat_ms = u64::try_from(config.min_session_timeout_ms / 12).unwrap_or(0);
     ZabConfig {
         me: member.me,
         tick_ms,
@@ -102,7 +107,7 @@ fn zab_config(config: &ServerConfig, member: &EnsembleConfig) -> ZabConfig {
         sync_limit: sync_limit(config, member),
         heartbeat_ms: member
             .heartbeat_interval_ms
-            .min(longest_ms)
+            .min(max_heartbeat_ms)
             .min(tick_ms / 2)
             .max(1),
         heartbeat_timeout_ms: member.heartbeat_timeout_ms,
@@ -116,7 +121,7 @@ fn zab_config(config: &ServerConfig, member: &EnsembleConfig) -> ZabConfig {
         force_snapshot_sync: member.force_snapshot_sync,
         reconfig_enabled: config.reconfig_enabled,
         last_counter: u32::MAX - member.initial_counter,
-        is_guest: member.is_guest,
+        is_unlisted_observer: member.is_unlisted_observer,
     }
 }
 
@@ -133,31 +138,32 @@ pub struct Peers {
     pub links: Arc<PeerLinks>,
     /// Receives what other servers send.
     pub inbox: Arc<PeerInbox>,
-    /// The servers listed in the configuration; `None` with `reconfigEnabled`.
-    pub listed: Option<Ensemble>,
+    /// The configured ensemble; `None` with `reconfigEnabled`.
+    pub configured: Option<Ensemble>,
     /// Dropping this stops the thread that reloads the keytab for other servers.
-    _key_tab: Option<Sender<()>>,
+    _keytab: Option<Sender<()>>,
 }
 
 impl Peers {
     /// Connects this server to the members of an ensemble and to the servers listed in its
     /// configuration.
     pub fn connect(&self, ensemble: &Ensemble) {
-        self.connect_with_strangers(ensemble, BTreeSet::new());
+        self.connect_with_non_members(ensemble, BTreeSet::new());
     }
 
-    /// The same for an ensemble that is known only from votes, while `current` is in force.
-    pub fn connect_unconfirmed(&self, ensemble: &Ensemble, current: &Ensemble) {
-        let known = reachable(self.listed.as_ref(), current);
+    /// Connects to the members of `ensemble`, which is only known from votes. Servers that are
+    /// neither in the `active` ensemble nor in the configured one are treated as non-members.
+    pub fn connect_unconfirmed(&self, ensemble: &Ensemble, active: &Ensemble) {
+        let trusted = with_configured_servers(self.configured.as_ref(), active);
         let ids = ensemble.members.keys().copied();
-        let strangers = ids.filter(|id| !known.members.contains_key(id));
-        self.connect_with_strangers(ensemble, strangers.collect());
+        let non_members = ids.filter(|id| !trusted.members.contains_key(id));
+        self.connect_with_non_members(ensemble, non_members.collect());
     }
 
-    fn connect_with_strangers(&self, ensemble: &Ensemble, strangers: BTreeSet<ServerId>) {
-        let known = reachable(self.listed.as_ref(), ensemble);
-        self.links.set_strangers(strangers);
-        self.links.set_ensemble(&known);
+    fn connect_with_non_members(&self, ensemble: &Ensemble, non_members: BTreeSet<ServerId>) {
+        let servers = with_configured_servers(self.configured.as_ref(), ensemble);
+        self.links.set_unconfirmed_members(non_members);
+        self.links.set_ensemble(&servers);
     }
 }
 
@@ -173,30 +179,30 @@ pub fn connect(
 ) -> Result<Peers, StartError> {
     let inbox = Arc::new(PeerInbox::new(Arc::clone(shared)));
     let mut parameters = parameters(config, member);
-    parameters.trust = trust;
-    let (logins, key_tab) = peer_logins::start(&member.login, &config.auth, shared)?;
+    parameters.shared_secret = trust;
+    let (logins, keytab) = peer_logins::start(&member.login, &config.auth, shared)?;
     parameters.logins = logins;
     let events: Arc<dyn PeerEvents> = Arc::<PeerInbox>::clone(&inbox);
-    let listed = member.listed.clone();
-    let known = reachable(listed.as_ref(), &member.ensemble);
+    let configured = member.configured.clone();
+    let servers = with_configured_servers(configured.as_ref(), &member.ensemble);
     let certificates = member.certificates.as_ref();
     let tls = certificates.map(|certificates| certificates.links());
-    let links = PeerLinks::start(parameters, &known, tls, events)?;
+    let links = PeerLinks::start(parameters, &servers, tls, events)?;
     if let Some(name) = &member.name {
         links.set_identity(identity_of(name));
     }
     let links = Arc::new(links);
-    shared.ensemble.history.announce(&links);
+    shared.ensemble.cluster_id.announce(&links);
     Ok(Peers {
         links,
         inbox,
-        listed,
-        _key_tab: key_tab,
+        configured,
+        _keytab: keytab,
     })
 }
 
 fn parameters(config: &ServerConfig, member: &EnsembleConfig) -> Parameters {
-    let mut parameters = Parameters::of_server(member.me);
+    let mut parameters = Parameters::with_defaults(member.me);
     parameters.listen = if member.quorum_listen_on_all_ips {
         Listen::AllInterfaces
     } else {
@@ -218,7 +224,7 @@ fn parameters(config: &ServerConfig, member: &EnsembleConfig) -> Parameters {
         .max(config.jute_max_buffer.saturating_mul(2));
     let timeout_ms = member.init_limit.saturating_mul(config.tick_time_ms);
     parameters.bulk_timeout = Duration::from_millis(timeout_ms);
-    parameters.apache = member.apache;
+    parameters.allows_apache = member.apache;
     parameters.observer_master_port = member.observer_master_port;
     // A new server follows the leader before it becomes a member.
     parameters.joiners = Joiners::Admitted;

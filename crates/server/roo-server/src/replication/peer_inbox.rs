@@ -7,8 +7,8 @@ use std::sync::mpsc::{self, Receiver, Sender};
 
 use bytes::Bytes;
 use parking_lot::Mutex;
-use roo_base::fatal::{fatal_with, wrong_data};
-use roo_peer::{ClientPortNumbers, HistoryId, PeerEvent, PeerEvents};
+use roo_base::fatal::{fatal_data_error, fatal_with};
+use roo_peer::{ClientPortNumbers, ClusterId, PeerEvent, PeerEvents};
 use roo_proto::ids::ServerId;
 use roo_replica::event::Event;
 use roo_replica::peer_message::PeerMessage;
@@ -23,8 +23,8 @@ use crate::shared::inbox::Input;
 use crate::shared::peer_table::Refusal;
 use crate::storage::history_replacement::SlicePart;
 
-/// Questions of other servers that are answered at the same time. Further ones are refused.
-const QUESTIONS: usize = 4;
+/// The maximum number of concurrent queries from other servers' consoles. Further ones are refused.
+const MAX_CONCURRENT_QUERIES: usize = 4;
 
 /// Exit code of a server that cannot listen for other servers. Java: `ExitCode`.
 pub const PEER_PORT_EXIT: i32 = 14;
@@ -38,7 +38,7 @@ pub struct SliceChannel(Mutex<Option<OpenTransfer>>);
 struct OpenTransfer {
     link: LinkId,
     sender: Sender<SlicePart>,
-    /// `None` after it was taken.
+    /// `None` after [`SliceChannel::take`] has handed it out.
     receiver: Option<Receiver<SlicePart>>,
 }
 
@@ -75,7 +75,7 @@ impl SliceChannel {
         *self.0.lock() = None;
     }
 
-    fn bring(&self, link: LinkId, part: SlicePart) {
+    fn send(&self, link: LinkId, part: SlicePart) {
         let open = self.0.lock();
         let sent = match open.as_ref().filter(|open| open.link == link) {
             Some(open) => open.sender.send(part).is_ok(),
@@ -91,7 +91,7 @@ pub struct PeerInbox {
     shared: Arc<Shared>,
     pub slices: Arc<SliceChannel>,
     /// How many queries of other servers are being answered.
-    running: Arc<AtomicUsize>,
+    running_queries: Arc<AtomicUsize>,
 }
 
 impl PeerInbox {
@@ -100,21 +100,21 @@ impl PeerInbox {
         Self {
             shared,
             slices: Arc::default(),
-            running: Arc::default(),
+            running_queries: Arc::default(),
         }
     }
 
-    fn reached(&self, peer: ServerId, reachable: bool) {
+    fn set_reachable(&self, peer: ServerId, reachable: bool) {
         let now = self.shared.clock.now();
         self.shared
             .ensemble
             .peers
             .lock()
-            .reached(peer, reachable, now);
+            .set_reachable(peer, reachable, now);
     }
 
     /// Converts an event for the replica; `None` if it isn't for the replica.
-    fn input(&self, event: PeerEvent) -> Option<Input> {
+    fn to_input(&self, event: PeerEvent) -> Option<Input> {
         let (event, permit) = match event {
             PeerEvent::Received {
                 link,
@@ -128,7 +128,7 @@ impl PeerInbox {
                     PeerMessage::ToLeader(message) => Event::FromLearner { link, message },
                     PeerMessage::ToLearner(message) => Event::FromLeader { link, message },
                     PeerMessage::Snapshot(part) => {
-                        self.slices.bring(link, SlicePart { part, permit });
+                        self.slices.send(link, SlicePart { part, permit });
                         return None;
                     }
                 };
@@ -144,18 +144,18 @@ impl PeerInbox {
             }
             PeerEvent::Reachable { peer, took } => {
                 let connect_ms = in_ms(took);
-                self.reached(peer, true);
+                self.set_reachable(peer, true);
                 (
                     Event::Zab(roo_zab::Event::Reachable { peer, connect_ms }),
                     None,
                 )
             }
             PeerEvent::Unreachable { peer } => {
-                self.reached(peer, false);
+                self.set_reachable(peer, false);
                 (Event::Zab(roo_zab::Event::Unreachable { peer }), None)
             }
             PeerEvent::LinkAccepted { link, peer } => {
-                self.shared.ensemble.peers.lock().linked(link, peer);
+                self.shared.ensemble.peers.lock().add_link(link, peer);
                 (
                     Event::Zab(roo_zab::Event::LinkAccepted { link, peer }),
                     None,
@@ -167,15 +167,21 @@ impl PeerInbox {
             }
             PeerEvent::LinkClosed { link } => {
                 self.slices.end(link);
-                self.shared.ensemble.peers.lock().unlinked(link);
+                self.shared.ensemble.peers.lock().remove_link(link);
                 (Event::Zab(roo_zab::Event::LinkClosed { link }), None)
             }
             PeerEvent::ListenFailed { error } => fatal_with(PEER_PORT_EXIT, &error.to_string()),
-            // The transport has logged it.
+            // The transport has already logged the refusal.
             PeerEvent::Refused { peer, reason, text } => {
                 let at = self.shared.clock.now();
                 let refusal = Refusal { reason, text, at };
-                if !self.shared.ensemble.peers.lock().refused(peer, refusal) {
+                if !self
+                    .shared
+                    .ensemble
+                    .peers
+                    .lock()
+                    .record_refusal(peer, refusal)
+                {
                     Counters::inc(&self.shared.stats.counters.refused_peers);
                 }
                 return None;
@@ -187,13 +193,13 @@ impl PeerInbox {
 
 impl PeerEvents for PeerInbox {
     fn deliver(&self, event: PeerEvent) {
-        if let Some(input) = self.input(event) {
+        if let Some(input) = self.to_input(event) {
             self.shared.inbox.push(input);
         }
     }
 
     fn deliver_all(&self, events: Vec<PeerEvent>) {
-        let inputs = events.into_iter().filter_map(|event| self.input(event));
+        let inputs = events.into_iter().filter_map(|event| self.to_input(event));
         self.shared.inbox.push_all(&mut inputs.collect());
     }
 
@@ -202,14 +208,14 @@ impl PeerEvents for PeerInbox {
         self.shared.inbox.push(Input::Event(event));
     }
 
-    fn on_handshake(&self, peer: ServerId, history: Option<HistoryId>, kind: PeerKind) {
-        let ours = &self.shared.ensemble;
-        let ensemble = Arc::clone(&ours.current.lock());
-        if let Some(why) = ours.history.on_handshake(peer, history, &ensemble) {
-            wrong_data(&why);
+    fn on_handshake(&self, peer: ServerId, cluster_id: Option<ClusterId>, kind: PeerKind) {
+        let view = &self.shared.ensemble;
+        let ensemble = Arc::clone(&view.active.lock());
+        if let Some(why) = view.cluster_id.on_handshake(peer, cluster_id, &ensemble) {
+            fatal_data_error(&why);
         }
-        ours.kinds.lock().insert(peer, kind);
-        if ours.history.is_unrelated(peer) {
+        view.kinds.lock().insert(peer, kind);
+        if view.cluster_id.is_unrelated(peer) {
             let event = roo_zab::Event::UnrelatedHistory { peer };
             self.shared.inbox.push(Input::Event(Event::Zab(event)));
         }
@@ -224,13 +230,13 @@ impl PeerEvents for PeerInbox {
         let Some(console) = self.shared.console() else {
             return;
         };
-        let running = Arc::clone(&self.running);
-        if running.fetch_add(1, Ordering::Relaxed) >= QUESTIONS {
+        let running = Arc::clone(&self.running_queries);
+        if running.fetch_add(1, Ordering::Relaxed) >= MAX_CONCURRENT_QUERIES {
             running.fetch_sub(1, Ordering::Relaxed);
             Counters::inc(&self.shared.stats.counters.questions);
             return;
         }
-        // Not on the threads of the links, which other servers wait for.
+        // Don't block the links' async threads, on which replication depends.
         spawn_blocking(move || {
             // The server that asked may have closed the connection.
             let _ = response.send(console.respond(&query).into());

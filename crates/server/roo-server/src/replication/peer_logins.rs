@@ -17,13 +17,13 @@ use roo_sasl::{SaslServer, Service, Users};
 use roo_telemetry::audit::AuditLog;
 use roo_telemetry::audit::line::Outcome;
 
-use crate::security::kerberos::KeyTabFile;
+use crate::security::kerberos::KeytabFile;
 use crate::shared::Shared;
 use crate::start_error::StartError;
 
-/// Returns how servers log in to each other, if they do, and with Kerberos what keeps the keytab's
-/// thread running. This doesn't need a KDC.
-// Compat: C-302
+/// Sets up authentication between servers. Returns the logins (`None` if they are disabled) and,
+/// with Kerberos, a handle that keeps the keytab's reload thread running until it's dropped.
+/// Compat: C-302 unlike Apache, the server starts even if no KDC is reachable.
 pub(crate) fn start(
     config: &PeerLoginConfig,
     auth: &AuthSettings,
@@ -49,8 +49,9 @@ pub(crate) fn start(
         let logins = logins.map_err(roo_peer::StartError::Random)?;
         return Ok((Some(logins), None));
     };
-    let (file, mut kerberos) = KeyTabFile::open(login, auth)?;
-    // The rules are for clients. Here, they could turn any principal into a server's.
+    let (file, mut kerberos) = KeytabFile::open(login, auth)?;
+    // The rules that map principals to names are meant for clients. Between servers, they could map
+    // any principal to a server's name.
     kerberos.names.rules.clear();
     if let Some(for_clients) = shared.sasl.as_deref().and_then(SaslServer::kerberos) {
         kerberos.acceptor.share_replay_cache(&for_clients.acceptor);
@@ -58,11 +59,11 @@ pub(crate) fn start(
     let random = random().map_err(roo_peer::StartError::Random)?;
     let server = SaslServer::new(Service::SERVERS, Users::default(), random);
     let server = Arc::new(server.with_kerberos(kerberos));
-    let key_tab = file.watch(Arc::clone(&server))?;
+    let keytab = file.watch(Arc::clone(&server))?;
     let principals = [login].into_iter().chain(&config.own_kerberos);
     let principals = principals.map(|login| login.principal.clone()).collect();
     let logins = Logins::with_kerberos(server, principals, config.is_required, own);
-    Ok((Some(logins), Some(key_tab)))
+    Ok((Some(logins), Some(keytab)))
 }
 
 fn random() -> io::Result<[u8; 32]> {
@@ -71,8 +72,8 @@ fn random() -> io::Result<[u8; 32]> {
     Ok(random)
 }
 
-/// Logs in at a KDC for each ticket. It reads the keytab and `krb5.conf` each time, so changes in them
-/// need no restart.
+/// Fetches Kerberos tickets, with a new login at a KDC for each one. It reads the keytab and
+/// `krb5.conf` each time, so changing them needs no restart.
 #[derive(Debug)]
 struct KdcClient {
     login: KerberosLogin,
@@ -86,8 +87,8 @@ impl TicketSource for KdcClient {
     fn fetch(&self, host: &str, now: Timestamp) -> Result<Credential, String> {
         let service = service_on(&self.service, host)
             .ok_or_else(|| format!("{host:?} can't be part of a principal"))?;
-        let source = Source::KeyTab {
-            path: self.login.key_tab.clone(),
+        let source = Source::Keytab {
+            path: self.login.keytab.clone(),
             client: self.login.principal.clone(),
         };
         let conf = system::krb5_conf(self.krb5_conf.as_deref());
@@ -96,7 +97,8 @@ impl TicketSource for KdcClient {
         ticket.map_err(|error| error.to_string())
     }
 
-    // Compat: C-303
+    // Compat: C-303 we audit the ticket for each member; Apache audits each section of the JAAS
+    // file.
     fn record(&self, event: TicketEvent, has_succeeded: bool) {
         let operation = match event {
             TicketEvent::Login => "login",
@@ -108,7 +110,7 @@ impl TicketSource for KdcClient {
             false => Outcome::Failure,
         };
         if let Some(log) = &self.audit_log {
-            log.own_login(&self.login.principal.to_string(), operation, result);
+            log.log_server_login(&self.login.principal.to_string(), operation, result);
         }
     }
 }

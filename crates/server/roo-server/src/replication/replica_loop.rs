@@ -16,7 +16,7 @@ use roo_proto::ids::{Time, Zxid};
 use roo_proto::jute::Reader;
 use roo_proto::op_code;
 use roo_proto::txn::TxnHeader;
-use roo_replica::backlog::{Backlog, StorageQueue, brings_record};
+use roo_replica::backlog::{Backlog, StorageQueue, contains_record};
 use roo_replica::effect::{ClientEffect, Deliveries, Effect};
 use roo_replica::event::Event;
 use roo_replica::event::ReadIndexRequest;
@@ -24,7 +24,7 @@ use roo_replica::peer_message::{PeerMessage, ToLearner};
 use roo_replica::{Replica, Role};
 use roo_state::state::State;
 use roo_telemetry::counters::Counters;
-use roo_telemetry::stats::histogram::Runs;
+use roo_telemetry::stats::histogram::ValueBatcher;
 use roo_telemetry::stats::{Tally, in_ms};
 use roo_telemetry::traces::Step;
 use roo_zab::Zab;
@@ -33,7 +33,9 @@ use roo_zab::event::EpochKind;
 use roo_zab::message::{LinkId, Message, PeerState};
 
 use crate::replication::dispatcher::Dispatcher;
-use crate::replication::group_commit::{AdaptiveGroupCommit, Messages, can_hold, take_others};
+use crate::replication::group_commit::{
+    AdaptiveGroupCommit, Messages, can_hold, take_non_proposals,
+};
 use crate::replication::member::Peers;
 use crate::shared::Shared;
 use crate::shared::inbox::Input;
@@ -54,41 +56,42 @@ pub struct ReplicaLoop {
     /// Whether this server writes a log and snapshots.
     pub keeps_log: bool,
     pub timers: RoleTimers,
-    /// Holds back the leader while it sends records faster than the disk writes them.
+    /// Applies backpressure to the leader while it sends records faster than the disk writes them.
     pub backlog: Backlog<Permit>,
     pub group_commit: AdaptiveGroupCommit,
 }
 
-/// Measures elections and the time without a leader.
+/// Timestamps for the election metrics, and state that limits repeated warnings.
 #[derive(Debug, Default)]
 pub struct RoleTimers {
     /// The state of Zab, and since when.
-    doing: Option<(PeerState, Time)>,
+    zab_state: Option<(PeerState, Time)>,
     /// Since when there has been no leader.
-    leaderless: Option<Time>,
+    leaderless_since: Option<Time>,
     /// When the server last logged that a learner's accepted epoch is later than its leader's.
-    epoch_conflict: Option<Time>,
+    epoch_conflict_logged_at: Option<Time>,
     /// When the server last logged that a client has seen newer data than this server has.
-    lost_data: Option<Time>,
+    lost_data_logged_at: Option<Time>,
     /// When the server last logged that digests differ.
-    mismatch: Option<Time>,
-    /// The last reason why this leader could not propose the listed ensemble.
-    refused_lists: Option<ErrorCode>,
+    mismatch_logged_at: Option<Time>,
+    /// The last reason why this leader could not propose the configured ensemble.
+    last_reconfig_error: Option<ErrorCode>,
 }
 
-/// Effects that one round of the loop passes on.
+/// Effects that are collected during an iteration of the loop, and then executed in batches.
 #[derive(Default)]
-struct Handover {
-    /// A link's messages go out together, which saves it from waking up for each of them.
+struct PendingEffects {
+    /// Outgoing messages, batched per link so that each link's task wakes up only once.
     messages: Messages,
     records: Vec<StorageInput>,
-    /// Only these need the locks of the I/O threads.
+    /// Effects on client connections, batched because they need the locks of all I/O threads.
     client_effects: Vec<ClientEffect>,
-    /// Snapshots, which must include everything committed before.
+    /// Work for the snapshot thread. It waits until committed transactions are applied, because the
+    /// snapshots must include them.
     after_commit: Vec<SnapshotInput>,
 }
 
-impl Handover {
+impl PendingEffects {
     fn shrink_buffers(&mut self) {
         self.records.shrink_to_fit();
         self.client_effects.shrink_to_fit();
@@ -109,23 +112,25 @@ impl ReplicaLoop {
         let shared = Arc::clone(&self.shared);
         let mut batch = Vec::new();
         let mut effects = Vec::new();
-        let mut handover = Handover::default();
+        let mut pending = PendingEffects::default();
         let mut shrink_timer = ShrinkTimer::default();
-        self.timers.leaderless = Some(shared.clock.now());
+        self.timers.leaderless_since = Some(shared.clock.now());
         self.replica.start(shared.clock.now(), &mut effects);
         loop {
-            self.execute(&mut effects, &mut handover);
-            // Only now, when the connections that the old lease no longer covered are closed.
+            self.execute(&mut effects, &mut pending);
+            // Publish the new lease only after closing the connections for which the old one had
+            // lapsed.
             shared.state.set_lease(self.replica.lease());
             self.measure_election();
-            let rests = self.replica.can_commit() && self.commit(&mut effects, &mut handover);
+            let has_yielded = self.replica.can_commit() && self.commit(&mut effects, &mut pending);
             self.report_mismatch();
-            for input in handover.after_commit.drain(..) {
-                self.snapshot(input);
+            for input in pending.after_commit.drain(..) {
+                self.queue_snapshot(input);
             }
-            // Last, so that clients don't wait for this sync to get replies to committed writes.
-            let mut timeout = self.pass_on(&mut handover, true);
-            if rests {
+            // Flush last, because it may sync the log, and replies to committed writes shouldn't
+            // wait for that.
+            let mut timeout = self.flush(&mut pending, true);
+            if has_yielded {
                 timeout = Duration::ZERO;
             }
             let now = shared.clock.now();
@@ -133,7 +138,7 @@ impl ReplicaLoop {
                 shared.inbox.shrink_to_fit();
                 batch.shrink_to_fit();
                 effects.shrink_to_fit();
-                handover.shrink_buffers();
+                pending.shrink_buffers();
                 self.replica.shrink_buffers();
             }
             let wait = self.replica.next_deadline().map_or(timeout, |at| {
@@ -145,7 +150,7 @@ impl ReplicaLoop {
             }
             let (queued, began) = (batch.len(), Instant::now());
             if self.handle(&mut batch, &mut effects) {
-                self.storage.write_soon(&mut handover.records);
+                self.storage.enqueue(&mut pending.records);
                 return;
             }
             self.backlog.release(self.storage_queue());
@@ -159,7 +164,7 @@ impl ReplicaLoop {
 
     /// Applies committed transactions and replies to them. Returns whether it stopped early, to let
     /// other threads use the state.
-    fn commit(&mut self, effects: &mut Vec<Effect>, handover: &mut Handover) -> bool {
+    fn commit(&mut self, effects: &mut Vec<Effect>, pending: &mut PendingEffects) -> bool {
         let shared = Arc::clone(&self.shared);
         let mut state = shared.state.write();
         let mut dispatcher = Dispatcher::new(&shared);
@@ -167,36 +172,37 @@ impl ReplicaLoop {
         self.replica
             .commit(now, &mut state, &mut dispatcher, effects);
         shared.state.set_lease(self.replica.lease());
-        let rests = dispatcher.must_rest();
-        let (held, max_delay) = (handover.last_zxid(), self.storage.max_delay());
+        let has_yielded = dispatcher.should_yield();
+        let (held, max_delay) = (pending.last_zxid(), self.storage.max_delay());
         self.group_commit
             .on_commit(state.last_zxid(), held, max_delay, Instant::now());
         dispatcher.finish();
         drop(state);
         self.measure_role(before, now);
-        self.execute(effects, handover);
-        rests
+        self.execute(effects, pending);
+        has_yielded
     }
 
-    /// Passes messages to the links and records to the log, unless new proposals wait for more writes
-    /// to share their sync. Returns how long to wait for the next input.
-    fn pass_on(&mut self, handover: &mut Handover, may_block: bool) -> Duration {
-        let last = handover.last_zxid();
+    /// Passes messages to the links and records to the log, unless new proposals wait for more
+    /// writes to share their sync. With `may_block`, a small batch may be synced on this thread.
+    /// Returns how long to wait for the next input.
+    fn flush(&mut self, pending: &mut PendingEffects, may_block: bool) -> Duration {
+        let last = pending.last_zxid();
         if let Some(last) = last
-            && self.replica.role().decides()
+            && self.replica.role().is_proposer()
             && let Some(delay) =
                 (self.group_commit).delay(last, self.storage.max_delay(), Instant::now())
-            && handover.records.iter().all(StorageInput::can_share_sync)
-            && handover.messages.iter().all(|(_, queue)| can_hold(queue))
+            && pending.records.iter().all(StorageInput::can_share_sync)
+            && pending.messages.iter().all(|(_, queue)| can_hold(queue))
         {
-            self.send(&mut take_others(&mut handover.messages));
+            self.send(&mut take_non_proposals(&mut pending.messages));
             return delay;
         }
-        self.send(&mut handover.messages);
-        if handover.records.is_empty() || !self.writes_now(&handover.records) {
-            self.storage.write_soon(&mut handover.records);
+        self.send(&mut pending.messages);
+        if pending.records.is_empty() || !self.should_write_inline(&pending.records) {
+            self.storage.enqueue(&mut pending.records);
         } else if may_block {
-            self.storage.write_now(&mut handover.records);
+            self.storage.write_now(&mut pending.records);
         } else {
             return Duration::ZERO;
         }
@@ -207,22 +213,27 @@ impl ReplicaLoop {
         limits::SPARE_BUFFER_LIFETIME
     }
 
-    /// Java: `ServerMetrics.LOOKING_COUNT` and `ELECTION_TIME`.
+    /// Counts elections and measures their duration. Java: `ServerMetrics.LOOKING_COUNT` and
+    /// `ELECTION_TIME`.
     fn measure_election(&mut self) {
         let Some(zab) = self.replica.zab() else {
             return;
         };
         let state = zab.state();
-        if self.timers.doing.is_some_and(|(before, _)| before == state) {
+        if self
+            .timers
+            .zab_state
+            .is_some_and(|(before, _)| before == state)
+        {
             return;
         }
         let (now, stats) = (self.shared.clock.now(), &self.shared.stats);
         if state == PeerState::Looking {
             Counters::inc(&stats.counters.looking_count);
-        } else if let Some((PeerState::Looking, since)) = self.timers.doing {
+        } else if let Some((PeerState::Looking, since)) = self.timers.zab_state {
             stats.election_time.add(now.millis_since(since));
         }
-        self.timers.doing = Some((state, now));
+        self.timers.zab_state = Some((state, now));
     }
 
     /// Measures how long it took to find a leader and to catch up with it. Java:
@@ -233,19 +244,19 @@ impl ReplicaLoop {
             return;
         }
         let (Role::Leading { .. } | Role::Learning { .. }) = role else {
-            self.timers.leaderless.get_or_insert(now);
+            self.timers.leaderless_since.get_or_insert(now);
             return;
         };
         let stats = &self.shared.stats;
-        if let Some(since) = self.timers.leaderless.take() {
-            let missed = now.millis_since(since);
-            stats.unavailable_time.add(missed);
-            if role.decides() {
-                stats.leader_unavailable_time.add(missed);
+        if let Some(since) = self.timers.leaderless_since.take() {
+            let unavailable_ms = now.millis_since(since);
+            stats.unavailable_time.add(unavailable_ms);
+            if role.is_proposer() {
+                stats.leader_unavailable_time.add(unavailable_ms);
             }
         }
-        // Compat: C-71 the time to connect to the leader counts.
-        let elected = self.timers.doing.map_or(now, |(_, since)| since);
+        // Compat: C-71 unlike in Apache, the sync time includes connecting to the leader.
+        let elected = self.timers.zab_state.map_or(now, |(_, since)| since);
         let took = now.millis_since(elected);
         match role {
             Role::Learning { observer: true, .. } => stats.observer_sync_time.add(took),
@@ -259,7 +270,7 @@ impl ReplicaLoop {
         let shared = Arc::clone(&self.shared);
         let (now, wall) = (shared.clock.now(), shared.clock.wall());
         let state = shared.state.read();
-        let mut queue_times = Runs::of(&shared.stats.prep_queue_time);
+        let mut queue_times = ValueBatcher::new(&shared.stats.prep_queue_time);
         for input in batch.drain(..) {
             match input {
                 Input::Event(event) => {
@@ -286,12 +297,12 @@ impl ReplicaLoop {
                 }
                 Input::Peer { event, permit } => {
                     if is_ping(&event) {
-                        self.touch(&state, effects);
+                        self.touch_sessions(&state, effects);
                     }
-                    let brings_record = brings_record(&event);
+                    let brings_record = contains_record(&event);
                     self.replica.handle(now, wall, &state, event, effects);
                     if brings_record && let Some(permit) = permit {
-                        self.hold_back(permit);
+                        self.hold_permit(permit);
                     }
                 }
                 Input::Query(query) => query(&self.replica),
@@ -299,19 +310,20 @@ impl ReplicaLoop {
             }
         }
         if self.replica.next_deadline().is_some_and(|at| now >= at) {
-            self.touch(&state, effects);
+            self.touch_sessions(&state, effects);
             self.replica
                 .handle(now, wall, &state, Event::DeadlineReached, effects);
             drop(state);
-            self.log_refused_lists();
+            self.log_reconfig_error();
         }
         false
     }
 
-    /// The replica retries at every deadline, so only a new reason is logged.
-    fn log_refused_lists(&mut self) {
-        let refused = self.replica.refused_lists();
-        if std::mem::replace(&mut self.timers.refused_lists, refused) == refused {
+    /// Warns if the leader can't propose the configured ensemble. The replica retries at every
+    /// deadline, so only a new reason is logged.
+    fn log_reconfig_error(&mut self) {
+        let refused = self.replica.ensemble_change_error();
+        if std::mem::replace(&mut self.timers.last_reconfig_error, refused) == refused {
             return;
         }
         if let Some(code) = refused {
@@ -331,9 +343,9 @@ impl ReplicaLoop {
                 .has_digest_mismatch
                 .store(has_mismatch, Ordering::Relaxed);
         }
-        let lately = |said| shared.clock.now().millis_since(said) < limits::WARN_INTERVAL_MS;
-        if has_mismatch && !self.timers.mismatch.is_some_and(lately) {
-            self.timers.mismatch = Some(shared.clock.now());
+        let is_recent = |at| shared.clock.now().millis_since(at) < limits::WARN_INTERVAL_MS;
+        if has_mismatch && !self.timers.mismatch_logged_at.is_some_and(is_recent) {
+            self.timers.mismatch_logged_at = Some(shared.clock.now());
             tracing::warn!(
                 "digests differ: this server's data, or another's, is wrong. If a majority of the \
                  servers agrees, the others repair themselves; if this warning repeats, see \
@@ -342,9 +354,9 @@ impl ReplicaLoop {
         }
     }
 
-    /// Keeps the permit of a received record until the disk has caught up.
-    fn hold_back(&mut self, permit: Permit) {
-        if self.backlog.keep(permit, self.storage_queue()) {
+    /// Holds a received record's flow control permit until the disk has caught up.
+    fn hold_permit(&mut self, permit: Permit) {
+        if self.backlog.hold_if_full(permit, self.storage_queue()) {
             Counters::inc(&self.shared.stats.counters.storage_queue);
         }
     }
@@ -357,7 +369,7 @@ impl ReplicaLoop {
     }
 
     /// Reports to the replica which sessions have been active.
-    fn touch(&mut self, state: &State, effects: &mut Vec<Effect>) {
+    fn touch_sessions(&mut self, state: &State, effects: &mut Vec<Effect>) {
         let shared = Arc::clone(&self.shared);
         let (now, wall) = (shared.clock.now(), shared.clock.wall());
         for io in &shared.clients.io {
@@ -368,7 +380,7 @@ impl ReplicaLoop {
         }
     }
 
-    fn execute(&mut self, effects: &mut Vec<Effect>, handover: &mut Handover) {
+    fn execute(&mut self, effects: &mut Vec<Effect>, pending: &mut PendingEffects) {
         for step in self.replica.take_steps() {
             tracing::trace!(target: "roo_zab::trace", "step {step}");
         }
@@ -382,51 +394,51 @@ impl ReplicaLoop {
                 Effect::Append { zxid, record } => {
                     proposals.add(record.len() as u64);
                     if let Some(traces) = &self.shared.traces {
-                        traces.is_transaction(zxid, &record);
+                        traces.on_transaction(zxid, &record);
                     }
-                    handover.records.push(StorageInput::Append {
+                    pending.records.push(StorageInput::Append {
                         zxid,
                         record,
                         queued,
                     });
                 }
                 Effect::RollLog => {
-                    handover.records.push(StorageInput::Roll);
-                    handover.after_commit.push(SnapshotInput::Due);
+                    pending.records.push(StorageInput::Roll);
+                    pending.after_commit.push(SnapshotInput::Due);
                 }
                 Effect::TakeSnapshot if !self.keeps_log => self.skip_snapshot(),
-                Effect::TakeSnapshot => handover.after_commit.push(SnapshotInput::Take),
-                Effect::Client(effect) => handover.client_effects.push(effect),
+                Effect::TakeSnapshot => pending.after_commit.push(SnapshotInput::Take),
+                Effect::Client(effect) => pending.client_effects.push(effect),
                 Effect::ReadIndexConfirmed(request) => self.confirm_reads(request),
-                Effect::Send { link, message } => self.queue(link, message, handover),
+                Effect::Send { link, message } => self.queue(link, message, pending),
                 Effect::Link(effect) => {
-                    self.send(&mut handover.messages);
+                    self.send(&mut pending.messages);
                     self.change_links(effect);
                 }
                 Effect::File(effect) => {
-                    self.announce(&effect);
-                    handover.records.push(StorageInput::File(effect));
+                    self.publish_file_effect(&effect);
+                    pending.records.push(StorageInput::File(effect));
                 }
                 Effect::InstallSnapshot { link, zxid } => {
                     let inbox = self.peers.as_ref().map(|peers| &peers.inbox);
                     let slices = inbox.and_then(|inbox| inbox.slices.take(link));
                     let install = StorageInput::Install { link, zxid, slices };
-                    handover.records.push(install);
+                    pending.records.push(install);
                 }
                 Effect::SendSnapshot { link } => {
-                    handover.after_commit.push(SnapshotInput::Send { link });
+                    pending.after_commit.push(SnapshotInput::Send { link });
                 }
                 Effect::ReadHistory(job) => {
                     if let Some(history) = &self.history {
-                        // The thread only ends after this one.
+                        // Sending can't fail: the history thread outlives this one.
                         let _ = history.send(job);
                     }
                 }
             }
         }
-        self.count_proposals(&proposals, &handover.records);
-        self.pass_on(handover, false);
-        self.tell_clients(&mut handover.client_effects);
+        self.count_proposals(&proposals, &pending.records);
+        self.flush(pending, false);
+        self.execute_client_effects(&mut pending.client_effects);
         let took = in_ms(began.elapsed());
         self.shared.stats.proposal_process_time.add(took);
     }
@@ -434,12 +446,12 @@ impl ReplicaLoop {
     /// Whether to write records on this thread instead of the storage thread. Not in an ensemble:
     /// while the disk stalls, this thread must still exchange heartbeats and report active
     /// sessions.
-    fn writes_now(&self, records: &[StorageInput]) -> bool {
-        self.peers.is_none() && self.storage.is_light(records)
+    fn should_write_inline(&self, records: &[StorageInput]) -> bool {
+        self.peers.is_none() && self.storage.can_write_inline(records)
     }
 
-    /// Lets an I/O thread serve its waiting reads. It locks the state first, so it sees everything
-    /// applied so far.
+    /// Tells an I/O thread that its read index is confirmed. That thread locks the state before it
+    /// serves the reads, so it sees everything applied so far.
     fn confirm_reads(&self, request: ReadIndexRequest) {
         if let Some(io) = self.shared.clients.io.get(request.thread) {
             io.read_index.store(request.number, Ordering::SeqCst);
@@ -447,9 +459,9 @@ impl ReplicaLoop {
         }
     }
 
-    /// The server at the other end of a link, in words.
-    fn end_of(&self, link: LinkId) -> String {
-        self.shared.ensemble.peers.lock().end_of(link)
+    /// The name of the server at the other end of a link, for log messages.
+    fn peer_name(&self, link: LinkId) -> String {
+        self.shared.ensemble.peers.lock().peer_name(link)
     }
 
     fn log_closed_link(&mut self, link: LinkId, why: CloseReason) {
@@ -459,26 +471,29 @@ impl ReplicaLoop {
             tracing::warn!(
                 "{} sent more requests at once than the protocol allows, so its connection was \
                  closed: upgrade it to the version of its leader",
-                self.end_of(link)
+                self.peer_name(link)
             );
             return;
         }
         if why == CloseReason::LostCommits {
-            self.shared.ensemble.history.on_lost_commits();
+            self.shared.ensemble.cluster_id.on_lost_commits();
             tracing::error!(
                 "{} lacks writes that this server knows were acknowledged: they were lost while \
                  this server was away. It takes the leader's data, and keeps its own files aside",
-                self.end_of(link)
+                self.peer_name(link)
             );
             return;
         }
-        let lately = |said: Time| now.millis_since(said) < limits::WARN_INTERVAL_MS;
+        let is_recent = |at: Time| now.millis_since(at) < limits::WARN_INTERVAL_MS;
         let Some(advice) = why.epoch_advice() else {
-            return tracing::info!("closed the link to {}: {why}", self.end_of(link));
+            return tracing::info!("closed the link to {}: {why}", self.peer_name(link));
         };
-        if !self.timers.epoch_conflict.is_some_and(lately) {
-            self.timers.epoch_conflict = Some(now);
-            tracing::warn!("closed the link to {}: {why}; {advice}", self.end_of(link));
+        if !self.timers.epoch_conflict_logged_at.is_some_and(is_recent) {
+            self.timers.epoch_conflict_logged_at = Some(now);
+            tracing::warn!(
+                "closed the link to {}: {why}; {advice}",
+                self.peer_name(link)
+            );
         }
     }
 
@@ -494,7 +509,7 @@ impl ReplicaLoop {
         let stats = &self.shared.stats;
         let add = |counter: &AtomicU64| counter.fetch_add(sizes.count, Ordering::Relaxed);
         let role = self.replica.role();
-        if role.decides() {
+        if role.is_proposer() {
             add(&stats.counters.outstanding_changes_queued);
         }
         match role {
@@ -518,7 +533,7 @@ impl ReplicaLoop {
     /// Measures how long the last `count` records took to get here from the leader.
     fn measure_proposals(&self, records: &[StorageInput], count: u64) {
         let now = self.shared.clock.wall().0;
-        let mut times = Runs::of(&self.shared.stats.proposal_latency);
+        let mut times = ValueBatcher::new(&self.shared.stats.proposal_latency);
         let headers = records.iter().rev().filter_map(|input| match input {
             StorageInput::Append { record, .. } => TxnHeader::decode(&mut Reader::new(record)).ok(),
             _ => None,
@@ -542,9 +557,9 @@ impl ReplicaLoop {
         }
     }
 
-    fn queue(&self, link: LinkId, message: PeerMessage, handover: &mut Handover) {
+    fn queue(&self, link: LinkId, message: PeerMessage, pending: &mut PendingEffects) {
         self.count_message(&message);
-        let queues = &mut handover.messages;
+        let queues = &mut pending.messages;
         match queues.iter_mut().find(|(to, _)| *to == link) {
             Some((_, queue)) => queue.push(message),
             None => queues.push((link, vec![message])),
@@ -571,28 +586,32 @@ impl ReplicaLoop {
             LinkEffect::Notify { to, notification } => links.notify(to, notification),
             LinkEffect::Redial { peer } => {
                 let now = self.shared.clock.now();
-                self.shared.ensemble.peers.lock().reached(peer, false, now);
+                self.shared
+                    .ensemble
+                    .peers
+                    .lock()
+                    .set_reachable(peer, false, now);
                 links.redial(peer);
             }
             LinkEffect::Open { link, to } => {
-                self.shared.ensemble.history.dials(to);
-                self.shared.ensemble.peers.lock().linked(link, to);
+                self.shared.ensemble.cluster_id.on_connecting_to_leader(to);
+                self.shared.ensemble.peers.lock().add_link(link, to);
                 links.open(link, to);
             }
             LinkEffect::Close { link, why } => {
-                self.shared.ensemble.peers.lock().unlinked(link);
+                self.shared.ensemble.peers.lock().remove_link(link);
                 links.close(link, why);
                 peers.inbox.slices.end(link);
             }
             LinkEffect::Connect { ensemble } => {
-                let current = Arc::clone(&self.shared.ensemble.current.lock());
+                let current = Arc::clone(&self.shared.ensemble.active.lock());
                 peers.connect_unconfirmed(&ensemble, &current);
             }
         }
     }
 
-    /// Informs other parts of the server about a change of the files.
-    fn announce(&self, effect: &FileEffect) {
+    /// Updates the cluster id, the links and the shared view of the ensemble for a file effect.
+    fn publish_file_effect(&self, effect: &FileEffect) {
         match effect {
             FileEffect::PersistEpoch {
                 which: EpochKind::Current,
@@ -600,7 +619,7 @@ impl ReplicaLoop {
             } => {
                 let state = self.replica.zab().map(Zab::state);
                 if let Some(PeerState::Following | PeerState::Observing) = state {
-                    self.shared.ensemble.history.follows();
+                    self.shared.ensemble.cluster_id.adopt_leader_id();
                 }
             }
             FileEffect::Activate { ensemble } => {
@@ -619,7 +638,7 @@ impl ReplicaLoop {
         self.shared.inbox.push(Input::Event(event));
     }
 
-    fn snapshot(&self, input: SnapshotInput) {
+    fn queue_snapshot(&self, input: SnapshotInput) {
         let refused = match self.snapshots.try_send(input) {
             Ok(()) => return,
             Err(TrySendError::Full(input) | TrySendError::Disconnected(input)) => input,
@@ -629,23 +648,23 @@ impl ReplicaLoop {
             SnapshotInput::Send { link } => {
                 tracing::warn!(
                     "{} has to wait for a snapshot: too many are being sent; it will retry",
-                    self.end_of(link)
+                    self.peer_name(link)
                 );
                 if let Some(peers) = &self.peers {
                     reject_learner(&self.shared, &peers.links, link);
                 }
             }
-            // With a full queue, the snapshot thread doesn't pause anyway. The others don't come from
-            // here.
+            // `Due` only speeds up the snapshot thread, which already runs at full speed when its
+            // queue is full. This loop never sends the other two.
             SnapshotInput::Due | SnapshotInput::TakeFor(_) | SnapshotInput::Stop => {}
         }
     }
 
-    fn tell_clients(&mut self, client_effects: &mut Vec<ClientEffect>) {
+    fn execute_client_effects(&mut self, client_effects: &mut Vec<ClientEffect>) {
         if client_effects.is_empty() {
             return;
         }
-        if client_effects.iter().any(is_for_newer_client) {
+        if client_effects.iter().any(is_client_ahead) {
             self.warn_of_lost_data();
         }
         let state = self.shared.state.read();
@@ -653,20 +672,23 @@ impl ReplicaLoop {
         for effect in client_effects.drain(..) {
             match effect {
                 ClientEffect::Connected { conn, response } => dispatcher.handshake(conn, &response),
-                ClientEffect::Close { conn, why } => dispatcher.cut(conn, why),
+                ClientEffect::Close { conn, why } => dispatcher.close_now(conn, why),
             }
         }
         dispatcher.finish();
         drop(state);
     }
 
-    /// Clients that have seen newer data look for another server until they are restarted. Only a
-    /// follower can be behind for a moment.
+    /// Warns that a client has seen a higher zxid than this server has. A follower can lag briefly,
+    /// but on a leader or standalone server it means that data was lost, and the client can't
+    /// connect until it's restarted.
     fn warn_of_lost_data(&mut self) {
         let now = self.shared.clock.now();
-        let lately = |said: Time| now.millis_since(said) < limits::WARN_INTERVAL_MS;
-        if self.replica.role().decides() && !self.timers.lost_data.is_some_and(lately) {
-            self.timers.lost_data = Some(now);
+        let is_recent = |at: Time| now.millis_since(at) < limits::WARN_INTERVAL_MS;
+        if self.replica.role().is_proposer()
+            && !self.timers.lost_data_logged_at.is_some_and(is_recent)
+        {
+            self.timers.lost_data_logged_at = Some(now);
             tracing::warn!(
                 "refused a client that has seen newer data than this server has; if the data was \
                  deleted or replaced by an older copy, restart the clients"
@@ -675,7 +697,7 @@ impl ReplicaLoop {
     }
 }
 
-fn is_for_newer_client(effect: &ClientEffect) -> bool {
+fn is_client_ahead(effect: &ClientEffect) -> bool {
     use roo_replica::effect::CloseReason::ClientAhead;
     matches!(
         effect,

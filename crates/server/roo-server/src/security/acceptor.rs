@@ -1,5 +1,6 @@
-//! Lets clients in over TLS: how many handshakes at a time, who the clients are, and why some are
-//! refused. Java: `NettyServerCnxnFactory.CertificateVerifier`, `X509AuthenticationProvider`.
+//! Accepts TLS connections from clients: limits concurrent handshakes, derives identities from
+//! certificates, and logs why clients are refused. Java:
+//! `NettyServerCnxnFactory.CertificateVerifier`, `X509AuthenticationProvider`.
 
 mod refusal;
 
@@ -19,7 +20,7 @@ use rustls::pki_types::CertificateDer;
 use crate::security::auth;
 use crate::security::log_budget::LogBudget;
 
-/// What all TLS connections of clients share.
+/// The state that is shared by all TLS client connections.
 #[derive(Debug)]
 pub struct TlsAcceptor {
     /// The server's keys and certificates. They can change while the server runs.
@@ -28,16 +29,17 @@ pub struct TlsAcceptor {
     super_user: Option<String>,
     /// Whether a certificate must name the address of its client.
     checks_addresses: bool,
-    /// Handshakes in progress, and how many there may be; 0: any number.
+    /// The number of handshakes in progress.
     pub(crate) handshakes: Arc<AtomicUsize>,
+    /// The limit for `handshakes`; 0 means no limit.
     max_handshakes: usize,
     refusals: Mutex<LogBudget>,
 }
 
 impl TlsAcceptor {
-    /// `None` if no port for clients uses TLS.
+    /// Creates the acceptor; `None` if no client port uses TLS.
     #[must_use]
-    pub fn configured(config: &ClientTlsConfig) -> Option<Self> {
+    pub fn from_config(config: &ClientTlsConfig) -> Option<Self> {
         Some(Self {
             certificates: config.certificates.clone()?,
             super_user: config.super_user.clone(),
@@ -67,30 +69,31 @@ impl TlsAcceptor {
         self.max_handshakes > 0 && self.handshakes() >= self.max_handshakes
     }
 
-    /// The identities of a client after its handshake: those in `known`, and those that its
-    /// certificate proves.
+    /// The identities of a client after its handshake: the `existing` ones, plus those from its
+    /// certificate. The handshake must already have verified the chain.
     ///
     /// # Errors
-    /// Why the certificate can't be used. It has been checked, except for its subject.
+    /// If the certificate's subject is unreadable or too long, or it doesn't name the client's
+    /// address although that is required.
     pub fn identify(
         &self,
         address: IpAddr,
-        known: &[Id],
+        existing: &[Id],
         certificates: &[CertificateDer<'_>],
     ) -> Result<Vec<Id>, String> {
-        let mut ids = known.to_vec();
-        let Some(own) = certificates.first() else {
+        let mut ids = existing.to_vec();
+        let Some(leaf) = certificates.first() else {
             return Ok(ids);
         };
         if self.checks_addresses {
-            let names = roo_tls::names(own).map_err(|error| error.to_string())?;
+            let names = roo_tls::names(leaf).map_err(|error| error.to_string())?;
             if !names.matches(&address.to_string()) {
                 return Err("its certificate doesn't name its address, and \
                      ssl.clientHostnameVerification=true requires that"
                     .into());
             }
         }
-        let subject = roo_tls::subject(own).map_err(|error| error.to_string())?;
+        let subject = roo_tls::subject(leaf).map_err(|error| error.to_string())?;
         if self.super_user.as_ref() == Some(&subject) {
             auth::add_id(&mut ids, Id::new("super", ""));
         }
@@ -101,10 +104,10 @@ impl TlsAcceptor {
         Ok(ids)
     }
 
-    /// The identities that a certificate proves after a handshake on the admin port, which trusts
-    /// other authorities. Only what a client could use here counts.
+    /// The identities from a certificate that was presented on the admin port. That port has its
+    /// own trust store, so the certificate only counts if the client port would accept it, too.
     #[must_use]
-    pub fn identify_elsewhere(&self, address: IpAddr, chain: &[CertificateDer<'_>]) -> Vec<Id> {
+    pub fn identify_on_admin_port(&self, address: IpAddr, chain: &[CertificateDer<'_>]) -> Vec<Id> {
         if !self.certificates.accepts_client(chain) {
             return Vec::new();
         }
@@ -141,7 +144,7 @@ pub fn time_left(expiry: Expiry, now: WallTime) -> Duration {
     left.unwrap_or_default()
 }
 
-/// A handshake in progress. Dropping it ends the count.
+/// A guard that counts a handshake as in progress until it's dropped.
 #[derive(Debug)]
 pub struct Handshake(Arc<AtomicUsize>);
 

@@ -29,12 +29,12 @@ pub fn add_id(ids: &mut Vec<Id>, id: Id) {
         return;
     }
     ids.push(id);
-    // The table has 16 places and is doubled whenever it is three quarters full.
-    let mut places = 16;
-    while ids.len() >= places / 4 * 3 {
-        places *= 2;
+    // Java's table starts with 16 buckets, and doubles whenever it's three quarters full.
+    let mut buckets = 16;
+    while ids.len() >= buckets / 4 * 3 {
+        buckets *= 2;
     }
-    ids.sort_by_key(|id| place(id, places));
+    ids.sort_by_key(|id| bucket_index(id, buckets));
 }
 
 /// Bytes of all the identities of a connection.
@@ -43,8 +43,8 @@ pub fn bytes_of(ids: &[Id]) -> usize {
     ids.iter().map(|id| id.scheme.len() + id.id.len()).sum()
 }
 
-/// Java: `Id.hashCode` and the spreading of `ConcurrentHashMap`.
-fn place(id: &Id, places: usize) -> usize {
+/// The bucket of `id` in Java's hash table. Java: `Id.hashCode` and `ConcurrentHashMap.spread`.
+fn bucket_index(id: &Id, buckets: usize) -> usize {
     let text = |text: &str| {
         let next = |hash: u32, unit: u16| hash.wrapping_mul(31).wrapping_add(u32::from(unit));
         text.encode_utf16().fold(0u32, next)
@@ -52,7 +52,7 @@ fn place(id: &Id, places: usize) -> usize {
     let hash = [&id.scheme, &id.id].iter().fold(17u32, |hash, field| {
         hash.wrapping_mul(37).wrapping_add(text(field))
     });
-    (hash ^ (hash >> 16)) as usize & (places - 1)
+    (hash ^ (hash >> 16)) as usize & (buckets - 1)
 }
 
 /// The identities that an auth packet proves; `None` if the authentication fails.
@@ -87,15 +87,15 @@ pub fn authenticate(
 pub fn expects_this_ensemble(name: Option<&[u8]>, settings: &AuthSettings) -> Option<bool> {
     let name = jute::decode_utf8(name.filter(|name| !name.is_empty())?);
     let names = &settings.ensemble_names;
-    (!names.is_empty()).then(|| names.iter().any(|known| *known == name))
+    (!names.is_empty()).then(|| names.iter().any(|configured| *configured == name))
 }
 
 /// The identities of a client that has logged in with SASL.
 #[must_use]
 pub fn sasl_ids(name: &str, settings: &AuthSettings) -> Vec<Id> {
-    // Without a provider for the scheme, a name must give no access.
-    let known = if settings.has_scheme(SASL) { name } else { "" };
-    let mut ids = vec![Id::new(SASL, known)];
+    // If the SASL provider isn't enabled, the name is dropped so that it grants no access.
+    let effective_name = if settings.has_scheme(SASL) { name } else { "" };
+    let mut ids = vec![Id::new(SASL, effective_name)];
     if settings.super_users.contains(name) {
         ids.push(Id::new("super", ""));
     }

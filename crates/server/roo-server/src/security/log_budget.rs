@@ -1,24 +1,25 @@
-//! Limits the number of lines about refused clients, which may try again at once.
+//! Rate-limits log lines about refused clients, which could flood the log by retrying at once.
 
 use roo_base::limits;
 use roo_proto::ids::Time;
 
-/// Lines about refused connections in the log before the others are only counted, for as long as
-/// [`limits::WARN_INTERVAL_MS`].
+/// The maximum number of refusals logged per [`limits::WARN_INTERVAL_MS`]. Further ones are only
+/// counted.
 const REFUSALS_LOGGED: u32 = 20;
 
 #[derive(Debug, Default)]
 pub(crate) struct LogBudget {
-    since: Time,
+    window_start: Time,
     lines: u32,
     skipped: u64,
 }
 
 impl LogBudget {
-    /// Whether to log a line, and how many were skipped before.
+    /// Uses up one line of the budget. Returns `None` if the line must be suppressed, otherwise the
+    /// number of lines suppressed since the last logged one.
     pub(crate) fn spend(&mut self, now: Time) -> Option<u64> {
-        if now.millis_since(self.since) >= limits::WARN_INTERVAL_MS {
-            self.since = now;
+        if now.millis_since(self.window_start) >= limits::WARN_INTERVAL_MS {
+            self.window_start = now;
             self.lines = 0;
         }
         if self.lines == REFUSALS_LOGGED {

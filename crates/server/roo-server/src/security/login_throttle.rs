@@ -12,21 +12,22 @@ use parking_lot::Mutex;
 use roo_base::caller::{Denied, network};
 use roo_base::limits;
 
-/// Addresses whose attempts to log in the server remembers.
-const LOGIN_ADDRESSES: usize = 1_000;
+/// The maximum number of addresses whose login attempts are tracked.
+const MAX_ADDRESSES: usize = 1_000;
 
-/// Pairs of an address and a `digest` user whose first password the server remembers, as a hash.
-const LOGIN_NAMES: usize = 50_000;
+/// The maximum number of (address, `digest` user) pairs whose first password is remembered, as a
+/// hash.
+const MAX_FIRST_DIGESTS: usize = 50_000;
 
 /// Attempts that are allowed at once.
 const BURST: u32 = 10;
-/// How long it takes until another attempt is allowed.
-const PAUSE: Duration = Duration::from_secs(6);
-/// User names count in this many groups. That bounds the memory, and how many passwords an address
-/// can try with different names. It also hides which names exist.
+/// After the burst is used up, one attempt is allowed per interval.
+const ATTEMPT_INTERVAL: Duration = Duration::from_secs(6);
+/// User names are hashed into this many groups, each with its own limit. That bounds the memory,
+/// and how many passwords an address can try with different names. It also hides which names exist.
 const GROUPS: u32 = 64;
-/// The group for all logins to the console, whatever comes of them.
-const CONSOLE: u32 = GROUPS;
+/// An extra group that counts all logins to the console, whether or not they succeed.
+const CONSOLE_GROUP: u32 = GROUPS;
 
 /// The recent attempts to log in.
 #[derive(Debug)]
@@ -46,9 +47,10 @@ struct LoginAttempts {
 
 #[derive(Debug, Default)]
 struct RecentFailures {
-    /// By group. Each attempt takes up a pause, and this is when all of them are over.
-    free_at: HashMap<u32, Instant>,
-    /// Hashes of the latest logins that have counted.
+    /// For each group, when its full burst is available again. Each attempt adds
+    /// `ATTEMPT_INTERVAL`.
+    refilled_at: HashMap<u32, Instant>,
+    /// Hashes of the latest credentials that were counted. Repeating them doesn't count again.
     counted: VecDeque<u64>,
 }
 
@@ -56,8 +58,9 @@ fn group(user: &str) -> u32 {
     crc32fast::hash(user.as_bytes()) % GROUPS
 }
 
-/// The addresses that count as one. Every user of this machine can choose any loopback address.
-fn source(address: IpAddr) -> IpAddr {
+/// The key under which attempts are counted: an IPv4 address, or the /64 prefix of an IPv6 one. All
+/// loopback addresses share one key, because a local user can choose any of them.
+fn address_key(address: IpAddr) -> IpAddr {
     if address.to_canonical().is_loopback() {
         Ipv4Addr::LOCALHOST.into()
     } else {
@@ -75,21 +78,23 @@ impl LoginThrottle {
         }
     }
 
-    /// Counts a login to the console, which has room for a limited number of them.
+    /// Counts a login to the web console. Successful ones count too, because the console can only
+    /// hold a limited number of logins.
     ///
     /// # Errors
-    /// If there were too many.
+    /// If the address has logged in too often.
     pub fn count_console(&self, address: IpAddr, now: Instant) -> Result<(), Denied> {
         let mut attempts = self.attempts.lock();
-        let free_at = attempts.next(address, CONSOLE, now);
-        let free_at = free_at.map_err(Denied::TooMany)?;
+        let refilled_at = attempts.check_attempt(address, CONSOLE_GROUP, now);
+        let refilled_at = refilled_at.map_err(Denied::TooManyAttempts)?;
         let recent = attempts.recent(address, now);
-        recent.free_at.insert(CONSOLE, free_at);
+        recent.refilled_at.insert(CONSOLE_GROUP, refilled_at);
         Ok(())
     }
 
-    /// Decides about a login of a user whose password the server knows. Only wrong passwords count,
-    /// and each of them once, unless SASL hides it: a program with an old one does no harm then.
+    /// Throttles a login whose password the server has verified, with the result `is_right`. Only
+    /// wrong passwords count, and each one only once, so that a program that retries an outdated
+    /// password locks nobody out. With SASL, `password` is `None`, and every failure counts.
     ///
     /// # Errors
     /// If the password is wrong. After too many wrong ones, also if it's right.
@@ -101,7 +106,7 @@ impl LoginThrottle {
         is_right: bool,
         now: Instant,
     ) -> Result<(), Denied> {
-        let outcome = is_right.then_some(()).ok_or(Denied::Wrong);
+        let outcome = is_right.then_some(()).ok_or(Denied::WrongCredentials);
         if !self.is_enabled {
             return outcome;
         }
@@ -110,73 +115,88 @@ impl LoginThrottle {
         if hash.is_some_and(|hash| attempts.recent(address, now).counted.contains(&hash)) {
             return outcome;
         }
-        let free_at = attempts.next_guess(address, user, now)?;
+        let refilled_at = attempts.check_guess(address, user, now)?;
         if !is_right {
-            attempts.recent(address, now).add(user, free_at, hash);
+            attempts.recent(address, now).add(user, refilled_at, hash);
         }
         outcome
     }
 
-    /// Decides about `USER:PASSWORD` of the scheme `digest`. Only ACLs know whether the password is
-    /// right, so each one counts that isn't the first for this user from this address.
+    /// Throttles a `digest` login, given as `USER:PASSWORD`. The server can't tell whether the
+    /// password is right, since only ACLs contain its hash. So every password counts that differs
+    /// from the first one for this user and address.
     ///
     /// # Errors
-    /// If there were too many different ones.
+    /// If too many different passwords were tried.
     pub fn check_digest(&self, address: IpAddr, login: &str, now: Instant) -> Result<(), Denied> {
         if !self.is_enabled {
             return Ok(());
         }
         let user = login.split(':').next().unwrap_or_default();
-        let key = self.hasher.hash_one((source(address), user));
+        let key = self.hasher.hash_one((address_key(address), user));
         let hash = self.hasher.hash_one(login);
         let mut attempts = self.attempts.lock();
-        if attempts.first_digests.len() >= LOGIN_NAMES {
+        if attempts.first_digests.len() >= MAX_FIRST_DIGESTS {
             attempts.first_digests.clear();
         }
         let is_first = *attempts.first_digests.entry(key).or_insert(hash) == hash;
         if is_first || attempts.recent(address, now).counted.contains(&hash) {
             return Ok(());
         }
-        let free_at = attempts.next_guess(address, user, now)?;
-        attempts.recent(address, now).add(user, free_at, Some(hash));
+        let refilled_at = attempts.check_guess(address, user, now)?;
+        attempts
+            .recent(address, now)
+            .add(user, refilled_at, Some(hash));
         Ok(())
     }
 }
 
 impl LoginAttempts {
-    /// The attempts of an address. If too many addresses try at once, a new one evicts the one whose
-    /// attempts expire first. A bucket for all new ones would let an attacker lock them out.
+    /// The entry for an address. If the table is full, a new address evicts the one whose attempts
+    /// expire first. A shared overflow entry would let an attacker lock out all new addresses.
     fn recent(&mut self, address: IpAddr, now: Instant) -> &mut RecentFailures {
-        let (addresses, whom) = (&mut self.addresses, source(address));
-        if addresses.len() >= LOGIN_ADDRESSES && !addresses.contains_key(&whom) {
-            addresses.retain(|_, recent| recent.free_at.values().any(|at| *at > now));
-            if addresses.len() >= LOGIN_ADDRESSES {
+        let (addresses, key) = (&mut self.addresses, address_key(address));
+        if addresses.len() >= MAX_ADDRESSES && !addresses.contains_key(&key) {
+            addresses.retain(|_, recent| recent.refilled_at.values().any(|at| *at > now));
+            if addresses.len() >= MAX_ADDRESSES {
                 let first = addresses
                     .iter()
-                    .min_by_key(|(_, recent)| recent.free_at.values().max());
+                    .min_by_key(|(_, recent)| recent.refilled_at.values().max());
                 if let Some((&evicted, _)) = first {
                     addresses.remove(&evicted);
                 }
             }
         }
-        addresses.entry(whom).or_default()
+        addresses.entry(key).or_default()
     }
 
-    /// When a group is free again after one more attempt, or how long that attempt must wait.
-    fn next(&mut self, address: IpAddr, group: u32, now: Instant) -> Result<Instant, Duration> {
-        let before = self.recent(address, now).free_at.get(&group);
-        let free_at = before.map_or(now, |at| now.max(*at)) + PAUSE;
-        let wait = free_at.saturating_duration_since(now + PAUSE * BURST);
+    /// Checks whether a group allows another attempt, without recording it. Returns the group's new
+    /// `refilled_at`, or as the error how long the attempt must wait.
+    fn check_attempt(
+        &mut self,
+        address: IpAddr,
+        group: u32,
+        now: Instant,
+    ) -> Result<Instant, Duration> {
+        let before = self.recent(address, now).refilled_at.get(&group);
+        let refilled_at = before.map_or(now, |at| now.max(*at)) + ATTEMPT_INTERVAL;
+        let wait = refilled_at.saturating_duration_since(now + ATTEMPT_INTERVAL * BURST);
         if wait.is_zero() {
-            Ok(free_at)
+            Ok(refilled_at)
         } else {
             Err(wait)
         }
     }
 
-    /// Like [`Self::next`] for a user's password, with a warning if it must wait.
-    fn next_guess(&mut self, address: IpAddr, user: &str, now: Instant) -> Result<Instant, Denied> {
-        let next = self.next(address, group(user), now);
+    /// Checks whether another password may be tried for `user`, and returns the new `refilled_at`
+    /// of the user's group. Logs a warning if not.
+    fn check_guess(
+        &mut self,
+        address: IpAddr,
+        user: &str,
+        now: Instant,
+    ) -> Result<Instant, Denied> {
+        let next = self.check_attempt(address, group(user), now);
         let interval = Duration::from_millis(limits::WARN_INTERVAL_MS);
         if next.is_err() && self.warned_at.is_none_or(|at| now >= at + interval) {
             self.warned_at = Some(now);
@@ -186,13 +206,13 @@ impl LoginAttempts {
                  correct the client, or set loginThrottle.enabled=false"
             );
         }
-        next.map_err(Denied::TooMany)
+        next.map_err(Denied::TooManyAttempts)
     }
 }
 
 impl RecentFailures {
-    fn add(&mut self, user: &str, free_at: Instant, hash: Option<u64>) {
-        self.free_at.insert(group(user), free_at);
+    fn add(&mut self, user: &str, refilled_at: Instant, hash: Option<u64>) {
+        self.refilled_at.insert(group(user), refilled_at);
         self.counted.extend(hash);
         if self.counted.len() > BURST as usize {
             self.counted.pop_front();
@@ -215,13 +235,19 @@ mod tests {
         for _ in 0..BURST {
             assert_eq!(tries("2001:db8::1", now), Ok(()));
         }
-        assert_eq!(tries("2001:db8::2", now), Err(Denied::TooMany(PAUSE)));
+        assert_eq!(
+            tries("2001:db8::2", now),
+            Err(Denied::TooManyAttempts(ATTEMPT_INTERVAL))
+        );
         assert_eq!(tries("10.0.0.1", now), Ok(()));
-        let later = now + PAUSE;
+        let later = now + ATTEMPT_INTERVAL;
         assert_eq!(tries("2001:db8::1", later), Ok(()));
-        assert_eq!(tries("2001:db8::1", later), Err(Denied::TooMany(PAUSE)));
+        assert_eq!(
+            tries("2001:db8::1", later),
+            Err(Denied::TooManyAttempts(ATTEMPT_INTERVAL))
+        );
         for _ in 0..BURST {
-            assert_eq!(tries("2001:db8::1", now + PAUSE * 12), Ok(()));
+            assert_eq!(tries("2001:db8::1", now + ATTEMPT_INTERVAL * 12), Ok(()));
         }
     }
 
@@ -233,18 +259,24 @@ mod tests {
             attempts.check(address("10.0.0.1"), "ann", Some(login), is_right, now)
         };
         for _ in 0..100 {
-            assert_eq!(check("old", now), Err(Denied::Wrong));
+            assert_eq!(check("old", now), Err(Denied::WrongCredentials));
             assert_eq!(check("right", now), Ok(()));
         }
         for guess in 1..BURST {
-            assert_eq!(check(&guess.to_string(), now), Err(Denied::Wrong));
+            assert_eq!(
+                check(&guess.to_string(), now),
+                Err(Denied::WrongCredentials)
+            );
         }
         for login in ["another", "right"] {
-            assert_eq!(check(login, now), Err(Denied::TooMany(PAUSE)));
+            assert_eq!(
+                check(login, now),
+                Err(Denied::TooManyAttempts(ATTEMPT_INTERVAL))
+            );
         }
         let other = attempts.check(address("10.0.0.1"), "bob", None, true, now);
         assert_eq!(other, Ok(()));
-        assert_eq!(check("right", now + PAUSE), Ok(()));
+        assert_eq!(check("right", now + ATTEMPT_INTERVAL), Ok(()));
     }
 
     #[test]
@@ -271,7 +303,10 @@ mod tests {
         let allowed = (1..100).filter(|n| guess([127, 1, 0, *n].into(), *n).is_ok());
         assert_eq!(allowed.count(), 11);
         for from in ["::1", "::ffff:127.2.0.1"] {
-            assert_eq!(guess(address(from), 100), Err(Denied::TooMany(PAUSE)));
+            assert_eq!(
+                guess(address(from), 100),
+                Err(Denied::TooManyAttempts(ATTEMPT_INTERVAL))
+            );
         }
     }
 
@@ -281,15 +316,18 @@ mod tests {
         let check = |from, is_right| throttle.check(from, "ann", None, is_right, now);
         let guesser = address("10.0.0.1");
         for _ in 0..BURST {
-            assert_eq!(check(guesser, false), Err(Denied::Wrong));
+            assert_eq!(check(guesser, false), Err(Denied::WrongCredentials));
         }
-        for number in 0..u32::try_from(LOGIN_ADDRESSES).unwrap() + 100 {
+        for number in 0..u32::try_from(MAX_ADDRESSES).unwrap() + 100 {
             let from = Ipv4Addr::from(number).into();
-            assert_eq!(check(from, false), Err(Denied::Wrong));
+            assert_eq!(check(from, false), Err(Denied::WrongCredentials));
         }
         assert_eq!(check(address("10.0.0.2"), true), Ok(()));
-        assert_eq!(check(guesser, true), Err(Denied::TooMany(PAUSE)));
+        assert_eq!(
+            check(guesser, true),
+            Err(Denied::TooManyAttempts(ATTEMPT_INTERVAL))
+        );
         let remembered = throttle.attempts.lock().addresses.len();
-        assert_eq!(remembered, LOGIN_ADDRESSES);
+        assert_eq!(remembered, MAX_ADDRESSES);
     }
 }

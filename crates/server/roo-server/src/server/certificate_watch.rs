@@ -1,4 +1,4 @@
-//! Follows changes of the certificates, and warns before they expire.
+//! Reloads TLS certificates when their files change, and warns before they expire.
 //!
 //! The files are read again at regular intervals, because notifications of the file system miss
 //! changes on some volumes of containers.
@@ -24,7 +24,7 @@ const CERTIFICATE_INTERVAL: Duration = Duration::from_secs(5);
 
 const DAY: Duration = Duration::from_secs(24 * 3600);
 
-/// When the server begins to warn.
+/// The server warns when a certificate expires in fewer days than this.
 const DAYS_OF_WARNINGS: u64 = 30;
 
 /// The certificates for one purpose, made from files that can change.
@@ -92,20 +92,20 @@ pub fn start(
 
 fn run(shared: &Shared, mut watched: Vec<WatchedCertificates>, wake: &Receiver<()>) {
     loop {
-        for one in &mut watched {
-            one.check_expiry(shared.clock.now(), shared.clock.wall());
+        for entry in &mut watched {
+            entry.check_expiry(shared.clock.now(), shared.clock.wall());
         }
-        let is_asked = match wake.recv_timeout(CERTIFICATE_INTERVAL) {
+        let is_requested = match wake.recv_timeout(CERTIFICATE_INTERVAL) {
             Ok(()) => true,
             Err(RecvTimeoutError::Timeout) => false,
             Err(RecvTimeoutError::Disconnected) => return,
         };
-        for one in &mut watched {
-            if is_asked {
-                one.refused = None;
+        for entry in &mut watched {
+            if is_requested {
+                entry.last_error = None;
             }
-            if !one.reload(shared) && one.refused.is_none() && is_asked {
-                tracing::info!("the certificates for {} haven't changed", one.whom);
+            if !entry.reload(shared) && entry.last_error.is_none() && is_requested {
+                tracing::info!("the certificates for {} haven't changed", entry.audience);
             }
         }
     }
@@ -113,52 +113,52 @@ fn run(shared: &Shared, mut watched: Vec<WatchedCertificates>, wake: &Receiver<(
 
 struct WatchedCertificates {
     certificates: Arc<dyn Certificates>,
-    /// Who checks them.
-    whom: &'static str,
-    /// The prefix of their keys.
+    /// Who is presented with these certificates, such as "clients". Used in log messages.
+    audience: &'static str,
+    /// The prefix of the settings for these certificates, such as `ssl.`.
     prefix: &'static str,
-    /// Why the last attempt failed.
-    refused: Option<TlsError>,
+    /// Why the last reload failed.
+    last_error: Option<TlsError>,
     /// When the server last warned that a certificate expires.
-    warned: Option<Time>,
+    last_warned: Option<Time>,
 }
 
 impl WatchedCertificates {
     fn new(
         certificates: Arc<impl Certificates + 'static>,
-        whom: &'static str,
+        audience: &'static str,
         prefix: &'static str,
     ) -> Self {
         Self {
             certificates,
-            whom,
+            audience,
             prefix,
-            refused: None,
-            warned: None,
+            last_error: None,
+            last_warned: None,
         }
     }
 
     /// Reads the files. Returns whether they have changed and are in use now.
     fn reload(&mut self, shared: &Shared) -> bool {
-        let (whom, prefix) = (self.whom, self.prefix);
+        let (audience, prefix) = (self.audience, self.prefix);
         match self.certificates.reload() {
             Ok(has_changed) => {
-                self.refused = None;
+                self.last_error = None;
                 if has_changed {
-                    self.warned = None;
-                    tracing::info!("new TLS connections with {whom} use the new certificates");
+                    self.last_warned = None;
+                    tracing::info!("new TLS connections with {audience} use the new certificates");
                 }
                 has_changed
             }
             Err(error) => {
-                if self.refused.as_ref() != Some(&error) {
+                if self.last_error.as_ref() != Some(&error) {
                     Counters::inc(&shared.stats.counters.certificate_reload_errors);
                     tracing::error!(
                         "cannot use the new certificates, so the old ones stay in use: \
                          {prefix}{}: {error}",
                         error.key
                     );
-                    self.refused = Some(error);
+                    self.last_error = Some(error);
                 }
                 false
             }
@@ -172,20 +172,20 @@ impl WatchedCertificates {
         };
         let left = time_left(expiry, wall);
         let days = left.as_secs() / DAY.as_secs();
-        if days >= DAYS_OF_WARNINGS || self.warned.is_some_and(|at| now < at.after(DAY)) {
+        if days >= DAYS_OF_WARNINGS || self.last_warned.is_some_and(|at| now < at.after(DAY)) {
             return;
         }
-        self.warned = Some(now);
-        let (whom, prefix, key) = (self.whom, self.prefix, expiry.key);
+        self.last_warned = Some(now);
+        let (audience, prefix, key) = (self.audience, self.prefix, expiry.key);
         if left.is_zero() {
             tracing::error!(
-                "the certificate for {whom} has expired, and they refuse it: replace the file in \
-                 {prefix}{key}; a restart isn't needed"
+                "the certificate for {audience} has expired, and they refuse it: replace the file \
+                 in {prefix}{key}; a restart isn't needed"
             );
         } else {
             tracing::warn!(
                 days,
-                "the certificate for {whom} expires soon: replace the file in \
+                "the certificate for {audience} expires soon: replace the file in \
                  {prefix}{key}; a restart isn't needed"
             );
         }

@@ -1,9 +1,9 @@
-//! Opens the data directory, and loads what a server starts from.
+//! Opens the data directory, and loads the state, identity and secrets that a server starts with.
 
 use std::sync::Arc;
 
 use roo_base::clock::Clock;
-use roo_base::java_text::stamp;
+use roo_base::java_text::file_timestamp;
 use roo_config::ensemble::EnsembleConfig;
 use roo_config::{ServerConfig, encryption_keys, peer_secret};
 use roo_peer::secret::SecretConfig;
@@ -21,18 +21,19 @@ use roo_store::store::Store;
 
 use super::StartError;
 use super::session_passwords::SessionPasswords;
-use crate::shared::history_identity::{self, HistoryIdentity};
+use crate::shared::cluster_id::{self, ClusterIdTracker};
 use crate::storage::loading::{self, LoadedState};
 use crate::storage::{clones, ensemble_files, load_settings};
 
-/// Bytes of records that a start leaves unapplied because they may not be committed. Older ones are
-/// applied.
+/// At the start, up to this many bytes at the end of the log are left unapplied, because they may
+/// not be committed. Older records are applied.
 const UNAPPLIED_BYTES: usize = 64 << 20;
 
 pub(super) fn open_dir(config: &ServerConfig, disk: &dyn Disk) -> Result<DataDir, StoreError> {
     let (data_dir, logs) = (&config.data_dir, &config.data_log_dir);
     let member = config.ensemble.as_ref();
-    // An observer can't become the leader. A standalone server may start from a restored snapshot.
+    // Only a voter refuses to start without the logs that Apache ZooKeeper wrote. An observer can't
+    // become the leader, and a standalone server may start from a restored snapshot.
     if member.is_some_and(|member| member.ensemble.is_voter(member.me)) {
         identity::require_apaches_logs(disk, data_dir, logs)?;
     }
@@ -41,6 +42,7 @@ pub(super) fn open_dir(config: &ServerConfig, disk: &dyn Disk) -> Result<DataDir
 
 /// What a server finds in its directories.
 pub(super) struct StoredData {
+    /// The shared secret with which the ensemble's servers authenticate each other, if any.
     pub(super) trust: Option<SecretConfig>,
     pub(super) passwords: SessionPasswords,
     pub(super) identity: Identity,
@@ -49,39 +51,42 @@ pub(super) struct StoredData {
 }
 
 impl StoredData {
-    /// Reads the files, and remembers the ensemble that they name. Unless `repairs` is set, a member
-    /// refuses damaged files like a standalone server.
+    /// Reads the files, and updates `config` with the ensemble that they record. If `may_repair` is
+    /// false, damaged files are an error even for an ensemble member.
     pub(super) fn read(
         config: &mut ServerConfig,
         disk: &Arc<dyn Disk>,
         dir: &DataDir,
         clock: Clock,
-        repairs: bool,
+        may_repair: bool,
     ) -> Result<Self, StartError> {
         read_my_id(disk.as_ref(), &config.data_dir)?;
-        let is_clone = clones::separate(config, disk.as_ref(), dir)?;
-        ensemble_files::recall(config, disk.as_ref())?;
+        let is_clone = clones::detach_from_original(config, disk.as_ref(), dir)?;
+        ensemble_files::load_membership(config, disk.as_ref())?;
         let mut trust = peer_secret::load(disk, config)?;
-        let member = config.ensemble.as_ref().filter(|_| repairs);
+        let member = config.ensemble.as_ref().filter(|_| may_repair);
         let evidence = identity::evidence(disk.as_ref(), dir, member.is_some())?;
         let had_data = evidence.had_state;
-        let identity = history_identity::check(disk.as_ref(), dir, clock, config)?;
+        let identity = cluster_id::check(disk.as_ref(), dir, clock, config)?;
         let settings = store_settings(config, member, evidence, clock.wall());
-        let has_mark = dir.has_initialize(disk.as_ref())?;
+        let has_initialize_file = dir.has_initialize(disk.as_ref())?;
         let (store, mut loaded) = loading::load(disk, dir, &load_settings(config), &settings)?;
         if is_clone {
-            // These are the original's servers, which may have come further than their copies.
+            // Forget the zxids seen on other servers. They belong to the ensemble that was cloned,
+            // whose servers may be ahead of their copies.
             loaded.opened.witnessed.clear();
         }
         if let Some(member) = &config.ensemble {
-            loading::show_ensemble(&mut loaded.state, &member.ensemble);
+            loading::set_config_node(&mut loaded.state, &member.ensemble);
         } else if clones::was_member(disk.as_ref(), dir) {
-            // Clients such as Curator would move to the servers that the node names.
-            loading::show_ensemble(&mut loaded.state, &Ensemble::default());
+            // Clear `/zookeeper/config`, or clients such as Curator would move to the old
+            // ensemble's servers.
+            loading::set_config_node(&mut loaded.state, &Ensemble::default());
         }
-        // An empty member that isn't recovering had the mark at an earlier start.
-        let is_marked = has_mark || (member.is_some() && loaded.opened.recovering.is_none());
-        if is_fresh(&loaded.opened) && !config.db_autocreate && !is_marked {
+        // An empty member that isn't recovering had the file `initialize` at an earlier start.
+        let may_start_empty =
+            has_initialize_file || (member.is_some() && loaded.opened.recovering.is_none());
+        if is_fresh(&loaded.opened) && !config.db_autocreate && !may_start_empty {
             return Err(unexpectedly_empty(dir, config).into());
         }
         if is_fresh(&loaded.opened) && had_data && config.ensemble.is_none() {
@@ -103,20 +108,20 @@ impl StoredData {
     }
 }
 
-/// The identity of the history that a server has loaded.
-pub(super) fn history(
+/// Creates the tracker of the cluster id for the loaded data.
+pub(super) fn cluster_id_tracker(
     disk: &Arc<dyn Disk>,
     config: &ServerConfig,
     identity: Identity,
     store: &Store,
     state: &State,
-) -> Result<HistoryIdentity, StoreError> {
+) -> Result<ClusterIdTracker, StoreError> {
     let (nodes, has_state) = (state.tree.node_count(), store.has_state_file());
-    let history = HistoryIdentity::new(Arc::clone(disk), config, identity, nodes, has_state)?;
+    let tracker = ClusterIdTracker::new(Arc::clone(disk), config, identity, nodes, has_state)?;
     if store.is_empty_member() && state.is_untouched() {
-        history.start_empty(store.health().recovering.is_some());
+        tracker.start_empty(store.health().recovering.is_some());
     }
-    Ok(history)
+    Ok(tracker)
 }
 
 /// The data that a server would start with.
@@ -124,7 +129,7 @@ pub(super) fn history(
 pub struct CheckedData {
     pub nodes: usize,
     pub sessions: usize,
-    /// The last change.
+    /// The zxid of the last transaction.
     pub last: Zxid,
 }
 
@@ -151,7 +156,8 @@ fn store_settings(
     evidence: Evidence,
     now: WallTime,
 ) -> recovery::Settings {
-    // Without a leader, such a server shows everything that it has.
+    // A standalone server applies its whole log. So does a member that may serve reads without a
+    // leader.
     let applies_all = member.is_none_or(|member| member.read_only_mode);
     recovery::Settings {
         member: member.map(|member| member.me),
@@ -166,12 +172,12 @@ fn store_settings(
         trust_empty: config.snapshot_trust_empty,
         evidence,
         now,
-        date: stamp(now),
+        date: file_timestamp(now),
     }
 }
 
 const fn is_fresh(opened: &OpenReport) -> bool {
-    opened.snapshot.is_none() && opened.replayed.records == 0 && opened.doubts.is_empty()
+    opened.snapshot.is_none() && opened.replayed.records == 0 && opened.recovery_reasons.is_empty()
 }
 
 // Compat: C-19 Apache's server would start at zxid -1.

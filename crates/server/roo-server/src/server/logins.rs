@@ -1,4 +1,4 @@
-//! How clients log in.
+//! Sets up SASL authentication for clients, with passwords and optionally Kerberos.
 
 use std::io;
 use std::sync::Arc;
@@ -9,9 +9,10 @@ use roo_config::ServerConfig;
 use roo_sasl::{SaslServer, Service};
 
 use super::StartError;
-use crate::security::kerberos::KeyTabFile;
+use crate::security::kerberos::KeytabFile;
 
-/// How clients log in, and what keeps the keytab's thread running if they can use Kerberos.
+/// The SASL server, if SASL is configured; and with Kerberos, a handle that keeps the keytab's
+/// reload thread running until it's dropped.
 pub(super) type Logins = (Option<Arc<SaslServer>>, Option<Sender<()>>);
 
 pub(super) fn logins(config: &ServerConfig) -> Result<Logins, StartError> {
@@ -21,17 +22,17 @@ pub(super) fn logins(config: &ServerConfig) -> Result<Logins, StartError> {
     let mut random = [0; 32];
     getrandom::fill(&mut random).map_err(io::Error::from)?;
     let mut server = SaslServer::new(Service::CLIENTS, login.users.clone(), random);
-    let mut key_tab = None;
+    let mut keytab = None;
     if let Some(kerberos) = &config.auth.kerberos {
-        let (file, kerberos) = KeyTabFile::open(kerberos, &config.auth)?;
+        let (file, kerberos) = KeytabFile::open(kerberos, &config.auth)?;
         server = server.with_kerberos(kerberos);
-        key_tab = Some(file);
+        keytab = Some(file);
     }
     let server = Arc::new(server);
-    // A stranger's first attempt would otherwise stop an I/O thread, and with it the state, for
-    // milliseconds per user.
+    // Derive the SCRAM keys in the background. That takes milliseconds per user, for which the
+    // first login attempt would otherwise block an I/O thread while it holds the state's lock.
     let prepared = Arc::clone(&server);
     spawn("passwords", move || prepared.prepare())?;
-    let watch = key_tab.map(|file| file.watch(Arc::clone(&server)));
+    let watch = keytab.map(|file| file.watch(Arc::clone(&server)));
     Ok((Some(server), watch.transpose()?))
 }

@@ -17,12 +17,12 @@ use roo_store::recovery::OpenReport;
 
 use crate::replication::member;
 
-/// Bytes of requests from one learner that its leader hasn't answered yet. Half of that is enough
-/// for a correct learner; the link of one that exceeds the limit is closed.
+/// The limit on the size of one learner's unanswered requests at the leader. A correct learner uses
+/// at most half of it; the leader closes the link of one that exceeds it.
 const LEARNER_REQUEST_BYTES: usize = 64 * 1024 * 1024;
 
-/// Creates the replica. On a full disk, a standalone server serves reads only. A member of an
-/// ensemble stays out of it: it couldn't acknowledge anything, and its clients can use other
+/// Creates the replica. If the disk is full, a standalone server serves reads only, and a member
+/// doesn't join its ensemble: it couldn't acknowledge anything, and its clients can use other
 /// servers.
 pub(super) fn replica(
     config: &ServerConfig,
@@ -54,7 +54,8 @@ pub(super) fn replica(
             Replica::suspended(for_replica, now)
         }
         Some(ensemble) => {
-            // A standalone server takes a snapshot when it starts instead.
+            // Count the replayed records towards the next snapshot. A standalone server doesn't
+            // need this, because it takes a snapshot when it starts.
             let (records, bytes) = (opened.replayed.records, opened.replayed.bytes);
             let mut replica = member::replica(config, ensemble, for_replica, opened, now);
             replica.count_replayed(records, bytes);
@@ -80,7 +81,7 @@ fn replica_config(config: &ServerConfig, session_keys: SessionKeys) -> ReplicaCo
             max_listed_bytes: config.jute_max_buffer / 2,
             max_txn_bytes: config.max_record_bytes(),
             max_tree_bytes: Memory::new(config.memory_limit_bytes).max_tree_bytes()
-                - crate::storage::history_bytes(config) as u64,
+                - crate::storage::change_buffer_bytes(config) as u64,
         },
         reaper: ReaperRules {
             check_interval_ms: config.container_check_interval_ms,

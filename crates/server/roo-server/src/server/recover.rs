@@ -1,4 +1,6 @@
-//! Finds out what `roo recover` would give up. Changes nothing.
+//! Determines which data would be lost if `roo recover` forced a server to continue with its
+//! remaining files. For a stopped server, it does a *trial start* whose writes stay in memory, so
+//! nothing changes on disk.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -18,9 +20,10 @@ use roo_store::{ensemble_file, identity, small_file};
 use super::{StartError, StoredData, open_dir};
 use crate::storage::ensemble_files;
 
-/// How often to read `roo.state`, which seems damaged at the moment when a server writes a mark.
+/// How many times to try reading `roo.state`, which can look damaged while a running server is
+/// updating it.
 const READ_ATTEMPTS: usize = 5;
-const NAME_CONFIGURATION: &str =
+const PASS_CONFIG_ADVICE: &str =
     "name the server's configuration as for `roo server`, for example `roo recover zoo.cfg`";
 
 /// Why a server doesn't trust its data.
@@ -28,16 +31,16 @@ const NAME_CONFIGURATION: &str =
 pub struct DataLoss {
     /// What is wrong, one sentence each.
     pub problems: Vec<String>,
-    /// The last change that is left; `None` if a running server doesn't record it.
-    pub left: Option<Zxid>,
-    /// The last change that the server is known to have had.
-    pub had: Zxid,
+    /// The last zxid that is still in the files; `None` if a running server doesn't record it.
+    pub last_remaining_zxid: Option<Zxid>,
+    /// The highest zxid that the server is known to have had.
+    pub highest_known_zxid: Zxid,
     /// Whether the server belongs to an ensemble.
     pub is_member: bool,
     pub is_running: bool,
 }
 
-/// Examines the data of a server, which may be running. Returns `None` if it has no doubts.
+/// Examines the data of a server, which may be running. Returns `None` if it needs no recovery.
 ///
 /// # Errors
 /// If the configuration isn't that of a server that has a data directory, or if the server couldn't
@@ -50,17 +53,18 @@ pub fn examine(config: ServerConfig) -> Result<Option<DataLoss>, StartError> {
     let state = (1..READ_ATTEMPTS).fold(read(), |state, _| state.or_else(|_| read()));
     if is_running {
         // Loading the data a second time could exceed the memory of the server's container.
-        return Ok(of_running(&state?.unwrap_or_default(), &config));
+        return Ok(examine_running(&state?.unwrap_or_default(), &config));
     }
     require_ensemble(&config, disk.as_ref())?;
-    // The trial reports a damaged file.
+    // Ignore a damaged `roo.state` here: the trial start reports it.
     let state = state.ok().flatten().unwrap_or_default();
-    of_stopped(&state, config, disk)
+    examine_stopped(&state, config, disk)
 }
 
-/// A trial start would take any other path for the directory of a new server.
+/// Checks that `dir` is an existing data directory. The trial start would mistake a wrong path for
+/// the empty directory of a new server.
 fn require_data_dir(dir: &Path) -> Result<(), StoreError> {
-    // The trial reports why a name can't be looked up.
+    // If the lookup fails, let the trial start report the error.
     let may_exist = |name| dir.join(name).try_exists().unwrap_or(true);
     let names = [VERSION_DIR, "myid", identity::FILE];
     if names.into_iter().any(may_exist) {
@@ -69,17 +73,18 @@ fn require_data_dir(dir: &Path) -> Result<(), StoreError> {
     Err(StoreError::Layout {
         path: dir.to_path_buf(),
         what: format!("not a data directory, because it has no {VERSION_DIR}"),
-        advice: NAME_CONFIGURATION.into(),
+        advice: PASS_CONFIG_ADVICE.into(),
     })
 }
 
-/// A trial start would advise to take a member out of its ensemble, although only its configuration
-/// wasn't named.
+/// Checks that a member's directory comes with an ensemble configuration. Otherwise, the trial
+/// start would advise making the server standalone, when the operator merely didn't pass its
+/// zoo.cfg.
 fn require_ensemble(config: &ServerConfig, disk: &dyn Disk) -> Result<(), StoreError> {
     if config.ensemble.is_some() {
         return Ok(());
     }
-    match ensemble_files::shared_ensemble(ensemble_file::load(disk, &config.data_dir)?) {
+    match ensemble_files::multi_voter_ensemble(ensemble_file::load(disk, &config.data_dir)?) {
         None => Ok(()),
         Some(ensemble) => Err(StoreError::Layout {
             path: config.data_dir.clone(),
@@ -88,31 +93,34 @@ fn require_ensemble(config: &ServerConfig, disk: &dyn Disk) -> Result<(), StoreE
                  examine it",
                 ensemble_files::names(&ensemble)
             ),
-            advice: NAME_CONFIGURATION.into(),
+            advice: PASS_CONFIG_ADVICE.into(),
         }),
     }
 }
 
-fn of_running(state: &StoredState, config: &ServerConfig) -> Option<DataLoss> {
+fn examine_running(state: &StoredState, config: &ServerConfig) -> Option<DataLoss> {
     let recovering = state.health.recovering?;
     Some(DataLoss {
         problems: vec![earlier_problem(state, recovering)],
-        left: config.force_sync.then_some(state.durable_mark),
-        had: recovering.had.zxid,
+        last_remaining_zxid: config.force_sync.then_some(state.durable_mark),
+        highest_known_zxid: recovering.highest_known_position.zxid,
         is_member: true,
         is_running: true,
     })
 }
 
 /// Tries a forced start in memory.
-fn of_stopped(
+fn examine_stopped(
     before: &StoredState,
     mut config: ServerConfig,
     disk: Arc<dyn Disk>,
 ) -> Result<Option<DataLoss>, StartError> {
-    // The forced start doesn't show that a member has given up.
+    // A member refuses to start after repeated damage. A forced start skips that check, so try an
+    // ordinary start as well.
     let is_failing = config.ensemble.is_some() && before.health.is_failing(Clock::new().wall());
-    let refusal = is_failing.then(|| refusal(&mut config, &disk)).flatten();
+    let refusal = is_failing
+        .then(|| ordinary_start_error(&mut config, &disk))
+        .flatten();
     let disk: Arc<dyn Disk> = Arc::new(OverlayDisk::new(disk));
     let dir = open_dir(&config, disk.as_ref())?;
     small_file::replace(disk.as_ref(), &config.data_dir.join(FORCE_FILE), b"")?;
@@ -123,24 +131,30 @@ fn of_stopped(
     }
     let recovering = before.health.recovering;
     let earlier = recovering.map(|recovering| earlier_problem(before, recovering));
-    let found = loaded.opened.doubts.into_iter().map(|(_, problem)| problem);
+    let found = loaded
+        .opened
+        .recovery_reasons
+        .into_iter()
+        .map(|(_, problem)| problem);
     let mut problems: Vec<String> = earlier.into_iter().chain(found).collect();
     if problems.is_empty() {
         problems.push(earlier_problem(before, Recovering::EMPTY));
     }
     problems.extend(refusal.map(|why| format!("the server has given up, and won't start: {why}")));
-    let had = recovering.map(|it| it.had.zxid).unwrap_or_default();
+    let highest_known = recovering
+        .map(|it| it.highest_known_position.zxid)
+        .unwrap_or_default();
     Ok(Some(DataLoss {
         problems,
-        left: Some(loaded.opened.replayed.last),
-        had: had.max(before.durable_mark),
+        last_remaining_zxid: Some(loaded.opened.replayed.last),
+        highest_known_zxid: highest_known.max(before.durable_mark),
         is_member: config.ensemble.is_some(),
         is_running: false,
     }))
 }
 
 /// Why an ordinary start would fail.
-fn refusal(config: &mut ServerConfig, disk: &Arc<dyn Disk>) -> Option<StartError> {
+fn ordinary_start_error(config: &mut ServerConfig, disk: &Arc<dyn Disk>) -> Option<StartError> {
     let disk: Arc<dyn Disk> = Arc::new(OverlayDisk::new(Arc::clone(disk)));
     match open_dir(config, disk.as_ref()) {
         Ok(dir) => StoredData::read(config, &disk, &dir, Clock::new(), true).err(),

@@ -1,5 +1,6 @@
-//! Decides whether the passwords of new sessions depend on a secret. By default they do wherever no
-//! server that may get the session later lacks it. ADR 0037 has the reasons.
+//! Decides whether the passwords of new sessions are derived from a secret. By default, they are if
+//! every server to which a session could move is known to have the secret. ADR 0037 has the
+//! reasons.
 
 use std::io;
 use std::sync::Arc;
@@ -15,8 +16,9 @@ use roo_store::small_file;
 
 use crate::start_error::StartError;
 
-/// The secret of a standalone server, in `dataDir`. If it were in `roo.secret`, servers that once ran
-/// alone would refuse each other in an ensemble.
+/// The file in `dataDir` with a standalone server's secret. It's separate from the ensemble's
+/// `roo.secret`: otherwise, formerly standalone servers would have different secrets there, and
+/// refuse each other.
 const OWN_FILE: &str = "roo.session-secret";
 
 /// The server id in the session ids of a standalone server. Java: `SessionTrackerImpl` of
@@ -25,7 +27,8 @@ const STANDALONE_ID: i64 = 1;
 
 /// How a server makes the passwords of sessions.
 pub(super) struct SessionPasswords {
-    /// They accept the passwords of all secrets, even while new sessions don't use any.
+    /// Generates and checks passwords. Passwords derived from any loaded secret are accepted, even
+    /// while new sessions don't use one.
     pub(super) keys: SessionKeys,
     /// Whether new sessions use a secret. This can become true while the server runs.
     pub(super) are_secret: Arc<AtomicBool>,
@@ -40,23 +43,24 @@ impl SessionPasswords {
         trust: Option<&mut SecretConfig>,
         is_new: bool,
     ) -> Result<Self, StartError> {
-        let (wanted, own_path) = (
+        let (setting, own_path) = (
             config.secret_session_passwords,
             config.data_dir.join(OWN_FILE),
         );
         let shared = peer_secret::read(disk, config)?;
         let mut own = peer_secret::read_from(disk, &own_path)?;
-        let needs_own = wanted.map_or(is_new, |wanted| wanted && shared.is_none());
+        let needs_own = setting.map_or(is_new, |setting| setting && shared.is_none());
         if config.ensemble.is_none() && own.is_none() && needs_own {
             match small_file::replace(disk, &own_path, Secret::generate()?.as_bytes()) {
-                // The server only serves reads then, and is still new at its next start.
-                Err(error) if error.is_full() && wanted.is_none() => {}
+                // With a full disk, the server only serves reads, and creates the secret at its
+                // next start.
+                Err(error) if error.is_full() && setting.is_none() => {}
                 written => written?,
             }
             own = peer_secret::read_from(disk, &own_path)?;
         }
-        let are_secret = Arc::new(AtomicBool::new(wanted == Some(true)));
-        match (&config.ensemble, trust, wanted) {
+        let are_secret = Arc::new(AtomicBool::new(setting == Some(true)));
+        match (&config.ensemble, trust, setting) {
             (None, _, None) => are_secret.store(own.is_some(), Ordering::Relaxed),
             (Some(_), None, Some(true)) => return Err(missing_secret(config).into()),
             (Some(member), Some(trust), None) => {
@@ -69,15 +73,16 @@ impl SessionPasswords {
         let mut seed = [0; 32];
         getrandom::fill(&mut seed).map_err(io::Error::from)?;
         let server_id = config.ensemble.as_ref().map_or(STANDALONE_ID, |e| e.me.0);
-        let for_new = are_secret.load(Ordering::Relaxed);
+        let use_for_new_sessions = are_secret.load(Ordering::Relaxed);
         let secrets = shared.iter().chain(&own).flat_map(Secret::keys);
         let keys = secrets.fold(SessionKeys::new(server_id, seed), |keys, secret| {
-            keys.with_secret(secret, for_new)
+            keys.with_secret(secret, use_for_new_sessions)
         });
         Ok(Self { keys, are_secret })
     }
 }
 
+/// Arranges for `flag` to be set once all servers have proved that they know the shared secret.
 fn set_when_all_have_proved(trust: &mut SecretConfig, flag: Arc<AtomicBool>) {
     let persist = Arc::clone(&trust.persist);
     trust.persist = Arc::new(move |proven: &ProvenServers| {

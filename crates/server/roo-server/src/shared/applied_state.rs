@@ -1,6 +1,7 @@
-//! The applied state and its lock.
+//! The state (tree and sessions) to which committed transactions are applied, and the rules for
+//! locking it.
 //!
-//! - Lock the state before the data of an I/O thread (`client::io_handle`), never after it.
+//! - Lock the state before the data of an I/O thread (`shared::io_handle`), never after it.
 //! - The replica thread locks the state for writing once per batch of commits, together with the
 //!   data of each I/O thread.
 //! - An I/O thread locks the state for reading, and its own data, once per round: it first takes
@@ -21,7 +22,7 @@ pub struct AppliedState {
     generation: AtomicU64,
     /// Whether the leader must confirm reads of the tree. Changes only under the lock.
     pub needs_read_index: AtomicBool,
-    /// The fields of the replica's [`Lease`].
+    /// The fields `since` and `max_ms` of the replica's [`Lease`].
     lease: [AtomicU64; 2],
 }
 
@@ -74,7 +75,8 @@ impl AppliedState {
         self.generation.fetch_add(1, Ordering::SeqCst);
         let old = std::mem::replace(&mut *current, state);
         drop(current);
-        // This takes seconds for a large tree, and heartbeats need the lock.
+        // Drop the old state after unlocking: that takes seconds for a large tree, and heartbeats
+        // need the lock.
         drop(old);
     }
 

@@ -1,4 +1,4 @@
-//! All connections, and the limits that they share.
+//! The state that all I/O threads share about client connections: counters, limits and throttles.
 
 use std::collections::HashMap;
 use std::net::IpAddr;
@@ -21,38 +21,40 @@ use crate::shared::recent_disconnects::RecentDisconnects;
 use crate::shared::tenants::TenantRegistry;
 use crate::shared::throttle::Throttle;
 
-/// How long a server that stops waits for the requests in progress, and for their clients to read
-/// the replies.
+/// How long a stopping server waits for the requests in progress, and for their clients to read the
+/// replies.
 const DRAIN_TIMEOUT: Duration = Duration::from_secs(5);
 
 #[derive(Debug)]
 pub struct Clients {
     pub io: Vec<Arc<IoHandle>>,
-    /// Distributes the connections from inside the process to the threads.
+    /// A round-robin counter that assigns in-process connections to I/O threads.
     pub next_local: AtomicUsize,
     pub connections: Mutex<HashMap<u64, Arc<ConnectionStats>>>,
     /// The last clients that have disconnected.
     pub recent_disconnects: RecentDisconnects,
+    /// The number of connections from each address.
     pub by_address: Mutex<HashMap<IpAddr, usize>>,
     pub warnings: LimitWarnings,
-    /// Tokens for handshakes.
+    /// Limits the rate of session handshakes.
     pub throttle: Mutex<Throttle>,
-    /// Attempts to log in, on all ports.
+    /// Limits login attempts, on all ports.
     pub login_throttle: LoginThrottle,
     /// Requests that the replica hasn't answered yet.
     pub outstanding: AtomicUsize,
-    /// Bytes of large requests among them.
+    /// The total size of the outstanding requests that exceed `largeRequestThreshold`.
     pub large_bytes: AtomicUsize,
     /// Connections that wait because of the limit on outstanding requests.
-    pub held: AtomicUsize,
+    pub held_connections: AtomicUsize,
     /// Limits for applications that share this server.
     pub tenants: TenantRegistry,
     /// `None` if no port for clients uses TLS.
     pub tls: Option<TlsAcceptor>,
-    /// For connections that are closed because the server's lease has lapsed.
+    /// Rate-limits the warning about connections that are closed because the server's lease has
+    /// lapsed.
     pub lease_warning: RareWarning,
     /// The server has begun to stop, so it should get no new clients.
-    pub is_leaving: AtomicBool,
+    pub is_shutting_down: AtomicBool,
     /// The I/O threads must end.
     pub stopping: AtomicBool,
 }
@@ -73,16 +75,16 @@ impl Clients {
             login_throttle: LoginThrottle::new(config.auth.throttles_logins),
             outstanding: AtomicUsize::new(0),
             large_bytes: AtomicUsize::new(0),
-            held: AtomicUsize::new(0),
+            held_connections: AtomicUsize::new(0),
             tenants: TenantRegistry::new(&config.client_limits),
-            tls: TlsAcceptor::configured(&config.client_tls),
-            is_leaving: AtomicBool::new(false),
+            tls: TlsAcceptor::from_config(&config.client_tls),
+            is_shutting_down: AtomicBool::new(false),
             stopping: AtomicBool::new(false),
         }
     }
 
     /// Counts a request that is passed to the replica.
-    pub fn requested(&self, large_bytes: usize) {
+    pub fn add_outstanding(&self, large_bytes: usize) {
         self.outstanding.fetch_add(1, Ordering::Relaxed);
         if large_bytes > 0 {
             self.large_bytes.fetch_add(large_bytes, Ordering::Relaxed);
@@ -90,7 +92,7 @@ impl Clients {
     }
 
     /// Subtracts requests that were answered or whose connection has closed.
-    pub fn release(&self, requests: usize, large_bytes: usize) {
+    pub fn remove_outstanding(&self, requests: usize, large_bytes: usize) {
         self.outstanding.fetch_sub(requests, Ordering::Relaxed);
         if large_bytes > 0 {
             self.large_bytes.fetch_sub(large_bytes, Ordering::Relaxed);
@@ -101,27 +103,27 @@ impl Clients {
     #[must_use]
     pub fn shed(&self, percentage: u32) -> usize {
         let mut count = 0;
-        let mut share = 0;
+        let mut accumulated_percent = 0;
         for io in &self.io {
-            let mut own = io.shared.lock();
+            let mut io_shared = io.shared.lock();
             let before = count;
             let IoShared {
                 clients, outbox, ..
-            } = &mut *own;
+            } = &mut *io_shared;
             for (slot, client) in (0..).zip(clients.iter()) {
                 if client.generation == 0 {
                     continue;
                 }
-                share += percentage;
-                if share >= 100 {
-                    share -= 100;
+                accumulated_percent += percentage;
+                if accumulated_percent >= 100 {
+                    accumulated_percent -= 100;
                     count += 1;
                     let (why, flush) = (CloseReason::Operator, true);
                     let close = OutboxItem::Close { why, flush };
                     outbox.items.push((slot, client.generation, close));
                 }
             }
-            drop(own);
+            drop(io_shared);
             if count > before {
                 io.notify();
             }
@@ -134,13 +136,13 @@ impl Clients {
     pub fn drain(&self) {
         let (done, finished) = mpsc::channel();
         for io in &self.io {
-            io.replacements.lock().drain = Some(done.clone());
+            io.pending_changes.lock().drain = Some(done.clone());
             io.notify();
         }
         drop(done);
-        let is_late = finished.recv_timeout(DRAIN_TIMEOUT) == Err(RecvTimeoutError::Timeout);
+        let has_timed_out = finished.recv_timeout(DRAIN_TIMEOUT) == Err(RecvTimeoutError::Timeout);
         let requests = self.outstanding.load(Ordering::Relaxed);
-        if is_late && requests > 0 {
+        if has_timed_out && requests > 0 {
             tracing::warn!(
                 requests,
                 "stopping with unanswered requests, which may or may not have taken effect"
@@ -156,12 +158,12 @@ impl Clients {
     }
 }
 
-/// When each warning may be logged again.
+/// Rate limiters for the warnings about each limit that a client can reach.
 #[derive(Debug, Default)]
 pub struct LimitWarnings {
     pub(crate) reads: RareWarning,
     pub(crate) watches: RareWarning,
     pub(crate) outbox: RareWarning,
-    pub(crate) words: RareWarning,
-    pub(crate) history: RareWarning,
+    pub(crate) four_letter_words: RareWarning,
+    pub(crate) change_buffer: RareWarning,
 }

@@ -15,7 +15,8 @@ pub enum Input {
     /// An event from another server.
     Peer {
         event: Event,
-        /// Its share of the link's receive budget.
+        /// The message's share of the link's flow control window, which is released when this is
+        /// dropped.
         permit: Option<Permit>,
     },
     /// A query about the replica, for example from a four-letter word.

@@ -1,4 +1,5 @@
-//! What an I/O thread shares with other threads.
+//! The interface through which other threads reach an I/O thread: its outbox, its clients' sessions
+//! and watches, and new connections and settings.
 
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -62,8 +63,8 @@ pub enum OutboxItem {
     FourLetterWord { len: usize },
     /// Send the reply to the oldest request in flight.
     Reply { len: usize },
-    /// The write whose reply comes before this took long to be committed. The bytes are the path of
-    /// its node, or nothing.
+    /// Details for the log of slow requests: the write in the preceding reply was slow to commit.
+    /// The bytes are its node's path, and may be empty.
     SlowCommit { len: usize, commit_ms: u64 },
     /// Send the reply to the handshake; session 0 rejects it.
     Connected {
@@ -71,9 +72,9 @@ pub enum OutboxItem {
         session: SessionId,
         timeout_ms: i32,
     },
-    /// Close the connection; with `flush` after everything is sent.
+    /// Close the connection. If `flush` is set, send its pending output first.
     Close {
-        /// For the log.
+        /// The reason, which is logged.
         why: CloseReason,
         flush: bool,
     },
@@ -99,12 +100,12 @@ impl OutboxItem {
 pub struct Outbox {
     /// The bytes of all items, in their order.
     pub bytes: Vec<u8>,
-    /// Slot, generation, item.
+    /// Each item with its connection, as (slot, generation, item).
     pub items: Vec<(u32, u32, OutboxItem)>,
 }
 
 impl Outbox {
-    /// Adds an item for a connection. Its bytes must already be there.
+    /// Adds an item for a connection. The item's bytes must already have been appended to `bytes`.
     pub fn push(&mut self, key: ConnectionKey, item: OutboxItem) {
         self.items.push((key.slot, key.generation, item));
     }
@@ -120,7 +121,7 @@ pub struct ClientInfo {
     /// The client's proven identities.
     pub ids: Arc<[Id]>,
     /// When the last request arrived.
-    pub last_heard: Time,
+    pub last_active: Time,
     /// Whether its slot is in [`IoShared::touched`].
     pub touched: bool,
 }
@@ -135,9 +136,10 @@ pub struct IoShared {
     pub clients: Vec<ClientInfo>,
     /// Slots of connections that have been active since the replica last asked.
     pub touched: Vec<u32>,
-    /// Sessions that were active on connections that are closed now.
-    pub touched_gone: Vec<(SessionId, Time)>,
-    /// `None` unless a console is open.
+    /// The sessions of connections that have closed since the replica last asked, and when each was
+    /// last active.
+    pub touched_disconnected: Vec<(SessionId, Time)>,
+    /// Samples requests for the web console; `None` unless one is open.
     pub sampler: Option<RequestSampler>,
 }
 
@@ -172,7 +174,7 @@ impl IoShared {
     /// Records activity on a connection.
     pub fn touch(&mut self, slot: u32, now: Time) {
         if let Some(client) = self.clients.get_mut(slot as usize) {
-            client.last_heard = now;
+            client.last_active = now;
             if !client.touched && client.session != SessionId(0) {
                 client.touched = true;
                 self.touched.push(slot);
@@ -186,19 +188,19 @@ impl IoShared {
             if let Some(client) = self.clients.get_mut(slot as usize) {
                 client.touched = false;
                 if client.generation != 0 {
-                    f(client.session, client.last_heard);
+                    f(client.session, client.last_active);
                 }
             }
         }
-        for (session, at) in self.touched_gone.drain(..) {
+        for (session, at) in self.touched_disconnected.drain(..) {
             f(session, at);
         }
     }
 }
 
-/// What the thread must use from now on.
+/// Changes of ports and settings that the I/O thread applies in its next round.
 #[derive(Debug, Default)]
-pub struct Replacements {
+pub struct PendingChanges {
     /// What each reconfiguration does to the ports, oldest first.
     pub ports: Vec<Vec<(Port, PortChange)>>,
     pub config: Option<Arc<ServerConfig>>,
@@ -206,7 +208,7 @@ pub struct Replacements {
     pub drain: Option<Sender<()>>,
 }
 
-/// What other threads have for an I/O thread besides its outbox.
+/// New connections and related notifications that other threads have queued for an I/O thread.
 #[derive(Debug, Default)]
 pub struct Arrivals {
     /// Connections that another thread has accepted.
@@ -215,7 +217,7 @@ pub struct Arrivals {
     pub closed: Vec<Port>,
     /// Connections from inside the process.
     pub local: Vec<(ServerEnd, Origin)>,
-    /// Slots of such connections with new requests, or with room for more replies.
+    /// The slots of in-process connections that have new requests, or room for more replies.
     pub ready: Vec<usize>,
 }
 
@@ -226,12 +228,12 @@ pub struct IoHandle {
     /// Bytes that may wait in its outbox.
     pub max_outbox_bytes: usize,
     arrivals: Mutex<Arrivals>,
-    /// There are arrivals.
+    /// Whether `arrivals` has entries. It can be checked without the lock.
     pub has_arrivals: AtomicBool,
-    pub replacements: Mutex<Replacements>,
+    pub pending_changes: Mutex<PendingChanges>,
     /// There is something in the outbox, or another reason to wake up.
     pub has_output: AtomicBool,
-    /// The thread's last confirmed request for a read index.
+    /// The number of the thread's last read index request that has been confirmed.
     pub read_index: AtomicU64,
     /// The thread sleeps, or is about to.
     pub parked: AtomicBool,
@@ -250,7 +252,7 @@ impl IoHandle {
             max_outbox_bytes: config.io_thread_queue_max_bytes,
             arrivals: Mutex::default(),
             has_arrivals: AtomicBool::new(false),
-            replacements: Mutex::default(),
+            pending_changes: Mutex::default(),
             has_output: AtomicBool::new(false),
             read_index: AtomicU64::new(0),
             parked: AtomicBool::new(false),
@@ -259,7 +261,7 @@ impl IoHandle {
     }
 
     /// Adds to the arrivals, and wakes the thread if it sleeps.
-    pub fn arrive(&self, add: impl FnOnce(&mut Arrivals)) {
+    pub fn add_arrivals(&self, add: impl FnOnce(&mut Arrivals)) {
         add(&mut self.arrivals.lock());
         self.has_arrivals.store(true, Ordering::SeqCst);
         self.notify();
@@ -305,7 +307,7 @@ mod tests {
             generation,
             session: SessionId(session),
             ids: Arc::from([]),
-            last_heard: Time(0),
+            last_active: Time(0),
             touched: false,
         };
         let mut io = IoShared {

@@ -1,4 +1,4 @@
-//! Connections without a socket, for clients inside the server's process: the gateway for HTTP.
+//! In-process connections without a socket, through which the HTTP gateway acts as a client.
 //!
 //! An I/O thread serves them like all others, so ACLs, limits, throttling and the audit log apply.
 //! They need no file descriptor, and while they're idle, almost no memory.
@@ -25,10 +25,10 @@ use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use crate::shared::clients::Clients;
 use crate::shared::io_handle::IoHandle;
 
-/// Bytes that wait in each direction of a connection inside the process.
+/// The capacity of the buffer in each direction of an in-process connection.
 const LOCAL_BUFFER_BYTES: usize = 256 * 1024;
 
-/// Whom a connection inside the process serves.
+/// The remote caller on whose behalf an in-process connection is opened.
 #[derive(Clone, Debug)]
 pub struct Origin {
     /// The client's real address.
@@ -43,26 +43,27 @@ pub struct Origin {
 struct Pipe {
     requests: VecDeque<u8>,
     replies: VecDeque<u8>,
-    /// The task will send no more.
-    client_left: bool,
-    /// The I/O thread will send no more.
-    server_left: bool,
+    /// The client's task has closed its end.
+    is_client_closed: bool,
+    /// The I/O thread has closed its end.
+    is_server_closed: bool,
     /// Wakes the task when there are replies.
     reader: Option<Waker>,
     /// Wakes the task when there is room for requests.
     writer: Option<Waker>,
     /// The connection's slot, once an I/O thread has it.
     slot: Option<usize>,
-    /// The I/O thread knows that there are requests.
-    is_announced: bool,
+    /// The I/O thread has already been notified of the pending requests.
+    is_notified: bool,
     /// The I/O thread has more replies than there was room for.
     is_blocked: bool,
 }
 
 impl Pipe {
-    /// The slot to report to the I/O thread, unless it knows about the requests.
-    fn announce(&mut self) -> Option<usize> {
-        let is_new = !std::mem::replace(&mut self.is_announced, true);
+    /// Marks the I/O thread as notified. Returns the slot to notify it about, or `None` if no
+    /// notification is needed.
+    fn mark_notified(&mut self) -> Option<usize> {
+        let is_new = !std::mem::replace(&mut self.is_notified, true);
         self.slot.filter(|_| is_new)
     }
 
@@ -80,7 +81,7 @@ struct SharedPipe {
 impl SharedPipe {
     fn notify(&self, slot: Option<usize>) {
         if let Some(slot) = slot {
-            self.io.arrive(|arrivals| arrivals.ready.push(slot));
+            self.io.add_arrivals(|arrivals| arrivals.ready.push(slot));
         }
     }
 }
@@ -92,12 +93,12 @@ fn take(queue: &mut VecDeque<u8>, buffer: &mut [u8]) -> usize {
     while let Ok(n @ 1..) = queue.read(buffer.get_mut(taken..).unwrap_or_default()) {
         taken += n;
     }
-    forget(queue, 0);
+    consume(queue, 0);
     taken
 }
 
 /// Removes bytes that have been read. An emptied queue gives its memory back.
-fn forget(queue: &mut VecDeque<u8>, n: usize) {
+fn consume(queue: &mut VecDeque<u8>, n: usize) {
     if n == queue.len() {
         *queue = VecDeque::new();
     } else {
@@ -113,36 +114,38 @@ fn put(queue: &mut VecDeque<u8>, bytes: &[u8]) -> usize {
     fitting.len()
 }
 
-/// Wakes a task. The pipe must not be locked: a task that can't run any more drops its stream.
+/// Wakes a task. The pipe must not be locked: waking a task that can no longer run drops its
+/// stream, which locks the pipe.
 fn wake(waker: Option<Waker>) {
     if let Some(waker) = waker {
         waker.wake();
     }
 }
 
-/// The I/O thread's end. Its methods never block.
+/// The I/O thread's end of an in-process connection. Its methods never block.
 #[derive(Debug)]
 pub struct ServerEnd(Arc<SharedPipe>);
 
 impl ServerEnd {
-    /// Begins to report requests for a slot. Returns whether the client has already left.
+    /// Registers the connection's slot for notifications. Returns whether the client has already
+    /// closed its end.
     #[must_use]
-    pub fn watch(&self, slot: usize) -> bool {
+    pub fn register(&self, slot: usize) -> bool {
         let mut pipe = self.0.pipe.lock();
         pipe.slot = Some(slot);
-        pipe.client_left
+        pipe.is_client_closed
     }
 
     /// Whether the client will send no more.
     #[must_use]
-    pub fn client_left(&self) -> bool {
-        self.0.pipe.lock().client_left
+    pub fn is_client_closed(&self) -> bool {
+        self.0.pipe.lock().is_client_closed
     }
 
-    /// Ends the replies.
-    pub fn finish(&self) {
+    /// Closes the server's end. The client can still read the buffered replies.
+    pub fn close(&self) {
         let mut pipe = self.0.pipe.lock();
-        pipe.server_left = true;
+        pipe.is_server_closed = true;
         let (reader, writer) = (pipe.reader.take(), pipe.writer.take());
         drop(pipe);
         wake(reader);
@@ -160,9 +163,9 @@ impl io::Read for ServerEnd {
         let mut pipe = self.0.pipe.lock();
         let n = take(&mut pipe.requests, buffer);
         if pipe.requests.is_empty() {
-            pipe.is_announced = false;
+            pipe.is_notified = false;
         }
-        if n == 0 && !pipe.client_left {
+        if n == 0 && !pipe.is_client_closed {
             return Err(io::ErrorKind::WouldBlock.into());
         }
         let writer = pipe.writer.take();
@@ -175,7 +178,7 @@ impl io::Read for ServerEnd {
 impl io::Write for ServerEnd {
     fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
         let mut pipe = self.0.pipe.lock();
-        if pipe.client_left {
+        if pipe.is_client_closed {
             return Err(io::ErrorKind::BrokenPipe.into());
         }
         let n = put(&mut pipe.replies, bytes);
@@ -196,11 +199,11 @@ impl io::Write for ServerEnd {
 
 impl Drop for ServerEnd {
     fn drop(&mut self) {
-        self.finish();
+        self.close();
     }
 }
 
-/// The end of a task in the same process.
+/// The client's end of an in-process connection, for use by an async task.
 #[derive(Debug)]
 pub struct LocalStream(Arc<SharedPipe>);
 
@@ -211,20 +214,20 @@ impl LocalStream {
         let next = clients.next_local.fetch_add(1, Ordering::Relaxed);
         // There is at least one I/O thread.
         let io = Arc::clone(&clients.io[next % clients.io.len()]);
-        let joint = Arc::new(SharedPipe {
+        let shared = Arc::new(SharedPipe {
             io,
             pipe: Mutex::default(),
         });
-        let server = ServerEnd(Arc::clone(&joint));
-        joint
+        let server = ServerEnd(Arc::clone(&shared));
+        shared
             .io
-            .arrive(|arrivals| arrivals.local.push((server, origin)));
-        Self(joint)
+            .add_arrivals(|arrivals| arrivals.local.push((server, origin)));
+        Self(shared)
     }
 
-    fn leave(&self) {
+    fn close(&self) {
         let mut pipe = self.0.pipe.lock();
-        if std::mem::replace(&mut pipe.client_left, true) {
+        if std::mem::replace(&mut pipe.is_client_closed, true) {
             return;
         }
         let slot = pipe.slot;
@@ -241,7 +244,7 @@ impl AsyncRead for LocalStream {
     ) -> Poll<io::Result<()>> {
         let mut pipe = self.0.pipe.lock();
         if pipe.replies.is_empty() {
-            if pipe.server_left {
+            if pipe.is_server_closed {
                 return Poll::Ready(Ok(()));
             }
             pipe.reader = Some(context.waker().clone());
@@ -252,10 +255,10 @@ impl AsyncRead for LocalStream {
         for part in [first, second] {
             buffer.put_slice(part.get(..buffer.remaining()).unwrap_or(part));
         }
-        forget(&mut pipe.replies, before - buffer.remaining());
+        consume(&mut pipe.replies, before - buffer.remaining());
         let has_room = pipe.replies.len() <= LOCAL_BUFFER_BYTES / 2;
-        let is_awaited = has_room && std::mem::take(&mut pipe.is_blocked);
-        let slot = pipe.slot.filter(|_| is_awaited);
+        let unblocks_server = has_room && std::mem::take(&mut pipe.is_blocked);
+        let slot = pipe.slot.filter(|_| unblocks_server);
         drop(pipe);
         self.0.notify(slot);
         Poll::Ready(Ok(()))
@@ -269,7 +272,7 @@ impl AsyncWrite for LocalStream {
         bytes: &[u8],
     ) -> Poll<io::Result<usize>> {
         let mut pipe = self.0.pipe.lock();
-        if pipe.server_left || pipe.client_left {
+        if pipe.is_server_closed || pipe.is_client_closed {
             return Poll::Ready(Err(io::ErrorKind::BrokenPipe.into()));
         }
         let n = put(&mut pipe.requests, bytes);
@@ -277,7 +280,7 @@ impl AsyncWrite for LocalStream {
             pipe.writer = Some(context.waker().clone());
             return Poll::Pending;
         }
-        let slot = pipe.announce();
+        let slot = pipe.mark_notified();
         drop(pipe);
         self.0.notify(slot);
         Poll::Ready(Ok(n))
@@ -288,13 +291,13 @@ impl AsyncWrite for LocalStream {
     }
 
     fn poll_shutdown(self: Pin<&mut Self>, _: &mut Context<'_>) -> Poll<io::Result<()>> {
-        self.leave();
+        self.close();
         Poll::Ready(Ok(()))
     }
 }
 
 impl Drop for LocalStream {
     fn drop(&mut self) {
-        self.leave();
+        self.close();
     }
 }

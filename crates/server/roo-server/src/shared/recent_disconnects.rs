@@ -1,5 +1,5 @@
-//! Remembers the last clients that have disconnected, so that the web console can say from where a
-//! change came, also after a restart.
+//! Remembers the most recently disconnected clients, so that the web console can show which client
+//! made a change, even after a restart of the server.
 
 use std::collections::VecDeque;
 use std::net::SocketAddr;
@@ -19,8 +19,8 @@ use crate::shared::io_handle::NO_SESSION;
 /// Bytes of the identities that the server remembers of each disconnected client.
 const DISCONNECTED_ID_BYTES: usize = 1024;
 
-/// The longest file that is read.
-const FILE_BYTES: usize = 4 * 1024 * 1024;
+/// The maximum size of the saved list that is loaded.
+const MAX_FILE_BYTES: usize = 4 * 1024 * 1024;
 
 /// A connection that has ended.
 #[derive(Clone, Debug)]
@@ -30,7 +30,7 @@ pub struct DisconnectedClient {
     pub ids: Arc<[Id]>,
 }
 
-/// What the file has of a client: the session, the address, and schemes with users' names.
+/// A client as it's saved: (session id, address, identities as (scheme, user name)).
 type SavedClient = (i64, SocketAddr, Vec<(String, String)>);
 
 #[derive(Debug, Default)]
@@ -38,15 +38,15 @@ pub struct RecentDisconnects(Mutex<Entries>);
 
 #[derive(Debug, Default)]
 struct Entries {
-    /// The latest last.
+    /// The disconnected clients, oldest first.
     clients: VecDeque<DisconnectedClient>,
     has_changed: bool,
 }
 
 impl RecentDisconnects {
-    /// Remembers what the file says. Without a file that can be read, that's nothing.
+    /// Loads the saved clients. A missing or unreadable file is ignored.
     pub fn load(&self, disk: &dyn Disk, path: &Path) {
-        let text = small_file::read(disk, path, FILE_BYTES).ok().flatten();
+        let text = small_file::read(disk, path, MAX_FILE_BYTES).ok().flatten();
         let saved = text.and_then(|text| serde_json::from_slice::<Vec<SavedClient>>(&text).ok());
         for (session, address, ids) in saved.unwrap_or_default() {
             let ids = ids.iter().map(|(scheme, name)| Id::new(scheme, name));
@@ -62,11 +62,11 @@ impl RecentDisconnects {
     /// Writes the file, unless nothing has changed.
     pub fn save(&self, disk: &dyn Disk, path: &Path) {
         let saved: Vec<SavedClient> = {
-            let mut kept = self.0.lock();
-            if !std::mem::take(&mut kept.has_changed) {
+            let mut entries = self.0.lock();
+            if !std::mem::take(&mut entries.has_changed) {
                 return;
             }
-            let clients = kept.clients.iter().map(|client| {
+            let clients = entries.clients.iter().map(|client| {
                 let ids = client.ids.iter().filter(|id| id.scheme != "ip");
                 let ids = ids.map(|id| (id.scheme.clone(), user_name(id)));
                 (client.session.0, client.address, ids.collect())
@@ -74,7 +74,8 @@ impl RecentDisconnects {
             clients.collect()
         };
         let text = serde_json::to_vec(&saved).unwrap_or_default();
-        // A slow disk must not delay the caller, so the file only survives the end of the process.
+        // The file isn't synced, so that a slow disk doesn't delay the caller. It survives a
+        // restart of the process, but may be lost in a power failure.
         let temporary = path.with_extension("tmp");
         let written = disk.open(&temporary, OpenMode::Create);
         let written = written.and_then(|mut file| file.write_at(0, &text));
@@ -88,43 +89,44 @@ impl RecentDisconnects {
         if client.session == NO_SESSION {
             return;
         }
-        client.ids = shortened(client.ids);
-        let mut kept = self.0.lock();
-        if kept.clients.len() >= limits::RECENT_DISCONNECTS {
-            kept.clients.pop_front();
+        client.ids = truncate_ids(client.ids);
+        let mut entries = self.0.lock();
+        if entries.clients.len() >= limits::RECENT_DISCONNECTS {
+            entries.clients.pop_front();
         }
-        kept.clients.push_back(client);
-        kept.has_changed = true;
+        entries.clients.push_back(client);
+        entries.has_changed = true;
     }
 
     /// The last connection of each of these sessions, if it's remembered.
     #[must_use]
     pub fn find(&self, sessions: &[SessionId]) -> Vec<DisconnectedClient> {
-        let kept = self.0.lock();
+        let entries = self.0.lock();
         let last = sessions.iter().map(|session| {
-            let mut clients = kept.clients.iter();
+            let mut clients = entries.clients.iter();
             clients.rfind(|client| client.session == *session)
         });
         last.flatten().cloned().collect()
     }
 }
 
-/// As many identities as there is room for. Those that a client can invent come last.
-fn shortened(ids: Arc<[Id]>) -> Arc<[Id]> {
+/// Keeps as many identities as fit into `DISCONNECTED_ID_BYTES`. `digest` identities have the
+/// lowest priority, because a client can make up any number of them.
+fn truncate_ids(ids: Arc<[Id]>) -> Arc<[Id]> {
     let bytes = |id: &Id| size_of::<Id>() + id.scheme.len() + id.id.len();
     let mut left = DISCONNECTED_ID_BYTES;
     if ids.iter().map(bytes).sum::<usize>() <= left {
         return ids;
     }
-    let (invented, issued): (Vec<_>, Vec<_>) = ids.iter().partition(|id| id.scheme == "digest");
+    let (digests, others): (Vec<_>, Vec<_>) = ids.iter().partition(|id| id.scheme == "digest");
     let fits = |id: &&Id| {
         left.checked_sub(bytes(id))
             .map(|rest| left = rest)
             .is_some()
     };
-    issued
+    others
         .into_iter()
-        .chain(invented)
+        .chain(digests)
         .filter(fits)
         .cloned()
         .collect()

@@ -10,10 +10,11 @@ use std::ops::AddAssign;
 use roo_proto::ids::SessionId;
 use serde::{Deserialize, Serialize};
 
-/// Bytes of a path in a sample for the console.
+/// The maximum length of a path in a sample.
 const CONSOLE_SAMPLED_PATH_BYTES: usize = 256;
 
-/// So many bytes weigh as much as a request, so that rare large requests are kept.
+/// The number of bytes that have the same sampling weight as one request, so that rare large
+/// requests are kept.
 const BYTES_PER_REQUEST: f64 = 1024.0;
 
 /// Work that clients cause, in total or per second.
@@ -31,7 +32,7 @@ pub struct Load {
 }
 
 impl Load {
-    /// Only bytes.
+    /// A load that consists only of transferred bytes.
     #[must_use]
     pub fn bytes(bytes: usize) -> Self {
         Self {
@@ -49,7 +50,7 @@ impl Load {
         }
     }
 
-    /// All of its numbers.
+    /// The values of all fields, in the order of their declaration.
     #[must_use]
     pub const fn values(&self) -> [f64; 5] {
         [
@@ -61,7 +62,7 @@ impl Load {
         ]
     }
 
-    /// Multiplies all of its numbers.
+    /// Multiplies every field by `factor`.
     #[must_use]
     pub fn times(self, factor: f64) -> Self {
         Self {
@@ -94,7 +95,8 @@ pub type Source = (SessionId, String);
 /// The sampler of an I/O thread.
 pub type RequestSampler = Sampler<Source>;
 
-/// A path that is too long is cut after a slash, so it can't be mistaken for that of another node.
+/// Creates the [`Source`] for a sample. A path that is too long is cut after a slash, so that it
+/// can't be mistaken for the path of another node.
 #[must_use]
 pub fn source(session: SessionId, path: &str) -> Source {
     let start = &path[..path.floor_char_boundary(CONSOLE_SAMPLED_PATH_BYTES)];
@@ -109,7 +111,7 @@ pub fn source(session: SessionId, path: &str) -> Source {
 /// Keeps a limited number of the items that it's offered.
 #[derive(Debug)]
 pub struct Sampler<K> {
-    /// With their priorities.
+    /// The sampled items, as (priority, key, load).
     kept: Vec<(f64, K, Load)>,
     capacity: usize,
     /// The highest priority that was dropped.
@@ -150,7 +152,7 @@ impl<K> Sampler<K> {
         }
     }
 
-    /// The items that were kept, scaled up to stand for all.
+    /// The sampled items, with their loads scaled up to estimate the totals of all offered items.
     pub fn finish(self) -> impl Iterator<Item = (K, Load)> {
         let scaled = move |(_, key, load): (f64, K, Load)| {
             (key, load.times((self.threshold / load.weight()).max(1.0)))

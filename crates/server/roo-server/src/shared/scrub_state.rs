@@ -1,11 +1,11 @@
-//! What the thread that checks the files shares with the other threads.
+//! Controls the scrub thread, which regularly checks all data files for damage.
 
 use std::time::Duration;
 
 use parking_lot::{Condvar, Mutex};
 use roo_proto::ids::WallTime;
 
-/// What the scrub thread shares with the others.
+/// Signals for the scrub thread, and the time of its last complete pass over the files.
 #[derive(Debug, Default)]
 pub struct ScrubState {
     signals: Mutex<Signals>,
@@ -27,7 +27,7 @@ impl ScrubState {
         self.changed.notify_all();
     }
 
-    /// Ends the thread, also in the middle of a pass.
+    /// Stops the scrub thread, even in the middle of a pass.
     pub fn stop(&self) {
         self.signals.lock().is_stopping = true;
         self.changed.notify_all();
@@ -36,17 +36,18 @@ impl ScrubState {
     /// Waits until a pass is due or requested. Returns false if the server stops.
     pub(crate) fn await_pass(&self, due_in: Duration) -> bool {
         let mut signals = self.signals.lock();
-        let waits = |it: &mut Signals| !it.is_requested && !it.is_stopping;
-        self.changed.wait_while_for(&mut signals, waits, due_in);
+        let should_wait = |it: &mut Signals| !it.is_requested && !it.is_stopping;
+        self.changed
+            .wait_while_for(&mut signals, should_wait, due_in);
         signals.is_requested = false;
         !signals.is_stopping
     }
 
-    /// Waits for this long. Returns false if the server stops.
+    /// Sleeps for `time`. Returns false, possibly early, if the server is stopping.
     pub(crate) fn pause(&self, time: Duration) -> bool {
         let mut signals = self.signals.lock();
-        let waits = |it: &mut Signals| !it.is_stopping;
-        self.changed.wait_while_for(&mut signals, waits, time);
+        let should_wait = |it: &mut Signals| !it.is_stopping;
+        self.changed.wait_while_for(&mut signals, should_wait, time);
         !signals.is_stopping
     }
 }

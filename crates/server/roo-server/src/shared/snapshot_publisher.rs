@@ -1,5 +1,6 @@
-//! Lets the snapshot thread publish a snapshot when [`DurableLog`] allows it, which the storage
-//! thread keeps up to date.
+//! Coordinates the snapshot thread with the storage thread. A snapshot is *published* (renamed to
+//! its final name) only when the log is durable up to its zxid, and never after the history has
+//! been replaced. [`DurableLog`] decides that, and the storage thread keeps it up to date.
 
 use std::time::Duration;
 
@@ -13,11 +14,12 @@ pub struct SnapshotPublisher {
     /// Never locked while a thread waits for the disk, so that a slow snapshot can't delay the log.
     log: Mutex<DurableLog>,
     changed: Condvar,
-    /// Locked while a snapshot is published or the history is replaced, before `log` and the state.
+    /// Held while a snapshot is published or the history is replaced. Lock order: take this before
+    /// `log` and before the state's lock.
     files: Mutex<()>,
 }
 
-/// A truncation or replacement of the history. No snapshot is published meanwhile.
+/// A guard that blocks the publication of snapshots while the history is being replaced.
 #[must_use]
 pub struct Replacement<'a> {
     publisher: &'a SnapshotPublisher,
@@ -25,7 +27,7 @@ pub struct Replacement<'a> {
 }
 
 impl Replacement<'_> {
-    /// The files and the state belong to the new history, which ends at `last`.
+    /// Records that the files and the state now hold the new history, which ends at `last`.
     pub fn finish(self, last: Zxid) {
         self.publisher.update(|log| log.on_replaced(last));
     }
@@ -42,13 +44,13 @@ impl SnapshotPublisher {
         }
     }
 
-    /// Notes what has become durable.
+    /// Applies `change` to the record of what is durable, and wakes the waiting snapshot thread.
     pub fn update(&self, change: impl FnOnce(&mut DurableLog)) {
         change(&mut self.log.lock());
         self.changed.notify_all();
     }
 
-    /// Call this before the first file is changed.
+    /// Begins to replace the history. Must be called before the first file is changed.
     pub fn begin_replacement(&self) -> Replacement<'_> {
         Replacement {
             publisher: self,
@@ -56,17 +58,20 @@ impl SnapshotPublisher {
         }
     }
 
-    /// See [`DurableLog::generation`].
+    /// Identifies the current history, so that a snapshot of an earlier one isn't published. See
+    /// [`DurableLog::generation`].
     pub fn generation(&self) -> Generation {
         self.log.lock().generation()
     }
 
-    /// Whether a snapshot still has to wait for the log, after at most `timeout`.
+    /// Waits up to `timeout` for the log to become durable up to `zxid`. Returns whether the
+    /// snapshot must wait longer.
     pub fn must_wait(&self, generation: Generation, zxid: Zxid, timeout: Duration) -> bool {
-        let waits = |log: &mut DurableLog| log.publication(generation, zxid) == Publication::Wait;
+        let should_wait =
+            |log: &mut DurableLog| log.publication(generation, zxid) == Publication::Wait;
         let mut log = self.log.lock();
-        self.changed.wait_while_for(&mut log, waits, timeout);
-        waits(&mut log)
+        self.changed.wait_while_for(&mut log, should_wait, timeout);
+        should_wait(&mut log)
     }
 
     /// Calls `rename` if the snapshot may be published now.

@@ -1,9 +1,9 @@
 //! Limits for tenants: applications that share this server with others. A tenant is a subtree whose
 //! quota has [`ServiceLimits`], or the clients with an identity that the configuration limits.
 //!
-//! Above a rate, a request waits in the input buffer of its connection (`admission`), so its client
-//! becomes slower. Above a number of watches, reads that set another one are refused. A subtree only
-//! counts clients that have a permission in it.
+//! If a tenant exceeds a rate limit, its requests are delayed in their connections' input buffers
+//! (see `client::admission`). If it reaches its watch limit, reads that would set another watch are
+//! rejected. Only clients that have a permission in a subtree count towards its limits.
 //!
 //! Each server counts only what its own clients do. Limits that the whole ensemble must keep are
 //! checked by `roo_state::quota` when a write is prepared.
@@ -47,7 +47,7 @@ pub struct Usage {
     pub requests: AtomicU64,
     /// Bytes of its requests, and of replies to its reads.
     pub bytes: AtomicU64,
-    /// Requests that had to wait, and for how long in total.
+    /// The number of requests that were delayed.
     pub delayed: AtomicU64,
     pub delayed_ms: AtomicU64,
     pub watches_refused: AtomicU64,
@@ -79,35 +79,37 @@ impl Usage {
 /// The name and the value of a limit.
 pub(crate) type Limit = (&'static str, u64);
 
-/// Bytes that a request or a reply may have if it's served out of turn.
+/// The maximum size of a small request or reply. A small request is never rejected for exceeding a
+/// rate: it's served after the maximum delay.
 pub(crate) const SMALL_BYTES: u64 = limits::LIGHT_DATA_BYTES as u64;
 
 impl Tenant {
-    /// The limit that forbids a request which can wait for `longest_ms`. `is_large` tells whether the
-    /// request or its reply has many bytes.
-    pub(crate) fn refusal(
+    /// The limit because of which a request must be rejected, if any. The request can be delayed by
+    /// at most `max_delay_ms`. `is_large` says whether it or its reply exceeds `SMALL_BYTES`.
+    pub(crate) fn exceeded_limit(
         &self,
         now: Time,
         operations: u64,
         is_large: bool,
-        longest_ms: u64,
+        max_delay_ms: u64,
     ) -> Option<Limit> {
         let Self { limits, usage, .. } = self;
         let [requests, bytes, _] = ServiceLimits::NAMES;
-        let is_late = |rate: &Rate| rate.wait_ms(now) > longest_ms;
+        let needs_longer_delay = |rate: &Rate| rate.wait_ms(now) > max_delay_ms;
         let too_many = limits.requests_per_second.filter(|per_second| {
-            let most = per_second.saturating_mul(limits::RATE_DEBT_MS / 1000);
-            operations > most || (operations > 1 && is_late(&usage.request_rate))
+            let max_operations = per_second.saturating_mul(limits::MAX_THROTTLE_DELAY_MS / 1000);
+            operations > max_operations
+                || (operations > 1 && needs_longer_delay(&usage.request_rate))
         });
         let too_large = limits
             .bytes_per_second
-            .filter(|_| is_large && is_late(&usage.byte_rate));
+            .filter(|_| is_large && needs_longer_delay(&usage.byte_rate));
         let too_many = too_many.map(|limit| (requests, limit));
         too_many.or(too_large.map(|limit| (bytes, limit)))
     }
 
     /// How long the next request must wait in ms, and the limit that it waits for.
-    pub(crate) fn wait(&self, now: Time) -> Option<(u64, Limit)> {
+    pub(crate) fn required_delay(&self, now: Time) -> Option<(u64, Limit)> {
         let Self { limits, usage, .. } = self;
         let [requests, bytes, _] = ServiceLimits::NAMES;
         let rates = [
@@ -133,7 +135,8 @@ impl Tenant {
     }
 }
 
-/// Changes with the settings, with quotas, and when the state is replaced.
+/// Change counters for the inputs of [`Tenants`]: the settings, the quotas, and replacements of the
+/// whole state.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 struct Version {
     settings: u64,
@@ -141,14 +144,14 @@ struct Version {
     quotas: u64,
 }
 
-/// All tenants at some moment.
+/// The set of tenants and their limits. It's rebuilt whenever a limit changes.
 #[derive(Debug, Default)]
 pub struct Tenants {
     version: Version,
     pub(crate) all: Vec<Tenant>,
-    /// The positions of the subtrees in `all`.
+    /// The index in `all` of each subtree tenant, by its root path.
     pub(crate) subtrees: BTreeMap<Arc<str>, usize>,
-    /// The same for identities.
+    /// The identity of each client tenant, with its index in `all`.
     clients: Vec<(Id, usize)>,
 }
 
@@ -162,49 +165,53 @@ impl Tenants {
         self.all.is_empty()
     }
 
-    /// The tenants to which these identities belong.
+    /// The indexes of the tenants that match any of `ids`.
     pub(crate) fn of_client(&self, ids: &[Id]) -> Arc<[usize]> {
-        let own = self
+        let matching = self
             .clients
             .iter()
-            .filter(|(limited, _)| is_one(limited, ids));
-        own.map(|(_, at)| *at).collect()
+            .filter(|(tenant_id, _)| matches_identity(tenant_id, ids));
+        matching.map(|(_, index)| *index).collect()
     }
 
-    /// The top and the position of the tenant whose subtree contains a path.
+    /// The root path and the index of the tenant whose subtree contains `path`.
     pub(crate) fn subtree_of<'s>(&self, state: &'s State, path: &str) -> Option<(&'s str, usize)> {
-        let top = state.enforced_quota(path)?;
-        Some((top, *self.subtrees.get(top)?))
+        let root = state.enforced_quota(path)?;
+        Some((root, *self.subtrees.get(root)?))
     }
 
-    /// Makes an I/O thread count its watches, if a limit needs that.
-    fn measure(&self, state: &State, io: usize, own: &mut IoShared) {
+    /// Sets up per-tenant watch counters on the I/O thread `io`, or removes them if no tenant has a
+    /// watch limit.
+    fn configure_watch_meters(&self, state: &State, io: usize, io_shared: &mut IoShared) {
         let IoShared {
             watches, clients, ..
-        } = own;
-        let admits = |WatcherId(slot), path: &str| {
+        } = io_shared;
+        let is_counted = |WatcherId(slot), path: &str| {
             let client = clients.get(slot as usize);
             client.is_some_and(|client| {
                 !is_superuser(&client.ids)
                     && self
                         .subtree_of(state, path)
-                        .is_some_and(|(top, _)| state.may_use_subtree(top, path, &client.ids))
+                        .is_some_and(|(root, _)| state.may_use_subtree(root, path, &client.ids))
             })
         };
         let mut tenants = self.all.iter();
         let is_needed = tenants.any(|tenant| tenant.limits.watches.is_some());
         let meters = || Meters::new(self.all.len(), self.subtrees.clone());
-        watches.set_meters(is_needed.then(meters), admits);
+        watches.set_meters(is_needed.then(meters), is_counted);
         if is_needed {
-            self.show_watches(io, watches);
+            self.publish_watch_counts(io, watches);
         } else {
-            let shown = self.all.iter().filter_map(|one| one.usage.watches.get(io));
-            shown.for_each(|count| count.store(0, Ordering::Relaxed));
+            let published = self
+                .all
+                .iter()
+                .filter_map(|tenant| tenant.usage.watches.get(io));
+            published.for_each(|count| count.store(0, Ordering::Relaxed));
         }
     }
 
-    /// Shows other threads the watches that the thread `io` has counted.
-    pub fn show_watches(&self, io: usize, watches: &mut WatchTable) {
+    /// Publishes the per-tenant watch counts of the I/O thread `io` to the other threads.
+    pub fn publish_watch_counts(&self, io: usize, watches: &mut WatchTable) {
         let Some(meters) = watches.meters() else {
             return;
         };
@@ -212,8 +219,8 @@ impl Tenants {
             return;
         }
         for (tenant, count) in self.all.iter().zip(meters.counts()) {
-            if let Some(shown) = tenant.usage.watches.get(io) {
-                shown.store(*count, Ordering::Relaxed);
+            if let Some(published) = tenant.usage.watches.get(io) {
+                published.store(*count, Ordering::Relaxed);
             }
         }
     }
@@ -223,28 +230,28 @@ pub(crate) fn is_superuser(ids: &[Id]) -> bool {
     ids.iter().any(|id| id.scheme == "super")
 }
 
-fn is_one(limited: &Id, ids: &[Id]) -> bool {
+fn matches_identity(tenant_id: &Id, ids: &[Id]) -> bool {
     let mut ids = ids.iter();
-    match limited.scheme.as_str() {
+    match tenant_id.scheme.as_str() {
         "world" => true,
-        "ip" => ids.any(|id| id.scheme == "ip" && access::address_matches(&id.id, &limited.id)),
-        _ => ids.any(|id| id == limited),
+        "ip" => ids.any(|id| id.scheme == "ip" && access::address_matches(&id.id, &tenant_id.id)),
+        _ => ids.any(|id| id == tenant_id),
     }
 }
 
-/// The tenants in force, for all threads.
+/// The current tenants, shared by all threads.
 #[derive(Debug, Default)]
 pub struct TenantRegistry {
-    settings: AtomicU64,
+    settings_version: AtomicU64,
     clients: Mutex<Vec<ClientLimit>>,
     current: Mutex<Arc<Tenants>>,
-    /// About writes that a quota has refused.
+    /// Rate-limits the warning about writes that exceed a quota.
     pub quota_warning: RareWarning,
 }
 
 impl TenantRegistry {
-    /// A registry with the limits from the configuration. Those of subtrees follow with the first
-    /// [`Self::update`].
+    /// Creates a registry with the client limits from the configuration. The first [`Self::update`]
+    /// adds the limits of subtrees.
     #[must_use]
     pub fn new(clients: &[ClientLimit]) -> Self {
         let registry = Self::default();
@@ -257,7 +264,7 @@ impl TenantRegistry {
         let mut current = self.clients.lock();
         if *current != clients {
             *current = clients.to_vec();
-            self.settings.fetch_add(1, Ordering::SeqCst);
+            self.settings_version.fetch_add(1, Ordering::SeqCst);
         }
     }
 
@@ -269,26 +276,26 @@ impl TenantRegistry {
     /// Replaces the tenants of an I/O thread if limits have changed.
     pub fn update(
         &self,
-        own: &mut Arc<Tenants>,
+        cached: &mut Arc<Tenants>,
         shared: &Shared,
         state: &State,
-        (io, data): (usize, &mut IoShared),
+        (io, io_shared): (usize, &mut IoShared),
     ) {
         let version = Version {
-            settings: self.settings.load(Ordering::Relaxed),
+            settings: self.settings_version.load(Ordering::Relaxed),
             state: shared.state.generation(),
             quotas: state.quotas().changes(),
         };
-        if own.version == version {
+        if cached.version == version {
             return;
         }
         let mut current = self.current.lock();
         if current.version != version {
             *current = Arc::new(self.build(&current, version, shared, state));
         }
-        *own = Arc::clone(&current);
+        *cached = Arc::clone(&current);
         drop(current);
-        own.measure(state, io, data);
+        cached.configure_watch_meters(state, io, io_shared);
     }
 
     fn build(&self, old: &Tenants, version: Version, shared: &Shared, state: &State) -> Tenants {
@@ -296,7 +303,7 @@ impl TenantRegistry {
             version,
             ..Tenants::default()
         };
-        let used: BTreeMap<&str, &Tenant> = old
+        let previous: BTreeMap<&str, &Tenant> = old
             .iter()
             .map(|tenant| (tenant.name.as_str(), tenant))
             .collect();
@@ -304,9 +311,10 @@ impl TenantRegistry {
             name: name.to_owned(),
             client: client.cloned(),
             limits,
-            usage: match used.get(name) {
+            usage: match previous.get(name) {
                 Some(old) => {
-                    // Otherwise, a long debt would outlast a higher limit.
+                    // Reset the rate limiters. Otherwise, delays accumulated under the old limit
+                    // would persist after it was raised.
                     if old.limits != limits {
                         old.usage.request_rate.reset();
                         old.usage.byte_rate.reset();
@@ -325,9 +333,9 @@ impl TenantRegistry {
             new.clients.push((client.clone(), new.all.len()));
             new.all.push(tenant(name, Some(client), *limits));
         }
-        let most = shared.config.lock().max_tenant_subtrees;
+        let max_subtrees = shared.config.lock().max_tenant_subtrees;
         let mut limited = state.service_limits();
-        for (path, limits) in limited.by_ref().take(most) {
+        for (path, limits) in limited.by_ref().take(max_subtrees) {
             new.subtrees.insert(Arc::clone(path), new.all.len());
             new.all.push(tenant(path, None, limits));
         }
@@ -336,7 +344,7 @@ impl TenantRegistry {
             Counters::add(&shared.stats.counters.tenant_subtrees, omitted);
             tracing::warn!(
                 omitted,
-                "more than {most} subtrees have limits for requests or watches, so the last ones have no effect: raise maxTenantSubtrees"
+                "more than {max_subtrees} subtrees have limits for requests or watches, so the last ones have no effect: raise maxTenantSubtrees"
             );
         }
         new

@@ -1,9 +1,10 @@
 //! A token bucket for handshakes, which protects the server when many clients reconnect at once.
 //! Java: `BlueThrottle`.
 //!
-//! With a freeze time, some handshakes are refused at random before they take tokens. The
-//! probability grows while the bucket is empty and shrinks while it's nearly full. So no client is
-//! refused every time because it always arrives slightly too late.
+//! If `freeze_time_ms` is set, some handshakes are refused at random before they take tokens. The
+//! probability is adjusted at most once per `freeze_time_ms`: it grows while the bucket is empty
+//! and shrinks while it's nearly full. This is fairer, because otherwise a client that always
+//! arrives just after the tokens run out would never get in.
 
 use roo_base::random::random;
 use roo_config::throttling::ConnectionThrottle;
@@ -17,10 +18,10 @@ pub struct Throttle {
     /// Tokens added at a time.
     fill_count: u64,
     tokens: u64,
-    filled: Time,
-    frozen: Time,
+    last_refill: Time,
+    last_adjustment: Time,
     drop_chance: f64,
-    dice: u64,
+    rng_state: u64,
 }
 
 impl Throttle {
@@ -38,10 +39,10 @@ impl Throttle {
             capacity,
             fill_count: settings.fill_count.saturating_mul(unit),
             tokens: capacity,
-            filled: now,
-            frozen: now,
+            last_refill: now,
+            last_adjustment: now,
             drop_chance: 0.0,
-            dice: random() | 1,
+            rng_state: random() | 1,
         }
     }
 
@@ -58,18 +59,18 @@ impl Throttle {
     }
 
     /// Takes the tokens for a handshake. Returns false if it must be refused.
-    pub fn admit(&mut self, now: Time, renewed: bool) -> bool {
+    pub fn admit(&mut self, now: Time, is_reconnect: bool) -> bool {
         if self.capacity == 0 {
             return true;
         }
         self.refill(now);
         if let Some(freeze_time_ms) = self.settings.freeze_time_ms {
-            self.adjust(now, freeze_time_ms);
+            self.adjust_drop_chance(now, freeze_time_ms);
             if self.next_random() < self.drop_chance {
                 return false;
             }
         }
-        let cost = match (self.settings.is_weighted, renewed) {
+        let cost = match (self.settings.is_weighted, is_reconnect) {
             (false, _) => 1,
             (true, true) => self.settings.renewed_session_weight,
             (true, false) => self.settings.new_session_weight,
@@ -82,20 +83,20 @@ impl Throttle {
     }
 
     fn refill(&mut self, now: Time) {
-        let elapsed = now.millis_since(self.filled);
+        let elapsed = now.millis_since(self.last_refill);
         if elapsed > self.settings.fill_time_ms {
             let gained =
                 elapsed.saturating_mul(self.fill_count) / self.settings.fill_time_ms.max(1);
             self.tokens = self.tokens.saturating_add(gained).min(self.capacity);
-            self.filled = now;
+            self.last_refill = now;
         }
     }
 
-    fn adjust(&mut self, now: Time, freeze_time_ms: u64) {
-        if now.millis_since(self.frozen) <= freeze_time_ms {
+    fn adjust_drop_chance(&mut self, now: Time, freeze_time_ms: u64) {
+        if now.millis_since(self.last_adjustment) <= freeze_time_ms {
             return;
         }
-        self.frozen = now;
+        self.last_adjustment = now;
         let nearly_full = (as_f64(self.capacity) * self.settings.decrease_ratio).round();
         if self.tokens == 0 {
             self.drop_chance = (self.drop_chance + self.settings.drop_increase).min(1.0);
@@ -106,10 +107,10 @@ impl Throttle {
 
     /// A random number from 0 up to 1. Source: xorshift64 of Marsaglia, 2003.
     fn next_random(&mut self) -> f64 {
-        self.dice ^= self.dice << 13;
-        self.dice ^= self.dice >> 7;
-        self.dice ^= self.dice << 17;
-        as_f64(self.dice >> 11) / as_f64(1 << 53)
+        self.rng_state ^= self.rng_state << 13;
+        self.rng_state ^= self.rng_state >> 7;
+        self.rng_state ^= self.rng_state << 17;
+        as_f64(self.rng_state >> 11) / as_f64(1 << 53)
     }
 }
 

@@ -1,8 +1,9 @@
 //! Saves all changes continuously in a directory or object storage (`backup.url`).
 //!
-//! A thread with its own runtime reads what the others have written to the data directory, so a slow
-//! or unreachable storage delays nobody, and no queue can grow. `roo_backup::upload` decides what to
-//! upload, and `pace` how fast. If it fails, the server keeps its logs for longer, up to a limit.
+//! The backup thread reads the logs and snapshots from the data directory, so a slow or unreachable
+//! destination delays nobody, and no queue can grow. Each *round* uploads one segment of the log.
+//! `roo_backup::upload` decides what to upload, and `backlog` how fast. While uploads fail, the
+//! server keeps its logs for longer, up to a limit.
 
 mod backlog;
 
@@ -46,17 +47,21 @@ const BACKUP_RETRY: Duration = Duration::from_secs(60);
 /// How long the backup waits for a snapshot before it requests another one, in ms.
 const BACKUP_SNAPSHOT_MS: u64 = 600_000;
 
-/// The file in `dataDir` that says where this server has saved changes last.
-const USED: &str = "roo.backup";
-/// The same file of the server from which this directory was cloned.
-const ORIGINAL: &str = "roo.backup.original";
-/// No path is longer.
-const MAX_PATH: usize = 4096;
+/// The file in `dataDir` that records the backup location that this server last used.
+const LOCATION_FILE: &str = "roo.backup";
+/// The file in a cloned `dataDir` that records the backup location of the original server.
+const ORIGINAL_LOCATION_FILE: &str = "roo.backup.original";
+/// The maximum size of a file that records a backup location.
+const MAX_LOCATION_BYTES: usize = 4096;
 
-/// Keeps a clone from saving its changes in the backup of its original.
-pub(super) fn disown(disk: &dyn Disk, data_dir: &Path) -> Result<(), StoreError> {
-    match small_file::read(disk, &data_dir.join(USED), MAX_PATH)? {
-        Some(used) => small_file::replace(disk, &data_dir.join(ORIGINAL), &used),
+/// Records that the backup location belongs to the server from which this directory was cloned, so
+/// that the clone doesn't write to it.
+pub(super) fn mark_location_as_original(
+    disk: &dyn Disk,
+    data_dir: &Path,
+) -> Result<(), StoreError> {
+    match small_file::read(disk, &data_dir.join(LOCATION_FILE), MAX_LOCATION_BYTES)? {
+        Some(used) => small_file::replace(disk, &data_dir.join(ORIGINAL_LOCATION_FILE), &used),
         None => Ok(()),
     }
 }
@@ -68,19 +73,20 @@ pub struct BackupThread {
     pub snapshots: SyncSender<SnapshotInput>,
 }
 
-/// Between two rounds.
+/// The state that the backup keeps from one round to the next.
 #[derive(Default)]
 struct UploadState {
     uploader: Option<Uploader>,
-    /// What had been committed at a time, and isn't all saved yet.
-    mark: Option<RoundContext>,
+    /// An earlier round's time and committed zxid. Once that zxid is saved, the backup is complete
+    /// up to that time.
+    checkpoint: Option<RoundContext>,
     backlog: Option<Backlog>,
     /// When the server was last asked for a snapshot.
-    asked: Option<Time>,
+    snapshot_requested_at: Option<Time>,
     /// Rounds that have failed in a row.
     failures: u32,
     /// When a failure was last logged.
-    logged: Option<Time>,
+    failure_logged_at: Option<Time>,
 }
 
 impl BackupThread {
@@ -90,17 +96,18 @@ impl BackupThread {
     /// When the system refuses to create a thread.
     pub fn start(
         self,
-        has_room: bool,
+        has_disk_space: bool,
         threads: &mut Vec<JoinHandle<()>>,
     ) -> io::Result<Option<oneshot::Sender<()>>> {
-        let saves = has_room && ensemble_files::keeps_log(&self.config);
+        let has_log = has_disk_space && ensemble_files::keeps_log(&self.config);
         let location = self.config.backup.location.clone();
-        let Some(location) = location.filter(|_| saves) else {
+        let Some(location) = location.filter(|_| has_log) else {
             return Ok(None);
         };
         if let Some(state) = &self.shared.backup {
-            // A backup that never works must get old, too.
-            state.complete_until(self.shared.clock.now());
+            // Start measuring the backup's age now, so that it grows even if no upload ever
+            // succeeds.
+            state.set_complete_until(self.shared.clock.now());
         }
         let (stop, stopped) = oneshot::channel();
         threads.push(spawn("backup", move || self.run(&location, stopped))?);
@@ -108,7 +115,8 @@ impl BackupThread {
     }
 
     fn run(self, location: &Location, stop: oneshot::Receiver<()>) {
-        // Clients come first. The runtime's other threads inherit this.
+        // Lower this thread's priority so that it doesn't slow down clients. The runtime's other
+        // threads inherit it.
         if self.config.backup.has_low_priority
             && let Err(error) = roo_os::process::lower_thread_priority()
         {
@@ -135,38 +143,39 @@ impl BackupThread {
     }
 
     async fn work(&self, location: &Location) {
-        let mut course = UploadState::default();
+        let mut upload = UploadState::default();
         loop {
             let mut wait = self.config.backup.interval;
-            if let Some(at) = self.situation() {
-                match self.round(&at, location, &mut course).await {
+            if let Some(context) = self.round_context() {
+                match self.round(&context, location, &mut upload).await {
                     Ok(has_more) => {
-                        self.succeeded(location, &mut course);
+                        self.on_success(location, &mut upload);
                         if has_more {
-                            wait = self.pause(&at, &course);
+                            wait = self.pacing_delay(&context, &upload);
                         }
                     }
-                    Err(error) => wait = self.failed(&error, &mut course),
+                    Err(error) => wait = self.on_failure(&error, &mut upload),
                 }
             }
             tokio::time::sleep(wait).await;
         }
     }
 
-    fn succeeded(&self, location: &Location, course: &mut UploadState) {
-        if course.failures > 0 {
+    fn on_success(&self, location: &Location, upload: &mut UploadState) {
+        if upload.failures > 0 {
             tracing::info!("changes are saved in {location} again");
         }
-        course.failures = 0;
-        course.logged = None;
+        upload.failures = 0;
+        upload.failure_logged_at = None;
         if let Some(state) = &self.shared.backup {
             *state.failure.lock() = None;
         }
     }
 
-    fn failed(&self, error: &UploadError, course: &mut UploadState) -> Duration {
+    /// Records a failed round, and returns how long to wait before the next one.
+    fn on_failure(&self, error: &UploadError, upload: &mut UploadState) -> Duration {
         Counters::inc(&self.shared.stats.counters.backup_errors);
-        course.failures = course.failures.saturating_add(1);
+        upload.failures = upload.failures.saturating_add(1);
         let now = self.shared.clock.now();
         if let Some(state) = &self.shared.backup {
             let mut failure = state.failure.lock();
@@ -175,63 +184,67 @@ impl BackupThread {
             *failure = Some(Failure { since, why });
         }
         let is_due = |logged| now.millis_since(logged) >= limits::WARN_INTERVAL_MS;
-        if course.logged.is_none_or(is_due) {
-            course.logged = Some(now);
+        if upload.failure_logged_at.is_none_or(is_due) {
+            upload.failure_logged_at = Some(now);
             tracing::warn!("changes aren't saved at the moment: {error}");
         }
-        let wait = self.config.backup.interval * course.failures.min(BACKUP_MAX_BACKOFF);
+        let wait = self.config.backup.interval * upload.failures.min(BACKUP_MAX_BACKOFF);
         wait.min(BACKUP_RETRY).max(self.config.backup.interval)
     }
 
     /// How long to wait before the next segment.
-    fn pause(&self, at: &RoundContext, course: &UploadState) -> Duration {
-        let took = self.shared.clock.now().millis_since(at.now);
-        let since = course.mark.map_or(at.now, |mark| mark.now);
+    fn pacing_delay(&self, context: &RoundContext, upload: &UploadState) -> Duration {
+        let took = self.shared.clock.now().millis_since(context.now);
+        let since = upload
+            .checkpoint
+            .map_or(context.now, |checkpoint| checkpoint.now);
         let max = self.config.backup.max_unsaved_bytes;
-        let backlog = course.backlog.as_ref();
+        let backlog = upload.backlog.as_ref();
         backlog.map_or(Duration::ZERO, |backlog| {
-            backlog.pause(took, at.now.millis_since(since), max)
+            backlog.pause(took, context.now.millis_since(since), max)
         })
     }
 
     /// Saves a segment. Returns whether another one can follow at once.
     async fn round(
         &self,
-        at: &RoundContext,
+        context: &RoundContext,
         location: &Location,
-        course: &mut UploadState,
+        upload: &mut UploadState,
     ) -> Result<bool, UploadError> {
-        let uploader = match &mut course.uploader {
+        let uploader = match &mut upload.uploader {
             Some(uploader) => uploader,
             none => none.insert(self.uploader(location).await?),
         };
-        let progress = uploader.round(at).await;
+        let progress = uploader.round(context).await;
         let wanted = uploader.wants_snapshot();
-        self.ask_for_snapshot(at, wanted, course);
+        self.ask_for_snapshot(context, wanted, upload);
         let progress = progress?;
-        self.account(at, &progress, course);
-        Ok(progress.uploaded > 0 && progress.saved < at.committed)
+        self.record_progress(context, &progress, upload);
+        Ok(progress.uploaded > 0 && progress.saved < context.committed)
     }
 
     async fn uploader(&self, location: &Location) -> Result<Uploader, UploadError> {
         let settings = &self.config.backup;
-        let (place, own) = (location.clone(), settings.clone());
-        if self.is_named_in(ORIGINAL, location)? {
+        let (destination, store_settings) = (location.clone(), settings.clone());
+        if self.is_named_in(ORIGINAL_LOCATION_FILE, location)? {
             return Err(UploadError::from(StoreError::Layout {
-                path: self.config.data_dir.join(ORIGINAL),
+                path: self.config.data_dir.join(ORIGINAL_LOCATION_FILE),
                 what: format!("this data was copied from the ensemble whose backup is {location}"),
                 advice: "set backup.url to another place, or delete this file if these servers \
                          have replaced that ensemble"
                     .into(),
             }));
         }
-        let was_used = self.is_named_in(USED, location)?;
-        // A directory on another machine can hang, and the server must be able to stop nevertheless.
-        let opened =
-            spawn_blocking(move || Store::open_for_server(&place, &own.credentials()?, was_used));
+        let was_used = self.is_named_in(LOCATION_FILE, location)?;
+        // Open the store on a blocking thread: a network file system can hang, and the server must
+        // still be able to stop.
+        let opened = spawn_blocking(move || {
+            Store::open_for_server(&destination, &store_settings.credentials()?, was_used)
+        });
         let store = opened.await.map_err(BackupError::from)??;
         if !was_used {
-            let path = self.config.data_dir.join(USED);
+            let path = self.config.data_dir.join(LOCATION_FILE);
             let disk = self.shared.disk.as_ref();
             small_file::replace(disk, &path, location.to_string().as_bytes())?;
         }
@@ -243,12 +256,12 @@ impl BackupThread {
     /// Whether a file in `dataDir` names this location.
     fn is_named_in(&self, file: &str, location: &Location) -> Result<bool, StoreError> {
         let path = self.config.data_dir.join(file);
-        let used = small_file::read(self.shared.disk.as_ref(), &path, MAX_PATH)?;
+        let used = small_file::read(self.shared.disk.as_ref(), &path, MAX_LOCATION_BYTES)?;
         Ok(used.is_some_and(|used| used == location.to_string().as_bytes()))
     }
 
-    /// The server's situation; `None` while it doesn't know what is committed.
-    fn situation(&self) -> Option<RoundContext> {
+    /// The inputs for a round; `None` while the server doesn't know what is committed.
+    fn round_context(&self) -> Option<RoundContext> {
         let shared = &self.shared;
         let (now, wall) = (shared.clock.now(), shared.clock.wall());
         let before = *shared.ensemble.role.lock();
@@ -260,59 +273,78 @@ impl BackupThread {
         let state = shared.backup.as_ref()?;
         let applied = shared.state.read().last_zxid();
         let durable = Zxid(state.durable.load(Ordering::Acquire));
-        let history = shared.ensemble.history.number();
-        // If the role has changed meanwhile, the state may be another one.
+        let cluster_id = shared.ensemble.cluster_id.id();
+        // If the role has changed meanwhile, the state may have been replaced, and the values may
+        // be inconsistent.
         (*shared.ensemble.role.lock() == before).then(|| RoundContext {
             now,
             wall,
-            history,
+            cluster_id,
             committed: applied.min(durable),
-            decides: leader.is_none(),
+            is_proposer: leader.is_none(),
             rank: self.rank(leader),
-            members: shared.ensemble.current.lock().members.len() as u64,
+            members: shared.ensemble.active.lock().members.len() as u64,
         })
     }
 
-    /// A guest's turn comes first: the members may be Apache's servers, which save nothing.
+    /// This server's position in the order in which servers take over uploading. An unlisted
+    /// observer comes first, because the members may run Apache ZooKeeper, which makes no backups.
     fn rank(&self, leader: Option<ServerId>) -> u64 {
-        let Some(member) = self.config.ensemble.as_ref().filter(|it| !it.is_guest) else {
+        let Some(member) = self
+            .config
+            .ensemble
+            .as_ref()
+            .filter(|it| !it.is_unlisted_observer)
+        else {
             return 0;
         };
-        let ensemble = self.shared.ensemble.current.lock();
+        let ensemble = self.shared.ensemble.active.lock();
         upload::rank(ensemble.members.keys().copied(), member.me, leader)
     }
 
-    fn account(&self, at: &RoundContext, progress: &Progress, course: &mut UploadState) {
+    fn record_progress(
+        &self,
+        context: &RoundContext,
+        progress: &Progress,
+        upload: &mut UploadState,
+    ) {
         let Some(state) = &self.shared.backup else {
             return;
         };
         state.saved.store(progress.saved.0, Ordering::Release);
-        let logged = state.logged.load(Ordering::Relaxed);
-        let is_complete = progress.saved >= at.committed;
-        let backlog = course.backlog.get_or_insert(Backlog::new(at.now, logged));
-        backlog.add(at.now, logged, progress.uploaded, is_complete);
-        let mark = course.mark.get_or_insert(*at);
-        if progress.snapshot.is_some() && progress.saved >= mark.committed {
-            let complete = if progress.saved >= at.committed {
-                at
+        let logged = state.logged_bytes.load(Ordering::Relaxed);
+        let is_complete = progress.saved >= context.committed;
+        let backlog = upload
+            .backlog
+            .get_or_insert(Backlog::new(context.now, logged));
+        backlog.add(context.now, logged, progress.uploaded, is_complete);
+        let checkpoint = upload.checkpoint.get_or_insert(*context);
+        if progress.snapshot.is_some() && progress.saved >= checkpoint.committed {
+            let complete = if progress.saved >= context.committed {
+                context
             } else {
-                mark
+                checkpoint
             };
-            state.complete_until(complete.now);
-            course.mark = Some(*at);
+            state.set_complete_until(complete.now);
+            upload.checkpoint = Some(*context);
         }
     }
 
-    fn ask_for_snapshot(&self, at: &RoundContext, wanted: Option<Zxid>, course: &mut UploadState) {
+    fn ask_for_snapshot(
+        &self,
+        context: &RoundContext,
+        wanted: Option<Zxid>,
+        upload: &mut UploadState,
+    ) {
         let Some(wanted) = wanted else {
-            course.asked = None;
+            upload.snapshot_requested_at = None;
             return;
         };
-        let is_patient = |asked| at.now.millis_since(asked) < BACKUP_SNAPSHOT_MS;
-        if !course.asked.is_some_and(is_patient) {
-            course.asked = Some(at.now);
+        let is_recent = |requested_at| context.now.millis_since(requested_at) < BACKUP_SNAPSHOT_MS;
+        if !upload.snapshot_requested_at.is_some_and(is_recent) {
+            upload.snapshot_requested_at = Some(context.now);
             tracing::debug!(%wanted, "writing a snapshot for the backup");
-            // With a full queue, there will soon be one anyway.
+            // If the queue is full, a snapshot will be written soon anyway.
             let _ = self.snapshots.try_send(SnapshotInput::Take);
         }
     }

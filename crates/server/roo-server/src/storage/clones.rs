@@ -1,9 +1,10 @@
-//! Handles a configuration that names none of the servers that the data directory remembers. Those
-//! may still be running as another ensemble, so this server must not contact them.
+//! Handles cloned data directories. If the configuration names none of the servers recorded in the
+//! data directory, those servers may still be running as another ensemble, and this server must not
+//! contact them.
 //!
 //! | the directory | may be | so the server |
 //! |---|---|---|
-//! | is a copy | a clone, or an ensemble on new hosts | forgets the ensemble, and waits for all listed voters |
+//! | is a copy | a clone, or an ensemble on new hosts | forgets the ensemble, and waits for all configured voters |
 //! | looks like the original | a clone at block level, or a member with new addresses | keeps the quorums, and forgets the addresses |
 //!
 //! ADR 0053 has the reasons.
@@ -26,24 +27,31 @@ use roo_zab::message::Proposal;
 use super::backup;
 use super::ensemble_files::names;
 
-/// Updates the files that record the ensemble, before the server recalls it. Returns whether it has
-/// forgotten the ensemble of a copy.
+/// Removes the old ensemble's addresses from the data directory if the configuration has none of
+/// them. Must run before the membership is loaded. Returns whether the directory was a clone, whose
+/// ensemble has been forgotten.
 ///
 /// # Errors
-/// When the disk fails, or the listed servers can't continue an ensemble that this server may still
-/// belong to.
-// Compat: C-100
-pub fn separate(config: &ServerConfig, disk: &dyn Disk, dir: &DataDir) -> Result<bool, StoreError> {
+/// When the disk fails, or the configured servers aren't a quorum of an ensemble that this server
+/// may still belong to.
+/// Compat: C-100 Apache doesn't store the ensemble, and always trusts zoo.cfg.
+pub fn detach_from_original(
+    config: &ServerConfig,
+    disk: &dyn Disk,
+    dir: &DataDir,
+) -> Result<bool, StoreError> {
     let (root, member) = (&config.data_dir, config.ensemble.as_ref());
-    // `ensemble_files::recall` handles a file that can't be read.
-    let Ok(mut known) = ensemble_file::load(disk, root) else {
+    // `ensemble_files::load_membership` handles a file that can't be read.
+    let Ok(mut remembered) = ensemble_file::load(disk, root) else {
         return Ok(false);
     };
     let configured = member.map(|it| it.endpoints.clone()).unwrap_or_default();
-    if !known.is_foreign_to(&configured) || member.is_some_and(|it| is_respelled(it, &known)) {
-        if member.is_some() && known.configured != configured {
-            known.configured = configured;
-            match ensemble_file::store(disk, root, &known) {
+    if !remembered.is_foreign_to(&configured)
+        || member.is_some_and(|it| has_alias_of_stored_server(it, &remembered))
+    {
+        if member.is_some() && remembered.configured != configured {
+            remembered.configured = configured;
+            match ensemble_file::store(disk, root, &remembered) {
                 // The next start tries again.
                 Err(error) if error.is_full() => {}
                 stored => stored?,
@@ -57,10 +65,10 @@ pub fn separate(config: &ServerConfig, disk: &dyn Disk, dir: &DataDir) -> Result
             "this data directory is a copy, and the configuration names none of the servers of its \
              ensemble: this server keeps the data, and forgets those servers"
         );
-        backup::disown(disk, root)?;
-        known = RememberedEnsembles::default();
+        backup::mark_location_as_original(disk, root)?;
+        remembered = RememberedEnsembles::default();
     } else if let Some(member) = member {
-        for ensemble in known.in_force.iter_mut().chain(&mut known.proposed) {
+        for ensemble in remembered.active.iter_mut().chain(&mut remembered.proposed) {
             require_quorum(ensemble, member, dir)?;
             replace_addresses(ensemble, member);
         }
@@ -68,16 +76,17 @@ pub fn separate(config: &ServerConfig, disk: &dyn Disk, dir: &DataDir) -> Result
     } else {
         return Ok(false);
     }
-    // Safety of order: these files are only ignored while `roo.ensemble` has the old addresses.
-    for name in [dynamic::KEPT, dynamic::KEPT_NEXT] {
+    // Safety of order: remove the saved dynamic configuration first. It's only ignored while
+    // `roo.ensemble` still has the old addresses.
+    for name in [dynamic::FALLBACK_FILE, dynamic::FALLBACK_NEXT_FILE] {
         small_file::remove(disk, &root.join(name))?;
     }
-    known.configured = configured;
-    ensemble_file::store(disk, root, &known)?;
+    remembered.configured = configured;
+    ensemble_file::store(disk, root, &remembered)?;
     Ok(is_clone)
 }
 
-/// Whether a member of an ensemble has used this directory, or its original.
+/// Whether an ensemble member has used this directory, or the one from which it was copied.
 #[must_use]
 pub fn was_member(disk: &dyn Disk, dir: &DataDir) -> bool {
     disk.open(&ensemble_file::path(dir.root()), OpenMode::Read)
@@ -100,9 +109,9 @@ fn is_copy(
     Ok(was_copy || state.is_copy(disk, &dir.snapshots, member.map(|it| it.me))?)
 }
 
-/// Whether the configuration names a known server after all: by another name, or by a wildcard
-/// address on that server's host.
-fn is_respelled(member: &EnsembleConfig, known: &RememberedEnsembles) -> bool {
+/// Whether the configuration refers to one of the stored servers under an alias: another host name,
+/// or a wildcard address on that server's host.
+fn has_alias_of_stored_server(member: &EnsembleConfig, stored: &RememberedEnsembles) -> bool {
     let resolve = |endpoints: &Endpoints| -> BTreeSet<SocketAddr> {
         let found = endpoints.iter().filter_map(|it| it.to_socket_addrs().ok());
         found.flatten().collect()
@@ -112,20 +121,21 @@ fn is_respelled(member: &EnsembleConfig, known: &RememberedEnsembles) -> bool {
         own.any(|it| is_wildcard(&it.host) && it.peer_port == address.port())
             && UdpSocket::bind((address.ip(), 0)).is_ok()
     };
-    let known = resolve(&known.endpoints());
-    known.iter().any(is_own) || !known.is_disjoint(&resolve(&member.endpoints))
+    let stored = resolve(&stored.endpoints());
+    stored.iter().any(is_own) || !stored.is_disjoint(&resolve(&member.endpoints))
 }
 
-/// Refuses a list without a quorum of a voter's ensemble. It could never elect a leader by the old
-/// quorums, and by its own it could elect a second one.
+/// Fails if this server is a voter of `ensemble`, and the configured servers aren't a quorum of it.
+/// They could never elect a leader under the stored ensemble, and as a new ensemble they could
+/// elect a second leader beside the existing one.
 fn require_quorum(
     ensemble: &Ensemble,
     member: &EnsembleConfig,
     dir: &DataDir,
 ) -> Result<(), StoreError> {
-    let is_listed = |id: &_| *id == member.me || member.ensemble.members.contains_key(id);
-    let listed = ensemble.voters().filter(is_listed).collect();
-    if !ensemble.is_voter(member.me) || ensemble.tolerated_failures(&listed).is_some() {
+    let is_configured = |id: &_| *id == member.me || member.ensemble.members.contains_key(id);
+    let configured = ensemble.voters().filter(is_configured).collect();
+    if !ensemble.is_voter(member.me) || ensemble.tolerated_failures(&configured).is_some() {
         return Ok(());
     }
     Err(StoreError::Layout {
@@ -141,14 +151,15 @@ fn require_quorum(
     })
 }
 
-/// Gives the members their configured addresses, and the others a name that never resolves (RFC 6761).
-fn replace_addresses(ensemble: &mut Ensemble, own: &EnsembleConfig) {
+/// Gives each member of `ensemble` its configured address. Members that aren't configured get a
+/// host name that never resolves (RFC 6761).
+fn replace_addresses(ensemble: &mut Ensemble, config: &EnsembleConfig) {
     for (id, member) in &mut ensemble.members {
-        if let Some(listed) = own.ensemble.members.get(id) {
+        if let Some(configured) = config.ensemble.members.get(id) {
             let role = member.role;
-            member.clone_from(listed);
+            member.clone_from(configured);
             member.role = role;
-        } else if *id != own.me {
+        } else if *id != config.me {
             (member.client, member.secure_client) = (None, None);
             member.addresses.truncate(1);
             for address in &mut member.addresses {
@@ -158,9 +169,11 @@ fn replace_addresses(ensemble: &mut Ensemble, own: &EnsembleConfig) {
     }
 }
 
-/// Keeps a reconfiguration in a clone's log from bringing back the original's servers. A server
-/// records each of its own before it logs it, so none of those is newer than `current` without being
-/// `next`.
+/// Strips the ensemble from a logged reconfiguration that a clone has inherited, so that it doesn't
+/// bring back the original's servers.
+///
+/// A server stores each proposed ensemble as `next` before it logs it. So a logged ensemble is
+/// inherited if it's newer than `current`, and shares no address with `current` or `next`.
 #[must_use]
 pub fn without_foreign_ensemble(
     mut proposal: Proposal,

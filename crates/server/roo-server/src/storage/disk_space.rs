@@ -12,8 +12,8 @@ use roo_store::file_name::{Compression, list_snapshots};
 /// How often the server checks how full its disks are, in ms.
 const DISK_SPACE_INTERVAL_MS: u64 = 60_000;
 
-/// Warn when less than this part of a disk is free, in percent, largest first.
-const LOW_DISK_SPACE: [u64; 2] = [20, 10];
+/// The percentages of free disk space below which the server warns, largest first.
+const WARNING_THRESHOLDS_PERCENT: [u64; 2] = [20, 10];
 
 /// How often a warning is repeated while the space is low.
 const DAY_MS: u64 = 24 * 3_600_000;
@@ -25,19 +25,20 @@ const NODE_BYTES: u64 = 4 + 4 + 8 + 60;
 /// Checks regularly how full the disks of the data directory are.
 #[derive(Debug, Default)]
 pub struct DiskSpaceWarning {
-    checked: Option<Time>,
-    /// The directories on almost full disks, with the limit that the last warning was about.
-    low: Vec<(PathBuf, u64, Time)>,
+    last_checked: Option<Time>,
+    /// The last warning for each directory that is low on space: (directory, threshold in percent,
+    /// time).
+    last_warnings: Vec<(PathBuf, u64, Time)>,
 }
 
 impl DiskSpaceWarning {
-    /// Warns if there is little space left. Can be called at any time, and mostly does nothing.
+    /// Warns if there is little space left. May be called often: it only checks once per interval.
     pub fn check(&mut self, disk: &dyn Disk, dir: &DataDir, now: Time) {
         let is_recent = |at: Time| now.millis_since(at) < DISK_SPACE_INTERVAL_MS;
-        if self.checked.is_some_and(is_recent) {
+        if self.last_checked.is_some_and(is_recent) {
             return;
         }
-        self.checked = Some(now);
+        self.last_checked = Some(now);
         let mut seen = None;
         for dir in [&dir.snapshots, &dir.logs] {
             let Ok(Some(space)) = disk.space(dir) else {
@@ -45,26 +46,28 @@ impl DiskSpaceWarning {
             };
             // Both directories are usually on the same disk.
             if seen.replace(space) != Some(space)
-                && let Some(limit) = self.due(dir, space, now)
+                && let Some(limit) = self.due_warning(dir, space, now)
             {
                 warn(dir, space, limit);
             }
         }
     }
 
-    /// The limit to warn about, if a warning is due.
-    fn due(&mut self, dir: &Path, space: Space, now: Time) -> Option<u64> {
+    /// The threshold in percent to warn about, if a warning is due.
+    fn due_warning(&mut self, dir: &Path, space: Space, now: Time) -> Option<u64> {
         let free = space.percent_free();
-        let known = self.low.iter().position(|(low, ..)| low == dir);
-        let reached = LOW_DISK_SPACE.into_iter().rfind(|at| free < *at);
+        let index = self.last_warnings.iter().position(|(path, ..)| path == dir);
+        let reached = WARNING_THRESHOLDS_PERCENT
+            .into_iter()
+            .rfind(|at| free < *at);
         let Some(reached) = reached else {
-            if let Some(known) = known {
-                self.low.swap_remove(known);
+            if let Some(index) = index {
+                self.last_warnings.swap_remove(index);
             }
             return None;
         };
-        let Some((_, limit, at)) = known.and_then(|known| self.low.get_mut(known)) else {
-            self.low.push((dir.to_owned(), reached, now));
+        let Some((_, limit, at)) = index.and_then(|index| self.last_warnings.get_mut(index)) else {
+            self.last_warnings.push((dir.to_owned(), reached, now));
             return Some(reached);
         };
         let is_due = reached < *limit || now.millis_since(*at) >= DAY_MS;
@@ -140,7 +143,7 @@ mod tests {
         let mut now = Time(0);
         let due = free.map(|free| {
             now = Time(now.0 + minute);
-            warning.due(dir, Space { free, total: 100 }, now)
+            warning.due_warning(dir, Space { free, total: 100 }, now)
         });
         // Between the limits, the server doesn't warn again, because the space may go up and down.
         let expected = [None, Some(20), None, Some(10), None, None, None, Some(20)];
@@ -150,7 +153,7 @@ mod tests {
             free: 19,
             total: 100,
         };
-        assert_eq!(warning.due(dir, low, tomorrow), Some(20));
+        assert_eq!(warning.due_warning(dir, low, tomorrow), Some(20));
     }
 
     #[test]

@@ -1,5 +1,8 @@
-//! The files that record the ensemble: what a server recalls at its start, and what a
-//! reconfiguration writes.
+//! The files that record the ensemble's membership: they are loaded at the start, and written by
+//! reconfigurations.
+//!
+//! The *active* ensemble is the one whose quorums count. The *configured* ensemble is the list of
+//! servers in zoo.cfg, which may differ from it.
 
 use std::fmt::Display;
 use std::path::Path;
@@ -19,79 +22,83 @@ use roo_store::store::Store;
 use crate::client::listener::ClientListener;
 use crate::shared::Shared;
 
-/// Loads the ensemble in which this server last served. The servers listed in its configuration
-/// don't replace it directly: the ensemble changes by `reconfig` requests, or when enough servers
-/// have the same new list.
+/// Loads the ensemble in which this server last served into `config`. The configured ensemble
+/// doesn't replace it directly: the active one only changes by `reconfig` requests, or when enough
+/// servers have the same new configuration.
 ///
 /// # Errors
-/// When the file cannot be read, or the configuration makes a member serve alone.
-// Compat: C-100
-pub fn recall(config: &mut ServerConfig, disk: &dyn Disk) -> Result<(), StoreError> {
-    let known = match ensemble_file::load(disk, &config.data_dir) {
-        // The store finds that, too, and the member learns the ensemble while it recovers.
+/// When the file cannot be read, or a member is configured as a standalone server.
+/// Compat: C-100 Apache doesn't store the ensemble, and always trusts zoo.cfg.
+pub fn load_membership(config: &mut ServerConfig, disk: &dyn Disk) -> Result<(), StoreError> {
+    let stored = match ensemble_file::load(disk, &config.data_dir) {
+        // The store detects this damage too, and starts a recovery, in which the member learns the
+        // ensemble from the others.
         Err(error) if error.is_damage() && config.ensemble.is_some() => {
             RememberedEnsembles::default()
         }
-        known => known?,
+        stored => stored?,
     };
     let Some(member) = &mut config.ensemble else {
-        return match shared_ensemble(known) {
-            Some(ensemble) => Err(left_alone(config, &ensemble)),
+        return match multi_voter_ensemble(stored) {
+            Some(ensemble) => Err(standalone_member_error(config, &ensemble)),
             None => Ok(()),
         };
     };
     if config.reconfig_enabled {
-        if recall_newest(member, known) {
+        if choose_newest_ensemble(member, stored) {
             record_configured(member, disk, &config.data_dir);
         }
         return Ok(());
     }
-    let listed = member.ensemble.clone();
-    member.next_ensemble = known.proposed.or(member.next_ensemble.take());
-    if let Some(mut in_force) = known.in_force {
-        // Once the log has recorded a change of the ensemble, all servers have the same addresses.
-        // The first ensemble isn't in the log.
-        if in_force.version == 0 {
-            take_addresses(&mut in_force, &listed);
+    let configured = member.ensemble.clone();
+    member.next_ensemble = stored.proposed.or(member.next_ensemble.take());
+    if let Some(mut active) = stored.active {
+        // The initial ensemble (version 0) isn't in the log, so each server uses its configured
+        // addresses. Later ensembles are replicated with their addresses.
+        if active.version == 0 {
+            use_configured_addresses(&mut active, &configured);
         }
-        if !member.is_guest
-            && let Some(configured) = difference(&listed, &in_force, member.me)
+        if !member.is_unlisted_observer
+            && let Some(description) = difference(&configured, &active, member.me)
         {
-            warn_of_lists(&configured, &in_force);
+            warn_of_config_mismatch(&description, &active);
         }
-        member.ensemble = in_force;
+        member.ensemble = active;
         member.has_served = true;
     }
-    member.listed = Some(listed);
+    member.configured = Some(configured);
     Ok(())
 }
 
-/// For `reconfigEnabled`: uses the configured ensemble or the one that this server remembers,
-/// whichever is newer. Returns whether it's the configured one.
-// Compat: C-154
-pub(crate) fn recall_newest(member: &mut EnsembleConfig, known: RememberedEnsembles) -> bool {
+/// For `reconfigEnabled`: uses the configured ensemble or the stored one, whichever is newer.
+/// Returns whether it's the configured one.
+/// Compat: C-154 Apache uses the configured ensemble even if it's outdated.
+pub(crate) fn choose_newest_ensemble(
+    member: &mut EnsembleConfig,
+    stored: RememberedEnsembles,
+) -> bool {
     let configured = &member.ensemble;
-    let remembered = known.in_force;
+    let remembered = stored.active;
     let remembered = remembered.filter(|it| it.version >= configured.version);
     let is_configured = remembered.is_none();
-    if let Some(mut in_force) = remembered {
+    if let Some(mut active) = remembered {
         // Containers may get new addresses at each start, and list their own as 0.0.0.0.
-        take_addresses(&mut in_force, configured);
-        if !configured.counts_like(&in_force) {
-            let shown =
+        use_configured_addresses(&mut active, configured);
+        if !configured.has_same_quorums(&active) {
+            let describe =
                 |it: &Ensemble| format!("{}; version {}", names(it), text_version(it.version));
             tracing::warn!(
-                configured = shown(configured),
-                in_force = shown(&in_force),
+                configured = describe(configured),
+                active = describe(&active),
                 "zoo.cfg differs from the current configuration in its servers, roles or \
                  weights, and only its addresses are used: copy the lines from {} to zoo.cfg, \
                  and change the ensemble with `roo reconfig`",
                 ensemble_file::NAME
             );
         }
-        member.ensemble = in_force;
+        member.ensemble = active;
     }
-    let proposed = [known.proposed, member.next_ensemble.take()];
+    let proposed = [stored.proposed, member.next_ensemble.take()];
     let proposed = proposed.into_iter().flatten();
     member.next_ensemble = proposed
         .filter(|next| next.version > member.ensemble.version)
@@ -99,62 +106,61 @@ pub(crate) fn recall_newest(member: &mut EnsembleConfig, known: RememberedEnsemb
     is_configured
 }
 
-/// Remembers an ensemble that came into force while Apache's server used the directory.
+/// Stores the configured ensemble, which became active while Apache ZooKeeper used the directory.
 pub(crate) fn record_configured(member: &EnsembleConfig, disk: &dyn Disk, data_dir: &Path) {
     if member.ensemble.version == 0 {
         return;
     }
-    let known = RememberedEnsembles {
-        in_force: Some(member.ensemble.clone()),
+    let stored = RememberedEnsembles {
+        active: Some(member.ensemble.clone()),
         proposed: member.next_ensemble.clone(),
         configured: member.endpoints.clone(),
     };
     // A full disk must not stop the server. The next start tries again.
-    if let Err(error) = ensemble_file::store(disk, data_dir, &known) {
+    if let Err(error) = ensemble_file::store(disk, data_dir, &stored) {
         tracing::warn!("cannot record the current configuration: {error}");
     }
 }
 
-/// Replaces the members' addresses with those in the configuration. Others may learn the ensemble
-/// from this server, so its own address stays if the configuration only says that it listens
-/// everywhere.
-pub(crate) fn take_addresses(ensemble: &mut Ensemble, listed: &Ensemble) {
-    for (id, known) in &mut ensemble.members {
-        if let Some(listed) = listed.members.get(id) {
-            known.client.clone_from(&listed.client);
-            known.secure_client.clone_from(&listed.secure_client);
-            if !listed.listens_everywhere() {
-                known.addresses.clone_from(&listed.addresses);
+/// Replaces the members' addresses with the configured ones. A wildcard peer address is skipped,
+/// because other servers may learn the ensemble from this one, and couldn't connect to it.
+pub(crate) fn use_configured_addresses(ensemble: &mut Ensemble, configured: &Ensemble) {
+    for (id, member) in &mut ensemble.members {
+        if let Some(configured) = configured.members.get(id) {
+            member.client.clone_from(&configured.client);
+            member.secure_client.clone_from(&configured.secure_client);
+            if !configured.has_wildcard_address() {
+                member.addresses.clone_from(&configured.addresses);
             }
         }
     }
 }
 
-pub(crate) fn warn_of_lists(configured: &str, in_force: &Ensemble) {
+pub(crate) fn warn_of_config_mismatch(configured: &str, active: &Ensemble) {
     tracing::warn!(
         configured,
-        in_force = %names(in_force),
+        active = %names(active),
         "zoo.cfg differs from the current configuration in its servers, addresses, roles or \
          weights; the change takes effect when most servers of both lists have restarted with \
          the new one. If they already have, and this server was removed, stop it"
     );
 }
 
-/// The servers that the configuration lists, for a message, if they differ from the ensemble in
-/// force. Addresses are shown where they differ. This server's own address is ignored, because it
-/// may be one that only this server listens on.
+/// Describes the configured servers for a message, if they differ from the active ensemble.
+/// Addresses are shown where they differ. This server's own address is ignored, because it may be a
+/// local listening address.
 #[must_use]
-pub fn difference(listed: &Ensemble, in_force: &Ensemble, me: ServerId) -> Option<String> {
+pub fn difference(configured: &Ensemble, active: &Ensemble, me: ServerId) -> Option<String> {
     let has_moved = |id: &ServerId, member: &Member| {
-        let Some(known) = in_force.members.get(id).filter(|_| *id != me) else {
+        let Some(active_member) = active.members.get(id).filter(|_| *id != me) else {
             return false;
         };
         let mut member = member.clone();
-        member.role = known.role;
-        !member.same_as(known)
+        member.role = active_member.role;
+        !member.same_as(active_member)
     };
     let mut has_any_moved = false;
-    let members = listed.members.iter().map(|(id, member)| {
+    let members = configured.members.iter().map(|(id, member)| {
         if has_moved(id, member) {
             has_any_moved = true;
             format!("server.{}={member}", id.0)
@@ -163,17 +169,17 @@ pub fn difference(listed: &Ensemble, in_force: &Ensemble, me: ServerId) -> Optio
         }
     });
     let text = members.collect::<Vec<_>>().join(", ");
-    (has_any_moved || !listed.counts_like(in_force)).then_some(text)
+    (has_any_moved || !configured.has_same_quorums(active)).then_some(text)
 }
 
-/// The ensemble in force, if it has several voters.
-pub(crate) fn shared_ensemble(known: RememberedEnsembles) -> Option<Ensemble> {
-    known.in_force.filter(|it| it.voters().count() > 1)
+/// The active ensemble, if it has several voters.
+pub(crate) fn multi_voter_ensemble(stored: RememberedEnsembles) -> Option<Ensemble> {
+    stored.active.filter(|it| it.voters().count() > 1)
 }
 
 /// The error for a member that is configured as a standalone server. It would accept writes that
 /// the rest of its ensemble never sees.
-pub(crate) fn left_alone(config: &ServerConfig, ensemble: &Ensemble) -> StoreError {
+pub(crate) fn standalone_member_error(config: &ServerConfig, ensemble: &Ensemble) -> StoreError {
     StoreError::Layout {
         path: ensemble_file::path(&config.data_dir),
         what: format!(
@@ -201,12 +207,12 @@ fn name(id: ServerId, member: &Member) -> String {
     }
 }
 
-/// The servers that this one may have to reach: those listed in its configuration, with the
-/// addresses given there, and the other members of `ensemble`.
+/// The servers that this one may have to connect to: the configured ones, with their configured
+/// addresses, and the other members of `ensemble`.
 #[must_use]
-pub fn reachable(listed: Option<&Ensemble>, ensemble: &Ensemble) -> Ensemble {
+pub fn with_configured_servers(configured: Option<&Ensemble>, ensemble: &Ensemble) -> Ensemble {
     let mut all = ensemble.clone();
-    for (id, member) in listed.iter().flat_map(|listed| &listed.members) {
+    for (id, member) in configured.iter().flat_map(|configured| &configured.members) {
         all.members.insert(*id, member.clone());
     }
     all
@@ -223,7 +229,7 @@ pub fn keeps_log(config: &ServerConfig) -> bool {
         let me = ensemble.members.get(&member.me);
         me.is_some_and(|me| me.role == MemberRole::Observer)
     };
-    let observes = observes(&member.ensemble) && member.listed.as_ref().is_none_or(observes);
+    let observes = observes(&member.ensemble) && member.configured.as_ref().is_none_or(observes);
     member.sync_enabled || !observes || config.reconfig_enabled
 }
 
@@ -241,60 +247,63 @@ pub struct DynamicFiles {
 
 impl DynamicFiles {
     /// Records a proposed ensemble, before its transaction can be durable.
-    pub fn remember(&self, store: &mut Store, ensemble: &Ensemble) {
+    pub fn persist_proposed(&self, store: &mut Store, ensemble: &Ensemble) {
         self.write(|files| files.persist_next(ensemble));
-        must(store.change_ensembles(|known| known.proposed = Some(ensemble.clone())));
+        or_abort(store.change_ensembles(|stored| stored.proposed = Some(ensemble.clone())));
     }
 
-    /// Removes a proposed ensemble that will never be in force, before any later transaction can be
-    /// durable.
-    pub fn forget(&self, store: &mut Store) {
+    /// Removes a proposed ensemble that will never become active, before any later transaction can
+    /// be durable.
+    pub fn remove_proposed(&self, store: &mut Store) {
         self.write(ConfigFiles::forget_next);
-        must(store.change_ensembles(|known| known.proposed = None));
+        or_abort(store.change_ensembles(|stored| stored.proposed = None));
     }
 
-    /// Records the ensemble in force, before any later transaction can be durable, and accepts
-    /// clients at the address in this server's line.
+    /// Records the new active ensemble, before any later transaction can be durable, and updates
+    /// the client ports.
     pub fn activate(&self, store: &mut Store, ensemble: &Ensemble) {
-        let own = &self.configured;
-        if own.is_guest && ensemble.is_voter(own.me) {
+        let config = &self.configured;
+        if config.is_unlisted_observer && ensemble.is_voter(config.me) {
             fatal(&format!(
                 "the ensemble has a new server {0}, and this observer has the same number: give \
                  it another one",
-                own.me.0
+                config.me.0
             ));
         }
-        self.write(|files| files.activate(ensemble, own.me));
-        must(store.change_ensembles(|known| known.activate(ensemble)));
-        if !self.keeps_log && ensemble.is_voter(own.me) {
+        self.write(|files| files.activate(ensemble, config.me));
+        or_abort(store.change_ensembles(|stored| stored.activate(ensemble)));
+        if !self.keeps_log && ensemble.is_voter(config.me) {
             fatal(
                 "this server votes in the ensemble from now on, and as an observer with \
                  syncEnabled=false it has kept no log: start it again with its new role",
             );
         }
-        let listed = own.listed.as_ref().filter(|_| !own.is_guest);
-        if let Some(configured) = listed.and_then(|it| difference(it, ensemble, own.me)) {
-            warn_of_lists(&configured, ensemble);
+        let configured = config
+            .configured
+            .as_ref()
+            .filter(|_| !config.is_unlisted_observer);
+        if let Some(description) = configured.and_then(|it| difference(it, ensemble, config.me)) {
+            warn_of_config_mismatch(&description, ensemble);
         }
-        self.admit(ensemble);
+        self.update_client_ports(ensemble);
     }
 
-    /// Accepts clients at the address in this server's line.
-    pub fn admit(&self, ensemble: &Ensemble) {
-        let known = reachable(self.configured.listed.as_ref(), ensemble);
-        self.listener.follow(&known, self.configured.me);
+    /// Listens for clients at the addresses in this server's `server.N` line.
+    pub fn update_client_ports(&self, ensemble: &Ensemble) {
+        let servers = with_configured_servers(self.configured.configured.as_ref(), ensemble);
+        self.listener.update_ports(&servers, self.configured.me);
     }
 
     fn write(&self, write: impl FnOnce(&ConfigFiles) -> Result<(), WriteError>) {
         if let Some(files) = &self.files {
-            must(write(files));
+            or_abort(write(files));
         }
     }
 }
 
 /// Ends the process if a change couldn't be written. If the server continued, it could count the
 /// quorum of an outdated ensemble after its next start.
-pub(crate) fn must(written: Result<(), impl Display>) {
+pub(crate) fn or_abort(written: Result<(), impl Display>) {
     if let Err(error) = written {
         fatal(&format!(
             "cannot record a change of the ensemble: {error}; free some space or make the data \

@@ -6,8 +6,8 @@ use std::sync::Arc;
 use std::sync::mpsc::Receiver;
 
 use crc32fast::Hasher;
-use roo_base::fatal::wrong_data;
-use roo_base::java_text::stamp;
+use roo_base::fatal::fatal_data_error;
+use roo_base::java_text::file_timestamp;
 use roo_base::random::random;
 use roo_history::snapshot::{LoadSettings, trailer};
 use roo_peer::Permit;
@@ -20,7 +20,7 @@ use roo_store::data_dir::DataDir;
 use roo_store::disk::Disk;
 use roo_store::error::StoreError;
 use roo_store::file_name::{SnapshotFile, list_logs};
-use roo_store::history_replacement::take_snapshots;
+use roo_store::history_replacement::move_snapshots;
 use roo_store::replaced_files::{Reason, ReplacedFiles, lost_names};
 use roo_store::snapshot_file::SnapshotWriter;
 use roo_store::store::Store;
@@ -28,7 +28,7 @@ use roo_telemetry::disk_monitor::SyncTimer;
 use roo_zab::message::LinkId;
 
 use crate::shared::Shared;
-use crate::shared::history_identity::Relation;
+use crate::shared::cluster_id::Relation;
 use crate::shared::inbox::Input;
 use crate::storage::load_settings;
 use crate::storage::loading;
@@ -54,7 +54,7 @@ impl From<StoreError> for InstallError {
 }
 
 impl HistoryReplacement {
-    /// How to load the remaining data.
+    /// The settings for loading a state, from the current configuration.
     fn load_settings(&self) -> LoadSettings {
         load_settings(&self.shared.config.lock())
     }
@@ -67,8 +67,9 @@ impl HistoryReplacement {
         self.shared.state.replace(State::new(rules, hash_seed));
     }
 
-    /// Where to keep the files that the leader's history replaces. They aren't kept if the leader
-    /// has everything in them, because this server was only behind, or if they contain nothing.
+    /// Decides where to keep the files that the leader's history, which ends at `upto`, replaces.
+    /// They aren't kept if they are empty, or if this server merely lagged and the leader has
+    /// everything in them. Stops the server if the leader's history belongs to another cluster.
     fn replaced_files(
         &self,
         store: &Store,
@@ -77,32 +78,38 @@ impl HistoryReplacement {
     ) -> Result<ReplacedFiles, StoreError> {
         let (disk, dir) = (self.shared.disk.as_ref(), &self.shared.dir);
         let is_untouched = self.shared.state.read().is_untouched();
-        let had = store.last();
+        let last_logged = store.last();
         let is_trusted = store
             .health()
             .recovering
             .is_none_or(|it| it.cause == Cause::Empty);
-        let history = &self.shared.ensemble.history;
-        let relation = history.relation();
-        let drops = had > upto || reason != Reason::Cut;
-        // A standalone server's data, which has no epoch, was never this ensemble's to lose.
-        let is_outvoted = reason == Reason::Lost && had.epoch() > 0;
-        if relation == Relation::Other && had > Zxid::ZERO && drops && !is_outvoted {
-            wrong_data(&history.explain("the leader has another history"));
+        let cluster_id = &self.shared.ensemble.cluster_id;
+        let relation = cluster_id.relation();
+        let drops_data = last_logged > upto || reason != Reason::Cut;
+        // If the ensemble has lost this server's writes, the server follows it anyway. That doesn't
+        // apply to data from a standalone server (epoch 0), which the ensemble never had.
+        let is_lost_by_ensemble = reason == Reason::Lost && last_logged.epoch() > 0;
+        if relation == Relation::Other
+            && last_logged > Zxid::ZERO
+            && drops_data
+            && !is_lost_by_ensemble
+        {
+            fatal_data_error(&cluster_id.explain("the leader has another history"));
         }
         let is_empty = || -> Result<bool, StoreError> {
             Ok(is_untouched && list_logs(disk, &dir.logs)?.is_empty())
         };
-        let is_behind = is_trusted && leader_has_all(relation, had, upto);
-        if (reason == Reason::Replaced && is_behind) || (reason != Reason::Cut && is_empty()?) {
-            return Ok(ReplacedFiles::nowhere());
+        let is_only_lagging = is_trusted && leader_has_all(relation, last_logged, upto);
+        if (reason == Reason::Replaced && is_only_lagging) || (reason != Reason::Cut && is_empty()?)
+        {
+            return Ok(ReplacedFiles::deleting());
         }
-        // Autopurge doesn't look at the files once they have been moved.
+        // Purge now, because autopurge ignores the files once they have been moved.
         let purge = Purge::of(&self.shared.config.lock());
         if let Some(purge) = purge.filter(|_| reason == Reason::Replaced) {
             purge.run(&self.shared);
         }
-        let date = stamp(self.shared.clock.wall());
+        let date = file_timestamp(self.shared.clock.wall());
         ReplacedFiles::new(disk, dir, reason, &date)
     }
 
@@ -116,14 +123,17 @@ impl HistoryReplacement {
         let mut replaced = self.replaced_files(store, after, Reason::Cut)?;
         shared.publisher.update(|log| log.on_truncated(after));
         store.truncate(after, &mut replaced)?;
-        shared.ensemble.history.gave_up_behind(Some(after));
+        shared
+            .ensemble
+            .cluster_id
+            .lower_purge_exemption(Some(after));
         log_replaced_files(
             &replaced,
             shared.disk.as_ref(),
             "changes that the leader doesn't have were cut off. Usually they were never \
              acknowledged; `roo log dump` shows them in",
         );
-        self.zab(roo_zab::Event::Truncated { last: after });
+        self.send_to_zab(roo_zab::Event::Truncated { last: after });
         Ok(())
     }
 
@@ -140,12 +150,12 @@ impl HistoryReplacement {
     ) -> Result<(), StoreError> {
         match self.try_install(store, zxid, slices) {
             Ok(()) => {
-                self.zab(roo_zab::Event::SnapshotInstalled { link, zxid });
+                self.send_to_zab(roo_zab::Event::SnapshotInstalled { link, zxid });
                 Ok(())
             }
             Err(InstallError::Peer(why)) => {
                 tracing::warn!(%zxid, "cannot take the leader's snapshot, trying again: {why}");
-                self.zab(roo_zab::Event::SnapshotFailed { link });
+                self.send_to_zab(roo_zab::Event::SnapshotFailed { link });
                 Ok(())
             }
             Err(InstallError::Store(error)) => {
@@ -166,7 +176,7 @@ impl HistoryReplacement {
         slices: Option<Receiver<SlicePart>>,
     ) -> Result<(), InstallError> {
         let slices = slices.ok_or_else(|| InstallError::Peer("the connection is closed".into()))?;
-        let (shared, history) = (&self.shared, &self.shared.ensemble.history);
+        let (shared, cluster_id) = (&self.shared, &self.shared.ensemble.cluster_id);
         let (disk, dir) = (&shared.disk, &shared.dir);
         let config = Arc::clone(&shared.config.lock());
         let compression = config.snapshot_compression;
@@ -176,45 +186,47 @@ impl HistoryReplacement {
         drop(slices);
         let replacement = shared.publisher.begin_replacement();
         if store.last() == Zxid::ZERO {
-            // After a crash, the leader's data must not pass for a history of this server's own.
-            history.follows();
-            history.save()?;
+            // Store the leader's cluster id before its data. Otherwise, a crash could leave that
+            // data under this server's own id.
+            cluster_id.adopt_leader_id();
+            cluster_id.save()?;
         }
-        let is_lost = history.leader_lacks_commits();
-        let reason = if is_lost {
+        let has_lost_commits = cluster_id.leader_lacks_commits();
+        let reason = if has_lost_commits {
             Reason::Lost
         } else {
             Reason::Replaced
         };
         let mut replaced = self.replaced_files(store, zxid, reason)?;
-        if is_lost {
+        if has_lost_commits {
             // The leader's snapshot would overwrite one with the same name.
-            let is_namesake = |file: &SnapshotFile| file.zxid == zxid && !file.temporary;
-            take_snapshots(disk.as_ref(), dir, is_namesake, &mut replaced)?;
+            let has_same_name = |file: &SnapshotFile| file.zxid == zxid && !file.temporary;
+            move_snapshots(disk.as_ref(), dir, has_same_name, &mut replaced)?;
         }
         // Drop the state before its files, so that the snapshot thread can tell why its file is
         // missing.
         shared.sync_timer.exclude(|| self.drop_state());
         let trailer = trailer(zxid, digest, config.serialize_last_processed_zxid);
         let file = store.install(zxid, &mut replaced, || file.finish(trailer))?;
-        history.gave_up_behind(None);
+        cluster_id.lower_purge_exemption(None);
         log_replaced_files(
             &replaced,
             disk.as_ref(),
             "the leader's data has replaced this server's, which can happen after a change of \
              leader. If anything is missing, `roo restore` brings it back from the old files in",
         );
-        if is_lost {
+        if has_lost_commits {
             log_lost_writes(disk.as_ref(), dir);
-            // Unrelated histories can have the same epoch, and then this server doesn't adopt it again.
-            history.follows();
-            history.save()?;
+            // The cluster id is usually saved with a new epoch. But an unrelated history can have
+            // the same epoch, so save it here.
+            cluster_id.adopt_leader_id();
+            cluster_id.save()?;
         }
         shared.sync_timer.exclude(|| {
             let read = loading::read_checked(disk.as_ref(), &file, &self.load_settings())?;
             let (exact_after, mut installed) = (read.comparable_after(), read.state);
             installed.repair_after_load();
-            installed.begin_history(exact_after, random());
+            installed.start_change_buffer(exact_after, random());
             shared.state.replace(installed);
             Ok::<(), StoreError>(())
         })?;
@@ -223,12 +235,12 @@ impl HistoryReplacement {
         Ok(())
     }
 
-    fn zab(&self, event: roo_zab::Event) {
+    fn send_to_zab(&self, event: roo_zab::Event) {
         self.shared.inbox.push(Input::Event(Event::Zab(event)));
     }
 }
 
-/// Logs the directories with lost writes that no operator has released yet.
+/// Logs an error for each directory with lost writes that the operator hasn't moved away yet.
 pub(crate) fn log_lost_writes(disk: &dyn Disk, dir: &DataDir) {
     for name in lost_names(disk, dir) {
         tracing::error!(
@@ -239,13 +251,13 @@ pub(crate) fn log_lost_writes(disk: &dyn Disk, dir: &DataDir) {
 }
 
 /// Logs where replaced files are kept, and removes the oldest such directories if there are too many.
-pub(crate) fn log_replaced_files(replaced_files: &ReplacedFiles, disk: &dyn Disk, what: &str) {
-    let made = replaced_files.made();
+pub(crate) fn log_replaced_files(replaced_files: &ReplacedFiles, disk: &dyn Disk, message: &str) {
+    let made = replaced_files.created_dirs();
     if made.is_empty() {
         return;
     }
     let dirs: Vec<String> = made.iter().map(|dir| dir.display().to_string()).collect();
-    tracing::warn!("{what} {}", dirs.join(" and "));
+    tracing::warn!("{message} {}", dirs.join(" and "));
     let log = |path: &Path| {
         tracing::info!(
             "removed {}, because only the newest are kept",
@@ -257,12 +269,12 @@ pub(crate) fn log_replaced_files(replaced_files: &ReplacedFiles, disk: &dyn Disk
     }
 }
 
-/// Whether a leader whose snapshot ends at `upto` certainly has all transactions up to `had`.
-/// Within an epoch it does. A leader of a later epoch should, but may have lost its files before it
-/// was elected.
-fn leader_has_all(relation: Relation, had: Zxid, upto: Zxid) -> bool {
-    let is_same_epoch = had.epoch() == upto.epoch() && had <= upto;
-    had == Zxid::ZERO || (relation == Relation::Same && is_same_epoch)
+/// Whether a leader whose snapshot ends at `upto` certainly has all transactions up to
+/// `last_logged`. That is only certain within one epoch: the leader of a later epoch may have lost
+/// its files before it was elected.
+fn leader_has_all(relation: Relation, last_logged: Zxid, upto: Zxid) -> bool {
+    let is_same_epoch = last_logged.epoch() == upto.epoch() && last_logged <= upto;
+    last_logged == Zxid::ZERO || (relation == Relation::Same && is_same_epoch)
 }
 
 /// Writes all slices to the file and returns the tree's digest.

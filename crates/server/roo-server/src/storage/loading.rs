@@ -1,5 +1,5 @@
-//! Loads the state from a data directory: the newest snapshot that loses nothing, and the log after
-//! it. Java: `FileTxnSnapLog.restore`.
+//! Loads the state from a data directory: the newest usable snapshot, and the log after it. Java:
+//! `FileTxnSnapLog.restore`.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -25,12 +25,12 @@ use roo_telemetry::stats::in_ms;
 
 use crate::storage::history_replacement::{log_lost_writes, log_replaced_files};
 
-/// A state and where it came from.
+/// The loaded state, with a report on the files that it was loaded from.
 #[derive(Debug)]
 pub struct LoadedState {
     pub state: State,
     pub opened: OpenReport,
-    /// Digests that did not match.
+    /// The number of log records whose digest didn't match the state.
     pub mismatches: u64,
     /// Time to load the snapshot and to replay the log, in ms.
     pub took_ms: (u64, u64),
@@ -38,7 +38,7 @@ pub struct LoadedState {
 
 impl LoadedState {
     /// Adds the loading times to the statistics.
-    pub fn account(&self, stats: &ServerStats) {
+    pub fn record_stats(&self, stats: &ServerStats) {
         let (snapshot_ms, log_ms) = self.took_ms;
         stats.dbinittime.add(snapshot_ms.saturating_add(log_ms));
         stats.startup_snap_load_time.add(snapshot_ms);
@@ -81,11 +81,14 @@ pub fn load(
     let mut loader = TreeLoader {
         settings,
         replay: Replay::new(LoadedSnapshot::empty(settings), &dir.snapshots),
-        inherited: stored.ok().flatten().map(|stored| stored.inherited),
+        inherited_upto: stored.ok().flatten().map(|stored| stored.inherited),
         mismatches: 0,
         snapshot_ms: 0,
     };
-    loader.replay.state.begin_history(Zxid::ZERO, random());
+    loader
+        .replay
+        .state
+        .start_change_buffer(Zxid::ZERO, random());
     let (store, opened) = recovery::open(disk, dir, store, &mut loader)?;
     log_findings(&opened, disk.as_ref());
     log_lost_writes(disk.as_ref(), dir);
@@ -110,14 +113,14 @@ fn log_findings(opened: &OpenReport, disk: &dyn Disk) {
     for problem in &opened.repaired {
         tracing::warn!("{problem}; nothing is lost, because other files make up for it");
     }
-    for (cause, problem) in &opened.doubts {
+    for (cause, problem) in &opened.recovery_reasons {
         if cause.is_fault() {
             tracing::error!("{problem}");
         } else {
             tracing::warn!("{problem}");
         }
     }
-    if let Some(kept) = &opened.kept {
+    if let Some(kept) = &opened.moved_aside {
         log_replaced_files(
             kept,
             disk,
@@ -126,11 +129,14 @@ fn log_findings(opened: &OpenReport, disk: &dyn Disk) {
     }
     let last = opened.replayed.last;
     match opened.recovering {
-        Some(Recovering { cause, had }) if cause != Cause::Empty => tracing::warn!(
+        Some(Recovering {
+            cause,
+            highest_known_position: had,
+        }) if cause != Cause::Empty => tracing::warn!(
 cause = cause.name(), %last, %had,
 "this server is recovering: it gets what it lacks from the leader, and doesn't count \
              towards a quorum until then"),
-        None if opened.is_forced || !opened.doubts.is_empty() => {
+        None if opened.is_forced || !opened.recovery_reasons.is_empty() => {
             tracing::warn!(%last, "starting with the remaining data, as requested by `roo recover`")
         }
         Some(_) | None => {}
@@ -141,8 +147,9 @@ cause = cause.name(), %last, %had,
 struct TreeLoader<'a> {
     settings: &'a LoadSettings,
     replay: Replay,
-    /// Later snapshots are this program's own. Operators of Apache's server rename snapshots.
-    inherited: Option<Zxid>,
+    /// Snapshots up to this zxid may come from Apache ZooKeeper, whose operators sometimes rename
+    /// them. Only later snapshots must have content that matches the zxid in their name.
+    inherited_upto: Option<Zxid>,
     mismatches: u64,
     snapshot_ms: u64,
 }
@@ -151,7 +158,7 @@ impl Loader for TreeLoader<'_> {
     fn load_snapshot(&mut self, disk: &dyn Disk, file: &SnapshotFile) -> Result<Zxid, StoreError> {
         let began = Instant::now();
         let read = read_checked(disk, file, self.settings)?;
-        let is_own = self.inherited.is_some_and(|upto| file.zxid > upto);
+        let is_own = self.inherited_upto.is_some_and(|upto| file.zxid > upto);
         if let Some(last) = read
             .trailer
             .last_zxid
@@ -166,7 +173,7 @@ impl Loader for TreeLoader<'_> {
         }
         self.replay = Replay::new(read, &file.path);
         let exact_after = self.replay.comparable_after;
-        self.replay.state.begin_history(exact_after, random());
+        self.replay.state.start_change_buffer(exact_after, random());
         self.snapshot_ms = in_ms(began.elapsed());
         Ok(self.replay.comparable_after)
     }
@@ -183,7 +190,9 @@ impl Loader for TreeLoader<'_> {
         Ok(())
     }
 
-    /// Only the last digest counts: a real difference lasts, and Apache's are wrong at times.
+    /// Repairs the loaded state, and returns whether it matches the last digest. Earlier mismatches
+    /// are ignored: real damage would persist, and Apache ZooKeeper occasionally logs a wrong
+    /// digest.
     fn finish(&mut self) -> bool {
         let matched = self.replay.unmatched_digest().is_none();
         let orphans = self.replay.state.repair_after_load();
@@ -193,14 +202,15 @@ impl Loader for TreeLoader<'_> {
                 "removed the ephemeral nodes of unknown sessions"
             );
         }
-        // The last start may have removed them before it wrote the later records.
+        // Compare again after the repair: an earlier start may have removed the same orphaned nodes
+        // before it logged the last digest.
         matched || self.replay.unmatched_digest().is_none()
     }
 }
 
-/// Writes the ensemble in force to /zookeeper/config, where clients read it, because a snapshot may
+/// Writes the active ensemble to /zookeeper/config, where clients read it, because a snapshot may
 /// not contain it. Java: `ZKDatabase.initConfigInZKDatabase`.
-pub fn show_ensemble(state: &mut State, ensemble: &Ensemble) {
+pub fn set_config_node(state: &mut State, ensemble: &Ensemble) {
     // No client watches the node yet.
     let _ = state.set_config(ensemble);
 }

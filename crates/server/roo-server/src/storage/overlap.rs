@@ -1,17 +1,19 @@
 //! Decides whether a sync of the log begins before the previous ones have ended (ADR 0047).
 //!
-//! That only helps if syncs are slow, and if they take no longer together than alone. Most disks
-//! fail the second test, so the server tries it briefly, and then less and less often.
+//! Overlapping only helps if syncs are slow, and if concurrent syncs are as fast as a single one.
+//! On most disks they aren't, so the server tries it briefly, and backs off exponentially if it
+//! doesn't help.
 
 use std::time::{Duration, Instant};
 
 use roo_base::limits;
 
-/// Most syncs of the log in progress, each on a thread of its own.
+/// The maximum number of concurrent syncs of the log, each on its own thread.
 const OVERLAPPING_SYNCS: u32 = 8;
 
-/// An overlapping sync earns a point if it's about as fast as a single one, and costs two otherwise.
-/// Overlapping ends when there aren't enough points left.
+/// The initial `credit`, a score of how well overlapping works. An overlapping sync earns one point
+/// if it's about as fast as a single one, and costs two otherwise. When the points run out,
+/// overlapping is paused.
 const FIRST_CREDIT: u32 = 4;
 const MAX_CREDIT: u32 = 64;
 
@@ -19,7 +21,8 @@ const MAX_CREDIT: u32 = 64;
 /// this.
 const MAX_FAILURES: u32 = 7;
 
-/// The median of the latest durations, which ignores a stall or a sync that includes zeros.
+/// The median of the last seven durations. It ignores outliers, such as a stall or a sync that also
+/// preallocates log space.
 #[derive(Debug, Default)]
 pub struct RecentMedian([Duration; 7]);
 
@@ -37,11 +40,12 @@ impl RecentMedian {
     }
 }
 
-/// See the module's documentation. Its times don't include the writes, which never overlap.
+/// Measures syncs, and decides whether and when they may overlap. The durations don't include the
+/// writes, which never overlap.
 #[derive(Debug)]
 pub struct Overlap {
     /// How long a sync takes that begins while no other one is in progress.
-    alone: RecentMedian,
+    single_sync_time: RecentMedian,
     credit: u32,
     failures: u32,
     paused_until: Option<Instant>,
@@ -50,7 +54,7 @@ pub struct Overlap {
 impl Default for Overlap {
     fn default() -> Self {
         Self {
-            alone: RecentMedian::default(),
+            single_sync_time: RecentMedian::default(),
             credit: FIRST_CREDIT,
             failures: 0,
             paused_until: None,
@@ -62,30 +66,31 @@ impl Overlap {
     /// Whether syncs may overlap.
     #[must_use]
     pub fn is_on(&self, now: Instant) -> bool {
-        self.alone.get() >= limits::QUICK_SYNC && !self.is_paused(now)
+        self.single_sync_time.get() >= limits::QUICK_SYNC && !self.is_paused(now)
     }
 
     fn is_paused(&self, now: Instant) -> bool {
         self.paused_until.is_some_and(|until| now < until)
     }
 
-    /// How long the next sync waits, unless one ends first. `running` syncs are in progress, and the
-    /// latest has begun `age` ago. Syncs are spread evenly, so that a burst doesn't use them all.
+    /// How long the next sync must wait, unless a running one ends first. `running` syncs are in
+    /// progress, and the latest began `age` ago. Syncs are spread evenly over time, so that a burst
+    /// doesn't occupy all sync threads at once.
     #[must_use]
     pub fn delay(&self, running: u32, age: Duration) -> Duration {
         if running >= (self.credit / 2).clamp(2, OVERLAPPING_SYNCS) {
             return limits::LONG_WAIT;
         }
-        (self.alone.get() / OVERLAPPING_SYNCS).saturating_sub(age)
+        (self.single_sync_time.get() / OVERLAPPING_SYNCS).saturating_sub(age)
     }
 
     /// Records how long a sync took.
     pub fn on_sync(&mut self, took: Duration, began_alone: bool, now: Instant) {
         if began_alone {
-            self.alone.add(took);
+            self.single_sync_time.add(took);
         } else if self.is_paused(now) {
-            // It belongs to the attempt that has failed.
-        } else if took <= self.alone.get() * 4 / 3 {
+            // Ignore a sync that is left over from before overlapping was paused.
+        } else if took <= self.single_sync_time.get() * 4 / 3 {
             self.credit = (self.credit + 1).min(MAX_CREDIT);
             if self.credit == MAX_CREDIT {
                 self.failures = 0;

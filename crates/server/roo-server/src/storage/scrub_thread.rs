@@ -8,7 +8,7 @@ use std::sync::Arc;
 use std::sync::mpsc::SyncSender;
 use std::time::{Duration, Instant};
 
-use roo_base::java_text::stamp;
+use roo_base::java_text::file_timestamp;
 use roo_base::limits;
 use roo_config::scrub::ScrubSettings;
 use roo_history::snapshot::examine_snapshot;
@@ -30,10 +30,11 @@ use crate::storage::history_replacement::log_replaced_files;
 use crate::storage::snapshot_thread::SnapshotInput;
 use crate::storage::storage_thread::Storage;
 
-/// When the first scrub begins after the start, and the next one after an interruption.
+/// The delay before the first scrub after the server's start, and before retrying an interrupted
+/// one.
 const FIRST_SCRUB_AFTER: Duration = Duration::from_secs(60);
 
-/// When the next scrub begins after one that couldn't read or repair the files.
+/// The delay before retrying a scrub that couldn't read or repair the files.
 const SCRUB_RETRY_AFTER: Duration = Duration::from_secs(600);
 
 /// How long a repair waits until the end of the log is committed.
@@ -50,7 +51,7 @@ pub(crate) enum ScrubAbort {
     Store(#[from] StoreError),
 }
 
-/// See the module's documentation.
+/// The thread that checks all files in regular passes, and repairs damaged ones.
 pub struct ScrubThread {
     pub shared: Arc<Shared>,
     pub storage: Arc<Storage>,
@@ -62,24 +63,25 @@ impl ScrubThread {
     /// Runs until `ScrubState::stop`.
     pub fn run(self) {
         let interval = self.settings.interval;
-        let within = |limit: Duration| match interval {
+        let interval_capped_at = |limit: Duration| match interval {
             Duration::ZERO => Duration::MAX,
             interval => interval.min(limit),
         };
-        let mut wait = within(FIRST_SCRUB_AFTER);
-        // The finding that hasn't been repaired yet. It only counts once.
+        let mut wait = interval_capped_at(FIRST_SCRUB_AFTER);
+        // The damage that was reported but isn't repaired yet, so that retries don't report it
+        // again.
         let mut unrepaired = None;
         while self.shared.scrub.await_pass(wait) {
             wait = match self.pass(&mut unrepaired) {
                 Ok(()) => {
                     unrepaired = None;
                     *self.shared.scrub.last_pass.lock() = Some(self.shared.clock.wall());
-                    within(Duration::MAX)
+                    interval_capped_at(Duration::MAX)
                 }
-                Err(ScrubAbort::Interrupted) => within(FIRST_SCRUB_AFTER),
+                Err(ScrubAbort::Interrupted) => interval_capped_at(FIRST_SCRUB_AFTER),
                 Err(error) => {
                     tracing::error!(%error, "cannot check and repair the files; the server will retry");
-                    within(SCRUB_RETRY_AFTER)
+                    interval_capped_at(SCRUB_RETRY_AFTER)
                 }
             };
         }
@@ -91,7 +93,7 @@ impl ScrubThread {
         self.repair_small_files(unrepaired)?;
         let disk = self.paced_disk();
         let damage = scrub::check(&disk, &self.shared.dir, &baseline, &read_snapshot);
-        // A stop makes reads fail, which can look like damage.
+        // Check whether the server is stopping: that makes reads fail, which can look like damage.
         pause(&self.shared, Duration::ZERO)?;
         let damage = self.if_current(&baseline, |_| damage)?;
         if damage.is_empty() {
@@ -103,13 +105,13 @@ impl ScrubThread {
             store.roll().map(|()| store.last())
         })?;
         let snapshot = self.snapshot_after(rolled_at)?;
-        // This disk has just damaged a file.
+        // Read the new snapshot back, because this disk has just damaged a file.
         let verified = read_snapshot(disk.as_ref(), &snapshot);
         pause(&self.shared, Duration::ZERO)?;
         let (disk, dir) = (self.shared.disk.as_ref(), &self.shared.dir);
         let replaced = self.if_current(&baseline, |store| {
             verified?;
-            let date = stamp(self.shared.clock.wall());
+            let date = file_timestamp(self.shared.clock.wall());
             let mut replaced = ReplacedFiles::new(disk, dir, Reason::Damaged, &date)?;
             store.move_damaged(&damage, &snapshot, &mut replaced)?;
             Ok(replaced)
@@ -120,7 +122,8 @@ impl ScrubThread {
         Ok(())
     }
 
-    /// Uses the store, unless the history has been truncated or replaced since `baseline`.
+    /// Runs `work` on the store, unless the history has been truncated or replaced since
+    /// `baseline`.
     fn if_current<T>(
         &self,
         baseline: &Baseline,
@@ -133,14 +136,15 @@ impl ScrubThread {
             })
     }
 
+    /// Checks and rewrites the metadata files, such as `roo.identity` and `roo.state`.
     fn repair_small_files(&self, unrepaired: &mut Option<String>) -> Result<(), StoreError> {
-        let mut found = Vec::new();
-        let history = &self.shared.ensemble.history;
-        let identity = history.repair(&self.shared.dir, &mut found);
+        let mut problems = Vec::new();
+        let cluster_id = &self.shared.ensemble.cluster_id;
+        let identity_result = cluster_id.repair(&self.shared.dir, &mut problems);
         self.storage.with_store(|store| {
-            let repaired = store.repair_small_files(&mut found).and(identity);
-            if !found.is_empty() {
-                self.report(store, &found, unrepaired);
+            let repaired = store.repair_small_files(&mut problems).and(identity_result);
+            if !problems.is_empty() {
+                self.report(store, &problems, unrepaired);
                 if repaired.is_ok() {
                     *unrepaired = None;
                     tracing::info!("the damage is repaired: the files were written again");
@@ -150,7 +154,7 @@ impl ScrubThread {
         })
     }
 
-    /// Logs and records a finding, unless an earlier pass has.
+    /// Logs and records damage, unless an earlier pass has reported the same damage.
     fn report(&self, store: &mut Store, problems: &[String], unrepaired: &mut Option<String>) {
         let finding = problems.join("; ");
         if unrepaired.as_ref() == Some(&finding) {
@@ -165,7 +169,7 @@ impl ScrubThread {
         *unrepaired = Some(finding);
     }
 
-    /// A disk that reads from the device, at the configured rate.
+    /// A view of the disk that bypasses the page cache, and limits reads to the configured rate.
     fn paced_disk(&self) -> Arc<dyn Disk> {
         let (shared, rate) = (Arc::clone(&self.shared), self.settings.bytes_per_second);
         let on_read = move |bytes: usize| {
@@ -194,9 +198,9 @@ impl ScrubThread {
             }
             pause(shared, limits::SNAPSHOT_POLL)?;
         }
-        let (order, mut file) = oneshot::channel();
-        // If the queue is full, this drops `order`.
-        let _ = self.snapshots.try_send(SnapshotInput::TakeFor(order));
+        let (sender, mut file) = oneshot::channel();
+        // If the queue is full, this drops `sender`, and the loop below sees a closed channel.
+        let _ = self.snapshots.try_send(SnapshotInput::TakeFor(sender));
         loop {
             pause(shared, limits::SNAPSHOT_POLL)?;
             match file.try_recv() {
@@ -214,8 +218,8 @@ fn read_snapshot(disk: &dyn Disk, file: &SnapshotFile) -> Result<(), StoreError>
     examine_snapshot(disk, file, &mut |_| true).map(|_| ())
 }
 
-/// Waits for this long, unless the server stops.
+/// Sleeps for `time`. Fails with `Interrupted` if the server is stopping.
 fn pause(shared: &Shared, time: Duration) -> Result<(), ScrubAbort> {
-    let goes_on = shared.scrub.pause(time);
-    goes_on.then_some(()).ok_or(ScrubAbort::Interrupted)
+    let is_running = shared.scrub.pause(time);
+    is_running.then_some(()).ok_or(ScrubAbort::Interrupted)
 }

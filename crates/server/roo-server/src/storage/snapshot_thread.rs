@@ -17,7 +17,7 @@ use bytes::Bytes;
 use crc32fast::Hasher;
 use parking_lot::RwLockWriteGuard;
 use roo_base::fatal::restart_process;
-use roo_base::java_text::stamp;
+use roo_base::java_text::file_timestamp;
 use roo_base::limits;
 use roo_config::ServerConfig;
 use roo_history::snapshot::trailer;
@@ -50,8 +50,9 @@ const SNAPSHOT_SLICE_NODES: usize = 256;
 /// Bytes of a snapshot written to its file between two pauses.
 const SNAPSHOT_WRITE_BYTES: usize = 64 * 1024;
 
-/// Length of such a pause, which limits the writer to 32 MB/s. It's half as long when the log
-/// written since is as long as the snapshot, a third when it's twice as long, and so on.
+/// The pause after each `SNAPSHOT_WRITE_BYTES`, which limits the writer to 32 MB/s. It shrinks as
+/// the log grows: to a half when the log written since the snapshot began is as large as the
+/// snapshot, to a third when it's twice as large, and so on.
 const SNAPSHOT_PAUSE: Duration = Duration::from_millis(2);
 
 /// Bytes of a snapshot sent to a learner in one message.
@@ -60,13 +61,13 @@ const SNAPSHOT_PART_BYTES: usize = 256 * 1024;
 /// How often a server with a full disk checks the free space.
 const DISK_FULL_INTERVAL: Duration = Duration::from_secs(2);
 
-/// How long files replaced by a leader's history are kept even on a full disk, in ms: time to
-/// notice that data is missing.
+/// How long files replaced by a leader's history are kept even on a full disk, so that operators
+/// have time to notice missing data.
 const REPLACED_RETENTION_MS: i64 = 24 * 3_600_000;
 
-/// A log that keeps a snapshot waiting for this long counts as stalled. Other work then no longer
-/// waits for that snapshot: learners are served, and operators are refused, so that they can turn to
-/// another server.
+/// If a snapshot waits this long for the log to become durable, the log counts as stalled. The
+/// thread then sends snapshots to learners while it waits, and rejects operators' requests so that
+/// they can try another server.
 const LOG_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Work for the snapshot thread.
@@ -120,20 +121,24 @@ impl Purge {
 
     /// Removes the old snapshots and logs, and logs the outcome.
     pub(crate) fn run(&self, shared: &Shared) {
-        let (disk, dir, history) = (shared.disk.as_ref(), &shared.dir, &shared.ensemble.history);
+        let (disk, dir, cluster_id) = (
+            shared.disk.as_ref(),
+            &shared.dir,
+            &shared.ensemble.cluster_id,
+        );
         let backup = shared.backup.as_ref();
-        let spared = Exemptions {
-            upto: history.spared(self.is_configured, shared.clock.wall()),
+        let exemptions = Exemptions {
+            upto: cluster_id.purge_exempt_upto(self.is_configured, shared.clock.wall()),
             unsaved: backup.map(|backup| backup.unsaved(disk, &dir.logs)),
         };
-        let PurgeReport { files, unsaved } = match retention::purge(disk, dir, self.retain, spared)
-        {
-            Ok(purged) => purged,
-            Err(error) => {
-                tracing::error!(%error, "cannot remove old snapshots and logs");
-                return;
-            }
-        };
+        let PurgeReport { files, unsaved } =
+            match retention::purge(disk, dir, self.retain, exemptions) {
+                Ok(purged) => purged,
+                Err(error) => {
+                    tracing::error!(%error, "cannot remove old snapshots and logs");
+                    return;
+                }
+            };
         if !files.is_empty() {
             tracing::info!(files = files.len(), "old snapshots and logs removed");
         }
@@ -151,7 +156,7 @@ impl Purge {
 /// Makes room on a full disk: removes files that a leader's history replaced more than a day ago.
 pub(crate) fn remove_replaced(disk: &dyn Disk, dir: &DataDir, now: WallTime) {
     let before = now.0.saturating_sub(REPLACED_RETENTION_MS);
-    for path in replaced_files::remove_before(disk, dir, &stamp(WallTime(before))) {
+    for path in replaced_files::remove_before(disk, dir, &file_timestamp(WallTime(before))) {
         tracing::warn!(
             "the disk is full: removed the old files in {}, which the leader's data had replaced",
             path.display()
@@ -214,8 +219,8 @@ impl SnapshotThread {
         remove_replaced(disk.as_ref(), dir, clock.wall());
     }
 
-    /// Whether an operator still waits for a snapshot. Otherwise, abandoned orders would delay
-    /// learners and the server's stop.
+    /// Whether a requested snapshot is still needed. Writing abandoned ones would delay learners
+    /// and the server's shutdown.
     fn is_wanted(&self, operator: &oneshot::Sender<SnapshotFile>) -> bool {
         !operator.is_closed() && !self.is_stopping()
     }
@@ -224,37 +229,37 @@ impl SnapshotThread {
         self.shared.clients.stopping.load(Ordering::SeqCst)
     }
 
-    /// Writes a snapshot if it fits on the disk, maybe for an operator. Returns work that arrived in
-    /// the meantime and comes next.
+    /// Writes a snapshot if it fits on the disk, and sends the file to `operator` if one requested
+    /// it. Returns the next input, if one arrived in the meantime.
     fn take_snapshot(
         &self,
         operator: Option<oneshot::Sender<SnapshotFile>>,
     ) -> Option<SnapshotInput> {
-        // The replica only waits for snapshots that it has ordered.
-        let is_due = operator.is_none();
+        // The replica isn't told about snapshots that an operator requested.
+        let is_scheduled = operator.is_none();
         let report = |is_written| {
-            if is_due {
+            if is_scheduled {
                 let event = Event::SnapshotEnded { is_written };
                 self.shared.inbox.push(Input::Event(event));
             }
         };
-        if !self.is_verified() || !self.makes_space() {
+        if !self.is_verified() || !self.ensure_space() {
             Counters::inc(&self.shared.stats.counters.snapshot_error_count);
             report(false);
             return None;
         }
         let began = Instant::now();
         let generation = self.shared.state.generation();
-        let mut pace = WriteRate::QUIET;
+        let mut pace = WriteRate::SLOWEST;
         let (begin, bytes) = {
             let state = self.shared.state.read();
             (state.last_zxid(), snapshot_bytes(&state))
         };
-        let late = || self.log_bytes_after(begin) / bytes.max(1);
+        let log_ratio = || self.log_bytes_after(begin) / bytes.max(1);
         let mut is_stalled = false;
         let written = self.write(|pause| {
             match pause {
-                Pause::AfterPart => pace.pause(&self.inbox, late),
+                Pause::AfterPart => pace.pause(&self.inbox, log_ratio),
                 Pause::ForLog { waited } if waited < LOG_TIMEOUT => {}
                 Pause::ForLog { .. } => {
                     if !std::mem::replace(&mut is_stalled, true) {
@@ -264,7 +269,7 @@ impl SnapshotThread {
                             self.shared.dir.logs.display()
                         );
                     }
-                    if !is_due {
+                    if !is_scheduled {
                         return ControlFlow::Break(());
                     }
                     if let Some(link) = pace.next_learner(&self.inbox) {
@@ -284,17 +289,18 @@ impl SnapshotThread {
                     let _ = operator.send(file);
                 }
             }
-            Ok(None) if is_stalled && !is_due => {}
+            Ok(None) if is_stalled && !is_scheduled => {}
             Ok(None) => tracing::info!(
                 "stopped writing a snapshot: the leader's data replaces it, or the server stops"
             ),
             Err(error) => self.on_write_error(&error, generation),
         }
         report(is_written);
-        pace.into_waiting()
+        pace.into_next_input()
     }
 
-    /// `generation` is that of the state when the snapshot began.
+    /// Cleans up after a failed snapshot. `generation` is the state's generation when the snapshot
+    /// began.
     fn on_write_error(&self, error: &StoreError, generation: u64) {
         // The file may have been removed together with the old state's other files.
         if self.is_replaced(generation) {
@@ -309,7 +315,7 @@ impl SnapshotThread {
         }
     }
 
-    /// The size of the logs that begin after a zxid, as far as it's known.
+    /// The total size of the log files that begin after `zxid`; 0 if they can't be listed.
     fn log_bytes_after(&self, zxid: Zxid) -> u64 {
         let shared = &self.shared;
         let logs = list_logs(shared.disk.as_ref(), &shared.dir.logs).unwrap_or_default();
@@ -317,23 +323,24 @@ impl SnapshotThread {
         later.map(|log| log.len).sum()
     }
 
-    /// Whether the state may be written. A snapshot would hide a gap in the history: if `roo.state`
-    /// were lost afterwards, nothing would show that the data must be replaced.
+    /// Whether the state is trustworthy enough for a snapshot. A recovering server's state may lack
+    /// transactions, and a snapshot would hide that: if `roo.state` were lost afterwards, nothing
+    /// would show that the data must be replaced.
     fn is_verified(&self) -> bool {
         let recovering = self.shared.health.lock().recovering;
-        let is_doubtful = recovering.is_some_and(|it| it.cause.needs_snapshot());
-        if is_doubtful {
+        let may_be_wrong = recovering.is_some_and(|it| it.cause.needs_snapshot());
+        if may_be_wrong {
             tracing::warn!(
                 "no snapshot was written: this server's data may be wrong until it has recovered. \
                  Use another server"
             );
         }
-        !is_doubtful
+        !may_be_wrong
     }
 
     /// Whether the next snapshot fits on the disk, if need be after old files are removed. A
     /// snapshot that fills the disk would leave no space for the log, and stop the server.
-    fn makes_space(&self) -> bool {
+    fn ensure_space(&self) -> bool {
         let shared = &self.shared;
         let fits = || {
             let compression = shared.config.lock().snapshot_compression;
@@ -423,7 +430,7 @@ impl SnapshotThread {
         let began = Instant::now();
         let mut slices = self.begin(SNAPSHOT_PART_BYTES);
         let zxid = slices.meta.zxid;
-        let learner = self.shared.ensemble.peers.lock().end_of(link);
+        let learner = self.shared.ensemble.peers.lock().peer_name(link);
         match stream(links.as_ref(), link, &mut slices) {
             Ok(bytes) => {
                 Counters::inc(&self.shared.stats.counters.snap_count);
@@ -452,7 +459,7 @@ impl SnapshotThread {
             generation,
             part_bytes,
             bytes,
-            fresh: true,
+            has_first_part: true,
             done: false,
         }
     }
@@ -462,7 +469,7 @@ impl SnapshotThread {
 pub(crate) fn reject_learner(shared: &Shared, links: &PeerLinks, link: LinkId) {
     links.close(link, CloseReason::RoleChanged);
     // The transport doesn't report links that this server closes itself.
-    shared.ensemble.peers.lock().unlinked(link);
+    shared.ensemble.peers.lock().remove_link(link);
     let event = roo_zab::Event::LinkClosed { link };
     shared.inbox.push(Input::Event(Event::Zab(event)));
 }
@@ -472,51 +479,53 @@ pub(crate) fn reject_learner(shared: &Shared, links: &PeerLinks, link: LinkId) {
 pub enum Pause {
     /// A part has been written.
     AfterPart,
-    /// All parts have been written, but the log is still behind. The state is free for another
-    /// snapshot. This is the only pause that can give up.
+    /// All parts have been written, but the log isn't durable up to the snapshot yet. Another
+    /// snapshot may begin meanwhile. Only in this pause can the callback abort the snapshot.
     ForLog { waited: Duration },
 }
 
 /// How fast a snapshot file is written.
 enum WriteRate {
-    /// With pauses, which get shorter as the log grows, because a start must read all of it. `late` is
-    /// how many times longer than the snapshot it is.
-    Paced { late: u32 },
-    /// Without pauses, because other work is waiting. It holds that work if it comes next.
-    Hurried(Option<SnapshotInput>),
+    /// With pauses, which get shorter as the log grows, because a restart must replay all of it.
+    /// `log_ratio` is the size of the log since the snapshot began, divided by the snapshot's size.
+    Paced { log_ratio: u32 },
+    /// Without pauses, because other work is waiting. Holds the input to handle next, if any.
+    FullSpeed(Option<SnapshotInput>),
 }
 
 impl WriteRate {
-    const QUIET: Self = Self::Paced { late: 0 };
+    const SLOWEST: Self = Self::Paced { log_ratio: 0 };
 
-    /// Pauses, to leave the cores and the disk to other threads. Calls `lateness` when the next
-    /// snapshot is due.
-    fn pause(&mut self, inbox: &Receiver<SnapshotInput>, lateness: impl Fn() -> u64) {
-        let Self::Paced { late } = self else {
+    /// Pauses, to leave the cores and the disk to other threads. When the next snapshot is already
+    /// due, updates `log_ratio` by calling `measure_ratio`.
+    fn pause(&mut self, inbox: &Receiver<SnapshotInput>, measure_ratio: impl Fn() -> u64) {
+        let Self::Paced { log_ratio } = self else {
             return;
         };
         // The pause doesn't grow with the size of the part. Otherwise more changes would accumulate
         // for the next part during a longer pause, which would make the next pause even longer.
-        match inbox.recv_timeout(SNAPSHOT_PAUSE / late.saturating_add(1)) {
+        match inbox.recv_timeout(SNAPSHOT_PAUSE / log_ratio.saturating_add(1)) {
             Err(RecvTimeoutError::Timeout) => {}
-            Ok(SnapshotInput::Due) => *late = u32::try_from(lateness()).unwrap_or(u32::MAX),
-            Err(RecvTimeoutError::Disconnected) => *self = Self::Hurried(None),
-            Ok(input) => *self = Self::Hurried(Some(input)),
+            Ok(SnapshotInput::Due) => {
+                *log_ratio = u32::try_from(measure_ratio()).unwrap_or(u32::MAX)
+            }
+            Err(RecvTimeoutError::Disconnected) => *self = Self::FullSpeed(None),
+            Ok(input) => *self = Self::FullSpeed(Some(input)),
         }
     }
 
-    /// Takes work until it finds a learner that needs a snapshot. Operators are refused, and the rest
-    /// is kept for later.
+    /// Takes inputs until it finds a learner that needs a snapshot. Operators' requests are
+    /// rejected, and `Take` and `Stop` are kept for later.
     fn next_learner(&mut self, inbox: &Receiver<SnapshotInput>) -> Option<LinkId> {
-        let first = std::mem::replace(self, Self::Hurried(None)).into_waiting();
+        let first = std::mem::replace(self, Self::FullSpeed(None)).into_next_input();
         for input in first.into_iter().chain(inbox.try_iter()) {
             match input {
                 SnapshotInput::Send { link } => return Some(link),
                 SnapshotInput::Due | SnapshotInput::TakeFor(_) => {}
-                // One more snapshot does for all that are ordered meanwhile.
-                SnapshotInput::Take => *self = Self::Hurried(Some(input)),
+                // One more snapshot satisfies all `Take` requests that arrive meanwhile.
+                SnapshotInput::Take => *self = Self::FullSpeed(Some(input)),
                 SnapshotInput::Stop => {
-                    *self = Self::Hurried(Some(input));
+                    *self = Self::FullSpeed(Some(input));
                     break;
                 }
             }
@@ -524,10 +533,10 @@ impl WriteRate {
         None
     }
 
-    fn into_waiting(self) -> Option<SnapshotInput> {
+    fn into_next_input(self) -> Option<SnapshotInput> {
         match self {
             Self::Paced { .. } => None,
-            Self::Hurried(waiting) => waiting,
+            Self::FullSpeed(waiting) => waiting,
         }
     }
 }
@@ -541,7 +550,7 @@ struct Slices<'a> {
     part_bytes: usize,
     bytes: Vec<u8>,
     /// `bytes` holds the first part, which hasn't been returned yet.
-    fresh: bool,
+    has_first_part: bool,
     done: bool,
 }
 
@@ -551,7 +560,7 @@ struct StateReplaced;
 impl Slices<'_> {
     /// The next part; `None` after the last one.
     fn next(&mut self) -> Result<Option<&[u8]>, StateReplaced> {
-        if std::mem::take(&mut self.fresh) {
+        if std::mem::take(&mut self.has_first_part) {
             return Ok(Some(&self.bytes));
         }
         if self.done {
@@ -657,17 +666,17 @@ mod tests {
         let admin = server.admin();
         let parameters = Parameters {
             joiners: Joiners::Admitted,
-            ..Parameters::of_server(ServerId(1))
+            ..Parameters::with_defaults(ServerId(1))
         };
         let events = Arc::new(PeerInbox::new(Arc::clone(&admin.shared)));
         let links = PeerLinks::start(parameters, &Ensemble::default(), None, events).unwrap();
         let peers = &admin.shared.ensemble.peers;
         // The link has already ended.
         let link = LinkId(7);
-        peers.lock().linked(link, ServerId(2));
+        peers.lock().add_link(link, ServerId(2));
         let (_inputs, inbox) = mpsc::sync_channel(1);
         thread(admin, inbox, Some(Arc::new(links))).send_snapshot(link);
-        assert_eq!(peers.lock().end_of(link), "another server");
+        assert_eq!(peers.lock().peer_name(link), "another server");
         server.stop();
     }
 
@@ -765,7 +774,10 @@ mod tests {
         let server = RunningServer::for_test(dir.path());
         for (cause, is_written) in [(Cause::Unverified, false), (Cause::Copy, true)] {
             let had = Position::default();
-            server.admin().shared.health.lock().recovering = Some(Recovering { cause, had });
+            server.admin().shared.health.lock().recovering = Some(Recovering {
+                cause,
+                highest_known_position: had,
+            });
             let (_inputs, inbox) = mpsc::sync_channel(1);
             let (order, mut file) = oneshot::channel();
             thread(server.admin(), inbox, None).take_snapshot(Some(order));
@@ -783,37 +795,37 @@ mod tests {
         inputs.send(SnapshotInput::TakeFor(order)).unwrap();
         inputs.send(SnapshotInput::Take).unwrap();
         inputs.send(SnapshotInput::Send { link }).unwrap();
-        let mut pace = WriteRate::QUIET;
+        let mut pace = WriteRate::SLOWEST;
         let served = [(); 2].map(|()| pace.next_learner(&inbox));
         assert_eq!(served, [Some(link), None]);
         assert_eq!(file.try_recv().err(), Some(TryRecvError::Closed));
-        assert!(matches!(pace.into_waiting(), Some(SnapshotInput::Take)));
+        assert!(matches!(pace.into_next_input(), Some(SnapshotInput::Take)));
     }
 
     #[test]
     fn snapshots_speed_up_when_the_next_is_due_and_the_log_is_long() {
         let (inputs, inbox) = mpsc::sync_channel(1);
-        let mut pace = WriteRate::QUIET;
+        let mut pace = WriteRate::SLOWEST;
         for length in [0, 3, u64::MAX] {
             pace.pause(&inbox, || panic!("the next snapshot isn't due"));
             inputs.send(SnapshotInput::Due).unwrap();
             pace.pause(&inbox, || length);
             let expected = u32::try_from(length).unwrap_or(u32::MAX);
-            assert!(matches!(pace, WriteRate::Paced { late } if late == expected));
+            assert!(matches!(pace, WriteRate::Paced { log_ratio } if log_ratio == expected));
         }
-        assert!(pace.into_waiting().is_none());
+        assert!(pace.into_next_input().is_none());
     }
 
     #[test]
     fn a_snapshot_speeds_up_while_other_work_waits_for_it() {
         let (inputs, inbox) = mpsc::sync_channel(2);
-        let mut pace = WriteRate::QUIET;
+        let mut pace = WriteRate::SLOWEST;
         let link = LinkId(7);
         inputs.send(SnapshotInput::Send { link }).unwrap();
         inputs.send(SnapshotInput::Stop).unwrap();
         pace.pause(&inbox, || 0);
         pace.pause(&inbox, || 0);
-        let waiting = pace.into_waiting();
+        let waiting = pace.into_next_input();
         assert!(matches!(
             waiting,
             Some(SnapshotInput::Send { link: LinkId(7) })
@@ -825,8 +837,8 @@ mod tests {
     fn snapshots_for_disconnected_servers_are_not_paced() {
         let (inputs, inbox) = mpsc::sync_channel(1);
         drop(inputs);
-        let mut pace = WriteRate::QUIET;
+        let mut pace = WriteRate::SLOWEST;
         pace.pause(&inbox, || 0);
-        assert!(matches!(pace, WriteRate::Hurried(None)));
+        assert!(matches!(pace, WriteRate::FullSpeed(None)));
     }
 }

@@ -1,7 +1,8 @@
 //! The thread that owns the log. It takes all waiting records, writes them together, syncs once,
 //! and reports how far the log is durable. It delays a sync to fill a batch only if the operator
-//! has configured that ([`GroupCommit`]). On a slow disk that can overlap syncs, other threads wait
-//! for them. While the thread is idle, [`Storage`] lets a caller write a few records itself.
+//! has configured that ([`GroupCommit`]). On a slow disk that can overlap syncs, helper threads run
+//! them while this thread writes the next batch. While the thread is idle, [`Storage`] lets a
+//! caller write a few records itself.
 
 mod sync_threads;
 
@@ -14,7 +15,7 @@ use std::time::{Duration, Instant};
 use bytes::Bytes;
 use parking_lot::{Condvar, Mutex, MutexGuard};
 use roo_base::buffer_pool::ShrinkTimer;
-use roo_base::fatal::{fatal, wrong_data};
+use roo_base::fatal::{fatal, fatal_data_error};
 use roo_base::limits;
 use roo_base::queue::BatchQueue;
 use roo_config::GroupCommit;
@@ -25,7 +26,7 @@ use roo_store::epoch_file::EpochFile;
 use roo_store::error::StoreError;
 use roo_store::store::Store;
 use roo_telemetry::counters::Counters;
-use roo_telemetry::stats::histogram::Runs;
+use roo_telemetry::stats::histogram::ValueBatcher;
 use roo_telemetry::stats::in_ms;
 use roo_zab::effect::FileEffect;
 use roo_zab::event::EpochKind;
@@ -39,11 +40,12 @@ use crate::storage::overlap::{Overlap, RecentMedian};
 
 use self::sync_threads::SyncThreads;
 
-/// Most records that the replica thread writes and syncs itself while the storage thread is idle.
-const SYNC_AT_ONCE: usize = 16;
+/// The maximum number of records that the replica thread writes and syncs itself while the storage
+/// thread is idle.
+const MAX_INLINE_RECORDS: usize = 16;
 
-/// Proposals wait for clients that have just been answered for as long as a sync takes, but no
-/// longer than this.
+/// The upper bound for [`Storage::max_delay`], the time that proposals wait for more writes to
+/// share their sync.
 const GROUP_COMMIT_WAIT: Duration = Duration::from_millis(10);
 
 /// Proposals don't wait if a sync is quicker than this.
@@ -82,35 +84,35 @@ pub enum StorageInput {
 pub struct Storage {
     queue: BatchQueue<StorageInput>,
     /// Number of inputs that the thread hasn't finished, and of overlapping syncs in progress.
-    owed: AtomicUsize,
+    pending_jobs: AtomicUsize,
     /// Bytes of records that aren't durable yet.
     pub unwritten_bytes: Arc<AtomicUsize>,
     /// Whether the last sync was fast.
     is_quick: AtomicBool,
     /// Whether syncs start without a configured delay.
-    is_prompt: bool,
+    has_no_flush_delay: bool,
     /// The result of [`Storage::max_delay`], in microseconds.
     max_delay_us: AtomicU64,
-    /// Locked before `syncer` for a whole piece of work, during which that is unlocked so that
-    /// overlapping syncs can end.
-    turn: Mutex<()>,
+    /// Held for a whole batch, and taken before `syncer`. It keeps other writers out while `syncer`
+    /// is temporarily unlocked so that overlapping syncs can finish.
+    batch_lock: Mutex<()>,
     syncer: Mutex<LogSyncer>,
     sync_ended: Condvar,
 }
 
 impl Storage {
-    /// `member` has the other files of an ensemble member.
+    /// Creates the storage. `member` is `None` for a standalone server.
     #[must_use]
     pub fn new(shared: Arc<Shared>, store: Store, member: Option<MemberFiles>) -> Self {
         let syncer = LogSyncer::new(shared, store, member);
         Self {
             queue: BatchQueue::default(),
-            owed: AtomicUsize::new(0),
+            pending_jobs: AtomicUsize::new(0),
             unwritten_bytes: Arc::clone(&syncer.unwritten_bytes),
             is_quick: AtomicBool::new(true),
-            is_prompt: syncer.group_commit.flush_delay.is_zero(),
+            has_no_flush_delay: syncer.group_commit.flush_delay.is_zero(),
             max_delay_us: AtomicU64::new(0),
-            turn: Mutex::new(()),
+            batch_lock: Mutex::new(()),
             syncer: Mutex::new(syncer),
             sync_ended: Condvar::new(),
         }
@@ -119,17 +121,17 @@ impl Storage {
     /// Whether the caller should write this batch itself. Only the thread that feeds the storage
     /// thread may ask, so that the answer stays true.
     #[must_use]
-    pub fn is_light(&self, batch: &[StorageInput]) -> bool {
+    pub fn can_write_inline(&self, batch: &[StorageInput]) -> bool {
         let is_record = |input| matches!(input, &StorageInput::Append { .. });
-        self.is_prompt
-            && batch.len() <= SYNC_AT_ONCE
+        self.has_no_flush_delay
+            && batch.len() <= MAX_INLINE_RECORDS
             && self.is_quick.load(Ordering::Relaxed)
-            && self.owed.load(Ordering::Acquire) == 0
+            && self.pending_jobs.load(Ordering::Acquire) == 0
             && batch.iter().all(is_record)
     }
 
-    /// How long it's worth waiting for more writes to share a sync: as long as it takes, unless they
-    /// can have their own without waiting, or the operator has chosen a delay.
+    /// How long it's worth waiting for more writes to share a sync: the duration of one sync. It's
+    /// zero if syncs are fast or can overlap, or if the operator has set `flushDelay`.
     #[must_use]
     pub fn max_delay(&self) -> Duration {
         Duration::from_micros(self.max_delay_us.load(Ordering::Relaxed))
@@ -139,7 +141,7 @@ impl Storage {
         self.is_quick.store(syncer.is_quick, Ordering::Relaxed);
         let sync_time = syncer.sync_time.get();
         let is_slow = sync_time >= GROUP_COMMIT_MIN_SYNC;
-        let max_delay = if is_slow && self.is_prompt && !syncer.overlaps() {
+        let max_delay = if is_slow && self.has_no_flush_delay && !syncer.overlaps() {
             sync_time.min(GROUP_COMMIT_WAIT)
         } else {
             Duration::ZERO
@@ -150,34 +152,35 @@ impl Storage {
 
     /// Writes and syncs a batch on the caller's thread. The storage thread must be idle.
     pub fn write_now(&self, batch: &mut Vec<StorageInput>) {
-        let _turn = self.turn.lock();
+        let _batch_guard = self.batch_lock.lock();
         self.work(&mut self.syncer.lock(), batch);
     }
 
     /// Passes a batch to the storage thread.
-    pub fn write_soon(&self, batch: &mut Vec<StorageInput>) {
-        self.owed.fetch_add(batch.len(), Ordering::AcqRel);
+    pub fn enqueue(&self, batch: &mut Vec<StorageInput>) {
+        self.pending_jobs.fetch_add(batch.len(), Ordering::AcqRel);
         self.queue.push_all(batch);
     }
 
-    /// Uses the store between two batches, when all its records are durable.
+    /// Runs `work` on the store between two batches, when all its records are durable.
     pub fn with_store<T>(&self, work: impl FnOnce(&mut Store) -> T) -> T {
-        // The replica's thread mustn't wait for the lock to write a batch itself.
-        self.owed.fetch_add(1, Ordering::AcqRel);
-        let turn = self.turn.lock();
+        // Count this as a job, so that the replica thread queues its batches instead of blocking on
+        // the lock.
+        self.pending_jobs.fetch_add(1, Ordering::AcqRel);
+        let batch_guard = self.batch_lock.lock();
         let mut syncer = self.syncer.lock();
         self.await_syncs(&mut syncer);
         let LogSyncer { shared, store, .. } = &mut *syncer;
         let result = shared.sync_timer.measure(|| work(store));
         syncer.publish_health();
-        drop((syncer, turn));
-        self.owed.fetch_sub(1, Ordering::AcqRel);
+        drop((syncer, batch_guard));
+        self.pending_jobs.fetch_sub(1, Ordering::AcqRel);
         result
     }
 
     /// Stops the storage thread after it has synced all records.
     pub fn stop(&self) {
-        self.write_soon(&mut vec![StorageInput::Stop]);
+        self.enqueue(&mut vec![StorageInput::Stop]);
     }
 
     /// Runs the storage thread until the server stops.
@@ -188,11 +191,11 @@ impl Storage {
     fn serve<'env>(&'env self, mut threads: SyncThreads<'_, 'env>) {
         let mut batch = Vec::new();
         let mut more = Vec::new();
-        let mut synced = Instant::now();
+        let mut last_sync = Instant::now();
         let mut shrink_timer = ShrinkTimer::default();
         loop {
             self.queue.take(limits::SPARE_BUFFER_LIFETIME, &mut batch);
-            let turn = self.turn.lock();
+            let batch_guard = self.batch_lock.lock();
             let mut syncer = self.syncer.lock();
             if shrink_timer.is_due(syncer.shared.clock.now()) {
                 self.queue.shrink_to_fit();
@@ -207,7 +210,7 @@ impl Storage {
                 self.queue.take(Duration::ZERO, &mut more);
                 batch.append(&mut more);
             }
-            while let Some(wait) = syncer.sync_delay(synced, &batch) {
+            while let Some(wait) = syncer.sync_delay(last_sync, &batch) {
                 self.queue.take(wait, &mut more);
                 if more.is_empty() {
                     break;
@@ -215,14 +218,14 @@ impl Storage {
                 batch.append(&mut more);
             }
             let count = batch.len();
-            let is_done = self.overlap(&mut threads, &mut syncer, &mut batch);
-            let is_done = is_done.unwrap_or_else(|error| log_failed(&error));
+            let is_done = self.try_overlapping_sync(&mut threads, &mut syncer, &mut batch);
+            let is_done = is_done.unwrap_or_else(|error| abort_on_log_error(&error));
             if !is_done && self.work(&mut syncer, &mut batch) {
                 return;
             }
-            drop((syncer, turn));
-            self.owed.fetch_sub(count, Ordering::AcqRel);
-            synced = Instant::now();
+            drop((syncer, batch_guard));
+            self.pending_jobs.fetch_sub(count, Ordering::AcqRel);
+            last_sync = Instant::now();
         }
     }
 
@@ -232,12 +235,12 @@ impl Storage {
         let shared = Arc::clone(&syncer.shared);
         let stop = shared.sync_timer.measure(|| syncer.work(batch));
         self.publish_speed(syncer);
-        stop.unwrap_or_else(|error| log_failed(&error))
+        stop.unwrap_or_else(|error| abort_on_log_error(&error))
     }
 }
 
-/// After a failed write, no further record may be acknowledged.
-fn log_failed(error: &StoreError) -> ! {
+/// Ends the process, because no further record may be acknowledged after a failed write.
+fn abort_on_log_error(error: &StoreError) -> ! {
     fatal(&format!(
         "cannot write the transaction log: {error}; nothing more is acknowledged; free some space \
          or replace the disk, then start again"
@@ -248,19 +251,20 @@ fn log_failed(error: &StoreError) -> ! {
 struct LogSyncer {
     shared: Arc<Shared>,
     store: Store,
-    /// The commit mark and what was witnessed, until the records before them are durable.
+    /// The highest committed zxid and the zxids seen on other servers. They wait here to be stored
+    /// until the records queued before them are durable.
     progress: Option<(Zxid, WitnessedZxids)>,
     /// When to sync the log.
     group_commit: GroupCommit,
     /// A sync that takes longer causes a warning.
     warning_threshold: Duration,
-    /// The other files of an ensemble member.
+    /// The files that an ensemble member has besides its log.
     member: Option<MemberFiles>,
     /// Records that share the next sync.
     group: Group,
     /// The records of the overlapping syncs, the oldest first.
     syncing: VecDeque<Group>,
-    /// The threads for them that have nothing to do.
+    /// The indexes of the sync threads that are idle.
     idle_threads: Vec<usize>,
     overlap: Overlap,
     /// How long it takes to write and sync a group.
@@ -289,8 +293,10 @@ impl MemberFiles {
                 witnessed,
             } => store.record_progress(commit_mark, witnessed)?,
             FileEffect::Truncate { after } => self.replacement.truncate(store, after)?,
-            FileEffect::PersistNextEnsemble { ensemble } => self.dynamic.remember(store, &ensemble),
-            FileEffect::ForgetNextEnsemble => self.dynamic.forget(store),
+            FileEffect::PersistNextEnsemble { ensemble } => {
+                self.dynamic.persist_proposed(store, &ensemble)
+            }
+            FileEffect::ForgetNextEnsemble => self.dynamic.remove_proposed(store),
             FileEffect::Activate { ensemble } => self.dynamic.activate(store, &ensemble),
         }
         Ok(())
@@ -305,8 +311,8 @@ impl MemberFiles {
         let shared = &self.replacement.shared;
         let recovering = store.health().recovering;
         if which == EpochKind::Current {
-            // A server that has a leader's epoch must also have the number of its history.
-            shared.ensemble.history.save()?;
+            // The leader's cluster id must be durable before its epoch.
+            shared.ensemble.cluster_id.save()?;
         }
         store.persist_epoch(file_of(which), epoch)?;
         if which == EpochKind::Current {
@@ -329,15 +335,15 @@ impl MemberFiles {
             format!(
                 "the files have been rolled back: the log ends with {}, but another server knows that it had {}",
                 store.last(),
-                recovering.had.zxid
+                recovering.highest_known_position.zxid
             )
         };
         let now = self.replacement.shared.clock.wall();
         if let Err(error) = store.begin_recovery(recovering, &finding, now) {
-            wrong_data(&error.to_string());
+            fatal_data_error(&error.to_string());
         }
         if store.health().recovering.map(|it| it.cause) == Some(Cause::Empty) {
-            tracing::info!(had = %recovering.had.zxid, "this server's data directory has been emptied");
+            tracing::info!(had = %recovering.highest_known_position.zxid, "this server's data directory has been emptied");
         } else {
             tracing::error!(
                 cause = recovering.cause.name(),
@@ -369,7 +375,7 @@ impl LogSyncer {
     }
 
     /// How long to wait for more writes before this batch is synced; `None` to sync it now.
-    fn sync_delay(&self, synced: Instant, batch: &[StorageInput]) -> Option<Duration> {
+    fn sync_delay(&self, last_sync: Instant, batch: &[StorageInput]) -> Option<Duration> {
         if self.group_commit.flush_delay.is_zero() {
             return None;
         }
@@ -378,7 +384,7 @@ impl LogSyncer {
             .iter()
             .any(|input| matches!(input, StorageInput::Stop));
         let records = batch.iter().filter(is_record).count();
-        let wait = self.group_commit.sync_delay(synced.elapsed(), records);
+        let wait = self.group_commit.sync_delay(last_sync.elapsed(), records);
         wait.filter(|_| !stops)
     }
 
@@ -392,13 +398,14 @@ impl LogSyncer {
         Ok(stop)
     }
 
-    /// Like [`Self::work`], but leaves the last records in the group.
+    /// Handles a batch, but leaves its last records in `group` without syncing them. Returns true
+    /// if the thread must stop.
     fn take_inputs(&mut self, batch: &mut Vec<StorageInput>) -> Result<bool, StoreError> {
         let mut stop = false;
         let shared = Arc::clone(&self.shared);
         let now = shared.clock.now();
         shared.stats.sync_queue_size.add(batch.len() as u64);
-        let mut queue_times = Runs::of(&shared.stats.sync_queue_time);
+        let mut queue_times = ValueBatcher::new(&shared.stats.sync_queue_time);
         for input in batch.drain(..) {
             match input {
                 StorageInput::Append { zxid, record, .. } if !self.keeps_log() => {
@@ -428,7 +435,7 @@ impl LogSyncer {
                     self.store.roll()?;
                 }
                 StorageInput::Stop => stop = true,
-                // This mustn't cost a sync of its own.
+                // Deferred, so that recording the progress doesn't force an extra sync.
                 StorageInput::File(FileEffect::RecordProgress {
                     commit_mark,
                     witnessed,
@@ -498,14 +505,14 @@ impl LogSyncer {
         self.record_progress()
     }
 
-    /// Ends the group, whose records are written.
+    /// Takes the current group, whose records must have been written, and starts a new one.
     fn take_group(&mut self) -> Group {
         let next = Group {
             queued: Vec::with_capacity(self.group.queued.len()),
             ..Group::default()
         };
         let mut group = std::mem::replace(&mut self.group, next);
-        group.has_zeros = self.store.syncs_zeros();
+        group.includes_preallocation = self.store.syncs_zeros();
         let stats = &self.shared.stats;
         stats.sync_process_time.add(in_ms(group.age()));
         group
@@ -514,16 +521,16 @@ impl LogSyncer {
     fn report_durable(&mut self, group: Group) {
         let Some(upto) = group.last else { return };
         self.shared.sync_timer.restart();
-        // With direct I/O, the writes already wait for the disk, so this includes them.
+        // The duration includes the writes, because with direct I/O they also wait for the disk.
         let took = group.age();
-        if !group.has_zeros {
+        if !group.includes_preallocation {
             self.is_quick = took <= limits::QUICK_SYNC;
         }
         self.sync_time.add(took);
-        self.account(took, group.records as u64);
+        self.record_sync_stats(took, group.records as u64);
 
         let now = self.shared.clock.now();
-        let mut times = Runs::of(&self.shared.stats.sync_queue_and_flush_time);
+        let mut times = ValueBatcher::new(&self.shared.stats.sync_queue_and_flush_time);
         for queued in group.queued {
             times.add(now.millis_since(queued));
         }
@@ -532,11 +539,11 @@ impl LogSyncer {
         self.shared.publisher.update(|log| log.on_records(upto));
         self.note_durable(upto);
         if let Some(backup) = &self.shared.backup {
-            backup.has_grown(group.record_bytes as u64);
+            backup.add_logged_bytes(group.record_bytes as u64);
         }
-        // Before anybody can answer the client.
+        // Update the traces first: the event below can lead to the reply, which ends a trace.
         if let Some(traces) = &self.shared.traces {
-            traces.is_durable(upto);
+            traces.on_durable(upto);
         }
         let event = Event::LogDurable { upto };
         self.shared.inbox.push(Input::Event(event));
@@ -551,11 +558,11 @@ impl LogSyncer {
 
     fn note_durable(&self, upto: Zxid) {
         if let Some(backup) = &self.shared.backup {
-            backup.is_durable(upto);
+            backup.set_durable(upto);
         }
     }
 
-    fn account(&self, took: Duration, records: u64) {
+    fn record_sync_stats(&self, took: Duration, records: u64) {
         let stats = &self.shared.stats;
         stats.fsync_time.add(in_ms(took));
         stats.sync_flush_time.add(in_ms(took));
@@ -586,10 +593,11 @@ const fn file_of(which: EpochKind) -> EpochFile {
 struct Group {
     records: usize,
     record_bytes: usize,
-    /// When the first of them was written.
+    /// When the group's first record was written.
     began: Option<Instant>,
-    /// Whether the sync includes zeros.
-    has_zeros: bool,
+    /// Whether the sync also flushes the zeros that preallocate log space, which makes it unusually
+    /// slow.
+    includes_preallocation: bool,
     last: Option<Zxid>,
     /// When each record was queued.
     queued: Vec<Time>,

@@ -12,7 +12,9 @@ use crate::client::{Client, serve};
 
 /// Numbers that depend on the moment become `N`.
 fn json(server: &RunningServer, name: &str, changing: &[&str]) -> String {
-    let response = server.admin().json(name, &Arguments::default());
+    let response = server
+        .admin()
+        .run_public_command(name, &Arguments::default());
     let lines = response.lines().map(|line| {
         let Some((key, value)) = line.split_once(" : ") else {
             return line.to_owned();
@@ -228,7 +230,9 @@ fn every_command_answers_with_its_name() {
     let (server, _) = serve(|_| {});
     let is_public = |it: &&Command| it.is_on_admin_port() && it.http_handler().is_none();
     for command in COMMANDS.iter().filter(is_public) {
-        let response = server.admin().json(command.name(), &Arguments::default());
+        let response = server
+            .admin()
+            .run_public_command(command.name(), &Arguments::default());
         let response: serde_json::Value = serde_json::from_str(&response).unwrap();
         assert_eq!(response["command"], command.name());
     }

@@ -252,7 +252,7 @@ fn any_client_may_list_children_in_pages() {
             path: "/a".into(),
             watch: true,
             after,
-            most: 1,
+            limit: 1,
         });
         let mut body = Vec::new();
         page.encode_body(&mut body);

@@ -156,15 +156,15 @@ fn scram_is_a_login_too() {
 #[test]
 fn kerberos_keys_can_be_replaced_while_the_server_runs() {
     let dir = tempfile::tempdir().unwrap();
-    let key_tab = dir.path().join("zk.keytab");
+    let keytab = dir.path().join("zk.keytab");
     let mut random = Random::new([1; 32]);
     let service = Principal::parse("zookeeper/a.example.com@X").unwrap();
     let mut issuer = Issuer::new(service, EncryptionType::Aes256Sha1, &mut random);
-    fs::write(&key_tab, issuer.key_tab()).unwrap();
+    fs::write(&keytab, issuer.keytab()).unwrap();
     let login = format!(
         "Server {{ com.sun.security.auth.module.Krb5LoginModule required useKeyTab=true \
          keyTab=\"{}\" principal=\"zookeeper/_HOST@X\"; }};",
-        key_tab.display()
+        keytab.display()
     );
     let keys = [
         PROVIDER,
@@ -182,7 +182,7 @@ fn kerberos_keys_can_be_replaced_while_the_server_runs() {
             .unwrap()
     };
     let old = ticket(&issuer);
-    let old_keys = issuer.key_tab();
+    let old_keys = issuer.keytab();
     issuer.version = 2;
     issuer.key = old.key.clone();
     let new = ticket(&issuer);
@@ -198,7 +198,7 @@ fn kerberos_keys_can_be_replaced_while_the_server_runs() {
     assert_eq!(error, code::AUTH_FAILED);
     assert!(client.is_closed());
     // As ktadd does, which keeps the old keys.
-    fs::write(&key_tab, [&old_keys, &issuer.key_tab()[2..]].concat()).unwrap();
+    fs::write(&keytab, [&old_keys, &issuer.keytab()[2..]].concat()).unwrap();
     await_true("the new key is used", || log_in(&new, 3).0 == code::OK);
     assert_eq!(log_in(&old, 4).0, code::OK);
     // Logins don't wait for a file whose content doesn't arrive.
@@ -209,7 +209,7 @@ fn kerberos_keys_can_be_replaced_while_the_server_runs() {
         .write(true)
         .open(&pipe)
         .unwrap();
-    fs::rename(&pipe, &key_tab).unwrap();
+    fs::rename(&pipe, &keytab).unwrap();
     assert_eq!(log_in(&new, 5).0, code::OK);
 }
 

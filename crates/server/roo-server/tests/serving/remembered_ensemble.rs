@@ -16,22 +16,22 @@ use roo_testkit::text::assert_contains;
 use crate::ensemble::{configured, member_dir};
 
 /// The ensemble in force when a server starts with these lines.
-fn in_force(dir: &Path, lines: &str) -> Ensemble {
+fn active(dir: &Path, lines: &str) -> Ensemble {
     let mut config = configured(dir, lines);
-    ensemble_files::recall(&mut config, &OsDisk).unwrap();
+    ensemble_files::load_membership(&mut config, &OsDisk).unwrap();
     config.ensemble.unwrap().ensemble
 }
 
 fn remember(dir: &Path, text: &str) {
     let known = RememberedEnsembles {
-        in_force: Some(Ensemble::parse(text).unwrap()),
+        active: Some(Ensemble::parse(text).unwrap()),
         ..RememberedEnsembles::default()
     };
     ensemble_file::store(&OsDisk, &dir.join("data"), &known).unwrap();
 }
 
 #[test]
-fn a_restored_list_does_not_replace_the_ensemble_in_force() {
+fn a_restored_list_does_not_replace_the_active_ensemble() {
     let dir = member_dir(1);
     let ports = free_ports(4).unwrap();
     let peer = |id: usize| format!("server.{id}=127.0.0.1:{}", ports[id]);
@@ -60,8 +60,8 @@ fn the_newer_of_the_configured_and_the_remembered_ensemble_counts() {
     let dir = dir.path();
     let restored = format!("{THREE}\nreconfigEnabled=true");
     remember(dir, &format!("{FIVE}\nversion=100000005"));
-    assert_eq!(in_force(dir, &restored).members.len(), 5);
-    let moved = in_force(dir, &restored.replace("c:1", "new:1"));
+    assert_eq!(active(dir, &restored).members.len(), 5);
+    let moved = active(dir, &restored.replace("c:1", "new:1"));
     assert_eq!(moved.members[&ServerId(3)].addresses[0].host, "new");
 
     // In between, another server program used the directory. The ensemble that it put in force is
@@ -76,19 +76,19 @@ fn the_newer_of_the_configured_and_the_remembered_ensemble_counts() {
         "reconfigEnabled=true\ndynamicConfigFile={}",
         dynamic.display()
     );
-    assert_eq!(in_force(dir, &newer).members.len(), 4);
-    assert_eq!(in_force(dir, &restored).version, 0x1_0000_0007);
+    assert_eq!(active(dir, &newer).members.len(), 4);
+    assert_eq!(active(dir, &restored).version, 0x1_0000_0007);
 
     // This is how an operator forces a list.
     fs::remove_file(dir.join("data/roo.ensemble")).unwrap();
-    assert_eq!(in_force(dir, &restored).members.len(), 3);
+    assert_eq!(active(dir, &restored).members.len(), 3);
 }
 
 #[test]
 fn a_server_missing_from_the_new_list_stays_until_the_list_takes_effect() {
     let dir = member_dir(5);
     remember(dir.path(), FIVE);
-    assert_eq!(in_force(dir.path(), THREE).members.len(), 5);
+    assert_eq!(active(dir.path(), THREE).members.len(), 5);
     remember(dir.path(), &format!("{THREE}\nversion=100000005"));
     let mut settings = Settings::default();
     settings.read_file(&dir.path().join("zoo.cfg")).unwrap();

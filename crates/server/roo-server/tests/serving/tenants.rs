@@ -153,7 +153,7 @@ fn the_watches_of_a_subtree_are_limited_on_all_connections_together() {
         path: "/app".into(),
         watch: true,
         after: None,
-        most: 10,
+        limit: 10,
     };
     for request in [
         Request::ChildrenPage(page),

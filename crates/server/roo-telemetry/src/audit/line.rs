@@ -8,11 +8,11 @@ use jiff::tz::TimeZone;
 use roo_config::LogFormat;
 use roo_proto::ids::{SessionId, WallTime};
 
-/// Longest path or ACL in an audit line about a refused request in bytes. Otherwise, a client
-/// without any rights could soon replace all older lines.
-const AUDIT_REFUSED_BYTES: usize = 1024;
+/// Maximum bytes of a path or ACL in the audit line of a refused request. Without this limit, a
+/// client with no permissions could flood the log until rotation has discarded all older lines.
+const MAX_REFUSED_FIELD_BYTES: usize = 1024;
 
-/// The field `result`.
+/// The value of the field `result` in an audit line.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Outcome {
     Success,
@@ -76,18 +76,18 @@ impl<'a> Record<'a> {
         let count = self.count.map(|count| count.to_string());
         let user = Some(self.user).filter(|user| !user.is_empty());
         let limit = match self.result {
-            Outcome::Failure => AUDIT_REFUSED_BYTES,
+            Outcome::Failure => MAX_REFUSED_FIELD_BYTES,
             Outcome::Success | Outcome::Invoked => usize::MAX,
         };
-        let cut = |text| beginning(text, limit);
+        let shorten = |text| truncate(text, limit);
         for (name, value) in [
             ("session", session.as_deref()),
             ("user", user),
             ("ip", self.ip),
             ("operation", Some(self.operation)),
-            ("znode", self.znode.map(cut)),
+            ("znode", self.znode.map(shorten)),
             ("znode_type", self.znode_type),
-            ("acl", self.acl.map(cut)),
+            ("acl", self.acl.map(shorten)),
             ("reason", self.reason),
             ("count", count.as_deref()),
             ("result", Some(self.result.name())),
@@ -99,9 +99,9 @@ impl<'a> Record<'a> {
     }
 }
 
-/// The first characters of a text, with at most this many bytes.
+/// Truncates `text` to at most `bytes` bytes, at a character boundary.
 #[must_use]
-pub fn beginning(text: &str, bytes: usize) -> &str {
+pub fn truncate(text: &str, bytes: usize) -> &str {
     let end = text.floor_char_boundary(bytes);
     text.get(..end).unwrap_or_default()
 }
@@ -111,7 +111,7 @@ pub fn beginning(text: &str, bytes: usize) -> &str {
 pub struct Lines {
     pub text: Vec<u8>,
     format: LogFormat,
-    /// The last second, and its text.
+    /// The Unix time, in seconds, for which `date` was formatted.
     second: Option<i64>,
     date: String,
     /// The line being written.
@@ -131,7 +131,7 @@ impl Lines {
     }
 
     pub fn add(&mut self, now: WallTime, record: &Record<'_>) {
-        self.show_date(now.0.div_euclid(1000));
+        self.update_date(now.0.div_euclid(1000));
         let (ms, level) = (now.0.rem_euclid(1000), record.result.level());
         let (line, date) = (&mut self.line, &self.date);
         line.clear();
@@ -139,11 +139,11 @@ impl Lines {
         match self.format {
             LogFormat::Text => {
                 let _ = write!(line, "{date},{ms:03} {level} {LOGGER}:");
-                let mut before = ' ';
+                let mut separator = ' ';
                 record.fields(|name, value| {
-                    let _ = write!(line, "{before}{name}=");
+                    let _ = write!(line, "{separator}{name}=");
                     put_escaped(line, value, char::is_control);
-                    before = '\t';
+                    separator = '\t';
                 });
             }
             LogFormat::Json => {
@@ -160,8 +160,9 @@ impl Lines {
         self.text.extend_from_slice(line.as_bytes());
     }
 
-    /// Converts the seconds of a time to text: local time as in Apache's log, or UTC in JSON.
-    fn show_date(&mut self, second: i64) {
+    /// Formats `second` into `date` unless it's cached: local time as in Apache's log, or UTC in
+    /// JSON.
+    fn update_date(&mut self, second: i64) {
         if self.second.replace(second) == Some(second) {
             return;
         }
@@ -179,9 +180,9 @@ const LOGGER: &str = "o.a.z.a.Slf4jAuditLogger";
 
 /// Appends a value without the characters that could forge a line or a field, or control a
 /// terminal.
-// Compat: C-190 Apache writes them as they are.
+// Compat: C-190 Apache ZooKeeper removes control characters or, before 3.9.6, doesn't escape them.
 fn put_escaped(line: &mut String, value: &str, is_special: impl Fn(char) -> bool) {
-    // These end a line in some programs.
+    // Some programs treat the Unicode line and paragraph separators as line breaks.
     let is_special = |c: char| is_special(c) || matches!(c, '\u{2028}' | '\u{2029}');
     if !value.contains(is_special) {
         line.push_str(value);

@@ -1,4 +1,4 @@
-//! Requests whose outcome belongs in the audit log, and their lines. Java: `AuditHelper`.
+//! Turns a client's request and its reply into lines of the audit log. Java: `AuditHelper`.
 
 use std::net::IpAddr;
 use std::sync::Arc;
@@ -25,21 +25,23 @@ mod keeper;
 pub struct Client<'a> {
     /// 0 before the handshake.
     pub session: SessionId,
-    /// The identities that it has proved.
+    /// The client's authenticated identities.
     pub ids: &'a [Id],
     pub address: IpAddr,
 }
 
 impl Client<'_> {
-    /// The names of its identities. Java: `AuthUtil.getUsers`.
+    /// The client's user names, separated by commas and truncated if too long. Java:
+    /// `AuthUtil.getUsers`.
     #[must_use]
     pub fn users(&self) -> String {
         let mut users = names(self.ids.iter());
         if users.len() > limits::AUDIT_USER_BYTES {
-            // A client chooses its `digest` names, so they must not displace what it has proved.
-            let is_chosen = |id: &&Id| id.scheme == "digest";
-            let proved = self.ids.iter().filter(|id| !is_chosen(id));
-            users = names(proved.chain(self.ids.iter().filter(is_chosen)));
+            // A client can invent `digest` names, so put them last: truncation must not drop the
+            // verified identities.
+            let is_digest = |id: &&Id| id.scheme == "digest";
+            let verified = self.ids.iter().filter(|id| !is_digest(id));
+            users = names(verified.chain(self.ids.iter().filter(is_digest)));
         }
         if users.len() > limits::AUDIT_USER_BYTES {
             users.truncate(users.floor_char_boundary(limits::AUDIT_USER_BYTES));
@@ -73,15 +75,16 @@ pub struct AuditedRequest {
 /// How a request was answered.
 #[derive(Clone, Copy, Debug)]
 pub enum AuditedReply<'a> {
-    /// The reply without its length. It's empty if the request was refused without a reply.
+    /// The encoded reply, without its length prefix. Empty if the request was refused without a
+    /// reply.
     Reply(&'a [u8]),
     /// This server doesn't know what has become of the request.
     Unknown,
 }
 
 impl AuditedReply<'_> {
-    /// Whether this answer to a read says that the client may not read something. For a multiRead,
-    /// only its results tell.
+    /// Whether this reply to a read may contain a permission error. Always true for a multiRead,
+    /// whose errors are in its individual results.
     #[must_use]
     pub fn may_deny_read(&self, op: i32) -> bool {
         let Self::Reply(reply) = self else {
@@ -101,8 +104,8 @@ impl AuditedRequest {
         op_code::is_write(self.op)
     }
 
-    /// Passes the lines about this request to `add`: for a write one, or one for each change of a
-    /// multi, and for a read one for each node that the client may not read.
+    /// Passes the audit lines for this request to `add`. A write gets one line, a successful multi
+    /// one per change, and a read one per node for which permission was denied.
     pub(super) fn describe(
         &self,
         reply: AuditedReply<'_>,
@@ -140,7 +143,7 @@ impl AuditedRequest {
             _ if self.is_write() => describe_write(&request, body, &line, add),
             _ if !reply.may_deny_read(self.op) => {}
             _ => add(&Record {
-                operation: read_name(self.op),
+                operation: read_operation_name(self.op),
                 znode: Reader::new(&self.body).string().ok().flatten().as_deref(),
                 ..line
             }),
@@ -156,14 +159,14 @@ fn describe_write(
 ) {
     match request {
         Request::Create(create) => {
-            // Only the reply has the number of a sequential node.
-            let made = reply.and_then(|body| Reader::new(body).string().ok().flatten());
+            // Use the path from the reply, which includes the suffix of a sequential node.
+            let created_path = reply.and_then(|body| Reader::new(body).string().ok().flatten());
             let Some(znode_type) = mode_name(create.flags) else {
                 return;
             };
             add(&Record {
                 operation: "create",
-                znode: made.as_deref().or(create.path.as_deref()),
+                znode: created_path.as_deref().or(create.path.as_deref()),
                 znode_type: Some(znode_type),
                 ..*line
             });
@@ -194,7 +197,7 @@ fn describe_write(
     }
 }
 
-/// A multi that succeeds has a line for each change, any other a single one.
+/// Adds one line per change if the multi succeeded, and a single `multiOperation` line otherwise.
 fn describe_multi(
     ops: &[MultiOp<'_>],
     reply: Option<&[u8]>,
@@ -258,7 +261,7 @@ fn describe_multi_read(
             MultiReadOp::GetChildren { path } => (path, op_code::GET_CHILDREN),
         };
         add(&Record {
-            operation: read_name(op),
+            operation: read_operation_name(op),
             znode: path.as_deref(),
             result: Outcome::Failure,
             ..*line
@@ -266,7 +269,7 @@ fn describe_multi_read(
     }
 }
 
-const fn read_name(op: i32) -> &'static str {
+const fn read_operation_name(op: i32) -> &'static str {
     match op {
         op_code::EXISTS => "exists",
         op_code::GET_DATA => "getData",
@@ -282,7 +285,8 @@ const fn read_name(op: i32) -> &'static str {
     }
 }
 
-/// Java: `CreateMode`. With other flags, a create is refused, and Apache writes no line.
+/// The node type for the flags of a create (Java: `CreateMode`). `None` for invalid flags, for
+/// which Apache ZooKeeper writes no line.
 const fn mode_name(flags: i32) -> Option<&'static str> {
     Some(match flags {
         0 => "persistent",
@@ -296,15 +300,15 @@ const fn mode_name(flags: i32) -> Option<&'static str> {
     })
 }
 
-/// Apache looks up the type by the path of the new node, so it doesn't find that of a sequential
-/// node, and it leaves out nodes with a TTL.
+/// The node type for a create within a multi. As in Apache ZooKeeper, there is none for TTL nodes,
+/// nor for sequential nodes, whose type Apache fails to find because their path has changed.
 fn mode_name_in_multi(create: &Create<'_>) -> Option<&'static str> {
     let is_sequential = matches!(create.flags, 2 | 3 | 6);
     let name = mode_name(create.flags);
     name.filter(|_| !is_sequential && create.op != op_code::CREATE_TTL)
 }
 
-/// Java: `ZKUtil.aclToString`, which puts nothing between two entries.
+/// Formats an ACL like Java's `ZKUtil.aclToString`, with no separator between entries.
 fn acl_text(acl: &[RequestAcl<'_>]) -> String {
     let mut text = String::new();
     for entry in acl {
@@ -319,8 +323,8 @@ fn acl_text(acl: &[RequestAcl<'_>]) -> String {
             (PERM_WRITE, 'w'),
             (PERM_ADMIN, 'a'),
         ];
-        let given = perms.iter().filter(|(bit, _)| entry.perms & bit != 0);
-        text.extend(given.map(|(_, letter)| letter));
+        let granted = perms.iter().filter(|(bit, _)| entry.perms & bit != 0);
+        text.extend(granted.map(|(_, letter)| letter));
     }
     text
 }

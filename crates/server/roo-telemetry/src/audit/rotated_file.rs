@@ -1,7 +1,7 @@
 //! A text file that only grows, and is replaced by a new one when it gets too large.
 //!
 //! Other programs may rotate it, too: if the file has been renamed or removed, the next lines go to
-//! a new one, and if it has been truncated, they follow what is left.
+//! a new one, and if it has been truncated, they are appended at its new end.
 
 use std::ffi::OsString;
 use std::fs::{self, File, OpenOptions};
@@ -25,8 +25,8 @@ pub(super) struct RotatedFile {
     path: PathBuf,
     rotation: Rotation,
     current: Option<OpenFile>,
-    /// The last write failed within a line, whose rest comes next.
-    is_within_line: bool,
+    /// Whether the last write stopped in the middle of a line, which the next write completes.
+    is_mid_line: bool,
 }
 
 #[derive(Debug)]
@@ -41,12 +41,12 @@ struct OpenFile {
 
 impl RotatedFile {
     /// Opens the file, or creates one that only its owner can read. If a crash has left an
-    /// incomplete last line, ends it.
+    /// incomplete last line, appends a newline.
     ///
     /// # Errors
     /// When the file can't be opened or rotated.
     pub(super) fn open(path: &Path, rotation: Rotation) -> io::Result<Self> {
-        let mut this = Self::closed(path, rotation);
+        let mut this = Self::unopened(path, rotation);
         let is_regular = this.current()?.is_regular;
         if is_regular && rotation.max_bytes > 0 {
             let access = rustix::fs::Access::WRITE_OK | rustix::fs::Access::EXEC_OK;
@@ -57,12 +57,12 @@ impl RotatedFile {
 
     /// A file that is opened by the first write.
     #[must_use]
-    pub(super) fn closed(path: &Path, rotation: Rotation) -> Self {
+    pub(super) fn unopened(path: &Path, rotation: Rotation) -> Self {
         Self {
             path: path.to_owned(),
             rotation,
             current: None,
-            is_within_line: false,
+            is_mid_line: false,
         }
     }
 
@@ -80,9 +80,9 @@ impl RotatedFile {
 
     fn write_from(&mut self, lines: &[u8], done: &mut usize) -> io::Result<()> {
         while let Some(rest) = lines.get(*done..).filter(|rest| !rest.is_empty()) {
-            let (rotation, is_within_line) = (self.rotation, self.is_within_line);
+            let (rotation, is_mid_line) = (self.rotation, self.is_mid_line);
             let current = self.current()?;
-            let Some(part) = current.part(rest, rotation.max_bytes, is_within_line) else {
+            let Some(part) = current.lines_that_fit(rest, rotation.max_bytes, is_mid_line) else {
                 self.rotate()?;
                 continue;
             };
@@ -93,7 +93,7 @@ impl RotatedFile {
                 Err(error) => return Err(error),
             };
             *done += written;
-            self.is_within_line = part.get(written - 1) != Some(&b'\n');
+            self.is_mid_line = part.get(written - 1) != Some(&b'\n');
         }
         Ok(())
     }
@@ -109,7 +109,7 @@ impl RotatedFile {
         }
     }
 
-    /// The file that has the name now.
+    /// The open file at `path`. Reopens it if the file has been renamed or removed.
     fn current(&mut self) -> io::Result<&mut OpenFile> {
         let found = match fs::metadata(&self.path) {
             Ok(found) => Some(found),
@@ -120,7 +120,7 @@ impl RotatedFile {
         let open = self.current.take().filter(|open| Some(open.id) == id);
         let mut current = match open {
             Some(open) => open,
-            None => OpenFile::open(&self.path, found.is_none(), self.is_within_line)?,
+            None => OpenFile::open(&self.path, found.is_none(), self.is_mid_line)?,
         };
         current.size = current.file.metadata()?.len();
         Ok(self.current.insert(current))
@@ -128,7 +128,7 @@ impl RotatedFile {
 
     fn rotate(&mut self) -> io::Result<()> {
         self.current = None;
-        // The name may be a link to a file on another disk.
+        // The path may be a symbolic link; rotate its target.
         let path = fs::canonicalize(&self.path)?;
         if self.rotation.old_files == 0 {
             return fs::remove_file(path);
@@ -144,7 +144,7 @@ impl RotatedFile {
 }
 
 impl OpenFile {
-    fn open(path: &Path, is_new: bool, is_within_line: bool) -> io::Result<Self> {
+    fn open(path: &Path, is_new: bool, is_mid_line: bool) -> io::Result<Self> {
         let mut file = OpenOptions::new()
             .append(true)
             .create(true)
@@ -158,7 +158,7 @@ impl OpenFile {
         }
         let metadata = file.metadata()?;
         let mut last = [b'\n'];
-        if metadata.is_file() && metadata.len() > 0 && !is_within_line {
+        if metadata.is_file() && metadata.len() > 0 && !is_mid_line {
             File::open(path)?.read_exact_at(&mut last, metadata.len() - 1)?;
         }
         if last != [b'\n'] {
@@ -173,16 +173,22 @@ impl OpenFile {
     }
 
     /// The lines that still fit into this file; `None` if it is full.
-    fn part<'l>(&self, lines: &'l [u8], max_bytes: u64, is_within_line: bool) -> Option<&'l [u8]> {
+    fn lines_that_fit<'l>(
+        &self,
+        lines: &'l [u8],
+        max_bytes: u64,
+        is_mid_line: bool,
+    ) -> Option<&'l [u8]> {
         let room = usize::try_from(max_bytes.saturating_sub(self.size)).unwrap_or(usize::MAX);
         if max_bytes == 0 || !self.is_regular || lines.len() <= room {
             return Some(lines);
         }
-        let is_end = |byte: &u8| *byte == b'\n';
+        let is_newline = |byte: &u8| *byte == b'\n';
         let fits = lines.get(..room).unwrap_or_default();
-        let end = match fits.iter().rposition(is_end) {
-            // One line is longer than a whole file may be, or has begun in this file.
-            None if self.size == 0 || is_within_line => lines.iter().position(is_end),
+        let end = match fits.iter().rposition(is_newline) {
+            // Exceed the limit for a line that is larger than `max_bytes`, or is already partly
+            // written.
+            None if self.size == 0 || is_mid_line => lines.iter().position(is_newline),
             None => return None,
             end => end,
         };

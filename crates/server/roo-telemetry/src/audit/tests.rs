@@ -34,7 +34,7 @@ fn fill(audit: &Audit<'_>) -> usize {
         address: [127, 0, 0, 1].into(),
     };
     for _ in 0..20 {
-        audit.denied(&client, "authenticate", &reason);
+        audit.log_denied(&client, "authenticate", &reason);
     }
     let lost = audit.counters.audit_queue.load(Ordering::Relaxed);
     usize::try_from(lost).unwrap()
@@ -48,11 +48,13 @@ fn a_full_queue_loses_lines_or_refuses_writes() {
             log: &log,
             counters: &counters,
         };
-        assert!(!audit.refuses(op_code::CREATE));
+        assert!(!audit.must_refuse(op_code::CREATE));
         assert_eq!(fill(&audit), 4);
         let is_strict = on_failure == OnFailure::Refuse;
-        assert_eq!(audit.refuses(op_code::CREATE), is_strict);
-        assert!(!audit.refuses(op_code::GET_DATA) && !audit.refuses(op_code::CLOSE_SESSION));
+        assert_eq!(audit.must_refuse(op_code::CREATE), is_strict);
+        assert!(
+            !audit.must_refuse(op_code::GET_DATA) && !audit.must_refuse(op_code::CLOSE_SESSION)
+        );
         // A write that was accepted before still gets its line if others are refused.
         let written = log.add(true, |add| {
             add(&Record::new("", "create", Outcome::Success))
@@ -64,8 +66,8 @@ fn a_full_queue_loses_lines_or_refuses_writes() {
         let lost = if is_strict { 4 } else { 5 };
         let end = format!("operation=auditLinesLost\tcount={lost}\tresult=failure\n");
         assert!(text.ends_with(&end));
-        log.report(true);
-        assert!(!audit.refuses(op_code::CREATE));
+        log.record_write_result(true);
+        assert!(!audit.must_refuse(op_code::CREATE));
     }
 }
 
@@ -87,7 +89,7 @@ fn a_disk_that_does_not_respond_blocks_neither_clients_nor_the_stop() {
         counters: &counters,
     };
     let began = Instant::now();
-    while !audit.refuses(op_code::SET_DATA) {
+    while !audit.must_refuse(op_code::SET_DATA) {
         fill(&audit);
         assert!(began.elapsed() < DEADLINE, "the queue never fills up");
     }
@@ -110,11 +112,11 @@ fn denied_access_names_the_client() {
         ids: &ids,
         address: [127, 0, 0, 1].into(),
     };
-    audit.denied(&client, "tlsHandshake", "certificate expired");
+    audit.log_denied(&client, "tlsHandshake", "certificate expired");
     let long = [Id::new("sasl", &"\u{fc}".repeat(limits::AUDIT_USER_BYTES))];
     client.ids = &long;
     client.session = SessionId(16);
-    audit.denied(&client, "authenticate", "");
+    audit.log_denied(&client, "authenticate", "");
     let mut lines = Vec::new();
     log.take(Duration::ZERO, &mut lines);
     let text = String::from_utf8(lines).unwrap();

@@ -20,11 +20,11 @@ use super::rotated_file::{RotatedFile, Rotation};
 /// it.
 const AUDIT_INTERVAL: Duration = Duration::from_secs(1);
 
-/// How long a server that stops waits for the last lines of its audit log.
-const AUDIT_STOP: Duration = Duration::from_secs(2);
+/// How long shutdown waits for the last lines of the audit log to be written.
+const STOP_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// The file's name in `dataDir`, if no other is configured.
-const FILE: &str = "audit.log";
+const DEFAULT_FILE_NAME: &str = "audit.log";
 
 /// The audit log can't be written.
 #[derive(Debug, Error)]
@@ -45,8 +45,8 @@ fn advice(error: &io::Error) -> &'static str {
     }
 }
 
-/// What to do when a running server can't write.
-fn remedy(error: &io::Error) -> &'static str {
+/// Advice for the operator when a write to the audit log fails.
+fn write_error_advice(error: &io::Error) -> &'static str {
     let is_full = [io::ErrorKind::StorageFull, io::ErrorKind::QuotaExceeded];
     if is_full.contains(&error.kind()) || Errno::from_io_error(error) == Some(Errno::IO) {
         "free some space or replace the disk"
@@ -79,8 +79,12 @@ impl AuditThread {
             old_files: settings.max_old_files,
         };
         let path = settings.file.clone();
-        let path = path.unwrap_or_else(|| config.data_dir.join(FILE));
-        let log = Arc::new(AuditLog::new(settings, ownership::own_name(), clock));
+        let path = path.unwrap_or_else(|| config.data_dir.join(DEFAULT_FILE_NAME));
+        let log = Arc::new(AuditLog::new(
+            settings,
+            ownership::current_user_name(),
+            clock,
+        ));
         match Self::open(log, &path, rotation) {
             Ok(thread) => Ok(Some(thread)),
             Err(source) => Err(AuditError { path, source }),
@@ -89,9 +93,9 @@ impl AuditThread {
 
     pub(super) fn open(log: Arc<AuditLog>, path: &Path, rotation: Rotation) -> io::Result<Self> {
         let file = match RotatedFile::open(path, rotation) {
-            // The writer tries again, and treats this like a disk that fills up later.
+            // A full disk doesn't prevent the start: the writer retries, as after any failed write.
             Err(error) if error.kind() == io::ErrorKind::StorageFull => {
-                RotatedFile::closed(path, rotation)
+                RotatedFile::unopened(path, rotation)
             }
             opened => opened?,
         };
@@ -100,8 +104,8 @@ impl AuditThread {
             log: Arc::clone(&log),
             file,
             path: path.to_owned(),
-            unsynced: None,
-            complained: None,
+            unsynced_since: None,
+            last_error_logged_at: None,
         };
         let (sender, ended) = mpsc::sync_channel(0);
         spawn("audit", move || {
@@ -114,7 +118,7 @@ impl AuditThread {
     /// Writes the remaining lines and stops the thread. If its disk doesn't respond, gives up.
     pub fn stop(self) {
         self.log.stop();
-        if self.ended.recv_timeout(AUDIT_STOP) == Err(RecvTimeoutError::Timeout) {
+        if self.ended.recv_timeout(STOP_TIMEOUT) == Err(RecvTimeoutError::Timeout) {
             tracing::error!("the last lines of the audit log are lost: its disk doesn't respond");
         }
     }
@@ -124,37 +128,37 @@ struct Writer {
     log: Arc<AuditLog>,
     file: RotatedFile,
     path: PathBuf,
-    /// Since when there has been something to sync.
-    unsynced: Option<Instant>,
+    /// When the oldest unsynced line was written.
+    unsynced_since: Option<Instant>,
     /// When the last warning was logged, while writing fails.
-    complained: Option<Instant>,
+    last_error_logged_at: Option<Instant>,
 }
 
 impl Writer {
     fn run(mut self) {
         let mut lines = Vec::new();
         loop {
-            let timeout = self.unsynced.map_or(limits::LONG_WAIT, |since| {
+            let timeout = self.unsynced_since.map_or(limits::LONG_WAIT, |since| {
                 AUDIT_INTERVAL.saturating_sub(since.elapsed())
             });
-            let mut stops = self.log.take(timeout, &mut lines);
-            while let Err(error) = self.save(&mut lines, stops) {
-                self.log.report(false);
-                if stops {
+            let mut is_stopping = self.log.take(timeout, &mut lines);
+            while let Err(error) = self.save(&mut lines, is_stopping) {
+                self.log.record_write_result(false);
+                if is_stopping {
                     tracing::error!("the last lines of the audit log are lost: {error}");
                     return;
                 }
-                self.complain(&error);
-                stops = self.log.rest(AUDIT_INTERVAL);
+                self.log_write_error(&error);
+                is_stopping = self.log.wait_before_retry(AUDIT_INTERVAL);
             }
-            self.log.report(true);
-            if self.complained.take().is_some() {
+            self.log.record_write_result(true);
+            if self.last_error_logged_at.take().is_some() {
                 tracing::info!("the audit log works again");
             }
-            if stops {
+            if is_stopping {
                 return;
             }
-            // Don't keep the memory of a long queue.
+            // Release the memory after a large batch.
             lines.shrink_to(limits::READ_ROUND_BYTES);
         }
     }
@@ -163,24 +167,27 @@ impl Writer {
     fn save(&mut self, lines: &mut Vec<u8>, is_last: bool) -> io::Result<()> {
         if !lines.is_empty() {
             self.file.write(lines)?;
-            self.unsynced.get_or_insert_with(Instant::now);
+            self.unsynced_since.get_or_insert_with(Instant::now);
         }
         let is_due = |since: Instant| since.elapsed() >= AUDIT_INTERVAL;
-        if self.unsynced.is_some_and(|since| is_last || is_due(since)) {
+        if self
+            .unsynced_since
+            .is_some_and(|since| is_last || is_due(since))
+        {
             self.file.sync()?;
-            self.unsynced = None;
+            self.unsynced_since = None;
         }
         Ok(())
     }
 
-    fn complain(&mut self, error: &io::Error) {
-        let lately = |at: Instant| at.elapsed().as_millis() < limits::WARN_INTERVAL_MS.into();
-        if self.complained.is_some_and(lately) {
+    fn log_write_error(&mut self, error: &io::Error) {
+        let is_recent = |at: Instant| at.elapsed().as_millis() < limits::WARN_INTERVAL_MS.into();
+        if self.last_error_logged_at.is_some_and(is_recent) {
             return;
         }
-        self.complained = Some(Instant::now());
-        let (path, advice) = (self.path.display(), remedy(error));
-        if self.log.refuses() {
+        self.last_error_logged_at = Some(Instant::now());
+        let (path, advice) = (self.path.display(), write_error_advice(error));
+        if self.log.refuses_writes_on_failure() {
             tracing::error!(
                 "cannot write the audit log {path}: {error}; {advice}: clients can't write until \
                  this works, because audit.onFailure=refuse"
@@ -201,10 +208,13 @@ mod tests {
     #[test]
     fn the_advice_fits_the_error() {
         for errno in [Errno::NOSPC, Errno::DQUOT, Errno::IO] {
-            assert_eq!(remedy(&errno.into()), "free some space or replace the disk");
+            assert_eq!(
+                write_error_advice(&errno.into()),
+                "free some space or replace the disk"
+            );
         }
         for errno in [Errno::ACCESS, Errno::ROFS] {
-            assert_eq!(remedy(&errno.into()), "make the file writable");
+            assert_eq!(write_error_advice(&errno.into()), "make the file writable");
         }
     }
 }

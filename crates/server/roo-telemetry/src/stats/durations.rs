@@ -1,5 +1,5 @@
-//! How long requests take, by operation: histograms for Prometheus, which computes percentiles over
-//! any time and any number of servers from them.
+//! Histograms of request durations, one per operation. Prometheus can compute percentiles from them
+//! over any period and any set of servers.
 
 use std::sync::atomic::{AtomicU64, Ordering};
 
@@ -33,7 +33,7 @@ pub const OPERATIONS: [&str; 24] = [
     "other",
 ];
 
-/// The index of all operations without a name of their own.
+/// The index of "other", the histogram for all remaining operations.
 const OTHER: usize = OPERATIONS.len() - 1;
 
 /// Bounds of the buckets in microseconds.
@@ -93,7 +93,7 @@ const fn index_of_extension(op: i32) -> usize {
 
 #[derive(Debug, Default)]
 struct Histogram {
-    /// The last bucket is for longer durations.
+    /// One count per entry of [`BOUNDS_US`], and a last one for durations above all bounds.
     buckets: [AtomicU64; BOUNDS_US.len() + 1],
     total_us: AtomicU64,
 }
@@ -102,7 +102,7 @@ struct Histogram {
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Durations {
     /// How many requests took no longer than each of [`BOUNDS_US`].
-    pub within: [u64; BOUNDS_US.len()],
+    pub cumulative_counts: [u64; BOUNDS_US.len()],
     pub count: u64,
     pub total_us: u64,
 }
@@ -111,13 +111,14 @@ pub struct Durations {
 pub struct RequestDurations([Histogram; OPERATIONS.len()]);
 
 impl RequestDurations {
-    /// Adds `count` requests that each took as long.
+    /// Records `count` requests of `us` microseconds each. `operation` is an index into
+    /// [`OPERATIONS`].
     #[inline]
     pub fn add(&self, operation: usize, us: u64, count: u64) {
-        self.add_run(operation, bucket_of(us), us.saturating_mul(count), count);
+        self.add_to_bucket(operation, bucket_of(us), us.saturating_mul(count), count);
     }
 
-    fn add_run(&self, operation: usize, bucket: usize, total_us: u64, count: u64) {
+    fn add_to_bucket(&self, operation: usize, bucket: usize, total_us: u64, count: u64) {
         if let Some(histogram) = self.0.get(operation)
             && let Some(requests) = histogram.buckets.get(bucket)
         {
@@ -133,7 +134,7 @@ impl RequestDurations {
         buckets.map(|count| count.load(Ordering::Relaxed)).sum()
     }
 
-    /// The same for all operations with a name.
+    /// How many requests have been answered, of all operations except "other".
     #[must_use]
     pub fn total(&self) -> u64 {
         (0..OTHER).map(|operation| self.count(operation)).sum()
@@ -147,7 +148,7 @@ impl RequestDurations {
                 ..Durations::default()
             };
             let mut counts = histogram.buckets.iter();
-            for (within, count) in all.within.iter_mut().zip(counts.by_ref()) {
+            for (within, count) in all.cumulative_counts.iter_mut().zip(counts.by_ref()) {
                 all.count += count.load(Ordering::Relaxed);
                 *within = all.count;
             }
@@ -162,23 +163,23 @@ fn bucket_of(us: u64) -> usize {
     BOUNDS_US.partition_point(|bound| *bound < us)
 }
 
-/// Collects the durations of similar requests, such as the writes of one batch, to add them to the
-/// shared histograms together.
+/// Batches consecutive requests with the same operation and bucket, such as the writes of one
+/// commit, into one update of the shared histograms.
 #[derive(Debug)]
-pub struct DurationRuns<'a> {
-    all: &'a RequestDurations,
+pub struct DurationBatcher<'a> {
+    target: &'a RequestDurations,
     operation: usize,
     bucket: usize,
     total_us: u64,
     count: u64,
 }
 
-impl<'a> DurationRuns<'a> {
-    /// Starts without requests. They are added to `all` when this is dropped.
+impl<'a> DurationBatcher<'a> {
+    /// Creates an empty batcher for `target`. The last batch is flushed on drop.
     #[must_use]
-    pub const fn of(all: &'a RequestDurations) -> Self {
+    pub const fn new(target: &'a RequestDurations) -> Self {
         Self {
-            all,
+            target,
             operation: 0,
             bucket: 0,
             total_us: 0,
@@ -191,26 +192,26 @@ impl<'a> DurationRuns<'a> {
     pub fn add(&mut self, op: i32, us: u64) {
         let (operation, bucket) = (index_of(op), bucket_of(us));
         if (operation, bucket) != (self.operation, self.bucket) {
-            self.show();
+            self.flush();
             (self.operation, self.bucket) = (operation, bucket);
         }
         self.total_us += us;
         self.count += 1;
     }
 
-    fn show(&mut self) {
+    fn flush(&mut self) {
         let count = std::mem::take(&mut self.count);
         if count > 0 {
             let total_us = std::mem::take(&mut self.total_us);
-            self.all
-                .add_run(self.operation, self.bucket, total_us, count);
+            self.target
+                .add_to_bucket(self.operation, self.bucket, total_us, count);
         }
     }
 }
 
-impl Drop for DurationRuns<'_> {
+impl Drop for DurationBatcher<'_> {
     fn drop(&mut self) {
-        self.show();
+        self.flush();
     }
 }
 
@@ -230,7 +231,7 @@ mod tests {
             all.add(index_of(op_code::GET_DATA), us, 2);
         }
         let Durations {
-            within,
+            cumulative_counts: within,
             count,
             total_us,
         } = of(&all, "getData");
@@ -242,7 +243,7 @@ mod tests {
     #[test]
     fn adding_a_run_equals_adding_its_requests() {
         let (one_by_one, in_runs) = (RequestDurations::default(), RequestDurations::default());
-        let mut runs = DurationRuns::of(&in_runs);
+        let mut runs = DurationBatcher::new(&in_runs);
         for (op, us) in [(1, 90), (1, 95), (15, 3), (5, 3), (5, 20_000), (1, 90)] {
             one_by_one.add(index_of(op), us, 1);
             runs.add(op, us);

@@ -1,19 +1,18 @@
-//! Counts how often each value occurred: small values exactly, larger ones with a precision of one
-//! sixteenth. So percentiles include all measurements, not just a sample.
+//! A log-linear histogram for percentiles. Small values are counted exactly, larger ones with a
+//! relative error of at most 1/16. Percentiles cover all measurements, not just a sample.
 //!
-//! Adding a value takes one relaxed atomic addition. The reads in one round of an I/O thread are
-//! added together.
+//! Adding a value, or many equal values at once, takes one relaxed atomic addition to its bucket.
 
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use super::Latency;
 
 /// Buckets for each power of two.
-const PARTS: usize = 16;
-const PART_BITS: u32 = PARTS.trailing_zeros();
-/// Larger values count as this one.
-const LARGEST: u64 = u32::MAX as u64;
-const BUCKETS: usize = (33 - PART_BITS as usize) * PARTS;
+const SUB_BUCKETS: usize = 16;
+const SUB_BUCKET_BITS: u32 = SUB_BUCKETS.trailing_zeros();
+/// Larger values are clamped to this one.
+const MAX_VALUE: u64 = u32::MAX as u64;
+const BUCKETS: usize = (33 - SUB_BUCKET_BITS as usize) * SUB_BUCKETS;
 
 #[derive(Debug)]
 pub struct Histogram([AtomicU64; BUCKETS]);
@@ -26,20 +25,20 @@ impl Default for Histogram {
 
 #[allow(clippy::cast_possible_truncation)] // The value has 32 bits.
 const fn bucket(value: u64) -> usize {
-    let value = if value > LARGEST { LARGEST } else { value };
-    let Some(shift) = (value | 1).ilog2().checked_sub(PART_BITS) else {
+    let value = if value > MAX_VALUE { MAX_VALUE } else { value };
+    let Some(shift) = (value | 1).ilog2().checked_sub(SUB_BUCKET_BITS) else {
         return value as usize;
     };
-    (shift as usize) * PARTS + (value >> shift) as usize
+    (shift as usize) * SUB_BUCKETS + (value >> shift) as usize
 }
 
 /// The largest value of a bucket.
-const fn largest_of(bucket: usize) -> u64 {
-    if bucket < PARTS {
+const fn upper_bound(bucket: usize) -> u64 {
+    if bucket < SUB_BUCKETS {
         return bucket as u64;
     }
-    let shift = bucket / PARTS - 1;
-    ((((bucket % PARTS + PARTS) as u64) + 1) << shift) - 1
+    let shift = bucket / SUB_BUCKETS - 1;
+    ((((bucket % SUB_BUCKETS + SUB_BUCKETS) as u64) + 1) << shift) - 1
 }
 
 impl Histogram {
@@ -59,17 +58,18 @@ impl Histogram {
     }
 }
 
-/// The value that `per_mille` of the values with these counts don't exceed; `None` without any.
+/// The percentile of a histogram with these bucket counts, such as the median for a `per_mille` of
+/// 500, or `None` if the histogram is empty.
 #[must_use]
 pub fn percentile(counts: &[u64], per_mille: u64) -> Option<u64> {
-    let all: u64 = counts.iter().sum();
-    let rank = all.saturating_mul(per_mille).div_ceil(1000).max(1);
+    let total: u64 = counts.iter().sum();
+    let rank = total.saturating_mul(per_mille).div_ceil(1000).max(1);
     let mut below = 0;
     let found = counts.iter().position(|count| {
         below += count;
         below >= rank
     });
-    found.map(largest_of)
+    found.map(upper_bound)
 }
 
 /// A summary with percentiles. Java: `AvgMinMaxPercentileCounter`.
@@ -94,14 +94,14 @@ impl Percentiles {
         self.histogram.add_many(value, n);
     }
 
-    /// The value that `per_mille` of all values don't exceed; 0 if there are none.
+    /// The percentile `per_mille`, in thousandths: 990 is p99. Returns 0 if there are no values.
     #[must_use]
     pub fn percentile(&self, per_mille: u64) -> u64 {
         let found = percentile(&self.counts(), per_mille).unwrap_or(0);
         found.min(self.summary.max())
     }
 
-    /// How often each value occurred, for [`percentile`].
+    /// The bucket counts, as input for [`percentile`].
     #[must_use]
     pub fn counts(&self) -> Vec<u64> {
         self.histogram.counts()
@@ -111,18 +111,18 @@ impl Percentiles {
 /// Collects values that one thread adds to a [`Percentiles`]. A run of equal values, such as the
 /// times of requests in one batch, takes only one addition to the shared counters.
 #[derive(Debug)]
-pub struct Runs<'a> {
-    all: &'a Percentiles,
+pub struct ValueBatcher<'a> {
+    target: &'a Percentiles,
     value: u64,
     count: u64,
 }
 
-impl<'a> Runs<'a> {
-    /// Starts without values. They are added to `all` when this is dropped.
+impl<'a> ValueBatcher<'a> {
+    /// Creates an empty batcher for `target`. The last batch is flushed on drop.
     #[must_use]
-    pub const fn of(all: &'a Percentiles) -> Self {
+    pub const fn new(target: &'a Percentiles) -> Self {
         Self {
-            all,
+            target,
             value: 0,
             count: 0,
         }
@@ -132,23 +132,23 @@ impl<'a> Runs<'a> {
     #[inline]
     pub fn add(&mut self, value: u64) {
         if value != self.value {
-            self.show();
+            self.flush();
             self.value = value;
         }
         self.count += 1;
     }
 
-    fn show(&mut self) {
+    fn flush(&mut self) {
         let count = std::mem::take(&mut self.count);
         if count > 0 {
-            self.all.add_many(self.value, count);
+            self.target.add_many(self.value, count);
         }
     }
 }
 
-impl Drop for Runs<'_> {
+impl Drop for ValueBatcher<'_> {
     fn drop(&mut self) {
-        self.show();
+        self.flush();
     }
 }
 
@@ -168,7 +168,7 @@ mod tests {
     fn adding_a_run_equals_adding_its_values() {
         let (one_by_one, in_runs) = (Percentiles::default(), Percentiles::default());
         let values = [0, 0, 7, 7, 7, 3, 0];
-        let mut runs = Runs::of(&in_runs);
+        let mut runs = ValueBatcher::new(&in_runs);
         for value in values {
             one_by_one.add(value);
             runs.add(value);
@@ -190,8 +190,8 @@ mod tests {
 
     #[test]
     fn buckets_are_exact_below_their_parts_and_a_sixteenth_wide_above() {
-        for value in (0..100_000).chain([LARGEST - 1, LARGEST]) {
-            let largest = largest_of(bucket(value));
+        for value in (0..100_000).chain([MAX_VALUE - 1, MAX_VALUE]) {
+            let largest = upper_bound(bucket(value));
             assert!(largest >= value, "{value} is not above its bucket");
             assert!(
                 largest - value <= value / 16,
@@ -199,7 +199,7 @@ mod tests {
             );
             assert!(
                 bucket(largest) == bucket(value) && bucket(largest + 1) != bucket(value)
-                    || largest == LARGEST
+                    || largest == MAX_VALUE
             );
         }
         assert_eq!(bucket(u64::MAX), BUCKETS - 1);

@@ -1,4 +1,5 @@
-//! Sends traces to a collector, in OTLP over HTTP. Only builds with the feature `otlp` have this.
+//! Exports traces to an OpenTelemetry collector, with OTLP over HTTP. Only compiled with the
+//! feature `otlp`.
 
 use std::sync::mpsc::Receiver;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
@@ -15,7 +16,7 @@ use roo_proto::op_code;
 use super::{Step, Trace};
 
 /// How long a collector may take to accept traces.
-const TRACE_EXPORT: Duration = Duration::from_secs(5);
+const EXPORT_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// The client for a collector.
 pub(super) struct Exporter {
@@ -27,7 +28,7 @@ impl Exporter {
         let exporter = SpanExporter::builder()
             .with_http()
             .with_endpoint(format!("{endpoint}/v1/traces"))
-            .with_timeout(TRACE_EXPORT)
+            .with_timeout(EXPORT_TIMEOUT)
             .build()
             .map_err(io::Error::other)?;
         let resource = Resource::builder().with_service_name("rookeeper").build();
@@ -38,14 +39,15 @@ impl Exporter {
         Ok(Self { provider })
     }
 
-    /// Sends finished traces until there are no more.
+    /// Exports finished traces until the channel is closed.
     pub(super) fn send(self, clock: Clock, done: &Receiver<Trace>) {
         let tracer = self.provider.tracer("rookeeper");
         for trace in done {
-            let wall = u64::try_from(clock.wall().0).unwrap_or(0);
-            let origin = wall.saturating_mul(1000).saturating_sub(clock.now_us());
-            let at = |us| UNIX_EPOCH + Duration::from_micros(origin.saturating_add(us));
-            record(&tracer, trace, at);
+            let wall_ms = u64::try_from(clock.wall().0).unwrap_or(0);
+            let origin_us = wall_ms.saturating_mul(1000).saturating_sub(clock.now_us());
+            let to_system_time =
+                |us| UNIX_EPOCH + Duration::from_micros(origin_us.saturating_add(us));
+            record(&tracer, trace, to_system_time);
         }
         if let Err(error) = self.provider.shutdown_with_timeout(Duration::from_secs(1)) {
             tracing::debug!(%error, "some traces were not sent");
@@ -66,29 +68,29 @@ impl Step {
 }
 
 /// Turns a trace into spans: one for the write, and below it one for each step.
-fn record(tracer: &SdkTracer, mut trace: Trace, wall: impl Fn(u64) -> SystemTime) {
+fn record(tracer: &SdkTracer, mut trace: Trace, to_system_time: impl Fn(u64) -> SystemTime) {
     let mut attributes = vec![KeyValue::new("session", trace.session.to_string())];
     if let Some(zxid) = trace.zxid {
         attributes.push(KeyValue::new("zxid", zxid.to_string()));
     }
-    let whole = tracer
+    let root_span = tracer
         .span_builder(op_code::name(trace.op))
         .with_kind(SpanKind::Server)
-        .with_start_time(wall(trace.began))
+        .with_start_time(to_system_time(trace.start_us))
         .with_attributes(attributes)
         .start(tracer);
-    let context = Context::new().with_span(whole);
-    let mut began = trace.began;
-    let mut ended = mem::take(&mut trace.ended);
-    // The disk and the other servers work at the same time.
-    ended.sort_by_key(|(_, at)| *at);
-    for (step, at) in ended {
+    let context = Context::new().with_span(root_span);
+    let mut began = trace.start_us;
+    let mut ended = mem::take(&mut trace.step_ends);
+    // The steps `Log` and `Commit` run concurrently, so either can end first.
+    ended.sort_by_key(|(_, end_us)| *end_us);
+    for (step, end_us) in ended {
         let mut span = tracer
             .span_builder(step.name())
-            .with_start_time(wall(began))
+            .with_start_time(to_system_time(began))
             .start_with_context(tracer, &context);
-        opentelemetry::trace::Span::end_with_timestamp(&mut span, wall(at));
-        began = at;
+        opentelemetry::trace::Span::end_with_timestamp(&mut span, to_system_time(end_us));
+        began = end_us;
     }
-    context.span().end_with_timestamp(wall(began));
+    context.span().end_with_timestamp(to_system_time(began));
 }

@@ -107,7 +107,7 @@ fn a_restored_ensemble_has_its_own_history() {
     let restored = catalogue.history_mut(3);
     restored.snapshots.push(snapshot(1040, 5500));
     restored.segments.push(segment(1040, 1050, 5600, 6000));
-    let history = |moment| catalogue.plan(moment).unwrap().history;
+    let history = |moment| catalogue.plan(moment).unwrap().cluster_id;
     assert_eq!(history(Moment::Latest), 3);
     assert_eq!(history(Moment::Time(WallTime(4000))), 7);
     assert_eq!(history(Moment::Time(WallTime(5700))), 3);
@@ -134,18 +134,18 @@ fn an_ensemble_that_began_empty_does_not_replace_the_lost_one() {
             "{error}"
         );
         for (digits, expected) in [("77777777", lost), ("33", empty)] {
-            let own = catalogue.clone().beginning_with(digits);
-            assert_eq!(own.plan(moment).unwrap().history, expected);
+            let own = catalogue.clone().filter_by_id_prefix(digits);
+            assert_eq!(own.plan(moment).unwrap().cluster_id, expected);
         }
     }
-    let history = |moment| catalogue.plan(moment).unwrap().history;
+    let history = |moment| catalogue.plan(moment).unwrap().cluster_id;
     assert_eq!(history(Moment::Time(WallTime(4000))), lost);
     assert_eq!(history(Moment::Time(WallTime(6500))), empty);
     assert_eq!(history(Moment::Zxid(Zxid(80))), lost);
     // A restored ensemble continues both.
     let restored = catalogue.history_mut(1);
     restored.snapshots.push(snapshot(1000, 8000));
-    assert_eq!(catalogue.plan(Moment::Latest).unwrap().history, 1);
+    assert_eq!(catalogue.plan(Moment::Latest).unwrap().cluster_id, 1);
 }
 
 #[test]
@@ -176,7 +176,7 @@ fn the_latest_history_is_chosen_despite_a_wrong_time() {
     let mut catalogue = catalogue(7, vec![snapshot(0, 1000)], old);
     let restored = catalogue.history_mut(3);
     restored.snapshots.push(snapshot(140, 5500));
-    assert_eq!(catalogue.plan(Moment::Latest).unwrap().history, 3);
+    assert_eq!(catalogue.plan(Moment::Latest).unwrap().cluster_id, 3);
 }
 
 #[test]

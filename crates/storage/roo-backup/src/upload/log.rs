@@ -1,4 +1,5 @@
-//! Reads committed transactions from the log, while the server appends others to it.
+//! Reads committed transactions from a running server's log, to build segments for the backup and
+//! to verify existing ones.
 
 use std::io;
 use std::iter;
@@ -15,17 +16,17 @@ use roo_store::log::WholeLog;
 use roo_store::log::reader::{LogReader, Position, Record};
 use roo_store::log::record::payload_time;
 
-use crate::object::{Segment, time_in_name};
+use crate::object::{Segment, clamp_time};
 
 /// Consecutive transactions.
 pub(super) struct Changes {
-    /// A log file with them; `None` if there are none.
+    /// The transactions, encoded as a log file; `None` if there are none.
     pub(super) log: Option<WholeLog>,
-    /// The zxid of the last one.
+    /// The zxid of the last transaction.
     pub(super) last: Zxid,
-    /// The earliest of their times.
+    /// The earliest time of any of the transactions.
     pub(super) earliest: WallTime,
-    /// The latest of their times.
+    /// The latest time of any of the transactions.
     pub(super) latest: WallTime,
 }
 
@@ -40,7 +41,7 @@ impl Changes {
     }
 
     fn push(&mut self, disk: &dyn Disk, record: &Record<'_>) -> io::Result<()> {
-        let time = time_in_name(payload_time(record.payload).unwrap_or_default());
+        let time = clamp_time(payload_time(record.payload).unwrap_or_default());
         self.earliest = self.earliest.min(time);
         self.latest = self.latest.max(time);
         self.last = record.zxid;
@@ -60,9 +61,9 @@ pub(super) struct LogSource {
     disk: Arc<dyn Disk>,
     logs: PathBuf,
     snapshots: PathBuf,
-    /// The longest record, bytes.
+    /// The maximum length of a record, in bytes.
     max_record: usize,
-    /// Where the last read ended, so that the next one doesn't begin with the whole file.
+    /// Where the last read ended, so that the next one needn't read the file from its beginning.
     position: Option<Position>,
 }
 
@@ -86,28 +87,29 @@ impl LogSource {
         upto: Zxid,
         max_bytes: usize,
     ) -> Result<Option<Changes>, StoreError> {
-        let (mut reader, mut is_anchored) = self.open(after)?;
+        let (mut reader, mut is_start_verified) = self.open(after)?;
         let mut changes = Changes::new();
         while reader.last_zxid() < upto && changes.bytes() < max_bytes {
             let record = match reader.next_record() {
                 Ok(record) => record,
                 Err(error) => {
-                    // Old logs can be kept although later ones were purged.
-                    let is_gap = reader.behind_gap().is_some();
+                    // A gap isn't an error: purging can keep old logs and remove later ones.
+                    let is_gap = reader.after_gap().is_some();
                     return if is_gap { Ok(None) } else { Err(error) };
                 }
             };
             match record {
-                Some(record) if record.zxid == after => is_anchored = true,
-                Some(_) if !is_anchored => return Ok(None),
+                Some(record) if record.zxid == after => is_start_verified = true,
+                Some(_) if !is_start_verified => return Ok(None),
                 Some(record) if record.zxid <= upto => {
                     let pushed = changes.push(self.disk.as_ref(), &record);
                     pushed.at("encrypt changes of", &self.logs)?;
                 }
                 Some(_) => return Ok(Some(changes)),
                 None => {
-                    let is_whole = is_anchored && !self.has_snapshot_after(reader.last_zxid())?;
-                    return Ok(is_whole.then_some(changes));
+                    let is_complete =
+                        is_start_verified && !self.has_snapshot_after(reader.last_zxid())?;
+                    return Ok(is_complete.then_some(changes));
                 }
             }
         }
@@ -115,31 +117,32 @@ impl LogSource {
         Ok(Some(changes))
     }
 
-    /// A reader for the transactions after `after`, and whether the log is known to have the first
-    /// of them. If not, the reader must begin with the transaction `after` itself.
+    /// Returns a reader for the transactions after `after`, and whether it's certain that none is
+    /// missing at the start. If not, the reader starts one earlier, and the caller must see the
+    /// record `after` itself as proof.
     fn open(&mut self, after: Zxid) -> Result<(LogReader, bool), StoreError> {
         let disk = || Arc::clone(&self.disk);
         if let Some(position) = self.position.take().filter(|it| it.last() == after) {
             let reader = LogReader::resume(disk(), &self.logs, &position, self.max_record)?;
-            // If that file has been purged, the reader hasn't opened one.
+            // If the position's file has been purged, the reader hasn't opened any file.
             if !reader.opened().is_empty() {
                 return Ok((reader, true));
             }
         }
         let logs = list_logs(self.disk.as_ref(), &self.logs)?;
-        // An epoch begins with a zxid that isn't a transaction's, so no log has that.
+        // A zxid with the counter 0 marks the start of an epoch, and has no record in any log.
         let begins_epoch =
             after.counter() == 0 && logs.first().is_some_and(|log| log.zxid <= after);
-        let is_anchored = begins_epoch
+        let is_start_verified = begins_epoch
             || logs.iter().any(|log| log.zxid == after.next())
             || self.has_snapshot(|it| it == after)?;
-        let base = if is_anchored {
+        let base = if is_start_verified {
             after
         } else {
             Zxid(after.0.saturating_sub(1))
         };
         let reader = LogReader::after(disk(), &self.logs, base, self.max_record)?;
-        Ok((reader, is_anchored))
+        Ok((reader, is_start_verified))
     }
 
     fn has_snapshot(&self, is_wanted: impl Fn(Zxid) -> bool) -> Result<bool, StoreError> {
@@ -159,7 +162,7 @@ impl LogSource {
         let mut last = match HistoryReader::open(&disk, &self.logs, zxid, zxid, self.max_record) {
             Ok(Some(last)) => last,
             Ok(None) => return Ok(None),
-            // The transaction is in a gap.
+            // The transaction's log is missing, which the reader reports as damage.
             Err(error) if error.is_corrupt() => return Ok(None),
             Err(error) => return Err(error),
         };
@@ -168,9 +171,9 @@ impl LogSource {
         Ok(payload.and_then(payload_time))
     }
 
-    /// Whether the log has other transactions than a segment. If it doesn't go back that far, only
-    /// the end is compared, and if it doesn't have that either, there's no contradiction. No server
-    /// writes segments of `max_bytes`, so larger ones aren't compared.
+    /// Whether the local log disagrees with `segment` on its last zxid or its transaction times. If
+    /// the log doesn't cover the whole segment, only the segment's end is compared; if it doesn't
+    /// cover that either, returns false. Ranges of `max_bytes` or more aren't compared.
     pub(super) fn contradicts(
         &mut self,
         segment: &Segment,

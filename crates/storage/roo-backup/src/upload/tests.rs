@@ -194,9 +194,9 @@ impl TestServer {
         RoundContext {
             now: Time(now_ms),
             wall: WallTime(self.committed * 1000),
-            history: HISTORY,
+            cluster_id: HISTORY,
             committed: Zxid(self.committed),
-            decides: rank == 0,
+            is_proposer: rank == 0,
             rank,
             members: 3,
         }
@@ -378,7 +378,7 @@ async fn a_server_without_old_logs_leaves_them_to_the_others() {
     replaced.commit(10);
     let mut first = replaced.uploader(&objects);
     let following = |data: &TestServer, now| RoundContext {
-        decides: false,
+        is_proposer: false,
         ..data.situation(now, 0)
     };
     for now in (10_000..60_000).step_by(5000) {
@@ -540,7 +540,7 @@ async fn a_gap_is_left_to_a_leader_whose_turn_comes_last() {
     let mut restarted = leader.uploader(&objects);
     for now in (10_000..10_000 + (MEMBERS + 2) * TAKEOVER_MS).step_by(5000) {
         let at = |data: &TestServer, rank| RoundContext {
-            decides: rank == MEMBERS,
+            is_proposer: rank == MEMBERS,
             members: MEMBERS,
             ..data.situation(now, rank)
         };
@@ -585,7 +585,7 @@ async fn a_wrong_clock_causes_no_more_snapshots() {
                 let wall = WallTime(right.wall.0 + ahead);
                 work(&mut server, &RoundContext { wall, ..right }).await;
             }
-            server.known.as_ref().unwrap().snapshots.len()
+            server.state.as_ref().unwrap().snapshots.len()
         };
         let first = rounds(0..10).await;
         assert!(first <= 2, "{first} snapshots in 100 s");
@@ -632,13 +632,13 @@ async fn deleted_objects_are_noticed() {
             .await
             .unwrap();
     }
-    let at = data.situation(IDLE_LOOK_MS + 3, 0);
+    let at = data.situation(IDLE_CHECK_MS + 3, 0);
     let progress = server.round(&at).await.unwrap();
     assert_eq!((progress.saved, progress.snapshot), (Zxid::ZERO, None));
     save(
         &data,
         &mut server,
-        [1, 2, 3].map(|ms| IDLE_LOOK_MS + TAKEOVER_MS + ms),
+        [1, 2, 3].map(|ms| IDLE_CHECK_MS + TAKEOVER_MS + ms),
     )
     .await;
     assert_eq!(restore(&objects, Moment::Latest).await, 10);

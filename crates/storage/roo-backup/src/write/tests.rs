@@ -157,7 +157,7 @@ async fn old_objects_are_deleted() {
     }
     backup.save(0, &[1; 8]).await;
     backup.save(8, &[2; 8]).await;
-    let end = backup.store.end_of(HISTORY).await.unwrap();
+    let end = backup.store.list_tail(HISTORY).await.unwrap();
     assert_eq!((end.snapshots.len(), end.segments.len()), (3, 0));
     let after = backup.store.segments_after(HISTORY, Zxid(8)).await.unwrap();
     assert_eq!(after.len(), 1);

@@ -1,4 +1,5 @@
-//! Disks that add something to another disk, and pass everything else on to it.
+//! Support for disks that wrap another disk. A [`DiskLayer`] overrides a few operations, and gets
+//! an implementation of [`Disk`] that delegates all others to the inner disk.
 
 use std::io;
 use std::path::{Path, PathBuf};
@@ -9,24 +10,25 @@ use super::{DirEntry, Disk, DiskFile, DiskLock, DiskTask, OpenMode, Space};
 use crate::error::StoreError;
 use crate::keys::Keys;
 
-/// An operation that is about to happen.
+/// A disk operation that is about to run. Tests use it to observe operations and to inject
+/// failures.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[cfg_attr(not(test), expect(dead_code, reason = "only tests watch operations"))]
 pub(crate) enum Operation<'a> {
-    /// Also listing a directory, and opening an existing file.
+    /// Reading a file, opening an existing file, or listing a directory.
     Read(&'a Path),
-    /// Also creating a file, and changing its length.
+    /// Writing a file, creating it, or changing its length.
     Write(&'a Path),
     Sync(&'a Path),
     Rename(&'a Path, &'a Path),
     Remove(&'a Path),
 }
 
-/// What a disk adds to another one.
+/// A wrapper around a disk. By default, each method leaves the inner disk's behaviour unchanged.
 pub(crate) trait DiskLayer: Send + Sync {
     fn inner(&self) -> &dyn Disk;
 
-    /// Keys that replace those of the other disk.
+    /// Encryption keys to use instead of the inner disk's.
     fn own_keys(&self) -> Option<&Keys> {
         None
     }
@@ -39,7 +41,8 @@ pub(crate) trait DiskLayer: Send + Sync {
         self.inner().sync_dir(dir)
     }
 
-    /// Called before an operation on a directory; if this fails, that doesn't happen.
+    /// Called before a directory is listed or synced, and before a file is renamed or removed. If
+    /// it returns an error, the operation fails without running.
     fn before(&self, _: Operation<'_>) -> io::Result<()> {
         Ok(())
     }

@@ -1,7 +1,7 @@
 //! A disk whose logs and snapshots are encrypted.
 //!
-//! Everything that opens such a file needs the disk anyway, so no function can forget the keys and
-//! write a plain file.
+//! The keys are attached to the disk because all code that opens a log or snapshot needs the disk
+//! anyway. So no caller can forget to pass the keys and write an unencrypted file.
 
 use std::sync::Arc;
 
@@ -9,7 +9,7 @@ use crate::disk::Disk;
 use crate::disk::layer::DiskLayer;
 use crate::keys::Keys;
 
-/// A disk with keys. Passes everything else to another disk.
+/// Wraps a disk and adds encryption keys. All file operations are delegated unchanged.
 pub struct EncryptedDisk {
     disk: Arc<dyn Disk>,
     keys: Keys,

@@ -8,7 +8,7 @@ use crate::keys::generate;
 use crate::log::reader::{LogWarning, Record};
 use crate::log::record::{RECORD_OVERHEAD, encode_record};
 use crate::sim_disk::SimDisk;
-use crate::snapshot_file::{Trailer, looks_whole};
+use crate::snapshot_file::{Trailer, looks_complete};
 use crate::testing::faults::overwrite;
 use crate::testing::{self, begin_snapshot, disk_with, log_writer, payload, record};
 
@@ -93,7 +93,10 @@ fn the_same_log_written_again_has_nothing_in_common() {
     let before = content(&disk, &path);
     write_log(&disk, 1..3);
     let after = content(&disk, &path);
-    assert_ne!(before[SALT..HEADER_LEN], after[SALT..HEADER_LEN]);
+    assert_ne!(
+        before[SALT_OFFSET..HEADER_LEN],
+        after[SALT_OFFSET..HEADER_LEN]
+    );
     let body = |log: &[u8], at: usize| records(log)[at][RECORD_OVERHEAD..][..40].to_vec();
     let bodies = [
         body(&before, 0),
@@ -283,7 +286,10 @@ fn snapshots_of_every_size_and_compression_come_back() {
             let disk = encrypted_disk();
             write_snapshot(&disk, 5, &noise(len), compression);
             let file = list_snapshots(&disk, Path::new(DIR)).unwrap().remove(0);
-            assert!(looks_whole(&disk, &file).unwrap(), "{len} {compression:?}");
+            assert!(
+                looks_complete(&disk, &file).unwrap(),
+                "{len} {compression:?}"
+            );
             assert_eq!(read_snapshot(&disk, len).unwrap(), noise(len));
         }
     }
@@ -322,7 +328,7 @@ fn every_change_to_a_snapshot_is_noticed() {
     for len in ends.into_iter().chain(parts).chain([whole.len() - 1]) {
         refused(&whole[..len], &format!("cut at {len}"));
         let file = list_snapshots(&disk, Path::new(DIR)).unwrap().remove(0);
-        assert!(!looks_whole(&disk, &file).unwrap(), "cut at {len}");
+        assert!(!looks_complete(&disk, &file).unwrap(), "cut at {len}");
     }
     refused(&[&whole[..], &[0]].concat(), "longer");
     let (header, parts) = whole.split_at(HEADER_LEN);

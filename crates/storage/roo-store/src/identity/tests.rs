@@ -50,7 +50,11 @@ fn an_identity_stays_as_it_is() {
         let disk = SimDisk::new();
         let first = open(&disk, "/d", logs, 1).unwrap();
         assert_eq!(
-            (first.history, first.since_ms, first.found),
+            (
+                first.cluster_id,
+                first.since_ms,
+                first.newest_inherited_file
+            ),
             (1001, CLOCK_SET_MS + 1, None)
         );
         put(&disk, "/d/version-2/snapshot.5");
@@ -68,7 +72,7 @@ fn directories_of_apache_need_no_step() {
         put(&disk, "/d/version-2/snapshot.100000005");
         put(&disk, &format!("{logs}/version-2/log.100000006"));
         let identity = open(&disk, "/d", logs, 1).unwrap();
-        assert_eq!(identity.found, Some(Zxid::new(1, 6)));
+        assert_eq!(identity.newest_inherited_file, Some(Zxid::new(1, 6)));
     }
 }
 
@@ -256,28 +260,37 @@ fn a_copy_counts_as_new_and_a_restart_does_not() {
     put(&disk, "/d/version-2/snapshot.9");
     let restarted = open(&disk, "/d", "/d", 5 * DAY_MS).unwrap();
     assert_eq!(
-        (restarted.since_ms, restarted.found),
+        (restarted.since_ms, restarted.newest_inherited_file),
         (CLOCK_SET_MS + 1, None)
     );
     disk.move_to("copy");
     let copy = open(&disk, "/d", "/d", 9 * DAY_MS).unwrap();
     assert_eq!(
-        (copy.since_ms, copy.found),
+        (copy.since_ms, copy.newest_inherited_file),
         (CLOCK_SET_MS + 9 * DAY_MS, Some(Zxid(9)))
     );
-    assert_eq!(copy.history, restarted.history);
+    assert_eq!(copy.cluster_id, restarted.cluster_id);
 }
 
 #[test]
 fn deleted_files_are_forgotten() {
     let disk = disk_with(&["/d/version-2"]);
     put(&disk, "/d/version-2/snapshot.9");
-    assert_eq!(open(&disk, "/d", "/d", 1).unwrap().found, Some(Zxid(9)));
+    assert_eq!(
+        open(&disk, "/d", "/d", 1).unwrap().newest_inherited_file,
+        Some(Zxid(9))
+    );
     remove(&disk, "/d/version-2/snapshot.9");
     put(&disk, "/d/version-2/snapshot.5");
-    assert_eq!(open(&disk, "/d", "/d", 2).unwrap().found, Some(Zxid(5)));
+    assert_eq!(
+        open(&disk, "/d", "/d", 2).unwrap().newest_inherited_file,
+        Some(Zxid(5))
+    );
     remove(&disk, "/d/version-2/snapshot.5");
-    assert_eq!(open(&disk, "/d", "/d", 3).unwrap().found, None);
+    assert_eq!(
+        open(&disk, "/d", "/d", 3).unwrap().newest_inherited_file,
+        None
+    );
 }
 
 #[test]
@@ -442,10 +455,10 @@ fn restored_data_starts_a_new_history_wherever_the_logs_are() {
     for logs in ["/d", "/l"] {
         let disk = disk_with(&["/d/version-2"]);
         put(&disk, "/d/version-2/snapshot.5");
-        begin_history(&disk, Path::new("/d"), Zxid(5), 77, start(1)).unwrap();
+        assign_cluster_id(&disk, Path::new("/d"), Zxid(5), 77, start(1)).unwrap();
         for now_ms in [2, 3] {
             let identity = open(&disk, "/d", logs, now_ms).unwrap();
-            assert_eq!((identity.history, identity.is_settled), (77, true));
+            assert_eq!((identity.cluster_id, identity.is_settled), (77, true));
         }
     }
 }
@@ -474,7 +487,7 @@ fn only_a_members_own_directory_has_served() {
         small_file::replace(&disk, path, epoch.as_bytes()).unwrap();
         has_served(&disk, Path::new("/d"))
     };
-    let restored: fn(&mut Identity) = |it| it.found = Some(Zxid::new(5, 0));
+    let restored: fn(&mut Identity) = |it| it.newest_inherited_file = Some(Zxid::new(5, 0));
     assert!(served("5", |_| {}));
     assert!(served("6", restored));
     assert!(!served("5", restored));

@@ -11,10 +11,10 @@ use std::sync::LazyLock;
 use crate::aligned_buffer::AlignedBuffer;
 use crate::disk::{Disk, DiskFile, OpenMode};
 
-/// Aligned for any device.
+/// A memory alignment, in bytes, that satisfies direct I/O on any device.
 const ALIGNMENT: usize = 4096;
 
-/// The zeros to write at a time. They are never changed, so they take no physical memory.
+/// A source of zeros for padding. It's never modified, so it takes no physical memory.
 static ZEROS: LazyLock<AlignedBuffer> = LazyLock::new(|| AlignedBuffer::new(2 << 20, ALIGNMENT));
 
 /// A new file to which bytes are appended.
@@ -22,21 +22,23 @@ pub struct AppendFile {
     file: Box<dyn DiskFile>,
     /// The offset of the next append.
     end: u64,
-    direct: Option<Blocks>,
+    /// `None` if writes go through the page cache.
+    direct: Option<BlockWriter>,
 }
 
 /// State for writing whole blocks. A partly filled last block is rewritten by the next append.
-struct Blocks {
-    size: usize,
+struct BlockWriter {
+    block_size: usize,
     /// Maximum size of the buffer.
-    piece: usize,
+    max_buffer_len: usize,
     /// Begins with the content of the last block, if that is partly filled. Grows when a write needs
     /// more.
     buffer: AlignedBuffer,
 }
 
 impl AppendFile {
-    /// Creates a file that begins with `begin`. `piece` is the maximum size of one write, in bytes.
+    /// Creates a file that begins with `header`. `max_write` is the maximum size of one write, in
+    /// bytes.
     ///
     /// # Errors
     /// If the disk fails.
@@ -44,16 +46,16 @@ impl AppendFile {
         disk: &dyn Disk,
         path: &Path,
         mode: OpenMode,
-        piece: usize,
-        begin: &[u8],
+        max_write: usize,
+        header: &[u8],
     ) -> io::Result<Self> {
         let create = |mode| -> io::Result<Self> {
-            let mut file = Self::new(disk.open(path, mode)?, piece);
-            file.append(begin)?;
+            let mut file = Self::new(disk.open(path, mode)?, max_write);
+            file.append(header)?;
             Ok(file)
         };
         match create(mode) {
-            // The device has larger blocks.
+            // The device's blocks are too large for our direct I/O, so use the page cache.
             Err(error)
                 if mode == OpenMode::CreateDirect
                     && error.kind() == io::ErrorKind::InvalidInput =>
@@ -64,10 +66,10 @@ impl AppendFile {
         }
     }
 
-    fn new(file: Box<dyn DiskFile>, piece: usize) -> Self {
-        let direct = file.block().map(|size| Blocks {
-            size,
-            piece: piece.next_multiple_of(size) + size,
+    fn new(file: Box<dyn DiskFile>, max_write: usize) -> Self {
+        let direct = file.block().map(|size| BlockWriter {
+            block_size: size,
+            max_buffer_len: max_write.next_multiple_of(size) + size,
             buffer: AlignedBuffer::new(size, ALIGNMENT),
         });
         Self {
@@ -100,7 +102,10 @@ impl AppendFile {
 
     /// Writes zeros after the end, up to `until` rounded up to a block, and returns where they end.
     pub(super) fn zero_until(&mut self, until: u64) -> io::Result<u64> {
-        let block = self.direct.as_ref().map_or(1, |blocks| blocks.size as u64);
+        let block = self
+            .direct
+            .as_ref()
+            .map_or(1, |blocks| blocks.block_size as u64);
         let mut at = self.end.next_multiple_of(block);
         let until = until.next_multiple_of(block);
         while at < until {
@@ -130,36 +135,38 @@ impl AppendFile {
     }
 }
 
-impl Blocks {
+impl BlockWriter {
     fn append(&mut self, file: &mut dyn DiskFile, end: u64, bytes: &[u8]) -> io::Result<()> {
-        let block = self.size as u64;
-        let mut at = end - end % block;
-        let mut held = usize::try_from(end % block).unwrap_or(0);
+        let block = self.block_size as u64;
+        let mut offset = end - end % block;
+        let mut buffered = usize::try_from(end % block).unwrap_or(0);
         let mut rest = bytes;
-        self.reserve(held, held + bytes.len());
+        self.reserve(buffered, buffered + bytes.len());
         while !rest.is_empty() {
             let buffer = self.buffer.bytes_mut();
-            let (part, later) = rest.split_at(rest.len().min(buffer.len() - held));
-            let end = held + part.len();
-            let padded = end.next_multiple_of(self.size);
-            buffer[held..end].copy_from_slice(part);
+            let (part, remaining) = rest.split_at(rest.len().min(buffer.len() - buffered));
+            let end = buffered + part.len();
+            let padded = end.next_multiple_of(self.block_size);
+            buffer[buffered..end].copy_from_slice(part);
             buffer[end..padded].fill(0);
-            file.write_at(at, &buffer[..padded])?;
-            let whole = end - end % self.size;
-            buffer.copy_within(whole..end, 0);
-            at += whole as u64;
-            held = end - whole;
-            rest = later;
+            file.write_at(offset, &buffer[..padded])?;
+            let full_blocks_len = end - end % self.block_size;
+            buffer.copy_within(full_blocks_len..end, 0);
+            offset += full_blocks_len as u64;
+            buffered = end - full_blocks_len;
+            rest = remaining;
         }
         Ok(())
     }
 
-    /// Makes room for `len` bytes, or as many as are written at a time, and keeps the first `held`.
-    fn reserve(&mut self, held: usize, len: usize) {
-        let len = len.next_power_of_two().clamp(self.size, self.piece);
+    /// Grows the buffer to `len` bytes, up to its maximum, and keeps the first `buffered` bytes.
+    fn reserve(&mut self, buffered: usize, len: usize) {
+        let len = len
+            .next_power_of_two()
+            .clamp(self.block_size, self.max_buffer_len);
         if len > self.buffer.bytes().len() {
-            let mut buffer = AlignedBuffer::new(len.next_multiple_of(self.size), ALIGNMENT);
-            buffer.bytes_mut()[..held].copy_from_slice(&self.buffer.bytes()[..held]);
+            let mut buffer = AlignedBuffer::new(len.next_multiple_of(self.block_size), ALIGNMENT);
+            buffer.bytes_mut()[..buffered].copy_from_slice(&self.buffer.bytes()[..buffered]);
             self.buffer = buffer;
         }
     }

@@ -1,12 +1,13 @@
 //! Syncs of the log that run on other threads, while more records are written (ADR 0047).
 //!
 //! Linux reports a failed writeback once to each open file description, so every sync in progress
-//! has its own. A failed flush is only reported to the sync that asked for it, so a sync only counts
-//! when all earlier ones have succeeded. The system calls may run in another order than the syncs
-//! began, so none counts after any has failed.
+//! uses a separately opened handle. A failed flush of the disk's cache is only reported to the sync
+//! that requested it, so records are only durable when their sync and all earlier ones have
+//! succeeded. The system calls may run in a different order than the syncs began, so after one
+//! failure, all syncs are treated as failed.
 //!
-//! A failure is only known when its call has returned. Until then, we rely on the disk: a flush must
-//! not succeed if another one that has just failed has lost its data.
+//! A failure is only known once its system call has returned. Until then, we assume that the disk
+//! doesn't report a flush as successful if a concurrent, failed flush has lost the same data.
 
 use std::collections::VecDeque;
 use std::io;
@@ -25,7 +26,7 @@ pub struct PendingSync {
 }
 
 impl PendingSync {
-    /// Waits for the disk.
+    /// Syncs the file, blocking until the disk has finished.
     pub fn run(mut self) -> FinishedSync {
         let result = self.file.sync_data();
         if let Err(error) = &result {
@@ -45,9 +46,10 @@ pub struct FinishedSync {
 /// The syncs in progress of one file.
 #[derive(Default)]
 pub(super) struct PendingSyncs {
-    /// The last record of each, the oldest first, and whether it has succeeded.
+    /// For each sync, oldest first: the zxid of the last record that it covers, and whether it has
+    /// already succeeded.
     syncs: VecDeque<(Zxid, bool)>,
-    /// Descriptions of the file that no sync uses.
+    /// Open handles of the file that are free for the next sync.
     idle: Vec<Box<dyn DiskFile>>,
     /// The first error of any sync, even if it hasn't been passed to [`Self::end`] yet.
     failure: Arc<OnceLock<String>>,
@@ -58,7 +60,8 @@ impl PendingSyncs {
         self.syncs.is_empty()
     }
 
-    /// Begins a sync, unless it needs another description of the file and `open` fails.
+    /// Begins a sync of the records up to `upto`. Calls `open` if no handle is idle, and returns
+    /// `None` if that fails.
     pub(super) fn begin(
         &mut self,
         upto: Zxid,
@@ -74,7 +77,8 @@ impl PendingSyncs {
         })
     }
 
-    /// Returns up to where the file is durable, if that has changed.
+    /// Records the result of a sync. Returns the zxid up to which the file is durable, if it has
+    /// risen.
     pub(super) fn end(&mut self, finished: FinishedSync) -> io::Result<Option<Zxid>> {
         let FinishedSync { sync, result } = finished;
         result?;

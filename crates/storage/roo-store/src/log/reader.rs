@@ -2,12 +2,13 @@
 //! zxid on ([`LogReader`]), and distinguishes a torn tail from damage.
 //!
 //! A record that seems to have been in progress when the machine stopped is skipped with a warning;
-//! only the durable mark in `roo.state` shows that it wasn't synced. Anything else that is neither a valid record nor padding is damage. So
-//! is a gap in the zxids: each must equal the previous one, follow it, or be the first of a later
-//! epoch. An invalid record is judged as follows:
+//! only the durable mark in `roo.state` (the last synced zxid) shows that it wasn't synced.
+//! Anything else that is neither a valid record nor padding is damage. So is a gap in the zxids:
+//! each must equal the previous one, follow it, or be the first of a later epoch. An invalid record
+//! is judged as follows:
 //!
 //! 1. If a valid record begins anywhere after it: damage. (Apache silently drops valid records after
-//!    a wrong end mark.) Behind the durable mark, a record that lacks a sector is torn anyway.
+//!    a wrong end mark.) After the durable mark, a record that lacks a sector is torn anyway.
 //! 2. If it runs past the end of the file, or its end and everything after it are zeros: torn.
 //! 3. If it contains a whole sector of zeros, because only some sectors of one write reached the
 //!    disk: torn.
@@ -41,9 +42,9 @@ use crate::file_name::{LogFile, list_logs};
 const CHUNK: usize = 64 << 10;
 
 /// How often a file may be read again because a server writes to it.
-const MAX_CHANGES: u32 = 1_000;
+const MAX_REREADS: u32 = 1_000;
 
-/// How often logs may begin to repeat earlier records: each time, those are read again.
+/// How many runs of duplicate records are tolerated; each one is compared with its original.
 const MAX_REPETITIONS: u32 = 100;
 
 /// One record, borrowed from the reader's buffer.
@@ -130,7 +131,7 @@ pub struct FileReader {
     latest_record: Option<LastRecord>,
     /// How often a server has written to the file while it was read.
     changes: u32,
-    /// Whether the following records may be of a write that was never synced.
+    /// Whether the next records may belong to a write that was never synced.
     may_be_unsynced: bool,
 }
 
@@ -168,15 +169,15 @@ impl FileReader {
             changes: 0,
             may_be_unsynced: false,
         };
-        let nonzero_end = reader.fill(FILE_HEADER_LEN)?;
-        if nonzero_end && reader.buffered().starts_with(&MAGIC) {
-            encryption::accept_plain(disk, path)?;
+        let has_header = reader.fill(FILE_HEADER_LEN)?;
+        if has_header && reader.buffered().starts_with(&MAGIC) {
+            encryption::check_unencrypted_allowed(disk, path)?;
             reader.consume(FILE_HEADER_LEN);
         } else if let Some(cipher) = reader.encrypted_header(disk)? {
             reader.consume(encryption::HEADER_LEN);
             reader.cipher = Some(cipher);
             reader.max_payload = max_payload.saturating_add(encryption::OVERHEAD);
-        } else if reader.is_cut_header()? || reader.nonzero_end(0)? == 0 {
+        } else if reader.has_truncated_header()? || reader.nonzero_end(0)? == 0 {
             reader.ending = Some(FileEnd::Blank);
         } else {
             return Err(reader.bad_header());
@@ -196,13 +197,13 @@ impl FileReader {
 
     /// Compat: C-06 a server that stops while creating a log leaves a partial header; nothing in
     /// such a file was ever acknowledged. Apache refuses to start from it.
-    fn is_cut_header(&mut self) -> Result<bool, StoreError> {
+    fn has_truncated_header(&mut self) -> Result<bool, StoreError> {
         let len = usize::try_from(self.len).unwrap_or(usize::MAX);
         if len >= encryption::HEADER_LEN || !self.fill(len)? {
             return Ok(false);
         }
         let content = self.buffered();
-        Ok(file_header().starts_with(content) || encryption::is_cut_header(content))
+        Ok(file_header().starts_with(content) || encryption::is_truncated_header(content))
     }
 
     pub(crate) fn bad_header(&self) -> StoreError {
@@ -217,21 +218,21 @@ impl FileReader {
         StoreError::corrupt(&self.path, 0, what, &advice)
     }
 
-    /// Whether the file has other content now than in the buffer, or more.
+    /// Whether the file has grown, or no longer matches the buffered bytes.
     fn has_changed(&self) -> Result<bool, StoreError> {
-        if self.changes == MAX_CHANGES {
+        if self.changes == MAX_REREADS {
             return Ok(false);
         }
         if self.file.size().at("read the size of", &self.path)? > self.len {
             return Ok(true);
         }
-        let mut now = vec![0; self.buffered().len()];
-        let read = read_full_at(self.file.as_ref(), self.offset, &mut now);
-        now.truncate(read.at("read", &self.path)?);
-        Ok(now != self.buffered())
+        let mut on_disk = vec![0; self.buffered().len()];
+        let read = read_full_at(self.file.as_ref(), self.offset, &mut on_disk);
+        on_disk.truncate(read.at("read", &self.path)?);
+        Ok(on_disk != self.buffered())
     }
 
-    /// Forgets what is in the buffer.
+    /// Discards the buffer, so that the current record is read from the file again.
     fn read_again(&mut self) -> Result<(), StoreError> {
         self.changes += 1;
         self.len = self.file.size().at("read the size of", &self.path)?;
@@ -239,7 +240,7 @@ impl FileReader {
         Ok(())
     }
 
-    /// Continues at a place where a record begins.
+    /// Continues reading at `offset`, where a record must begin.
     fn skip_to(&mut self, offset: u64) {
         self.start = 0;
         self.end = 0;
@@ -258,15 +259,15 @@ impl FileReader {
             match unframe(self.buffered(), self.max_payload) {
                 Frame::Record { payload_len, zxid } => break (payload_len, zxid),
                 Frame::Incomplete { needed } if self.fill(needed)? => {}
-                unsound => match self.judge(unsound) {
+                invalid => match self.classify_invalid_record(invalid) {
                     Ok(FileEnd::Clean) => {
                         self.ending = Some(FileEnd::Clean);
                         return Ok(None);
                     }
                     // A running server may have written to the file after this was read.
                     _ if self.has_changed()? => self.read_again()?,
-                    judged => {
-                        self.ending = Some(judged?);
+                    ending => {
+                        self.ending = Some(ending?);
                         return Ok(None);
                     }
                 },
@@ -287,7 +288,6 @@ impl FileReader {
         Ok(self.latest())
     }
 
-    /// Decrypts a record in the buffer.
     fn decrypted(&mut self, record: LastRecord) -> Result<LastRecord, StoreError> {
         let sealed = &mut self.buffer[record.payload..][..record.payload_len];
         let cipher = self.cipher.as_ref();
@@ -298,7 +298,7 @@ impl FileReader {
             return Err(self.corrupt(what.to_owned()));
         };
         Ok(LastRecord {
-            payload: record.payload + encryption::DATA,
+            payload: record.payload + encryption::DATA_OFFSET,
             payload_len,
             zxid,
             ..record
@@ -345,7 +345,7 @@ impl FileReader {
             self.buffer.resize(target, 0);
         }
         let from = self.offset + self.end as u64;
-        self.read_ahead.reads(self.file.as_ref(), from);
+        self.read_ahead.before_read(self.file.as_ref(), from);
         let read = read_full_at(self.file.as_ref(), from, &mut self.buffer[self.end..target]);
         self.end += read.at("read", &self.path)?;
         Ok(self.end >= needed)
@@ -372,7 +372,7 @@ impl FileReader {
     }
 
     /// Decides whether an invalid record at the current offset is the end of the log or damage.
-    fn judge(&self, unsound: Frame) -> Result<FileEnd, StoreError> {
+    fn classify_invalid_record(&self, invalid: Frame) -> Result<FileEnd, StoreError> {
         let nonzero_end = self.nonzero_end(self.offset)?;
         if nonzero_end == self.offset {
             return Ok(FileEnd::Clean);
@@ -395,19 +395,19 @@ impl FileReader {
                 "raise jute.maxbuffer to the value with which it was written",
             ));
         }
-        let sound = find_sound_record(&tail, self.max_payload);
+        let valid = find_valid_record(&tail, self.max_payload);
         let lacks_sector =
-            self.may_be_unsynced && self.lacks_sector(&tail, sound.map(|(at, _)| at));
-        if let Some((at, zxid)) = sound.filter(|_| !lacks_sector) {
+            self.may_be_unsynced && self.lacks_sector(&tail, valid.map(|(at, _)| at));
+        if let Some((at, zxid)) = valid.filter(|_| !lacks_sector) {
             let at = self.offset + at as u64;
             let record = match self.cipher {
                 None => format!("record {zxid}"),
                 Some(_) => "the record".to_owned(),
             };
-            let what = format!("{}, yet {record} at byte {at} is sound", describe(unsound));
+            let what = format!("{}, yet {record} at byte {at} is sound", describe(invalid));
             return Err(self.corrupt(what));
         }
-        let torn = match unsound {
+        let torn = match invalid {
             Frame::Incomplete { .. } => true,
             // Torn before its length was written.
             Frame::Padding => tail.len() <= RECORD_HEADER_LEN,
@@ -426,11 +426,11 @@ impl FileReader {
                 bytes,
             }));
         }
-        Err(self.corrupt(describe(unsound)))
+        Err(self.corrupt(describe(invalid)))
     }
 
-    /// Whether a sector of `tail` wasn't written, before the next sound record. The first one may
-    /// also hold earlier records.
+    /// Whether `tail` has an unwritten (all-zero) sector before `next`, the offset of the next
+    /// valid record. The first sector is only checked from where `tail` begins.
     fn lacks_sector(&self, tail: &[u8], next: Option<usize>) -> bool {
         /// Every record begins with this many zeros.
         const ZEROS: usize = 4;
@@ -468,8 +468,8 @@ fn last_nonzero(bytes: &[u8]) -> Option<usize> {
     bytes[..end].iter().rposition(|&byte| byte != 0)
 }
 
-fn describe(unsound: Frame) -> String {
-    match unsound {
+fn describe(invalid: Frame) -> String {
+    match invalid {
         Frame::Incomplete { .. } => "a record runs past the end of the file".to_owned(),
         Frame::Padding => "padding is followed by bytes that are not zero".to_owned(),
         Frame::BadLength { len } => format!("unreasonable record length {len}"),
@@ -484,14 +484,14 @@ fn describe(unsound: Frame) -> String {
 }
 
 /// Finds the first valid record that begins after the first byte of `tail`.
-fn find_sound_record(tail: &[u8], max_payload: usize) -> Option<(usize, Zxid)> {
+fn find_valid_record(tail: &[u8], max_payload: usize) -> Option<(usize, Zxid)> {
     (1..tail.len()).find_map(|at| match unframe(&tail[at..], max_payload) {
         Frame::Record { zxid, .. } => Some((at, zxid)),
         _ => None,
     })
 }
 
-/// A place between two records of a log that may still grow.
+/// A position between two records of a log that may still grow.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Position {
     log: PathBuf,
@@ -500,7 +500,7 @@ pub struct Position {
 }
 
 impl Position {
-    /// The zxid of the record before it.
+    /// The zxid of the record before this position.
     #[must_use]
     pub const fn last(&self) -> Zxid {
         self.last
@@ -519,8 +519,8 @@ pub struct LogReader {
     records: u64,
     opened: Vec<PathBuf>,
     warnings: Vec<LogWarning>,
-    behind_gap: Option<Zxid>,
-    /// Reads the records again that the log repeats.
+    after_gap: Option<Zxid>,
+    /// While duplicate records are skipped: a second reader for the originals.
     repeated: Option<Box<Self>>,
     repetitions: u32,
     durable_mark: Option<Zxid>,
@@ -555,14 +555,14 @@ impl LogReader {
             records: 0,
             opened: Vec::new(),
             warnings: Vec::new(),
-            behind_gap: None,
+            after_gap: None,
             repeated: None,
             repetitions: 0,
             durable_mark: None,
         })
     }
 
-    /// Says how far the log is known to have been synced. After that, the newest file may end in a
+    /// Sets how far the log is known to have been synced. After that, the newest file may end in a
     /// write of which only some sectors have reached the disk.
     #[must_use]
     pub const fn synced_up_to(mut self, durable_mark: Option<Zxid>) -> Self {
@@ -589,7 +589,7 @@ impl LogReader {
         Ok(reader)
     }
 
-    /// The place after the last record read; `None` if that was the last one of its file.
+    /// The position after the last record read; `None` if that was the last one of its file.
     #[must_use]
     pub fn position(&self) -> Option<Position> {
         let current = self.current.as_ref()?;
@@ -632,13 +632,13 @@ impl LogReader {
             if self.records == 0 && zxid <= self.base {
                 continue;
             }
-            // Compat: C-219
+            // Compat: C-219 Apache's server may log records twice; skip identical copies.
             if self.records > 0 && zxid <= self.last && self.is_repeated()? {
                 continue;
             }
             if !follows(self.last, zxid) {
-                self.behind_gap = Some(zxid);
-                return Err(self.hole(zxid, offset));
+                self.after_gap = Some(zxid);
+                return Err(self.gap_error(zxid, offset));
             }
             self.last = zxid;
             self.records += 1;
@@ -699,8 +699,8 @@ impl LogReader {
 
     /// The first record after a gap, if a gap caused the last error.
     #[must_use]
-    pub const fn behind_gap(&self) -> Option<Zxid> {
-        self.behind_gap
+    pub const fn after_gap(&self) -> Option<Zxid> {
+        self.after_gap
     }
 
     /// The warnings so far.
@@ -733,7 +733,7 @@ impl LogReader {
         Ok(reader)
     }
 
-    fn hole(&self, found: Zxid, offset: u64) -> StoreError {
+    fn gap_error(&self, found: Zxid, offset: u64) -> StoreError {
         let file = self
             .current
             .as_ref()

@@ -144,7 +144,8 @@ pub(crate) enum Frame {
 }
 
 /// Decodes the record at the beginning of `bytes`. As in Apache, the end mark is checked before the
-/// checksum, to distinguish a record torn within the padding from a damaged one.
+/// checksum, to distinguish a partly written record, which ends in the file's zero padding, from a
+/// damaged one.
 pub(crate) fn unframe(bytes: &[u8], max_payload: usize) -> Frame {
     let Some((header, rest)) = bytes.split_first_chunk::<RECORD_HEADER_LEN>() else {
         return Frame::Incomplete {

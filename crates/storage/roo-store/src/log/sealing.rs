@@ -1,4 +1,5 @@
-//! What a log writer does differently when new files are encrypted.
+//! Encrypts ("seals") log records for writing, and builds whole log files in memory. Without
+//! encryption keys, the records are left unchanged.
 
 use std::io;
 
@@ -19,14 +20,14 @@ pub(crate) fn begin_log(disk: &dyn Disk, first: Zxid) -> io::Result<(Vec<u8>, Op
     Ok((header.to_vec(), Some(cipher)))
 }
 
-/// Framed records as they are written at the offset `begin`: encrypted into `buffer`, or unchanged
-/// in a plain log.
+/// Returns the bytes to write for the framed `records` at the file offset `offset`. With a cipher,
+/// they are encrypted into `buffer`; without one, they are returned unchanged.
 ///
 /// # Panics
 /// If the records are to be encrypted but aren't framed.
-pub(crate) fn sealed<'r>(
+pub(crate) fn seal_records<'r>(
     cipher: Option<&FileCipher>,
-    begin: u64,
+    offset: u64,
     mut records: &'r [u8],
     buffer: &'r mut Vec<u8>,
 ) -> io::Result<&'r [u8]> {
@@ -34,10 +35,10 @@ pub(crate) fn sealed<'r>(
         return Ok(records);
     };
     buffer.clear();
-    let mut nonces = Nonces::draw()?;
+    let mut nonces = Nonces::random()?;
     while !records.is_empty() {
         let (payload, rest) = split_record(records).expect("the log is given whole records");
-        let position = begin + buffer.len() as u64;
+        let position = offset + buffer.len() as u64;
         let mut outcome = Ok(());
         encode_record_with(buffer, |out| {
             outcome = cipher.seal(&mut nonces, position, payload, out);
@@ -48,7 +49,7 @@ pub(crate) fn sealed<'r>(
     Ok(buffer)
 }
 
-/// A log file that is built in memory. It's encrypted if new files on its disk are.
+/// A log file that is built in memory. It's encrypted if the disk has a key for new files.
 pub struct WholeLog {
     content: Vec<u8>,
     /// Where `content` begins in the file.
@@ -63,7 +64,7 @@ impl WholeLog {
     /// If the cipher fails.
     pub fn begin(disk: &dyn Disk, first: Zxid) -> io::Result<Self> {
         let (content, cipher) = begin_log(disk, first)?;
-        let cipher = cipher.map(|cipher| Ok::<_, io::Error>((cipher, Nonces::draw()?)));
+        let cipher = cipher.map(|cipher| Ok::<_, io::Error>((cipher, Nonces::random()?)));
         let cipher = cipher.transpose()?;
         Ok(Self {
             content,
@@ -95,10 +96,11 @@ impl WholeLog {
         &self.content
     }
 
-    /// Takes the content so far, to write it to the file. What is added later continues it.
+    /// Removes and returns the buffered bytes, for the caller to write to the file. Records that
+    /// are pushed later must be written directly after them.
     pub(crate) fn take(&mut self) -> io::Result<Vec<u8>> {
         if let Some((_, nonces)) = &mut self.cipher {
-            *nonces = Nonces::draw()?;
+            *nonces = Nonces::random()?;
         }
         self.offset += self.content.len() as u64;
         Ok(std::mem::take(&mut self.content))

@@ -17,8 +17,8 @@ use crate::error::{IoContext, StoreError};
 use crate::file_name::{LogFile, list_logs, log_name};
 use crate::replaced_files::ReplacedDir;
 
-/// Files are copied in pieces of about this size.
-const PIECE: usize = 1 << 20;
+/// Files are copied in chunks of about this size.
+const COPY_CHUNK_BYTES: usize = 1 << 20;
 
 /// Durably removes all records after `after` from the logs of `dir`, and passes them to
 /// `replaced_files`. Returns how many records were cut out of the last remaining file. No log may
@@ -37,17 +37,17 @@ pub fn truncate(
     let logs = list_logs(disk.as_ref(), dir)?;
     let kept = logs.partition_point(|log| log.zxid <= after);
     for log in logs.iter().skip(kept).rev() {
-        replaced_files.take(disk.as_ref(), dir, &log.path)?;
+        replaced_files.move_in(disk.as_ref(), dir, &log.path)?;
     }
     match logs.iter().take(kept).next_back() {
-        Some(log) => cut(disk.as_ref(), log, after, max_payload, replaced_files),
+        Some(log) => truncate_file(disk.as_ref(), log, after, max_payload, replaced_files),
         None => Ok(0),
     }
 }
 
 /// Ends a file before its first record after `after`. Also removes padding and a torn record, so
 /// that nothing separates its last record from the next file's first.
-fn cut(
+fn truncate_file(
     disk: &dyn Disk,
     log: &LogFile,
     after: Zxid,
@@ -55,19 +55,20 @@ fn cut(
     replaced_files: &mut ReplacedDir,
 ) -> Result<u64, StoreError> {
     let mut reader = FileReader::open(disk, &log.path, max_payload)?;
-    let (end, first) = find_first(&mut reader, after)?;
+    let (end, first) = find_first_after(&mut reader, after)?;
     let mut records = 0;
     if let Some(first) = first {
         let is_damaged;
         (records, is_damaged) = count_rest(&mut reader)?;
         if is_damaged {
-            // Behind the damage there may be more records, which only a person can recover.
+            // Keep the whole file: an operator may be able to recover records that follow the
+            // damage.
             let name = log_name(log.zxid);
-            replaced_files.keep(disk, &name, |copy| copy_file(disk, &log.path, copy))?;
+            replaced_files.write_file(disk, &name, |copy| copy_file(disk, &log.path, copy))?;
         } else {
             let mut reader = FileReader::open(disk, &log.path, max_payload)?;
-            find_first(&mut reader, after)?;
-            replaced_files.keep(disk, &log_name(first), |copy| {
+            find_first_after(&mut reader, after)?;
+            replaced_files.write_file(disk, &log_name(first), |copy| {
                 copy_records(disk, &mut reader, first..=Zxid(i64::MAX), copy)
             })?;
         }
@@ -83,9 +84,12 @@ fn cut(
     Ok(records)
 }
 
-/// Reads up to and including the first record after `after`. Returns where it begins, or where the
-/// records end, and its zxid.
-fn find_first(reader: &mut FileReader, after: Zxid) -> Result<(u64, Option<Zxid>), StoreError> {
+/// Reads up to and including the first record after `after`, and returns its offset and zxid. If
+/// there is no such record, returns the offset at which the records end, and `None`.
+fn find_first_after(
+    reader: &mut FileReader,
+    after: Zxid,
+) -> Result<(u64, Option<Zxid>), StoreError> {
     loop {
         let before = reader.offset();
         match reader.next_record()? {
@@ -108,8 +112,8 @@ fn count_rest(reader: &mut FileReader) -> Result<(u64, bool), StoreError> {
     }
 }
 
-/// Copies the last record that was read, if any, and those after it to a new log. `zxids` has the
-/// zxid for its name, and the last one to read.
+/// Copies the record that `reader` returned last, if any, and the following ones to a new log at
+/// `target`. The start of `zxids` is the zxid in the new log's name; copying stops at its end.
 pub(crate) fn copy_records(
     disk: &dyn Disk,
     reader: &mut FileReader,
@@ -122,14 +126,14 @@ pub(crate) fn copy_records(
         copy.push(record.payload).at("encrypt", target)?;
     }
     let begin = copy.take().at("encrypt", target)?;
-    let file = AppendFile::create(disk, target, OpenMode::Create, PIECE, &begin);
+    let file = AppendFile::create(disk, target, OpenMode::Create, COPY_CHUNK_BYTES, &begin);
     let mut file = file.at("create", target)?;
     while let Some(record) = reader.next_record()? {
         copy.push(record.payload).at("encrypt", target)?;
         if record.zxid >= last {
             break;
         }
-        if copy.content().len() >= PIECE {
+        if copy.content().len() >= COPY_CHUNK_BYTES {
             let piece = copy.take().at("encrypt", target)?;
             file.append(&piece).at("write", target)?;
         }
@@ -140,9 +144,9 @@ pub(crate) fn copy_records(
 
 pub(crate) fn copy_file(disk: &dyn Disk, path: &Path, target: &Path) -> Result<(), StoreError> {
     let file = disk.open(path, OpenMode::Read).at("open", path)?;
-    let copy = AppendFile::create(disk, target, OpenMode::Create, PIECE, &[]);
+    let copy = AppendFile::create(disk, target, OpenMode::Create, COPY_CHUNK_BYTES, &[]);
     let mut copy = copy.at("create", target)?;
-    let mut piece = vec![0; PIECE];
+    let mut piece = vec![0; COPY_CHUNK_BYTES];
     loop {
         let read = read_full_at(file.as_ref(), copy.end(), &mut piece).at("read", path)?;
         if read == 0 {

@@ -15,7 +15,7 @@ use crate::error::{IoContext, StoreError};
 use crate::file_name::{LogFile, list_logs, log_name};
 use crate::log::append_file::AppendFile;
 use crate::log::pending_sync::{FinishedSync, PendingSync, PendingSyncs};
-use crate::log::sealing::{begin_log, sealed};
+use crate::log::sealing::{begin_log, seal_records};
 use crate::log::truncate::truncate;
 use crate::replaced_files::ReplacedDir;
 
@@ -47,7 +47,7 @@ impl Default for LogOptions {
 const PADDING_MARGIN: u64 = 4096;
 
 /// Maximum size of one write.
-const PIECE: usize = 1 << 20;
+const MAX_WRITE_BYTES: usize = 1 << 20;
 
 /// Writes of at most this many bytes go into space that was filled with zeros beforehand. Syncing a
 /// few kilobytes into unallocated space also waits for the file system's journal: on ext4, 195 us
@@ -65,7 +65,7 @@ const ZEROS_AHEAD: u64 = 2 << 20;
 /// steps are better then.
 const AVERAGE_WRITE: u64 = 10 << 10;
 
-/// The smaller step; see [`AVERAGE_WRITE`].
+/// How many zeros to write ahead when the average write is larger than [`AVERAGE_WRITE`].
 const FEW_ZEROS_AHEAD: u64 = 256 << 10;
 
 struct OpenLog {
@@ -79,15 +79,15 @@ struct OpenLog {
     since_zeros: (u64, u64),
     /// Whether some of the zeros aren't synced yet.
     has_new_zeros: bool,
-    /// The first zxid, until the file's name is durable.
-    new: Option<Zxid>,
-    /// Shows whether `path` still leads to this file.
+    /// The zxid of the first record, while the file's directory entry hasn't been synced yet.
+    first_zxid_if_new: Option<Zxid>,
+    /// The [`Disk::file_id`] at creation, to detect that `path` has been replaced by another file.
     id: Option<String>,
     syncs: PendingSyncs,
 }
 
-/// Makes the logs of a directory durable, although their writer doesn't sync them
-/// ([`LogOptions::force_sync`]).
+/// Makes all logs of a directory durable. Needed if they were written without
+/// [`LogOptions::force_sync`].
 ///
 /// # Errors
 /// If a disk operation fails.
@@ -99,16 +99,18 @@ pub fn sync_logs(disk: &dyn Disk, dir: &Path) -> Result<(), StoreError> {
     disk.sync_dir(dir).at("sync", dir)
 }
 
+/// Appends records to the newest log of a directory, and creates new logs as needed.
 pub struct LogWriter {
     disk: Arc<dyn Disk>,
     dir: PathBuf,
     options: LogOptions,
     open: Option<OpenLog>,
-    /// Encrypted records, to reuse the memory.
+    /// A reusable buffer for encrypted records.
     encrypted: Vec<u8>,
     /// A file that is no longer written to but may have unsynced records.
     rolled: Option<OpenLog>,
-    /// The result of [`LogWriter::take_new_log`].
+    /// The first zxid of a new log that has become durable, until [`LogWriter::take_new_log`] takes
+    /// it.
     new_log: Option<Zxid>,
     failed: Option<StoreError>,
 }
@@ -137,7 +139,9 @@ impl LogWriter {
         }
     }
 
-    fn guarded<T>(
+    /// Runs `work` unless an earlier operation has failed, and remembers its error for all later
+    /// calls.
+    fn run_unless_failed<T>(
         &mut self,
         work: impl FnOnce(&mut Self) -> Result<T, StoreError>,
     ) -> Result<T, StoreError> {
@@ -157,7 +161,7 @@ impl LogWriter {
     /// # Errors
     /// If a disk operation fails, and on every later call.
     pub fn append(&mut self, first: Zxid, records: &[u8]) -> Result<(), StoreError> {
-        self.guarded(|this| this.write(first, records))
+        self.run_unless_failed(|this| this.write(first, records))
     }
 
     /// Empties and returns the buffer that is reused for encrypted records.
@@ -176,7 +180,7 @@ impl LogWriter {
             }
         };
         let begin = log.file.end();
-        let records = sealed(log.cipher.as_ref(), begin, records, &mut self.encrypted);
+        let records = seal_records(log.cipher.as_ref(), begin, records, &mut self.encrypted);
         let records = records.at("encrypt records for", &log.path)?;
         let end = begin + records.len() as u64;
         Self::grow(self.options.preallocate, &mut log, end)?;
@@ -191,7 +195,7 @@ impl LogWriter {
         Ok(())
     }
 
-    /// Syncs the file that was written before the last [`Self::roll`], instead of the next sync.
+    /// Syncs and closes the file that the last [`Self::roll`] has ended, if it's still open.
     fn sync_rolled(&mut self) -> Result<(), StoreError> {
         if let Some(mut log) = self.rolled.take() {
             self.sync_file(&mut log)?;
@@ -208,7 +212,7 @@ impl LogWriter {
             return Ok(());
         }
         let mut sync_records = || log.file.sync_data().at("sync", &log.path);
-        let Some(first) = log.new.take() else {
+        let Some(first) = log.first_zxid_if_new.take() else {
             return sync_records();
         };
         let mut sync_name = || self.disk.sync_dir(&self.dir).at("sync", &self.dir);
@@ -229,7 +233,8 @@ impl LogWriter {
         };
         let disk = self.disk.as_ref();
         let (header, cipher) = begin_log(disk, first).at("encrypt", &path)?;
-        let file = AppendFile::create(disk, &path, mode, PIECE, &header).at("create", &path)?;
+        let file =
+            AppendFile::create(disk, &path, mode, MAX_WRITE_BYTES, &header).at("create", &path)?;
         let size = file.end();
         Ok(OpenLog {
             id: disk.file_id(&path).ok(),
@@ -241,7 +246,7 @@ impl LogWriter {
             zeroed: size,
             since_zeros: (0, 0),
             has_new_zeros: false,
-            new: Some(first),
+            first_zxid_if_new: Some(first),
         })
     }
 
@@ -297,7 +302,7 @@ impl LogWriter {
     /// # Errors
     /// If a disk operation fails, and on every later call.
     pub fn sync(&mut self) -> Result<(), StoreError> {
-        self.guarded(|this| {
+        self.run_unless_failed(|this| {
             this.sync_rolled()?;
             if let Some(mut log) = this.open.take() {
                 this.sync_file(&mut log)?;
@@ -317,7 +322,11 @@ impl LogWriter {
     pub fn begin_sync(&mut self, upto: Zxid) -> Option<PendingSync> {
         let (log, limit) = (self.open.as_mut()?, self.options.size_limit);
         let is_full = limit > 0 && log.file.end() > limit;
-        if !self.options.force_sync || self.failed.is_some() || log.new.is_some() || is_full {
+        if !self.options.force_sync
+            || self.failed.is_some()
+            || log.first_zxid_if_new.is_some()
+            || is_full
+        {
             return None;
         }
         let sync = log.syncs.begin(upto, || {
@@ -333,7 +342,7 @@ impl LogWriter {
     /// # Errors
     /// If the sync has failed, and on every later call.
     pub fn end_sync(&mut self, finished: FinishedSync) -> Result<Option<Zxid>, StoreError> {
-        self.guarded(|this| match &mut this.open {
+        self.run_unless_failed(|this| match &mut this.open {
             Some(log) => log.syncs.end(finished).at("sync", &log.path),
             None => Err(io::Error::other("the log was closed meanwhile")).at("sync", &this.dir),
         })
@@ -345,8 +354,8 @@ impl LogWriter {
         self.open.as_ref().is_some_and(|log| !log.syncs.is_empty())
     }
 
-    /// Returns the newest log once, after the sync that made its first records durable. `None` with
-    /// `forceSync=no`, because a power failure may remove such a log.
+    /// If a new log has become durable since the last call, returns its first zxid. Always `None`
+    /// with `forceSync=no`, because a power failure may remove an unsynced log.
     pub const fn take_new_log(&mut self) -> Option<Zxid> {
         self.new_log.take()
     }
@@ -365,15 +374,17 @@ impl LogWriter {
     ) -> Result<u64, StoreError> {
         self.sync()?;
         self.open = None;
-        self.guarded(|this| truncate(&this.disk, &this.dir, after, max_payload, replaced_files))
+        self.run_unless_failed(|this| {
+            truncate(&this.disk, &this.dir, after, max_payload, replaced_files)
+        })
     }
 
     /// Closes all files without syncing them, because they are about to be removed.
     ///
     /// # Errors
     /// After a failed write or sync.
-    pub fn forget(&mut self) -> Result<(), StoreError> {
-        self.guarded(|this| {
+    pub fn close_without_sync(&mut self) -> Result<(), StoreError> {
+        self.run_unless_failed(|this| {
             this.open = None;
             this.rolled = None;
             Ok(())

@@ -1,4 +1,10 @@
 //! Decides whether a server can trust its files, and makes them safe to continue from.
+//!
+//! The files are compared with `roo.state`, which has the *durable mark* (how far the log was
+//! synced), the *commit mark* (how far it's committed) and each epoch's *predecessor* (the last
+//! zxid before it). A member that may have lost data is *recovering*: it counts towards no quorum
+//! until it has a leader's history. "Another program" is one that has used the directory without
+//! updating `roo.state`, such as Apache's server.
 
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -7,17 +13,17 @@ use roo_proto::ids::{ServerId, Zxid};
 use roo_proto::recovery::{Cause, Position, Recovering};
 
 use super::scan::{ExpectedLogs, Loss, Scan, scan};
-use super::{Loader, OpenReport, Settings, settle};
+use super::{Loader, OpenReport, Settings, make_durable};
 use crate::data_dir::DataDir;
 use crate::disk::{Disk, SyncTarget, sync_all};
 use crate::ensemble_file;
 use crate::epoch_file::{self, EpochFile, Epochs};
 use crate::error::{IoContext, REPAIR, StoreError};
 use crate::file_name::{LogFile, TEMPORARY_PREFIX, list_logs, list_snapshots, log_name};
-use crate::history_replacement::{take_logs, take_snapshots};
+use crate::history_replacement::{move_logs, move_snapshots};
+use crate::injected_bugs::{self, Bug};
 use crate::log::reader::{FileReader, LogWarning};
 use crate::log::truncate::{copy_file, copy_records};
-use crate::rebreak::{self, Bug};
 use crate::replaced_files::{Reason, ReplacedFiles};
 use crate::state_file::{self, StoredState};
 use crate::store::{Store, refuse_endless_repairs};
@@ -28,7 +34,7 @@ const MAX_FOREIGN_EPOCHS: u32 = 1 << 19;
 
 /// Loads the history of a data directory into `loader`, and returns the store that continues it.
 ///
-/// A member of an ensemble that can't prove that its files are whole keeps what it can verify,
+/// A member of an ensemble that can't prove that its files are complete keeps what it can verify,
 /// moves the rest aside, and is recovering.
 ///
 /// # Errors
@@ -40,33 +46,34 @@ pub fn open(
     settings: &Settings,
     loader: &mut dyn Loader,
 ) -> Result<(Store, OpenReport), StoreError> {
-    let mut start = Start::new(disk, dir, settings)?;
-    let expected = start.expected();
+    let mut start = Startup::new(disk, dir, settings)?;
+    let expected = start.expected_logs();
     let mut scan = scan(disk, dir, settings, expected, loader)?;
-    start.judge(&scan, loader.finish())?;
+    start.assess(&scan, loader.finish())?;
     start.finish(&mut scan)
 }
 
-/// A start in progress.
-struct Start<'a> {
+/// What has been found out about the data directory while it's being opened.
+struct Startup<'a> {
     disk: &'a Arc<dyn Disk>,
     dir: &'a DataDir,
     settings: &'a Settings,
-    /// What `roo.state` said, and then what it will say.
+    /// The content of `roo.state`: first as it was read, then updated for writing it back.
     state: StoredState,
     /// Whether there was an intact `roo.state`.
     has_state: bool,
+    /// Whether `roo.state`, or the whole directory, is a copy or comes from another server.
     is_copy: bool,
     /// Whether an operator has accepted that changes may be lost.
     is_forced: bool,
     /// The reasons not to trust the files.
-    doubts: Vec<(Cause, StoreError)>,
-    /// Damage that other files make up for.
+    recovery_reasons: Vec<(Cause, StoreError)>,
+    /// Descriptions of damage that lost no data, because other files had the same information.
     repaired: Vec<String>,
     has_damaged_ensembles: bool,
 }
 
-impl<'a> Start<'a> {
+impl<'a> Startup<'a> {
     fn new(
         disk: &'a Arc<dyn Disk>,
         dir: &'a DataDir,
@@ -80,7 +87,7 @@ impl<'a> Start<'a> {
             has_state: false,
             is_copy: false,
             is_forced: dir.has_force_mark(disk.as_ref())?,
-            doubts: Vec::new(),
+            recovery_reasons: Vec::new(),
             repaired: Vec::new(),
             has_damaged_ensembles: false,
         };
@@ -89,7 +96,8 @@ impl<'a> Start<'a> {
         match StoredState::read(disk, &dir.snapshots) {
             Ok(Some(state)) => {
                 this.is_copy = state.is_copy(disk, &dir.snapshots, settings.member)?;
-                // A program that has adopted a later epoch here may have truncated the log.
+                // A program that has adopted a later epoch here may have truncated the log. The old
+                // durable mark would then report a loss that didn't happen.
                 let adopted = epoch_file::read(disk, &dir.snapshots, EpochFile::Current)
                     .ok()
                     .flatten();
@@ -101,57 +109,64 @@ impl<'a> Start<'a> {
                     this.state.durable_mark = Zxid::ZERO;
                 }
             }
-            // An operator may empty the directory.
+            // An operator may have emptied the directory on purpose, which must not count as
+            // damage.
             Ok(None)
                 if list_snapshots(disk, &dir.snapshots)?.is_empty()
                     && list_logs(disk, &dir.logs)?.is_empty() => {}
             Ok(None) => {
                 this.is_copy = evidence.is_copy;
+                // Without the durable mark, a log that has lost its end would look complete.
                 if evidence.had_state && !evidence.is_copy {
-                    this.doubt(
+                    this.add_recovery_reason(
                         Cause::Damage,
                         path,
                         "the file is missing, so the logs can't be verified",
                     );
                 }
             }
-            Err(error) if error.is_damage() => this.doubts.push((Cause::Damage, error)),
+            Err(error) if error.is_damage() => this.recovery_reasons.push((Cause::Damage, error)),
             Err(error) => return Err(error),
         }
         Ok(this)
     }
 
-    fn doubt(&mut self, cause: Cause, path: PathBuf, what: &str) {
+    fn add_recovery_reason(&mut self, cause: Cause, path: PathBuf, what: &str) {
         let error = StoreError::Layout {
             path,
             what: what.into(),
             advice: REPAIR.into(),
         };
-        self.doubts.push((cause, error));
+        self.recovery_reasons.push((cause, error));
     }
 
-    fn expected(&self) -> ExpectedLogs {
-        // A standalone server may start from a backup, which is copied while a server runs.
+    fn expected_logs(&self) -> ExpectedLogs {
+        // A standalone server may start from a backup that was copied while a server ran. Its
+        // durable mark can be ahead of its logs, and would make the start fail.
         let evidence = &self.settings.evidence;
         let has_moved = evidence.is_copy || evidence.is_missing;
         let is_restored = self.is_copy && has_moved && self.settings.member.is_none();
         let durable_mark = self.state.durable_mark;
-        let is_known = self.has_state && !is_restored;
+        let trusts_mark = self.has_state && !is_restored;
         let is_member = self.state.member.is_some() && self.settings.member.is_some();
-        let defers = is_member && self.settings.max_unapplied_bytes > 0;
+        let defers_uncommitted = is_member && self.settings.max_unapplied_bytes > 0;
         ExpectedLogs {
-            durable_mark: is_known.then_some(durable_mark),
-            commit_mark: defers.then_some(self.state.commit_mark),
+            durable_mark: trusts_mark.then_some(durable_mark),
+            commit_mark: defers_uncommitted.then_some(self.state.commit_mark),
             predecessors: self.state.predecessors.clone(),
             is_member,
-            chained_up_to: self.chained_up_to(),
+            predecessors_required_upto: self.predecessors_required_upto(),
         }
     }
 
-    /// Up to which zxid every epoch must have a known predecessor. Only a part of the log that this
-    /// server has never seen is taken as it is: another program wrote it.
-    fn chained_up_to(&self) -> Zxid {
-        if self.settings.member.is_none() || self.is_forced || rebreak::has(Bug::UnverifiedEpochs) {
+    /// The zxid up to which every epoch must have a known predecessor, so that a missing end of an
+    /// epoch isn't overlooked. Later records are exempt, because another program may have written
+    /// them.
+    fn predecessors_required_upto(&self) -> Zxid {
+        if self.settings.member.is_none()
+            || self.is_forced
+            || injected_bugs::has(Bug::UnverifiedEpochs)
+        {
             Zxid::ZERO
         } else if self.may_lack_predecessors() {
             Zxid(i64::MAX)
@@ -162,27 +177,29 @@ impl<'a> Start<'a> {
         }
     }
 
-    /// Whether damage may have taken entries from the table of predecessors: `roo.state` is lost or
-    /// was replaced alone, or an earlier start was interrupted while it gave up files.
+    /// Whether damage may have removed entries from the table of predecessors: `roo.state` is lost
+    /// or was replaced alone, or an earlier start was interrupted while it moved damaged files
+    /// aside.
     fn may_lack_predecessors(&self) -> bool {
         let evidence = &self.settings.evidence;
         let recovering = self.state.health.recovering;
-        !self.doubts.is_empty()
+        !self.recovery_reasons.is_empty()
             || (self.is_copy && evidence.had_state && !evidence.is_copy)
             || recovering.is_some_and(|it| it.cause >= Cause::Damage)
     }
 
-    /// Collects the doubts, and decides what `roo.state` will say.
-    fn judge(&mut self, scan: &Scan, matches_digest: bool) -> Result<(), StoreError> {
+    /// Collects the reasons not to trust the files, and computes the new content of `roo.state`.
+    fn assess(&mut self, scan: &Scan, matches_digest: bool) -> Result<(), StoreError> {
         let last = scan.replayed.last;
         if let Some(loss) = &scan.loss {
-            self.doubts.insert(0, (Cause::Damage, loss.error.clone()));
+            self.recovery_reasons
+                .insert(0, (Cause::Damage, loss.error.clone()));
         } else {
             let rejected = scan.rejected.iter();
             self.repaired
                 .extend(rejected.map(|(_, error)| error.problem()));
         }
-        self.doubts.extend(
+        self.recovery_reasons.extend(
             scan.unverified
                 .clone()
                 .map(|error| (Cause::Unverified, error)),
@@ -190,16 +207,22 @@ impl<'a> Start<'a> {
         if !self.has_state {
             self.state.inherited = last;
         }
+        // A wrong digest means that the server would serve wrong data. But a standalone server has
+        // no peer to repair it from, so a mismatch in inherited data must not keep it from
+        // starting.
         if !matches_digest && (self.settings.member.is_some() || last > self.state.inherited) {
             let what = "the data doesn't match the digest in the files";
-            self.doubt(Cause::Mismatch, self.dir.snapshots.clone(), what);
+            self.add_recovery_reason(Cause::Mismatch, self.dir.snapshots.clone(), what);
         }
         match self.settings.member {
-            Some(me) => self.judge_member(me, scan)?,
-            None => self.judge_standalone()?,
+            Some(me) => self.assess_member(me, scan)?,
+            None => self.assess_standalone()?,
         }
         let state = &mut self.state;
-        let faults = self.doubts.iter().filter(|(cause, _)| cause.is_fault());
+        let faults = self
+            .recovery_reasons
+            .iter()
+            .filter(|(cause, _)| cause.is_fault());
         let found = faults
             .map(|(_, error)| error.problem())
             .chain(self.repaired.clone());
@@ -207,9 +230,13 @@ impl<'a> Start<'a> {
         if !found.is_empty() {
             state.health.add(self.settings.now, &found.join("; "));
         }
-        if self.is_forced && (state.health.recovering.is_some() || !self.doubts.is_empty()) {
+        if self.is_forced
+            && (state.health.recovering.is_some() || !self.recovery_reasons.is_empty())
+        {
             state.health.forced_at = Some(self.settings.now);
         }
+        // The operator has accepted the loss. Zxids witnessed before it must not be used to accuse
+        // other voters of having lost data.
         if self.is_forced && state.health.recovering.take().is_some() {
             state.is_forced = true;
             state.witnessed.clear();
@@ -219,74 +246,90 @@ impl<'a> Start<'a> {
         }
         state.predecessors = scan.predecessors.clone();
 
+        // Marks beyond the remaining history would wrongly cover the records that are appended
+        // next.
         state.commit_mark = state.commit_mark.min(scan.applied);
         state.durable_mark = state.durable_mark.min(last);
         Ok(())
     }
 
-    fn judge_standalone(&mut self) -> Result<(), StoreError> {
+    fn assess_standalone(&mut self) -> Result<(), StoreError> {
         let recovering = self.state.health.recovering.take();
+        // Otherwise, restarting a recovering member as standalone would serve its incomplete data.
         if recovering.is_some_and(|it| it.cause.is_fault() || it.cause == Cause::OldSnapshot) {
             let what =
                 "this server was recovering in its ensemble, and its data is incomplete or wrong";
-            self.doubt(Cause::Damage, self.dir.snapshots.clone(), what);
+            self.add_recovery_reason(Cause::Damage, self.dir.snapshots.clone(), what);
         }
         self.state.member = None;
         self.state.ensembles = ensemble_file::Versions::default();
         self.state.witnessed.clear();
-        match self.doubts.first() {
+        match self.recovery_reasons.first() {
             Some((_, error)) if !self.is_forced => Err(error.clone()),
             _ => Ok(()),
         }
     }
 
-    fn judge_member(&mut self, me: ServerId, scan: &Scan) -> Result<(), StoreError> {
+    fn assess_member(&mut self, me: ServerId, scan: &Scan) -> Result<(), StoreError> {
         let last = scan.replayed.last;
-        if self.is_copy && !rebreak::has(Bug::TrustedCopy) {
+        // An old copy lacks later promises and acknowledged writes, so its vote could elect a
+        // leader that lacks them too.
+        if self.is_copy && !injected_bugs::has(Bug::TrustedCopy) {
             let what = "this is a copy of a data directory, which may be old";
-            self.doubt(Cause::Copy, self.dir.snapshots.clone(), what);
+            self.add_recovery_reason(Cause::Copy, self.dir.snapshots.clone(), what);
         }
         self.check_small_files()?;
         let was_member = self.state.member.is_some();
         let mut epochs = self.epochs(last)?;
         if !self.has_state && scan.snapshot.is_none() && last == Zxid::ZERO {
-            // Only the epoch files are left.
+            // At most the epoch files are left. With its old current epoch, a server without any
+            // data could win an election.
             epochs.current = 0;
         }
-        if let Some(Recovering { cause, had }) = self.state.health.recovering
+        if let Some(Recovering {
+            cause,
+            highest_known_position: highest_known,
+        }) = self.state.health.recovering
             && cause.is_fault()
         {
-            // An earlier start has lowered the epoch, and the missing files may be back.
-            let regained = if last == had.zxid {
-                had.epoch
+            // An earlier start lowered the current epoch because files were missing. If they have
+            // been put back, restore it, or the history would rank lower in elections than it
+            // should.
+            let restored_epoch = if last == highest_known.zxid {
+                highest_known.epoch
             } else {
                 last.epoch()
             };
-            epochs.current = epochs.current.max(regained.min(epochs.accepted));
+            epochs.current = epochs.current.max(restored_epoch.min(epochs.accepted));
         }
         let reached = scan.loss.as_ref().map_or(last, |loss| loss.reached);
-        let mut had = Position {
+        let mut highest_known = Position {
             epoch: epochs.current,
             zxid: reached,
         };
         if reached > last {
-            had.epoch = had.epoch.max(reached.epoch());
-            // What is left may lack a part of the initial history of the current epoch.
+            highest_known.epoch = highest_known.epoch.max(reached.epoch());
+            // The remaining log may lack a part of the history with which the current epoch began.
+            // With that epoch, this server could win an election against one that has more data.
             epochs.current = epochs.current.min(last.epoch());
         }
         self.state.member = Some((me, epochs));
-        // The data of a standalone server has no epoch. Otherwise, a history from a leader doesn't
-        // count until it's complete. A member's `roo.state` remembers what its first start found.
-        let has_own = last > Zxid::ZERO && epochs.accepted == 0;
-        let is_empty = !was_member && epochs.current == 0 && !has_own;
-        let causes = self
-            .doubts
-            .iter()
-            .map(|(cause, _)| Recovering { cause: *cause, had });
+        // An empty member may have lost its disk, so it must not count towards a quorum. A server
+        // that has only a part of its first leader's history (current epoch 0) is also empty, but
+        // not one with data from running standalone. This is only decided at a member's first
+        // start; `roo.state` remembers the result.
+        let has_standalone_data = last > Zxid::ZERO && epochs.accepted == 0;
+        let is_empty = !was_member && epochs.current == 0 && !has_standalone_data;
+        let causes = self.recovery_reasons.iter().map(|(cause, _)| Recovering {
+            cause: *cause,
+            highest_known_position: highest_known,
+        });
         let health = &mut self.state.health;
         for recovering in causes.chain(is_empty.then_some(Recovering::EMPTY)) {
-            health.recovering = Some(recovering.after(health.recovering));
+            health.recovering = Some(recovering.merged_with(health.recovering));
         }
+        // With the file `initialize`, the operator confirms that the server is new and has lost
+        // nothing.
         if health.recovering.is_some_and(|it| it.cause == Cause::Empty)
             && self.dir.has_initialize(self.disk.as_ref())?
         {
@@ -295,30 +338,33 @@ impl<'a> Start<'a> {
         Ok(())
     }
 
-    /// Checks the files beside `myid`.
+    /// Checks `roo.identity` and `roo.ensemble`.
     fn check_small_files(&mut self) -> Result<(), StoreError> {
         let (root, evidence) = (self.dir.root(), &self.settings.evidence);
-        self.doubts
+        self.recovery_reasons
             .extend(evidence.damage.clone().map(|error| (Cause::Damage, error)));
+        // Without `roo.identity`, the server has lost its cluster id, and the check that the logs
+        // belong to the snapshots.
         if evidence.is_missing && self.has_state && !self.is_copy {
-            self.doubt(
+            self.add_recovery_reason(
                 Cause::Outdated,
                 root.join(crate::identity::FILE),
                 "the file is missing",
             );
         }
         let versions = match ensemble_file::load(self.disk.as_ref(), root) {
-            Ok(known) => known.versions(),
+            Ok(ensembles) => ensembles.versions(),
             Err(error) if error.is_damage() => {
-                self.doubts.push((Cause::Damage, error));
+                self.recovery_reasons.push((Cause::Damage, error));
                 self.has_damaged_ensembles = true;
                 self.state.ensembles = ensemble_file::Versions::default();
                 return Ok(());
             }
             Err(error) => return Err(error),
         };
+        // With an outdated `roo.ensemble`, the server would count quorums in a former ensemble.
         if std::mem::replace(&mut self.state.ensembles, versions) > versions && !self.is_copy {
-            self.doubt(
+            self.add_recovery_reason(
                 Cause::Outdated,
                 ensemble_file::path(root),
                 "the file is missing or old",
@@ -327,13 +373,14 @@ impl<'a> Start<'a> {
         Ok(())
     }
 
-    /// The epochs in `roo.state`, or if it has none, those in Apache's files.
+    /// Determines the epochs from `roo.state` and from the files `acceptedEpoch` and
+    /// `currentEpoch`.
     fn epochs(&mut self, last: Zxid) -> Result<Epochs, StoreError> {
         let (disk, dir) = (self.disk.as_ref(), &self.dir.snapshots);
         let Some((_, stored)) = self.state.member else {
             return match epoch_file::infer(disk, dir, last) {
                 Err(error) if error.is_damage() || matches!(error, StoreError::Layout { .. }) => {
-                    self.doubts.push((Cause::Damage, error));
+                    self.recovery_reasons.push((Cause::Damage, error));
                     Ok(Epochs {
                         accepted: last.epoch(),
                         current: last.epoch(),
@@ -347,6 +394,8 @@ impl<'a> Start<'a> {
                 self.repaired.push(error.problem());
                 Ok(0)
             }
+            // Epoch files have no checksum. With a damaged, huge epoch, leaders would reject this
+            // server.
             Ok(Some(epoch)) if epoch.saturating_sub(stored.accepted) > MAX_FOREIGN_EPOCHS => {
                 let path = dir.join(file.name());
                 self.repaired.push(format!(
@@ -357,23 +406,28 @@ impl<'a> Start<'a> {
             }
             read => read.map(Option::unwrap_or_default),
         };
+        // Use the highest value, or the server could break a promise to a prospective leader.
         let accepted = read(EpochFile::Accepted)?
             .max(stored.accepted)
             .max(last.epoch());
         let current = read(EpochFile::Current)?;
+        // The marks in an outdated `roo.state` can't prove that the log is complete.
         if accepted > stored.accepted || current > stored.current {
             let what = "the epochs are ahead of roo.state: another program has used the directory, \
                         or one of these files is wrong";
-            self.doubt(Cause::Outdated, dir.clone(), what);
+            self.add_recovery_reason(Cause::Outdated, dir.clone(), what);
         }
         let current = stored
             .current
             .max(if current <= accepted { current } else { 0 });
-        Ok(Epochs { accepted, current }.reaching(last))
+        Ok(Epochs { accepted, current }.advanced_to(last))
     }
 
-    /// Changes the files. `roo.state` says that the server is recovering before anything is given
-    /// up, and raises the durable mark only when everything is synced.
+    /// Writes the result of the assessment to disk, and creates the store.
+    ///
+    /// `roo.state` records the recovery before any file is moved aside; otherwise a crash could
+    /// leave a shortened history that looks intact. The durable mark is only raised after
+    /// everything is synced; otherwise a power failure would look like damage.
     fn finish(self, scan: &mut Scan) -> Result<(Store, OpenReport), StoreError> {
         let (disk, dir, settings) = (self.disk.as_ref(), self.dir, self.settings);
         let (last, is_own) = (scan.replayed.last, self.has_state && !self.is_copy);
@@ -401,10 +455,12 @@ impl<'a> Start<'a> {
         let kept = is_damaged.then(salvage).transpose()?;
         let snapshot = scan.snapshot.as_ref();
         let snapshot_path = snapshot.map(|file| file.path.as_path());
-        let mut sync_history = || settle(disk, &dir.logs, snapshot_path, &scan.replayed);
+        let mut sync_history = || make_durable(disk, &dir.logs, snapshot_path, &scan.replayed);
         // A process that was killed may have replaced `roo.ensemble` only in the page cache.
+        // Without a sync, a power failure could bring back the old ensemble after the new one was
+        // used.
         let has_ensembles = store.state.ensembles != ensemble_file::Versions::default();
-        let syncs_root = has_ensembles && !rebreak::has(Bug::UnsyncedEnsemble);
+        let syncs_root = has_ensembles && !injected_bugs::has(Bug::UnsyncedEnsemble);
         let root = syncs_root.then_some(SyncTarget::Dir(dir.root()));
         disk.join(&mut sync_history, &mut || sync_all(disk, root))?;
         if settings.log.force_sync {
@@ -416,10 +472,11 @@ impl<'a> Start<'a> {
             .save()
             .and_then(|()| epochs.map_or(Ok(()), store_epochs));
         match written {
-            // A standalone server can still serve reads, and a member waits for space.
+            // A full disk must not prevent the start: a standalone server can still serve reads,
+            // and a member waits for space.
             Err(error) if error.is_full() && is_own => store.file.reopen(disk),
             Err(error) if error.is_full() => {}
-            written => written.and_then(|()| remove_marks(disk, dir, epochs.is_some()))?,
+            written => written.and_then(|()| remove_marker_files(disk, dir, epochs.is_some()))?,
         }
         if epochs.is_some() {
             store.ensembles = ensemble_file::load(disk, dir.root())?;
@@ -427,7 +484,7 @@ impl<'a> Start<'a> {
         let found = list_snapshots(disk, &dir.snapshots)?.into_iter();
         let unverified = found.filter(|file| Some(file) != snapshot);
         store.unverified_snapshots = unverified.map(|file| file.path).collect();
-        let (state, doubts) = (&store.state, self.doubts.iter());
+        let (state, recovery_reasons) = (&store.state, self.recovery_reasons.iter());
         let unfinished = scan.unfinished.iter().map(|file| file.path.clone());
         let opened = OpenReport {
             snapshot: snapshot.map(|file| file.zxid),
@@ -440,27 +497,29 @@ impl<'a> Start<'a> {
             witnessed: state.witnessed.clone(),
             recovering: state.health.recovering,
             is_forced: state.is_forced,
-            doubts: doubts
+            recovery_reasons: recovery_reasons
                 .map(|(cause, error)| (*cause, error.problem()))
                 .collect(),
             repaired: self.repaired,
-            kept,
+            moved_aside: kept,
         };
         Ok((store, opened))
     }
 }
 
-/// Removes the files with which an operator has decided something for one start. If `initialize`
-/// stayed, a member that loses its files would look new, although it has made promises.
-fn remove_marks(disk: &dyn Disk, dir: &DataDir, is_member: bool) -> Result<(), StoreError> {
+/// Removes the operator's marker files `initialize` and `roo.recover`, which apply to one start. If
+/// `initialize` stayed, a member that loses its files would look new, although it has made
+/// promises.
+fn remove_marker_files(disk: &dyn Disk, dir: &DataDir, is_member: bool) -> Result<(), StoreError> {
     if is_member {
         dir.remove_initialize(disk)?;
     }
     dir.remove_force_mark(disk)
 }
 
-/// Writes down what was found, and then gives up the files that can't be used. The predecessors of
-/// the lost epochs stay until the history goes on, so that logs that are put back can be verified.
+/// Records the damage in `roo.state`, and then moves the unusable files aside. The predecessors of
+/// the lost epochs stay until new records are appended, so that logs that are put back can be
+/// verified.
 fn salvage(
     store: &mut Store,
     disk: &dyn Disk,
@@ -469,7 +528,8 @@ fn salvage(
     scan: &mut Scan,
     has_damaged_ensembles: bool,
 ) -> Result<ReplacedFiles, StoreError> {
-    // The next start would take a later epoch in Apache's file for another program's work.
+    // Lower `currentEpoch` first. If it were ahead of `roo.state` after a crash, the next start
+    // would conclude that another program has used the directory, and raise the epoch again.
     if let Some((_, epochs)) = store.state.member {
         let (file, dir) = (EpochFile::Current, &dir.snapshots);
         if epoch_file::read(disk, dir, file).is_ok_and(|it| it > Some(epochs.current)) {
@@ -496,7 +556,7 @@ fn move_aside(
     let last = scan.replayed.last;
     let is_rejected = |path: &PathBuf| scan.rejected.iter().any(|(file, _)| file.path == *path);
     let is_lost = |zxid| scan.loss.is_some() && (zxid > last || scan.snapshot.is_none());
-    take_snapshots(
+    move_snapshots(
         disk,
         dir,
         |file| is_rejected(&file.path) || is_lost(file.zxid),
@@ -507,7 +567,8 @@ fn move_aside(
     };
     let mut moved = Vec::new();
     let mut rewritten = None;
-    // Logs can overlap, so the names don't show which ones follow the last verified record.
+    // Logs can overlap, so the names don't show which ones follow the last verified record. A later
+    // log that stayed would be replayed at the next start.
     let mut is_later = scan.last_log.is_none() && damaged.is_some();
     for log in list_logs(disk, &dir.logs)? {
         let is_last = Some(&log.path) == scan.last_log.as_ref();
@@ -521,12 +582,17 @@ fn move_aside(
         }
         is_later |= is_last;
     }
-    take_logs(disk, dir, |log| moved.contains(&log.path), replaced)?;
+    move_logs(disk, dir, |log| moved.contains(&log.path), replaced)?;
     if let Some((copy, LogFile { zxid, path, .. })) = rewritten {
-        // Moving the file loses its valid records in a crash, so that is for a full or failing disk.
+        // Prefer copying the damaged log: if it's moved, a crash before the rename below loses its
+        // valid records. Move it only if the copy fails, on a full or failing disk.
         let keep = |target: &_| copy_file(disk, &path, target);
-        if replaced.logs.keep(disk, &log_name(zxid), keep).is_err() {
-            replaced.logs.take(disk, &dir.logs, &path)?;
+        if replaced
+            .logs
+            .write_file(disk, &log_name(zxid), keep)
+            .is_err()
+        {
+            replaced.logs.move_in(disk, &dir.logs, &path)?;
         }
         disk.rename(&copy, &path).at("rename", &copy)?;
         moved.push(path);

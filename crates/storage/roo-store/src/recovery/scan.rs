@@ -12,24 +12,27 @@ use crate::disk::Disk;
 use crate::error::{REPAIR, StoreError};
 use crate::file_name::{SnapshotFile, list_logs};
 use crate::history::HistoryRecord;
+use crate::injected_bugs::{self, Bug};
 use crate::log::reader::{LogReader, LogWarning, Record, last_zxid};
 use crate::predecessors::{Continuity, Predecessors};
-use crate::rebreak::{self, Bug};
 
 /// What `roo.state` says about the logs.
 pub(super) struct ExpectedLogs {
-    /// `None` if that is unknown.
+    /// The zxid up to which the log was synced; `None` if that is unknown.
     pub(super) durable_mark: Option<Zxid>,
-    /// Later records stay unapplied; `None` applies all.
+    /// The zxid up to which the log is known to be committed. Later records stay unapplied, because
+    /// a leader may still truncate them; `None` applies all.
     pub(super) commit_mark: Option<Zxid>,
+    /// The last zxid before each epoch.
     pub(super) predecessors: Predecessors,
     /// Whether the server is and was a member of an ensemble.
     pub(super) is_member: bool,
-    /// An epoch that begins up to here without a known predecessor can't be verified.
-    pub(super) chained_up_to: Zxid,
+    /// An epoch that begins at or before this zxid must have an entry in `predecessors`; otherwise
+    /// the history is reported as unverified.
+    pub(super) predecessors_required_upto: Zxid,
 }
 
-/// Why the history is shorter than it was.
+/// Evidence that the end of the history has been lost.
 pub(super) struct Loss {
     pub(super) error: StoreError,
     /// The history is known to have reached this zxid.
@@ -42,7 +45,7 @@ pub(super) struct Loss {
 #[derive(Default)]
 pub(super) struct Scan {
     pub(super) snapshot: Option<SnapshotFile>,
-    /// The newer snapshots that are damaged.
+    /// The damaged snapshots that were tried before `snapshot`, each with its error.
     pub(super) rejected: Vec<(SnapshotFile, StoreError)>,
     pub(super) unfinished: Vec<SnapshotFile>,
     pub(super) replayed: ReplayReport,
@@ -52,13 +55,16 @@ pub(super) struct Scan {
     pub(super) unapplied: VecDeque<HistoryRecord>,
     pub(super) predecessors: Predecessors,
     pub(super) loss: Option<Loss>,
-    /// Where the history may have a gap.
+    /// The first epoch boundary at which a gap can't be ruled out.
     pub(super) unverified: Option<StoreError>,
     /// Whether leaders may have truncated this history.
     is_truncatable: bool,
-    chained_up_to: Zxid,
+    predecessors_required_upto: Zxid,
 }
 
+/// Loads the newest usable snapshot into `loader`, and replays the logs until they end or are
+/// damaged. Damage is reported in the result.
+///
 /// # Errors
 /// If something other than damage prevents reading, such as a missing key or permission.
 pub(super) fn scan(
@@ -68,26 +74,28 @@ pub(super) fn scan(
     expected: ExpectedLogs,
     loader: &mut dyn Loader,
 ) -> Result<Scan, StoreError> {
-    let found = snapshots(disk.as_ref(), &dir.snapshots)?;
+    let listing = snapshots(disk.as_ref(), &dir.snapshots)?;
     let mut scan = Scan {
         predecessors: expected.predecessors.clone(),
         is_truncatable: expected.is_member,
-        chained_up_to: expected.chained_up_to,
+        predecessors_required_upto: expected.predecessors_required_upto,
         ..Scan::default()
     };
-    let consistent_at = scan.load_snapshot(disk.as_ref(), &found.candidates, loader)?;
-    scan.unfinished.clone_from(&found.unfinished);
+    let consistent_at = scan.load_snapshot(disk.as_ref(), &listing.candidates, loader)?;
+    scan.unfinished.clone_from(&listing.unfinished);
+    // Apache's snapshots may contain parts of later transactions. Stopping before `consistent_at`
+    // would leave an inconsistent tree.
     let apply_upto = expected.commit_mark.map(|mark| mark.max(consistent_at));
-    let stop = if scan.snapshot.is_some() || scan.begins_empty(disk.as_ref(), dir, settings)? {
+    let failure = if scan.snapshot.is_some() || scan.begins_empty(disk.as_ref(), dir, settings)? {
         let reader = LogReader::after(
             Arc::clone(disk),
             &dir.logs,
             scan.applied,
             settings.max_payload,
         )?;
-        let refuses = rebreak::has(Bug::RefusedReordering);
-        let mut reader = reader.synced_up_to(expected.durable_mark.filter(|_| !refuses));
-        let stop = scan.replay(
+        let ignores_mark = injected_bugs::has(Bug::RefusedReordering);
+        let mut reader = reader.synced_up_to(expected.durable_mark.filter(|_| !ignores_mark));
+        let failure = scan.replay(
             &mut reader,
             apply_upto,
             settings.max_unapplied_bytes,
@@ -95,26 +103,28 @@ pub(super) fn scan(
         )?;
         scan.replayed.files = reader.opened().to_vec();
         scan.replayed.warnings = reader.warnings().to_vec();
-        stop
+        failure
     } else {
         Some(scan.missing_snapshot(dir))
     };
     let last = scan.replayed.last;
-    let log = stop.as_ref().map(|error| error.path().to_owned());
+    let log = failure.as_ref().map(|error| error.path().to_owned());
     let mark = expected
         .durable_mark
-        .filter(|_| !rebreak::has(Bug::NoDurableMark));
+        .filter(|_| !injected_bugs::has(Bug::NoDurableMark));
+    // A log that was cut at a record boundary looks intact; only the durable mark reveals the loss.
     let mut reached = mark.unwrap_or_default();
-    if stop.is_some() {
+    if failure.is_some() {
         let newest = list_logs(disk.as_ref(), &dir.logs)?.pop().map(|log| {
-            // If the mark is lost or old, any of its records may have been acknowledged.
+            // If the durable mark is lost or older than the newest log, any record in that log may
+            // have been acknowledged. Ignoring them would understate what this server has lost.
             let last = (mark < Some(log.zxid)).then(|| last_zxid(disk.as_ref(), &log));
             last.flatten().unwrap_or(log.zxid)
         });
         reached = reached.max(last.next()).max(newest.unwrap_or_default());
     }
-    // An older snapshot and the log can replace a damaged one. Without any, it's unknown whether
-    // the history began with an empty state.
+    // A damaged snapshot is harmless if an older one and the log cover it. If no snapshot is
+    // usable, the logs alone aren't enough: the history may not have begun with an empty state.
     let is_needed =
         |(file, _): &&(SnapshotFile, StoreError)| file.zxid > last || scan.snapshot.is_none();
     let unusable = scan
@@ -122,10 +132,10 @@ pub(super) fn scan(
         .iter()
         .find(is_needed)
         .map(|(file, error)| (file.zxid, error.clone()));
-    let unusable = unusable.or_else(|| found.lost_end(last));
+    let unusable = unusable.or_else(|| listing.find_proof_of_loss(last));
     reached = reached.max(unusable.as_ref().map_or(last, |(zxid, _)| *zxid));
-    let error = unusable.map(|(_, error)| error).or(stop);
-    let error = error.or_else(|| (reached > last).then(|| scan.short_log(dir, reached)));
+    let error = unusable.map(|(_, error)| error).or(failure);
+    let error = error.or_else(|| (reached > last).then(|| scan.short_log_error(dir, reached)));
     let log = log.or_else(|| scan.torn_log());
     scan.loss = error.map(|error| Loss {
         error,
@@ -135,7 +145,7 @@ pub(super) fn scan(
     Ok(scan)
 }
 
-fn damage(record: &Record<'_>, what: String) -> StoreError {
+fn gap_error(record: &Record<'_>, what: String) -> StoreError {
     StoreError::gap(record.file, record.offset, what)
 }
 
@@ -148,7 +158,7 @@ impl Scan {
         loader: &mut dyn Loader,
     ) -> Result<Zxid, StoreError> {
         for file in candidates {
-            let loaded = match self.removed(file.zxid, &file.path, 0) {
+            let loaded = match self.truncated_record_error(file.zxid, &file.path, 0) {
                 Some(error) => Err(error),
                 None => loader.load_snapshot(disk, file),
             };
@@ -165,8 +175,9 @@ impl Scan {
         Ok(Zxid::ZERO)
     }
 
-    /// The error for a file that contains a change which a leader has removed from the history.
-    fn removed(&self, zxid: Zxid, file: &Path, offset: u64) -> Option<StoreError> {
+    /// Returns an error if `zxid` is a change that a leader has truncated from the history. Loading
+    /// it from an old copy of its file would make this server diverge from the others.
+    fn truncated_record_error(&self, zxid: Zxid, file: &Path, offset: u64) -> Option<StoreError> {
         (self.is_truncatable && self.predecessors.excludes(zxid)).then(|| {
             let what =
                 format!("record {zxid} was removed from the history: the file is an old copy");
@@ -185,7 +196,8 @@ impl Scan {
         match first_record(disk, &dir.logs, settings.max_payload) {
             Ok(first) => Ok(first.is_none_or(|first| first == Zxid(1))
                 || (settings.trust_empty && self.rejected.is_empty())),
-            // The replay reports it.
+            // Let the replay run into the damage, so that it isn't misreported as a missing
+            // snapshot.
             Err(error) if error.is_damage() => Ok(true),
             Err(error) => Err(error),
         }
@@ -207,13 +219,16 @@ impl Scan {
                 Err(error) if error.is_damage() => return Ok(Some(error)),
                 Err(error) => return Err(error),
             };
-            if let Some(error) = self.removed(record.zxid, record.file, record.offset) {
+            if let Some(error) =
+                self.truncated_record_error(record.zxid, record.file, record.offset)
+            {
                 return Ok(Some(error));
             }
             if let Some(gap) = self.gap_before(&record) {
                 return Ok(Some(gap));
             }
-            // Apache's server logs a request that it couldn't decode under the previous zxid.
+            // Apache's server logs a request that it couldn't decode under the previous zxid. Apply
+            // such a record at once, so that `unapplied` never has two records with one zxid.
             let is_repeated = record.zxid == self.replayed.last;
             self.replayed.last = record.zxid;
             self.replayed.records += 1;
@@ -245,14 +260,17 @@ impl Scan {
         }
     }
 
-    /// Checks that a record follows the last one, and notes where an unknown epoch begins.
+    /// Returns an error if records are missing before `record`. Records the predecessor of an epoch
+    /// that isn't in the table yet.
     fn gap_before(&mut self, record: &Record<'_>) -> Option<StoreError> {
         let (before, zxid) = (self.replayed.last, record.zxid);
         let missing = match self.predecessors.check(before, zxid) {
             Continuity::Complete => return None,
             Continuity::Gap(predecessor) => predecessor,
+            // The table should have this epoch but doesn't, so the end of the previous epoch could
+            // be missing unnoticed.
             Continuity::Unknown
-                if zxid <= self.chained_up_to
+                if zxid <= self.predecessors_required_upto
                     && before.epoch() < zxid.epoch()
                     && zxid != Zxid::new(1, 1) =>
             {
@@ -262,7 +280,9 @@ impl Scan {
                 return None;
             }
             Continuity::Unknown => {
-                // Another program may have continued from a snapshot that was ahead of its log.
+                // Another program, such as Apache's server, may have continued from a snapshot that
+                // was ahead of its log. If that snapshot is damaged, replaying across it would skip
+                // changes.
                 let mut skipped = self.rejected.iter().map(|(file, _)| file.zxid);
                 let skipped = skipped.find(|it| before < *it && *it < zxid && it.counter() > 0);
                 if skipped.is_none() {
@@ -274,7 +294,7 @@ impl Scan {
         let what = format!(
             "record {zxid} follows {before}, but the history goes on to {missing}: changes are missing"
         );
-        Some(damage(record, what))
+        Some(gap_error(record, what))
     }
 
     fn missing_snapshot(&self, dir: &DataDir) -> StoreError {
@@ -295,7 +315,7 @@ impl Scan {
         StoreError::layout(&dir.snapshots, what, advice)
     }
 
-    fn short_log(&self, dir: &DataDir, reached: Zxid) -> StoreError {
+    fn short_log_error(&self, dir: &DataDir, reached: Zxid) -> StoreError {
         let last = self.replayed.last;
         StoreError::layout(
             self.replayed.files.last().unwrap_or(&dir.logs),

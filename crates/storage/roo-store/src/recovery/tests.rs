@@ -89,7 +89,7 @@ fn recovered(disk: &SimDisk) -> Result<i64, StoreError> {
     }
     let replayed = replay(disk, &dir.logs, base)?;
     let snapshot = snapshot.map(|file| file.path.as_path());
-    settle(disk, &dir.logs, snapshot, &replayed)?;
+    make_durable(disk, &dir.logs, snapshot, &replayed)?;
     Ok(replayed.last.0)
 }
 

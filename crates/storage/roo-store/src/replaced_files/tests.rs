@@ -6,7 +6,7 @@ use crate::testing::data_dir;
 fn put_aside(disk: &SimDisk, reason: Reason, date: &str, bytes: usize) -> ReplacedFiles {
     let mut replaced_files = ReplacedFiles::new(disk, &data_dir(disk, "/d"), reason, date).unwrap();
     let write = |path: &Path| small_file::replace(disk, path, &vec![1; bytes]);
-    let kept = replaced_files.logs.keep(disk, "log.1", write);
+    let kept = replaced_files.logs.write_file(disk, "log.1", write);
     kept.unwrap();
     replaced_files
 }

@@ -112,5 +112,5 @@ fn an_incomplete_snapshot_does_not_become_one_that_looks_whole() {
     assert!(!rewritten.contains(&path));
     let snapshots = list_snapshots(&disk, &data_dir(&disk, "/d").snapshots).unwrap();
     let incomplete = snapshots.iter().find(|file| file.path == path).unwrap();
-    assert!(!snapshot_file::looks_whole(&disk, incomplete).unwrap());
+    assert!(!snapshot_file::looks_complete(&disk, incomplete).unwrap());
 }

@@ -85,7 +85,7 @@ fn any_fault_in_any_file_is_repaired_from_memory() {
                 assert_eq!(scrub(&mut server).unwrap(), NOTHING, "{cell}");
                 let again = Server::on(&disk.after_crash(Crash::Lost), member);
                 assert_eq!(
-                    (again.opened.doubts, again.opened.repaired),
+                    (again.opened.recovery_reasons, again.opened.repaired),
                     (vec![], vec![]),
                     "{cell}"
                 );

@@ -7,11 +7,11 @@ use std::sync::Arc;
 use crate::disk::layer::DiskLayer;
 use crate::disk::{Disk, DiskFile, OpenMode};
 
-/// Gets the number of bytes after each read. It may wait, or make the read fail.
+/// A callback that gets the size of each read, in bytes. It may sleep, or make the read fail.
 type OnRead = Arc<dyn Fn(usize) -> io::Result<()> + Send + Sync>;
 
-/// Drops a file from the page cache before and after it's read, and reads nothing ahead. Passes
-/// everything else to another disk.
+/// Drops a file from the page cache before and after it's read, and reads nothing ahead. All other
+/// operations are delegated to the inner disk.
 pub struct UncachedDisk {
     disk: Arc<dyn Disk>,
     on_read: OnRead,

@@ -1,5 +1,6 @@
-//! Encrypted snapshots: after the header, the content of a plain file in sealed parts of 64 KiB.
-//! The last part, which may be shorter, is marked, so a shortened file isn't valid.
+//! Encrypted snapshots. After the header, the file has the content of an unencrypted snapshot in
+//! parts of 64 KiB, each of them sealed (encrypted and authenticated) separately. The last part,
+//! which may be shorter, is marked, so that a truncated file is detected.
 
 use std::io::{self, Read, Write};
 
@@ -10,11 +11,11 @@ use crate::encryption::{self, FileCipher, Nonces};
 const PART: usize = 64 << 10;
 /// The size of a part in the file.
 const SEALED_PART: usize = PART + encryption::OVERHEAD;
-/// Marks the place of the last part.
-const LAST: u64 = 1 << 63;
-const BEGIN: u64 = encryption::HEADER_LEN as u64;
+/// Set in the authenticated position of the last part.
+const LAST_PART_FLAG: u64 = 1 << 63;
+const FIRST_PART_OFFSET: u64 = encryption::HEADER_LEN as u64;
 
-pub(super) struct SealingWriter<W> {
+pub(super) struct EncryptingWriter<W> {
     out: W,
     cipher: FileCipher,
     /// The data of the next part.
@@ -24,22 +25,22 @@ pub(super) struct SealingWriter<W> {
     offset: u64,
 }
 
-impl<W: Write> SealingWriter<W> {
-    /// Continues a file that has only a header.
+impl<W: Write> EncryptingWriter<W> {
+    /// Creates a writer for `out`, to which the header must already have been written.
     pub(super) fn new(out: W, cipher: FileCipher) -> Self {
         Self {
             out,
             cipher,
             data: Vec::with_capacity(PART),
             sealed: Vec::with_capacity(SEALED_PART),
-            offset: BEGIN,
+            offset: FIRST_PART_OFFSET,
         }
     }
 
     fn write_part(&mut self, mark: u64) -> io::Result<()> {
         let position = self.offset | mark;
         self.sealed.clear();
-        let mut nonces = Nonces::draw()?;
+        let mut nonces = Nonces::random()?;
         self.cipher
             .seal(&mut nonces, position, &self.data, &mut self.sealed)?;
         self.out.write_all(&self.sealed)?;
@@ -49,12 +50,12 @@ impl<W: Write> SealingWriter<W> {
     }
 
     pub(super) fn finish(mut self) -> io::Result<W> {
-        self.write_part(LAST)?;
+        self.write_part(LAST_PART_FLAG)?;
         Ok(self.out)
     }
 }
 
-impl<W: Write> Write for SealingWriter<W> {
+impl<W: Write> Write for EncryptingWriter<W> {
     fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
         // A full part waits for more data, because it may be the last one.
         if self.data.len() == PART && !bytes.is_empty() {
@@ -70,7 +71,7 @@ impl<W: Write> Write for SealingWriter<W> {
     }
 }
 
-pub(super) struct OpeningReader<R> {
+pub(super) struct DecryptingReader<R> {
     input: R,
     cipher: FileCipher,
     part: Vec<u8>,
@@ -82,7 +83,7 @@ pub(super) struct OpeningReader<R> {
     len: u64,
 }
 
-impl<R: Read> OpeningReader<R> {
+impl<R: Read> DecryptingReader<R> {
     /// Reads the parts of a file of `len` bytes; `input` begins after the header.
     pub(super) fn new(input: R, cipher: FileCipher, len: u64) -> Self {
         Self {
@@ -90,7 +91,7 @@ impl<R: Read> OpeningReader<R> {
             cipher,
             part: Vec::new(),
             unread: 0..0,
-            offset: BEGIN,
+            offset: FIRST_PART_OFFSET,
             len,
         }
     }
@@ -103,16 +104,17 @@ impl<R: Read> OpeningReader<R> {
         let count = opened
             .map(<[u8]>::len)
             .ok_or_else(|| not_authentic(self.offset))?;
-        self.unread = encryption::DATA..encryption::DATA + count;
+        self.unread = encryption::DATA_OFFSET..encryption::DATA_OFFSET + count;
         self.offset += size as u64;
         Ok(())
     }
 }
 
-/// The size of the part at an offset, and its place for the cipher.
+/// For the part at `offset` in a file of `len` bytes, returns its size and the position with which
+/// it's authenticated.
 fn part_at(offset: u64, len: u64) -> (usize, u64) {
     match usize::try_from(len.saturating_sub(offset)) {
-        Ok(rest) if rest <= SEALED_PART => (rest, offset | LAST),
+        Ok(rest) if rest <= SEALED_PART => (rest, offset | LAST_PART_FLAG),
         _ => (SEALED_PART, offset),
     }
 }
@@ -125,10 +127,10 @@ fn not_authentic(offset: u64) -> io::Error {
     io::Error::new(io::ErrorKind::InvalidData, what)
 }
 
-impl<R: Read> Read for OpeningReader<R> {
+impl<R: Read> Read for DecryptingReader<R> {
     fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
         // Even an empty snapshot has a last part.
-        let is_new = self.offset == BEGIN;
+        let is_new = self.offset == FIRST_PART_OFFSET;
         if self.unread.is_empty() && (self.offset < self.len || is_new) {
             self.read_part()?;
         }
@@ -140,18 +142,18 @@ impl<R: Read> Read for OpeningReader<R> {
     }
 }
 
-/// The length of the content of a file with `len` bytes.
-pub(super) fn opened_len(len: u64) -> u64 {
-    let sealed = len.saturating_sub(BEGIN);
+/// The length of the decrypted content of a file with `len` bytes.
+pub(super) fn decrypted_len(len: u64) -> u64 {
+    let sealed = len.saturating_sub(FIRST_PART_OFFSET);
     let parts = sealed.div_ceil(SEALED_PART as u64);
     sealed.saturating_sub(parts * encryption::OVERHEAD as u64)
 }
 
-/// Whether a file ends with its last part.
-pub(super) fn has_end(file: &dyn DiskFile, cipher: &FileCipher) -> io::Result<bool> {
+/// Whether the file ends with a valid part that is marked as the last one, and so isn't truncated.
+pub(super) fn has_last_part(file: &dyn DiskFile, cipher: &FileCipher) -> io::Result<bool> {
     let len = file.size()?;
-    let whole = len.saturating_sub(BEGIN + 1) / SEALED_PART as u64;
-    let offset = BEGIN + whole * SEALED_PART as u64;
+    let whole = len.saturating_sub(FIRST_PART_OFFSET + 1) / SEALED_PART as u64;
+    let offset = FIRST_PART_OFFSET + whole * SEALED_PART as u64;
     let (size, position) = part_at(offset, len);
     let mut part = vec![0; size];
     let count = read_full_at(file, offset, &mut part)?;

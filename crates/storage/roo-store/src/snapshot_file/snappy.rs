@@ -31,9 +31,9 @@ impl<W: Write> SnappyWriter<W> {
     pub(super) fn write_all(&mut self, mut bytes: &[u8]) -> io::Result<()> {
         while !bytes.is_empty() {
             let n = bytes.len().min(BLOCK - self.block.len());
-            let (now, later) = bytes.split_at(n);
-            self.block.extend_from_slice(now);
-            bytes = later;
+            let (chunk, rest) = bytes.split_at(n);
+            self.block.extend_from_slice(chunk);
+            bytes = rest;
             if self.block.len() == BLOCK {
                 self.write_block()?;
             }
@@ -61,8 +61,8 @@ impl<W: Write> SnappyWriter<W> {
 pub(super) struct SnappyReader<R> {
     input: R,
     block: Vec<u8>,
-    at: usize,
-    started: bool,
+    read_offset: usize,
+    has_read_header: bool,
 }
 
 impl<R: Read> SnappyReader<R> {
@@ -70,19 +70,20 @@ impl<R: Read> SnappyReader<R> {
         Self {
             input,
             block: Vec::new(),
-            at: 0,
-            started: false,
+            read_offset: 0,
+            has_read_header: false,
         }
     }
 
+    /// Reads and decompresses the next block. Returns false at the end of the stream.
     fn next_block(&mut self) -> io::Result<bool> {
-        if !self.started {
+        if !self.has_read_header {
             let mut header = [0; 16];
             self.input.read_exact(&mut header)?;
             if !header.starts_with(&SNAPPY_MAGIC) {
                 return Err(io::Error::other("no snappy stream"));
             }
-            self.started = true;
+            self.has_read_header = true;
         }
         let mut length = [0; 4];
         if self.input.read(&mut length[..1])? == 0 {
@@ -105,25 +106,25 @@ impl<R: Read> SnappyReader<R> {
             return Err(io::Error::other("unreasonable size of a snappy block"));
         }
         self.block = snap::raw::Decoder::new().decompress_vec(&compressed)?;
-        self.at = 0;
+        self.read_offset = 0;
         Ok(true)
     }
 }
 
 impl<R: Read> Read for SnappyReader<R> {
     fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
-        while self.at == self.block.len() {
+        while self.read_offset == self.block.len() {
             if !self.next_block()? {
                 return Ok(0);
             }
         }
-        let rest = self.block.get(self.at..).unwrap_or_default();
+        let rest = self.block.get(self.read_offset..).unwrap_or_default();
         let n = rest.len().min(buffer.len());
         let (Some(target), Some(source)) = (buffer.get_mut(..n), rest.get(..n)) else {
             return Ok(0);
         };
         target.copy_from_slice(source);
-        self.at += n;
+        self.read_offset += n;
         Ok(n)
     }
 }

@@ -66,7 +66,7 @@ proptest! {
         let body: Vec<u8> = (0..=250).flat_map(|byte| [byte ^ seed; 7]).cycle().take(len).collect();
         let trailer = trailers()[trailer];
         let (disk, file) = write(&body, ALL[compression], trailer);
-        prop_assert!(looks_whole(&disk, &file).unwrap());
+        prop_assert!(looks_complete(&disk, &file).unwrap());
         let (found, found_trailer) = read(&disk, &file, len).unwrap();
         prop_assert_eq!(found, body);
         prop_assert_eq!(found_trailer, trailer);
@@ -87,7 +87,7 @@ proptest! {
             bytes.splice(0..0, head.iter().copied());
         }
         let (disk, file) = with_bytes(&bytes, compression);
-        looks_whole(&disk, &file).unwrap();
+        looks_complete(&disk, &file).unwrap();
         prop_assert!(read(&disk, &file, len).is_err());
     }
 }
@@ -168,5 +168,5 @@ fn a_discarded_snapshot_leaves_a_received_one_with_the_same_zxid_alone() {
         SnapshotWriter::create_received(Arc::new(disk.clone()), dir, Zxid(1), plain).unwrap();
     drop(own);
     let file = received.finish(Trailer::default()).unwrap();
-    assert!(looks_whole(&disk, &file).unwrap());
+    assert!(looks_complete(&disk, &file).unwrap());
 }

@@ -1,4 +1,4 @@
-//! The store's part in [`crate::scrub`]: the files are repaired from what the server has in memory.
+//! Repairs the damage that [`crate::scrub`] finds, from what the running server has in memory.
 //!
 //! All appended records must have been synced when these methods are called. Their errors leave the
 //! store usable: ending the process would lose the only good copy.
@@ -10,14 +10,14 @@ use crate::disk::Disk;
 use crate::epoch_file::{self, EpochFile};
 use crate::error::StoreError;
 use crate::file_name::{SnapshotFile, list_logs};
-use crate::history_replacement::{take_logs, take_snapshots};
+use crate::history_replacement::{move_logs, move_snapshots};
 use crate::replaced_files::ReplacedFiles;
 use crate::scrub::{Baseline, UncachedDisk};
 use crate::{ensemble_file, small_file};
 
 impl Store {
-    /// What the files must contain; `None` while the server is recovering, because it can't trust
-    /// its memory either.
+    /// Captures what the files must contain, for a scrub to compare them with. Returns `None` while
+    /// the server is recovering, because its state in memory can't be trusted either.
     #[must_use]
     pub fn baseline(&self) -> Option<Baseline> {
         self.health().recovering.is_none().then(|| Baseline {
@@ -37,18 +37,19 @@ impl Store {
     }
 
     /// Rewrites `roo.state`, `roo.ensemble` and the epochs if they aren't what this server has
-    /// written, and adds what was wrong to `found`.
+    /// written, and describes each problem in `findings`.
     ///
     /// # Errors
     /// If a file is inaccessible or can't be rewritten.
-    pub fn repair_small_files(&mut self, found: &mut Vec<String>) -> Result<(), StoreError> {
-        // The disk was full, so any of them may be old.
+    pub fn repair_small_files(&mut self, findings: &mut Vec<String>) -> Result<(), StoreError> {
+        // The last save failed, as on a full disk, so outdated files don't indicate damage. Retry
+        // it.
         if !self.file.is_saved() {
             return self.save();
         }
         let disk: &dyn Disk = &UncachedDisk::new(Arc::clone(&self.disk), |_| Ok(()));
         let matches = self.file.matches(disk, &self.state);
-        if small_file::needs_repair(self.file.path(), matches, found)? {
+        if small_file::needs_repair(self.file.path(), matches, findings)? {
             self.save()?;
         }
         let Some((_, epochs)) = self.state.member else {
@@ -57,7 +58,7 @@ impl Store {
         let (root, dir) = (self.dir.root(), &self.dir.snapshots);
         let matches =
             ensemble_file::load(disk, root).map(|it| it.versions() == self.state.ensembles);
-        if small_file::needs_repair(&ensemble_file::path(root), matches, found)? {
+        if small_file::needs_repair(&ensemble_file::path(root), matches, findings)? {
             ensemble_file::store(disk, root, &self.ensembles)?;
         }
         for (file, epoch) in [
@@ -66,17 +67,18 @@ impl Store {
         ] {
             let matches = match epoch_file::read(disk, dir, file) {
                 Err(StoreError::Layout { .. }) => Ok(false),
-                read => read.map(|found| found == Some(epoch)),
+                read => read.map(|stored| stored == Some(epoch)),
             };
-            if small_file::needs_repair(&dir.join(file.name()), matches, found)? {
+            if small_file::needs_repair(&dir.join(file.name()), matches, findings)? {
                 epoch_file::store(disk, dir, file, epoch)?;
             }
         }
         Ok(())
     }
 
-    /// Passes the files in `damage` to `replaced`. The log must have been rolled since they were
-    /// found, and `snapshot` must contain every record up to there.
+    /// Moves the files that the errors in `damage` name to `replaced`. The log must have been
+    /// rolled since the damage was found, and `snapshot` must contain every record before that
+    /// roll.
     ///
     /// # Errors
     /// If a file can't be moved.
@@ -88,7 +90,9 @@ impl Store {
     ) -> Result<(), StoreError> {
         let disk = self.disk.as_ref();
         let is_damaged = |path: &_| damage.iter().any(|error| error.path() == path);
-        // Without a known predecessor, a start from an older snapshot wouldn't notice the gap.
+        // Removing a log leaves a gap. If the next log begins an epoch whose preceding zxid isn't
+        // recorded, a start from an older snapshot wouldn't notice the gap, so such snapshots are
+        // moved too.
         let logs = list_logs(disk, &self.dir.logs)?;
         let hidden_gap = logs.windows(2).rev().find_map(|pair| {
             let next = pair[1].zxid;
@@ -96,11 +100,11 @@ impl Store {
             (is_damaged(pair[0].path.as_path()) && is_hidden).then_some(next)
         });
         // The new snapshot may have replaced a damaged one with the same name.
-        let is_taken = |file: &SnapshotFile| {
+        let should_move = |file: &SnapshotFile| {
             let is_unusable = is_damaged(&file.path) || Some(file.zxid) < hidden_gap;
             is_unusable && file.path != snapshot.path
         };
-        take_snapshots(disk, &self.dir, is_taken, replaced)?;
-        take_logs(disk, &self.dir, |log| is_damaged(&log.path), replaced)
+        move_snapshots(disk, &self.dir, should_move, replaced)?;
+        move_logs(disk, &self.dir, |log| is_damaged(&log.path), replaced)
     }
 }

@@ -25,7 +25,7 @@ fn member_disk() -> SimDisk {
 /// Starts a member that must trust its files.
 fn intact(disk: &SimDisk) -> Server {
     let server = Server::on(disk, MEMBER);
-    assert_eq!(server.opened.doubts, []);
+    assert_eq!(server.opened.recovery_reasons, []);
     assert_eq!(*server.store.health(), Health::default());
     server
 }
@@ -86,7 +86,7 @@ fn a_crash_at_any_step_of_a_new_servers_life_loses_nothing_and_raises_no_doubt()
         };
         let steps = crash_at_every_step(&disk, work, |disk, promised, _| {
             let server = Server::on(disk, member);
-            assert_eq!(server.opened.doubts, []);
+            assert_eq!(server.opened.recovery_reasons, []);
             assert_eq!(server.store.health().findings, []);
             assert!(server.history.starts_with(&promised.history));
             let all = [zxids(1, 1..=4), zxids(2, 1..=2), zxids(3, 1..=1)].concat();
@@ -132,7 +132,7 @@ fn a_crash_at_any_step_of_overlapping_syncs_loses_nothing_and_raises_no_doubt() 
             };
             crash_at_every_step(&disk, work, |disk, promised, _| {
                 let server = Server::on(disk, member);
-                assert_eq!(server.opened.doubts, []);
+                assert_eq!(server.opened.recovery_reasons, []);
                 assert!(server.store.last() >= *promised);
                 assert!(zxids(1, 1..=5).starts_with(&server.history));
             });
@@ -324,7 +324,10 @@ fn a_server_is_recovering_while_an_old_snapshot_replaces_its_history() {
                 (server.history, server.opened.epochs.current),
                 (whole_history(), 2)
             ),
-            Some(Recovering { cause, had }) => {
+            Some(Recovering {
+                cause,
+                highest_known_position: had,
+            }) => {
                 assert_eq!(
                     (cause, had),
                     (Cause::OldSnapshot, Position::of(Zxid::new(2, 10)))
@@ -341,7 +344,10 @@ fn a_wrong_tree_is_never_trusted_again() {
     let work = |disk: &Arc<dyn Disk>, is_known: &mut bool| {
         let mut server = Server::start(disk, MEMBER)?;
         let (cause, had) = (Cause::Divergence, Position::of(server.store.last()));
-        let recovering = Recovering { cause, had };
+        let recovering = Recovering {
+            cause,
+            highest_known_position: had,
+        };
         server.store.begin_recovery(recovering, "it differs", NOW)?;
         *is_known = true;
         server.install(&leaders)?;

@@ -1,4 +1,4 @@
-//! What a disk can do to files.
+//! Injects file damage and crashes into a simulated disk, for tests.
 
 use std::io;
 use std::path::{Path, PathBuf};

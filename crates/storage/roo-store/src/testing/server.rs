@@ -112,12 +112,12 @@ pub(crate) struct Server {
     pub(crate) dir: DataDir,
     pub(crate) store: Store,
     pub(crate) opened: OpenReport,
-    /// Applied or not.
+    /// The zxids of all logged records, applied or not.
     pub(crate) history: Vec<Zxid>,
 }
 
 impl Server {
-    /// Starts a server that must be able to.
+    /// Starts a server, and panics if that fails.
     pub(crate) fn on(disk: &SimDisk, member: Option<ServerId>) -> Self {
         Self::start(&(Arc::new(disk.clone()) as _), member).unwrap()
     }

@@ -1,7 +1,7 @@
-//! The variables and directories of Bitnami's image.
+//! Translates the environment variables of Bitnami's ZooKeeper image into server settings.
 //!
-//! Those for TLS and logins, and `ZOO_CFG_*`, apply at every start, and aren't written to `zoo.cfg`:
-//! a file from an earlier start must not switch them off, and shouldn't contain passwords.
+//! The variables for TLS and authentication, and `ZOO_CFG_*`, apply at every start and aren't
+//! written to `zoo.cfg`: a file from an earlier start must not override them, or contain passwords.
 
 use std::fmt::Write as _;
 use std::fs;
@@ -11,7 +11,7 @@ use std::path::Path;
 use roo_config::ConfigError;
 use roo_config::parse::Settings;
 
-use super::{Container, OTHERS};
+use super::{Container, OTHER_VARIABLES};
 
 pub(super) const CONF_DIR: &str = "opt/bitnami/zookeeper/conf";
 pub(super) const VOLUME: &str = "bitnami/zookeeper";
@@ -31,13 +31,14 @@ const KEYS: [(&str, &str); 9] = [
     ),
     ("ZOO_PEER_TYPE", "peerType"),
 ];
-/// The same for those that are `yes` or `no`.
+/// Boolean variables (`yes` or `no`), and the keys in `zoo.cfg` that they set.
 const SWITCHES: [(&str, &str); 3] = [
     ("ZOO_ENABLE_ADMIN_SERVER", "admin.enableServer"),
     ("ZOO_RECONFIG_ENABLED", "reconfigEnabled"),
     ("ZOO_LISTEN_ALLIPS_ENABLED", "quorumListenOnAllIPs"),
 ];
-/// The ends of the variables after `ZOO_TLS_CLIENT_` and `ZOO_TLS_QUORUM_`, and those of their keys.
+/// Key store and trust store settings: the variable's suffix after `ZOO_TLS_CLIENT_` or
+/// `ZOO_TLS_QUORUM_`, and the key's suffix after `ssl.` or `ssl.quorum.`.
 const STORES: [(&str, &str); 6] = [
     ("KEYSTORE_FILE", "keyStore.location"),
     ("KEYSTORE_PASSWORD", "keyStore.password"),
@@ -46,8 +47,9 @@ const STORES: [(&str, &str); 6] = [
     ("TRUSTSTORE_PASSWORD", "trustStore.password"),
     ("TRUSTSTORE_TYPE", "trustStore.type"),
 ];
-/// All other variables. The last five only matter to Java or to the image's scripts.
-const NAMES: [&str; 23] = [
+/// Bitnami's variables that don't map directly to one key. The last five only matter to Java or to
+/// the image's scripts.
+const SPECIAL_VARIABLES: [&str; 23] = [
     "ALLOW_ANONYMOUS_LOGIN",
     "ZOO_SERVER_ID",
     "ZOO_PORT_NUMBER",
@@ -81,7 +83,7 @@ const PROMETHEUS: &str = "org.apache.zookeeper.metrics.prometheus.PrometheusMetr
 pub(super) fn is_variable(name: &str) -> bool {
     let prefixes = ["ZOO_TLS_CLIENT_", "ZOO_TLS_QUORUM_"];
     let store = prefixes.iter().find_map(|it| name.strip_prefix(it));
-    NAMES.contains(&name)
+    SPECIAL_VARIABLES.contains(&name)
         || KEYS.iter().chain(&SWITCHES).any(|row| row.0 == name)
         || STORES.iter().any(|row| Some(row.0) == store)
         || key_of(name).is_some()
@@ -93,12 +95,12 @@ fn key_of(variable: &str) -> Option<String> {
     (key != "EXTRA").then(|| key.replace('_', "."))
 }
 
-fn list(text: &str) -> Vec<&str> {
+fn split_list(text: &str) -> Vec<&str> {
     let items = text.split([';', ',', ' ']);
     items.filter(|item| !item.is_empty()).collect()
 }
 
-fn refusal(problem: String) -> ConfigError {
+fn environment_error(problem: String) -> ConfigError {
     ConfigError::at("environment", problem)
 }
 
@@ -107,13 +109,15 @@ impl Container {
     pub(super) fn read_secret_files(&mut self) -> Result<(), ConfigError> {
         for (variable, path) in self.variables.clone() {
             let name = variable.strip_suffix("_FILE").unwrap_or_default();
-            let is_shared = OTHERS.contains(&name) || super::KEYS.iter().any(|row| row.0 == name);
-            let is_known = is_shared || name == "JVMFLAGS" || is_variable(name);
+            let is_official =
+                OTHER_VARIABLES.contains(&name) || super::KEYS.iter().any(|row| row.0 == name);
+            let is_known = is_official || name == "JVMFLAGS" || is_variable(name);
             if !is_known || key_of(name).is_some() || path.is_empty() {
                 continue;
             }
-            let text = fs::read_to_string(&path)
-                .map_err(|error| refusal(format!("{variable}: cannot read {path}: {error}")))?;
+            let text = fs::read_to_string(&path).map_err(|error| {
+                environment_error(format!("{variable}: cannot read {path}: {error}"))
+            })?;
             self.variables.remove(&variable);
             let value = text.trim_end_matches('\n').to_owned();
             self.variables.insert(name.to_owned(), value);
@@ -122,17 +126,18 @@ impl Container {
     }
 
     /// Whether the variables were written for Bitnami's image.
-    pub(super) fn is_bitnamis(&self) -> bool {
-        self.variables.keys().any(|name| is_variable(name)) || self.has_bitnamis_servers()
+    pub(super) fn uses_bitnami_variables(&self) -> bool {
+        self.variables.keys().any(|name| is_variable(name)) || self.has_bitnami_server_syntax()
     }
 
-    fn has_bitnamis_servers(&self) -> bool {
+    fn has_bitnami_server_syntax(&self) -> bool {
         let servers = self.value("ZOO_SERVERS");
         servers.is_some_and(|servers| !servers.starts_with("server."))
     }
 
-    /// A variable that is `yes` or `no`. Bitnami's image takes every other word for `no`.
-    fn switch(&self, name: &str) -> Result<Option<bool>, ConfigError> {
+    /// Parses a boolean variable. Unlike in Bitnami's image, an unrecognised value is an error, not
+    /// `no`.
+    fn bool_value(&self, name: &str) -> Result<Option<bool>, ConfigError> {
         let value = self.value(name);
         match value.as_deref().map(str::to_ascii_lowercase).as_deref() {
             None => Ok(None),
@@ -148,12 +153,13 @@ impl Container {
     }
 
     fn is_on(&self, name: &str) -> Result<bool, ConfigError> {
-        Ok(self.switch(name)? == Some(true))
+        Ok(self.bool_value(name)? == Some(true))
     }
 
+    /// The value of the variable `name`, which must be set because the variable `switch` is on.
     fn required(&self, name: &str, switch: &str) -> Result<String, ConfigError> {
         let value = self.value(name);
-        value.ok_or_else(|| refusal(format!("{switch} also needs {name}")))
+        value.ok_or_else(|| environment_error(format!("{switch} also needs {name}")))
     }
 
     /// Whether a variable `ZOO_CFG_*` sets this key.
@@ -168,7 +174,7 @@ impl Container {
         let given = given.filter_map(|(name, key)| Some((*key, self.value(name)?)));
         let mut keys: Vec<_> = given.collect();
         for (name, key) in SWITCHES {
-            keys.extend(self.switch(name)?.map(|is_on| (key, is_on.to_string())));
+            keys.extend(self.bool_value(name)?.map(|is_on| (key, is_on.to_string())));
         }
         if self.is_on("ZOO_ENABLE_PROMETHEUS_METRICS")? {
             keys.push(("metricsProvider.className", PROMETHEUS.to_owned()));
@@ -184,26 +190,26 @@ impl Container {
         Ok(keys)
     }
 
-    /// The `server.N` lines, separated by spaces, also if `ZOO_SERVERS` has Bitnami's form.
+    /// The `server.N` lines, separated by spaces, from `ZOO_SERVERS` in either image's syntax.
     pub(super) fn servers(&self) -> Result<String, ConfigError> {
         let port = self.value("ZOO_PORT_NUMBER").unwrap_or("2181".into());
         let id = self.value("ZOO_SERVER_ID").unwrap_or("1".into());
-        let alone = format!("server.{id}=localhost:2888:3888;{port}");
+        let standalone = format!("server.{id}=localhost:2888:3888;{port}");
         let Some(servers) = self.value("ZOO_SERVERS") else {
-            return Ok(alone);
+            return Ok(standalone);
         };
         let invalid = |entry: &str| {
             let expected = "entries such as server.1=zk1:2888:3888;2181, separated by spaces, or \
                             such as zk1:2888:3888::1";
             ConfigError::expected("environment", "ZOO_SERVERS", Some(entry.into()), expected)
         };
-        if !self.has_bitnamis_servers() {
+        if !self.has_bitnami_server_syntax() {
             let mut entries = servers.split_whitespace();
             let other = entries.find(|entry| !entry.starts_with("server."));
             return other.map_or(Ok(servers.clone()), |entry| Err(invalid(entry)));
         }
         let mut lines = Vec::new();
-        for (entry, position) in list(&servers).into_iter().zip(1_u32..) {
+        for (entry, position) in split_list(&servers).into_iter().zip(1_u32..) {
             let numbered = entry.rsplit_once("::");
             let numbered = numbered.and_then(|(address, id)| Some((address, id.parse().ok()?)));
             let (address, id) = numbered.unwrap_or((entry, position));
@@ -215,11 +221,12 @@ impl Container {
         Ok(if lines.len() > 1 {
             lines.join(" ")
         } else {
-            alone
+            standalone
         })
     }
 
-    /// Sets the keys for TLS and logins, and those of `ZOO_CFG_*`. The JAAS file goes to `dir`.
+    /// Applies the variables for TLS and authentication, and `ZOO_CFG_*`. If a JAAS file is needed,
+    /// it's written to `dir`.
     pub(super) fn apply_bitnami(
         &self,
         dir: &Path,
@@ -228,18 +235,18 @@ impl Container {
         if self.is_on("ZOO_TLS_CLIENT_ENABLE")? {
             let port = self.value("ZOO_TLS_PORT_NUMBER").unwrap_or("3181".into());
             settings.option("ZOO_TLS_PORT_NUMBER", "secureClientPort", &port);
-            self.tls("ZOO_TLS_CLIENT", "ZOO_TLS_CLIENT_AUTH", "ssl", settings)?;
+            self.apply_tls("ZOO_TLS_CLIENT", "ZOO_TLS_CLIENT_AUTH", "ssl", settings)?;
         }
         if self.is_on("ZOO_TLS_QUORUM_ENABLE")? {
             settings.option("ZOO_TLS_QUORUM_ENABLE", "sslQuorum", "true");
             let client_auth = "ZOO_TLS_QUORUM_CLIENT_AUTH";
-            self.tls("ZOO_TLS_QUORUM", client_auth, "ssl.quorum", settings)?;
+            self.apply_tls("ZOO_TLS_QUORUM", client_auth, "ssl.quorum", settings)?;
         }
         let jaas = self.client_logins(settings)? + &self.server_logins(settings)?;
         if !jaas.is_empty() {
             let path = dir.join("roo-jaas.conf");
             if !self.is_probe {
-                write_private(&path, &jaas).map_err(|error| super::unwritten(&path, &error))?;
+                write_private(&path, &jaas).map_err(|error| super::write_error(&path, &error))?;
             }
             let (key, path) = ("java.security.auth.login.config", path.to_string_lossy());
             settings.option("environment", key, &path);
@@ -252,44 +259,46 @@ impl Container {
         Ok(())
     }
 
-    fn tls(
+    fn apply_tls(
         &self,
         prefix: &str,
         client_auth: &str,
-        keys: &str,
+        key_prefix: &str,
         settings: &mut Settings,
     ) -> Result<(), ConfigError> {
-        for (end, key) in STORES {
-            let name = format!("{prefix}_{end}");
-            if end.ends_with("_FILE") {
+        for (suffix, key) in STORES {
+            let name = format!("{prefix}_{suffix}");
+            if suffix.ends_with("_FILE") {
                 self.required(&name, &format!("{prefix}_ENABLE"))?;
             }
             if let Some(value) = self.value(&name) {
-                settings.option(&name, &format!("{keys}.{key}"), &value);
+                settings.option(&name, &format!("{key_prefix}.{key}"), &value);
             }
         }
         let value = self.value(client_auth).unwrap_or("need".into());
-        settings.option(client_auth, &format!("{keys}.clientAuth"), &value);
+        settings.option(client_auth, &format!("{key_prefix}.clientAuth"), &value);
         Ok(())
     }
 
-    /// Returns the section of the JAAS file for clients, if they log in.
+    /// Enables SASL for clients if `ZOO_ENABLE_AUTH` is on, and returns the JAAS section for it.
     fn client_logins(&self, settings: &mut Settings) -> Result<String, ConfigError> {
         const SWITCH: &str = "ZOO_ENABLE_AUTH";
         if !self.is_on(SWITCH)? {
-            if self.switch("ALLOW_ANONYMOUS_LOGIN")? == Some(false) {
+            if self.bool_value("ALLOW_ANONYMOUS_LOGIN")? == Some(false) {
                 let problem = format!("ALLOW_ANONYMOUS_LOGIN=no also needs {SWITCH}=yes");
-                return Err(refusal(problem));
+                return Err(environment_error(problem));
             }
             return Ok(String::new());
         }
         settings.option(SWITCH, "authProvider.sasl", SASL);
-        // Compat: C-291 - Bitnami's image starts a server once to restrict the ACL of the root.
+        // Compat: C-291 Bitnami's image restricts the ACL of `/` at its first start. We have no
+        // script for that, so every client must log in instead.
         settings.option(SWITCH, "sessionRequireClientSASLAuth", "true");
         section("Server", &self.users("ZOO_SERVER", SWITCH)?)
     }
 
-    /// Returns the sections of the JAAS file for other servers, if they log in.
+    /// Enables SASL between servers if `ZOO_ENABLE_QUORUM_AUTH` is on, and returns the JAAS
+    /// sections.
     fn server_logins(&self, settings: &mut Settings) -> Result<String, ConfigError> {
         const SWITCH: &str = "ZOO_ENABLE_QUORUM_AUTH";
         if !self.is_on(SWITCH)? {
@@ -300,18 +309,19 @@ impl Container {
         }
         let user = self.required("ZOO_QUORUM_LEARNER_USER", SWITCH)?;
         let password = self.required("ZOO_QUORUM_LEARNER_PASSWORD", SWITCH)?;
-        let own = [("username".into(), user), ("password".into(), password)];
+        let credentials = [("username".into(), user), ("password".into(), password)];
         let users = self.users("ZOO_QUORUM_SERVER", SWITCH)?;
-        Ok(section("QuorumLearner", &own)? + &section("QuorumServer", &users)?)
+        Ok(section("QuorumLearner", &credentials)? + &section("QuorumServer", &users)?)
     }
 
-    /// The options `user_NAME` for `PREFIX_USERS` and `PREFIX_PASSWORDS`.
+    /// The JAAS options `user_NAME=PASSWORD` from the variables `PREFIX_USERS` and
+    /// `PREFIX_PASSWORDS`.
     fn users(&self, prefix: &str, switch: &str) -> Result<Vec<(String, String)>, ConfigError> {
         let users = self.required(&format!("{prefix}_USERS"), switch)?;
         let passwords = self.required(&format!("{prefix}_PASSWORDS"), switch)?;
-        let (users, passwords) = (list(&users), list(&passwords));
+        let (users, passwords) = (split_list(&users), split_list(&passwords));
         if users.len() != passwords.len() {
-            return Err(refusal(format!(
+            return Err(environment_error(format!(
                 "{prefix}_USERS and {prefix}_PASSWORDS must have the same number of entries"
             )));
         }
@@ -325,10 +335,11 @@ impl Container {
 fn section(name: &str, options: &[(String, String)]) -> Result<String, ConfigError> {
     let mut text = format!("{name} {{\n  {DIGEST} required");
     for (option, value) in options {
-        // Bitnami's image doesn't escape them, so there they don't stand for themselves.
+        // Bitnami's image writes these characters unescaped, so there they act as JAAS syntax.
+        // Reject them rather than end up with a different password.
         let is_special = |text: &str| text.contains(['"', '\\', '\n', '\r']) || text.contains("${");
         if is_special(option) || is_special(value) {
-            return Err(refusal(format!(
+            return Err(environment_error(format!(
                 "{option}: names and passwords must not contain \", \\, ${{ or line breaks"
             )));
         }
@@ -337,7 +348,8 @@ fn section(name: &str, options: &[(String, String)]) -> Result<String, ConfigErr
     Ok(text + ";\n};\n")
 }
 
-/// Replaces a file atomically by one that only its owner can read. Health checks run this, too.
+/// Atomically replaces a file with one that only its owner can read, unless the content is
+/// unchanged.
 fn write_private(path: &Path, text: &str) -> std::io::Result<()> {
     if fs::read(path).is_ok_and(|old| old == text.as_bytes()) {
         return Ok(());

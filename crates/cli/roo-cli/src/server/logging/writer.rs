@@ -13,11 +13,11 @@ use std::time::Duration;
 
 use parking_lot::{Condvar, Mutex};
 
-/// Bytes of lines that may wait for the output.
+/// The maximum total size of the queued lines.
 const QUEUE_BYTES: usize = 1024 * 1024;
-/// How long a caller waits for its line.
+/// How long a logging thread waits for its line to be written.
 const LINE_TIMEOUT: Duration = Duration::from_millis(10);
-/// How long a process that ends waits for all lines.
+/// How long an exiting process waits for the queue to drain.
 const FLUSH_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// A bounded queue of lines in front of an output.
@@ -35,21 +35,21 @@ struct Queue {
     /// Lines dropped before the first one in `lines`.
     dropped: u64,
     /// Whether any line hasn't been written yet.
-    is_busy: bool,
-    /// Whether a caller has timed out since the queue was last empty.
-    is_behind: bool,
+    has_unwritten: bool,
+    /// Whether a wait has timed out since the queue was last empty. While set, callers don't wait.
+    is_backlogged: bool,
 }
 
 impl Writer {
-    /// Starts the thread. `report` formats the line that says how many were dropped.
+    /// Starts the writer thread. `report` formats the notice about a number of dropped lines.
     pub(super) fn start(
         output: impl Write + Send + 'static,
         report: impl Fn(u64) -> String + Send + 'static,
     ) -> io::Result<Arc<Self>> {
         let writer = Arc::new(Self::default());
-        let own = Arc::clone(&writer);
+        let worker = Arc::clone(&writer);
         let thread = thread::Builder::new().name("roo-stderr".into());
-        thread.spawn(move || own.run(output, report))?;
+        thread.spawn(move || worker.run(output, report))?;
         Ok(writer)
     }
 
@@ -61,12 +61,12 @@ impl Writer {
         while queue.bytes > QUEUE_BYTES && queue.pop().is_some() {
             queue.dropped += 1;
         }
-        queue.is_busy = true;
+        queue.has_unwritten = true;
         self.queued.notify_one();
-        if !queue.is_behind {
+        if !queue.is_backlogged {
             self.emptied
-                .wait_while_for(&mut queue, |it| it.is_busy, LINE_TIMEOUT);
-            queue.is_behind = queue.is_busy;
+                .wait_while_for(&mut queue, |it| it.has_unwritten, LINE_TIMEOUT);
+            queue.is_backlogged = queue.has_unwritten;
         }
     }
 
@@ -74,7 +74,7 @@ impl Writer {
     pub(super) fn flush(&self) {
         let mut queue = self.queue.lock();
         self.emptied
-            .wait_while_for(&mut queue, |it| it.is_busy, FLUSH_TIMEOUT);
+            .wait_while_for(&mut queue, |it| it.has_unwritten, FLUSH_TIMEOUT);
     }
 
     fn run(&self, mut output: impl Write, report: impl Fn(u64) -> String) {
@@ -95,7 +95,7 @@ impl Writer {
             if let Some(line) = queue.pop() {
                 return (std::mem::take(&mut queue.dropped), line);
             }
-            (queue.is_busy, queue.is_behind) = (false, false);
+            (queue.has_unwritten, queue.is_backlogged) = (false, false);
             self.emptied.notify_all();
             self.queued.wait(&mut queue);
         }

@@ -1,5 +1,6 @@
-//! The commands for temporary servers: a line of JSON on stdin for each, and one on stdout when it
-//! has taken effect. docs/book/src/reference/temporary.md describes them.
+//! The commands with which a test controls temporary servers. Each command is a line of JSON on
+//! stdin, and is answered by a line on stdout once it has taken effect.
+//! docs/book/src/reference/temporary.md describes them.
 
 use std::io::IsTerminal;
 use std::net::SocketAddr;
@@ -26,13 +27,14 @@ use super::TIMEOUT;
 use super::proxy::{Credentials, LostReply, Proxy, read_head};
 use super::servers::{POLL_INTERVAL, Servers};
 
-/// Maximum length of a command in bytes. A path of this length fits into what the proxy examines.
-const LINE_BYTES: u64 = 4000;
+/// Maximum length of a command in bytes. It's below the proxy's `HEAD_BYTES`, so that the proxy
+/// sees enough of a request to match any path given to `lose_reply`.
+const LINE_BYTES_MAX: u64 = 4000;
 
 /// The timeout to request for a session that is about to be closed.
 const SESSION_TIMEOUT_MS: i32 = 30_000;
 
-// Serde only rejects unknown members in variants with braces.
+// Variants without fields have braces, because serde only rejects unknown fields in those.
 #[derive(Deserialize)]
 #[serde(tag = "command", rename_all = "snake_case", deny_unknown_fields)]
 enum Command {
@@ -76,17 +78,18 @@ impl TryFrom<Value> for Session {
         let text = value.as_str().filter(|text| text.starts_with("0x"));
         let id = value.as_i64().or(unsigned);
         let id = id.or_else(|| hexadecimal::parse(text?));
-        let wrong = || format!("{value} isn't a session: expected an integer, or text with 0x");
-        id.map(|id| Self(SessionId(id))).ok_or_else(wrong)
+        let invalid = || format!("{value} isn't a session: expected an integer, or text with 0x");
+        id.map(|id| Self(SessionId(id))).ok_or_else(invalid)
     }
 }
 
-/// Why the servers end.
+/// Why the temporary servers are shut down.
 #[derive(Clone, Copy, PartialEq, Eq)]
-pub(super) enum Ending {
-    /// By the command `shutdown`, which still needs its response.
+pub(super) enum ShutdownReason {
+    /// The command `shutdown` was received, and must be answered after the cleanup.
     Requested,
-    Silent,
+    /// A signal arrived, stdin was closed, or the parent process exited. No response is printed.
+    Implicit,
 }
 
 /// Carries out commands.
@@ -108,7 +111,8 @@ pub(super) async fn print(line: Value) -> Result<()> {
     Ok(spawn_blocking(move || terminal::print_json(&line)).await??)
 }
 
-/// Whether stdin ends when the process that writes to it does. Node.js uses sockets as pipes.
+/// Whether stdin is a pipe, and so closes when its writer exits. Sockets count, too, because
+/// Node.js uses them as pipes.
 fn is_input_a_pipe() -> bool {
     let kind = fstat(std::io::stdin()).map(|it| FileType::from_raw_mode(it.st_mode));
     matches!(kind, Ok(FileType::Fifo | FileType::Socket))
@@ -117,52 +121,53 @@ fn is_input_a_pipe() -> bool {
 impl Controller<'_> {
     /// Reads commands until the servers must end. Returns `None` if the input is a terminal or an
     /// empty file, such as `/dev/null`.
-    pub(super) async fn run(mut self) -> Result<Option<Ending>> {
+    pub(super) async fn run(mut self) -> Result<Option<ShutdownReason>> {
         // Reading from a terminal would take the input of a debugger, or stop a background job.
         if std::io::stdin().is_terminal() {
             return Ok(None);
         }
         let mut input = BufReader::new(tokio::io::stdin());
-        // A parent that had ended before this process asked for its id is only noticed by its pipe.
-        let mut ending = is_input_a_pipe().then_some(Ending::Silent);
+        // The end of a pipe means shutdown even without any command: if the parent exited before we
+        // looked up its process id, that is the only sign of it.
+        let mut reason = is_input_a_pipe().then_some(ShutdownReason::Implicit);
         while let Some(line) = read_line(&mut input).await {
-            ending = Some(Ending::Silent);
+            reason = Some(ShutdownReason::Implicit);
             let command = line.and_then(|line| Ok(serde_json::from_slice(&line)?));
             match command.context("invalid command") {
-                Ok(Command::Shutdown {}) => return Ok(Some(Ending::Requested)),
+                Ok(Command::Shutdown {}) => return Ok(Some(ShutdownReason::Requested)),
                 Ok(command) => {
                     let result = timeout(TIMEOUT, self.execute(command)).await;
                     self.proxy.unblock();
-                    let late = |_| Err(anyhow!("the command timed out after {TIMEOUT:?}"));
-                    respond(result.unwrap_or_else(late)).await?;
+                    let timed_out = |_| Err(anyhow!("the command timed out after {TIMEOUT:?}"));
+                    respond(result.unwrap_or_else(timed_out)).await?;
                 }
                 Err(error) => respond(Err(error)).await?,
             }
         }
-        Ok(ending)
+        Ok(reason)
     }
 
     async fn execute(&mut self, command: Command) -> Result<Value> {
         let id = |session: Option<Session>| session.map(|session| session.0);
-        let (server, signal, starts) = match command {
+        let (server, signal, should_start) = match command {
             Command::ExpireSession { session } => return self.expire(id(session)).await,
             Command::DropConnection { session } => return self.disconnect(id(session)).await,
             Command::LoseReply { session, path } => {
                 let is_path = path.as_ref().is_none_or(|path| path.starts_with('/'));
                 ensure!(is_path, "the path must start with /");
                 let session = id(session);
-                self.proxy.arm(LostReply { session, path })?;
+                self.proxy.add_fault(LostReply { session, path })?;
                 return Ok(json!({}));
             }
             Command::KillLeader {} => {
                 let leader = self.leader().await?;
-                self.servers.end(leader, Signal::KILL).await?;
-                self.servers.settle().await?;
+                self.servers.stop(leader, Signal::KILL).await?;
+                self.servers.await_stable().await?;
                 return Ok(json!({ "server": leader }));
             }
             Command::Status {} | Command::Shutdown {} => {
                 return Ok(json!({
-                    "leader": self.servers.settle().await?,
+                    "leader": self.servers.await_stable().await?,
                     "running": self.servers.running()?,
                     "lost_replies": self.proxy.lost_replies(),
                 }));
@@ -172,20 +177,20 @@ impl Controller<'_> {
             Command::Start { server } => (server, None, true),
             Command::Restart { server } => (server, Some(Signal::TERM), true),
         };
-        let server = self.servers.choose(server)?;
+        let server = self.servers.resolve_id(server)?;
         if let Some(signal) = signal {
-            self.servers.end(server, signal).await?;
+            self.servers.stop(server, signal).await?;
         }
-        if starts {
+        if should_start {
             self.servers.reap(server).await?;
             self.servers.start(server)?;
         }
-        self.servers.settle().await?;
+        self.servers.await_stable().await?;
         Ok(json!({}))
     }
 
     async fn leader(&mut self) -> Result<u16> {
-        let leader = self.servers.settle().await?;
+        let leader = self.servers.await_stable().await?;
         leader.context("there is no leader, because too few servers are running; start more")
     }
 
@@ -197,7 +202,9 @@ impl Controller<'_> {
         Ok(json!({ "connections": count }))
     }
 
-    /// Closes sessions behind their clients' backs, which the clients can't tell from an expiry.
+    /// Simulates the expiry of the `chosen` session, or of all: disconnects the client, and closes
+    /// its session over a separate connection. The client can't distinguish that from a real
+    /// expiry.
     async fn expire(&mut self, chosen: Option<SessionId>) -> Result<Value> {
         self.leader().await?;
         let sessions = self.proxy.block(chosen);
@@ -218,13 +225,18 @@ impl Controller<'_> {
         Ok(json!({ "sessions": count }))
     }
 
-    /// Closes a session. Returns the transaction, or `None` if the session had ended already.
-    async fn close(&mut self, session: SessionId, known: Credentials) -> Result<Option<Zxid>> {
-        // Only its own server knows a local session.
-        let mut server = known.server;
+    /// Closes a session. Returns the zxid of the closing, or `None` if the session had ended
+    /// already.
+    async fn close(
+        &mut self,
+        session: SessionId,
+        credentials: Credentials,
+    ) -> Result<Option<Zxid>> {
+        // Try the client's last server first: a local session exists only there.
+        let mut server = credentials.server;
         loop {
             // This fails if that server is down, or if the client's last handshake overtakes ours.
-            if let Ok(closed) = close_at(server, session, &known.password).await {
+            if let Ok(closed) = close_at(server, session, &credentials.password).await {
                 return Ok(closed);
             }
             sleep(POLL_INTERVAL).await;
@@ -269,14 +281,14 @@ async fn read_line(input: &mut BufReader<tokio::io::Stdin>) -> Option<Result<Vec
     let mut is_too_long = false;
     loop {
         let mut line = Vec::new();
-        let mut limited = (&mut *input).take(LINE_BYTES);
+        let mut limited = (&mut *input).take(LINE_BYTES_MAX);
         if limited.read_until(b'\n', &mut line).await.ok()? == 0 {
             return None;
         }
         if limited.limit() == 0 && !line.ends_with(b"\n") {
             is_too_long = true;
         } else if is_too_long {
-            return Some(Err(anyhow!("it's longer than {LINE_BYTES} bytes")));
+            return Some(Err(anyhow!("it's longer than {LINE_BYTES_MAX} bytes")));
         } else {
             return Some(Ok(line));
         }

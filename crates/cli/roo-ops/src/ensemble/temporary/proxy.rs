@@ -1,6 +1,7 @@
-//! Relays the connections of clients to the servers. It reads the start of each packet, to know the
-//! sessions and to find the reply that must be lost. Anything other than the plain client protocol,
-//! such as a four-letter word or TLS, is passed on unread.
+//! A TCP proxy between clients and temporary servers, which injects faults. It reads the start of
+//! each packet, to track sessions and to drop the replies that a test has asked it to drop.
+//! Anything other than the plain client protocol, such as a four-letter word or TLS, is forwarded
+//! unread.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::future::pending;
@@ -36,10 +37,10 @@ const ACCEPT_PAUSE: Duration = Duration::from_millis(50);
 #[derive(Clone, Default)]
 pub(super) struct Proxy(Arc<Mutex<State>>);
 
-/// Describes a write whose reply is to be lost.
+/// A fault to inject: the proxy drops the reply to a matching write, and closes the connection.
 pub(super) struct LostReply {
     pub(super) session: Option<SessionId>,
-    /// The start of the path. With this, only a successful write counts.
+    /// A prefix of the write's path. If it's set, only a successful write triggers the fault.
     pub(super) path: Option<String>,
 }
 
@@ -47,20 +48,21 @@ pub(super) struct LostReply {
 #[derive(Clone, Copy)]
 pub(super) struct Credentials {
     pub(super) password: [u8; PASSWORD_SIZE],
-    /// The server to which it was last connected.
+    /// The server to which the session was last connected.
     pub(super) server: SocketAddr,
 }
 
 #[derive(Default)]
 struct State {
-    /// The last number given to a connection or a fault.
-    serial: u64,
+    /// The last id assigned to a connection or a fault.
+    last_id: u64,
     connections: BTreeMap<u64, Connection>,
     /// The sessions that weren't closed. Some may have expired.
     sessions: BTreeMap<SessionId, Credentials>,
     /// Sessions that may not reconnect for now.
     blocked: BTreeSet<SessionId>,
-    armed: BTreeMap<u64, LostReply>,
+    /// The faults that haven't been triggered yet, by id.
+    pending_faults: BTreeMap<u64, LostReply>,
     lost_replies: u64,
 }
 
@@ -74,14 +76,18 @@ struct Connection {
 
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Phase {
+    /// The client hasn't sent its handshake yet.
     New,
+    /// The server hasn't answered the handshake yet.
     Connecting,
     Connected,
+    /// Another protocol, or a failed handshake: bytes are forwarded without parsing.
     Opaque,
 }
 
 struct Write {
     op: i32,
+    /// The ids of the pending faults that match this write.
     faults: Vec<u64>,
 }
 
@@ -99,7 +105,7 @@ impl Proxy {
         tokio::spawn(async move {
             loop {
                 match listener.accept().await {
-                    Ok((client, _)) => proxy.admit(client, server),
+                    Ok((client, _)) => proxy.spawn_connection(client, server),
                     Err(_) => sleep(ACCEPT_PAUSE).await,
                 }
             }
@@ -107,14 +113,14 @@ impl Proxy {
         Ok(address)
     }
 
-    fn admit(&self, client: TcpStream, server: SocketAddr) {
+    fn spawn_connection(&self, client: TcpStream, server: SocketAddr) {
         let mut state = self.0.lock();
-        state.serial += 1;
-        let (number, proxy) = (state.serial, self.clone());
+        state.last_id += 1;
+        let (id, proxy) = (state.last_id, self.clone());
         let task = tokio::spawn(async move {
             // After an error, the client sees a closed connection.
-            let _ = proxy.connect(number, client, server).await;
-            proxy.0.lock().connections.remove(&number);
+            let _ = proxy.connect(id, client, server).await;
+            proxy.0.lock().connections.remove(&id);
         });
         let connection = Connection {
             task,
@@ -122,15 +128,10 @@ impl Proxy {
             session: None,
             writes: BTreeMap::new(),
         };
-        state.connections.insert(number, connection);
+        state.connections.insert(id, connection);
     }
 
-    async fn connect(
-        &self,
-        number: u64,
-        mut client: TcpStream,
-        server: SocketAddr,
-    ) -> io::Result<()> {
+    async fn connect(&self, id: u64, mut client: TcpStream, server: SocketAddr) -> io::Result<()> {
         let mut upstream = TcpStream::connect(server).await?;
         client.set_nodelay(true)?;
         upstream.set_nodelay(true)?;
@@ -138,39 +139,39 @@ impl Proxy {
         let (from_server, mut to_server) = upstream.split();
         let requests = async {
             let _ = self
-                .relay(number, Direction::Requests, from_client, &mut to_server)
+                .relay(id, Direction::Requests, from_client, &mut to_server)
                 .await;
-            // The client may still wait for a reply, as `nc` does. The server closes the rest.
+            // Only half-close: the client may still wait for a reply, as `nc` does.
             let _ = to_server.shutdown().await;
             pending().await
         };
         let direction = Direction::Replies { server };
         tokio::select! {
             never = requests => never,
-            ended = self.relay(number, direction, from_server, &mut to_client) => ended,
+            ended = self.relay(id, direction, from_server, &mut to_client) => ended,
         }
     }
 
-    /// Passes packets on until the sender has finished, or until one of them must not arrive.
+    /// Forwards packets in one direction, until the sender closes or a packet has to be dropped.
     async fn relay(
         &self,
-        number: u64,
+        id: u64,
         direction: Direction,
         from: ReadHalf<'_>,
         to: &mut WriteHalf<'_>,
     ) -> io::Result<()> {
         let mut from = BufReader::new(from);
-        while let Some(first) = from.fill_buf().await?.first().copied() {
-            if self.0.lock().is_opaque(number, first) {
+        while let Some(first_byte) = from.fill_buf().await?.first().copied() {
+            if self.0.lock().is_opaque(id, first_byte) {
                 return copy_buf(&mut from, to).await.map(drop);
             }
             let (head, rest) = read_head(&mut from).await?;
             let packet = &head[LENGTH_SIZE..];
-            let passes = match direction {
-                Direction::Requests => self.0.lock().request(number, packet),
-                Direction::Replies { server } => self.0.lock().reply(number, server, packet),
+            let should_forward = match direction {
+                Direction::Requests => self.0.lock().inspect_request(id, packet),
+                Direction::Replies { server } => self.0.lock().inspect_reply(id, server, packet),
             };
-            if !passes {
+            if !should_forward {
                 break;
             }
             to.write_all(&head).await?;
@@ -197,7 +198,10 @@ impl Proxy {
     /// Keeps a session, or all known ones, from reconnecting until [`Proxy::unblock`].
     pub(super) fn block(&self, session: Option<SessionId>) -> Vec<(SessionId, Credentials)> {
         let mut state = self.0.lock();
-        let all = state.sessions.iter().map(|(id, known)| (*id, *known));
+        let all = state
+            .sessions
+            .iter()
+            .map(|(id, credentials)| (*id, *credentials));
         let chosen = Vec::from_iter(all.filter(|(id, _)| session.is_none_or(|it| it == *id)));
         state.blocked = chosen.iter().map(|(id, _)| *id).collect();
         chosen
@@ -212,16 +216,16 @@ impl Proxy {
         self.0.lock().sessions.remove(&session);
     }
 
-    /// Loses the reply to one write that is sent from now on.
-    pub(super) fn arm(&self, fault: LostReply) -> Result<()> {
+    /// Registers a fault, which drops the reply to the next matching write.
+    pub(super) fn add_fault(&self, fault: LostReply) -> Result<()> {
         let mut state = self.0.lock();
         if let Some(session) = fault.session {
             let is_known = state.sessions.contains_key(&session);
             ensure!(is_known, "session {session} doesn't exist, or has ended");
         }
-        state.serial += 1;
-        let number = state.serial;
-        state.armed.insert(number, fault);
+        state.last_id += 1;
+        let fault_id = state.last_id;
+        state.pending_faults.insert(fault_id, fault);
         Ok(())
     }
 
@@ -241,21 +245,22 @@ pub(super) async fn read_head(from: &mut (impl AsyncRead + Unpin)) -> io::Result
 }
 
 impl State {
-    /// Whether a connection's data aren't packets, given the first byte of the next one.
-    fn is_opaque(&mut self, number: u64, first: u8) -> bool {
-        let Some(connection) = self.connections.get_mut(&number) else {
+    /// Whether a connection must be forwarded without parsing. `first_byte` is its next unread
+    /// byte.
+    fn is_opaque(&mut self, id: u64, first_byte: u8) -> bool {
+        let Some(connection) = self.connections.get_mut(&id) else {
             return true;
         };
         // A handshake is short, so its length begins with a zero.
-        if connection.phase == Phase::New && first != 0 {
+        if connection.phase == Phase::New && first_byte != 0 {
             connection.phase = Phase::Opaque;
         }
         connection.phase == Phase::Opaque
     }
 
     /// Examines a client's packet. Returns whether it's passed on.
-    fn request(&mut self, number: u64, packet: &[u8]) -> bool {
-        let Some(connection) = self.connections.get_mut(&number) else {
+    fn inspect_request(&mut self, id: u64, packet: &[u8]) -> bool {
+        let Some(connection) = self.connections.get_mut(&id) else {
             return false;
         };
         if connection.phase == Phase::New {
@@ -271,9 +276,9 @@ impl State {
         if op == op_code::CLOSE_SESSION {
             self.sessions.remove(&session.unwrap_or_default());
         } else if op_code::is_write(op) {
-            let armed = self.armed.iter();
+            let armed = self.pending_faults.iter();
             let matching = armed.filter(|(_, fault)| fault.matches(session, op, body));
-            let faults: Vec<u64> = matching.map(|(number, _)| *number).collect();
+            let faults: Vec<u64> = matching.map(|(id, _)| *id).collect();
             if !faults.is_empty() {
                 connection.writes.insert(xid, Write { op, faults });
             }
@@ -282,8 +287,8 @@ impl State {
     }
 
     /// Examines a server's packet. Returns whether it's passed on.
-    fn reply(&mut self, number: u64, server: SocketAddr, packet: &[u8]) -> bool {
-        let Some(connection) = self.connections.get_mut(&number) else {
+    fn inspect_reply(&mut self, id: u64, server: SocketAddr, packet: &[u8]) -> bool {
+        let Some(connection) = self.connections.get_mut(&id) else {
             return false;
         };
         if connection.phase == Phase::Connecting {
@@ -309,10 +314,10 @@ impl State {
             || (write.op == op_code::MULTI && Reader::new(body).i32() == Ok(op_code::ERROR));
         let applies = |fault: &LostReply| fault.path.is_none() || !has_failed;
         let mut faults = write.faults.into_iter();
-        let Some(fault) = faults.find(|it| self.armed.get(it).is_some_and(applies)) else {
+        let Some(fault) = faults.find(|it| self.pending_faults.get(it).is_some_and(applies)) else {
             return true;
         };
-        self.armed.remove(&fault);
+        self.pending_faults.remove(&fault);
         self.lost_replies += 1;
         false
     }

@@ -1,4 +1,5 @@
-//! The processes of temporary servers, their ports and their directory.
+//! Starts, stops and polls the child processes that run temporary servers for tests, and manages
+//! their ports and their temporary directory.
 
 use std::fs::Permissions;
 use std::io::{self, PipeWriter};
@@ -40,15 +41,16 @@ const SETTINGS: [&str; 14] = [
     "extendedTypesEnabled=true",
     "znode.container.checkIntervalMs=100",
     "4lw.commands.whitelist=*",
-    // Through the proxy, the clients of every user would pass for the server's own user.
+    // All connections come from the proxy, so any user's client would be mistaken for the user who
+    // runs the server.
     "admin.trustServerUser=false",
 ];
 
 /// The time between two queries of a server that isn't ready.
 pub(super) const POLL_INTERVAL: Duration = Duration::from_millis(2);
 
-/// Removes the directory `$1` at the end of its input.
-const CLEANER: &str = r#"while read -r line; do :; done; rm -rf -- "$1""#;
+/// A shell script that waits until its stdin is closed, and then removes the directory `$1`.
+const CLEANER_SCRIPT: &str = r#"while read -r line; do :; done; rm -rf -- "$1""#;
 
 /// All servers, whether they run or not.
 pub(super) struct Servers {
@@ -56,12 +58,13 @@ pub(super) struct Servers {
     dir: TempDir,
     /// The arguments that all servers have in common.
     arguments: Vec<String>,
-    /// Removes the directory if this process is killed.
+    /// The shell that runs `CLEANER_SCRIPT`, to remove the directory even if this process is
+    /// killed.
     cleaner: Option<Child>,
-    /// The cleaner's input. It's also the servers' output, so it ends after the last process that
-    /// could write to the directory.
+    /// The write end of the cleaner's stdin. The servers inherit it as their stdout, so the pipe
+    /// only closes once every process that could write to the directory has exited.
     cleaner_input: PipeWriter,
-    words: FourLetterClient,
+    four_letter: FourLetterClient,
 }
 
 struct Server {
@@ -74,7 +77,7 @@ struct Server {
 
 struct Process {
     child: Child,
-    /// The server exits when this is closed, which the system does if this process is killed.
+    /// The server exits when its stdin is closed, which also happens if the supervisor is killed.
     _input: Option<ChildStdin>,
 }
 
@@ -132,16 +135,16 @@ impl Servers {
             .permissions(Permissions::from_mode(0o700))
             .tempdir()
             .context("cannot create a temporary directory; set TMPDIR to a writable one")?;
-        // The servers' settings and the ready line are text.
+        // The path must be UTF-8, because it appears in the servers' settings and in JSON output.
         ensure!(
             dir.path().to_str().is_some(),
             "the path {} isn't valid UTF-8; set TMPDIR to another directory",
             dir.path().display()
         );
         let (output, cleaner_input) = io::pipe()?;
-        // Without a shell, only the cleanup after SIGKILL is missing.
+        // A failure to spawn the cleaner is tolerated: it's only needed after a SIGKILL.
         let cleaner = Command::new("/bin/sh")
-            .args(["-c", CLEANER, "roo-cleaner"])
+            .args(["-c", CLEANER_SCRIPT, "roo-cleaner"])
             .arg(dir.path())
             .env("PATH", cleaner_path())
             .stdin(output)
@@ -161,7 +164,7 @@ impl Servers {
             arguments,
             cleaner: cleaner.ok(),
             cleaner_input,
-            words: FourLetterClient::plain(),
+            four_letter: FourLetterClient::plain(),
         };
         if count > 1 {
             servers.form_ensemble()?;
@@ -169,7 +172,8 @@ impl Servers {
         Ok(servers)
     }
 
-    /// The list has no addresses for clients: Curator would adopt them, and bypass the proxy.
+    /// Configures the servers as each other's peers, with a shared secret. `--peers` omits the
+    /// client addresses, because Curator would adopt them and bypass the proxy.
     fn form_ensemble(&mut self) -> Result<()> {
         let peer = |server: &Server| format!("{}={}", server.id, server.peer.address());
         let peers: Vec<String> = self.list.iter().map(peer).collect();
@@ -189,8 +193,8 @@ impl Servers {
         Vec::from_iter(self.list.iter().map(|server| server.id)).into_iter()
     }
 
-    /// The id that a command means, which may omit it if there is only one server.
-    pub(super) fn choose(&self, id: Option<u16>) -> Result<u16> {
+    /// Validates the server id in a command. The id may be omitted if there is only one server.
+    pub(super) fn resolve_id(&self, id: Option<u16>) -> Result<u16> {
         match (id, self.list.len()) {
             (Some(id), _) => self.index(id).map(|_| id),
             (None, 1) => Ok(1),
@@ -232,7 +236,7 @@ impl Servers {
             .args(&self.arguments)
             .arg("--data-dir")
             .arg(self.data_dir(id))
-            // These aren't meant for a test's server.
+            // A test's server must not inherit systemd's socket or the user's log format.
             .env_remove("NOTIFY_SOCKET")
             .env_remove("ROO_LOG_FORMAT")
             .stdin(Stdio::piped())
@@ -247,8 +251,8 @@ impl Servers {
         Ok(())
     }
 
-    /// Forgets a server's process if it has ended without a command. One that has just been killed
-    /// may still exist, so only an answer shows that it's running.
+    /// Forgets a server's process if it has exited unexpectedly. A process that has just been
+    /// killed may still exist, so this waits until it either exits or answers a probe.
     pub(super) async fn reap(&mut self, id: u16) -> Result<()> {
         let index = self.index(id)?;
         while let Some(process) = &mut self.list[index].process {
@@ -264,7 +268,7 @@ impl Servers {
     }
 
     /// Sends a signal to a server, if it's running, and waits until it has ended.
-    pub(super) async fn end(&mut self, id: u16, signal: Signal) -> Result<()> {
+    pub(super) async fn stop(&mut self, id: u16, signal: Signal) -> Result<()> {
         let index = self.index(id)?;
         if let Some(process) = &mut self.list[index].process {
             // A child has an id until it has been waited for, so no other process can have it.
@@ -280,7 +284,7 @@ impl Servers {
     /// The servers that are running.
     ///
     /// # Errors
-    /// Once for each server that has ended without a command, with that server's exit code.
+    /// If a server has exited unexpectedly, with its exit code. Each exit is reported only once.
     pub(super) fn running(&mut self) -> Result<Vec<u16>> {
         let mut running = Vec::new();
         for server in &mut self.list {
@@ -302,12 +306,12 @@ impl Servers {
 
     async fn probe(&self, id: u16) -> Option<ProbedStatus> {
         let address = self.address(id).ok()?.to_string();
-        self.words.probe(&address).await.ok()
+        self.four_letter.probe(&address).await.ok()
     }
 
-    /// Waits until all running servers serve, and returns their leader. If they are too few for
-    /// that, waits until all of them answer and none serves.
-    pub(super) async fn settle(&mut self) -> Result<Option<u16>> {
+    /// Waits until all running servers are serving, and returns their leader. If they are too few
+    /// for a quorum, waits until all of them answer and none is serving, and returns `None`.
+    pub(super) async fn await_stable(&mut self) -> Result<Option<u16>> {
         loop {
             let running = self.running()?;
             let mut statuses = Vec::new();
@@ -342,7 +346,7 @@ impl Servers {
     /// Kills the servers and removes the directory.
     pub(super) async fn remove(mut self) -> Result<()> {
         for id in self.ids() {
-            self.end(id, Signal::KILL).await?;
+            self.stop(id, Signal::KILL).await?;
         }
         let removed = self.dir.close();
         if let Some(mut cleaner) = self.cleaner {
@@ -359,14 +363,14 @@ fn cleaner_path() -> std::ffi::OsString {
     path
 }
 
-/// The leader, if all these servers serve, and it's one of them.
+/// The leader's id, if it's in `statuses`, and all servers there are serving and agree on it.
 fn common_leader(statuses: &[(u16, ProbedStatus)]) -> Option<u16> {
-    let leads =
+    let is_leader =
         |status: &ProbedStatus| matches!(status.status.role, Role::Leader | Role::Standalone);
-    let (leader, _) = statuses.iter().find(|(_, status)| leads(status))?;
+    let (leader, _) = statuses.iter().find(|(_, status)| is_leader(status))?;
     let agrees = |(_, status): &(u16, ProbedStatus)| {
-        let known = status.member().and_then(|member| member.leader);
-        status.is_serving() && known.is_none_or(|known| known == i64::from(*leader))
+        let reported = status.ensemble_status().and_then(|member| member.leader);
+        status.is_serving() && reported.is_none_or(|reported| reported == i64::from(*leader))
     };
     statuses.iter().all(agrees).then_some(*leader)
 }

@@ -239,5 +239,5 @@ fn versions_that_cannot_be_copied_are_reported() {
     assert!(with_children.is_inexact && !with_children.is_needed());
     let far = change(fingerprint(i32::MAX, 0), fingerprint(0, 0));
     assert!(far.is_inexact && !far.is_needed());
-    assert_eq!(change(fingerprint(9, 0), fingerprint(2, 0)).sets, 7);
+    assert_eq!(change(fingerprint(9, 0), fingerprint(2, 0)).data_writes, 7);
 }

@@ -1,4 +1,5 @@
-//! What a copy must have in common with its original.
+//! Compares source and target nodes for `roo migrate copy`, and plans the writes that make them
+//! equal. Clients can't set versions or sequence counters, so these are raised by repeating writes.
 
 use std::collections::BTreeMap;
 use std::hash::{DefaultHasher, Hash, Hasher};
@@ -7,31 +8,34 @@ use futures_util::TryStreamExt;
 use roo_client::subtree::{self, Entry, Listing, next_sequence};
 use roo_client::{Client, acls};
 use roo_proto::path::{ZOOKEEPER, is_under};
-use roo_shell::errors::refused_node;
+use roo_shell::errors::node_failure;
 use roo_shell::failure::Failure;
 
-/// Where ClickHouse Keeper describes itself. Nobody else may write there.
+/// ClickHouse Keeper's system subtree, which clients can't write.
 const KEEPER: &str = "/keeper";
-/// Shows that it's ClickHouse Keeper.
+/// A node whose existence identifies the service as ClickHouse Keeper.
 const KEEPER_VERSION: &str = "/keeper/api_version";
-/// Versions aren't copied if that takes more than this, in bytes of repeated writes.
-const REPEATED_MAX: u64 = 64 << 20;
-/// How often the data may be set to copy its version.
-const SETS_MAX: u32 = 1_000_000;
-/// How often the ACL may be set to copy its version.
-const ACLS_MAX: u32 = 1_000;
-/// How many children may be created and deleted for the next sequential name.
-pub(super) const CREATED_MAX: i64 = 10_000_000;
+/// The maximum number of bytes to write to one node in order to raise its data version.
+const REPEATED_BYTES_MAX: u64 = 64 << 20;
+/// The maximum number of writes to one node in order to raise its data version.
+const DATA_WRITES_MAX: u32 = 1_000_000;
+/// The maximum number of writes to one node in order to raise its ACL version.
+const ACL_WRITES_MAX: u32 = 1_000;
+/// The maximum number of dummy children to create and delete in order to raise a node's counter for
+/// sequential names.
+pub(super) const SEQUENCE_GAP_MAX: i64 = 10_000_000;
 
-/// One node, without its data.
+/// A compact summary of a node for comparisons, with hashes in place of its data and ACL.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Fingerprint {
-    data: u64,
+    data_hash: u64,
+    /// The length of the data plus that of the path: roughly the size of one write.
     bytes: u64,
-    acl: u64,
+    acl_hash: u64,
     version: i32,
     aversion: i32,
-    created: i64,
+    /// The number that the next sequential child would get.
+    sequence_counter: i64,
     children: i32,
     pub(super) is_ephemeral: bool,
     is_root: bool,
@@ -41,12 +45,12 @@ impl Fingerprint {
     pub(super) fn of(path: &str, node: &Entry) -> Self {
         let (data, stat) = (node.data.as_deref().unwrap_or_default(), node.stat);
         Self {
-            data: hash(data),
+            data_hash: hash(data),
             bytes: (data.len() + path.len()) as u64,
-            acl: hash(&node.acl),
+            acl_hash: hash(&node.acl),
             version: stat.version,
             aversion: stat.aversion,
-            created: next_sequence(&stat),
+            sequence_counter: next_sequence(&stat),
             children: stat.num_children,
             is_ephemeral: stat.ephemeral_owner != 0,
             is_root: path == "/",
@@ -60,30 +64,32 @@ fn hash(value: impl Hash) -> u64 {
     hasher.finish()
 }
 
-/// What must happen to a copy.
+/// The writes that make a target node (the copy) equal to its source node (the original).
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(super) struct CopyPlan {
-    /// It must be created. An existing one must be deleted first, because versions can't go back.
+    /// Whether the node must be created. If it exists, it's deleted first, because versions can't
+    /// decrease.
     pub(super) create: bool,
-    /// How often its data must be set.
-    pub(super) sets: u32,
-    /// How often its ACL must be set.
-    pub(super) acls: u32,
-    /// Whether too few children have been created for the next sequential name to be the same.
-    pub(super) lacks_children: bool,
-    /// Whether versions or the next sequential name will differ nevertheless: that would take too
-    /// long, or the copy would have to be deleted with its children.
+    /// How many times the node's data must be set.
+    pub(super) data_writes: u32,
+    /// How many times the node's ACL must be set.
+    pub(super) acl_writes: u32,
+    /// Whether the node's counter for sequential names must be raised to match the original's.
+    pub(super) is_sequence_behind: bool,
+    /// Whether versions or the sequence counter will still differ afterwards, because matching them
+    /// would take too many writes, or require deleting the root or a node with children.
     pub(super) is_inexact: bool,
 }
 
 impl CopyPlan {
-    /// Changes a copy into its original.
+    /// Plans the writes that make `copy` equal to `original`. `copy` is `None` if it doesn't exist
+    /// yet.
     pub(super) fn between(original: &Fingerprint, copy: Option<&Fingerprint>) -> Self {
         let is_newer = |copy: &Fingerprint| {
             copy.version > original.version || copy.aversion > original.aversion
         };
-        let may_go = |copy: &Fingerprint| copy.children == 0 && !copy.is_root;
-        let Some(copy) = copy.filter(|copy| !(is_newer(copy) && may_go(copy))) else {
+        let is_deletable = |copy: &Fingerprint| copy.children == 0 && !copy.is_root;
+        let Some(copy) = copy.filter(|copy| !(is_newer(copy) && is_deletable(copy))) else {
             return Self {
                 create: true,
                 ..Self::default()
@@ -92,21 +98,23 @@ impl CopyPlan {
         let steps =
             |from: i32, to: i32| u32::try_from(i64::from(to) - i64::from(from)).unwrap_or(0);
         let mut is_inexact = is_newer(copy);
-        let mut sets = steps(copy.version, original.version);
-        if sets > SETS_MAX || u64::from(sets) * original.bytes > REPEATED_MAX {
-            (sets, is_inexact) = (0, true);
+        let mut data_writes = steps(copy.version, original.version);
+        if data_writes > DATA_WRITES_MAX
+            || u64::from(data_writes) * original.bytes > REPEATED_BYTES_MAX
+        {
+            (data_writes, is_inexact) = (0, true);
         }
-        let mut acls = steps(copy.aversion, original.aversion);
-        if acls > ACLS_MAX {
-            (acls, is_inexact) = (0, true);
+        let mut acl_writes = steps(copy.aversion, original.aversion);
+        if acl_writes > ACL_WRITES_MAX {
+            (acl_writes, is_inexact) = (0, true);
         }
-        let missing = original.created - copy.created;
+        let sequence_gap = original.sequence_counter - copy.sequence_counter;
         Self {
             create: false,
-            sets: sets.max(u32::from(original.data != copy.data)),
-            acls: acls.max(u32::from(original.acl != copy.acl)),
-            lacks_children: (1..=CREATED_MAX).contains(&missing),
-            is_inexact: is_inexact || missing > CREATED_MAX,
+            data_writes: data_writes.max(u32::from(original.data_hash != copy.data_hash)),
+            acl_writes: acl_writes.max(u32::from(original.acl_hash != copy.acl_hash)),
+            is_sequence_behind: (1..=SEQUENCE_GAP_MAX).contains(&sequence_gap),
+            is_inexact: is_inexact || sequence_gap > SEQUENCE_GAP_MAX,
         }
     }
 
@@ -121,32 +129,33 @@ impl CopyPlan {
     }
 
     pub(super) const fn is_needed(self) -> bool {
-        self.create || self.sets > 0 || self.acls > 0 || self.lacks_children
+        self.create || self.data_writes > 0 || self.acl_writes > 0 || self.is_sequence_behind
     }
 }
 
-/// The nodes of one side by path, so parents come before their children.
+/// The nodes of the source or the target, sorted by path, so parents come before their children.
 pub(super) type Nodes = BTreeMap<String, Fingerprint>;
 
-/// Reads all nodes. `is_whole` means that the session sees the whole tree, with the server's own
-/// nodes, which are left out.
-pub(super) async fn read(client: &Client, is_whole: bool) -> Result<Nodes, Failure> {
+/// Reads the fingerprints of all nodes. Without a chroot, the session also sees the system nodes
+/// (`/zookeeper`, and ClickHouse's `/keeper`), which are left out.
+pub(super) async fn read(client: &Client, has_no_chroot: bool) -> Result<Nodes, Failure> {
     client.sync("/").await?;
     let tree = Listing::read(client, "/", usize::MAX).await;
-    let mut paths = tree.paths().map_err(refused_node)?;
-    let is_keeper = is_whole && tree.stat(KEEPER_VERSION).is_some();
-    let is_servers =
-        |path: &str| is_whole && is_under(path, ZOOKEEPER) || is_keeper && is_under(path, KEEPER);
-    paths.retain(|path| !is_servers(path));
+    let mut paths = tree.paths().map_err(node_failure)?;
+    let is_keeper = has_no_chroot && tree.stat(KEEPER_VERSION).is_some();
+    let is_system_node = |path: &str| {
+        has_no_chroot && is_under(path, ZOOKEEPER) || is_keeper && is_under(path, KEEPER)
+    };
+    paths.retain(|path| !is_system_node(path));
     let nodes = subtree::entries(client, &paths).map_ok(|(path, node)| {
         let fingerprint = Fingerprint::of(&path, &node);
         (path, fingerprint)
     });
-    nodes.try_collect().await.map_err(refused_node)
+    nodes.try_collect().await.map_err(node_failure)
 }
 
-/// Refuses an ACL that this session sees only partly.
-pub(super) fn require_acl(path: &str, node: &Entry) -> Result<(), Failure> {
+/// Fails if the server has masked part of the node's ACL, which therefore can't be copied.
+pub(super) fn require_visible_acl(path: &str, node: &Entry) -> Result<(), Failure> {
     if !acls::is_hidden(&node.acl) {
         return Ok(());
     }

@@ -1,4 +1,5 @@
-//! Writes to the target whatever differs.
+//! The writing side of `roo migrate copy`: compares the nodes of the source service (originals)
+//! with those of the target (copies), and creates, updates or deletes copies until they match.
 
 use std::collections::{BTreeSet, HashSet};
 use std::fmt;
@@ -8,22 +9,23 @@ use futures_util::{StreamExt, TryStreamExt, stream};
 use roo_client::subtree::{self, Atomicity, Change, Entry, depth, next_sequence, read_entry};
 use roo_client::{Client, CreateOptions, Error, ErrorKind, NodeKind, Version};
 use roo_proto::path;
-use roo_shell::errors::{refused, refused_node};
+use roo_shell::errors::{node_failure, operation_failure};
 use roo_shell::failure::Failure;
 use roo_shell::terminal;
 use roo_units::count;
 
 use super::tree::{self, CopyPlan, Fingerprint};
 
-/// Nodes that are copied at the same time.
-const WINDOW: usize = 128;
-/// The limits of one request with repeated writes.
-const REQUESTS: Atomicity = Atomicity::Split {
+/// The number of nodes that are copied concurrently.
+const CONCURRENCY: usize = 128;
+/// The size limits for one multi, when writes are repeated to raise a version or a sequence
+/// counter.
+const BATCH_LIMITS: Atomicity = Atomicity::Split {
     ops_max: 1_000,
     bytes_max: 256 << 10,
 };
 
-/// The paths that the sessions see as `/`; empty for the whole tree.
+/// The chroots of the source and target sessions; empty if a session has none.
 #[derive(Clone, Debug)]
 pub(super) struct Chroots {
     pub(super) source: String,
@@ -31,34 +33,36 @@ pub(super) struct Chroots {
 }
 
 impl Chroots {
-    /// Where both sides see the same node if they belong to the same ensemble and one contains the
-    /// other: the paths on the source and on the target.
-    fn shared(&self) -> Option<(&str, &str)> {
-        let below = |outer: &str, inner: &str| path::is_under(inner, outer).then_some(outer.len());
-        if let Some(at) = below(&self.source, &self.target) {
-            return Some((self.target.get(at..)?, ""));
+    /// If one chroot contains the other, returns the path of the inner one as the source session
+    /// and as the target session would see it (empty for the session's own root).
+    fn overlap(&self) -> Option<(&str, &str)> {
+        let prefix_len =
+            |outer: &str, inner: &str| path::is_under(inner, outer).then_some(outer.len());
+        if let Some(len) = prefix_len(&self.source, &self.target) {
+            return Some((self.target.get(len..)?, ""));
         }
-        let at = below(&self.target, &self.source)?;
-        Some(("", self.source.get(at..)?))
+        let len = prefix_len(&self.target, &self.source)?;
+        Some(("", self.source.get(len..)?))
     }
 }
 
-/// The result of a comparison of everything.
+/// The result of one pass that compares all nodes and copies those that differ.
 #[derive(Debug)]
 pub(super) struct Round {
-    /// Nodes that both sides have.
+    /// The number of persistent nodes in the source.
     nodes: usize,
-    /// Ephemeral nodes of the source, which end with their sessions.
+    /// The number of ephemeral nodes in the source, which aren't copied.
     ephemerals: usize,
     /// Nodes that differed, and have been copied.
     pub(super) changed: usize,
-    /// Nodes with other versions or sequence numbers, and the first of them.
+    /// The number of nodes whose version or sequence counter can't be matched, and the first one's
+    /// path.
     inexact: (usize, Option<String>),
 }
 
 impl Round {
     /// The result for `--json`.
-    pub(super) fn object(&self) -> serde_json::Value {
+    pub(super) fn to_json(&self) -> serde_json::Value {
         serde_json::json!({
             "nodes": self.nodes, "copied": self.changed, "inexact": self.inexact.0,
             "skipped_ephemerals": self.ephemerals,
@@ -78,7 +82,7 @@ impl fmt::Display for Round {
             )?,
         }
         if let (count, Some(first)) = &self.inexact {
-            let first = terminal::visible(first);
+            let first = terminal::escape(first);
             let what = "have another version or next sequence number, for example";
             write!(f, ", but {count} {what} {first}")?;
         }
@@ -94,10 +98,11 @@ pub(super) struct Copier {
     source: Client,
     target: Client,
     chroots: Chroots,
-    /// A name for temporary nodes that nobody else has.
-    temporary: String,
-    /// The nodes that the source has had since the copy began. The target's others aren't deleted.
-    known: HashSet<String>,
+    /// A random name for the temporary nodes that the copier creates.
+    temp_name: String,
+    /// The paths that were in the source in the last round, or have changed there since. Other
+    /// nodes of the target are only deleted with `--delete`.
+    seen_in_source: HashSet<String>,
 }
 
 impl Copier {
@@ -107,25 +112,31 @@ impl Copier {
             source,
             target,
             chroots,
-            temporary: format!("roo-migrate-copy-{random:016x}"),
-            known: HashSet::new(),
+            temp_name: format!("roo-migrate-copy-{random:016x}"),
+            seen_in_source: HashSet::new(),
         }
     }
 
-    /// Refuses to copy a tree into itself, whatever names its servers have: that would never end.
-    pub(super) async fn require_other_tree(&self) -> Result<(), Failure> {
-        let Some((at_source, at_target)) = self.chroots.shared() else {
+    /// Refuses to copy a tree into itself, which would never end. Host names can't reveal that, so
+    /// this creates a probe node in the target and looks for it in the source.
+    pub(super) async fn require_distinct_trees(&self) -> Result<(), Failure> {
+        let Some((at_source, at_target)) = self.chroots.overlap() else {
             return Ok(());
         };
-        let [seen, made] = [at_source, at_target].map(|top| format!("{top}/{}", self.temporary));
-        match self.target.create(&made, b"", NodeKind::Ephemeral).await {
+        let [source_probe, target_probe] =
+            [at_source, at_target].map(|top| format!("{top}/{}", self.temp_name));
+        match self
+            .target
+            .create(&target_probe, b"", NodeKind::Ephemeral)
+            .await
+        {
             // The target doesn't have the source's chroot.
             Err(error) if *error.kind() == ErrorKind::NoNode => return Ok(()),
-            created => created.map_err(|error| target_refused(&error, &made))?,
+            created => created.map_err(|error| target_refused(&error, &target_probe))?,
         };
         self.source.sync("/").await?;
-        let is_same = self.source.exists(&seen).await?.is_some();
-        self.target.delete(&made, Version::Any).await?;
+        let is_same = self.source.exists(&source_probe).await?.is_some();
+        self.target.delete(&target_probe, Version::Any).await?;
         if is_same {
             let text = "the source and the target are the same tree, or one contains the other";
             return Err(Failure::usage(text));
@@ -133,21 +144,24 @@ impl Copier {
         Ok(())
     }
 
-    /// Compares all nodes, and copies those that differ. Nodes that the source has had are deleted
-    /// from the target; others that only the target has are an error, or deleted with `delete`.
-    pub(super) async fn round(&mut self, delete: bool) -> Result<Round, Failure> {
+    /// Compares all nodes, and copies those that differ. Nodes that have disappeared from the
+    /// source are deleted from the target. Any other extra node in the target is an error, unless
+    /// `delete` allows deleting it.
+    pub(super) async fn run_round(&mut self, delete: bool) -> Result<Round, Failure> {
         let originals = tree::read(&self.source, self.chroots.source.is_empty()).await;
-        let originals = originals.map_err(|failure| on("source", &failure))?;
+        let originals = originals.map_err(|failure| prefix_side("source", &failure))?;
         let copies = tree::read(&self.target, self.chroots.target.is_empty()).await;
-        let copies = copies.map_err(|failure| on("target", &failure))?;
+        let copies = copies.map_err(|failure| prefix_side("target", &failure))?;
         let has_original = |path: &str| originals.get(path).is_some_and(|it| !it.is_ephemeral);
-        // Clients that have already moved have the ephemeral ones.
-        let surplus = copies.iter().filter(|(_, copy)| !copy.is_ephemeral);
-        let surplus = surplus
+        // Ephemeral nodes in the target belong to clients that have already moved there: keep them.
+        let target_only = copies.iter().filter(|(_, copy)| !copy.is_ephemeral);
+        let target_only = target_only
             .map(|(path, _)| path)
             .filter(|path| !has_original(path));
-        let mut paths: BTreeSet<String> = surplus.cloned().collect();
-        let mut unknown = paths.iter().filter(|path| !self.known.contains(*path));
+        let mut paths: BTreeSet<String> = target_only.cloned().collect();
+        let mut unknown = paths
+            .iter()
+            .filter(|path| !self.seen_in_source.contains(*path));
         if let Some(first) = unknown.next().filter(|_| !delete) {
             return Err(Failure::failed(format!(
                 "the target has nodes that the source doesn't have, for example {first}; copy to an \
@@ -170,23 +184,24 @@ impl Copier {
             }
         }
         let nodes = originals.len() - ephemerals;
-        self.known = originals.into_keys().collect();
+        self.seen_in_source = originals.into_keys().collect();
         Ok(Round {
             nodes,
             ephemerals,
-            changed: self.settle(paths).await?,
+            changed: self.sync_nodes(paths).await?,
             inexact,
         })
     }
 
     /// Copies nodes that have changed in the source. Returns how many differed.
-    pub(super) async fn follow(&mut self, paths: BTreeSet<String>) -> Result<usize, Failure> {
-        self.known.extend(paths.iter().cloned());
-        self.settle(paths).await
+    pub(super) async fn copy_changed(&mut self, paths: BTreeSet<String>) -> Result<usize, Failure> {
+        self.seen_in_source.extend(paths.iter().cloned());
+        self.sync_nodes(paths).await
     }
 
-    /// Makes these nodes of the target equal to those of the source. Returns how many differed.
-    async fn settle(&self, paths: BTreeSet<String>) -> Result<usize, Failure> {
+    /// Makes the target's nodes at `paths` equal to the source's, parents first. Returns how many
+    /// differed.
+    async fn sync_nodes(&self, paths: BTreeSet<String>) -> Result<usize, Failure> {
         let mut parents: BTreeSet<String> = paths.iter().map(|path| parent(path)).collect();
         let mut levels: Vec<Vec<String>> = Vec::new();
         for path in paths {
@@ -199,15 +214,19 @@ impl Copier {
         }
         let mut changed = 0;
         for level in levels {
-            changed += self.each(level, |path| self.copy(path)).await?;
+            changed += self
+                .for_each_concurrent(level, |path| self.copy(path))
+                .await?;
         }
-        // Only now do the parents have all their children.
+        // Sequence counters come last, because creating the children has advanced them.
         let parents = parents.into_iter().collect();
-        self.each(parents, |path| self.count_children(path)).await?;
+        self.for_each_concurrent(parents, |path| self.sync_sequence_counter(path))
+            .await?;
         Ok(changed)
     }
 
-    async fn each<F>(
+    /// Runs `work` for each path concurrently, and counts how often it returns `true`.
+    async fn for_each_concurrent<F>(
         &self,
         paths: Vec<String>,
         work: impl Fn(String) -> F,
@@ -215,26 +234,27 @@ impl Copier {
     where
         F: Future<Output = Result<bool, Failure>>,
     {
-        let done = stream::iter(paths).map(work).buffer_unordered(WINDOW);
-        done.try_fold(0, async |sum, changed| Ok(sum + usize::from(changed)))
+        let results = stream::iter(paths).map(work).buffer_unordered(CONCURRENCY);
+        results
+            .try_fold(0, async |sum, changed| Ok(sum + usize::from(changed)))
             .await
     }
 
-    /// Makes a node equal, without its children. Returns whether it differed.
+    /// Makes one target node equal to its source node. Returns whether it differed.
     async fn copy(&self, path: String) -> Result<bool, Failure> {
         let (original, copy) = futures_util::join!(
             read_entry(&self.source, &path),
             read_entry(&self.target, &path)
         );
-        let original = original.map_err(|error| on("source", &refused_node(error)))?;
+        let original = original.map_err(|error| prefix_side("source", &node_failure(error)))?;
         let copy = copy.map_err(|error| target_refused(&error, &path))?;
-        let is_lasting = |node: &Entry| node.stat.ephemeral_owner == 0;
-        match (original.filter(is_lasting), copy) {
+        let is_persistent = |node: &Entry| node.stat.ephemeral_owner == 0;
+        match (original.filter(is_persistent), copy) {
             (None, None) => Ok(false),
             // A client has already moved to the target.
-            (None, Some(copy)) if !is_lasting(&copy) => Ok(false),
+            (None, Some(copy)) if !is_persistent(&copy) => Ok(false),
             (None, Some(_)) => self.delete(&path).await,
-            (Some(_), Some(copy)) if !is_lasting(&copy) => Err(Failure::failed(format!(
+            (Some(_), Some(copy)) if !is_persistent(&copy) => Err(Failure::failed(format!(
                 "{path} belongs to a session of the target, so it can't be copied; stop the clients \
                  that use it there"
             ))),
@@ -255,12 +275,12 @@ impl Copier {
         original: Entry,
         copy: Option<Entry>,
     ) -> Result<bool, Failure> {
-        tree::require_acl(path, &original)?;
+        tree::require_visible_acl(path, &original)?;
         let wanted = Fingerprint::of(path, &original);
         let copy = copy.map(|copy| Fingerprint::of(path, &copy));
         let mut plan = CopyPlan::between(&wanted, copy.as_ref());
-        let creates = plan.create;
-        if creates {
+        let needs_create = plan.create;
+        if needs_create {
             if copy.is_some() {
                 self.delete(path).await?;
             }
@@ -271,20 +291,21 @@ impl Copier {
             }
             plan = CopyPlan::after_create(&wanted);
         }
-        if plan.sets > 0 {
-            let (data, count) = (original.data.unwrap_or_default(), plan.sets);
+        if plan.data_writes > 0 {
+            let (data, count) = (original.data.unwrap_or_default(), plan.data_writes);
             let advance = [(path.to_owned(), Change::AdvanceVersion { data, count })];
-            let written = subtree::write(&self.target, &advance, REQUESTS, |_| {}).await;
+            let written = subtree::write(&self.target, &advance, BATCH_LIMITS, |_| {}).await;
             written.map_err(|partial| target_refused(&partial.error, path))?;
         }
-        for _ in 0..plan.acls {
+        for _ in 0..plan.acl_writes {
             let set = self.target.set_acl(path, &original.acl, Version::Any);
             set.await.map_err(|error| target_refused(&error, path))?;
         }
-        Ok(creates || plan.sets > 0 || plan.acls > 0)
+        Ok(needs_create || plan.data_writes > 0 || plan.acl_writes > 0)
     }
 
-    /// Uses no multi, whose headers would leave no room for the largest nodes.
+    /// Creates a node in the target. This is a plain request, because the headers of a multi would
+    /// push the largest nodes over the packet limit.
     async fn create(&self, path: &str, original: &Entry) -> Result<(), Error> {
         if let Some(Change::Create { data, acl, kind }) = original.clone().into_create() {
             let mut options = CreateOptions::new(kind, acl);
@@ -295,8 +316,9 @@ impl Copier {
         Ok(())
     }
 
-    /// Creates and deletes children until the next sequential name is the same.
-    async fn count_children(&self, path: String) -> Result<bool, Failure> {
+    /// Creates and deletes dummy children until the target node's counter for sequential names
+    /// equals the source's. Returns whether it wrote anything.
+    async fn sync_sequence_counter(&self, path: String) -> Result<bool, Failure> {
         let (original, copy) =
             futures_util::join!(self.source.exists(&path), self.target.exists(&path));
         let (Some(original), Some(copy)) = (original?, copy?) else {
@@ -306,14 +328,14 @@ impl Copier {
         let Ok(count @ 1..) = u32::try_from(missing) else {
             return Ok(false);
         };
-        if missing > tree::CREATED_MAX {
+        if missing > tree::SEQUENCE_GAP_MAX {
             return Ok(false);
         }
-        let child = self.temporary.clone();
+        let child = self.temp_name.clone();
         let advance = [(path, Change::AdvanceSequence { child, count })];
-        let written = subtree::write(&self.target, &advance, REQUESTS, |_| {}).await;
+        let written = subtree::write(&self.target, &advance, BATCH_LIMITS, |_| {}).await;
         written.map_err(|partial| {
-            target_refused(&partial.error, &path::join(&partial.path, &self.temporary))
+            target_refused(&partial.error, &path::join(&partial.path, &self.temp_name))
         })?;
         Ok(true)
     }
@@ -330,12 +352,12 @@ fn parent(path: &str) -> String {
         .to_owned()
 }
 
-/// Says on which side something has failed.
-fn on(side: &str, failure: &Failure) -> Failure {
+/// Prefixes a failure's message with the side that caused it: "source" or "target".
+fn prefix_side(side: &str, failure: &Failure) -> Failure {
     let text = format!("the {side}: {failure}");
-    failure.clone().reworded(text)
+    failure.clone().with_message(text)
 }
 
 fn target_refused(error: &Error, path: &str) -> Failure {
-    on("target", &refused(error, path))
+    prefix_side("target", &operation_failure(error, path))
 }

@@ -80,7 +80,7 @@ fn missing_nodes_are_created_as_they_were() {
             "create /a/b/short PersistentTtl(5s)",
         ]
     );
-    assert_eq!(plan.ephemeral, 1);
+    assert_eq!(plan.skipped_ephemerals, 1);
 }
 
 #[test]

@@ -21,7 +21,7 @@ fn later_sources_override_earlier_ones() {
             JAVA_FLAGS,
             "-Xmx1g -Dzookeeper.ssl.trustStore.location=java.jks -Djava.io.tmpdir=/t".to_owned(),
         ),
-        (CONFIGURATION, file.display().to_string()),
+        (CONFIGURATION_VARIABLE, file.display().to_string()),
         ("ROO_USER", "variable".to_owned()),
     ];
     let java = read(&SecurityArguments::default(), &variables[..1]).unwrap();
@@ -88,7 +88,7 @@ fn files_for_zkcli_have_javas_names_and_stores() {
 }
 
 #[test]
-fn kerberos_uses_the_ticket_of_kinit_or_a_key_tab() {
+fn kerberos_uses_the_ticket_of_kinit_or_a_keytab() {
     let dir = tempfile::tempdir().unwrap();
     let jaas = dir.path().join("jaas.conf");
     let module = "com.sun.security.auth.module.Krb5LoginModule required";
@@ -103,8 +103,8 @@ fn kerberos_uses_the_ticket_of_kinit_or_a_key_tab() {
         service: Some("zk".to_owned()),
         ..Settings::default()
     };
-    let key_tab = Login::kerberos_key_tab("/a.keytab", "a@EXAMPLE.COM");
-    let expected = key_tab.to_principal("zk/_HOST");
+    let keytab = Login::kerberos_keytab("/a.keytab", "a@EXAMPLE.COM");
+    let expected = keytab.to_principal("zk/_HOST");
     assert_eq!(settings.login().unwrap(), Some(expected));
     settings.section = Some("Cache".to_owned());
     settings.server_realm = Some("OTHER".to_owned());
@@ -149,10 +149,10 @@ fn mistakes_are_explained_without_secrets() {
 fn java_flags_are_split_as_the_shell_does_it() {
     let mut settings = Settings::default();
     let flags = "-Dzookeeper.ssl.keyStore.password=it's";
-    settings.java_flags(flags).unwrap();
+    settings.read_java_flags(flags).unwrap();
     let expected = PasswordSource::Text("it's".into());
     assert_eq!(settings.ssl.key_store.password, expected);
-    let quoted = settings.java_flags("'-Dzookeeper.client.secure=true'");
+    let quoted = settings.read_java_flags("'-Dzookeeper.client.secure=true'");
     assert!(quoted.unwrap_err().text.contains("begins with a quote"));
 }
 
@@ -164,6 +164,6 @@ fn a_jaas_file_can_be_a_url_and_use_properties() {
     fs::write(&file, text).unwrap();
     let mut settings = Settings::default();
     let flags = format!("-Dsecret=x -D{JAAS}==file:{}", file.path().display());
-    settings.java_flags(&flags).unwrap();
+    settings.read_java_flags(&flags).unwrap();
     assert!(settings.login().unwrap().is_some());
 }

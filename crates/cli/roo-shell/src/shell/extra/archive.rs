@@ -1,5 +1,6 @@
-//! The format of exported subtrees. A file is one JSON object whose `nodes` are on a line each. A
-//! directory has a subdirectory for each node, and the same JSON object in its `node.json`.
+//! The format of `roo export` and `roo import`. An export is either a file with one JSON object,
+//! whose array `nodes` has a node per line, or a directory with a subdirectory per node, which
+//! holds that node's JSON in `node.json`.
 
 use std::fs;
 use std::path::Path;
@@ -12,7 +13,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::failure::{Failure, Result};
 use crate::shell::format::{self, from_base64};
-use crate::terminal::visible;
+use crate::terminal::escape;
 use roo_proto::acl::PERM_ALL;
 
 /// The version of the format; its presence also identifies our files.
@@ -121,15 +122,15 @@ fn acl_text(acl: &Acl) -> String {
 }
 
 fn read_acl(text: &str) -> Result<Acl, String> {
-    let wrong = || format!("{text:?} is not a valid ACL; expected scheme:id:cdrwa");
-    let (scheme, rest) = text.split_once(':').ok_or_else(wrong)?;
-    let (id, letters) = rest.rsplit_once(':').ok_or_else(wrong)?;
+    let invalid = || format!("{text:?} is not a valid ACL; expected scheme:id:cdrwa");
+    let (scheme, rest) = text.split_once(':').ok_or_else(invalid)?;
+    let (id, letters) = rest.rsplit_once(':').ok_or_else(invalid)?;
     let perms = letters.parse().ok().or_else(|| acls::bits(letters));
-    Ok(Acl::new(perms.ok_or_else(wrong)?, scheme, id))
+    Ok(Acl::new(perms.ok_or_else(invalid)?, scheme, id))
 }
 
-/// The name of a node's directory. Characters with a special meaning for file systems or for us are
-/// encoded as %XX.
+/// Encodes a node's name as a directory name. `%`, a leading dot, and the first letter of the
+/// reserved name `node.json` become %XX.
 pub(super) fn folder_name(name: &str) -> String {
     let mut folder = name.replace('%', "%25");
     if folder.starts_with('.') {
@@ -141,15 +142,16 @@ pub(super) fn folder_name(name: &str) -> String {
     folder
 }
 
+/// Decodes a directory name that `folder_name` has encoded.
 pub(super) fn node_name(folder: &str) -> Result<String, String> {
-    let wrong = || format!("{folder:?} is not a folder written by an export");
+    let invalid = || format!("{folder:?} is not a folder written by an export");
     let mut name = String::new();
     let mut rest = folder;
     while let Some((before, after)) = rest.split_once('%') {
         name.push_str(before);
-        let code = after.get(..2).ok_or_else(wrong)?;
+        let code = after.get(..2).ok_or_else(invalid)?;
         let code = u8::from_str_radix(code, 16).ok().filter(u8::is_ascii);
-        name.push(char::from(code.ok_or_else(wrong)?));
+        name.push(char::from(code.ok_or_else(invalid)?));
         rest = after.get(2..).unwrap_or_default();
     }
     name.push_str(rest);
@@ -158,11 +160,12 @@ pub(super) fn node_name(folder: &str) -> Result<String, String> {
 
 /// Parses the text of a file.
 pub(super) fn read(text: &str, name: &str) -> Result<Vec<ArchivedNode>> {
-    let unread = |why: String| Failure::failed(visible(&format!("cannot import {name}: {why}")));
-    let file: File = serde_json::from_str(text).map_err(|error| unread(error.to_string()))?;
+    let import_error =
+        |why: String| Failure::failed(escape(&format!("cannot import {name}: {why}")));
+    let file: File = serde_json::from_str(text).map_err(|error| import_error(error.to_string()))?;
     if file.roo_export != FORMAT {
         let version = file.roo_export;
-        return Err(unread(format!(
+        return Err(import_error(format!(
             "its format version is {version}, but this program reads version {FORMAT}"
         )));
     }
@@ -175,27 +178,27 @@ pub(super) fn read_folder(folder: &Path) -> Result<Vec<ArchivedNode>> {
     let mut pending = vec![(folder.to_owned(), String::new())];
     while let Some((folder, path)) = pending.pop() {
         let file = folder.join(NODE_FILE);
-        let unread = |why: String| {
+        let import_error = |why: String| {
             let text = format!("cannot import {}: {why}", file.display());
-            Failure::failed(visible(&text))
+            Failure::failed(escape(&text))
         };
         if file.is_symlink() || (!path.is_empty() && folder.is_symlink()) {
             let why = "exports contain no links, and this one could publish another export";
-            return Err(unread(why.to_owned()));
+            return Err(import_error(why.to_owned()));
         }
-        let text = fs::read_to_string(&file).map_err(|error| unread(error.to_string()))?;
+        let text = fs::read_to_string(&file).map_err(|error| import_error(error.to_string()))?;
         let entry: ArchivedNode =
-            serde_json::from_str(&text).map_err(|error| unread(error.to_string()))?;
+            serde_json::from_str(&text).map_err(|error| import_error(error.to_string()))?;
         let mut folders = Vec::new();
-        for found in fs::read_dir(&folder).map_err(|error| unread(error.to_string()))? {
-            let found = found.map_err(|error| unread(error.to_string()))?;
+        for found in fs::read_dir(&folder).map_err(|error| import_error(error.to_string()))? {
+            let found = found.map_err(|error| import_error(error.to_string()))?;
             let name = found.file_name();
             let name = name
                 .to_str()
-                .ok_or_else(|| unread("a name is not UTF-8".to_owned()))?;
-            // Ignore everything else, such as .git.
+                .ok_or_else(|| import_error("a name is not UTF-8".to_owned()))?;
+            // Only visible subdirectories are child nodes. Ignore other entries, such as .git.
             if found.path().is_dir() && !name.starts_with('.') {
-                folders.push((found.path(), node_name(name).map_err(unread)?));
+                folders.push((found.path(), node_name(name).map_err(import_error)?));
             }
         }
         folders.sort_by(|(_, a), (_, b)| b.cmp(a));

@@ -1,4 +1,4 @@
-//! `cp` and `mv`, each in a single transaction.
+//! `roo cp` and `roo mv`: copy or move a node or a subtree, in a single transaction.
 
 use clap::Args;
 use futures_util::TryStreamExt;
@@ -6,7 +6,7 @@ use roo_client::subtree::{self, Atomicity, Change, Listing, PartialWrite, Subtre
 use roo_client::{ErrorKind, acls};
 use serde_json::json;
 
-use crate::errors::{check_path, refused, refused_node};
+use crate::errors::{check_path, node_failure, operation_failure};
 use crate::failure::{Failure, Result};
 use crate::shell::Shell;
 use crate::terminal::and_more;
@@ -70,9 +70,9 @@ async fn read(shell: &mut Shell, from: &str, to: &str, levels: usize) -> Result<
     }
     let client = shell.client()?;
     let listing = Listing::read(&client, from, levels).await;
-    let paths = listing.paths().map_err(refused_node)?;
+    let paths = listing.paths().map_err(node_failure)?;
     let nodes = subtree::entries(&client, &paths).try_collect().await;
-    nodes.map_err(refused_node)
+    nodes.map_err(node_failure)
 }
 
 fn refuse_ephemerals(nodes: &Subtree, advice: &str) -> Result<()> {
@@ -86,8 +86,9 @@ fn refuse_ephemerals(nodes: &Subtree, advice: &str) -> Result<()> {
     )))
 }
 
-/// The changes of the transaction. It fails if one of the nodes has changed since it was read.
-fn plan(nodes: Subtree, from: &str, to: &str, moves: bool) -> Result<Vec<(String, Change)>> {
+/// Builds the operations of the transaction. They include version checks, so that it fails if a
+/// node has changed since it was read.
+fn plan(nodes: Subtree, from: &str, to: &str, is_move: bool) -> Result<Vec<(String, Change)>> {
     let (mut changes, mut deletions) = (Vec::new(), Vec::new());
     for (path, node) in nodes {
         if acls::is_hidden(&node.acl) {
@@ -100,7 +101,7 @@ fn plan(nodes: Subtree, from: &str, to: &str, moves: bool) -> Result<Vec<(String
         let version = node.stat.version.into();
         changes.push((path.clone(), Change::Check { version }));
         changes.extend(node.into_create().map(|create| (target, create)));
-        if moves {
+        if is_move {
             deletions.push((path, Change::Delete { version }));
         }
     }
@@ -108,18 +109,19 @@ fn plan(nodes: Subtree, from: &str, to: &str, moves: bool) -> Result<Vec<(String
     Ok(changes)
 }
 
+/// Creates `nodes` at `to` and, if `is_move`, deletes the originals, in one transaction.
 async fn transfer(
     shell: &mut Shell,
     nodes: Subtree,
     from: &str,
     to: &str,
-    moves: bool,
+    is_move: bool,
 ) -> Result<()> {
-    let (count, verb) = (nodes.len(), if moves { "moved" } else { "copied" });
-    let changes = plan(nodes, from, to, moves)?;
+    let (count, verb) = (nodes.len(), if is_move { "moved" } else { "copied" });
+    let changes = plan(nodes, from, to, is_move)?;
     let written = subtree::write(&shell.client()?, &changes, Atomicity::Single, |_| {}).await;
     written.map_err(|PartialWrite { failed, error, .. }| match (changes.get(failed), error.kind()) {
-        (Some((path, Change::Create { .. })), _) => refused(&error.in_operation("create"), path),
+        (Some((path, Change::Create { .. })), _) => operation_failure(&error.in_operation("create"), path),
         (_, ErrorKind::TooLarge { bytes, limit }) if !error.outcome_unknown() => Failure::failed(format!(
             "{from} is too large for one transaction: {count} nodes take {bytes} bytes, the limit is \
              {limit}; use export and import instead"
@@ -127,8 +129,8 @@ async fn transfer(
         _ if error.is_conflict() => Failure::failed(format!(
             "{from} has just been changed by someone else; nothing was {verb}, try again"
         )),
-        (_, ErrorKind::BadArguments(_)) => refused(&error.in_operation("delete"), from),
-        _ => refused(&error, from),
+        (_, ErrorKind::BadArguments(_)) => operation_failure(&error.in_operation("delete"), from),
+        _ => operation_failure(&error, from),
     })?;
     if shell.out.json {
         let object = json!({ "from": from, "to": to, "nodes": count });

@@ -6,7 +6,7 @@ use clap::Args;
 use roo_client::subtree::depth;
 use serde_json::json;
 
-use crate::errors::{list_readable, refused_node};
+use crate::errors::{list_readable, node_failure};
 use crate::failure::Result;
 use crate::shell::Shell;
 
@@ -24,18 +24,18 @@ pub struct DuArguments {
     bytes: bool,
 }
 
-/// Adds up the sizes.
+/// Prints the total data size and the number of nodes of each subtree, largest first.
 pub(super) async fn run(shell: &mut Shell, arguments: &DuArguments) -> Result<()> {
     let top = arguments.path.as_str();
     let (tree, completeness) = list_readable(&shell.client()?, top, usize::MAX).await?;
     let mut sums: BTreeMap<&str, (u64, u64)> = BTreeMap::new();
-    for path in tree.paths().map_err(refused_node)? {
+    for path in tree.paths().map_err(node_failure)? {
         let Some(stat) = tree.stat(path) else {
             continue;
         };
         let bytes = u64::try_from(stat.data_length).unwrap_or_default();
-        for above in listed(path, top, arguments.depth) {
-            let (sum, nodes) = sums.entry(above).or_default();
+        for root in enclosing_subtrees(path, top, arguments.depth) {
+            let (sum, nodes) = sums.entry(root).or_default();
             *sum += bytes;
             *nodes += 1;
         }
@@ -55,23 +55,23 @@ pub(super) async fn run(shell: &mut Shell, arguments: &DuArguments) -> Result<()
     completeness
 }
 
-/// The listed ancestors of a node, and the node itself if it's listed: its size counts for all of
-/// them.
-fn listed<'p>(path: &'p str, top: &str, levels: usize) -> Vec<&'p str> {
-    let first = depth(top);
-    let mut above = Vec::new();
+/// Returns the roots of the reported subtrees that contain `path`: the node itself and its
+/// ancestors, as far as they are between `top` and `levels` levels below it.
+fn enclosing_subtrees<'p>(path: &'p str, top: &str, levels: usize) -> Vec<&'p str> {
+    let top_depth = depth(top);
+    let mut roots = Vec::new();
     if top == "/" {
-        above.push(path.get(..1).unwrap_or(path));
+        roots.push(path.get(..1).unwrap_or(path));
     }
     let ends = path.match_indices('/').map(|(at, _)| at).skip(1);
     for end in ends.chain([path.len()]) {
-        let part = path.get(..end).unwrap_or(path);
-        let level = depth(part);
-        if part != "/" && level >= first.max(1) && level <= first + levels {
-            above.push(part);
+        let prefix = path.get(..end).unwrap_or(path);
+        let level = depth(prefix);
+        if prefix != "/" && level >= top_depth.max(1) && level <= top_depth + levels {
+            roots.push(prefix);
         }
     }
-    above
+    roots
 }
 
 #[cfg(test)]
@@ -80,10 +80,13 @@ mod tests {
 
     #[test]
     fn nodes_count_towards_their_ancestors() {
-        assert_eq!(listed("/a/b/c", "/", 1), ["/", "/a"]);
-        assert_eq!(listed("/a/b/c", "/a", 1), ["/a", "/a/b"]);
-        assert_eq!(listed("/", "/", 1), ["/"]);
-        assert_eq!(listed("/a", "/a", 0), ["/a"]);
-        assert_eq!(listed("/a/b/c", "/", 9), ["/", "/a", "/a/b", "/a/b/c"]);
+        assert_eq!(enclosing_subtrees("/a/b/c", "/", 1), ["/", "/a"]);
+        assert_eq!(enclosing_subtrees("/a/b/c", "/a", 1), ["/a", "/a/b"]);
+        assert_eq!(enclosing_subtrees("/", "/", 1), ["/"]);
+        assert_eq!(enclosing_subtrees("/a", "/a", 0), ["/a"]);
+        assert_eq!(
+            enclosing_subtrees("/a/b/c", "/", 9),
+            ["/", "/a", "/a/b", "/a/b/c"]
+        );
     }
 }

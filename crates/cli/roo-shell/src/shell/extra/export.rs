@@ -16,7 +16,7 @@ use rustix::process::{Pid, test_kill_process};
 use serde_json::json;
 
 use super::archive::{ArchivedNode, FORMAT, NODE_FILE, folder_name};
-use crate::errors::{check_path, refused_node};
+use crate::errors::{check_path, node_failure};
 use crate::failure::{Failure, Result};
 use crate::shell::Shell;
 use crate::terminal;
@@ -38,8 +38,10 @@ pub struct ExportArguments {
 struct ExportSummary {
     nodes: usize,
     ephemeral: usize,
+    /// Nodes that were changed during the export.
     changed: usize,
-    hidden: usize,
+    /// Nodes in whose ACL the server has masked password digests.
+    hidden_acls: usize,
 }
 
 /// The destination of an export. Dropping it deletes an incomplete one.
@@ -47,10 +49,10 @@ pub struct Sink {
     /// The exported node.
     top: String,
     format: Format,
-    /// The temporary name and the final one, except for standard output.
-    unfinished: PathBuf,
+    /// The temporary path that is written, and then renamed to `target`. Empty for standard output.
+    staging_path: PathBuf,
     target: PathBuf,
-    /// What comes before the next node.
+    /// The text to write before the next node of the JSON array.
     separator: &'static str,
 }
 
@@ -66,32 +68,32 @@ pub(super) async fn run(shell: &mut Shell, arguments: &ExportArguments) -> Resul
     check_path(path)?;
     let client = shell.client()?;
     // After the sync, the export includes everything that was written before.
-    client.sync(path).await.map_err(refused_node)?;
-    let began = client.last_zxid();
+    client.sync(path).await.map_err(node_failure)?;
+    let start_zxid = client.last_zxid();
     let listing = Listing::read(&client, path, usize::MAX).await;
-    let paths = listing.paths().map_err(refused_node)?;
+    let paths = listing.paths().map_err(node_failure)?;
     let now = Timestamp::now();
     let mut sink = Sink::open(&arguments.target, arguments.overwrite, path, now)?;
-    let progress = shell.doing.begin(&shell.out, "exporting", paths.len());
+    let progress = shell.running.begin(&shell.out, "exporting", paths.len());
     let mut summary = ExportSummary::default();
     let mut nodes = subtree::entries(&client, &paths);
-    while let Some((path, node)) = nodes.try_next().await.map_err(refused_node)? {
-        summary.count(node.view(), began.0);
+    while let Some((path, node)) = nodes.try_next().await.map_err(node_failure)? {
+        summary.count(node.view(), start_zxid.0);
         sink.put(&path, node.view())?;
         progress.add(1);
     }
     drop(progress);
-    shell.doing.clear();
-    sink.end()?;
+    shell.running.clear();
+    sink.finish()?;
     summary.report(shell, arguments)
 }
 
 impl ExportSummary {
-    fn count(&mut self, node: EntryRef<'_>, began: i64) {
+    fn count(&mut self, node: EntryRef<'_>, start_zxid: i64) {
         self.nodes += 1;
         self.ephemeral += usize::from(node.is_ephemeral());
-        self.changed += usize::from(node.stat.mzxid > began || node.stat.pzxid > began);
-        self.hidden += usize::from(acls::is_hidden(node.acl));
+        self.changed += usize::from(node.stat.mzxid > start_zxid || node.stat.pzxid > start_zxid);
+        self.hidden_acls += usize::from(acls::is_hidden(node.acl));
     }
 
     fn report(&self, shell: &mut Shell, arguments: &ExportArguments) -> Result<()> {
@@ -99,7 +101,7 @@ impl ExportSummary {
             nodes,
             ephemeral,
             changed,
-            hidden,
+            hidden_acls: hidden,
         } = *self;
         if changed > 0 {
             shell.out.note(format!(
@@ -121,14 +123,14 @@ impl ExportSummary {
             });
             return shell.out.json(&object);
         }
-        let of_those = match ephemeral {
+        let ephemeral_note = match ephemeral {
             0 => String::new(),
             count => format!(", {count} of them ephemeral"),
         };
         let target = &arguments.target;
         let path = &arguments.path;
         shell.out.note(format!(
-            "exported {} from {path} to {target}{of_those}",
+            "exported {} from {path} to {target}{ephemeral_note}",
             roo_units::count(nodes, "node")
         ));
         Ok(())
@@ -140,7 +142,7 @@ pub fn is_folder(name: &str) -> bool {
     name.ends_with('/') || Path::new(name).is_dir()
 }
 
-fn unwritten(path: &Path, error: &io::Error) -> Failure {
+fn file_write_failure(path: &Path, error: &io::Error) -> Failure {
     Failure::failed(format!("cannot write {}: {error}", path.display()))
 }
 
@@ -153,55 +155,56 @@ fn write_new(file: &Path, text: &str) -> Result<()> {
              whose name differs only in case; export to a single file instead",
             file.display()
         )),
-        _ => unwritten(file, &error),
+        _ => file_write_failure(file, &error),
     })
 }
 
 impl Format {
-    /// Creates a directory or a file under a temporary name, and returns that.
+    /// Creates the export's file or directory under a temporary name. Returns it, and that path.
     fn create(name: &str, target: &Path, overwrite: bool) -> Result<(Self, PathBuf)> {
         if is_folder(name) {
-            let is_taken = fs::read_dir(target).is_ok_and(|mut found| found.next().is_some());
-            if is_taken || target.is_file() {
+            let has_files = fs::read_dir(target).is_ok_and(|mut found| found.next().is_some());
+            if has_files || target.is_file() {
                 return Err(Failure::failed(format!(
                     "{name} is not an empty directory; choose another one"
                 )));
             }
-            let unfinished = beside(target);
+            let staging_path = temp_path(target);
             // Make the directory private: in the files, no ACLs protect the data.
-            let made = DirBuilder::new()
+            let created = DirBuilder::new()
                 .recursive(true)
                 .mode(0o700)
-                .create(&unfinished);
-            made.map_err(|error| unwritten(&unfinished, &error))?;
-            return Ok((Self::Folder, unfinished));
+                .create(&staging_path);
+            created.map_err(|error| file_write_failure(&staging_path, &error))?;
+            return Ok((Self::Folder, staging_path));
         }
         if target.exists() && !overwrite {
             return Err(Failure::failed(format!(
                 "{name} already exists; choose another file, or use --overwrite"
             )));
         }
-        let unfinished = beside(target);
+        let staging_path = temp_path(target);
         let mut options = OpenOptions::new();
         options.write(true).create(true).truncate(true).mode(0o600);
-        let out = options.open(&unfinished);
-        let out = out.map_err(|error| unwritten(&unfinished, &error))?;
-        Ok((Self::File(BufWriter::new(out)), unfinished))
+        let out = options.open(&staging_path);
+        let out = out.map_err(|error| file_write_failure(&staging_path, &error))?;
+        Ok((Self::File(BufWriter::new(out)), staging_path))
     }
 }
 
 impl Sink {
-    /// Begins an export of `top` that shows this time.
+    /// Begins an export of the node `top` to `name`: a file, a directory, or `-` for standard
+    /// output. `time` is recorded in a file's header.
     pub fn open(name: &str, overwrite: bool, top: &str, time: Timestamp) -> Result<Self> {
         let target = PathBuf::from(name.trim_end_matches('/'));
-        let (format, unfinished) = match name {
+        let (format, staging_path) = match name {
             "-" => (Format::Stdout(BufWriter::new(io::stdout())), PathBuf::new()),
             _ => Format::create(name, &target, overwrite)?,
         };
         let mut sink = Self {
             top: top.to_owned(),
             format,
-            unfinished,
+            staging_path,
             target,
             separator: "\n",
         };
@@ -216,28 +219,27 @@ impl Sink {
         match &mut self.format {
             Format::Folder => Ok(()),
             Format::Stdout(out) => {
-                write!(out, "{text}").map_err(|error| terminal::unwritten(&error))
+                write!(out, "{text}").map_err(|error| terminal::output_failure(&error))
             }
-            Format::File(out) => {
-                write!(out, "{text}").map_err(|error| unwritten(&self.unfinished, &error))
-            }
+            Format::File(out) => write!(out, "{text}")
+                .map_err(|error| file_write_failure(&self.staging_path, &error)),
         }
     }
 
     /// Writes a node, whose parent must have been written.
     pub fn put(&mut self, path: &str, node: EntryRef<'_>) -> Result<()> {
-        let below = path.strip_prefix(&self.top).unwrap_or(path);
-        let below = below.trim_start_matches('/');
+        let relative = path.strip_prefix(&self.top).unwrap_or(path);
+        let relative = relative.trim_start_matches('/');
         if matches!(self.format, Format::Folder) {
-            let mut folder = self.unfinished.clone();
-            folder.extend(below.split_terminator('/').map(folder_name));
-            fs::create_dir_all(&folder).map_err(|error| unwritten(&folder, &error))?;
+            let mut folder = self.staging_path.clone();
+            folder.extend(relative.split_terminator('/').map(folder_name));
+            fs::create_dir_all(&folder).map_err(|error| file_write_failure(&folder, &error))?;
             let text = serde_json::to_string_pretty(&ArchivedNode::new(node, None));
             let text = text.map_err(|error| Failure::failed(error.to_string()))?;
             let file = folder.join(NODE_FILE);
             return write_new(&file, &(text + "\n"));
         }
-        let text = serde_json::to_string(&ArchivedNode::new(node, Some(below.to_owned())));
+        let text = serde_json::to_string(&ArchivedNode::new(node, Some(relative.to_owned())));
         let text = text.map_err(|error| Failure::failed(error.to_string()))?;
         let separator = std::mem::replace(&mut self.separator, ",\n");
         self.text(separator)?;
@@ -245,33 +247,39 @@ impl Sink {
     }
 
     /// Completes the export and gives it its final name.
-    pub fn end(mut self) -> Result<()> {
+    pub fn finish(mut self) -> Result<()> {
         self.text("\n]}\n")?;
         let synced = match &mut self.format {
-            Format::Stdout(out) => return out.flush().map_err(|error| terminal::unwritten(&error)),
+            Format::Stdout(out) => {
+                return out
+                    .flush()
+                    .map_err(|error| terminal::output_failure(&error));
+            }
             Format::File(out) => out.flush().and_then(|()| out.get_ref().sync_all()),
-            Format::Folder => roo_os::disk::sync_tree(&self.unfinished),
+            Format::Folder => roo_os::disk::sync_tree(&self.staging_path),
         };
         // The rename also replaces an empty directory.
-        let renamed = synced.and_then(|()| appear(&self.unfinished, &self.target));
-        renamed.map_err(|error| unwritten(&self.target, &error))
+        let renamed = synced.and_then(|()| commit_file(&self.staging_path, &self.target));
+        renamed.map_err(|error| file_write_failure(&self.target, &error))
     }
 }
 
 impl Drop for Sink {
     fn drop(&mut self) {
-        // If this fails, the export is complete, or its name still shows that it isn't.
+        // Errors are harmless: either the export was completed and renamed, or the leftover's name
+        // marks it as unfinished.
         let _ = match self.format {
             Format::Stdout(_) => Ok(()),
-            Format::File(_) => fs::remove_file(&self.unfinished),
-            Format::Folder => fs::remove_dir_all(&self.unfinished),
+            Format::File(_) => fs::remove_file(&self.staging_path),
+            Format::Folder => fs::remove_dir_all(&self.staging_path),
         };
     }
 }
 
-/// Renames a complete export, so that the new name survives a power failure.
-pub fn appear(unfinished: &Path, target: &Path) -> io::Result<()> {
-    fs::rename(unfinished, target)?;
+/// Renames a finished file or directory to `target`, and syncs the parent so that the new name
+/// survives a power failure.
+pub fn commit_file(staging_path: &Path, target: &Path) -> io::Result<()> {
+    fs::rename(staging_path, target)?;
     File::open(parent(target))?.sync_all()
 }
 
@@ -284,17 +292,18 @@ fn parent(target: &Path) -> &Path {
 /// The temporary name of an incomplete export. It contains the process id, and a random part, so that
 /// other users can't put a link there in advance. Also deletes incomplete exports to the same target
 /// whose processes have ended.
-pub fn beside(target: &Path) -> PathBuf {
+pub fn temp_path(target: &Path) -> PathBuf {
     let name = target.file_name().and_then(|name| name.to_str());
     let prefix = format!(".{}.unfinished-", name.unwrap_or("export"));
     let found = fs::read_dir(parent(target)).into_iter().flatten().flatten();
-    for left in found {
-        let name = left.file_name();
+    for leftover in found {
+        let name = leftover.file_name();
         let writer = name.to_str().and_then(|name| name.strip_prefix(&prefix));
         let writer = writer.and_then(|pid| Pid::from_raw(pid.split('-').next()?.parse().ok()?));
         if writer.is_some_and(|pid| test_kill_process(pid) == Err(Errno::SRCH)) {
             // If this fails, the old files do no harm.
-            let _ = fs::remove_file(left.path()).or_else(|_| fs::remove_dir_all(left.path()));
+            let _ =
+                fs::remove_file(leftover.path()).or_else(|_| fs::remove_dir_all(leftover.path()));
         }
     }
     let (pid, random) = (std::process::id(), RandomState::new().hash_one(target));
@@ -319,6 +328,6 @@ mod tests {
     fn temporary_names_cannot_be_predicted() {
         let dir = tempfile::tempdir().unwrap();
         let target = dir.path().join("app.json");
-        assert_ne!(beside(&target), beside(&target));
+        assert_ne!(temp_path(&target), temp_path(&target));
     }
 }

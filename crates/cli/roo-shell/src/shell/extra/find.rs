@@ -9,7 +9,7 @@ use roo_units::{parse_duration, parse_size};
 use serde_json::json;
 use std::time::Duration;
 
-use crate::errors::{list_readable, refused_node};
+use crate::errors::{list_readable, node_failure};
 use crate::failure::Result;
 use crate::shell::Shell;
 use crate::shell::format;
@@ -61,21 +61,23 @@ fn parse_session(text: &str) -> Result<i64, String> {
 }
 
 /// How many nodes' data is requested at a time.
-const WINDOW: usize = 32;
+const READS_IN_FLIGHT: usize = 32;
 
 /// Prints all matching nodes.
 pub(super) async fn run(shell: &mut Shell, arguments: &FindArguments) -> Result<()> {
     let client = &shell.client()?;
     let (tree, completeness) = list_readable(client, &arguments.path, usize::MAX).await?;
     let now_ms = Timestamp::now().as_millisecond();
-    let paths = tree.paths().map_err(refused_node)?.into_iter();
+    let paths = tree.paths().map_err(node_failure)?.into_iter();
     let nodes = paths
         .filter_map(|path| Some((path, tree.stat(path)?)))
-        .filter(|(path, stat)| arguments.fits(path, stat, now_ms))
-        .map(|(path, stat)| async move { (path, stat, arguments.data_fits(client, path).await) });
-    let mut nodes = stream::iter(nodes).buffered(WINDOW);
-    while let Some((path, stat, fits)) = nodes.next().await {
-        if !fits.map_err(refused_node)? {
+        .filter(|(path, stat)| arguments.matches_metadata(path, stat, now_ms))
+        .map(
+            |(path, stat)| async move { (path, stat, arguments.matches_data(client, path).await) },
+        );
+    let mut nodes = stream::iter(nodes).buffered(READS_IN_FLIGHT);
+    while let Some((path, stat, is_match)) = nodes.next().await {
+        if !is_match.map_err(node_failure)? {
             continue;
         }
         if shell.out.json {
@@ -91,7 +93,7 @@ pub(super) async fn run(shell: &mut Shell, arguments: &FindArguments) -> Result<
 }
 
 impl FindArguments {
-    async fn data_fits(&self, client: &Client, path: &str) -> roo_client::Result<bool> {
+    async fn matches_data(&self, client: &Client, path: &str) -> roo_client::Result<bool> {
         let Some(text) = &self.data else {
             return Ok(true);
         };
@@ -102,17 +104,17 @@ impl FindArguments {
         }
     }
 
-    fn fits(&self, path: &str, stat: &Stat, now_ms: i64) -> bool {
+    fn matches_metadata(&self, path: &str, stat: &Stat, now_ms: i64) -> bool {
         let name = path.rsplit('/').next().unwrap_or_default();
         let age = Duration::from_millis(u64::try_from(now_ms - stat.mtime).unwrap_or_default());
         let bytes = u64::try_from(stat.data_length).unwrap_or_default();
         self.name
             .as_deref()
             .is_none_or(|pattern| name_matches(pattern, name))
-            && self.older.is_none_or(|least| age > least)
-            && self.newer.is_none_or(|most| age <= most)
-            && self.larger.is_none_or(|least| bytes > least)
-            && self.smaller.is_none_or(|most| bytes < most)
+            && self.older.is_none_or(|min| age > min)
+            && self.newer.is_none_or(|max| age <= max)
+            && self.larger.is_none_or(|min| bytes > min)
+            && self.smaller.is_none_or(|max| bytes < max)
             && (!self.ephemeral || format::is_ephemeral(stat))
             && self.owner.is_none_or(|owner| stat.ephemeral_owner == owner)
             && (!self.childless || stat.num_children == 0)

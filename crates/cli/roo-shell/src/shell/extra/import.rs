@@ -14,11 +14,11 @@ use serde_json::json;
 
 use super::archive::{self, ArchivedNode};
 use super::export::is_folder;
-use crate::errors::{check_path, exit_after, refused, refused_node};
+use crate::errors::{check_path, exit_after, node_failure, operation_failure};
 use crate::failure::{Failure, Result};
 use crate::shell::Shell;
 use crate::terminal::and_more;
-use crate::terminal::visible;
+use crate::terminal::escape;
 
 /// Arguments of `roo import`.
 #[derive(Args, Debug)]
@@ -44,8 +44,11 @@ struct Plan {
     changes: Vec<(String, Change)>,
     /// For each change, the size of its node's data.
     sizes: Vec<usize>,
-    same: usize,
-    left: usize,
+    /// Existing nodes that are already equal to those in the export.
+    unchanged: usize,
+    /// Existing nodes that differ, but aren't overwritten.
+    kept: usize,
+    /// Ephemeral nodes in the export, which are skipped.
     ephemeral: usize,
 }
 
@@ -58,43 +61,46 @@ pub(super) async fn run(shell: &mut Shell, arguments: &ImportArguments) -> Resul
     let nodes = nodes(&client, &arguments.source, path, &archived)?;
     let plan = plan(&client, nodes, arguments).await?;
     if arguments.dry_run {
-        return show(shell, &plan);
+        return print_dry_run(shell, &plan);
     }
-    let above = path.rsplit_once('/').map_or("", |(above, _)| above);
-    if !above.is_empty() {
-        let made = client.create_parents(path).await;
-        made.map_err(|error| refused(&error, above))?;
+    let parent = path.rsplit_once('/').map_or("", |(parent, _)| parent);
+    if !parent.is_empty() {
+        let created = client.create_parents(path).await;
+        created.map_err(|error| operation_failure(&error, parent))?;
     }
-    let all = plan.changes.len();
-    let progress = shell.doing.begin(&shell.out, "importing", all);
+    let total = plan.changes.len();
+    let progress = shell.running.begin(&shell.out, "importing", total);
     let (atomicity, report) = (Atomicity::split(usize::MAX), |count| progress.add(count));
     let written = subtree::write(&client, &plan.changes, atomicity, report).await;
     drop(progress);
-    written.map_err(|partial| failure(&partial, all))?;
+    written.map_err(|partial| failure(&partial, total))?;
     if shell.out.json {
         return shell.out.json(&json!({
-            "path": path, "changes": all, "same": plan.same, "left": plan.left,
+            "path": path, "changes": total, "same": plan.unchanged, "left": plan.kept,
             "ephemeral": plan.ephemeral,
         }));
     }
-    let changes = roo_units::count(all, "change");
-    let text = format!("imported into {path}: {changes}, {}", rest(&plan));
+    let changes = roo_units::count(total, "change");
+    let text = format!(
+        "imported into {path}: {changes}, {}",
+        untouched_summary(&plan)
+    );
     shell.out.note(text);
     Ok(())
 }
 
-fn failure(partial: &PartialWrite, all: usize) -> Failure {
+fn failure(partial: &PartialWrite, total: usize) -> Failure {
     let (done, path) = (partial.done, &partial.path);
     let why = match partial.error.kind() {
         ErrorKind::BadVersion | ErrorKind::NodeExists => {
             Failure::failed(format!("{path} was changed by someone else"))
         }
-        _ => refused(&partial.error, path),
+        _ => operation_failure(&partial.error, path),
     };
     let text = match done {
         0 => format!("nothing was imported: {why}"),
         _ => format!(
-            "{done} of {all} changes were made, then it failed: {why}; to continue, run it again \
+            "{done} of {total} changes were made, then it failed: {why}; to continue, run it again \
              with --merge or --overwrite"
         ),
     };
@@ -133,24 +139,24 @@ fn nodes(
         } else {
             join(top, relative)
         };
-        let wrong = |why: &str| {
+        let invalid = |why: &str| {
             let text = format!("{source}: node {relative:?}: {why}");
-            Failure::failed(visible(&text))
+            Failure::failed(escape(&text))
         };
-        check_path(&path).map_err(|failure| wrong(&failure.text))?;
-        let parent = relative.rsplit_once('/').map_or("", |(above, _)| above);
+        check_path(&path).map_err(|failure| invalid(&failure.text))?;
+        let parent = relative.rsplit_once('/').map_or("", |(prefix, _)| prefix);
         match is_ephemeral.get(parent) {
-            None if !relative.is_empty() => return Err(wrong("its parent is missing")),
-            Some(true) if !relative.is_empty() => return Err(wrong("its parent is ephemeral")),
+            None if !relative.is_empty() => return Err(invalid("its parent is missing")),
+            Some(true) if !relative.is_empty() => return Err(invalid("its parent is ephemeral")),
             _ => {}
         }
-        let node = node.to_entry().map_err(|why| wrong(&why))?;
+        let node = node.to_entry().map_err(|why| invalid(&why))?;
         let earlier = is_ephemeral.insert(relative, node.view().is_ephemeral());
         if earlier.is_some() {
-            return Err(wrong("it occurs twice"));
+            return Err(invalid("it occurs twice"));
         }
         if acls::is_hidden(&node.acl) {
-            return Err(wrong(
+            return Err(invalid(
                 "the digest in its ACL was hidden during the export (x); export it with credentials \
                  that have the admin permission, or enter the digest",
             ));
@@ -160,7 +166,7 @@ fn nodes(
             && let ErrorKind::TooLarge { limit, .. } = error.kind()
         {
             let bytes = node.data.unwrap_or_default().len();
-            return Err(wrong(&format!(
+            return Err(invalid(&format!(
                 "its {bytes} bytes exceed the limit of a request ({limit})"
             )));
         }
@@ -185,7 +191,7 @@ async fn plan(
     };
     let paths: Vec<&str> = nodes.iter().map(|(path, _)| path.as_str()).collect();
     let existing = subtree::entries(client, &paths).try_collect().await;
-    let existing: Subtree = existing.map_err(refused_node)?;
+    let existing: Subtree = existing.map_err(node_failure)?;
     let mut conflict = None;
     for (path, node) in nodes {
         let data = node.data.clone().unwrap_or_default();
@@ -197,15 +203,15 @@ async fn plan(
                 let version = old.stat.version.into();
                 changes.push(Change::Set { data, version });
             }
-            // A hidden digest may be another one.
+            // If the server masks the password digests in the existing ACL, assume that it differs.
             if parts.acl || acls::is_hidden(&old.acl) {
                 let (acl, version) = (node.acl, old.stat.aversion.into());
                 changes.push(Change::SetAcl { acl, version });
             }
             if changes.is_empty() {
-                plan.same += 1;
+                plan.unchanged += 1;
             } else if !arguments.overwrite {
-                plan.left += 1;
+                plan.kept += 1;
                 conflict.get_or_insert(path);
                 continue;
             }
@@ -218,7 +224,7 @@ async fn plan(
         }
     }
     if let Some(first) = conflict.filter(|_| !arguments.merge) {
-        let others = and_more(plan.left - 1);
+        let others = and_more(plan.kept - 1);
         return Err(Failure::failed(format!(
             "nothing was imported: existing nodes differ ({first}{others}); use --overwrite to \
              replace them or --merge to keep them"
@@ -227,7 +233,7 @@ async fn plan(
     Ok(plan)
 }
 
-fn show(shell: &mut Shell, plan: &Plan) -> Result<()> {
+fn print_dry_run(shell: &mut Shell, plan: &Plan) -> Result<()> {
     for ((path, change), bytes) in plan.changes.iter().zip(&plan.sizes) {
         let verb = match change {
             Change::Create { .. } => "create",
@@ -242,17 +248,18 @@ fn show(shell: &mut Shell, plan: &Plan) -> Result<()> {
         }
     }
     let changes = roo_units::count(plan.changes.len(), "change");
-    shell
-        .out
-        .note(format!("{changes} would be made, {}", rest(plan)));
+    shell.out.note(format!(
+        "{changes} would be made, {}",
+        untouched_summary(plan)
+    ));
     Ok(())
 }
 
-fn rest(plan: &Plan) -> String {
+fn untouched_summary(plan: &Plan) -> String {
     format!(
         "{} unchanged, {} kept, {} skipped",
-        roo_units::count(plan.same, "node"),
-        roo_units::count(plan.left, "different one"),
+        roo_units::count(plan.unchanged, "node"),
+        roo_units::count(plan.kept, "different one"),
         roo_units::count(plan.ephemeral, "ephemeral one")
     )
 }

@@ -5,7 +5,7 @@ use roo_client::subtree::Listing;
 use roo_proto::path::join;
 use serde_json::{Value, json};
 
-use crate::errors::{list_readable, refused_node};
+use crate::errors::{list_readable, node_failure};
 use crate::failure::Result;
 use crate::output::Colour;
 use crate::shell::Shell;
@@ -35,22 +35,25 @@ pub(super) async fn run(shell: &mut Shell, arguments: &TreeArguments) -> Result<
         return completeness;
     }
     let mut count = 0_usize;
-    // Each node with the beginning of its own line, and of the lines below it.
+    // Each entry is (path, the prefix of its own line, the prefix of its descendants' lines).
     let mut pending = vec![(path.to_owned(), String::new(), String::new())];
     while let Some((node, branch, indent)) = pending.pop() {
         let name = node.rsplit('/').next().filter(|_| node != path);
         let label = label(shell, &tree, &node, name.unwrap_or(path), arguments);
-        shell.out.painted(format!("{branch}{label}"))?;
+        shell.out.escaped_line(format!("{branch}{label}"))?;
         count += 1;
-        let names = tree.names(&node).map_err(refused_node)?;
+        let names = tree.names(&node).map_err(node_failure)?;
         for (from_last, name) in names.iter().rev().enumerate() {
             // A corner for the last child, or a branch.
-            let (branch, below) = match from_last {
+            let (branch, child_indent) = match from_last {
                 0 => ("\u{2514}\u{2500}\u{2500} ", "    "),
                 _ => ("\u{251C}\u{2500}\u{2500} ", "\u{2502}   "),
             };
-            let (branch, below) = (format!("{indent}{branch}"), format!("{indent}{below}"));
-            pending.push((join(&node, name), branch, below));
+            let (branch, child_indent) = (
+                format!("{indent}{branch}"),
+                format!("{indent}{child_indent}"),
+            );
+            pending.push((join(&node, name), branch, child_indent));
         }
     }
     shell
@@ -74,7 +77,7 @@ fn label(
     };
     let mut label = match colour {
         Some(colour) => shell.out.paint(colour, name),
-        None => shell.out.name(name).into_owned(),
+        None => shell.out.escape_name(name).into_owned(),
     };
     if let Some(stat) = stat.filter(|_| arguments.sizes) {
         let size = roo_units::size(u64::try_from(stat.data_length).unwrap_or_default());
@@ -88,7 +91,7 @@ fn label(
 
 fn object(tree: &Listing, node: &str) -> Result<Value> {
     let mut children = Vec::new();
-    for name in tree.names(node).map_err(refused_node)? {
+    for name in tree.names(node).map_err(node_failure)? {
         children.push(object(tree, &join(node, name))?);
     }
     let mut object = json!({ "path": node, "children": children });

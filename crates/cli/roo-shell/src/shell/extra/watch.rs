@@ -9,13 +9,14 @@ use roo_client::{Client, Error, ErrorKind, EventKind, Node, WatchEnd, WatchMode,
 use serde_json::{Map, Value};
 use tokio::time::timeout;
 
-use crate::errors::{check_path, refused};
+use crate::errors::{check_path, operation_failure};
 use crate::failure::{Exit, Failure, Result};
 use crate::shell::Shell;
 use crate::shell::events::kind_name;
 use crate::shell::format;
 
-/// How often an idle feed prints its position, so that scripts don't keep one that is too old.
+/// How often an idle change feed prints the zxid that it has reached. Scripts resume from it with
+/// `--since`, which fails once the zxid has left the server's change buffer.
 const POSITION_INTERVAL: Duration = Duration::from_secs(15);
 
 /// Arguments of `roo watch`.
@@ -73,18 +74,18 @@ pub(super) async fn run(shell: &mut Shell, arguments: &WatchArguments) -> Result
         ErrorKind::Unimplemented => Failure::failed(
             "the server is older than 3.6 and has no persistent watches; in the shell, use get -w or ls -w",
         ),
-        _ => refused(&error, path),
+        _ => operation_failure(&error, path),
     })?;
-    let mut left = arguments.count;
-    while left != Some(0) {
+    let mut remaining = arguments.count;
+    while remaining != Some(0) {
         let Some(event) = watch.next().await else {
             let why = watch.end().unwrap_or(WatchEnd::Closed);
             return Err(Failure::new(Exit::Lost, format!("{why}: {path}")));
         };
         if event.kind != EventKind::Gap
-            && let Some(left) = &mut left
+            && let Some(remaining) = &mut remaining
         {
-            *left -= 1;
+            *remaining -= 1;
         }
         let has_value = matches!(event.kind, EventKind::Created | EventKind::DataChanged);
         let node = if arguments.value && has_value {
@@ -106,15 +107,15 @@ pub(super) async fn run(shell: &mut Shell, arguments: &WatchArguments) -> Result
     Ok(())
 }
 
-/// Prints the change feed. It only stops between two transactions.
+/// Prints the change feed. `--count` never ends the output in the middle of a transaction.
 async fn run_feed(shell: &mut Shell, client: &Client, arguments: &WatchArguments) -> Result<()> {
     let path = arguments.path.as_str();
     let mut feed = match arguments.since {
         Some(zxid) => Feed::since(client, path, zxid),
-        None => list(shell, client, arguments).await?,
+        None => print_nodes(shell, client, arguments).await?,
     };
-    let mut left = arguments.count;
-    while left != Some(0) {
+    let mut remaining = arguments.count;
+    while remaining != Some(0) {
         let before = feed.position();
         let failed = |error| feed_failed(&error, Some(before));
         let Ok(next) = timeout(POSITION_INTERVAL, feed.next()).await else {
@@ -124,23 +125,28 @@ async fn run_feed(shell: &mut Shell, client: &Client, arguments: &WatchArguments
             continue;
         };
         let transaction = next.map_err(failed)?;
-        for (at, change) in transaction.changes.iter().enumerate() {
+        for (index, change) in transaction.changes.iter().enumerate() {
             let line = Line {
                 event: kind_name(change.kind).unwrap_or_default(),
                 path: &change.path,
                 zxid: Some(transaction.zxid),
                 node: change.node.as_ref().filter(|_| arguments.value),
-                has_more: at + 1 < transaction.changes.len(),
+                has_more: index + 1 < transaction.changes.len(),
             };
             line.print(shell)?;
-            left = left.map(|left| left.saturating_sub(1));
+            remaining = remaining.map(|remaining| remaining.saturating_sub(1));
         }
         shell.out.flush()?;
     }
     Ok(())
 }
 
-async fn list(shell: &mut Shell, client: &Client, arguments: &WatchArguments) -> Result<Feed> {
+/// Prints all nodes as of one zxid, and returns the feed of the changes after it.
+async fn print_nodes(
+    shell: &mut Shell,
+    client: &Client,
+    arguments: &WatchArguments,
+) -> Result<Feed> {
     let listed = subtree::snapshot(client, &arguments.path).await;
     let (nodes, feed) = listed.map_err(|error| feed_failed(&error, None))?;
     for (path, node) in &nodes {
@@ -179,7 +185,7 @@ fn feed_failed(error: &Error, position: Option<Zxid>) -> Failure {
         (_, Some(zxid)) if error.session_lost() => {
             Failure::new(Exit::Lost, format!("{error}; continue with --since {zxid}"))
         }
-        _ => refused(error, error.path().unwrap_or_default()),
+        _ => operation_failure(error, error.path().unwrap_or_default()),
     }
 }
 

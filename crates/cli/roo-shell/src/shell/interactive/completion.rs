@@ -13,7 +13,7 @@ use tokio::sync::mpsc;
 
 use super::Input;
 use crate::shell::{entry, line};
-use crate::terminal::visible;
+use crate::terminal::escape;
 
 /// Timeout for completing a path.
 pub(super) const TIMEOUT: Duration = Duration::from_secs(2);
@@ -31,31 +31,31 @@ impl LineHelper {
 
     fn children(&self, path: &str) -> Vec<String> {
         let (sender, receiver) = blocking::channel();
-        let ask = Input::Complete(path.to_owned(), sender);
-        if self.inputs.blocking_send(ask).is_err() {
+        let request = Input::Complete(path.to_owned(), sender);
+        if self.inputs.blocking_send(request).is_err() {
             return Vec::new();
         }
         receiver.recv_timeout(TIMEOUT * 2).unwrap_or_default()
     }
 }
 
-/// The candidates for the last word of a line, each with the text to show for it.
+/// Returns the byte offset of the last word in `text`, and its completions as (replacement, label).
 fn candidates(
     text: &str,
     children: impl Fn(&str) -> Vec<String>,
 ) -> (usize, Vec<(String, String)>) {
-    let (start, word, place) = line::last_word(text);
+    let (start, word, word_index) = line::last_word(text);
     let name = line::words(text).into_iter().next().unwrap_or_default();
-    let starting = |known: Vec<String>| {
-        let fitting = known.into_iter().filter(|known| known.starts_with(&word));
-        fitting.map(|known| (known.clone(), known)).collect()
+    let with_prefix = |known: Vec<String>| {
+        let matching = known.into_iter().filter(|known| known.starts_with(&word));
+        matching.map(|known| (known.clone(), known)).collect()
     };
-    let found = if place == 0 || name == "help" {
+    let found = if word_index == 0 || name == "help" {
         let names = entry::overview().into_iter().map(|(name, _)| name);
-        let help = (place == 0).then(|| "help".to_owned());
-        starting(names.chain(help).collect())
+        let help = (word_index == 0).then(|| "help".to_owned());
+        with_prefix(names.chain(help).collect())
     } else if word.starts_with('-') {
-        starting(entry::describe(&name).map(options).unwrap_or_default())
+        with_prefix(entry::describe(&name).map(options).unwrap_or_default())
     } else if word.starts_with('/') {
         let (parent, prefix) = match word.rsplit_once('/') {
             Some(("", prefix)) => ("/", prefix),
@@ -63,8 +63,8 @@ fn candidates(
             None => ("/", ""),
         };
         let names = children(parent);
-        let fitting = names.into_iter().filter(|name| name.starts_with(prefix));
-        fitting
+        let matching = names.into_iter().filter(|name| name.starts_with(prefix));
+        matching
             .map(|name| (line::quoted(&path::join(parent, &name)), name))
             .collect()
     } else {
@@ -94,7 +94,7 @@ impl Completer for LineHelper {
         let text = line.get(..pos).unwrap_or(line);
         let (start, found) = candidates(text, |path| self.children(path));
         let pairs = found.into_iter().map(|(replacement, display)| Pair {
-            display: visible(&display).into_owned(),
+            display: escape(&display).into_owned(),
             replacement,
         });
         Ok((start, pairs.collect()))

@@ -1,4 +1,5 @@
-//! Quotas, stored in nodes below /zookeeper/quota, with zkCli's checks and warnings.
+//! zkCli's commands `setquota`, `listquota` and `delquota`, with its checks and warnings. Quotas
+//! are stored in nodes below /zookeeper/quota.
 
 use roo_client::subtree::Listing;
 use roo_client::{Client, Error, ErrorKind, NodeKind, Version};
@@ -8,10 +9,10 @@ use serde_json::json;
 
 use super::super::Shell;
 use super::super::options::ParsedArguments;
-use crate::errors::{check_path, refused};
+use crate::errors::{check_path, operation_failure};
 use crate::failure::{Failure, Result};
 
-/// The options for limits, and their keys.
+/// Pairs of an option's letter, and the key under which its limit is stored in a quota node.
 const LIMITS: [(&str, &str); 4] = [
     ("n", COUNT),
     ("b", BYTES),
@@ -26,7 +27,7 @@ fn unlimited() -> StatsTrack {
 }
 
 /// Refuses a chroot: servers would ignore quota nodes below it.
-fn without_chroot(client: &Client) -> Result<()> {
+fn require_no_chroot(client: &Client) -> Result<()> {
     if client.chroot().is_empty() {
         return Ok(());
     }
@@ -36,32 +37,35 @@ fn without_chroot(client: &Client) -> Result<()> {
 }
 
 /// `setquota`.
-pub(super) async fn set(shell: &mut Shell, given: ParsedArguments) -> Result<()> {
-    let path = given.path()?;
+pub(super) async fn set(shell: &mut Shell, args: ParsedArguments) -> Result<()> {
+    let path = args.path()?;
     if path.starts_with(QUOTA) {
         return Err(Failure::failed(format!(
             "cannot set a quota under the path: {QUOTA}"
         )));
     }
-    let (key, limit) = wanted(&given)?;
+    let (key, limit) = parse_limit(&args)?;
     check_path(path)?;
     let client = shell.client()?;
-    without_chroot(&client)?;
+    require_no_chroot(&client)?;
     let found = client.exists(path).await;
-    if found.map_err(|error| refused(&error, path))?.is_none() {
+    if found
+        .map_err(|error| operation_failure(&error, path))?
+        .is_none()
+    {
         return Err(Failure::failed(format!("{path} does not exist"))
-            .or_in_zkcli(format!("{path} does not exist.")));
+            .with_zkcli_message(format!("{path} does not exist.")));
     }
     // For the root, this path ends with a slash and is refused, as in zkCli.
     check_path(&format!("{QUOTA}{path}"))?;
-    refuse_below(&client, path).await?;
-    refuse_above(&client, path).await?;
+    reject_descendant_quota(&client, path).await?;
+    reject_ancestor_quota(&client, path).await?;
     let limits_path = quota::limits_path(path);
     let limits = read(&client, &limits_path).await?;
     let mut limits = limits.unwrap_or_else(unlimited);
     limits.set(key, limit);
-    let done = put(&client, path, &limits.text()).await;
-    done.map_err(|error| refused(&error, &limits_path))?;
+    let result = put(&client, path, &limits.text()).await;
+    result.map_err(|error| operation_failure(&error, &limits_path))?;
     let stats = read(&client, &quota::stats_path(path))
         .await?
         .unwrap_or_default();
@@ -69,10 +73,11 @@ pub(super) async fn set(shell: &mut Shell, given: ParsedArguments) -> Result<()>
         let object = json!({ "path": path, "limits": limits.values, "counts": stats.values });
         return shell.out.json(&object);
     }
-    warn(shell, &limits, &stats)
+    warn_if_exceeded(shell, &limits, &stats)
 }
 
-/// Gives a node these limits, as the text of their node.
+/// Sets the quota of `path`, creating its quota nodes if necessary. `limits` is the text to store,
+/// such as `count=10,bytes=-1`.
 pub async fn put(client: &Client, path: &str, limits: &str) -> Result<(), Error> {
     let (limits_path, stats_path) = (quota::limits_path(path), quota::stats_path(path));
     if client.exists(&limits_path).await?.is_some() {
@@ -82,7 +87,7 @@ pub async fn put(client: &Client, path: &str, limits: &str) -> Result<(), Error>
     let kind = NodeKind::Persistent;
     let slashes = limits_path.match_indices('/').skip(1);
     for parent in slashes.filter_map(|(at, _)| limits_path.get(..at)) {
-        // Like zkCli, this doesn't try to create existing nodes, because that takes a zxid.
+        // Like zkCli, check first: even a failed create would use up a zxid.
         if client.exists(parent).await?.is_some() {
             continue;
         }
@@ -98,24 +103,23 @@ pub async fn put(client: &Client, path: &str, limits: &str) -> Result<(), Error>
     Ok(())
 }
 
-/// The chosen limit and its value.
-fn wanted(given: &ParsedArguments) -> Result<(&'static str, i64)> {
+/// Returns the key and the value of the limit that the options set.
+fn parse_limit(args: &ParsedArguments) -> Result<(&'static str, i64)> {
     let zkcli = "NumberFormatException happens when parsing the option value";
     let no_number = |option: &str, text: &str| {
         let text = format!("-{option}: {text:?} is not a whole number in range");
-        Failure::failed(text).or_in_zkcli(zkcli)
+        Failure::failed(text).with_zkcli_message(zkcli)
     };
     for (option, key) in LIMITS {
-        let Some(text) = given.value(option) else {
+        let Some(text) = args.value(option) else {
             continue;
         };
         if key.starts_with("count") {
             let value: i32 = text.parse().map_err(|_| no_number(option, text))?;
             if value <= 0 {
                 let text = "the limit on nodes must be greater than zero";
-                return Err(
-                    Failure::failed(text).or_in_zkcli("the num quota must be greater than zero")
-                );
+                return Err(Failure::failed(text)
+                    .with_zkcli_message("the num quota must be greater than zero"));
             }
             return Ok((key, i64::from(value)));
         }
@@ -123,59 +127,63 @@ fn wanted(given: &ParsedArguments) -> Result<(&'static str, i64)> {
         if value < 0 {
             let text = "the limit on bytes must not be negative";
             return Err(Failure::failed(text)
-                .or_in_zkcli("the bytes quota must be greater than or equal to zero"));
+                .with_zkcli_message("the bytes quota must be greater than or equal to zero"));
         }
         return Ok((key, value));
     }
     Err(Failure::failed(zkcli))
 }
 
-fn warn(shell: &mut Shell, limits: &StatsTrack, stats: &StatsTrack) -> Result<()> {
+fn warn_if_exceeded(shell: &mut Shell, limits: &StatsTrack, stats: &StatsTrack) -> Result<()> {
     for (what, hard) in [(COUNT, COUNT_HARD), (BYTES, BYTES_HARD)] {
-        let there = stats.value(what);
-        let over = |key| limits.value(key) > -1 && limits.value(key) < there;
-        if over(what) || over(hard) {
+        let usage = stats.value(what);
+        let is_exceeded = |key| limits.value(key) > -1 && limits.value(key) < usage;
+        if is_exceeded(what) || is_exceeded(hard) {
             shell.out.line(format!(
-                "[Warning]: the {what} quota you create is less than the existing {what}:{there}"
+                "[Warning]: the {what} quota you create is less than the existing {what}:{usage}"
             ))?;
         }
     }
     Ok(())
 }
 
-async fn refuse_below(client: &Client, path: &str) -> Result<()> {
-    let own = format!("{QUOTA}{path}");
-    let tree = Listing::read(client, &own, usize::MAX).await;
+async fn reject_descendant_quota(client: &Client, path: &str) -> Result<()> {
+    let own_quota_path = format!("{QUOTA}{path}");
+    let tree = Listing::read(client, &own_quota_path, usize::MAX).await;
     let Ok(paths) = tree.paths() else {
         // There is no quota.
         return Ok(());
     };
-    for place in paths {
-        let has_quota = tree.names(place)?.iter().any(|name| name == QUOTA_LIMITS);
-        if place != own && has_quota {
-            let child = place.strip_prefix(QUOTA).unwrap_or(place);
+    for quota_path in paths {
+        let has_quota = tree
+            .names(quota_path)?
+            .iter()
+            .any(|name| name == QUOTA_LIMITS);
+        if quota_path != own_quota_path && has_quota {
+            let child = quota_path.strip_prefix(QUOTA).unwrap_or(quota_path);
             let text = format!("{child} below {path} already has a quota; delete that one first");
             return Err(Failure::failed(text)
-                .or_in_zkcli(format!("{path} has a child {child} which has a quota")));
+                .with_zkcli_message(format!("{path} has a child {child} which has a quota")));
         }
     }
     Ok(())
 }
 
-async fn refuse_above(client: &Client, path: &str) -> Result<()> {
+async fn reject_ancestor_quota(client: &Client, path: &str) -> Result<()> {
     let slashes = path.match_indices('/').skip(1);
     for ancestor in slashes.filter_map(|(at, _)| path.get(..at)) {
-        let place = format!("{QUOTA}{ancestor}");
-        match client.children(&place).await {
+        let quota_path = format!("{QUOTA}{ancestor}");
+        match client.children(&quota_path).await {
             Ok(children) if children.names.iter().any(|name| name == QUOTA_LIMITS) => {
                 let text =
                     format!("{ancestor} above {path} already has a quota; delete that one first");
-                return Err(Failure::failed(text)
-                    .or_in_zkcli(format!("{path} has a parent {ancestor} which has a quota")));
+                return Err(Failure::failed(text).with_zkcli_message(format!(
+                    "{path} has a parent {ancestor} which has a quota"
+                )));
             }
             Ok(_) => {}
             Err(error) if *error.kind() == ErrorKind::NoNode => return Ok(()),
-            Err(error) => return Err(refused(&error, &place)),
+            Err(error) => return Err(operation_failure(&error, &quota_path)),
         }
     }
     Ok(())
@@ -185,15 +193,15 @@ async fn read(client: &Client, path: &str) -> Result<Option<StatsTrack>> {
     match client.get(path).await {
         Ok(node) => Ok(Some(StatsTrack::parse_lossy(&node.data))),
         Err(error) if *error.kind() == ErrorKind::NoNode => Ok(None),
-        Err(error) => Err(refused(&error, path)),
+        Err(error) => Err(operation_failure(&error, path)),
     }
 }
 
 /// `listquota`.
-pub(super) async fn list(shell: &mut Shell, given: ParsedArguments) -> Result<()> {
-    let path = given.path()?;
+pub(super) async fn list(shell: &mut Shell, args: ParsedArguments) -> Result<()> {
+    let path = args.path()?;
     let client = shell.client()?;
-    without_chroot(&client)?;
+    require_no_chroot(&client)?;
     let limits_path = quota::limits_path(path);
     if !shell.out.json {
         shell.out.note(format!("absolute path is {limits_path}"));
@@ -215,32 +223,32 @@ pub(super) async fn list(shell: &mut Shell, given: ParsedArguments) -> Result<()
     }
     for (what, track) in [("quota", limits), ("stat", stats)] {
         let text = track.text();
-        let line = format!("Output {what} for {path} {}", shell.out.name(&text));
+        let line = format!("Output {what} for {path} {}", shell.out.escape_name(&text));
         shell.out.line(line)?;
     }
     Ok(())
 }
 
 /// `delquota`.
-pub(super) async fn delete(shell: &mut Shell, given: ParsedArguments) -> Result<()> {
-    let path = given.path()?;
+pub(super) async fn delete(shell: &mut Shell, args: ParsedArguments) -> Result<()> {
+    let path = args.path()?;
     let limits_path = quota::limits_path(path);
     check_path(&limits_path)?;
     let client = shell.client()?;
-    without_chroot(&client)?;
+    require_no_chroot(&client)?;
     let Some(mut limits) = read(&client, &limits_path).await? else {
         if shell.out.json {
             return shell.out.json(&json!({ "path": path }));
         }
         return shell.out.line(format!("Quota does not exist for {path}"));
     };
-    if let Some((_, key)) = LIMITS.iter().find(|(option, _)| given.has(option)) {
+    if let Some((_, key)) = LIMITS.iter().find(|(option, _)| args.has(option)) {
         limits.set(key, -1);
-        let done = client.set(&limits_path, limits.text(), Version::Any).await;
-        done.map_err(|error| refused(&error, &limits_path))?;
+        let result = client.set(&limits_path, limits.text(), Version::Any).await;
+        result.map_err(|error| operation_failure(&error, &limits_path))?;
     } else {
-        let done = client.delete_quota(path).await;
-        done.map_err(|error| refused(&error.in_operation("delete"), &limits_path))?;
+        let result = client.delete_quota(path).await;
+        result.map_err(|error| operation_failure(&error.in_operation("delete"), &limits_path))?;
     }
     if shell.out.json {
         return shell.out.json(&json!({ "path": path }));

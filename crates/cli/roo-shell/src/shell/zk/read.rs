@@ -1,4 +1,5 @@
-//! Commands that only read.
+//! zkCli's read-only commands: `ls`, `get`, `stat`, `getAcl`, `getAllChildrenNumber` and
+//! `getEphemerals`.
 
 use std::collections::BTreeMap;
 
@@ -13,41 +14,41 @@ use super::super::events::Source;
 use super::super::format;
 use super::super::options::ParsedArguments;
 use super::print_with_stat;
-use crate::errors::{check_path, refused, refused_node};
+use crate::errors::{check_path, node_failure, operation_failure};
 use crate::failure::{Failure, Result};
 use crate::output::Output;
 
 /// Children per request of `ls`.
-const PAGE: u32 = 10_000;
+const PAGE_SIZE: u32 = 10_000;
 
 /// How many stats `ls -l` requests at a time.
 const STATS_IN_FLIGHT: usize = 500;
 
 /// `ls`: prints the children, or all paths of the subtree.
-pub(super) async fn ls(shell: &mut Shell, mut given: ParsedArguments) -> Result<()> {
-    if given.has("?") {
-        let list = given.spec.option_list();
+pub(super) async fn ls(shell: &mut Shell, mut args: ParsedArguments) -> Result<()> {
+    if args.has("?") {
+        let list = args.spec.option_list();
         shell
             .out
             .text(&format!("usage: ls [options] path\n{list}"))?;
     }
-    accept_watch_word(shell, &mut given, "ls [-w] path");
-    let path = given.valid_path()?;
-    if given.has("R") {
-        return subtree(shell, &given, path).await;
+    accept_legacy_watch_argument(shell, &mut args, "ls [-w] path");
+    let path = args.valid_path()?;
+    if args.has("R") {
+        return subtree(shell, &args, path).await;
     }
     let client = shell.client()?;
-    let Children { mut names, stat } = if given.has("w") {
+    let Children { mut names, stat } = if args.has("w") {
         let read = client.children_and_watch(path).await;
-        let (children, watch) = read.map_err(|error| refused(&error, path))?;
-        shell.events.once(watch, Source::Children, path);
+        let (children, watch) = read.map_err(|error| operation_failure(&error, path))?;
+        shell.events.forward_one_shot(watch, Source::Children, path);
         children
     } else {
         let read = all_children(&client, path).await;
-        read.map_err(|error| refused(&error, path))?
+        read.map_err(|error| operation_failure(&error, path))?
     };
     names.sort_unstable();
-    if given.has("l") {
+    if args.has("l") {
         let stats = stats(&client, path, &names).await?;
         let json = || {
             let names: Vec<&str> = stats.keys().copied().collect();
@@ -58,14 +59,14 @@ pub(super) async fn ls(shell: &mut Shell, mut given: ParsedArguments) -> Result<
             let mut all = stats.iter();
             all.try_for_each(|(name, stat)| out.line(format::long_line(stat.as_ref(), name)))
         };
-        return print_with_stat(shell, &given, &stat, json, text);
+        return print_with_stat(shell, &args, &stat, json, text);
     }
     let json = || Ok(json!({ "path": path, "children": names }));
-    let text = |out: &mut Output| match given.has("1") {
+    let text = |out: &mut Output| match args.has("1") {
         true => names.iter().try_for_each(|name| out.line(name)),
         false => out.line(format!("[{}]", names.join(", "))),
     };
-    print_with_stat(shell, &given, &stat, json, text)
+    print_with_stat(shell, &args, &stat, json, text)
 }
 
 /// The stats of the children that still exist; `None` for those that the session may not read.
@@ -82,7 +83,7 @@ async fn stats<'n>(
                 Ok(None) => continue,
                 Ok(stat) => stats.insert(name.as_str(), stat),
                 Err(error) if *error.kind() == ErrorKind::NoAuth => stats.insert(name, None),
-                Err(error) => return Err(refused(&error, &join(parent, name))),
+                Err(error) => return Err(operation_failure(&error, &join(parent, name))),
             };
         }
     }
@@ -95,12 +96,12 @@ fn stats_json<'a>(stats: impl Iterator<Item = (&'a str, Option<&'a Stat>)>) -> V
         .collect()
 }
 
-/// Lists the children in several requests if the server has pages, because the reply for a huge node
-/// would be too long.
+/// Lists the children page by page if the server supports that, because a single reply for a huge
+/// node would exceed the packet limit.
 async fn all_children(client: &Client, path: &str) -> Result<Children, Error> {
     let (mut names, mut position) = (Vec::new(), Bytes::new());
     loop {
-        let page = match client.children_page(path, &position, PAGE).await {
+        let page = match client.children_page(path, &position, PAGE_SIZE).await {
             Err(error) if *error.kind() == ErrorKind::Unimplemented && position.is_empty() => {
                 return client.children(path).await;
             }
@@ -116,60 +117,60 @@ async fn all_children(client: &Client, path: &str) -> Result<Children, Error> {
 }
 
 /// Accepts the extra argument that requests a watch in old versions of zkCli.
-fn accept_watch_word(shell: &mut Shell, given: &mut ParsedArguments, new: &str) {
-    if given.words.len() > 1 {
-        let old = given.spec.name;
+fn accept_legacy_watch_argument(shell: &mut Shell, args: &mut ParsedArguments, new_syntax: &str) {
+    if args.positionals.len() > 1 {
+        let command = args.spec.name;
         // zkCli's message.
         shell.out.note(format!(
-            "'{old} path [watch]' has been deprecated. Please use '{new}' instead."
+            "'{command} path [watch]' has been deprecated. Please use '{new_syntax}' instead."
         ));
-        given.add("w");
+        args.add("w");
     }
 }
 
 /// Reads a node, and watches its data if asked.
-pub(super) async fn node(shell: &mut Shell, given: &ParsedArguments, path: &str) -> Result<Node> {
+pub(super) async fn node(shell: &mut Shell, args: &ParsedArguments, path: &str) -> Result<Node> {
     let client = shell.client()?;
-    if given.has("w") {
+    if args.has("w") {
         let read = client.get_and_watch(path).await;
-        let (node, watch) = read.map_err(|error| refused(&error, path))?;
-        shell.events.once(watch, Source::Data, path);
+        let (node, watch) = read.map_err(|error| operation_failure(&error, path))?;
+        shell.events.forward_one_shot(watch, Source::Data, path);
         return Ok(node);
     }
     let read = client.get(path).await;
-    read.map_err(|error| refused(&error, path))
+    read.map_err(|error| operation_failure(&error, path))
 }
 
 /// Prints a node, its children, and then their subtrees.
-async fn subtree(shell: &mut Shell, given: &ParsedArguments, path: &str) -> Result<()> {
-    node(shell, given, path).await?;
+async fn subtree(shell: &mut Shell, args: &ParsedArguments, path: &str) -> Result<()> {
+    node(shell, args, path).await?;
     let client = shell.client()?;
-    let (client, events) = (&client, given.has("w").then_some(&shell.events));
+    let (client, events) = (&client, args.has("w").then_some(&shell.events));
     let children = |path: String| async move {
         let Some(events) = events else {
             return client.children(&path).await;
         };
         let (children, watch) = client.children_and_watch(&path).await?;
-        events.once(watch, Source::Children, &path);
+        events.forward_one_shot(watch, Source::Children, &path);
         Ok(children)
     };
     let tree = Listing::read_with(path, usize::MAX, children).await;
     if shell.out.json {
-        let paths: Vec<&str> = tree.paths().map_err(refused_node)?;
+        let paths: Vec<&str> = tree.paths().map_err(node_failure)?;
         let mut object = json!({ "path": path, "paths": paths });
-        if given.has("l") {
+        if args.has("l") {
             object["stats"] = stats_json(paths.iter().map(|path| (*path, tree.stat(path))));
         }
         return shell.out.json(&object);
     }
-    let mut print = |path: &str| match given.has("l") {
+    let mut print = |path: &str| match args.has("l") {
         true => shell.out.line(format::long_line(tree.stat(path), path)),
         false => shell.out.line(path),
     };
     print(path)?;
     let mut pending = vec![path.to_owned()];
     while let Some(parent) = pending.pop() {
-        let names = tree.names(&parent).map_err(refused_node)?;
+        let names = tree.names(&parent).map_err(node_failure)?;
         let children: Vec<String> = names.iter().map(|name| join(&parent, name)).collect();
         for child in &children {
             print(child)?;
@@ -180,10 +181,10 @@ async fn subtree(shell: &mut Shell, given: &ParsedArguments, path: &str) -> Resu
 }
 
 /// `get`: prints data as text, base64 or a hex dump.
-pub(super) async fn get(shell: &mut Shell, mut given: ParsedArguments) -> Result<()> {
-    accept_watch_word(shell, &mut given, "get [-s] [-w] path");
-    let path = given.valid_path()?;
-    let node = node(shell, &given, path).await?;
+pub(super) async fn get(shell: &mut Shell, mut args: ParsedArguments) -> Result<()> {
+    accept_legacy_watch_argument(shell, &mut args, "get [-s] [-w] path");
+    let path = args.valid_path()?;
+    let node = node(shell, &args, path).await?;
     let json = || {
         let mut object = Map::new();
         object.insert("path".to_owned(), path.into());
@@ -193,35 +194,35 @@ pub(super) async fn get(shell: &mut Shell, mut given: ParsedArguments) -> Result
     let text = |out: &mut Output| {
         // What zkCli prints for a node without data.
         let data = node.value().unwrap_or(b"null");
-        if given.has("raw") {
+        if args.has("raw") {
             out.bytes(&node.data)
-        } else if given.has("x") {
+        } else if args.has("x") {
             out.line(format::hex_dump(data))
-        } else if given.has("b") {
+        } else if args.has("b") {
             out.line(format::base64(data))
         } else {
             out.data(data)
         }
     };
-    print_with_stat(shell, &given, &node.stat, json, text)
+    print_with_stat(shell, &args, &node.stat, json, text)
 }
 
-pub(super) async fn stat(shell: &mut Shell, mut given: ParsedArguments) -> Result<()> {
-    accept_watch_word(shell, &mut given, "stat [-w] path");
-    let path = given.valid_path()?;
+pub(super) async fn stat(shell: &mut Shell, mut args: ParsedArguments) -> Result<()> {
+    accept_legacy_watch_argument(shell, &mut args, "stat [-w] path");
+    let path = args.valid_path()?;
     let client = shell.client()?;
-    let stat = if given.has("w") {
+    let stat = if args.has("w") {
         let read = client.exists_and_watch(path).await;
-        let (stat, watch) = read.map_err(|error| refused(&error, path))?;
-        shell.events.once(watch, Source::Data, path);
+        let (stat, watch) = read.map_err(|error| operation_failure(&error, path))?;
+        shell.events.forward_one_shot(watch, Source::Data, path);
         stat
     } else {
         let read = client.exists(path).await;
-        read.map_err(|error| refused(&error, path))?
+        read.map_err(|error| operation_failure(&error, path))?
     };
     let Some(stat) = stat else {
         return Err(Failure::failed(format!("{path} does not exist"))
-            .or_in_zkcli(format!("Node does not exist: {path}")));
+            .with_zkcli_message(format!("Node does not exist: {path}")));
     };
     if shell.out.json {
         let object = json!({ "path": path, "stat": format::stat_json(&stat) });
@@ -231,38 +232,38 @@ pub(super) async fn stat(shell: &mut Shell, mut given: ParsedArguments) -> Resul
 }
 
 /// `getAcl`.
-pub(super) async fn get_acl(shell: &mut Shell, given: ParsedArguments) -> Result<()> {
-    let path = given.valid_path()?;
+pub(super) async fn get_acl(shell: &mut Shell, args: ParsedArguments) -> Result<()> {
+    let path = args.valid_path()?;
     let read = shell.client()?.acl(path).await;
-    let (acl, stat) = read.map_err(|error| refused(&error, path))?;
+    let (acl, stat) = read.map_err(|error| operation_failure(&error, path))?;
     let json = || Ok(json!({ "path": path, "acl": format::acl_texts(&acl) }));
     let text = |out: &mut Output| {
         for Acl { perms, id } in &acl {
-            let (scheme, id) = (out.name(&id.scheme), out.name(&id.id));
+            let (scheme, id) = (out.escape_name(&id.scheme), out.escape_name(&id.id));
             let perms = acls::letters(*perms);
             let text = format!("'{scheme},'{id}\n: {perms}");
             out.line(text)?;
         }
         Ok(())
     };
-    print_with_stat(shell, &given, &stat, json, text)
+    print_with_stat(shell, &args, &stat, json, text)
 }
 
 /// `getAllChildrenNumber`.
-pub(super) async fn count(shell: &mut Shell, given: ParsedArguments) -> Result<()> {
-    let path = given.valid_path()?;
+pub(super) async fn count(shell: &mut Shell, args: ParsedArguments) -> Result<()> {
+    let path = args.valid_path()?;
     let read = shell.client()?.descendants_count(path).await;
-    let count = read.map_err(|error| refused(&error, path))?;
+    let count = read.map_err(|error| operation_failure(&error, path))?;
     let object = json!({ "path": path, "count": count });
     shell.out.result(count, &object)
 }
 
-/// `getEphemerals`: those of this session.
-pub(super) async fn ephemerals(shell: &mut Shell, given: ParsedArguments) -> Result<()> {
-    let prefix = given.word(0).unwrap_or("/");
+/// `getEphemerals`: lists the ephemeral nodes of this session.
+pub(super) async fn ephemerals(shell: &mut Shell, args: ParsedArguments) -> Result<()> {
+    let prefix = args.positional(0).unwrap_or("/");
     check_path(prefix)?;
     let read = shell.client()?.ephemerals(prefix).await;
-    let paths = read.map_err(|error| refused(&error, prefix))?;
+    let paths = read.map_err(|error| operation_failure(&error, prefix))?;
     let object = json!({ "prefix": prefix, "ephemerals": paths });
     shell.out.result(format!("[{}]", paths.join(", ")), &object)
 }

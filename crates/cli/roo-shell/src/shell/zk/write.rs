@@ -1,4 +1,4 @@
-//! Commands that change nodes.
+//! zkCli's commands that change nodes: `create`, `set`, `setAcl`, `delete` and `deleteall`.
 
 use std::time::Duration;
 
@@ -10,22 +10,25 @@ use super::super::Shell;
 use super::super::explain;
 use super::super::format;
 use super::super::options::ParsedArguments;
-use super::{acl, no_number};
-use crate::errors::{check_path, check_sequential, exit_after, keeper, refused, refused_node};
+use super::{acl, invalid_number};
+use crate::errors::{
+    check_path, check_sequential, exit_after, keeper_exception_message, node_failure,
+    operation_failure,
+};
 use crate::failure::{Exit, Failure, Result};
 
 /// The maximum TTL in ms.
 const TTL_MAX: i64 = (1 << 40) - 1;
 
-pub(super) async fn create(shell: &mut Shell, given: ParsedArguments) -> Result<()> {
-    let path = given.path()?;
-    let kind = kind(&given)?;
-    let data = match (given.word(1), given.has("base64")) {
+pub(super) async fn create(shell: &mut Shell, args: ParsedArguments) -> Result<()> {
+    let path = args.path()?;
+    let kind = kind(&args)?;
+    let data = match (args.positional(1), args.has("base64")) {
         (Some(text), true) => Some(decoded(text)?),
         (Some(text), false) => Some(text.as_bytes().to_vec()),
         (None, _) => None,
     };
-    let acl = match given.word(2) {
+    let acl = match args.positional(2) {
         Some(text) => acl::parse(shell, text)?,
         None => acls::open(),
     };
@@ -39,27 +42,27 @@ pub(super) async fn create(shell: &mut Shell, given: ParsedArguments) -> Result<
         return Err(Failure::failed("Acl is not valid : null"));
     }
     let client = shell.client()?;
-    if given.has("parents") {
-        let made = client.create_parents(path).await;
-        made.map_err(refused_node)?;
+    if args.has("parents") {
+        let outcome = client.create_parents(path).await;
+        outcome.map_err(node_failure)?;
     }
     let mut options = CreateOptions::new(kind, acl);
     options.no_data = data.is_none();
-    let done = client
+    let result = client
         .create(path, data.as_deref().unwrap_or_default(), options)
         .await;
-    let created = done.map_err(|error| {
+    let created = result.map_err(|error| {
         match error.kind() {
             ErrorKind::EphemeralOnLocalSession if shell.for_zkcli => shell
                 .out
                 .note("Unable to create ephemeral node on a local session"),
             ErrorKind::InvalidAcl if shell.for_zkcli => {
-                shell.out.note(keeper(error.code(), path));
+                shell.out.note(keeper_exception_message(error.code(), path));
             }
             ErrorKind::Unimplemented => return unsupported(&error, path, kind),
             _ => {}
         }
-        refused(&error, path)
+        operation_failure(&error, path)
     })?;
     if shell.out.json {
         let stat = format::stat_json(&created.stat);
@@ -79,40 +82,39 @@ fn unsupported(error: &Error, path: &str, kind: NodeKind) -> Failure {
         }
         _ => "the server does not support this kind of node",
     };
-    refused(error, path).reworded(format!("cannot create {path}: {why}"))
+    operation_failure(error, path).with_message(format!("cannot create {path}: {why}"))
 }
 
 /// The kind of node that the options select.
-fn kind(given: &ParsedArguments) -> Result<NodeKind> {
-    let (ephemeral, sequential) = (given.has("e"), given.has("s"));
-    let (container, ttl) = (given.has("c"), given.has("t"));
+fn kind(args: &ParsedArguments) -> Result<NodeKind> {
+    let (ephemeral, sequential) = (args.has("e"), args.has("s"));
+    let (container, ttl) = (args.has("c"), args.has("t"));
     if container && (ephemeral || sequential) {
         let text = "-c cannot be combined with -s or -e: containers cannot be ephemeral or \
                     sequential";
-        return Err(Failure::usage(text).or_in_zkcli(
+        return Err(Failure::usage(text).with_zkcli_message(
             "-c cannot be combined with -s or -e. Containers cannot be ephemeral or sequential.",
         ));
     }
-    let ttl_ms = match given.value("t") {
+    let ttl_ms = match args.value("t") {
         None => 0,
-        Some(text) => text
-            .parse::<i64>()
-            .map_err(|_| no_number("-t", text).or_in_zkcli("-t argument must be a long value"))?,
+        Some(text) => text.parse::<i64>().map_err(|_| {
+            invalid_number("-t", text).with_zkcli_message("-t argument must be a long value")
+        })?,
     };
     if ttl && ephemeral {
         return Err(Failure::usage("-t cannot be combined with -e")
-            .or_in_zkcli("TTLs cannot be used with Ephemeral znodes"));
+            .with_zkcli_message("TTLs cannot be used with Ephemeral znodes"));
     }
     if ttl && container {
         return Err(Failure::usage("-t cannot be combined with -c")
-            .or_in_zkcli("TTLs cannot be used with Container znodes"));
+            .with_zkcli_message("TTLs cannot be used with Container znodes"));
     }
     if ttl && !(1..=TTL_MAX).contains(&ttl_ms) {
-        return Err(
-            Failure::usage(format!("-t must be from 1 to {TTL_MAX} ms")).or_in_zkcli(format!(
+        return Err(Failure::usage(format!("-t must be from 1 to {TTL_MAX} ms"))
+            .with_zkcli_message(format!(
                 "ttl must be positive and cannot be larger than: {TTL_MAX}"
-            )),
-        );
+            )));
     }
     let lifetime = Duration::from_millis(ttl_ms.unsigned_abs());
     Ok(match (ephemeral, sequential, container, ttl) {
@@ -131,91 +133,93 @@ fn decoded(text: &str) -> Result<Vec<u8>> {
         .map_err(|error| Failure::usage(format!("the data is not valid base64: {error}")))
 }
 
-pub(super) async fn set(shell: &mut Shell, given: ParsedArguments) -> Result<()> {
-    let (Some(path), Some(text)) = (given.word(0), given.word(1)) else {
-        return Err(given.usage("expected a path and data"));
+pub(super) async fn set(shell: &mut Shell, args: ParsedArguments) -> Result<()> {
+    let (Some(path), Some(text)) = (args.positional(0), args.positional(1)) else {
+        return Err(args.usage("expected a path and data"));
     };
-    let data = if given.has("b") {
+    let data = if args.has("b") {
         decoded(text)?
     } else {
         text.as_bytes().to_vec()
     };
-    let version = super::version(&given)?;
+    let version = super::version(&args)?;
     check_path(path)?;
     let client = shell.client()?;
     let stat = match client.set(path, data, version).await {
         Ok(stat) => stat,
         Err(error) => return Err(explain::version(&client, &error, path, version).await),
     };
-    print_stat(shell, &given, path, &stat)
+    print_stat(shell, &args, path, &stat)
 }
 
 /// Prints the new stat of a node, if asked.
-fn print_stat(shell: &mut Shell, given: &ParsedArguments, path: &str, stat: &Stat) -> Result<()> {
+fn print_stat(shell: &mut Shell, args: &ParsedArguments, path: &str, stat: &Stat) -> Result<()> {
     if shell.out.json {
         let stat = format::stat_json(stat);
         return shell.out.json(&json!({ "path": path, "stat": stat }));
     }
-    if given.has("s") {
+    if args.has("s") {
         shell.out.stat(stat)?;
     }
     Ok(())
 }
 
 /// `setAcl`, for a node or its whole subtree.
-pub(super) async fn set_acl(shell: &mut Shell, given: ParsedArguments) -> Result<()> {
-    let (Some(path), Some(text)) = (given.word(0), given.word(1)) else {
-        return Err(given.usage("expected a path and an ACL"));
+pub(super) async fn set_acl(shell: &mut Shell, args: ParsedArguments) -> Result<()> {
+    let (Some(path), Some(text)) = (args.positional(0), args.positional(1)) else {
+        return Err(args.usage("expected a path and an ACL"));
     };
     let acl = acl::parse(shell, text)?;
-    let version = super::version(&given)?;
+    let version = super::version(&args)?;
     check_path(path)?;
     if acl.is_empty() {
         return Err(Failure::failed("Acl is not valid : null"));
     }
     let client = shell.client()?;
-    if !given.has("R") {
+    if !args.has("R") {
         let stat = match client.set_acl(path, &acl, version).await {
             Ok(stat) => stat,
             Err(error) => return Err(explain::version(&client, &error, path, version).await),
         };
-        return print_stat(shell, &given, path, &stat);
+        return print_stat(shell, &args, path, &stat);
     }
     let tree = Listing::read(&client, path, usize::MAX).await;
-    let paths = tree.paths().map_err(refused_node)?;
-    let (mut changed, mut left) = (0_u64, 0_u64);
+    let paths = tree.paths().map_err(node_failure)?;
+    let (mut changed, mut failed) = (0_u64, 0_u64);
     for node in &paths {
         match client.set_acl(node, &acl, version).await {
             Ok(_) => changed += 1,
             Err(error) if matches!(error.kind(), ErrorKind::NoNode) && *node != path => {}
             Err(error) if error.session_lost() || error.outcome_unknown() => {
-                let why = refused(&error, node).text;
-                let all = paths.len();
+                let why = operation_failure(&error, node).text;
+                let total = paths.len();
                 return Err(Failure::new(
                     Exit::Lost,
-                    format!("{why}; {changed} of {all} nodes have the new ACL"),
+                    format!("{why}; {changed} of {total} nodes have the new ACL"),
                 ));
             }
             Err(error) => {
-                left += 1;
+                failed += 1;
                 if shell.for_zkcli {
-                    shell.out.line(keeper(error.code(), node))?;
+                    shell
+                        .out
+                        .line(keeper_exception_message(error.code(), node))?;
                 } else {
-                    shell.out.note(refused(&error, node));
+                    shell.out.note(operation_failure(&error, node));
                 }
             }
         }
     }
-    if left > 0 {
+    if failed > 0 {
         let exit = if changed > 0 {
-            Exit::HalfDone
+            Exit::PartiallyDone
         } else {
             Exit::Failed
         };
-        let all = paths.len();
+        let total = paths.len();
         return Err(Failure::new(
             exit,
-            format!("{left} of {all} nodes keep their old ACL"),
+            format!("{failed} of {total} nodes keep their old ACL"),
         ));
     }
     if shell.out.json {
@@ -224,15 +228,15 @@ pub(super) async fn set_acl(shell: &mut Shell, given: ParsedArguments) -> Result
     Ok(())
 }
 
-pub(super) async fn delete(shell: &mut Shell, given: ParsedArguments) -> Result<()> {
-    let path = given.path()?;
-    if given.words.len() > 1 {
+pub(super) async fn delete(shell: &mut Shell, args: ParsedArguments) -> Result<()> {
+    let path = args.path()?;
+    if args.positionals.len() > 1 {
         shell.out.note(
             "'delete path [version]' has been deprecated. Please use 'delete [-v version] path' \
              instead.",
         );
     }
-    let version = super::version(&given)?;
+    let version = super::version(&args)?;
     check_path(path)?;
     let client = shell.client()?;
     if let Err(error) = client.delete(path, version).await {
@@ -245,41 +249,43 @@ pub(super) async fn delete(shell: &mut Shell, given: ParsedArguments) -> Result<
 }
 
 /// `deleteall`: deletes children before their parents, in several transactions.
-pub(super) async fn delete_all(shell: &mut Shell, given: ParsedArguments) -> Result<()> {
-    let path = given.path()?;
-    let batch = match given.value("b").map(str::parse::<i32>) {
+pub(super) async fn delete_all(shell: &mut Shell, args: ParsedArguments) -> Result<()> {
+    let path = args.path()?;
+    let batch = match args.value("b").map(str::parse::<i32>) {
         None => 1000,
         Some(Ok(number)) => usize::try_from(number).unwrap_or(1).max(1),
         Some(Err(_)) => {
-            let text = given.value("b").unwrap_or_default();
-            return Err(no_number("-b", text).or_in_zkcli("-b argument must be an int value"));
+            let text = args.value("b").unwrap_or_default();
+            return Err(
+                invalid_number("-b", text).with_zkcli_message("-b argument must be an int value")
+            );
         }
     };
     check_path(path)?;
     let client = shell.client()?;
     let tree = Listing::read(&client, path, usize::MAX).await;
-    let mut paths = tree.paths().map_err(refused_node)?;
+    let mut paths = tree.paths().map_err(node_failure)?;
     paths.sort_by_key(|path| subtree::depth(path));
     let version = Version::Any;
     let deletions = paths.iter().rev();
     let deletions = deletions.map(|path| ((*path).to_owned(), Change::Delete { version }));
-    let (deletions, all) = (deletions.collect::<Vec<_>>(), paths.len());
-    let progress = shell.doing.begin(&shell.out, "deleting", all);
+    let (deletions, total) = (deletions.collect::<Vec<_>>(), paths.len());
+    let progress = shell.running.begin(&shell.out, "deleting", total);
     let report = |count| progress.add(count);
     let deleted = subtree::write(&client, &deletions, Atomicity::split(batch), report).await;
     drop(progress);
     match deleted {
-        Ok(()) if shell.out.json => shell.out.json(&json!({ "deleted": path, "nodes": all })),
+        Ok(()) if shell.out.json => shell.out.json(&json!({ "deleted": path, "nodes": total })),
         Ok(()) => Ok(()),
         Err(partial) => {
-            let why = refused(&partial.error.in_operation("delete"), &partial.path);
+            let why = operation_failure(&partial.error.in_operation("delete"), &partial.path);
             let done = partial.done;
-            let text = format!("{done} of {all} nodes were deleted, then it failed: {why}");
-            let zkcli = why.zkcli();
+            let text = format!("{done} of {total} nodes were deleted, then it failed: {why}");
+            let zkcli = why.zkcli_message();
             let zkcli = format!(
-                "Failed to delete some node(s) in the subtree! {done} of {all} are gone: {zkcli}"
+                "Failed to delete some node(s) in the subtree! {done} of {total} are gone: {zkcli}"
             );
-            Err(Failure::new(exit_after(done, &why), text).or_in_zkcli(zkcli))
+            Err(Failure::new(exit_after(done, &why), text).with_zkcli_message(zkcli))
         }
     }
 }

@@ -1,4 +1,5 @@
-//! A subtree at one moment.
+//! The immutable snapshot of a subtree that a `ConfigCache` returns, and the differences between
+//! two snapshots.
 
 use std::collections::BTreeMap;
 
@@ -49,7 +50,8 @@ impl Tree {
         &self.root
     }
 
-    /// The tree includes all transactions up to this one, and no later changes.
+    /// The zxid of the snapshot: the tree includes all transactions up to this zxid, and no later
+    /// ones.
     #[must_use]
     pub const fn as_of(&self) -> Zxid {
         self.as_of
@@ -87,8 +89,8 @@ impl Tree {
     /// Iterates over the names of the children of `path`.
     pub fn children<'a>(&'a self, path: &str) -> impl Iterator<Item = &'a str> + use<'a> {
         let prefix = format!("{}/", path.trim_end_matches('/'));
-        let below = self.nodes.range(prefix.clone()..);
-        below
+        let descendants = self.nodes.range(prefix.clone()..);
+        descendants
             .map_while({
                 let prefix = prefix.clone();
                 move |(path, _)| path.strip_prefix(&prefix)
@@ -100,7 +102,7 @@ impl Tree {
     #[must_use]
     pub fn changes_since(&self, older: &Self) -> Vec<Change> {
         let mut changes = Vec::new();
-        let mut tell = |path: &String, kind| {
+        let mut record = |path: &String, kind| {
             changes.push(Change {
                 path: path.clone(),
                 kind,
@@ -108,14 +110,14 @@ impl Tree {
         };
         for (path, node) in &self.nodes {
             match older.nodes.get(path) {
-                None => tell(path, ChangeKind::Added),
-                Some(old) if old.stat.mzxid != node.stat.mzxid => tell(path, ChangeKind::Set),
+                None => record(path, ChangeKind::Added),
+                Some(old) if old.stat.mzxid != node.stat.mzxid => record(path, ChangeKind::Set),
                 Some(_) => {}
             }
         }
         for path in older.nodes.keys() {
             if !self.nodes.contains_key(path) {
-                tell(path, ChangeKind::Removed);
+                record(path, ChangeKind::Removed);
             }
         }
         changes.sort_unstable_by(|a, b| a.path.cmp(&b.path));

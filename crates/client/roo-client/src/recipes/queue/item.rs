@@ -1,12 +1,12 @@
-//! A taken item of a queue.
+//! An item that a consumer has taken from a queue, and holds a lock on until it is processed.
 
 use bytes::Bytes;
 
-use crate::error::found;
+use crate::error::none_if_missing;
 use crate::{Client, ErrorKind, Multi, Result, Version, Zxid};
 
-use super::super::outcome::{is, is_cut_off, settle};
-use super::super::wait_queue::{Lost, lost};
+use super::super::outcome::{has_kind, is_connection_loss, write_barrier};
+use super::super::wait_queue::{Lost, await_loss};
 
 /// A queue item that this session has locked. [`Item::done`] removes it from the queue; dropping it
 /// returns it to the queue.
@@ -15,39 +15,40 @@ use super::super::wait_queue::{Lost, lost};
 pub struct Item {
     client: Client,
     path: String,
+    /// The path of the item's lock node.
     lock: String,
-    /// The data of the lock, which identifies it as ours.
-    mark: String,
+    /// The unique data of our lock node, which distinguishes it from another consumer's.
+    owner_id: String,
     token: Zxid,
     items: Vec<Bytes>,
-    is_ours: bool,
+    unlock_on_drop: bool,
 }
 
 impl Item {
-    pub(super) fn new(client: &Client, path: String, lock: String, mark: String) -> Self {
+    pub(super) fn new(client: &Client, path: String, lock: String, owner_id: String) -> Self {
         Self {
             client: client.clone(),
             path,
             lock,
-            mark,
+            owner_id,
             token: Zxid::ZERO,
             items: Vec::new(),
             // `true` from the start, so that a call that is dropped while it creates the lock also
             // removes it.
-            is_ours: true,
+            unlock_on_drop: true,
         }
     }
 
-    pub(super) const fn locked(&mut self, zxid: i64) {
+    pub(super) const fn set_lock_zxid(&mut self, zxid: i64) {
         self.token = Zxid(zxid);
     }
 
-    pub(super) fn fill(&mut self, items: Vec<Bytes>) {
+    pub(super) fn set_items(&mut self, items: Vec<Bytes>) {
         self.items = items;
     }
 
-    pub(super) const fn forget(&mut self) {
-        self.is_ours = false;
+    pub(super) const fn skip_unlock(&mut self) {
+        self.unlock_on_drop = false;
     }
 
     /// The item's data; the first item if the node has several.
@@ -76,8 +77,8 @@ impl Item {
 
     /// Adds the removal of the item to `multi`, so that its changes and the removal happen
     /// together, exactly once. If the lock has been lost, the multi fails and changes nothing.
-    /// After a successful multi, call [`Item::forget_after`]. After an error, even if its outcome is
-    /// unknown, drop the item: unless the multi has removed it, another consumer gets it.
+    /// After a successful multi, call [`Item::mark_removed`]. After an error, even if its outcome
+    /// is unknown, drop the item: unless the multi has removed it, another consumer gets it.
     pub fn fence(&self, multi: Multi) -> Multi {
         multi
             .delete(&self.path, Version::Any)
@@ -85,13 +86,13 @@ impl Item {
     }
 
     /// Releases this handle after a successful multi with [`Item::fence`].
-    pub fn forget_after(mut self) {
-        self.is_ours = false;
+    pub fn mark_removed(mut self) {
+        self.unlock_on_drop = false;
     }
 
     /// Waits until the lock is lost, and returns the reason.
     pub async fn lost(&self) -> Lost {
-        lost(&self.client, &self.lock, self.token).await
+        await_loss(&self.client, &self.lock, self.token).await
     }
 
     /// Removes the item and its lock, and waits until the servers have confirmed it.
@@ -101,31 +102,39 @@ impl Item {
     /// Also if the session is lost; [`crate::Error::outcome_unknown`] then says whether the item
     /// may have been removed.
     pub async fn done(mut self) -> Result<()> {
-        let mut is_unsure = false;
-        let outcome = self.finish(&mut is_unsure).await;
+        let mut outcome_unknown = false;
+        let outcome = self.remove_with_retries(&mut outcome_unknown).await;
         if outcome.is_ok() {
-            self.is_ours = false;
+            self.unlock_on_drop = false;
         }
-        // The last call may have failed before it was sent, but an earlier one was sent.
-        outcome.map_err(|error| if is_unsure { error.sent(true) } else { error })
+        // If an earlier attempt may have taken effect, report an unknown outcome, even if the call
+        // that finally failed was never sent.
+        outcome.map_err(|error| {
+            if outcome_unknown {
+                error.with_sent(true)
+            } else {
+                error
+            }
+        })
     }
 
-    async fn finish(&mut self, is_unsure: &mut bool) -> Result<()> {
+    async fn remove_with_retries(&mut self, outcome_unknown: &mut bool) -> Result<()> {
         loop {
             match self.client.multi(self.fence(Multi::new())).await {
                 Ok(_) => return Ok(()),
-                Err(error) if is_cut_off(&error) => {
-                    *is_unsure = true;
-                    settle(&self.client, &self.lock).await?;
-                    // Only the holder of the lock removes the item.
+                Err(error) if is_connection_loss(&error) => {
+                    *outcome_unknown = true;
+                    write_barrier(&self.client, &self.lock).await?;
+                    // Only the holder of the lock removes the item, so if it is gone, our multi
+                    // succeeded.
                     if self.client.exists(&self.path).await?.is_none() {
                         return Ok(());
                     }
-                    *is_unsure = false;
+                    *outcome_unknown = false;
                 }
                 Err(error) => {
-                    if is(&error, &ErrorKind::NoNode) {
-                        self.is_ours = false;
+                    if has_kind(&error, &ErrorKind::NoNode) {
+                        self.unlock_on_drop = false;
                     }
                     return Err(error);
                 }
@@ -138,35 +147,40 @@ impl Item {
     /// # Errors
     /// If the session is lost, and the lock with it; otherwise like `delete`.
     pub async fn put_back(mut self) -> Result<()> {
-        unlock(&self.client, &self.lock, &self.mark).await?;
-        self.is_ours = false;
+        unlock(&self.client, &self.lock, &self.owner_id).await?;
+        self.unlock_on_drop = false;
         Ok(())
     }
 }
 
 impl Drop for Item {
     fn drop(&mut self) {
-        if !self.is_ours {
+        if !self.unlock_on_drop {
             return;
         }
-        let (client, lock, mark) = (self.client.clone(), self.lock.clone(), self.mark.clone());
+        let (client, lock, owner_id) = (
+            self.client.clone(),
+            self.lock.clone(),
+            self.owner_id.clone(),
+        );
         self.client.background(async move {
-            let _ = unlock(&client, &lock, &mark).await;
+            let _ = unlock(&client, &lock, &owner_id).await;
         });
     }
 }
 
-/// Deletes the lock if it has this mark. Another consumer's lock would have the same name.
-async fn unlock(client: &Client, lock: &str, mark: &str) -> Result<()> {
+/// Deletes the lock node if its data is `owner_id`. The path alone isn't enough, since another
+/// consumer's lock has the same path.
+async fn unlock(client: &Client, lock: &str, owner_id: &str) -> Result<()> {
     loop {
-        settle(client, lock).await?;
-        let version = match found(client.get(lock).await)? {
-            Some(node) if node.data == mark => node.stat.version,
+        write_barrier(client, lock).await?;
+        let version = match none_if_missing(client.get(lock).await)? {
+            Some(node) if node.data == owner_id => node.stat.version,
             _ => return Ok(()),
         };
         match client.delete(lock, version).await {
-            Err(error) if is(&error, &ErrorKind::NoNode) => return Ok(()),
-            Err(error) if is_cut_off(&error) => {}
+            Err(error) if has_kind(&error, &ErrorKind::NoNode) => return Ok(()),
+            Err(error) if is_connection_loss(&error) => {}
             other => return other,
         }
     }

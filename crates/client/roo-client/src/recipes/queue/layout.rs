@@ -26,20 +26,22 @@ pub enum QueueLayout {
     KazooLocking,
 }
 
-/// Curator: `ItemSerializer`.
-const VERSION: u32 = 0x0001_0001;
-const ITEM: u8 = 1;
-const END: u8 = 2;
+/// The header of data in the format of Curator's `ItemSerializer`.
+const FORMAT_VERSION: u32 = 0x0001_0001;
+/// Precedes each item's length and bytes in Curator's format.
+const ITEM_TAG: u8 = 1;
+/// Follows the last item in Curator's format.
+const END_TAG: u8 = 2;
 
 impl QueueLayout {
-    pub(super) fn items(self, path: &str) -> String {
+    pub(super) fn items_path(self, path: &str) -> String {
         match self {
             Self::KazooLocking => join(path, "entries"),
             _ => path.to_owned(),
         }
     }
 
-    pub(super) fn locks(self, path: &str) -> String {
+    pub(super) fn locks_path(self, path: &str) -> String {
         match self {
             Self::KazooLocking => join(path, "taken"),
             _ => format!("{path}-locks"),
@@ -63,15 +65,15 @@ impl QueueLayout {
         })
     }
 
-    /// Sorts items by priority and age. Sequence numbers become negative after 2^31 items, so only
-    /// their distance counts.
+    /// Sorts items by priority and age. Sequence numbers wrap around after 2^31 items, so they are
+    /// compared by their wrapping difference from an arbitrary item's number.
     pub(super) fn sort(self, names: &mut [String]) {
         let number = |name: &String| Some(self.position(name)?.1);
-        let some = names.iter().find_map(number).unwrap_or(0);
+        let reference = names.iter().find_map(number).unwrap_or(0);
         names.sort_unstable_by(|a, b| {
             let key = |name| {
                 let position = self.position(name);
-                position.map(|(priority, number)| (priority, number.wrapping_sub(some)))
+                position.map(|(priority, number)| (priority, number.wrapping_sub(reference)))
             };
             key(a).cmp(&key(b)).then_with(|| a.cmp(b))
         });
@@ -91,13 +93,13 @@ impl QueueLayout {
         if self != Self::Curator {
             return item.to_vec();
         }
-        let mut out = VERSION.to_be_bytes().to_vec();
-        out.push(ITEM);
+        let mut out = FORMAT_VERSION.to_be_bytes().to_vec();
+        out.push(ITEM_TAG);
         // A node holds less than 2^31 bytes.
         let length = u32::try_from(item.len()).unwrap_or(u32::MAX);
         out.extend_from_slice(&length.to_be_bytes());
         out.extend_from_slice(item);
-        out.push(END);
+        out.push(END_TAG);
         out
     }
 
@@ -105,20 +107,21 @@ impl QueueLayout {
         if self != Self::Curator {
             return Ok(vec![data.clone()]);
         }
-        items(data.clone())
+        decode_items(data.clone())
             .ok_or_else(|| bad_data(path, "not an item of Curator's DistributedQueue"))
     }
 }
 
-fn items(mut data: Bytes) -> Option<Vec<Bytes>> {
-    if data.try_get_u32().ok()? != VERSION {
+/// Decodes the items in data in Curator's format; `None` if the data is malformed.
+fn decode_items(mut data: Bytes) -> Option<Vec<Bytes>> {
+    if data.try_get_u32().ok()? != FORMAT_VERSION {
         return None;
     }
     let mut found = Vec::new();
     loop {
         match data.try_get_u8().ok()? {
-            END => return Some(found),
-            ITEM => {
+            END_TAG => return Some(found),
+            ITEM_TAG => {
                 let length = usize::try_from(data.try_get_i32().ok()?).ok()?;
                 if length > data.len() {
                     return None;
@@ -136,8 +139,8 @@ mod tests {
 
     #[test]
     fn a_queue_at_the_root_has_valid_directories() {
-        assert_eq!(QueueLayout::KazooLocking.items("/"), "/entries");
-        assert_eq!(QueueLayout::KazooLocking.locks("/"), "/taken");
+        assert_eq!(QueueLayout::KazooLocking.items_path("/"), "/entries");
+        assert_eq!(QueueLayout::KazooLocking.locks_path("/"), "/taken");
     }
 
     #[test]
@@ -178,11 +181,11 @@ mod tests {
     fn nodes_may_contain_several_items_or_none() {
         let two = Bytes::from_static(&[0, 1, 0, 1, 1, 0, 0, 0, 1, b'a', 1, 0, 0, 0, 0, 2]);
         assert_eq!(
-            items(two),
+            decode_items(two),
             Some(vec![Bytes::from_static(b"a"), Bytes::new()])
         );
         assert_eq!(
-            items(Bytes::from_static(&[0, 1, 0, 1, 2])),
+            decode_items(Bytes::from_static(&[0, 1, 0, 1, 2])),
             Some(Vec::new())
         );
     }
@@ -195,12 +198,12 @@ mod tests {
             &[0, 1, 0, 1],
             &[0, 1, 0, 1, 1, 0, 0, 0, 9, 1, 2],
         ] {
-            assert_eq!(items(Bytes::copy_from_slice(data)), None);
+            assert_eq!(decode_items(Bytes::copy_from_slice(data)), None);
         }
         assert_eq!(
-            items(Bytes::from_static(&[0, 1, 0, 1, 1, 255, 255, 255, 255, 2])),
+            decode_items(Bytes::from_static(&[0, 1, 0, 1, 1, 255, 255, 255, 255, 2])),
             None
         );
-        assert_eq!(items(Bytes::from_static(&[0, 1, 0, 1, 3])), None);
+        assert_eq!(decode_items(Bytes::from_static(&[0, 1, 0, 1, 3])), None);
     }
 }

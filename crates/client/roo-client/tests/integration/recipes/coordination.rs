@@ -5,8 +5,8 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 
 use roo_client::ErrorKind;
 use roo_client::recipes::{
-    Barrier, Candidate, ContenderOptions, DoubleBarrier, Group, InDoubt, Latch, Layout, Lost,
-    Reign, Semaphore,
+    Barrier, Candidate, ContenderOptions, DoubleBarrier, Group, InDoubt, Latch, Layout,
+    LeadershipOutcome, Lost, Semaphore,
 };
 use roo_proto::op_code;
 use roo_testkit::proxy::Fault;
@@ -129,9 +129,9 @@ async fn leaders_hand_over_on_request() {
         .map(|client| Candidate::new(client, "/leader", "x"))
         .collect();
     let working = Arc::new(AtomicUsize::new(0));
-    let reign = |candidate: Candidate, working: Arc<AtomicUsize>| async move {
+    let leadership = |candidate: Candidate, working: Arc<AtomicUsize>| async move {
         candidate
-            .reign(async |leadership| {
+            .run_as_leader(async |leadership| {
                 assert_eq!(working.fetch_add(1, Ordering::SeqCst), 0);
                 leadership.asked_to_hand_over().await.unwrap();
                 working.fetch_sub(1, Ordering::SeqCst);
@@ -139,15 +139,15 @@ async fn leaders_hand_over_on_request() {
             })
             .await
     };
-    let first = tokio::spawn(reign(candidates[0].clone(), Arc::clone(&working)));
+    let first = tokio::spawn(leadership(candidates[0].clone(), Arc::clone(&working)));
     children(&clients[0], "/leader", 1).await;
-    let second = tokio::spawn(reign(candidates[1].clone(), Arc::clone(&working)));
+    let second = tokio::spawn(leadership(candidates[1].clone(), Arc::clone(&working)));
     children(&clients[0], "/leader", 2).await;
     let mut terms = Vec::new();
     for task in [first, second] {
         candidates[0].ask_to_hand_over().await.unwrap();
         match soon(task).await.unwrap().unwrap() {
-            Reign::Finished(term) => terms.push(term),
+            LeadershipOutcome::Finished(term) => terms.push(term),
             other => panic!("{other:?}"),
         }
     }
@@ -161,7 +161,7 @@ async fn the_leaders_work_is_cancelled_when_leadership_is_lost() {
     let (client, proxy) = fixture.proxied().await;
     let candidate = Candidate::new(&client, "/leader", "x");
     let (begun, begins) = oneshot::channel();
-    let waiting = candidate.reign(async |_| {
+    let waiting = candidate.run_as_leader(async |_| {
         begun.send(()).unwrap();
         std::future::pending::<()>().await;
     });
@@ -170,14 +170,17 @@ async fn the_leaders_work_is_cancelled_when_leadership_is_lost() {
         fixture.kill(&client).await;
     };
     let both = Box::pin(async { tokio::join!(waiting, kill) });
-    let (reign, ()) = soon(both).await;
-    assert!(matches!(reign.unwrap(), Reign::Lost(Lost::Session)));
+    let (leadership, ()) = soon(both).await;
+    assert!(matches!(
+        leadership.unwrap(),
+        LeadershipOutcome::Lost(Lost::Session)
+    ));
 
     let (client, second) = fixture.proxied().await;
     let options = ContenderOptions::default();
     let candidate = Candidate::with_options(&client, "/leader", options, InDoubt::Stop);
     let (begun, begins) = oneshot::channel();
-    let waiting = candidate.reign(async |_| {
+    let waiting = candidate.run_as_leader(async |_| {
         begun.send(()).unwrap();
         std::future::pending::<()>().await;
     });
@@ -186,8 +189,11 @@ async fn the_leaders_work_is_cancelled_when_leadership_is_lost() {
         second.cut();
     };
     let both = Box::pin(async { tokio::join!(waiting, cut) });
-    let (reign, ()) = soon(both).await;
-    assert!(matches!(reign.unwrap(), Reign::Doubted));
+    let (leadership, ()) = soon(both).await;
+    assert!(matches!(
+        leadership.unwrap(),
+        LeadershipOutcome::Disconnected
+    ));
     children(&client, "/leader", 0).await;
     drop(proxy);
 }

@@ -192,7 +192,7 @@ async fn fenced_work_on_an_item_is_done_once() {
     clients[0].multi(work()).await.unwrap();
     let error = clients[0].multi(work()).await.unwrap_err();
     assert_eq!(*error.kind(), ErrorKind::NodeExists);
-    item.forget_after();
+    item.mark_removed();
     assert!(queue.is_empty().await.unwrap());
     children(&clients[1], "/q-locks", 0).await;
 }

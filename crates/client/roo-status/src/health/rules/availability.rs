@@ -1,19 +1,23 @@
-//! Rules for servers that are down, have no leader, or can't connect to each other.
+//! Health rules for servers that are down, have no leader, or can't connect to each other.
 
 use roo_proto::ids::ServerId;
 use roo_units::{duration, server_list};
 
 use super::{Server, server_names};
 use crate::health::finding::{Finding, Severity, error, finding, note, warning};
-use crate::health::{ServerReport, View, is_member, is_standalone, is_unlisted, was_removed};
-use crate::probe::{ProbeErrorKind, is_blank, is_first_start, is_recovering_voter, waiting};
+use crate::health::{
+    ServerReport, View, is_member, is_non_member_address, is_standalone, was_removed,
+};
+use crate::probe::{
+    ProbeErrorKind, election_blocker, has_no_data, is_first_start, is_recovering_voter,
+};
 use crate::status::{Peer, Role};
 
 const LESS_REDUNDANCY: &str = "the ensemble tolerates fewer failures, or has no quorum";
 const NO_CONNECTION: &str = "without this connection, they can't elect each other or exchange data";
 
 pub(super) fn waiting_for_voters(view: &View<'_>) -> Vec<Finding> {
-    Vec::from_iter(waiting(view.statuses()).map(|waiting| {
+    Vec::from_iter(election_blocker(view.statuses()).map(|waiting| {
         let consequence = "until then, it elects no leader and accepts no writes";
         error(waiting.to_string(), consequence, "follow the steps above")
     }))
@@ -37,8 +41,8 @@ pub(super) fn unreachable(view: &View<'_>) -> Vec<Finding> {
             false => format!("server {name} doesn't answer at {address}: {why}"),
         };
         let finding = if was_removed(view.ensemble, report) {
-            removed(name)
-        } else if is_unlisted(view.ensemble, view.servers, report) {
+            removed_note(name)
+        } else if is_non_member_address(view.ensemble, view.servers, report) {
             warning(
                 format!(
                     "{problem}; it isn't in the current configuration, so it was removed or \
@@ -63,10 +67,12 @@ pub(super) fn unreachable(view: &View<'_>) -> Vec<Finding> {
     view.servers.iter().filter_map(check).collect()
 }
 
+/// Notes the members that weren't probed because their client address is unknown.
 pub(super) fn no_address(view: &View<'_>) -> Vec<Finding> {
     let failed = view.servers.iter().filter(|it| it.result.is_err());
     let skipped = failed.clone().filter(|report| report.address.is_none());
-    // The given servers that don't answer could be any member.
+    // An unreachable address without a known id may belong to one of the skipped members. Report
+    // nothing if there are enough such addresses to account for all of them.
     if skipped.clone().count() <= failed.filter(|it| it.id().is_none()).count() {
         return Vec::new();
     }
@@ -112,7 +118,7 @@ pub(super) fn not_serving(server: &Server<'_>) -> Option<Finding> {
     }
     let is_looking = matches!(status.role, Role::Looking | Role::ReadOnly);
     let state = match status.role_ms.map(duration) {
-        _ if is_blank(status) && is_recovering_voter(status) => {
+        _ if has_no_data(status) && is_recovering_voter(status) => {
             "has no data, so it waits for a leader or for all other voters".into()
         }
         Some(time) if is_looking => format!("has had no leader for {time}"),
@@ -120,15 +126,17 @@ pub(super) fn not_serving(server: &Server<'_>) -> Option<Finding> {
         None if is_looking => "has no leader".into(),
         None => "is not in sync with the leader".into(),
     };
-    let lost = server.peers().filter(|it| it.is_reachable == Some(false));
-    let lost: Vec<String> = lost.filter_map(|peer| Some(peer.id?.to_string())).collect();
-    let lost = match lost.as_slice() {
+    let lost_peers = server.peers().filter(|it| it.is_reachable == Some(false));
+    let lost_peers: Vec<String> = lost_peers
+        .filter_map(|peer| Some(peer.id?.to_string()))
+        .collect();
+    let lost_peers = match lost_peers.as_slice() {
         [] => String::new(),
         peers => format!("; it cannot reach {}", server_list(peers)),
     };
     Some(finding(
         Severity::error_if(not_member(server).is_none()),
-        format!("server {name} {state}{lost}"),
+        format!("server {name} {state}{lost_peers}"),
         "it can't accept writes",
         match is_looking {
             true => election_advice(server.view),
@@ -137,7 +145,7 @@ pub(super) fn not_serving(server: &Server<'_>) -> Option<Finding> {
     ))
 }
 
-/// How a server without a leader gets one.
+/// Advice for the operator on how to get a leader elected.
 fn election_advice(view: &View<'_>) -> String {
     let full = view.responding().filter(|it| it.status.is_disk_full);
     let full: Vec<&str> = full.map(|server| server.name).collect();
@@ -149,7 +157,7 @@ fn election_advice(view: &View<'_>) -> String {
     } else if !full.is_empty() {
         let full = server_names(full);
         format!("free up space on the disk of {full}: an election needs a majority of the voters")
-    } else if let Some(waiting) = waiting(view.statuses()) {
+    } else if let Some(waiting) = election_blocker(view.statuses()) {
         waiting.to_string()
     } else if !view.statuses().any(is_recovering_voter) {
         "start the other servers: a majority of the voters must reach each other".into()
@@ -164,7 +172,7 @@ fn election_advice(view: &View<'_>) -> String {
     }
 }
 
-fn removed(name: &str) -> Finding {
+fn removed_note(name: &str) -> Finding {
     note(
         format!("server {name} was removed from the ensemble"),
         "it doesn't count towards a quorum",
@@ -178,7 +186,7 @@ pub(super) fn not_member(
     }: &Server<'_>,
 ) -> Option<Finding> {
     if was_removed(view.ensemble, report) {
-        return Some(removed(name));
+        return Some(removed_note(name));
     }
     (!is_member(view.ensemble, report)?).then(|| {
         note(
@@ -192,16 +200,17 @@ pub(super) fn not_member(
     })
 }
 
-pub(super) fn refused(Server { name, .. }: &Server<'_>, peer: &Peer) -> Option<Finding> {
+pub(super) fn peer_refused(Server { name, .. }: &Server<'_>, peer: &Peer) -> Option<Finding> {
     let refusal = peer.refusal.as_ref()?;
     let other = match peer.id {
-        // If two servers have the same number, the right one may be connected.
+        // Don't claim that the peer can't connect: if two servers use its id, the real one may be
+        // connected.
         _ if refusal.reason == "SameId" || peer.is_reachable == Some(true) => String::new(),
         Some(id) => format!(" and server {id} cannot connect"),
         None => " and an unknown server cannot connect".into(),
     };
     Some(finding(
-        // Anybody can connect to the port.
+        // An unidentified peer is only a warning, because anybody can connect to the peer port.
         Severity::error_if(peer.id.is_some()),
         format!("server {name}{other}: {}", refusal.text),
         NO_CONNECTION,
@@ -210,17 +219,21 @@ pub(super) fn refused(Server { name, .. }: &Server<'_>, peer: &Peer) -> Option<F
     ))
 }
 
-/// Only a warning: a server needs a moment to notice that another one has restarted, and a missing
-/// connection to the leader is an error of its own.
-pub(super) fn cut_off(Server { name, view, .. }: &Server<'_>, peer: &Peer) -> Option<Finding> {
+/// Reports that a server can't reach a peer. This is only a warning: a server takes a moment to
+/// notice a peer's restart, and another rule reports an error if the server has lost its leader.
+pub(super) fn peer_unreachable(
+    Server { name, view, .. }: &Server<'_>,
+    peer: &Peer,
+) -> Option<Finding> {
     let id = peer.id?;
-    // The other server may have a problem of its own. One whose id is unknown could be any.
+    // Skip a peer that is itself down or has a full disk, because other rules report that. An
+    // unreachable server without a known id might be this peer.
     let mut servers = view.servers.iter();
-    let is_absent = match servers.clone().find(|it| it.id() == Some(ServerId(id))) {
+    let is_peer_down = match servers.clone().find(|it| it.id() == Some(ServerId(id))) {
         Some(other) => other.result.is_err() || other.is_disk_full(),
         None => servers.any(|it| it.result.is_err() && it.id().is_none()),
     };
-    (peer.is_reachable == Some(false) && peer.refusal.is_none() && !is_absent).then(|| {
+    (peer.is_reachable == Some(false) && peer.refusal.is_none() && !is_peer_down).then(|| {
         warning(
             format!("server {name} can't reach server {id}"),
             NO_CONNECTION,

@@ -1,4 +1,4 @@
-//! Rules that compare the servers: their ids, lists of servers, versions, clocks and settings.
+//! Health rules that compare the servers' ids, server lists, versions, clocks and settings.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -14,7 +14,7 @@ use crate::status::{Role, ServerStatus};
 /// Clocks that differ by more than this are reported.
 const CLOCK_SKEW_MS: u64 = 1_000;
 
-/// The endings of settings that may differ between servers, or that only concern the machine.
+/// The lower-case suffixes of configuration keys that may differ between servers.
 const LOCAL_SETTINGS: [&str; 13] = [
     "address",
     "datadir",
@@ -31,7 +31,7 @@ const LOCAL_SETTINGS: [&str; 13] = [
     "port",
 ];
 
-/// Servers in a sentence. Those without an id are named by their addresses.
+/// Formats servers for a message, such as `servers 1 and 2`. A name is an id or an address.
 pub fn server_names<'a>(names: impl IntoIterator<Item = &'a str>) -> String {
     let names = Vec::from_iter(names);
     match names.iter().all(|name| name.parse::<i64>().is_ok()) {
@@ -40,7 +40,7 @@ pub fn server_names<'a>(names: impl IntoIterator<Item = &'a str>) -> String {
     }
 }
 
-/// The servers that have each value, such as `3.9.5 on 1, 2`, from pairs of a value and a server.
+/// Groups `(value, server)` pairs by value, and formats each group like `3.9.5 on 1, 2`.
 pub fn by_value<'a>(pairs: impl Iterator<Item = (&'a str, &'a str)>) -> Vec<String> {
     let mut groups: BTreeMap<&str, Vec<&str>> = BTreeMap::new();
     for (value, server) in pairs {
@@ -51,7 +51,7 @@ pub fn by_value<'a>(pairs: impl Iterator<Item = (&'a str, &'a str)>) -> Vec<Stri
 }
 
 /// Finds servers that cannot belong to the same ensemble.
-pub(super) fn split(view: &View<'_>) -> Vec<Finding> {
+pub(super) fn split_ensemble(view: &View<'_>) -> Vec<Finding> {
     let mut problems = Vec::new();
     let names = |role: Role| -> Vec<&str> {
         let servers = view.responding().filter(|it| it.status.role == role);
@@ -96,7 +96,7 @@ pub(super) fn split(view: &View<'_>) -> Vec<Finding> {
 }
 
 fn different_names(first: &Server<'_>, second: &Server<'_>) -> Option<String> {
-    // Only the command `peer` reports the name.
+    // Only the reply to `peer` has the ensemble's name. `role_ms` shows that a status came from it.
     first.status.role_ms.and(second.status.role_ms)?;
     let name = |status: &ServerStatus| status.ensemble.as_ref()?.name.clone();
     let names = [first.status, second.status].map(name);
@@ -106,7 +106,7 @@ fn different_names(first: &Server<'_>, second: &Server<'_>) -> Option<String> {
 }
 
 fn different_lists(first: &Server<'_>, second: &Server<'_>) -> Option<String> {
-    // Apache ZooKeeper may only know its own client address.
+    // Ignore missing client addresses: an Apache ZooKeeper server may only know its own.
     let is_same = |a: &Member, b: &Member| {
         let mut b = b.clone();
         if a.client.is_none() || b.client.is_none() {
@@ -114,7 +114,7 @@ fn different_lists(first: &Server<'_>, second: &Server<'_>) -> Option<String> {
         }
         a.same_as(&b)
     };
-    let only = |name: &str, a: &Ensemble, b: &Ensemble| {
+    let lines_only_in = |name: &str, a: &Ensemble, b: &Ensemble| {
         let missing = a.members.iter().filter(|(id, member)| {
             let other = b.members.get(id);
             !other.is_some_and(|other| is_same(member, other))
@@ -125,8 +125,8 @@ fn different_lists(first: &Server<'_>, second: &Server<'_>) -> Option<String> {
     let ours = first.report.probed()?.ensemble.as_ref()?;
     let theirs = second.report.probed()?.ensemble.as_ref()?;
     let parts = [
-        only(first.name, ours, theirs),
-        only(second.name, theirs, ours),
+        lines_only_in(first.name, ours, theirs),
+        lines_only_in(second.name, theirs, ours),
     ];
     let parts: Vec<String> = parts.into_iter().flatten().collect();
     (!parts.is_empty()).then(|| format!("server lists: {}", parts.join(", ")))
@@ -143,18 +143,18 @@ pub(super) fn wrong_id(Server { name, status, .. }: &Server<'_>) -> Option<Findi
     })
 }
 
-/// Of two servers with the same id, only one can have a leader; two addresses of one server have the
-/// same role.
+/// Finds two servers with the same id. Only one of them can join, so the other keeps looking for a
+/// leader. Requiring that difference rules out a single server that was probed at two addresses.
 pub(super) fn duplicate_id(server: &Server<'_>) -> Option<Finding> {
     let is_looking = |server: &Server<'_>| server.status.role == Role::Looking;
     let id = server.status.id.filter(|_| is_looking(server))?;
     let mut others = server.view.responding();
-    let twin = others.find(|it| it.status.id == Some(id) && !is_looking(it))?;
+    let duplicate = others.find(|it| it.status.id == Some(id) && !is_looking(it))?;
     Some(error(
         format!(
             "{} and {} both report the id {id}: correct the myid file in the data directory of \
              one of them, and restart it",
-            twin.report.address.as_ref()?,
+            duplicate.report.address.as_ref()?,
             server.report.address.as_ref()?
         ),
         "only one of them can join the ensemble",
@@ -162,7 +162,7 @@ pub(super) fn duplicate_id(server: &Server<'_>) -> Option<Finding> {
     ))
 }
 
-pub(super) fn zoo_cfg(server: &Server<'_>) -> Option<Finding> {
+pub(super) fn configured_ensemble_differs(server: &Server<'_>) -> Option<Finding> {
     let (name, list) = (
         server.name,
         server.status.ensemble.as_ref()?.configured.as_ref()?,
@@ -209,7 +209,8 @@ pub(super) fn clocks(view: &View<'_>) -> Vec<Finding> {
     let compared = latest.zip(earliest).and_then(|((ahead, a), (behind, b))| {
         let skew = a.clock_ahead_ms.0.saturating_sub(b.clock_ahead_ms.1);
         let skew = u64::try_from(skew).ok().filter(|ms| *ms > CLOCK_SKEW_MS)?;
-        // The replies took some time, and six hours shouldn't appear as five.
+        // `skew` is a lower bound, and `duration` rounds down. Add almost a second to larger
+        // values, so that a skew of six hours isn't shown as five.
         let skew = duration(skew + if skew < 10_000 { 0 } else { 999 });
         Some(warning(
             format!("the clock of server {ahead} is {skew} ahead of server {behind}'s"),
@@ -255,16 +256,18 @@ pub(super) fn settings(view: &View<'_>) -> Vec<Finding> {
 pub struct DifferingSettings {
     /// The names of the servers that were compared.
     pub servers: Vec<String>,
-    /// For each key, its value on each of them; `None` if it isn't set there.
+    /// For each key, its values in the order of `servers`; `None` where it isn't set.
     pub values: BTreeMap<String, Vec<Option<String>>>,
 }
 
-/// Compares the servers whose details are known. Unknown keys are left out: they have no effect, and
-/// one may be a misspelled password.
+/// Compares the settings of the servers whose details are available. Unrecognised keys are left
+/// out: they have no effect, and a misspelt key could reveal a password.
 pub fn differing_settings(servers: &[ServerReport]) -> DifferingSettings {
     let (names, all): (Vec<&str>, Vec<&Details>) = details(servers).into_iter().unzip();
     let keys = all.iter().flat_map(|it| it.diagnosis.settings.keys());
-    let keys: BTreeSet<&String> = keys.filter(|key| is_shared(key)).collect();
+    let keys: BTreeSet<&String> = keys
+        .filter(|key| should_match_across_servers(key))
+        .collect();
     let compare = |key: &String| {
         let values = Vec::from_iter(all.iter().map(|it| it.diagnosis.settings.get(key).cloned()));
         let is_known = all.iter().all(|it| !it.unknown_keys.contains_key(key));
@@ -278,7 +281,7 @@ pub fn differing_settings(servers: &[ServerReport]) -> DifferingSettings {
 }
 
 /// Whether a setting should be the same on all servers.
-fn is_shared(key: &str) -> bool {
+fn should_match_across_servers(key: &str) -> bool {
     let key = key.to_ascii_lowercase();
     let is_local = LOCAL_SETTINGS.iter().any(|local| key.ends_with(local));
     !is_local && !key.starts_with("server.") && !key.contains("password")

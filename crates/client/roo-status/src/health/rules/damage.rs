@@ -1,16 +1,16 @@
-//! Rules for what a server has found wrong with its data or its disk.
+//! Health rules for the data corruption and disk problems that a server reports about itself.
 
 use roo_proto::recovery::Cause;
 use roo_units::{DAY_MS, duration};
 
 use super::Server;
 use crate::health::finding::{Finding, error, warning};
-use crate::probe::waiting;
+use crate::probe::election_blocker;
 use crate::recovery::{HealthStatus, explain};
 use crate::status::ServerStatus;
 
-/// How long damage is reported.
-const SHOWN_MS: u64 = DAY_MS;
+/// How long after its discovery damage is still reported.
+const REPORT_WINDOW_MS: u64 = DAY_MS;
 
 pub(super) fn stalled_disk(Server { name, status, .. }: &Server<'_>) -> Option<Finding> {
     let time = duration(status.health.as_ref()?.stalled_ms?);
@@ -37,7 +37,7 @@ pub(super) fn recovering(server: &Server<'_>) -> Option<Finding> {
         _ => cause.map_or("see its log", explain).to_owned(),
     };
     let problem = format!("server {name} is recovering, and doesn't count towards a quorum: {why}");
-    Some(match waiting(server.view.statuses()) {
+    Some(match election_blocker(server.view.statuses()) {
         Some(_) => error(
             problem,
             "it can't repair itself while the ensemble has no leader",
@@ -51,9 +51,12 @@ pub(super) fn recovering(server: &Server<'_>) -> Option<Finding> {
     })
 }
 
-pub(super) fn recent(Server { name, status, .. }: &Server<'_>) -> Option<Finding> {
+pub(super) fn recent_damage(Server { name, status, .. }: &Server<'_>) -> Option<Finding> {
     let health = status.health.as_ref().filter(|it| !it.is_repairing())?;
-    let last = health.findings.last().filter(|it| it.ago_ms < SHOWN_MS)?;
+    let last = health
+        .findings
+        .last()
+        .filter(|it| it.ago_ms < REPORT_WINDOW_MS)?;
     let is_forced = health.forced_ago_ms.is_some_and(|ago| ago <= last.ago_ms);
     let outcome = match is_forced || health.recovering.is_some() {
         true => "",
@@ -75,9 +78,9 @@ fn old_files(health: &HealthStatus) -> String {
     }
 }
 
-pub(super) fn forced(Server { name, status, .. }: &Server<'_>) -> Option<Finding> {
+pub(super) fn forced_recovery(Server { name, status, .. }: &Server<'_>) -> Option<Finding> {
     let ago_ms = status.health.as_ref()?.forced_ago_ms;
-    let ago = duration(ago_ms.filter(|ago| *ago < SHOWN_MS)?);
+    let ago = duration(ago_ms.filter(|ago| *ago < REPORT_WINDOW_MS)?);
     Some(warning(
         format!(
             "server {name} was forced to continue with its remaining data {ago} ago, by `roo \
@@ -90,7 +93,10 @@ pub(super) fn forced(Server { name, status, .. }: &Server<'_>) -> Option<Finding
 
 pub(super) fn failing_disk(Server { name, status, .. }: &Server<'_>) -> Option<Finding> {
     let health = status.health.as_ref().filter(|it| it.is_failing)?;
-    let recent = health.findings.iter().filter(|it| it.ago_ms < SHOWN_MS);
+    let recent = health
+        .findings
+        .iter()
+        .filter(|it| it.ago_ms < REPORT_WINDOW_MS);
     let count = recent.count();
     let problem =
         format!("server {name} has a failing disk: it has found damage {count} times within a day");
@@ -140,11 +146,11 @@ pub(super) fn digest_mismatch(Server { name, status, .. }: &Server<'_>) -> Optio
     ))
 }
 
-/// Whether the damage in a server's status repeats a line of its log, so that it needn't be shown
-/// twice.
+/// Whether a log line is already quoted in the server's damage reports, and needn't be shown again.
 pub(super) fn is_quoted(status: &ServerStatus, line: &str) -> bool {
     let damage = status.health.iter().flat_map(|health| &health.findings);
-    // Each one joins the lines that were logged, and has shorter paths.
+    // A damage report joins several log lines with "; " and shortens their paths, so look for each
+    // part as a substring.
     let mut quotes = damage.flat_map(|damage| damage.what.split("; "));
     quotes.any(|quote| !quote.is_empty() && line.contains(quote))
 }

@@ -150,7 +150,7 @@ fn results(txns: &[Txn]) -> Vec<Option<ErrorCode>> {
     let mut results = Vec::new();
     for txn in txns {
         if let Txn::Check { version, .. } = txn
-            && let Some(mark) = Mark::of(*version)
+            && let Some(mark) = Mark::from_version(*version)
         {
             results.truncate(results.len() - mark.changes);
         }

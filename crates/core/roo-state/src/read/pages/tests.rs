@@ -33,7 +33,7 @@ fn page(state: &State, after: &[u8], most: i32) -> Result<(Vec<String>, Vec<u8>,
         path: "/a".into(),
         watch: false,
         after: Some(after),
-        most,
+        limit: most,
     });
     let (mut watches, mut out) = (WatchTable::new(), vec![]);
     let code = serve(state, &mut watches, READER, 1, &request, &mut out);

@@ -38,7 +38,7 @@ proptest! {
             match op {
                 Op::Place(len) => {
                     let (name, data) = pieces(len, step);
-                    model.push((blobs.place(&name, &data), [name, data].concat()));
+                    model.push((blobs.insert(&name, &data), [name, data].concat()));
                 }
                 Op::Replace(at, len) if !model.is_empty() => {
                     let at = at % model.len();
@@ -69,7 +69,7 @@ fn held(blobs: &Blobs) -> usize {
 fn blobs_waste_at_most_seven_bytes() {
     let mut blobs = Blobs::new();
     for _ in 0..1_280 {
-        blobs.place(b"n00000001", &[1; 100]);
+        blobs.insert(b"n00000001", &[1; 100]);
     }
     assert_eq!(held(&blobs), 1_280 * 112);
 }
@@ -77,18 +77,18 @@ fn blobs_waste_at_most_seven_bytes() {
 #[test]
 fn memory_of_deleted_blobs_is_reused() {
     let mut blobs = Blobs::new();
-    let many: Vec<Blob> = (0..12_800).map(|_| blobs.place(b"", &[1; 100])).collect();
+    let many: Vec<Blob> = (0..12_800).map(|_| blobs.insert(b"", &[1; 100])).collect();
     for blob in many {
         blobs.release(blob);
     }
     let left = usize::from(SLOTS) * 104;
     assert_eq!(held(&blobs), left, "one chunk stays");
     for _ in 0..12_800 {
-        blobs.place(b"", &[1; 200]);
+        blobs.insert(b"", &[1; 200]);
     }
     assert_eq!(held(&blobs), left + 12_800 * 200);
     for _ in 0..12_800 {
-        blobs.place(b"", &[1; 100]);
+        blobs.insert(b"", &[1; 100]);
     }
     assert_eq!(held(&blobs), 12_800 * (104 + 200));
 }

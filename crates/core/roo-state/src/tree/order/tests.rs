@@ -152,14 +152,14 @@ fn only_large_nodes_keep_their_children_in_order() {
     let mut tree = tree(3);
     for number in 0..3_000 {
         create(&mut tree, &format!("/a/{number}"), 2);
-        assert_eq!(tree.orders.len(), usize::from(number >= 1_023));
+        assert_eq!(tree.child_orders.len(), usize::from(number >= 1_023));
     }
     for number in 0..2_488 {
         delete(&mut tree, &format!("/a/{number}"));
     }
-    assert_eq!(tree.orders.len(), 1);
+    assert_eq!(tree.child_orders.len(), 1);
     delete(&mut tree, "/a/2500");
-    assert_eq!(tree.orders.len(), 0);
+    assert_eq!(tree.child_orders.len(), 0);
     assert_eq!(page(&tree, None, usize::MAX).0.len(), 511);
 }
 
@@ -170,5 +170,5 @@ fn a_deleted_node_leaves_no_order_behind() {
         create(&mut tree, &format!("/a/{number}"), 2);
     }
     delete(&mut tree, "/a");
-    assert_eq!(tree.orders.len(), 0);
+    assert_eq!(tree.child_orders.len(), 0);
 }

@@ -42,7 +42,7 @@ impl TestDir {
         let config = read.and_then(|()| settings.config());
         let short = |text: &str| text.replace(&format!("{dir}/"), "");
         let config = config.map_err(|mut error| {
-            error.place = short(&error.place);
+            error.origin = short(&error.origin);
             error.problem = short(&error.problem);
             error
         });
@@ -275,7 +275,10 @@ fn an_observer_needs_no_line() {
     let dir = TestDir::new();
     let guest = |lines: &str| {
         let (config, warnings) = dir.parsed(&named(&format!("peerType=observer\n{lines}")));
-        (config.unwrap().ensemble.unwrap().is_guest, warnings)
+        (
+            config.unwrap().ensemble.unwrap().is_unlisted_observer,
+            warnings,
+        )
     };
     dir.write("myid", "4");
     assert_eq!(guest("clientPort=2185"), (true, Vec::new()));

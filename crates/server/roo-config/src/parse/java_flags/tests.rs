@@ -109,19 +109,19 @@ fn a_java_flag_can_demand_protection() {
     let script = "export SERVER_JVMFLAGS=\"$SERVER_JVMFLAGS \n\
                   -Djava.security.auth.login.config=$CONF/jaas.conf\"\n";
     let error = beside("java.env", script).config().unwrap_err();
-    assert!(error.place.ends_with("java.env:1"), "{error}");
+    assert!(error.origin.ends_with("java.env:1"), "{error}");
     assert_eq!(error.key, "java.security.auth.login.config");
     assert_eq!(error.value.as_deref(), Some("/jaas.conf"));
     let mut settings = Settings::default();
     let flags = "-Dzookeeper.sessionRequireClientSASLAuth=$REQUIRED";
     settings.java_variables(variables(&[("JVMFLAGS", flags)]));
-    assert_eq!(settings.config().unwrap_err().place, "JVMFLAGS");
+    assert_eq!(settings.config().unwrap_err().origin, "JVMFLAGS");
     let mut settings = Settings::default();
     settings.java_variables(variables(&[(
         "JVMFLAGS",
         "-Dzookeeper.authProvider.1=com.example.Tokens",
     )]));
-    assert_eq!(settings.config().unwrap_err().place, "JVMFLAGS");
+    assert_eq!(settings.config().unwrap_err().origin, "JVMFLAGS");
 }
 
 #[test]

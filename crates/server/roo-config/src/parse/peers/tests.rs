@@ -22,7 +22,7 @@ fn read(path: &Path) -> io::Result<Vec<u8>> {
     if path == Path::new("/zk.keytab") {
         let name = Principal::parse("zk/zk-1@X").unwrap();
         let mut random = Random::new([1; 32]);
-        return Ok(Issuer::new(name, EncryptionType::Aes256Sha1, &mut random).key_tab());
+        return Ok(Issuer::new(name, EncryptionType::Aes256Sha1, &mut random).keytab());
     }
     if path != Path::new("/jaas.conf") {
         return Err(io::ErrorKind::NotFound.into());
@@ -79,9 +79,9 @@ fn the_servers_own_certificate_must_name_its_line() {
     let directory = tempfile::tempdir().unwrap();
     let lines = certificate(directory.path(), "zk-1");
     let strict = member(&lines);
-    assert!(strict.certificates.is_some() && strict.tls.keeps_others_out());
+    assert!(strict.certificates.is_some() && strict.tls.requires_peer_certificate());
     let unified = member(&format!("{lines}portUnification=true\n"));
-    assert!(!unified.tls.keeps_others_out());
+    assert!(!unified.tls.requires_peer_certificate());
 
     let lines = certificate(directory.path(), "old.example.com");
     let error = parsed(&lines).unwrap_err();
@@ -251,7 +251,7 @@ fn with_kerberos(directory: &Path, krb5_conf: &str) -> String {
     let path = directory.join("krb5.conf");
     fs::write(&path, krb5_conf).unwrap();
     format!(
-        "{JAAS}{ENABLE}=true\n{LEARNER}=true\nquorum.auth.server.saslLoginContext=Tickets\n\
+        "{JAAS}{ENABLE_SASL}=true\n{LEARNER_REQUIRE_SASL}=true\nquorum.auth.server.saslLoginContext=Tickets\n\
          quorum.auth.learner.saslLoginContext=Tickets\njava.security.krb5.conf={}\n",
         path.display()
     )

@@ -209,6 +209,6 @@ fn variables_demand_protection_as_well() {
         ("ROO_SSL_NEXT_RELEASE", "ROO_SSL_NEXT_RELEASE"),
     ] {
         let error = from_variables(&[(variable, "1234")]).config().unwrap_err();
-        assert_eq!((error.place.as_str(), error.key.as_str()), (variable, key));
+        assert_eq!((error.origin.as_str(), error.key.as_str()), (variable, key));
     }
 }

@@ -145,7 +145,7 @@ fn real_configurations_start_or_get_an_explanation() {
             ""
         };
         let text = format!("tickTime=2000\ndataDir=/data\n{lines}{chart}");
-        let (config, warnings) = parse(Settings::of(env()), &text);
+        let (config, warnings) = parse(Settings::with_environment(env()), &text);
         match outcome {
             Refused(key) => assert_eq!(config.unwrap_err().key, *key, "{name}"),
             Starts(expected) => {

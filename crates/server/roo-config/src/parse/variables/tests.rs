@@ -27,7 +27,7 @@ fn variables_of_other_programs_are_ignored() {
     assert_eq!(settings.warnings, Vec::<String>::new());
     let misspelled = variables(&[("ROO_SSL_QUORM", "true")]);
     settings.environment(misspelled).unwrap();
-    assert_eq!(settings.config().unwrap_err().place, "ROO_SSL_QUORM");
+    assert_eq!(settings.config().unwrap_err().origin, "ROO_SSL_QUORM");
 }
 
 #[test]

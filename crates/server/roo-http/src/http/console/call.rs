@@ -1,4 +1,5 @@
-//! What all requests for the console's API need: a session, a body, and a thread for longer work.
+//! The context that all handlers of the console's API share: the user's session, and helpers to
+//! read a JSON body and to run slow work on a blocking thread.
 
 use std::sync::Arc;
 
@@ -8,7 +9,7 @@ use axum::response::Response;
 use hyper::StatusCode;
 use hyper::http::request::Parts;
 use roo_base::limits;
-use roo_gateway::{Problem, finish};
+use roo_gateway::{Problem, spawn_blocking_with_permit};
 use roo_server::access::{Principal, Refusal};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
@@ -22,22 +23,22 @@ use crate::http::listener::Caller;
 use crate::http::response::{JSON, respond};
 use crate::http::state::{AppState, Backend};
 
-/// Pages of the console that are told what changes. Others are refused.
-const CONSOLE_STREAMS: usize = 32;
+/// The maximum number of open event streams, of which each console tab has one.
+const MAX_EVENT_STREAMS: usize = 32;
 
 pub(super) type Router = axum::Router<Arc<ConsoleState>>;
 pub(super) type Route = axum::routing::MethodRouter<Arc<ConsoleState>>;
 
-/// What the requests of the console share.
+/// The state shared by all requests for the console's API.
 pub(super) struct ConsoleState {
     pub(super) app: Arc<AppState>,
     pub(super) sessions: ConsoleSessions,
     overviews: OverviewCache,
-    /// Requests that may be worked on at the same time. The other permits for commands stay free.
+    /// Limits the console to half of the concurrent admin commands, so that it can't starve them.
     command_permits: Arc<Semaphore>,
-    /// The same for those that read many files.
-    pub(super) searches: Arc<Semaphore>,
-    pub(super) streams: Arc<Semaphore>,
+    /// Allows only one request at a time that scans many files or nodes.
+    pub(super) scan_permits: Arc<Semaphore>,
+    pub(super) stream_permits: Arc<Semaphore>,
 }
 
 impl ConsoleState {
@@ -47,19 +48,20 @@ impl ConsoleState {
             sessions: ConsoleSessions::new(app.address.port(), app.config.console_login),
             overviews: OverviewCache::default(),
             command_permits: Arc::new(Semaphore::new(limits::ADMIN_COMMANDS / 2)),
-            searches: Arc::new(Semaphore::new(1)),
-            streams: Arc::new(Semaphore::new(CONSOLE_STREAMS)),
+            scan_permits: Arc::new(Semaphore::new(1)),
+            stream_permits: Arc::new(Semaphore::new(MAX_EVENT_STREAMS)),
         }
     }
 }
 
-/// A request for the console's API. Unless its method only reads, it has the token of its session.
+/// A request for the console's API. Extracting it verifies the CSRF token, unless the HTTP method
+/// is read-only.
 pub(super) struct Call {
     pub(super) state: Arc<ConsoleState>,
     pub(super) backend: Backend,
     pub(super) caller: Arc<Caller>,
     pub(super) session: ConsoleSession,
-    /// Without `/console/api`.
+    /// The request's URI, without the prefix `/console/api`.
     pub(super) uri: hyper::Uri,
 }
 
@@ -76,7 +78,7 @@ impl FromRequestParts<Arc<ConsoleState>> for Call {
             return Err(ConsoleError::Failed(text.into()).into());
         };
         let session = state.sessions.find(&backend.admin, &caller, &head.headers);
-        if !head.method.is_safe() && !state.sessions.has_token(&session, &head.headers) {
+        if !head.method.is_safe() && !state.sessions.has_valid_token(&session, &head.headers) {
             let text =
                 "This request doesn't come from the console, or its page is too old: reload it.";
             return Err(Problem::forbidden(text));
@@ -92,9 +94,9 @@ impl FromRequestParts<Arc<ConsoleState>> for Call {
 }
 
 impl Call {
-    /// Refuses users who must log in to see nodes.
+    /// Fails with 401 if the user isn't allowed to see nodes without logging in first.
     pub(super) fn check_login(&self) -> Result<(), Problem> {
-        // The console never works as the superuser, so it has remedies of its own.
+        // The standard messages don't fit here, because the console never acts as the superuser.
         let text = match self.session.refusal {
             None => return Ok(()),
             Some(Refusal::LoginRequired) => {
@@ -117,14 +119,14 @@ impl Call {
         Err(Problem::new(StatusCode::UNAUTHORIZED, "NO_AUTH", text))
     }
 
-    /// The first page as JSON. Users who must log in get no findings.
+    /// The ensemble overview as JSON. Health findings are left out if the user still has to log in.
     pub(super) async fn overview(&self) -> Arc<str> {
         let (console, needs_login) = (&self.backend.console, self.session.refusal.is_some());
         self.state.overviews.get(console, needs_login).await
     }
 
-    /// The JSON in a body of at most `max` bytes.
-    pub(super) async fn read<T: DeserializeOwned>(
+    /// Reads and parses a JSON body of at most `max` bytes.
+    pub(super) async fn read_json<T: DeserializeOwned>(
         &self,
         body: Body,
         max: usize,
@@ -141,19 +143,21 @@ impl Call {
         serde_json::from_slice(&body).map_err(|error| invalid(&error.to_string()))
     }
 
-    /// Runs something longer on another thread, and responds with its result.
+    /// Runs `work` on a blocking thread, and responds with its result as JSON.
     pub(super) async fn run_blocking<T: Serialize>(
         self,
         work: impl AsyncFnOnce(&Console, &Principal) -> Result<T, ConsoleError> + Send + 'static,
     ) -> Result<Response, Problem> {
         let (console, principal) = (self.backend.console, self.session.principal);
-        // Held until the response has its share of the memory. The semaphores are never closed.
-        let own = Arc::clone(&self.state.command_permits).acquire_owned();
-        let shared = Arc::clone(&self.state.app.command_permits).acquire_owned();
-        let work = finish((own.await, shared.await), move || {
-            let result = Handle::current().block_on(work(&console, &principal));
-            result.map(|value| json(&value))
-        });
+        // The permits are held until memory is reserved for the response. Acquiring them can't
+        // fail, because the semaphores are never closed.
+        let console_permit = Arc::clone(&self.state.command_permits).acquire_owned();
+        let admin_permit = Arc::clone(&self.state.app.command_permits).acquire_owned();
+        let work =
+            spawn_blocking_with_permit((console_permit.await, admin_permit.await), move || {
+                let result = Handle::current().block_on(work(&console, &principal));
+                result.map(|value| json(&value))
+            });
         let failed = |_| Problem::internal("Internal error: see the server's log.");
         let (text, _permits) = work.await.map_err(failed)?;
         let body = self.state.app.reserve_response(text?).await;
@@ -161,8 +165,8 @@ impl Call {
     }
 }
 
-/// The response with a small value.
-pub(super) fn object(value: &impl Serialize) -> Response {
+/// A JSON response for a value that is too small to need memory accounting.
+pub(super) fn json_response(value: &impl Serialize) -> Response {
     respond(StatusCode::OK, JSON, json(value))
 }
 
@@ -174,11 +178,11 @@ impl From<ConsoleError> for Problem {
             | ConsoleError::NoSnapshot
             | ConsoleError::NoSession
             | ConsoleError::NotInTrash => Self::new(StatusCode::NOT_FOUND, "NO_NODE", text),
-            ConsoleError::NoPermission | ConsoleError::MayNotChange | ConsoleError::Command(_) => {
-                Self::forbidden(text)
-            }
+            ConsoleError::NoPermission
+            | ConsoleError::MayNotChange
+            | ConsoleError::CommandRefused(_) => Self::forbidden(text),
             ConsoleError::Exists => Self::new(StatusCode::CONFLICT, "NODE_EXISTS", text),
-            ConsoleError::Changed => Self::new(StatusCode::CONFLICT, "BAD_VERSION", text),
+            ConsoleError::ConcurrentChange => Self::new(StatusCode::CONFLICT, "BAD_VERSION", text),
             ConsoleError::LockOut => {
                 Self::new(StatusCode::UNPROCESSABLE_ENTITY, "INVALID_ACL", text)
             }
@@ -186,7 +190,7 @@ impl From<ConsoleError> for Problem {
             ConsoleError::Failed(_) => {
                 Self::new(StatusCode::SERVICE_UNAVAILABLE, "CONNECTION_LOSS", text)
             }
-            ConsoleError::NoFiles | ConsoleError::Damaged => Self::internal(text),
+            ConsoleError::DataDirUnreadable | ConsoleError::CorruptSnapshot => Self::internal(text),
         }
     }
 }

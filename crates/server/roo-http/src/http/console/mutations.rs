@@ -1,4 +1,5 @@
-//! Requests that change something: the session, or with the switch for changes turned on, the server.
+//! The POST routes of the console's API: logging in and out, and the actions that change nodes or
+//! the server. These actions require *write mode*, which a user turns on for 15 minutes at a time.
 
 use axum::body::Body;
 use axum::response::{IntoResponse, Response};
@@ -20,15 +21,15 @@ use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use serde_json::json;
 
-use super::call::{Call, Route, Router, object};
+use super::call::{Call, Route, Router, json_response};
 use crate::console::changes::Mode;
 use crate::console::{Console, ConsoleError};
 
-/// Bytes of a request to log in to the console.
-const CONSOLE_LOGIN_BYTES: usize = 2 * limits::LOGIN_BYTES;
+/// The maximum size of a login request's body.
+const MAX_LOGIN_BYTES: usize = 2 * limits::LOGIN_BYTES;
 
-/// Bytes of a request of the console.
-const CONSOLE_BODY_BYTES: usize = 4 * 1024 * 1024;
+/// The maximum size of a request's body, except for logins.
+const MAX_BODY_BYTES: usize = 4 * 1024 * 1024;
 
 #[derive(Deserialize)]
 struct Create {
@@ -48,7 +49,7 @@ struct Set {
 #[derive(Deserialize)]
 struct SetAcl {
     path: String,
-    /// Of the ACL.
+    /// The expected revision of the node's current ACL.
     revision: String,
     acl: Vec<AclEntry>,
     /// Whether the user has agreed to lose access to the node.
@@ -67,8 +68,9 @@ struct AclEntry {
 #[derive(Deserialize)]
 struct Delete {
     path: String,
-    /// The last name of the path, which the user has typed.
+    /// The last segment of the path, which the user has typed as a confirmation.
     name: String,
+    /// The number of nodes in the subtree when the user confirmed the deletion.
     nodes: usize,
 }
 
@@ -93,9 +95,10 @@ struct EndSession {
 
 #[derive(Deserialize)]
 struct Restore {
+    /// A snapshot's file name, or a point in time.
     name: String,
     path: String,
-    /// Otherwise, only the differences are shown.
+    /// Whether to restore the missing nodes. If false, the differences are only reported.
     #[serde(default)]
     apply: bool,
 }
@@ -107,10 +110,12 @@ struct WritingSwitch {
 
 pub(super) fn routes() -> Router {
     let create = mutation(async |console, user, Create { path, data, mode }| {
-        console.create(user, &path, decode(&data)?, mode).await
+        console
+            .create(user, &path, decode_base64(&data)?, mode)
+            .await
     });
     let set = mutation(async |console, user, set: Set| {
-        let data = decode(&set.data)?;
+        let data = decode_base64(&set.data)?;
         console
             .set(user, &set.path, parse_revision(&set.revision)?, data)
             .await
@@ -133,17 +138,17 @@ pub(super) fn routes() -> Router {
         console.delete(user, &path, nodes).await
     });
     let undo = mutation(async |console, user, Undo { id, server }| {
-        console.undo_at(server, user, parse_id(&id)?).await
+        console.undo_on_server(server, user, parse_id(&id)?).await
     });
     let restore = mutation(async |console, user, Restore { name, path, apply }| {
-        let past = console.saved_nodes(&name).await?;
+        let source = console.open_restore_source(&name).await?;
         let restored = if apply {
-            console.restore_missing(user, &past, &path).await?
+            console.restore_missing(user, &source, &path).await?
         } else {
             0
         };
-        let left = console.compare(user, &past, &path)?;
-        Ok(json!({ "restored": restored, "differences": left.differences, "cut": left.cut }))
+        let diff = console.compare(user, &source, &path)?;
+        Ok(json!({ "restored": restored, "differences": diff.differences, "cut": diff.cut }))
     });
     let undelete = mutation(async |console, user, Undelete { path, zxid }| {
         console.undelete(user, &path, Zxid(parse_id(&zxid)?)).await
@@ -151,7 +156,7 @@ pub(super) fn routes() -> Router {
     Router::new()
         .route("/login", post(log_in))
         .route("/logout", post(log_out))
-        .route("/writing", post(allow_writing))
+        .route("/writing", post(switch_write_mode))
         .route("/tree/create", create)
         .route("/tree/set", set)
         .route("/tree/acl", set_acl)
@@ -159,7 +164,7 @@ pub(super) fn routes() -> Router {
         .route("/tree/undelete", undelete)
         .route("/undo", undo)
         .route("/clients/end", post(end_session))
-        .route("/backups/save", post(save))
+        .route("/backups/save", post(take_snapshot))
         .route("/backups/restore", restore)
 }
 
@@ -172,7 +177,7 @@ where
 {
     post(move |call: Call, body: Body| async move {
         authorize(&call)?;
-        let body = call.read(body, CONSOLE_BODY_BYTES).await?;
+        let body = call.read_json(body, MAX_BODY_BYTES).await?;
         let work = async move |console: &Console, user: &Principal| work(console, user, body).await;
         call.run_blocking(work).await
     })
@@ -192,58 +197,60 @@ fn authorize(call: &Call) -> Result<(), Problem> {
 }
 
 async fn log_in(call: Call, body: Body) -> Result<impl IntoResponse, Problem> {
-    let login = call.read(body, CONSOLE_LOGIN_BYTES).await?;
+    let login = call.read_json(body, MAX_LOGIN_BYTES).await?;
     let (sessions, admin) = (&call.state.sessions, &call.backend.admin);
     let cookie = sessions.log_in(admin, &call.caller, &call.session, &login)?;
     Ok((StatusCode::NO_CONTENT, [(SET_COOKIE, cookie)]))
 }
 
 async fn log_out(call: Call) -> StatusCode {
-    call.state.sessions.forget(&call.session);
+    call.state.sessions.remove(&call.session);
     StatusCode::NO_CONTENT
 }
 
-/// Turns the switch for changes on or off.
-async fn allow_writing(call: Call, body: Body) -> Result<Response, Problem> {
-    let WritingSwitch { on } = call.read(body, CONSOLE_BODY_BYTES).await?;
+/// Turns write mode on or off for the user's session.
+async fn switch_write_mode(call: Call, body: Body) -> Result<Response, Problem> {
+    let WritingSwitch { on } = call.read_json(body, MAX_BODY_BYTES).await?;
     if on && call.state.app.config.console != ConsoleMode::Write {
         let text = "This console is read-only: set console=write to allow changes.";
         return Err(Problem::forbidden(text));
     }
-    let left = call.state.sessions.allow_writing(&call.session, on);
-    let until = left.map(|left| {
+    let remaining_ms = call.state.sessions.set_write_mode(&call.session, on);
+    let until = remaining_ms.map(|remaining_ms| {
         call.backend
             .admin
             .shared
             .clock
             .wall()
             .0
-            .saturating_add(left)
+            .saturating_add(remaining_ms)
     });
-    Ok(object(&json!({ "writing_until_at": until })))
+    Ok(json_response(&json!({ "writing_until_at": until })))
 }
 
 async fn end_session(call: Call, body: Body) -> Result<StatusCode, Problem> {
     authorize(&call)?;
-    let EndSession { session } = call.read(body, CONSOLE_BODY_BYTES).await?;
+    let EndSession { session } = call.read_json(body, MAX_BODY_BYTES).await?;
     let console = &call.backend.console;
     console.end_session(&call.session.principal, parse_id(&session)?)?;
     Ok(StatusCode::NO_CONTENT)
 }
 
 /// Takes a snapshot, which stays in the server's directory.
-async fn save(call: Call) -> Result<Response, Problem> {
+async fn take_snapshot(call: Call) -> Result<Response, Problem> {
     authorize(&call)?;
-    call.backend.console.may_save(&call.session.principal)?;
+    call.backend
+        .console
+        .authorize_snapshot(&call.session.principal)?;
     let rate_limit = &call.state.app.rate_limits.snapshot;
-    if !rate_limit.allows(std::time::Instant::now()) {
+    if !rate_limit.try_acquire(std::time::Instant::now()) {
         let text = "A snapshot was just taken. Try again later.";
         return Err(Problem::throttled(text));
     }
     let file = crate::http::snapshot::write(&call.backend).await;
     let file = file.map_err(|why| Problem::internal(&format!("The snapshot failed: {why}.")))?;
     let name = file.path.file_name().unwrap_or_default();
-    Ok(object(&json!({ "name": name.to_string_lossy() })))
+    Ok(json_response(&json!({ "name": name.to_string_lossy() })))
 }
 
 impl AclEntry {
@@ -254,7 +261,7 @@ impl AclEntry {
     }
 }
 
-fn decode(data: &str) -> Result<Bytes, ConsoleError> {
+fn decode_base64(data: &str) -> Result<Bytes, ConsoleError> {
     let decoded = BASE64_STANDARD.decode(data).map(Bytes::from);
     decoded.map_err(|_| ConsoleError::Invalid("The data isn't base64.".into()))
 }
@@ -263,7 +270,7 @@ fn parse_id(id: &str) -> Result<i64, ConsoleError> {
     hexadecimal::parse(id).ok_or_else(|| ConsoleError::Invalid("The id isn't hexadecimal.".into()))
 }
 
-/// No node has a revision in another format.
+/// Parses a revision. A malformed one can't match any node, so it's reported as a conflict.
 fn parse_revision(text: &str) -> Result<Revision, ConsoleError> {
-    Revision::parse(text).ok_or(ConsoleError::Changed)
+    Revision::parse(text).ok_or(ConsoleError::ConcurrentChange)
 }

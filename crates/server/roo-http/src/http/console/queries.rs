@@ -1,4 +1,4 @@
-//! Requests that change nothing.
+//! The read-only (GET) routes of the web console's API.
 
 use std::sync::Arc;
 
@@ -15,7 +15,7 @@ use roo_status::hexadecimal;
 use serde::Serialize;
 use serde_json::json;
 
-use super::call::{Call, Route, Router, object};
+use super::call::{Call, Route, Router, json_response};
 use crate::console::charts::Charts;
 use crate::console::clients::Search;
 use crate::console::history::Position;
@@ -28,11 +28,12 @@ use crate::http::response::{JSON, respond};
 /// What a query needs before it runs.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Access {
-    /// Nothing: everybody who reaches the port may see it.
+    /// Everybody who can reach the port may run the query.
     Public,
-    /// A user who may see nodes.
+    /// The user must be allowed to see nodes.
     Nodes,
-    /// The same, and the permit to read many files or nodes.
+    /// The user must be allowed to see nodes, and the query scans many files or nodes, so only one
+    /// such query runs at a time.
     Files,
 }
 
@@ -55,14 +56,20 @@ pub(super) fn routes() -> Router {
     });
     let hot = query(Nodes, async |console, user, mut query| {
         let seconds = parameter(&mut query, "seconds");
-        console.hot(user, &path(query), seconds.as_deref()).await
+        console
+            .hot_spots(user, &path(query), seconds.as_deref())
+            .await
     });
     let undo = query(Nodes, async |console, user, _| {
-        Ok(json!({ "deleted": console.deleted(user).await }))
+        Ok(json!({ "deleted": console.list_trash(user).await }))
     });
     let compare = query(Files, async |console, user, mut query| {
         let name = query.take("name").unwrap_or_default();
-        console.compare(user, &console.saved_nodes(&name).await?, &path(query))
+        console.compare(
+            user,
+            &console.open_restore_source(&name).await?,
+            &path(query),
+        )
     });
     Router::new()
         .route("/me", get(me))
@@ -115,7 +122,10 @@ where
             call.check_login()?;
         }
         let permit = match access {
-            Access::Files => Arc::clone(&call.state.searches).acquire_owned().await.ok(),
+            Access::Files => Arc::clone(&call.state.scan_permits)
+                .acquire_owned()
+                .await
+                .ok(),
             Access::Public | Access::Nodes => None,
         };
         let query = Query::parse(call.uri.query());
@@ -151,7 +161,8 @@ async fn backups(call: Call) -> Result<Response, Problem> {
         .await
 }
 
-/// What the page needs to know first.
+/// Returns the data that the page loads at startup: the user, the console's mode, the CSRF token,
+/// and the available login schemes.
 async fn me(call: Call) -> impl IntoResponse {
     let (admin, session) = (&call.backend.admin, &call.session);
     let member = admin.config.ensemble.as_ref();
@@ -161,13 +172,16 @@ async fn me(call: Call) -> impl IntoResponse {
         .as_ref()
         .is_some_and(|login| !login.users.is_empty());
     let schemes = [
-        ("digest", auth.digest_enabled && session.knows_digest),
+        (
+            "digest",
+            auth.digest_enabled && session.accepts_digest_login,
+        ),
         (SASL, has_users && auth.has_scheme(SASL)),
     ];
     let schemes = schemes.into_iter().filter(|(_, is_on)| *is_on);
-    let writing = session
+    let writing_until = session
         .writing_ms
-        .map(|left| admin.shared.clock.wall().0 + left);
+        .map(|remaining_ms| admin.shared.clock.wall().0 + remaining_ms);
     let me = json!({
         "mode": match call.state.app.config.console {
             ConsoleMode::Write => "write",
@@ -175,7 +189,7 @@ async fn me(call: Call) -> impl IntoResponse {
         },
         "user": session.user,
         "needs_login": session.refusal.is_some(),
-        "writing_until_at": writing,
+        "writing_until_at": writing_until,
         "csrf": call.state.sessions.token(session),
         "server": {
             "id": member.map(|member| member.me.0),
@@ -186,7 +200,7 @@ async fn me(call: Call) -> impl IntoResponse {
         "schemes": schemes.map(|(name, _)| name).collect::<Vec<_>>(),
     });
     let cookie = call.session.new_cookie.map(|cookie| [(SET_COOKIE, cookie)]);
-    (cookie, object(&me))
+    (cookie, json_response(&me))
 }
 
 /// A parameter, unless it's empty.

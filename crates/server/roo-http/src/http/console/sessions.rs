@@ -1,7 +1,7 @@
-//! Knows who looks at the console, by a cookie.
+//! The web console's login sessions, which are identified by a cookie.
 //!
-//! Everybody gets one, and a token that belongs to it. A request that changes something must have
-//! both: other web sites can make a browser send the cookie, but they can't read the token.
+//! Every visitor gets a cookie, and a CSRF token derived from it. A request that changes something
+//! must have both: other web sites can make a browser send the cookie, but can't read the token.
 
 use std::collections::HashMap;
 use std::time::{Duration, Instant};
@@ -14,7 +14,7 @@ use parking_lot::Mutex;
 use roo_base::caller::Denied;
 use roo_config::auth::SASL;
 use roo_gateway::Problem;
-use roo_kerberos::is_same;
+use roo_kerberos::constant_time_eq;
 use roo_proto::acl::Id;
 use roo_server::access::{self, Principal, Refusal, SUPER};
 use roo_server::admin::Admin;
@@ -25,50 +25,53 @@ use crate::console::clients::user;
 use crate::http::authorization;
 use crate::http::listener::Caller;
 
-/// Visitors of the console that the server remembers.
-const CONSOLE_LOGINS: usize = 1_000;
+/// The maximum number of stored sessions.
+const MAX_SESSIONS: usize = 1_000;
 
-/// How long the switch for changes stays on.
-const WRITING: Duration = Duration::from_secs(15 * 60);
+/// How long write mode, in which the console allows changes, lasts after a user turns it on.
+const WRITE_MODE_DURATION: Duration = Duration::from_secs(15 * 60);
 
 /// 32 random bytes.
 type Secret = [u8; 32];
 
-/// What is known about the owner of a cookie.
+/// The server-side state of a session.
 #[derive(Clone, Debug)]
 struct SessionEntry {
-    /// What the user has proved by logging in.
+    /// The identities from the user's login; empty for an anonymous session.
     ids: Vec<Id>,
-    until: Instant,
+    expires_at: Instant,
     writing_until: Option<Instant>,
 }
 
 #[derive(Debug)]
 pub(super) struct ConsoleSessions {
-    /// Cookies of servers on the same host would replace each other if they had the same name.
-    cookie: String,
-    /// Turns cookies into tokens. `None` if the system has no random numbers.
-    key: Option<Secret>,
+    /// The cookie's name. It includes the port, because browsers share cookies among a host's
+    /// ports.
+    cookie_name: String,
+    /// The secret for deriving CSRF tokens from cookies; `None` if the OS provided no randomness.
+    csrf_key: Option<Secret>,
     /// How long a login lasts.
-    login: Duration,
-    /// By the hash of their cookie. Users who haven't done anything aren't in it.
-    known: Mutex<HashMap<Secret, SessionEntry>>,
+    login_duration: Duration,
+    /// The sessions, by the hash of their cookie. Visitors only get an entry when they log in or
+    /// turn on write mode.
+    entries: Mutex<HashMap<Secret, SessionEntry>>,
 }
 
-/// Who sends a request.
+/// The session to which a request belongs.
 pub(super) struct ConsoleSession {
     pub(super) principal: Principal,
     /// `None` without a login or a certificate.
     pub(super) user: Option<String>,
     /// Why the server shows no nodes to this user.
     pub(super) refusal: Option<Refusal>,
-    /// Whether a user of the scheme `digest`, whom anybody can invent, sees any nodes.
-    pub(super) knows_digest: bool,
-    /// How long the switch for changes stays on.
+    /// Whether a `digest` login would give access to nodes. Anybody can make up such a user, so it
+    /// only does where anonymous clients are admitted.
+    pub(super) accepts_digest_login: bool,
+    /// The remaining time in write mode; `None` if write mode is off.
     pub(super) writing_ms: Option<i64>,
-    /// For a browser that had none.
+    /// The `Set-Cookie` value to send, if the request had no cookie.
     pub(super) new_cookie: Option<HeaderValue>,
-    /// Whether the cookie may have belonged to a login that is over.
+    /// Whether the request had a cookie without a stored session, such as after a login expired.
     pub(super) is_signed_out: bool,
     /// When the login ends.
     pub(super) login_until: Option<Instant>,
@@ -100,31 +103,31 @@ fn hash(parts: &[&[u8]]) -> Secret {
 impl ConsoleSessions {
     pub(super) fn new(port: u16, login: Duration) -> Self {
         Self {
-            login,
-            cookie: format!("roo-console-{port}"),
-            key: random(),
-            known: Mutex::default(),
+            login_duration: login,
+            cookie_name: format!("roo-console-{port}"),
+            csrf_key: random(),
+            entries: Mutex::default(),
         }
     }
 
-    /// Finds out who sends a request.
+    /// Returns the session of a request, or a new anonymous one if the request has no cookie.
     pub(super) fn find(
         &self,
         admin: &Admin,
         caller: &Caller,
         headers: &HeaderMap,
     ) -> ConsoleSession {
-        let sent = self.sent(headers);
+        let sent_cookie = self.request_cookie(headers);
         let now = Instant::now();
-        let known = sent.and_then(|cookie| {
-            let mut all = self.known.lock();
-            all.retain(|_, known| known.until > now);
-            all.get(&hash(&[&cookie])).cloned()
+        let entry = sent_cookie.and_then(|cookie| {
+            let mut entries = self.entries.lock();
+            entries.retain(|_, entry| entry.expires_at > now);
+            entries.get(&hash(&[&cookie])).cloned()
         });
-        let mut principal = authorization::connected(admin, caller, headers);
+        let mut principal = authorization::connection_principal(admin, caller, headers);
         authorization::add_ids(
             &mut principal,
-            known.iter().flat_map(|known| known.ids.clone()),
+            entry.iter().flat_map(|entry| entry.ids.clone()),
         );
         principal.ids = principal
             .ids
@@ -132,31 +135,35 @@ impl ConsoleSessions {
             .filter(|id| id.scheme != SUPER)
             .cloned()
             .collect();
-        let writing = known.as_ref().and_then(|known| known.writing_until);
+        let writing = entry.as_ref().and_then(|entry| entry.writing_until);
         let writing = writing.and_then(|until| until.checked_duration_since(now));
-        let cookie = sent.or_else(random).unwrap_or_default();
+        let cookie = sent_cookie.or_else(random).unwrap_or_default();
         ConsoleSession {
             user: user(&principal.ids),
             refusal: access::check_nodes(&admin.current_config(), &principal).err(),
-            knows_digest: access::admits_anonymous(&admin.current_config())
+            accepts_digest_login: access::admits_anonymous(&admin.current_config())
                 && access::check_address(&principal).is_ok(),
             writing_ms: writing.and_then(|left| i64::try_from(left.as_millis()).ok()),
-            new_cookie: sent.is_none().then(|| self.set_cookie(caller, &cookie)),
-            is_signed_out: sent.is_some() && known.is_none(),
-            login_until: known.filter(|it| !it.ids.is_empty()).map(|it| it.until),
+            new_cookie: sent_cookie
+                .is_none()
+                .then(|| self.set_cookie(caller, &cookie)),
+            is_signed_out: sent_cookie.is_some() && entry.is_none(),
+            login_until: entry
+                .filter(|it| !it.ids.is_empty())
+                .map(|it| it.expires_at),
             principal,
             cookie,
         }
     }
 
     /// The cookie in a request.
-    fn sent(&self, headers: &HeaderMap) -> Option<Secret> {
+    fn request_cookie(&self, headers: &HeaderMap) -> Option<Secret> {
         let lines = headers.get_all(COOKIE).iter();
         let lines = lines.filter_map(|line| line.to_str().ok());
         let mut cookies = lines.flat_map(|line| line.split(';'));
         cookies.find_map(|cookie| {
             let (name, value) = cookie.trim().split_once('=')?;
-            let value = (name == self.cookie).then_some(value)?;
+            let value = (name == self.cookie_name).then_some(value)?;
             BASE64_URL_SAFE_NO_PAD.decode(value).ok()?.try_into().ok()
         })
     }
@@ -164,23 +171,23 @@ impl ConsoleSessions {
     fn set_cookie(&self, caller: &Caller, cookie: &Secret) -> HeaderValue {
         let value = BASE64_URL_SAFE_NO_PAD.encode(cookie);
         let secure = if caller.uses_tls { "; Secure" } else { "" };
-        let name = &self.cookie;
+        let name = &self.cookie_name;
         let text = format!("{name}={value}; Path=/console; HttpOnly; SameSite=Strict{secure}");
         HeaderValue::from_str(&text).unwrap_or_else(|_| HeaderValue::from_static(""))
     }
 
-    /// What a page must send with each change.
+    /// The session's CSRF token, which the page must send with each modifying request.
     pub(super) fn token(&self, session: &ConsoleSession) -> Option<String> {
-        let key = self.key.as_ref()?;
+        let key = self.csrf_key.as_ref()?;
         Some(BASE64_URL_SAFE_NO_PAD.encode(hash(&[key, &session.cookie])))
     }
 
-    pub(super) fn has_token(&self, session: &ConsoleSession, headers: &HeaderMap) -> bool {
+    pub(super) fn has_valid_token(&self, session: &ConsoleSession, headers: &HeaderMap) -> bool {
         let (token, sent) = (self.token(session), headers.get("x-csrf-token"));
         let both = token.zip(sent);
-        // Without a cookie, the token can't belong to it.
+        // A request without a cookie can't have a valid token.
         session.new_cookie.is_none()
-            && both.is_some_and(|(token, sent)| is_same(token.as_bytes(), sent.as_bytes()))
+            && both.is_some_and(|(token, sent)| constant_time_eq(token.as_bytes(), sent.as_bytes()))
     }
 
     /// Checks a login, and returns the cookie for it.
@@ -200,71 +207,73 @@ impl ConsoleSessions {
                 "The console never acts as the superuser. Log in as another user, or use roo.";
             return Err(Problem::forbidden(text));
         }
-        let ids = prove(admin, session, login).map_err(login_problem)?;
-        // A cookie that somebody else knows must not become that of a login.
+        let ids = verify_login(admin, session, login).map_err(login_problem)?;
+        // Issue a fresh cookie, to prevent session fixation.
         let cookie = random()
             .ok_or_else(|| Problem::internal("The server can't generate random numbers."))?;
-        self.forget(session);
-        self.remember(&cookie, ids);
+        self.remove(session);
+        self.insert(&cookie, ids);
         Ok(self.set_cookie(caller, &cookie))
     }
 
-    fn remember(&self, cookie: &Secret, ids: Vec<Id>) {
-        let mut known = self.known.lock();
-        if known.len() >= CONSOLE_LOGINS {
-            // Anybody can turn the switch for changes on. That must not end logins.
-            let oldest = known
+    fn insert(&self, cookie: &Secret, ids: Vec<Id>) {
+        let mut entries = self.entries.lock();
+        if entries.len() >= MAX_SESSIONS {
+            // Evict anonymous sessions first: anybody can create them by turning on write mode, and
+            // that must not log other users out.
+            let oldest = entries
                 .iter()
-                .min_by_key(|(_, known)| (!known.ids.is_empty(), known.until));
+                .min_by_key(|(_, entry)| (!entry.ids.is_empty(), entry.expires_at));
             if let Some(oldest) = oldest.map(|(cookie, _)| *cookie) {
-                known.remove(&oldest);
+                entries.remove(&oldest);
             }
         }
         let new = SessionEntry {
             ids,
-            until: Instant::now() + self.login,
+            expires_at: Instant::now() + self.login_duration,
             writing_until: None,
         };
-        known.insert(hash(&[cookie]), new);
+        entries.insert(hash(&[cookie]), new);
     }
 
-    pub(super) fn forget(&self, session: &ConsoleSession) {
-        self.known.lock().remove(&hash(&[&session.cookie]));
+    pub(super) fn remove(&self, session: &ConsoleSession) {
+        self.entries.lock().remove(&hash(&[&session.cookie]));
     }
 
-    /// Turns the switch for changes on or off, and returns for how long it's on, in ms.
-    pub(super) fn allow_writing(&self, session: &ConsoleSession, on: bool) -> Option<i64> {
+    /// Turns write mode on or off. Returns its duration in ms if it's on.
+    pub(super) fn set_write_mode(&self, session: &ConsoleSession, on: bool) -> Option<i64> {
         let hashed = hash(&[&session.cookie]);
-        if on && !self.known.lock().contains_key(&hashed) {
-            self.remember(&session.cookie, Vec::new());
+        if on && !self.entries.lock().contains_key(&hashed) {
+            self.insert(&session.cookie, Vec::new());
         }
-        let mut known = self.known.lock();
-        if let Some(known) = known.get_mut(&hashed) {
-            known.writing_until = on.then(|| Instant::now() + WRITING);
+        let mut entries = self.entries.lock();
+        if let Some(entry) = entries.get_mut(&hashed) {
+            entry.writing_until = on.then(|| Instant::now() + WRITE_MODE_DURATION);
         }
-        on.then(|| i64::try_from(WRITING.as_millis()).unwrap_or(i64::MAX))
+        on.then(|| i64::try_from(WRITE_MODE_DURATION.as_millis()).unwrap_or(i64::MAX))
     }
 }
 
-/// Unlike the API's, this doesn't make a browser ask for a password itself.
+/// The error response for a failed login. It has no `WWW-Authenticate` header, which would make the
+/// browser open its own password dialog.
 fn login_problem(denied: Denied) -> Problem {
     match denied {
-        Denied::Wrong => {
+        Denied::WrongCredentials => {
             let text = "The user or the password is wrong.";
             Problem::new(StatusCode::UNAUTHORIZED, "AUTH_FAILED", text)
         }
         Denied::TooLong => {
             Problem::bad_request("The user and the password are longer than 16 KiB.")
         }
-        Denied::TooMany(wait) => {
+        Denied::TooManyAttempts(wait) => {
             let text = "There were too many attempts to log in. Wait a minute, then try again.";
             Problem::throttled(text).with_header(RETRY_AFTER, (wait.as_secs() + 1).into())
         }
     }
 }
 
-/// Whether somebody tries to log in as the superuser, whatever the password: otherwise, this would
-/// tell whether it's right.
+/// Whether a login names the superuser. The password is deliberately ignored, so that the rejection
+/// doesn't reveal whether it's correct.
 fn is_superuser(admin: &Admin, login: &Login) -> bool {
     let auth = &admin.config.auth;
     let digest = auth.super_digest.as_deref();
@@ -276,15 +285,15 @@ fn is_superuser(admin: &Admin, login: &Login) -> bool {
     }
 }
 
-/// The identities that a login proves.
-fn prove(admin: &Admin, session: &ConsoleSession, login: &Login) -> Result<Vec<Id>, Denied> {
+/// Verifies a login's credentials, and returns the user's identities.
+fn verify_login(admin: &Admin, session: &ConsoleSession, login: &Login) -> Result<Vec<Id>, Denied> {
     let authenticator = admin.authenticator(session.principal.address.ip());
     let ids = match login.scheme.as_str() {
         "digest" if !login.user.is_empty() && !login.user.contains(':') => {
-            authenticator.digest(&format!("{}:{}", login.user, login.password))
+            authenticator.login_with_digest(&format!("{}:{}", login.user, login.password))
         }
-        SASL => authenticator.jaas_user(&login.user, &login.password),
-        _ => Err(Denied::Wrong),
+        SASL => authenticator.login_as_jaas_user(&login.user, &login.password),
+        _ => Err(Denied::WrongCredentials),
     };
     ids.inspect_err(|denied| {
         authenticator.record_failure(*denied);
@@ -298,14 +307,14 @@ mod tests {
 
     #[test]
     fn crowds_without_a_login_do_not_end_logins() {
-        let sessions = ConsoleSessions::new(1, WRITING);
+        let sessions = ConsoleSessions::new(1, WRITE_MODE_DURATION);
         let login = Secret::default();
-        sessions.remember(&login, vec![Id::new(SASL, "ann")]);
-        for _ in 0..=CONSOLE_LOGINS {
-            sessions.remember(&random().unwrap(), Vec::new());
+        sessions.insert(&login, vec![Id::new(SASL, "ann")]);
+        for _ in 0..=MAX_SESSIONS {
+            sessions.insert(&random().unwrap(), Vec::new());
         }
-        let known = sessions.known.lock();
-        assert_eq!(known.len(), CONSOLE_LOGINS);
+        let known = sessions.entries.lock();
+        assert_eq!(known.len(), MAX_SESSIONS);
         assert!(known.contains_key(&hash(&[&login])));
     }
 }

@@ -1,5 +1,5 @@
-//! Tells a page what changes, through server-sent events: how the ensemble is doing, and the node
-//! that is open.
+//! Pushes live updates to a console page as server-sent events: the ensemble overview, and changes
+//! of the node that the page displays.
 
 use std::io;
 use std::sync::Arc;
@@ -23,21 +23,23 @@ use super::queries::parameter;
 use crate::console::ConsoleError;
 use crate::http::response::respond;
 
-/// How often the open node is checked. That takes a microsecond.
-const STEP: Duration = Duration::from_millis(500);
+/// How often the displayed node is checked for changes. A check takes about a microsecond.
+const NODE_POLL_INTERVAL: Duration = Duration::from_millis(500);
 /// How often the page gets an overview of the ensemble.
-const OVERVIEW: Duration = Duration::from_secs(2);
+const OVERVIEW_INTERVAL: Duration = Duration::from_secs(2);
 
-/// The last changes of a node, its data and its children; `None` if there is no such node.
-type Stamps = Option<(i64, i64, i64)>;
+/// A node's `(czxid, mzxid + aversion, pzxid)`, which change when it's recreated, when its data or
+/// ACL changes, and when its children change. `None` if the node is missing or unreadable.
+type NodeVersions = Option<(i64, i64, i64)>;
 
 pub(super) fn route() -> Route {
-    // With `HEAD`, a connection would give up its permit without holding that of a stream.
+    // Reject `HEAD`: its stream would end at once, leaving a connection that counts towards neither
+    // the connection limit nor the stream limit.
     get(open).head(async || StatusCode::METHOD_NOT_ALLOWED)
 }
 
 async fn open(call: Call) -> Result<Response, Problem> {
-    let Ok(permit) = Arc::clone(&call.state.streams).try_acquire_owned() else {
+    let Ok(permit) = Arc::clone(&call.state.stream_permits).try_acquire_owned() else {
         Counters::inc(&call.backend.admin.shared.stats.counters.console_streams);
         let text = "Too many console tabs are open. Close some, or use another server.";
         return Err(ConsoleError::Failed(text.into()).into());
@@ -58,7 +60,7 @@ async fn open(call: Call) -> Result<Response, Problem> {
 
 struct Stream {
     call: Call,
-    /// The node that is open.
+    /// The path of the node that the page displays, if any.
     path: Option<String>,
     sender: mpsc::Sender<io::Result<String>>,
     _permit: OwnedSemaphorePermit,
@@ -71,7 +73,7 @@ impl Stream {
         if session.is_signed_out && !self.send("signed-out", "{}").await {
             return;
         }
-        let mut seen = self.stamps();
+        let mut seen = self.node_versions();
         loop {
             let now = std::time::Instant::now();
             if session.login_until.is_some_and(|until| until <= now) {
@@ -82,13 +84,17 @@ impl Stream {
             if !self.send("ensemble", &overview).await {
                 return;
             }
-            let next = Instant::now() + OVERVIEW;
+            let next = Instant::now() + OVERVIEW_INTERVAL;
             while Instant::now() < next {
-                let step = if self.path.is_some() { STEP } else { OVERVIEW };
+                let step = if self.path.is_some() {
+                    NODE_POLL_INTERVAL
+                } else {
+                    OVERVIEW_INTERVAL
+                };
                 if timeout(step, self.sender.closed()).await.is_ok() {
                     return;
                 }
-                let now = self.stamps();
+                let now = self.node_versions();
                 for kind in changes(seen, now) {
                     let event = json!({ "path": self.path, "kind": kind });
                     if !self.send("node", &event.to_string()).await {
@@ -106,7 +112,7 @@ impl Stream {
         self.sender.send(Ok(text)).await.is_ok()
     }
 
-    fn stamps(&self) -> Stamps {
+    fn node_versions(&self) -> NodeVersions {
         let path = self.path.as_deref()?;
         let state = self.call.backend.admin.shared.state.read();
         let node = state.tree.find(path)?;
@@ -114,14 +120,14 @@ impl Stream {
             return None;
         }
         let stat = state.tree.persisted(node);
-        // An ACL has no zxid of its own.
+        // An ACL change doesn't update any zxid, so add the ACL's version to detect it.
         let data = stat.mzxid.wrapping_add(i64::from(stat.aversion));
         Some((stat.czxid, data, stat.pzxid))
     }
 }
 
-/// What has happened to a node between two looks.
-fn changes(before: Stamps, now: Stamps) -> Vec<&'static str> {
+/// The kinds of events to send for the difference between two polls of a node.
+fn changes(before: NodeVersions, now: NodeVersions) -> Vec<&'static str> {
     match (before, now) {
         (None, None) => Vec::new(),
         (None, Some(_)) => vec!["created"],

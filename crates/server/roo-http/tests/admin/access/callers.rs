@@ -266,7 +266,7 @@ impl<'d> Caller<'d> {
         });
         let parameters = Parameters {
             handshake_timeout: LONG_TIMEOUT,
-            ..Parameters::of_server(ServerId(2))
+            ..Parameters::with_defaults(ServerId(2))
         };
         let links =
             PeerLinks::start(parameters, &member.ensemble, tls, Arc::new(NoEvents)).unwrap();

@@ -18,7 +18,7 @@ use tempfile::TempDir;
 
 use super::Browser;
 use super::changes::{browser, done};
-use super::hot::{await_load, kinds, load_of};
+use super::hot_spots::{await_load, kinds, load_of};
 use crate::client::Server;
 
 /// Starts server `id` of three, whose ports for clients and other servers are given.

@@ -21,18 +21,18 @@ use crate::parameters::Parameters;
 use crate::refusal::RefusedPeer;
 use crate::stream::PeerStream;
 use crate::transport::elections::{ReceiveBudget, Subscription, notifications};
-use crate::transport::kinds::KnownPeer;
+use crate::transport::kinds::DetectedKind;
 use crate::transport::unidentified::PeerPermit;
 use crate::transport::{Shared, admission};
 
 /// How many bytes to read at a time.
-const PART_BYTES: usize = 4096;
+const READ_BYTES: usize = 4096;
 
-/// Sets the options of a new socket. This protocol has no probes of its own, so TCP must notice when
-/// the other host is gone.
-pub(super) fn prepare(stream: &TcpStream, parameters: &Parameters) -> io::Result<()> {
+/// Sets the options of a new socket. This protocol has no probes of its own, so TCP must notice
+/// when the other host is gone.
+pub(super) fn set_socket_options(stream: &TcpStream, parameters: &Parameters) -> io::Result<()> {
     stream.set_nodelay(true)?;
-    // The system counts in whole seconds.
+    // The operating system takes keep-alive times in whole seconds.
     let interval = parameters.keep_alive_interval.max(Duration::from_secs(1));
     let probes = TcpKeepalive::new()
         .with_time(interval)
@@ -40,11 +40,12 @@ pub(super) fn prepare(stream: &TcpStream, parameters: &Parameters) -> io::Result
     SockRef::from(stream).set_tcp_keepalive(&probes)
 }
 
-/// Whether the other side is a RooKeeper server, which answers with an `InitialMessage`; `None` if too few
-/// bytes have arrived.
-pub(super) fn recognize(received: &mut BytesMut) -> Option<bool> {
+/// Whether the other side is a RooKeeper server, which answers with an `InitialMessage`; `None` if
+/// too few bytes have arrived.
+pub(super) fn is_rookeeper_reply(received: &mut BytesMut) -> Option<bool> {
     match received.first() {
-        // Notifications begin with their length.
+        // A notification begins with its positive length, an `InitialMessage` with a negative
+        // version.
         Some(first) if first & 0x80 == 0 => Some(false),
         _ => match InitialMessage::take(received) {
             Ok(Some(initial)) => Some(initial.is_rookeeper),
@@ -54,11 +55,12 @@ pub(super) fn recognize(received: &mut BytesMut) -> Option<bool> {
     }
 }
 
-/// One end of the connection.
+/// This server's end of an election connection.
 pub(super) struct Connection {
     shared: Arc<Shared>,
     peer: ServerId,
     is_member: bool,
+    /// Cancelled when the connection ends, or in order to end it.
     ended: CancellationToken,
     /// Counts the connection towards its peer's limit, if the peer has opened it.
     _permit: Option<PeerPermit>,
@@ -72,10 +74,10 @@ impl Connection {
         peer: ServerId,
         (stream, received): (PeerStream, BytesMut),
         permit: Option<PeerPermit>,
-    ) -> KnownPeer {
+    ) -> DetectedKind {
         let ended = shared.stop.child_token();
         let is_member = shared.is_member(peer);
-        let newest = shared.elections.outgoing(peer, &ended);
+        let subscription = shared.elections.outgoing(peer, &ended);
         let connection = Self {
             shared: Arc::clone(shared),
             peer,
@@ -83,22 +85,24 @@ impl Connection {
             ended: ended.clone(),
             _permit: permit,
         };
-        let kind = KnownPeer::Apache(ended);
+        let kind = DetectedKind::Apache(ended);
         if is_member {
-            shared.kinds.learn(peer, kind.clone());
+            shared.kinds.record(peer, kind.clone());
         }
         tracing::debug!("server {} has an election connection", peer.0);
-        shared.tasks.spawn(connection.run(stream, received, newest));
+        shared
+            .tasks
+            .spawn(connection.run(stream, received, subscription));
         kind
     }
 
-    async fn run(self, stream: PeerStream, received: BytesMut, newest: Subscription) {
+    async fn run(self, stream: PeerStream, received: BytesMut, subscription: Subscription) {
         let (reader, writer) = split(stream);
         let end = tokio::select! {
             () = self.ended.cancelled() => Ok(()),
-            () = admission::revoked(&self.shared, Some(self.peer)) => Ok(()),
+            () = admission::wait_until_secret_required(&self.shared, Some(self.peer)) => Ok(()),
             end = self.receive(reader, received) => end,
-            end = self.send(writer, newest) => end,
+            end = self.send(writer, subscription) => end,
         };
         if let Err(error) = end {
             let peer = self.peer.0;
@@ -113,17 +117,17 @@ impl Connection {
     async fn send(
         &self,
         mut writer: WriteHalf<PeerStream>,
-        newest: Subscription,
+        subscription: Subscription,
     ) -> io::Result<()> {
-        let mut newest = notifications(newest);
-        while let Some(notification) = newest.next().await {
+        let mut subscription = notifications(subscription);
+        while let Some(notification) = subscription.next().await {
             writer.write_all(&vote::encode(&notification)).await?;
             writer.flush().await?;
         }
         Ok(())
     }
 
-    /// Reports received notifications.
+    /// Reads notifications and passes them to the server, until the connection ends.
     async fn receive(
         &self,
         mut reader: ReadHalf<PeerStream>,
@@ -134,44 +138,44 @@ impl Connection {
             match take_notification(&mut received) {
                 Ok(Some(message)) => self.deliver(&message, &budget).await,
                 Ok(None) => {
-                    received.reserve(PART_BYTES);
+                    received.reserve(READ_BYTES);
                     if reader.read_buf(&mut received).await? == 0 {
                         return Ok(());
                     }
                 }
                 Err(error) => {
-                    // A RooKeeper server that was slow to answer.
-                    if self.is_member && recognize(&mut received) == Some(true) {
-                        self.shared.kinds.learn(self.peer, KnownPeer::RooKeeper);
+                    // This may be the late `InitialMessage` of a RooKeeper server.
+                    if self.is_member && is_rookeeper_reply(&mut received) == Some(true) {
+                        self.shared.kinds.record(self.peer, DetectedKind::RooKeeper);
                         return Ok(());
                     }
-                    self.explain(&received, &error);
+                    self.log_unexpected_data(&received, &error);
                     return Ok(());
                 }
             }
         }
     }
 
-    /// Says why the connection ends after something that is no notification.
-    fn explain(&self, received: &[u8], error: &DecodeError) {
+    /// Logs why the connection is closed after the peer sent something other than a notification.
+    fn log_unexpected_data(&self, received: &[u8], error: &DecodeError) {
         let peer = self.peer.0;
-        let logs_in = AuthPacket::begins(received) == Some(true);
-        if logs_in && self.shared.parameters.logins.is_some() {
+        let is_login_packet = AuthPacket::starts_with_magic(received) == Some(true);
+        if is_login_packet && self.shared.parameters.logins.is_some() {
             tracing::debug!("server {peer} has logged in too late, and will try again");
-        } else if logs_in {
-            let (whom, caller) = (RefusedPeer::Caller(self.peer), format!("server {peer}"));
-            login::refuse_unknown(&self.shared, &whom, &caller);
+        } else if is_login_packet {
+            let (refused_peer, caller) = (RefusedPeer::Caller(self.peer), format!("server {peer}"));
+            login::report_sasl_disabled(&self.shared, &refused_peer, &caller);
         } else {
             tracing::warn!("closing the election connection with server {peer}: it sent {error}");
         }
     }
 
     async fn deliver(&self, message: &[u8], budget: &ReceiveBudget) {
-        let own = || Arc::new(self.shared.ensemble());
+        let local_ensemble = || Arc::new(self.shared.ensemble());
         let decoded = Notification::decode(message).map_err(|error| error.to_string());
-        let notification = match decoded.and_then(|it| vote::to_zab(it, own)) {
+        let notification = match decoded.and_then(|it| vote::to_zab(it, local_ensemble)) {
             Ok(notification) => notification,
-            // Java's servers keep the connection too.
+            // Like Apache ZooKeeper, ignore an invalid notification and keep the connection.
             Err(error) => {
                 tracing::debug!("ignoring a notification of server {}: {error}", self.peer.0);
                 return;

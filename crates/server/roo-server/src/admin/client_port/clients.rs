@@ -1,4 +1,4 @@
-//! The connections of this server's clients.
+//! The admin commands `client_list` and `client_kill`, which list and close client connections.
 
 use std::net::SocketAddr;
 
@@ -35,7 +35,7 @@ fn describe(shared: &Shared, connection: &ConnectionInfo) -> Client {
         timeout_ms: connection.timeout_ms,
         users: details.map_or_else(Vec::new, |it| connections::users(&it.ids)),
         connected_ms: now.millis_since(connection.established),
-        idle_ms: details.map_or(0, |it| now.millis_since(it.last_heard)),
+        idle_ms: details.map_or(0, |it| now.millis_since(it.last_active)),
         received: connection.received,
         sent: connection.sent,
         outstanding: connection.outstanding,
@@ -47,16 +47,16 @@ fn describe(shared: &Shared, connection: &ConnectionInfo) -> Client {
 /// Closes the connections from an address, or that of a session. The clients may connect again.
 pub(in crate::admin) fn kill(context: &mut Context, call: &Call) -> Result<Reply, String> {
     let shared = &*context.admin.shared;
-    let mut chosen: Vec<_> = ConnectionInfo::all(shared).collect();
+    let mut targets: Vec<_> = ConnectionInfo::all(shared).collect();
     if let Some(session) = call.arguments.get("session") {
         let session = sessions::parse(session)?;
-        chosen.retain(|it| it.session == session);
+        targets.retain(|it| it.session == session);
     } else {
         let address = call.required("address")?;
-        let wanted = ClientFilter::parse(address)?;
-        chosen.retain(|it| wanted.is(it.address));
+        let filter = ClientFilter::parse(address)?;
+        targets.retain(|it| filter.matches(it.address));
     }
-    for connection in &chosen {
+    for connection in &targets {
         let key = ConnectionKey::of(ConnId(connection.id));
         if let Some(io) = shared.clients.io.get(key.io) {
             let why = CloseReason::Operator;
@@ -65,33 +65,34 @@ pub(in crate::admin) fn kill(context: &mut Context, call: &Call) -> Result<Reply
             io.notify();
         }
     }
-    let killed = chosen.len();
+    let killed = targets.len();
     Reply::json(&Killed { killed })
 }
 
 /// The clients to disconnect: one connection, or all from a machine.
 enum ClientFilter {
-    One(SocketAddr),
+    Connection(SocketAddr),
     Machine(std::net::IpAddr),
 }
 
 impl ClientFilter {
     fn parse(text: &str) -> Result<Self, String> {
-        let one = text.parse().map(Self::One);
-        let wrong = |_| {
+        let connection = text.parse().map(Self::Connection);
+        let parse_error = |_| {
             format!(
                 "{}: not an address, or an address and a port",
                 text.escape_debug()
             )
         };
-        one.or_else(|_| text.parse().map(Self::Machine))
-            .map_err(wrong)
+        connection
+            .or_else(|_| text.parse().map(Self::Machine))
+            .map_err(parse_error)
     }
 
-    fn is(&self, peer: SocketAddr) -> bool {
+    fn matches(&self, peer: SocketAddr) -> bool {
         let ip = peer.ip().to_canonical();
         match self {
-            Self::One(address) => *address == SocketAddr::new(ip, peer.port()),
+            Self::Connection(address) => *address == SocketAddr::new(ip, peer.port()),
             Self::Machine(address) => *address == ip,
         }
     }

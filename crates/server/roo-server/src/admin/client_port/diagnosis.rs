@@ -1,4 +1,5 @@
-//! What `roo doctor` and the console ask each server, besides its status.
+//! The admin command `diagnosis`: a server's settings, recent problems and resource usage, for `roo
+//! doctor` and the web console.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -14,7 +15,8 @@ pub(in crate::admin) fn run(context: &mut Context, _: &Call) -> Result<Reply, St
 }
 
 impl Admin {
-    /// What the health rules need besides the status. It doesn't wait for the disk or a leader.
+    /// Collects the inputs of the health checks that aren't part of the server's status. Doesn't
+    /// wait for the disk or a leader.
     #[must_use]
     pub fn diagnosis(&self) -> Diagnosis {
         let shared = &self.shared;
@@ -35,7 +37,7 @@ impl Admin {
             has_open_session_passwords: !shared.has_secret_passwords.load(Ordering::Relaxed),
             open_files: open_files as u64,
             max_open_files: limit.current.unwrap_or(u64::MAX),
-            // Last, so that the client can tell how old it is.
+            // Read the clock last, so that the value is as fresh as possible for the client.
             clock_ms: shared.clock.wall().0,
         }
     }

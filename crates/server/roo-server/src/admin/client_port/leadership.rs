@@ -15,8 +15,8 @@ use crate::client::administration::Call;
 /// The longest wait for a transfer to begin. Zab gives up much sooner, unless the disks are slow.
 const TIMEOUT: Duration = Duration::from_secs(15);
 
-/// Makes the server in the argument `to` the leader, or else the follower that has acknowledged the
-/// most and responds. Answers when this server has stepped down.
+/// Transfers leadership to the server in the argument `to`. Without that argument, tries the
+/// eligible followers in order of preference. Replies when this server has stepped down.
 pub(in crate::admin) fn transfer(context: &mut Context, call: &Call) -> Result<Reply, String> {
     let admin = &context.admin;
     let status = admin.query(|replica| replica.zab().map(Zab::status));
@@ -32,7 +32,7 @@ pub(in crate::admin) fn transfer(context: &mut Context, call: &Call) -> Result<R
     if let Some(text) = call.arguments.get("to") {
         let id = text.parse().map(ServerId);
         let id = id.map_err(|_| format!("{}: not a server's id", text.escape_debug()))?;
-        let ensemble = admin.shared.ensemble.current.lock().clone();
+        let ensemble = admin.shared.ensemble.active.lock().clone();
         if !ensemble.members.contains_key(&id) {
             return Err(format!("there is no server {}", id.0));
         }
@@ -40,7 +40,7 @@ pub(in crate::admin) fn transfer(context: &mut Context, call: &Call) -> Result<R
             return Err(format!("server {} can't lead: it has no vote", id.0));
         }
         if !targets.contains(&id) {
-            return Err(unchanged(&format!(
+            return Err(transfer_error(&format!(
                 "server {} doesn't respond, or isn't in sync",
                 id.0
             )));
@@ -48,20 +48,20 @@ pub(in crate::admin) fn transfer(context: &mut Context, call: &Call) -> Result<R
         targets = vec![id];
     }
     if targets.is_empty() {
-        return Err(unchanged("no other voting server is in sync"));
+        return Err(transfer_error("no other voting server is in sync"));
     }
     let deadline = Instant::now() + TIMEOUT;
-    let mut each = targets.iter();
-    if let Some(to) = each.find(|to| handover::transfer(admin, **to, zab.epoch, deadline)) {
+    let mut remaining = targets.iter();
+    if let Some(to) = remaining.find(|to| handover::transfer(admin, **to, zab.epoch, deadline)) {
         return Reply::json(&Transfer { to: to.0 });
     }
     let names: Vec<String> = targets.iter().map(|id| id.0.to_string()).collect();
-    Err(unchanged(&format!(
+    Err(transfer_error(&format!(
         "{} didn't respond",
         server_list(&names)
     )))
 }
 
-fn unchanged(why: &str) -> String {
+fn transfer_error(why: &str) -> String {
     format!("cannot transfer leadership: {why}. The leader hasn't changed; see `roo status`")
 }

@@ -1,4 +1,4 @@
-//! All sessions of the ensemble, and local ones of this server.
+//! The admin commands `session_list` and `session_kill`, which list and end sessions.
 
 use roo_proto::ids::SessionId;
 use roo_replica::event::Event;
@@ -9,10 +9,12 @@ use super::{Context, Reply, page};
 use crate::client::administration::Call;
 use crate::shared::inbox::Input;
 
-/// Reads a session's id, which operators copy from logs and other commands.
+/// Parses a hexadecimal session id, as shown in logs and by other commands.
 pub(super) fn parse(text: &str) -> Result<SessionId, String> {
-    let wrong = || format!("{}: not a session id in hexadecimal", text.escape_debug());
-    hexadecimal::parse(text).map(SessionId).ok_or_else(wrong)
+    let parse_error = || format!("{}: not a session id in hexadecimal", text.escape_debug());
+    hexadecimal::parse(text)
+        .map(SessionId)
+        .ok_or_else(parse_error)
 }
 
 pub(in crate::admin) fn list(context: &mut Context, call: &Call) -> Result<Reply, String> {

@@ -1,6 +1,6 @@
-//! Snapshots for operators, in parts. `snapshot_begin` orders one, and `snapshot_read` returns a part
-//! of it once it's written. The file stays open, so nothing can remove it meanwhile. An encrypted
-//! file is decrypted, because the client may see everything in it.
+//! Lets operators download a snapshot over the client port. `snapshot_begin` requests a snapshot,
+//! and `snapshot_read` returns it part by part once it's written. The file stays open, so a purge
+//! can't break the download. An encrypted file is decrypted, because the client may read all nodes.
 
 use std::io::Read;
 use std::sync::mpsc::SyncSender;
@@ -23,11 +23,11 @@ use crate::shared::Shared;
 use crate::shared::io_handle::ConnectionKey;
 use crate::storage::snapshot_thread::SnapshotInput;
 
-/// Snapshots that operators read from this server at the same time.
-const ADMIN_TRANSFERS: usize = 4;
+/// The maximum number of concurrent snapshot downloads.
+const MAX_TRANSFERS: usize = 4;
 
-/// Bytes of a snapshot in one answer.
-const ADMIN_DATA_BYTES: u64 = 512 * 1024;
+/// The maximum size of a snapshot part in one reply.
+const MAX_PART_BYTES: u64 = 512 * 1024;
 
 /// Snapshots that operators are reading.
 pub(super) struct Transfers {
@@ -38,9 +38,10 @@ pub(super) struct Transfers {
 
 struct Transfer {
     id: u64,
-    /// The connection that began it, and the only one that may read it.
+    /// The connection that began the transfer. No other connection may read from it.
     owner: ConnectionKey,
     last_used: Instant,
+    /// Receives the file when the snapshot thread has written it.
     written: Receiver<SnapshotFile>,
     /// `None` while the snapshot is being written.
     reader: Option<SnapshotReader>,
@@ -75,13 +76,13 @@ impl Transfers {
 
 pub(in crate::admin) fn begin(context: &mut Context, call: &Call) -> Result<Reply, String> {
     let Context { admin, transfers } = context;
-    if transfers.open.len() >= ADMIN_TRANSFERS {
+    if transfers.open.len() >= MAX_TRANSFERS {
         Counters::inc(&admin.shared.stats.counters.admin_transfers);
         return Err("other snapshots are being read from this server: try again later".into());
     }
     let (done, written) = oneshot::channel();
-    let order = transfers.snapshots.try_send(SnapshotInput::TakeFor(done));
-    order.map_err(|_| "too many snapshots are in progress: try again later")?;
+    let requested = transfers.snapshots.try_send(SnapshotInput::TakeFor(done));
+    requested.map_err(|_| "too many snapshots are in progress: try again later")?;
     let id = transfers.next_id;
     transfers.next_id += 1;
     transfers.open.push(Transfer {
@@ -97,17 +98,17 @@ pub(in crate::admin) fn begin(context: &mut Context, call: &Call) -> Result<Repl
 pub(in crate::admin) fn read(context: &mut Context, call: &Call) -> Result<Reply, String> {
     let Context { admin, transfers } = context;
     let number = |name| {
-        let wrong = |_| format!("{name}: not a number");
-        call.required(name)?.parse::<u64>().map_err(wrong)
+        let parse_error = |_| format!("{name}: not a number");
+        call.required(name)?.parse::<u64>().map_err(parse_error)
     };
     let (id, offset) = (number("id")?, number("offset")?);
     let mut open = transfers.open.iter_mut().enumerate();
     let found = open.find(|(_, transfer)| transfer.id == id && transfer.owner == call.key);
-    let (at, transfer) = found.ok_or("the server has closed this snapshot: start over")?;
+    let (index, transfer) = found.ok_or("the server has closed this snapshot: start over")?;
     let result = transfer.read(admin, call, offset);
-    // Nobody needs it after the last part or an error.
+    // Close the transfer after an error or after the last part, which carries the checksum.
     if !matches!(&result, Ok((part, _)) if part.crc32.is_none()) {
-        transfers.open.remove(at);
+        transfers.open.remove(index);
     }
     let (part, data) = result?;
     Reply::new(&part, data)
@@ -122,7 +123,7 @@ impl Transfer {
     ) -> Result<(SnapshotPart, Vec<u8>), String> {
         self.last_used = Instant::now();
         if let Some(reader) = &mut self.reader {
-            return reader.part(offset);
+            return reader.read_part(offset);
         }
         let file = match self.written.try_recv() {
             Ok(file) => file,
@@ -134,10 +135,11 @@ impl Transfer {
                 return Err("cannot write a snapshot: see the server's log".into());
             }
         };
-        // The snapshot may contain nodes that are newer than the last check.
-        super::check(admin, call, &call.command)?;
+        // Check access again: the snapshot may contain protected nodes that were created since the
+        // last check.
+        super::check_access(admin, call, &call.command)?;
         let reader = self.reader.insert(SnapshotReader::open(admin, &file)?);
-        reader.part(offset)
+        reader.read_part(offset)
     }
 }
 
@@ -168,12 +170,12 @@ impl SnapshotReader {
         })
     }
 
-    fn part(&mut self, offset: u64) -> Result<(SnapshotPart, Vec<u8>), String> {
+    fn read_part(&mut self, offset: u64) -> Result<(SnapshotPart, Vec<u8>), String> {
         if offset != self.offset {
             return Err("the parts of a snapshot must be read in order: start over".into());
         }
         let mut data = Vec::new();
-        let mut part = Read::by_ref(&mut self.content.reader).take(ADMIN_DATA_BYTES);
+        let mut part = Read::by_ref(&mut self.content.reader).take(MAX_PART_BYTES);
         let read = part.read_to_end(&mut data);
         if let Err(error) = read {
             tracing::error!(%error, "cannot read a snapshot for an operator");
@@ -181,7 +183,7 @@ impl SnapshotReader {
         }
         self.offset += data.len() as u64;
         self.crc32.update(&data);
-        let is_last = (data.len() as u64) < ADMIN_DATA_BYTES;
+        let is_last = (data.len() as u64) < MAX_PART_BYTES;
         let part = SnapshotPart {
             snapshot: Some(self.info.clone()),
             crc32: is_last.then(|| self.crc32.clone().finalize()),

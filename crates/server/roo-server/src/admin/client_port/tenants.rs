@@ -1,4 +1,5 @@
-//! What tenants use on this server, and their limits.
+//! The admin command `tenant_list`: the limits of each tenant (a subtree or client identity with
+//! its own limits), and its usage on this server.
 
 use std::sync::atomic::Ordering;
 

@@ -1,6 +1,6 @@
-//! The metrics for the word `mntr` and the command `monitor`: names and values, without the prefix
-//! `zk_`. With Apache's provider for Prometheus, both show what that exports instead, since existing
-//! scripts expect it.
+//! Lists the metrics as names and values, without the prefix `zk_`, for the four-letter word `mntr`
+//! and the command `monitor`. If the Prometheus provider is configured, both list the Prometheus
+//! samples instead, as Apache ZooKeeper does.
 
 use roo_config::metrics::MetricsProvider;
 use roo_telemetry::counters::Kind;
@@ -11,6 +11,7 @@ use super::registry::{self, Metric, Reading};
 use super::{Metrics, prometheus};
 use crate::admin::response::Value;
 
+/// The percentiles that are shown, as (prefix of the name, rank in thousandths).
 const PERCENTILES: [(&str, u64); 4] = [("p50", 500), ("p95", 950), ("p99", 990), ("p999", 999)];
 
 impl Metrics {
@@ -21,22 +22,24 @@ impl Metrics {
             return prometheus::entries(self);
         }
         let mut out = Vec::new();
-        self.collect(|facts, _| {
+        self.collect(|sample, _| {
             for metric in registry::all() {
-                // Exporters make names for Prometheus of these, which can't contain a version.
+                // The label's value becomes part of the name. Exporters turn these names into
+                // Prometheus names, in which a version number would be invalid.
                 if metric.label == "version" {
                     continue;
                 }
-                metric.read(facts, &mut |member, reading| {
-                    let name = name(metric, member);
+                metric.read(sample, &mut |label_value, reading| {
+                    let name = flat_name(metric, label_value);
                     match reading {
-                        // Summaries with similar values are shorter.
+                        // Histograms are omitted: summaries give similar information in fewer
+                        // lines.
                         Reading::Histogram(_) => {}
                         Reading::Value(value) => out.push((name, value)),
-                        Reading::Summary(sums, measured) => {
+                        Reading::Summary(sums, percentiles) => {
                             put_summary(&mut out, &name, &sums);
                             if metric.kind == Kind::Percentiles {
-                                put_percentiles(&mut out, &name, measured);
+                                put_percentiles(&mut out, &name, percentiles);
                             }
                         }
                     }
@@ -47,29 +50,30 @@ impl Metrics {
     }
 }
 
-/// Apache's sets have their members' names in front.
-fn name(metric: &Metric, member: &str) -> String {
+/// Combines a metric's name and its label's value into one name. Apache's metrics have the value as
+/// a prefix, and RooKeeper's as a suffix.
+fn flat_name(metric: &Metric, label_value: &str) -> String {
     match (metric.label, metric.name) {
         ("", name) => name.to_owned(),
-        ("limit", _) => format!("roo_{member}"),
-        (_, name) if name.starts_with("roo_") => format!("{name}_{member}"),
-        (_, name) => format!("{member}_{name}"),
+        ("limit", _) => format!("roo_{label_value}"),
+        (_, name) if name.starts_with("roo_") => format!("{name}_{label_value}"),
+        (_, name) => format!("{label_value}_{name}"),
     }
 }
 
 fn put_summary(out: &mut Vec<(String, Value)>, name: &str, sums: &Tally) {
-    let mut put = |form: &str, value| out.push((format!("{form}_{name}"), value));
+    let mut put = |prefix: &str, value| out.push((format!("{prefix}_{name}"), value));
     put("avg", sums.mean().into());
-    put("min", sums.least().into());
+    put("min", sums.min_or_zero().into());
     put("max", sums.max.into());
     put("cnt", sums.count.into());
     put("sum", sums.total.into());
 }
 
-// Compat: C-02 of everything measured, not of a sample.
-fn put_percentiles(out: &mut Vec<(String, Value)>, name: &str, measured: Option<&Percentiles>) {
-    for (shown, per_mille) in PERCENTILES {
-        let value = measured.map_or(0, |measured| measured.percentile(per_mille));
-        out.push((format!("{shown}_{name}"), value.into()));
+// Compat: C-02 percentiles are calculated from all measurements; Apache uses a sample.
+fn put_percentiles(out: &mut Vec<(String, Value)>, name: &str, percentiles: Option<&Percentiles>) {
+    for (prefix, per_mille) in PERCENTILES {
+        let value = percentiles.map_or(0, |percentiles| percentiles.percentile(per_mille));
+        out.push((format!("{prefix}_{name}"), value.into()));
     }
 }

@@ -11,35 +11,36 @@ use roo_telemetry::stats::histogram::Percentiles;
 
 use super::registry::{Metric, Reading, exported};
 use super::sample::MetricsSample;
-use super::{Metrics, Recent};
+use super::{Metrics, PercentileWindow};
 use crate::admin::response::Value;
 
-/// One line of the answer.
+/// One line of the output: a value with its name and labels.
 struct Sample<'a> {
     name: &'a str,
     labels: &'a [(&'a str, &'a str)],
     value: f64,
 }
 
+/// The only quantile of a plain summary, as (label, rank in thousandths).
 const MEDIAN: &[(&str, u64)] = &[("0.5", 500)];
 const QUANTILES: &[(&str, u64)] = &[("0.5", 500), ("0.9", 900), ("0.99", 990)];
 
-/// All metrics, or only those samples that have one of these names.
+/// Renders the samples whose names are in `only`, or all samples if `only` is empty.
 #[must_use]
 pub fn render(metrics: &Metrics, only: &[String]) -> String {
     let mut out = String::new();
     let mut lines = String::new();
-    metrics.collect(|facts, recent| {
+    metrics.collect(|server, recent| {
         for metric in exported(&metrics.config.metrics) {
             lines.clear();
-            samples(metric, facts, recent, &mut |sample| {
+            for_each_sample(metric, server, recent, &mut |sample| {
                 if only.is_empty() || only.iter().any(|name| name == sample.name) {
                     put_sample(&mut lines, sample);
                 }
             });
-            // As in Apache's server, an empty set has a header, but a missing value has none.
-            let is_set = !metric.label.is_empty();
-            if !lines.is_empty() || (is_set && only.is_empty()) {
+            // As in Apache's server, a labelled metric gets a header even if it has no samples.
+            let has_label = !metric.label.is_empty();
+            if !lines.is_empty() || (has_label && only.is_empty()) {
                 put_header(&mut out, metric);
                 out.push_str(&lines);
             }
@@ -67,12 +68,13 @@ fn put_sample(out: &mut String, sample: &Sample<'_>) {
     let _ = writeln!(out, " {}", number(sample.value));
 }
 
-/// The samples by name, as Apache's `mntr` and `monitor` show them with this provider.
+/// The samples as names and values, which `mntr` and `monitor` show if the Prometheus provider is
+/// configured.
 pub(super) fn entries(metrics: &Metrics) -> Vec<(String, Value)> {
     let mut out = Vec::new();
-    metrics.collect(|facts, recent| {
+    metrics.collect(|server, recent| {
         for metric in exported(&metrics.config.metrics) {
-            samples(metric, facts, recent, &mut |sample| {
+            for_each_sample(metric, server, recent, &mut |sample| {
                 let mut name = sample.name.to_owned();
                 for (index, label) in sample.labels.iter().enumerate() {
                     name.push(if index == 0 { '{' } else { ',' });
@@ -109,15 +111,15 @@ fn number(value: f64) -> String {
     }
 }
 
-/// Passes everything that Prometheus sees of a metric to `f`.
-fn samples(
+/// Calls `f` for each Prometheus sample of a metric.
+fn for_each_sample(
     metric: &Metric,
-    facts: &MetricsSample<'_>,
-    recent: &Recent,
+    server: &MetricsSample<'_>,
+    recent: &PercentileWindow,
     f: &mut dyn FnMut(&Sample<'_>),
 ) {
-    metric.read(facts, &mut |member, reading| {
-        let label = (metric.label, member);
+    metric.read(server, &mut |label_value, reading| {
+        let label = (metric.label, label_value);
         let labels = if metric.label.is_empty() {
             &[][..]
         } else {
@@ -127,16 +129,16 @@ fn samples(
             Reading::Value(value) => f(&Sample {
                 name: metric.name,
                 labels,
-                value: decimal(&value),
+                value: to_f64(&value),
             }),
             Reading::Histogram(durations) => put_histogram(metric.name, labels, durations, f),
-            Reading::Summary(sums, measured) => {
+            Reading::Summary(sums, percentiles) => {
                 let quantiles = match metric.kind {
                     Kind::Percentiles => QUANTILES,
                     Kind::Counter | Kind::Gauge | Kind::Summary | Kind::Histogram => MEDIAN,
                 };
-                put_quantiles(metric.name, labels, quantiles, (recent, measured), f);
-                let sum = decimal(&sums.total.into());
+                put_quantiles(metric.name, labels, quantiles, (recent, percentiles), f);
+                let sum = to_f64(&sums.total.into());
                 put_totals(metric.name, labels, sums.count, sum, f);
             }
         }
@@ -147,17 +149,17 @@ fn put_quantiles(
     name: &str,
     labels: &[(&str, &str)],
     quantiles: &[(&str, u64)],
-    (recent, measured): (&Recent, Option<&Percentiles>),
+    (recent, percentiles): (&PercentileWindow, Option<&Percentiles>),
     f: &mut dyn FnMut(&Sample<'_>),
 ) {
-    let counts = measured.map(Percentiles::counts).unwrap_or_default();
+    let counts = percentiles.map(Percentiles::counts).unwrap_or_default();
     for (quantile, per_mille) in quantiles {
         let labels = [labels, &[("quantile", *quantile)]].concat();
         let value = recent.percentile(name, &counts, *per_mille);
         f(&Sample {
             name,
             labels: &labels,
-            value: value.map_or(f64::NAN, |value| decimal(&value.into())),
+            value: value.map_or(f64::NAN, |value| to_f64(&value.into())),
         });
     }
 }
@@ -173,10 +175,10 @@ fn put_histogram(
         f(&Sample {
             name: &buckets,
             labels: &[labels, &[("le", bound)]].concat(),
-            value: decimal(&count.into()),
+            value: to_f64(&count.into()),
         });
     };
-    for (bound, count) in BOUNDS_US.into_iter().zip(durations.within) {
+    for (bound, count) in BOUNDS_US.into_iter().zip(durations.cumulative_counts) {
         put_bucket(&in_seconds(bound).to_string(), count);
     }
     put_bucket("+Inf", durations.count);
@@ -191,7 +193,7 @@ fn put_totals(
     sum: f64,
     f: &mut dyn FnMut(&Sample<'_>),
 ) {
-    for (suffix, value) in [("count", decimal(&count.into())), ("sum", sum)] {
+    for (suffix, value) in [("count", to_f64(&count.into())), ("sum", sum)] {
         f(&Sample {
             name: &format!("{name}_{suffix}"),
             labels,
@@ -205,7 +207,7 @@ fn in_seconds(us: u64) -> f64 {
 }
 
 #[allow(clippy::cast_precision_loss)] // All values are decimal numbers in this format.
-fn decimal(value: &Value) -> f64 {
+fn to_f64(value: &Value) -> f64 {
     match value {
         Value::Count(count) => *count as f64,
         Value::Signed(number) => *number as f64,

@@ -1,7 +1,8 @@
 //! Percentiles of the last ten minutes, as Java's client library for Prometheus shows them.
 //!
-//! The server only counts ([`roo_telemetry::stats::histogram`]). Each request for percentiles compares the
-//! counts with those from ten minutes ago, which an earlier request left here.
+//! The server only keeps cumulative histograms ([`roo_telemetry::stats::histogram`]). Metrics
+//! requests save checkpoints of their bucket counts here. Subtracting the checkpoint from ten
+//! minutes ago gives the recent values.
 
 use std::collections::{BTreeMap, VecDeque};
 
@@ -11,36 +12,37 @@ use roo_telemetry::stats::histogram::percentile;
 const WINDOW_MS: u64 = 600_000;
 const STEP_MS: u64 = 60_000;
 
-/// The counts of each summary, by its name.
+/// The histogram bucket counts of each summary metric, by the metric's name.
 type Counts = BTreeMap<&'static str, Vec<u64>>;
 
 #[derive(Debug, Default)]
-pub(super) struct Recent {
-    /// What was counted until these times.
-    marks: VecDeque<(Time, Counts)>,
+pub(super) struct PercentileWindow {
+    /// Cumulative counts and the times at which they were saved, oldest first.
+    checkpoints: VecDeque<(Time, Counts)>,
 }
 
-impl Recent {
-    /// Remembers the counts if enough time has passed.
+impl PercentileWindow {
+    /// Saves a checkpoint if `STEP_MS` has passed since the last one, and drops outdated ones.
     pub(super) fn advance(&mut self, now: Time, counts: impl FnOnce() -> Counts) {
-        let newest = self.marks.back();
+        let newest = self.checkpoints.back();
         if newest.is_some_and(|(at, _)| now.millis_since(*at) < STEP_MS) {
             return;
         }
-        self.marks.push_back((now, counts()));
-        let is_old = |mark: Option<&(Time, Counts)>| {
-            mark.is_some_and(|(at, _)| now.millis_since(*at) >= WINDOW_MS)
+        self.checkpoints.push_back((now, counts()));
+        let is_old = |checkpoint: Option<&(Time, Counts)>| {
+            checkpoint.is_some_and(|(at, _)| now.millis_since(*at) >= WINDOW_MS)
         };
-        // The oldest mark is where the window begins.
-        while is_old(self.marks.get(1)) {
-            self.marks.pop_front();
+        // Keep one checkpoint that is old enough to be the start of the window.
+        while is_old(self.checkpoints.get(1)) {
+            self.checkpoints.pop_front();
         }
     }
 
-    /// The value that `per_mille` of the recent values don't exceed; `None` without any.
+    /// The percentile `per_mille` (in thousandths) of the values in the window; `None` if there are
+    /// none. `counts` are the current bucket counts of the metric `name`.
     pub(super) fn percentile(&self, name: &str, counts: &[u64], per_mille: u64) -> Option<u64> {
-        let before = self.marks.front();
-        let before = before.filter(|_| self.marks.len() > 1);
+        let before = self.checkpoints.front();
+        let before = before.filter(|_| self.checkpoints.len() > 1);
         let before = before.and_then(|(_, counts)| counts.get(name));
         let before = before.map(Vec::as_slice).unwrap_or_default();
         let earlier = before.iter().copied().chain(std::iter::repeat(0));
@@ -61,7 +63,7 @@ mod tests {
 
     #[test]
     fn only_the_last_ten_minutes_count() {
-        let (measured, mut recent) = (Percentiles::default(), Recent::default());
+        let (measured, mut recent) = (Percentiles::default(), PercentileWindow::default());
         let mut median_at = |minute: u64| {
             let now = Time(minute * 60_000);
             recent.advance(now, || Counts::from([("a", measured.counts())]));
@@ -80,7 +82,7 @@ mod tests {
 
     #[test]
     fn a_first_question_covers_everything_since_the_start() {
-        let (measured, mut recent) = (Percentiles::default(), Recent::default());
+        let (measured, mut recent) = (Percentiles::default(), PercentileWindow::default());
         measured.add(3);
         recent.advance(Time(1 << 40), || Counts::from([("a", measured.counts())]));
         assert_eq!(recent.percentile("a", &measured.counts(), 990), Some(3));

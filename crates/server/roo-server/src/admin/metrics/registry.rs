@@ -1,5 +1,5 @@
-//! One row per metric: its name, type, help, label, and where its value comes from. [`counters`]
-//! has those that are counted while the server works; the others are computed when somebody asks.
+//! The table of all metrics: each one's name, type, help text, label and source. [`counters`]
+//! defines those that are updated while the server works; the others are computed on demand.
 //!
 //! Metrics have the names, types and labels of Apache's server, or begin with `roo_`.
 
@@ -28,13 +28,13 @@ pub(super) enum Source {
     Limits,
     Namespaces,
     RequestDurations,
-    /// How many requests the histogram with this index has.
+    /// The number of requests in the duration histogram of the operation with this index.
     Operation(usize),
     /// `None` if the server has no such value at the moment.
     Computed(fn(&MetricsSample<'_>) -> Option<Value>),
     /// A value for each value of the label.
     Set(fn(&MetricsSample<'_>) -> Vec<(String, Value)>),
-    /// Apache's server measures something that doesn't exist here.
+    /// Always 0: the metric describes a part of Apache's server that doesn't exist here.
     Nothing,
 }
 
@@ -42,29 +42,30 @@ pub struct Metric {
     pub name: &'static str,
     pub kind: Kind,
     pub help: &'static str,
-    /// Distinguishes the members of a set; empty for a single value.
+    /// The name of the metric's label; empty if the metric has a single value.
     pub label: &'static str,
     pub(super) source: Source,
 }
 
-/// The value of a metric, or of a member of a set.
+/// The value of a metric, for one value of its label if it has one.
 pub(super) enum Reading<'a> {
     Value(Value),
-    /// All values so far, and where their percentiles can be found.
+    /// The count, sum and extremes of all values so far, and their percentiles if those are
+    /// tracked.
     Summary(Tally, Option<&'a Percentiles>),
     Histogram(&'a Durations),
 }
 
 impl Metric {
     /// Passes each value to `f`, with the value of its label.
-    pub(super) fn read(&self, facts: &MetricsSample<'_>, f: &mut dyn FnMut(&str, Reading<'_>)) {
-        let stats = &facts.shared.stats;
+    pub(super) fn read(&self, sample: &MetricsSample<'_>, f: &mut dyn FnMut(&str, Reading<'_>)) {
+        let stats = &sample.shared.stats;
         let count = |counter: fn(&Counters) -> &AtomicU64| {
             Reading::Value(counter(&stats.counters).load(Ordering::Relaxed).into())
         };
         match self.source {
             Source::Measured(Field::Counter(counter)) => f("", count(counter)),
-            // They are shown as members of `roo_limit_reached`.
+            // Limit counters are exported as label values of `roo_limit_reached` instead.
             Source::Measured(Field::Limit(_)) => {}
             Source::Limits => {
                 for limit in counters::COUNTERS {
@@ -82,9 +83,9 @@ impl Metric {
             }
             Source::Namespaces => {
                 let namespaces = stats.write_per_namespace.lock();
-                let of_each =
+                let to_tally =
                     |(name, written): (&String, &Latency)| (name.clone(), written.tally());
-                let all: Vec<(String, Tally)> = namespaces.iter().map(of_each).collect();
+                let all: Vec<(String, Tally)> = namespaces.iter().map(to_tally).collect();
                 drop(namespaces);
                 for (name, written) in all {
                     f(&name, Reading::Summary(written, None));
@@ -102,12 +103,12 @@ impl Metric {
                 );
             }
             Source::Computed(value) => {
-                if let Some(value) = value(facts) {
+                if let Some(value) = value(sample) {
                     f("", Reading::Value(value));
                 }
             }
             Source::Set(members) => {
-                for (name, value) in members(facts) {
+                for (name, value) in members(sample) {
                     f(&name, Reading::Value(value));
                 }
             }
@@ -148,13 +149,13 @@ pub fn all() -> impl Iterator<Item = &'static Metric> {
     all.filter(|metric| !matches!(metric.source, Source::Measured(Field::Limit(_))))
 }
 
-/// What Prometheus sees: all metrics, and those of the process if the settings say so.
+/// The metrics for Prometheus: [`all`], plus the process metrics if they are enabled.
 pub(super) fn exported(settings: &MetricsSettings) -> impl Iterator<Item = &'static Metric> {
     let process = settings.exports_process.then_some(process::PROCESS);
     all().chain(process.into_iter().flatten())
 }
 
-/// The counts of each summary, by its name.
+/// The histogram bucket counts of each summary metric, by the metric's name.
 pub(super) fn counts(stats: &ServerStats) -> BTreeMap<&'static str, Vec<u64>> {
     let mut counts = BTreeMap::new();
     for metric in counters::SUMMARIES {
@@ -165,8 +166,8 @@ pub(super) fn counts(stats: &ServerStats) -> BTreeMap<&'static str, Vec<u64>> {
     counts
 }
 
-/// A size, or -1 before the first one, as in Apache's server.
-fn once_known(sizes: &Latency, size: u64) -> Value {
+/// Returns `size`, or -1 if `sizes` has no measurements yet, as in Apache's server.
+fn size_or_minus_one(sizes: &Latency, size: u64) -> Value {
     if sizes.count() == 0 {
         return (-1_i64).into();
     }
@@ -187,7 +188,7 @@ const fn gauge(
     }
 }
 
-const fn set(
+const fn labelled_gauge(
     name: &'static str,
     label: &'static str,
     help: &'static str,
@@ -211,192 +212,200 @@ const fn counter(metric: Metric) -> Metric {
 
 const COMPUTED: &[Metric] = &[
     // The ensemble.
-    gauge("quorum_size", "Servers that vote.", |facts| {
-        let is_member = facts.role != Role::ReadOnly;
-        let zab = facts.replica.zab.as_ref().filter(|_| is_member)?;
+    gauge("quorum_size", "Servers that vote.", |sample| {
+        let is_member = sample.role != Role::ReadOnly;
+        let zab = sample.replica.zab.as_ref().filter(|_| is_member)?;
         Some(zab.quorum_size.into())
     }),
     gauge(
         "learners",
         "Leader: other servers connected to it.",
-        |facts| Some(facts.leading()?.links.len().into()),
+        |sample| Some(sample.leading()?.links.len().into()),
     ),
     gauge(
         "synced_followers",
         "Leader: other voting servers that are up to date.",
-        |facts| Some(facts.synced_followers(true)?.into()),
+        |sample| Some(sample.synced_followers(true)?.into()),
     ),
     gauge(
         "synced_non_voting_followers",
         "Leader: followers without a vote that are up to date.",
-        |facts| Some(facts.synced_followers(false)?.into()),
+        |sample| Some(sample.synced_followers(false)?.into()),
     ),
     gauge(
         "synced_observers",
         "Leader: observers that are up to date.",
-        |facts| Some(facts.leading()?.synced_observers.into()),
+        |sample| Some(sample.leading()?.synced_observers.into()),
     ),
     gauge(
         "pending_syncs",
         "Leader: sync requests that wait for a commit.",
-        |facts| facts.leading().map(|_| facts.replica.pending_syncs.into()),
+        |sample| {
+            sample
+                .leading()
+                .map(|_| sample.replica.pending_syncs.into())
+        },
     ),
     gauge(
         "leader_uptime",
         "Leader: time in ms since its election.",
-        |facts| {
-            facts
+        |sample| {
+            sample
                 .leading()
-                .map(|_| facts.now.millis_since(facts.role_since).into())
+                .map(|_| sample.now.millis_since(sample.role_since).into())
         },
     ),
     gauge(
         "last_proposal_size",
         "Leader: bytes of the last transaction; -1 before the first.",
-        |facts| {
-            let last = facts
+        |sample| {
+            let last = sample
                 .shared
                 .stats
                 .last_proposal_size
                 .load(Ordering::Relaxed);
-            facts
+            sample
                 .leading()
-                .map(|_| once_known(&facts.shared.stats.proposal_size, last))
+                .map(|_| size_or_minus_one(&sample.shared.stats.proposal_size, last))
         },
     ),
     gauge(
         "max_proposal_size",
         "Leader: bytes of the largest transaction; -1 before the first.",
-        |facts| {
-            let sizes = &facts.shared.stats.proposal_size;
-            facts.leading().map(|_| once_known(sizes, sizes.max()))
+        |sample| {
+            let sizes = &sample.shared.stats.proposal_size;
+            sample
+                .leading()
+                .map(|_| size_or_minus_one(sizes, sizes.max()))
         },
     ),
     gauge(
         "min_proposal_size",
         "Leader: bytes of the smallest transaction; -1 before the first.",
-        |facts| {
-            let sizes = &facts.shared.stats.proposal_size;
-            facts.leading().map(|_| once_known(sizes, sizes.min()))
+        |sample| {
+            let sizes = &sample.shared.stats.proposal_size;
+            sample
+                .leading()
+                .map(|_| size_or_minus_one(sizes, sizes.min()))
         },
     ),
     // Clients.
     gauge(
         "avg_latency",
         "Average time in ms from decoding a request to its reply, since the start or the word srst.",
-        |facts| Some(facts.shared.stats.latency.mean().into()),
+        |sample| Some(sample.shared.stats.latency.mean().into()),
     ),
     gauge(
         "max_latency",
         "Longest time in ms from decoding a request to its reply, since the start or the word srst.",
-        |facts| Some(facts.shared.stats.latency.max().into()),
+        |sample| Some(sample.shared.stats.latency.max().into()),
     ),
     gauge(
         "min_latency",
         "Shortest time in ms from decoding a request to its reply, since the start or the word srst.",
-        |facts| Some(facts.shared.stats.latency.min().into()),
+        |sample| Some(sample.shared.stats.latency.min().into()),
     ),
     gauge(
         "num_alive_connections",
         "Open connections of clients.",
-        |facts| Some(facts.shared.clients.connections.lock().len().into()),
+        |sample| Some(sample.shared.clients.connections.lock().len().into()),
     ),
     gauge(
         "outstanding_requests",
         "Requests in progress that a read can't answer at once.",
-        |facts| {
-            let outstanding = &facts.shared.clients.outstanding;
+        |sample| {
+            let outstanding = &sample.shared.clients.outstanding;
             Some(outstanding.load(Ordering::Relaxed).into())
         },
     ),
     gauge(
         "last_client_response_size",
         "Bytes of the last reply; -1 before the first.",
-        |facts| {
-            let stats = &facts.shared.stats;
+        |sample| {
+            let stats = &sample.shared.stats;
             let last = stats.last_response_size.load(Ordering::Relaxed);
-            Some(once_known(&stats.response_size, last))
+            Some(size_or_minus_one(&stats.response_size, last))
         },
     ),
     gauge(
         "max_client_response_size",
         "Bytes of the largest reply; -1 before the first.",
-        |facts| {
-            let sizes = &facts.shared.stats.response_size;
-            Some(once_known(sizes, sizes.max()))
+        |sample| {
+            let sizes = &sample.shared.stats.response_size;
+            Some(size_or_minus_one(sizes, sizes.max()))
         },
     ),
     gauge(
         "min_client_response_size",
         "Bytes of the smallest reply; -1 before the first.",
-        |facts| {
-            let sizes = &facts.shared.stats.response_size;
-            Some(once_known(sizes, sizes.min()))
+        |sample| {
+            let sizes = &sample.shared.stats.response_size;
+            Some(size_or_minus_one(sizes, sizes.min()))
         },
     ),
     gauge(
         "connection_drop_probability",
         "Probability with which the connection throttle refuses a client.",
-        |facts| Some(facts.shared.clients.throttle.lock().drop_chance().into()),
+        |sample| Some(sample.shared.clients.throttle.lock().drop_chance().into()),
     ),
     gauge(
         "outstanding_tls_handshake",
         "TLS handshakes in progress.",
-        |facts| {
-            let tls = facts.shared.clients.tls.as_ref();
+        |sample| {
+            let tls = sample.shared.clients.tls.as_ref();
             Some(tls.map_or(0, TlsAcceptor::handshakes).into())
         },
     ),
     // The data.
-    gauge("znode_count", "Nodes in the tree.", |facts| {
-        Some(facts.tree.as_ref()?.nodes.into())
+    gauge("znode_count", "Nodes in the tree.", |sample| {
+        Some(sample.tree.as_ref()?.nodes.into())
     }),
-    gauge("ephemerals_count", "Ephemeral nodes.", |facts| {
-        Some(facts.tree.as_ref()?.ephemerals.into())
+    gauge("ephemerals_count", "Ephemeral nodes.", |sample| {
+        Some(sample.tree.as_ref()?.ephemerals.into())
     }),
     gauge(
         "approximate_data_size",
         "Bytes of all paths and their data.",
-        |facts| Some(facts.tree.as_ref()?.data_bytes.into()),
+        |sample| Some(sample.tree.as_ref()?.data_bytes.into()),
     ),
     gauge(
         "global_sessions",
         "Sessions of the whole ensemble.",
-        |facts| Some(facts.tree.as_ref()?.sessions.into()),
+        |sample| Some(sample.tree.as_ref()?.sessions.into()),
     ),
     gauge(
         "local_sessions",
         "Sessions that only this server knows, see localSessionsEnabled.",
-        |facts| Some(facts.replica.local_sessions.into()),
+        |sample| Some(sample.replica.local_sessions.into()),
     ),
     gauge(
         "watch_count",
         "Watches of this server's clients.",
-        |facts| Some(facts.watches?.into()),
+        |sample| Some(sample.watches?.into()),
     ),
-    set(
+    labelled_gauge(
         "quota_bytes_limit_per_namespace",
         "key",
         "The quota for the bytes below a node; -1 without one.",
-        |facts| facts.quotas(|quota| quota.max_bytes),
+        |sample| sample.quotas(|quota| quota.max_bytes),
     ),
-    set(
+    labelled_gauge(
         "quota_bytes_usage_per_namespace",
         "key",
         "Bytes below a node with a quota.",
-        |facts| facts.quotas(|quota| quota.bytes),
+        |sample| sample.quotas(|quota| quota.bytes),
     ),
-    set(
+    labelled_gauge(
         "quota_count_limit_per_namespace",
         "key",
         "The quota for the number of nodes below a node; -1 without one.",
-        |facts| facts.quotas(|quota| quota.max_count),
+        |sample| sample.quotas(|quota| quota.max_count),
     ),
-    set(
+    labelled_gauge(
         "quota_count_usage_per_namespace",
         "key",
         "Nodes below a node with a quota.",
-        |facts| facts.quotas(|quota| quota.count),
+        |sample| sample.quotas(|quota| quota.count),
     ),
     Metric {
         name: "write_per_namespace",
@@ -406,46 +415,46 @@ const COMPUTED: &[Metric] = &[
         source: Source::Namespaces,
     },
     // The process.
-    gauge("uptime", "Time in ms since the start.", |facts| {
-        Some(facts.now.millis_since(facts.started).into())
+    gauge("uptime", "Time in ms since the start.", |sample| {
+        Some(sample.now.millis_since(sample.started).into())
     }),
     gauge(
         "open_file_descriptor_count",
         "Open file descriptors.",
-        |facts| Some(facts.process.open_files.into()),
+        |sample| Some(sample.process.open_files.into()),
     ),
     gauge(
         "max_file_descriptor_count",
         "Limit for open file descriptors.",
-        |facts| Some(facts.process.max_files.into()),
+        |sample| Some(sample.process.max_files.into()),
     ),
-    // What only RooKeeper has.
+    // Metrics that only RooKeeper has.
     gauge(
         "roo_has_quorum",
         "1 if the server serves clients with a quorum behind it, otherwise 0.",
-        |facts| {
-            let has_quorum = !matches!(facts.role, Role::Looking | Role::ReadOnly);
+        |sample| {
+            let has_quorum = !matches!(sample.role, Role::Looking | Role::ReadOnly);
             Some(u64::from(has_quorum).into())
         },
     ),
     gauge(
         "roo_failures_tolerated",
         "Leader: number of server failures that the ensemble can tolerate.",
-        |facts| Some(facts.failures_tolerated()?.into()),
+        |sample| Some(sample.failures_tolerated()?.into()),
     ),
     gauge(
         "roo_recovering",
         "1 while the server can't trust its data and doesn't count towards a quorum, otherwise 0.",
-        |facts| Some(u64::from(facts.health.recovering.is_some()).into()),
+        |sample| Some(u64::from(sample.health.recovering.is_some()).into()),
     ),
     gauge(
         "roo_damage_findings",
         "Times that the server has found damage in the last 24 hours, at most 10; survives restarts.",
-        |facts| {
+        |sample| {
             Some(
-                facts
+                sample
                     .health
-                    .recent_findings(facts.shared.clock.wall())
+                    .recent_findings(sample.shared.clock.wall())
                     .into(),
             )
         },
@@ -453,120 +462,120 @@ const COMPUTED: &[Metric] = &[
     gauge(
         "roo_disk_failing",
         "1 if the server has found damage three times in the last 24 hours, otherwise 0.",
-        |facts| Some(u64::from(facts.health.is_failing(facts.shared.clock.wall())).into()),
+        |sample| Some(u64::from(sample.health.is_failing(sample.shared.clock.wall())).into()),
     ),
     gauge(
         "roo_lost_commits",
         "Directories in which this server keeps acknowledged writes that the ensemble has lost.",
-        |facts| Some((facts.disk.lost_files.len() as u64).into()),
+        |sample| Some((sample.disk.lost_files.len() as u64).into()),
     ),
     gauge(
         "roo_digest_mismatch",
         "1 while this server's digest differs from another's and no majority has decided, otherwise 0.",
-        |facts| Some(u64::from(facts.shared.has_digest_mismatch.load(Ordering::Relaxed)).into()),
+        |sample| Some(u64::from(sample.shared.has_digest_mismatch.load(Ordering::Relaxed)).into()),
     ),
     gauge(
         "roo_log_sync_age_seconds",
         "Age of the write, sync or other disk operation that the log is waiting for; 0 without one.",
-        |facts| Some(facts.shared.sync_timer.age().as_secs_f64().into()),
+        |sample| Some(sample.shared.sync_timer.age().as_secs_f64().into()),
     ),
     gauge(
         "roo_replica_delay_seconds",
         "Time that the thread that orders writes took to answer, or has been silent.",
-        |facts| Some(facts.replica_delay.as_secs_f64().into()),
+        |sample| Some(sample.replica_delay.as_secs_f64().into()),
     ),
-    set(
+    labelled_gauge(
         "roo_quota_ephemerals_limit",
         "key",
         "The quota for the ephemeral nodes below a node; -1 without one.",
-        |facts| facts.quotas(|quota| quota.max_ephemerals),
+        |sample| sample.quotas(|quota| quota.max_ephemerals),
     ),
-    set(
+    labelled_gauge(
         "roo_quota_ephemerals_usage",
         "key",
         "Ephemeral nodes below a node with a quota.",
-        |facts| facts.quotas(|quota| quota.ephemerals),
+        |sample| sample.quotas(|quota| quota.ephemerals),
     ),
-    counter(set(
+    counter(labelled_gauge(
         "roo_tenant_requests",
         "tenant",
         "Requests of a tenant, which is a subtree with limits or a clientLimit.",
-        |facts| facts.tenants(|usage| usage.requests.load(Ordering::Relaxed)),
+        |sample| sample.tenants(|usage| usage.requests.load(Ordering::Relaxed)),
     )),
-    counter(set(
+    counter(labelled_gauge(
         "roo_tenant_bytes",
         "tenant",
         "Bytes of a tenant's requests, and of replies to its reads.",
-        |facts| facts.tenants(|usage| usage.bytes.load(Ordering::Relaxed)),
+        |sample| sample.tenants(|usage| usage.bytes.load(Ordering::Relaxed)),
     )),
-    counter(set(
+    counter(labelled_gauge(
         "roo_tenant_delayed_requests",
         "tenant",
         "Requests of a tenant that had to wait because of its limits.",
-        |facts| facts.tenants(|usage| usage.delayed.load(Ordering::Relaxed)),
+        |sample| sample.tenants(|usage| usage.delayed.load(Ordering::Relaxed)),
     )),
-    counter(set(
+    counter(labelled_gauge(
         "roo_tenant_delay_ms",
         "tenant",
         "Total time in ms that they had to wait.",
-        |facts| facts.tenants(|usage| usage.delayed_ms.load(Ordering::Relaxed)),
+        |sample| sample.tenants(|usage| usage.delayed_ms.load(Ordering::Relaxed)),
     )),
-    counter(set(
+    counter(labelled_gauge(
         "roo_tenant_requests_refused",
         "tenant",
         "Large requests refused because they would have exceeded a tenant's rate.",
-        |facts| facts.tenants(|usage| usage.requests_refused.load(Ordering::Relaxed)),
+        |sample| sample.tenants(|usage| usage.requests_refused.load(Ordering::Relaxed)),
     )),
-    set(
+    labelled_gauge(
         "roo_tenant_watches",
         "tenant",
         "Watches of a tenant; 0 if no tenant has a limit for them.",
-        |facts| facts.tenants(|usage| usage.watches() as u64),
+        |sample| sample.tenants(|usage| usage.watches() as u64),
     ),
-    counter(set(
+    counter(labelled_gauge(
         "roo_tenant_watches_refused",
         "tenant",
         "Watches refused because of a tenant's limit.",
-        |facts| facts.tenants(|usage| usage.watches_refused.load(Ordering::Relaxed)),
+        |sample| sample.tenants(|usage| usage.watches_refused.load(Ordering::Relaxed)),
     )),
-    set(
+    labelled_gauge(
         "roo_disk_free_bytes",
         "directory",
         "Free space for dataDir and dataLogDir.",
-        |facts| facts.disks(|disk| disk.free),
+        |sample| sample.disks(|disk| disk.free),
     ),
-    set(
+    labelled_gauge(
         "roo_disk_size_bytes",
         "directory",
         "Size of the file systems of dataDir and dataLogDir.",
-        |facts| facts.disks(|disk| disk.total),
+        |sample| sample.disks(|disk| disk.total),
     ),
     gauge(
         "roo_certificate_days_left",
         "Days until the client port's certificate expires.",
-        |facts| Some(facts.certificate_days_left()?.into()),
+        |sample| Some(sample.certificate_days_left()?.into()),
     ),
     gauge(
         "roo_peer_certificate_days_left",
         "Days until the peer port's certificate expires.",
-        |facts| Some(facts.peer_certificate_days_left()?.into()),
+        |sample| Some(sample.peer_certificate_days_left()?.into()),
     ),
     gauge(
         "roo_clock_seconds",
         "The server's clock, in seconds since 1970.",
-        |facts| Some(facts.clock_seconds().into()),
+        |sample| Some(sample.clock_seconds().into()),
     ),
     gauge(
         "roo_last_scrub_seconds",
         "When all files were last found intact or repaired, in seconds since 1970.",
-        |facts| Some(facts.last_scrub_seconds()?.into()),
+        |sample| Some(sample.last_scrub_seconds()?.into()),
     ),
     gauge(
         "roo_backup_age_seconds",
         "Time since the last backup was complete, or since the start if none was since then.",
-        |facts| Some(facts.backup_age()?.as_secs().into()),
+        |sample| Some(sample.backup_age()?.as_secs().into()),
     ),
-    set(
+    labelled_gauge(
         "roo_build_info",
         "version",
         "1, with the version of RooKeeper.",

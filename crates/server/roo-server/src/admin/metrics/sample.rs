@@ -1,7 +1,7 @@
-//! What the server is like at the moment when somebody asks for metrics.
+//! A sample of the server's state, taken for each metrics request.
 //!
-//! Metrics are needed most when something is stuck, so nothing here waits for long: values that the
-//! server can't tell at once are missing, or are the last known ones.
+//! Metrics are needed most when something is stuck, so nothing here waits for long. A value that
+//! isn't available in time is omitted, or replaced by the last known one.
 
 use std::collections::BTreeSet;
 use std::sync::mpsc::{self, Receiver, TryRecvError};
@@ -25,9 +25,9 @@ use crate::shared::inbox::{Inbox, Input};
 use crate::shared::tenants::Usage;
 
 /// How long to wait for a lock or for the replica thread.
-const FACTS_TIMEOUT: Duration = Duration::from_millis(100);
+const SAMPLE_TIMEOUT: Duration = Duration::from_millis(100);
 
-const DAY_S: u64 = 24 * 3600;
+const SECONDS_PER_DAY: u64 = 24 * 3600;
 
 pub(super) struct MetricsSample<'a> {
     pub(super) shared: &'a Shared,
@@ -46,7 +46,7 @@ pub(super) struct MetricsSample<'a> {
     pub(super) disk: DiskUsage,
 }
 
-/// Facts about the tree.
+/// Statistics about the tree of znodes.
 pub(super) struct Tree {
     pub(super) nodes: usize,
     pub(super) ephemerals: usize,
@@ -66,7 +66,7 @@ pub(super) struct Quota {
     pub(super) ephemerals: i64,
 }
 
-/// What only the replica thread knows.
+/// The values that must be requested from the replica thread.
 #[derive(Clone, Debug, Default)]
 pub(super) struct ReplicaSample {
     pub(super) local_sessions: usize,
@@ -79,7 +79,7 @@ impl<'a> MetricsSample<'a> {
     pub(super) fn new(metrics: &'a Metrics, replica: &mut ReplicaView) -> Self {
         let shared = &*metrics.shared;
         let (role, role_since) = *shared.ensemble.role.lock();
-        let replica_facts = replica.refresh(&shared.inbox);
+        let replica_sample = replica.refresh(&shared.inbox);
         Self {
             shared,
             config: &metrics.config,
@@ -89,7 +89,7 @@ impl<'a> MetricsSample<'a> {
             role_since,
             tree: tree(shared),
             watches: watches(shared),
-            replica: replica_facts,
+            replica: replica_sample,
             replica_delay: replica.delay,
             process: Process::read(),
             health: shared.health.lock().clone(),
@@ -124,13 +124,14 @@ impl<'a> MetricsSample<'a> {
         spaces.collect()
     }
 
-    /// How many more servers may fail; `None` if only the leader knows.
+    /// How many more server failures the ensemble can tolerate; `None` on members other than the
+    /// leader.
     pub(super) fn failures_tolerated(&self) -> Option<usize> {
         if self.role == Role::Standalone {
             return Some(0);
         }
         let (zab, me) = (self.leading()?, self.config.ensemble.as_ref()?.me);
-        let ensemble = self.shared.ensemble.current.lock().clone();
+        let ensemble = self.shared.ensemble.active.lock().clone();
         let synced = zab.links.iter().filter(|link| link.synced);
         let me = self.shared.sync_timer.stalled_for().is_none().then_some(me);
         let up = synced.map(|link| link.peer).chain(me);
@@ -144,17 +145,18 @@ impl<'a> MetricsSample<'a> {
         self.replica.zab.as_ref().filter(|_| leads)
     }
 
-    /// Leader: other servers that have the epoch's history, with or without a vote.
-    pub(super) fn synced_followers(&self, votes: bool) -> Option<usize> {
+    /// The number of synced followers that are voters, or with `is_voter` false, that aren't.
+    /// `None` unless this server is the leader.
+    pub(super) fn synced_followers(&self, is_voter: bool) -> Option<usize> {
         let zab = self.leading()?;
-        let ensemble = self.shared.ensemble.current.lock().clone();
+        let ensemble = self.shared.ensemble.active.lock().clone();
         let synced = zab
             .links
             .iter()
             .filter(|link| link.synced && !link.observer);
         Some(
             synced
-                .filter(|link| ensemble.is_voter(link.peer) == votes)
+                .filter(|link| ensemble.is_voter(link.peer) == is_voter)
                 .count(),
         )
     }
@@ -162,13 +164,13 @@ impl<'a> MetricsSample<'a> {
     pub(super) fn certificate_days_left(&self) -> Option<u64> {
         let tls: &TlsAcceptor = self.shared.clients.tls.as_ref()?;
         let left = tls.time_left(self.shared.clock.wall())?;
-        Some(left.as_secs() / DAY_S)
+        Some(left.as_secs() / SECONDS_PER_DAY)
     }
 
     pub(super) fn peer_certificate_days_left(&self) -> Option<u64> {
         let member = self.config.ensemble.as_ref()?;
         let expiry = member.certificates.as_ref()?.expires_at()?;
-        Some(time_left(expiry, self.shared.clock.wall()).as_secs() / DAY_S)
+        Some(time_left(expiry, self.shared.clock.wall()).as_secs() / SECONDS_PER_DAY)
     }
 
     pub(super) fn clock_seconds(&self) -> i64 {
@@ -192,7 +194,7 @@ impl<'a> MetricsSample<'a> {
 }
 
 fn tree(shared: &Shared) -> Option<Tree> {
-    let state = shared.state.read_within(FACTS_TIMEOUT)?;
+    let state = shared.state.read_within(SAMPLE_TIMEOUT)?;
     let quota = |(path, limits, usage): (&str, StatsTrack, StatsTrack)| {
         let hard_or_soft = |hard: i64, soft: i64| if hard >= 0 { hard } else { soft };
         Quota {
@@ -217,7 +219,7 @@ fn tree(shared: &Shared) -> Option<Tree> {
 pub(super) fn watches(shared: &Shared) -> Option<usize> {
     let threads = shared.clients.io.iter();
     let counts = threads.map(|io| {
-        let locked = io.shared.try_lock_for(FACTS_TIMEOUT)?;
+        let locked = io.shared.try_lock_for(SAMPLE_TIMEOUT)?;
         Some(locked.watches.node_watches() + locked.watches.child_watches())
     });
     counts.sum()
@@ -227,7 +229,7 @@ pub(super) fn watches(shared: &Shared) -> Option<usize> {
 #[derive(Default)]
 pub(super) struct ReplicaView {
     last: ReplicaSample,
-    /// How long it took, or has been taking.
+    /// How long the last query took, or how long the pending one has been waiting.
     delay: Duration,
     pending: Option<PendingQuery>,
 }
@@ -241,13 +243,13 @@ impl PendingQuery {
     fn send(inbox: &Inbox) -> Self {
         let (sender, response) = mpsc::sync_channel(1);
         let query = move |replica: &Replica| {
-            let facts = ReplicaSample {
+            let sample = ReplicaSample {
                 local_sessions: replica.sessions().local_count(),
                 pending_syncs: replica.pending_syncs(),
                 zab: replica.zab().map(roo_zab::zab::Zab::status),
             };
-            // Nobody waits for it if the server is stopping.
-            let _ = sender.send((facts, Instant::now()));
+            // The receiver may be gone if the server is stopping.
+            let _ = sender.send((sample, Instant::now()));
         };
         let sent = Instant::now();
         inbox.push(Input::Query(Box::new(query)));
@@ -256,18 +258,18 @@ impl PendingQuery {
 }
 
 impl ReplicaView {
-    /// Asks the replica thread; if it doesn't answer soon, returns its last answer. There is never
-    /// more than one question in its inbox.
+    /// Queries the replica thread, and returns its previous answer if it doesn't respond in time.
+    /// At most one query is pending at a time.
     pub(super) fn refresh(&mut self, inbox: &Inbox) -> ReplicaSample {
-        let waits = |query: &PendingQuery| {
+        let is_unanswered = |query: &PendingQuery| {
             let response = query.response.try_recv();
             matches!(response, Err(TryRecvError::Empty))
         };
-        let earlier = self.pending.take().filter(waits);
+        let earlier = self.pending.take().filter(is_unanswered);
         let query = earlier.unwrap_or_else(|| PendingQuery::send(inbox));
-        if let Ok((facts, finished)) = query.response.recv_timeout(FACTS_TIMEOUT) {
+        if let Ok((sample, finished)) = query.response.recv_timeout(SAMPLE_TIMEOUT) {
             self.delay = finished.duration_since(query.sent);
-            self.last = facts;
+            self.last = sample;
         } else {
             self.delay = query.sent.elapsed();
             self.pending = Some(query);

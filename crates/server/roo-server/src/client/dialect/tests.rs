@@ -40,8 +40,8 @@ fn recorded_connections_are_translated_to_apaches_format_and_back() {
         let plain = bytes(lines.next().unwrap().strip_prefix("= ").unwrap());
         let Some(dialect) = &mut dialect else {
             let selected = Selection::of(&wire[4..]).unwrap();
-            assert_eq!(wire.len(), plain.len() + selected.additional());
-            assert_eq!(wire[8 + selected.additional()..], plain[8..]);
+            assert_eq!(wire.len(), plain.len() + selected.flag_bytes());
+            assert_eq!(wire[8 + selected.flag_bytes()..], plain[8..]);
             dialect = Some(Dialect::new(selected, 1000));
             continue;
         };
@@ -54,9 +54,9 @@ fn recorded_connections_are_translated_to_apaches_format_and_back() {
             assert_eq!(input, plain);
         } else {
             let mut output = plain;
-            let is_response = !dialect.is_answered;
+            let is_response = !dialect.is_handshake_done;
             dialect.send(&mut output);
-            dialect.sent();
+            dialect.on_output_sent();
             if dialect.selection.is_compressed && !is_response {
                 assert_eq!(decompressed(&output), decompressed(&wire));
             } else {
@@ -90,7 +90,7 @@ fn exchange(dialect: &mut Dialect, xids: &[i64]) -> (Vec<i32>, Vec<i64>) {
         rest = after;
     }
     dialect.send(&mut frames);
-    dialect.sent();
+    dialect.on_output_sent();
     let mut long = Vec::new();
     let mut rest = frames.as_slice();
     while let Some((frame, after)) = split_frame(rest) {
@@ -103,7 +103,7 @@ fn exchange(dialect: &mut Dialect, xids: &[i64]) -> (Vec<i32>, Vec<i64>) {
 #[test]
 fn replies_have_the_long_xids_of_their_requests() {
     let mut dialect = Dialect::new(selection(11, [0, 0]), 1000);
-    dialect.is_answered = true;
+    dialect.is_handshake_done = true;
     for xids in [
         [1, 2, -2, 3],
         [(1 << 31) - 2, (1 << 31) - 1, 1 << 31, (1 << 31) + 1],

@@ -21,10 +21,10 @@ use crate::client::connection::{Connection, Phase};
 use crate::client::stream::Stream;
 use crate::client::transport::Transport;
 use crate::security::auth;
-use crate::shared::io_handle::{ClientInfo, ConnectionKey, NO_SESSION, Replacements};
+use crate::shared::io_handle::{ClientInfo, ConnectionKey, NO_SESSION, PendingChanges};
 use crate::shared::local::{Origin, ServerEnd};
 
-/// Connections that are accepted on a port in one round.
+/// The maximum number of connections accepted on a port in one round of the event loop.
 const ACCEPTS_PER_ROUND: usize = 32;
 
 /// File descriptors reserved for logs, snapshots and links to other servers.
@@ -34,7 +34,7 @@ const FEW_DESCRIPTORS: &str = "the server is close to its limit of open files; r
 
 /// Whether enough descriptors are left. The system assigns the lowest free number, so a high one
 /// means that many are in use.
-fn leaves_descriptors(stream: &TcpStream) -> bool {
+fn has_free_descriptors(stream: &TcpStream) -> bool {
     let Some(limit) = getrlimit(Resource::Nofile).current else {
         return true;
     };
@@ -52,7 +52,7 @@ impl Sockets {
                 Ok((stream, peer)) => {
                     // An IPv6 socket reports IPv4 clients with mapped addresses.
                     let peer = SocketAddr::new(peer.ip().to_canonical(), peer.port());
-                    let admitted = if leaves_descriptors(&stream) {
+                    let admitted = if has_free_descriptors(&stream) {
                         self.admit(peer.ip())
                     } else {
                         Err(FEW_DESCRIPTORS.into())
@@ -66,7 +66,7 @@ impl Sockets {
                     if target == self.index {
                         self.add(stream, peer, port, now);
                     } else if let Some(io) = self.shared.clients.io.get(target) {
-                        io.arrive(|arrivals| arrivals.sockets.push((stream, peer, port)));
+                        io.add_arrivals(|arrivals| arrivals.sockets.push((stream, peer, port)));
                     }
                 }
                 Err(error) if error.kind() == io::ErrorKind::WouldBlock => return,
@@ -83,14 +83,15 @@ impl Sockets {
         self.accept_at = Some(now);
     }
 
-    /// Counts a connection, or says why there are too many.
+    /// Counts a new connection against `maxClientCnxns` and `maxCnxns`. The error explains which
+    /// limit it would exceed.
     fn admit(&self, address: IpAddr) -> Result<(), String> {
-        let (own_limit, limit) = (self.config.max_client_cnxns, self.config.max_cnxns);
+        let (address_limit, limit) = (self.config.max_client_cnxns, self.config.max_cnxns);
         let mut by_address = self.shared.clients.by_address.lock();
-        let own = by_address.get(&address).copied().unwrap_or(0);
-        if own_limit > 0 && own >= own_limit {
+        let count = by_address.get(&address).copied().unwrap_or(0);
+        if address_limit > 0 && count >= address_limit {
             return Err(format!(
-                "this address already has {own_limit} connections, the limit set by \
+                "this address already has {address_limit} connections, the limit set by \
                  maxClientCnxns; look for a client that opens too many, or raise the limit"
             ));
         }
@@ -100,7 +101,7 @@ impl Sockets {
                  list` shows who has them"
             ));
         }
-        by_address.insert(address, own + 1);
+        by_address.insert(address, count + 1);
         Ok(())
     }
 
@@ -116,7 +117,8 @@ impl Sockets {
         tracing::warn!(%address, "refused a connection: {why}");
     }
 
-    pub(super) fn forget_address(&self, address: IpAddr) {
+    /// Decrements the number of connections from `address`.
+    pub(super) fn release_address(&self, address: IpAddr) {
         let mut by_address = self.shared.clients.by_address.lock();
         if let Some(count) = by_address.get_mut(&address) {
             *count -= 1;
@@ -126,14 +128,14 @@ impl Sockets {
         }
     }
 
-    /// Changes the ports if a reconfiguration has changed this server's line, and switches to new
-    /// settings if the configuration was reloaded. Closes the listeners if the server is stopping.
-    pub(super) fn take_replacements(&mut self) {
-        let Replacements {
+    /// Applies what other threads have requested: new client ports after a reconfiguration,
+    /// reloaded settings, or draining because the server is stopping.
+    pub(super) fn apply_pending_changes(&mut self) {
+        let PendingChanges {
             ports,
             config,
             drain,
-        } = std::mem::take(&mut *self.own().replacements.lock());
+        } = std::mem::take(&mut *self.io_handle().pending_changes.lock());
         if let Some(done) = drain {
             self.begin_drain(done);
         }
@@ -147,9 +149,10 @@ impl Sockets {
         }
     }
 
-    /// Takes over what other threads have for this one.
-    pub(super) fn adopt(&mut self, now: Time) {
-        let Some(mut arrivals) = self.own().take_arrivals() else {
+    /// Handles the new connections, closed ports and ready in-process streams that other threads
+    /// have queued for this thread.
+    pub(super) fn handle_arrivals(&mut self, now: Time) {
+        let Some(mut arrivals) = self.io_handle().take_arrivals() else {
             return;
         };
         if self.drain.is_some() {
@@ -159,7 +162,8 @@ impl Sockets {
         for (stream, peer, port) in arrivals.sockets {
             self.add(stream, peer, port, now);
         }
-        // Safety of order: the sockets may have been accepted before their port was closed.
+        // Safety of order: close ports after adding the new sockets, which may have been accepted
+        // on those ports.
         for port in arrivals.closed {
             self.end_connections(port);
         }
@@ -170,18 +174,18 @@ impl Sockets {
             }
         }
         for slot in arrivals.ready {
-            // The slot may have another connection by now, which takes this as a false alarm.
+            // The slot may have been reused by now. A spurious wake-up is harmless.
             if let Some(conn) = self.connections.get_mut(slot) {
                 conn.readable = true;
                 if let Stream::Local(end) = &conn.stream {
-                    conn.hung_up |= end.client_left();
+                    conn.hung_up |= end.is_client_closed();
                 }
             }
             self.enqueue(slot);
         }
     }
 
-    /// What a new connection speaks; `None` if it must be refused.
+    /// Chooses plaintext or TLS for a new connection; `None` if it must be refused.
     fn transport(&self, port: Port, peer: SocketAddr) -> Option<Transport> {
         let Some(acceptor) = &self.shared.clients.tls else {
             return (port == Port::Client).then_some(Transport::Plain);
@@ -209,19 +213,19 @@ impl Sockets {
 
     fn add(&mut self, mut stream: TcpStream, peer: SocketAddr, port: Port, now: Time) {
         let Some(transport) = self.transport(port, peer) else {
-            self.forget_address(peer.ip());
+            self.release_address(peer.ip());
             return;
         };
         if let Err(error) = self.prepare_socket(&mut stream) {
             tracing::warn!(%peer, %error, "refused a connection: cannot configure its socket");
-            self.forget_address(peer.ip());
+            self.release_address(peer.ip());
             return;
         }
         let stats = ConnectionStats::new(peer, now);
         let is_secure = matches!(transport, Transport::Tls(_));
         stats.is_secure.store(is_secure, Ordering::Relaxed);
         let ids = [auth::address_id(peer.ip())].into();
-        self.install(Stream::Socket(stream), transport, ids, stats, now);
+        self.register_connection(Stream::Socket(stream), transport, ids, stats, now);
     }
 
     /// Adds a connection from inside the process.
@@ -232,10 +236,10 @@ impl Sockets {
         for id in origin.ids {
             auth::add_id(&mut ids, id);
         }
-        self.install(Stream::Local(end), Transport::Plain, ids.into(), stats, now);
+        self.register_connection(Stream::Local(end), Transport::Plain, ids.into(), stats, now);
     }
 
-    fn install(
+    fn register_connection(
         &mut self,
         mut stream: Stream,
         transport: Transport,
@@ -246,11 +250,11 @@ impl Sockets {
         self.generation = self.generation % 0xFF_FFFF + 1;
         let entry = self.connections.vacant_entry();
         let (slot, peer) = (entry.key(), stats.peer);
-        let hung_up = match stream.watch(&self.registry, slot) {
+        let hung_up = match stream.register(&self.registry, slot) {
             Ok(hung_up) => hung_up,
             Err(error) => {
                 tracing::warn!(%peer, %error, "refused a connection: cannot watch its socket");
-                self.forget_address(peer.ip());
+                self.release_address(peer.ip());
                 return;
             }
         };
@@ -275,23 +279,23 @@ impl Sockets {
         );
         new.hung_up = hung_up;
         entry.insert(new);
-        let mut own = self.shared.clients.io[self.index].shared.lock();
-        while own.clients.len() <= slot {
-            own.clients.push(ClientInfo {
+        let mut io_shared = self.shared.clients.io[self.index].shared.lock();
+        while io_shared.clients.len() <= slot {
+            io_shared.clients.push(ClientInfo {
                 generation: 0,
                 session: NO_SESSION,
                 ids: Arc::from([]),
-                last_heard: now,
+                last_active: now,
                 touched: false,
             });
         }
-        if let Some(peer) = own.clients.get_mut(slot) {
+        if let Some(peer) = io_shared.clients.get_mut(slot) {
             peer.generation = self.generation;
             peer.session = NO_SESSION;
             peer.ids = ids;
-            peer.last_heard = now;
+            peer.last_active = now;
         }
-        drop(own);
+        drop(io_shared);
         let deadline = now.after(Duration::from_millis(
             self.config.sessionless_cnxn_timeout_ms,
         ));
@@ -308,6 +312,7 @@ impl Sockets {
         Ok(())
     }
 
+    /// Moves the connections that have missed their handshake deadline to `overdue`.
     pub(super) fn find_overdue(&mut self, now: Time) {
         while let Some((deadline, slot, generation)) = self.sessionless.front().copied()
             && deadline <= now

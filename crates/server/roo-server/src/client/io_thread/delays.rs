@@ -1,4 +1,5 @@
-//! The limits of tenants, and the connections that wait for them or for a lease.
+//! Keeps an I/O thread's tenant limits up to date, and resumes the connections that were delayed by
+//! a rate limit or by waiting for the leader to renew this server's lease.
 
 use std::time::Duration;
 
@@ -16,33 +17,35 @@ use crate::shared::io_handle::IoShared;
 const LEASE_POLL: Duration = Duration::from_millis(5);
 
 impl Sockets {
-    /// Takes over changed limits.
-    pub(super) fn update_tenants(&mut self, state: &State, own: &mut IoShared) {
+    /// Switches to the current tenant limits, if they have changed.
+    pub(super) fn update_tenants(&mut self, state: &State, io_shared: &mut IoShared) {
         let shared = &self.shared;
         let registry = &shared.clients.tenants;
         let had_limits = !self.tenants.is_empty();
-        registry.update(&mut self.tenants, shared, state, (self.index, own));
+        registry.update(&mut self.tenants, shared, state, (self.index, io_shared));
         if had_limits && self.tenants.is_empty() {
-            // Nothing else would reset these. The connections continue when their time has come.
+            // Without limits, nothing else resets these fields. `resume_delayed` still wakes the
+            // connections at their scheduled time.
             for (_, conn) in &mut self.connections {
                 (conn.delayed_until, conn.is_over_limit) = (None, false);
             }
         }
     }
 
-    /// Notes the number and the size of this thread's watches, and reports refused ones.
-    pub(super) fn count_watches(&mut self, own: &mut IoShared) {
-        if let Some((WatcherId(slot), count)) = own.watches.take_refused() {
+    /// Updates the count and memory usage of this thread's watches, and reports rejected watches.
+    pub(super) fn count_watches(&mut self, io_shared: &mut IoShared) {
+        if let Some((WatcherId(slot), count)) = io_shared.watches.take_refused() {
             Counters::add(&self.shared.stats.counters.watches, count);
             if let Some(conn) = self.connections.get(slot as usize) {
                 report_watch(&self.shared, conn, self.shared.clock.now());
             }
         }
-        self.watch_bytes = own.watches.bytes();
-        self.tenants.show_watches(self.index, &mut own.watches);
+        self.watch_bytes = io_shared.watches.bytes();
+        self.tenants
+            .publish_watch_counts(self.index, &mut io_shared.watches);
     }
 
-    /// How long until the next of these connections continues.
+    /// The time until `resume_delayed` must run again; `None` if no connection is delayed.
     pub(super) fn next_delay(&self) -> Option<Duration> {
         if !self.delays.awaiting_lease.is_empty() {
             return Some(LEASE_POLL);
@@ -52,8 +55,8 @@ impl Sockets {
         Some(Duration::from_millis(left_ms))
     }
 
-    /// Continues the connections whose time has come.
-    pub(super) fn end_delays(&mut self, now: Time) {
+    /// Resumes the connections whose delay has ended, or for which the lease has been renewed.
+    pub(super) fn resume_delayed(&mut self, now: Time) {
         let is_renewed = |old: &mut Lease| *old != self.shared.state.lease();
         if self.delays.old_lease.take_if(is_renewed).is_some() {
             for slot in std::mem::take(&mut self.delays.awaiting_lease) {

@@ -17,7 +17,7 @@ use crate::client::listener::Listeners;
 use crate::client::stream::Stream;
 use crate::shared::io_handle::NO_SESSION;
 
-/// How long a server that stops waits for an idle client to close its side of the connection.
+/// How long a stopping server waits for an idle client to close its side of the connection.
 const IDLE_LINGER: Duration = Duration::from_millis(100);
 
 /// Time between two checks of the lingering sockets.
@@ -29,7 +29,8 @@ pub(super) struct Drain {
     done: Option<Sender<()>>,
     /// When the thread stops waiting for idle clients.
     idle_deadline: Time,
-    /// Connections that are closed in the first round had no replies to wait for.
+    /// The rounds of the event loop since draining began. A connection that closes in the first
+    /// round had no requests in progress, and counts as idle.
     rounds: u64,
     lingering: Vec<LingeringStream>,
 }
@@ -41,9 +42,9 @@ struct LingeringStream {
 
 impl LingeringStream {
     /// Discards input, and returns whether the stream must stay open.
-    fn stays(&mut self, scratch: &mut [u8], waits_for_idle: bool) -> bool {
+    fn should_keep_open(&mut self, scratch: &mut [u8], waits_for_idle: bool) -> bool {
         match self.stream.read(scratch) {
-            // The gateway still has to pass its last replies on.
+            // An in-process stream: the HTTP gateway needs time to forward its last replies.
             _ if self.stream.is_local() => return waits_for_idle,
             Ok(0) => return false,
             Ok(_) => self.is_idle = false,
@@ -75,7 +76,7 @@ impl Sockets {
         let scratch = &mut self.arena;
         drain
             .lingering
-            .retain_mut(|it| it.stays(scratch, waits_for_idle));
+            .retain_mut(|it| it.should_keep_open(scratch, waits_for_idle));
         if self.connections.is_empty() && drain.lingering.is_empty() {
             drain.done.take();
         }
@@ -95,13 +96,14 @@ impl Sockets {
         for slot in ended {
             self.enqueue(slot);
         }
-        // Idle connections are recognised by being closed in the first round.
+        // Schedule all connections at once, because only those that close in the first round count
+        // as idle.
         self.scheduler.admit(usize::MAX);
     }
 
     /// Keeps the stream of a closed connection open, if the server is stopping.
     pub(super) fn linger(&mut self, conn: Connection) {
-        if let Some(drain) = self.drain.as_mut().filter(|_| !conn.at_end) {
+        if let Some(drain) = self.drain.as_mut().filter(|_| !conn.at_eof) {
             drain.idle_deadline = self.shared.clock.now().after(IDLE_LINGER);
             drain.lingering.push(LingeringStream {
                 stream: conn.stream,

@@ -1,4 +1,5 @@
-//! If the server's connections use too much memory, each I/O thread closes the largest of its own.
+//! If client connections use too much memory in total, each I/O thread closes its connection that
+//! uses the most.
 
 use std::sync::Arc;
 
@@ -15,31 +16,31 @@ const MEMORY_STEP_BYTES: usize = 64 * 1024;
 const MEMORY_HOG_BYTES: usize = 256 * 1024;
 
 impl Sockets {
-    /// Reports the memory of this thread's connections after a large change. If all connections of
-    /// the server use too much, closes the largest one here.
-    pub(super) fn spare_memory(&mut self) {
+    /// Reports the memory usage of this thread's connections if it has changed significantly. If
+    /// the server's total is too high, closes this thread's largest connection.
+    pub(super) fn enforce_memory_limit(&mut self) {
         let bytes = self.buffer_bytes + self.watch_bytes + self.cache.excess_bytes();
         let memory = &self.shared.memory;
-        if bytes.abs_diff(self.shown_bytes) > MEMORY_STEP_BYTES {
-            memory.count(self.shown_bytes, bytes);
-            self.shown_bytes = bytes;
+        if bytes.abs_diff(self.reported_bytes) > MEMORY_STEP_BYTES {
+            memory.update_connection_bytes(self.reported_bytes, bytes);
+            self.reported_bytes = bytes;
         }
-        if bytes > MEMORY_HOG_BYTES && memory.is_tight() {
-            self.close_worst();
+        if bytes > MEMORY_HOG_BYTES && memory.is_low() {
+            self.close_largest_connection();
         }
     }
 
-    fn close_worst(&mut self) {
+    fn close_largest_connection(&mut self) {
         let shared = Arc::clone(&self.shared);
-        let own = self.own().shared.lock();
-        let taken = self.connections.iter().map(|(slot, conn)| {
-            let watches = own.watches.bytes_of(WatcherId(slot_of(slot)));
+        let io_shared = self.io_handle().shared.lock();
+        let usages = self.connections.iter().map(|(slot, conn)| {
+            let watches = io_shared.watches.bytes_of(WatcherId(slot_of(slot)));
             let shared = conn.shared_output.unsent();
-            (conn.budget.counted + shared + watches, slot)
+            (conn.budget.accounted_bytes + shared + watches, slot)
         });
-        let worst = taken.max();
-        drop(own);
-        let Some((bytes, slot)) = worst.filter(|(bytes, _)| *bytes > MEMORY_HOG_BYTES) else {
+        let largest = usages.max();
+        drop(io_shared);
+        let Some((bytes, slot)) = largest.filter(|(bytes, _)| *bytes > MEMORY_HOG_BYTES) else {
             return;
         };
         if let Some(conn) = self.connections.get_mut(slot)

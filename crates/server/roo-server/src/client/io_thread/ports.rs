@@ -1,5 +1,6 @@
-//! Opens, moves and closes the ports for clients after a reconfiguration. The thread that owns the
-//! listeners does this, so that one port can take the number that the other has just given up.
+//! Opens, moves and closes the plaintext and TLS client ports after a reconfiguration. This runs on
+//! the thread that owns both listeners, so that one listener can reuse the port number that the
+//! other has just released.
 
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -14,7 +15,7 @@ use crate::shared::io_handle::PortChange;
 
 impl Sockets {
     pub(super) fn change_ports(&mut self, changes: &[(Port, PortChange)]) {
-        let wants = |number: u16, wanted: Port| {
+        let will_listen_on = |number: u16, wanted: Port| {
             changes.iter().any(|(port, change)| {
                 *port == wanted && matches!(change, PortChange::Listen(at) if at.port() == number)
             })
@@ -23,8 +24,10 @@ impl Sockets {
             let Some(number) = self.listeners.address(*port).map(|at| at.port()) else {
                 continue;
             };
-            let is_taken_over =
-                !wants(number, *port) && Port::ALL.into_iter().any(|other| wants(number, other));
+            let is_taken_over = !will_listen_on(number, *port)
+                && Port::ALL
+                    .into_iter()
+                    .any(|other| will_listen_on(number, other));
             if *change == PortChange::Close || is_taken_over {
                 self.close_port(*port);
             }
@@ -43,11 +46,11 @@ impl Sockets {
         tracing::info!("closed the {} and its connections", port.key());
         self.publish_address(port);
         for io in &self.shared.clients.io {
-            io.arrive(|arrivals| arrivals.closed.push(port));
+            io.add_arrivals(|arrivals| arrivals.closed.push(port));
         }
     }
 
-    /// If this fails, the port stays where it was.
+    /// Listens on `address`. If that fails, the previous listener stays open.
     fn open_port(&mut self, port: Port, address: SocketAddr) -> Result<(), String> {
         if port == Port::Secure && self.shared.clients.tls.is_none() {
             return Err("there is no certificate; set ssl.keyStore.location and restart".into());
@@ -62,7 +65,7 @@ impl Sockets {
             return Ok(());
         }
         let backlog = self.config.client_port_listen_backlog;
-        let opened = BoundPort::take(port, address).and_then(|bound| bound.listen(backlog));
+        let opened = BoundPort::bind(port, address).and_then(|bound| bound.listen(backlog));
         let mut listener = opened.map_err(|error| error.to_string())?;
         let token = match port {
             Port::Client => CLIENT_PORT,
@@ -78,7 +81,7 @@ impl Sockets {
         Ok(())
     }
 
-    /// Puts a port's address into the configuration in force.
+    /// Stores a listener's address in the server's current configuration.
     fn publish_address(&self, port: Port) {
         let address = self.listeners.address(port);
         let mut current = self.shared.config.lock();
@@ -89,17 +92,18 @@ impl Sockets {
         }
     }
 
-    /// Ends the connections that may have come through a port, wherever it listened at the time.
+    /// Closes all connections that may have been accepted by the listener `port`, including at an
+    /// earlier address.
     pub(super) fn end_connections(&mut self, port: Port) {
         let is_unified = self.config.client_tls.port_unification;
         let mut ended = Vec::new();
         for (slot, conn) in &mut self.connections {
             let has_tls = matches!(conn.transport, Transport::Tls(_));
-            let may_be_of_port = match port {
+            let may_be_from_port = match port {
                 Port::Client => !conn.stream.is_local() && (!has_tls || is_unified),
                 Port::Secure => has_tls,
             };
-            if may_be_of_port {
+            if may_be_from_port {
                 conn.end();
                 ended.push(slot);
             }

@@ -1,5 +1,6 @@
-//! Linearizable reads wait in their connections' input until the leader has confirmed a read index,
-//! and are then served here. The thread requests one for all of them.
+//! Batches linearizable reads. They wait in their connections' input buffers until the leader has
+//! confirmed a read index, which proves that this server's state is recent enough. The I/O thread
+//! requests one read index for all its waiting reads, and then serves them itself.
 
 use std::io;
 use std::sync::atomic::Ordering;
@@ -19,17 +20,17 @@ use crate::shared::io_handle::{ConnectionKey, IoHandle};
 const READ_INDEX_DELAY: u32 = 8;
 
 impl IoThread {
-    /// Waits for sockets or the outbox, unless there is work already. If a request for a read index
-    /// is due, makes it first; while more reads arrive, delays it to include them.
+    /// Waits for socket events or the outbox, unless there is work already. First requests a read
+    /// index if one is due, unless more reads are arriving that could share it.
     pub(super) fn poll(&mut self, polled: &mut Events, poll_plan: &PollPlan) {
-        if !poll_plan.asks {
+        if !poll_plan.is_read_index_due {
             self.poll_for(polled, poll_plan.timeout);
             return;
         }
         self.poll_for(polled, Duration::ZERO);
-        let more = poll_plan.busy || !polled.is_empty();
-        self.sockets.request_read_index(more);
-        if !more {
+        let has_more_work = poll_plan.busy || !polled.is_empty();
+        self.sockets.request_read_index(has_more_work);
+        if !has_more_work {
             self.poll_for(polled, poll_plan.timeout);
         }
     }
@@ -44,9 +45,10 @@ impl IoThread {
 }
 
 impl Sockets {
-    /// Requests a read index for all waiting connections, unless the request is delayed.
-    fn request_read_index(&mut self, more: bool) {
-        if more && self.read_index_delay < READ_INDEX_DELAY {
+    /// Requests a read index for all waiting connections. While `has_more_work` is set, postpones
+    /// that for up to `READ_INDEX_DELAY` rounds.
+    fn request_read_index(&mut self, has_more_work: bool) {
+        if has_more_work && self.read_index_delay < READ_INDEX_DELAY {
             self.read_index_delay += 1;
             return;
         }
@@ -64,8 +66,8 @@ impl Sockets {
         }
     }
 
-    /// Serves the connections of a confirmed request in this round.
-    pub(super) fn take_read_index(&mut self, io: &IoHandle) {
+    /// Wakes the connections whose read index has been confirmed.
+    pub(super) fn wake_confirmed_reads(&mut self, io: &IoHandle) {
         let number = io.read_index.load(Ordering::SeqCst);
         for conn in self.read_indexes.confirmed(number) {
             let key = ConnectionKey::of(conn);

@@ -1,4 +1,5 @@
-//! Counts the replica's replies to requests.
+//! Records statistics about the replies that an I/O thread receives from the replica thread, and
+//! logs slow requests.
 
 use std::net::SocketAddr;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -10,8 +11,8 @@ use roo_proto::jute::Reader;
 use roo_proto::op_code;
 use roo_telemetry::audit::request::AuditedRequest;
 use roo_telemetry::counters::{Counters, ServerStats};
-use roo_telemetry::stats::durations::DurationRuns;
-use roo_telemetry::stats::histogram::Runs;
+use roo_telemetry::stats::durations::DurationBatcher;
+use roo_telemetry::stats::histogram::ValueBatcher;
 use roo_telemetry::stats::{NO_OP, Tally};
 
 use crate::client::connection::Connection;
@@ -25,16 +26,18 @@ pub(super) struct ReplyCounter<'a> {
     now: Time,
     now_us: u64,
     count: usize,
+    /// The total size of the answered requests that counted towards `largeRequestMaxBytes`.
     large_bytes: usize,
     latencies: Tally,
-    updates: Runs<'a>,
-    reads: Runs<'a>,
-    durations: DurationRuns<'a>,
+    write_latencies: ValueBatcher<'a>,
+    read_latencies: ValueBatcher<'a>,
+    durations: DurationBatcher<'a>,
     /// Sizes of the replies without their length prefix. Handshakes aren't included.
     sizes: Tally,
-    /// Slow requests are logged; 0 means never.
+    /// Requests that take at least this long are logged; 0 disables that.
     slow_ms: u64,
-    /// The last request, if it was slow. Its details may follow.
+    /// The last request, if it was slow. It isn't logged yet, because `add_slow_details` may
+    /// follow.
     slow: Option<SlowRequest>,
 }
 
@@ -45,7 +48,7 @@ struct SlowRequest {
     op: i32,
     path: String,
     total_ms: u64,
-    /// How much of it was for the disks and the quorum.
+    /// The part of `total_ms` that was spent waiting for the disks and the quorum.
     commit_ms: u64,
 }
 
@@ -64,7 +67,7 @@ impl SlowRequest {
 }
 
 impl<'a> ReplyCounter<'a> {
-    /// `now` is given in both units of the clock.
+    /// `now` and `now_us` are the same instant, in milliseconds and in microseconds.
     pub(super) fn new(shared: &'a Shared, (now, now_us): (Time, u64), slow_ms: u64) -> Self {
         Self {
             shared,
@@ -73,9 +76,9 @@ impl<'a> ReplyCounter<'a> {
             count: 0,
             large_bytes: 0,
             latencies: Tally::default(),
-            updates: Runs::of(&shared.stats.update_latency),
-            reads: Runs::of(&shared.stats.read_latency),
-            durations: DurationRuns::of(&shared.stats.request_durations),
+            write_latencies: ValueBatcher::new(&shared.stats.update_latency),
+            read_latencies: ValueBatcher::new(&shared.stats.read_latency),
+            durations: DurationBatcher::new(&shared.stats.request_durations),
             sizes: Tally::default(),
             slow_ms,
             slow: None,
@@ -104,9 +107,9 @@ impl<'a> ReplyCounter<'a> {
         if code == ErrorCode::THROTTLED_OP.0 {
             Counters::inc(&self.shared.stats.counters.throttled_ops);
         }
-        let shown = if refused { NO_OP } else { pending.op };
-        conn.record_reply(shown, pending.xid, Zxid(zxid), self.now, latency);
-        // Commands for the server aren't part of its work for clients.
+        let reported_op = if refused { NO_OP } else { pending.op };
+        conn.record_reply(reported_op, pending.xid, Zxid(zxid), self.now, latency);
+        // Admin commands don't count towards the latency statistics.
         if pending.op == op_code::ADMIN {
             return None;
         }
@@ -124,9 +127,9 @@ impl<'a> ReplyCounter<'a> {
         }
         // Creating a session is a transaction, too.
         if is_write || pending.op == op_code::CREATE_SESSION {
-            self.updates.add(latency);
+            self.write_latencies.add(latency);
         } else {
-            self.reads.add(latency);
+            self.read_latencies.add(latency);
         }
         let took_us = self.now_us.saturating_sub(pending.arrived_us);
         self.durations.add(pending.op, took_us);
@@ -137,7 +140,7 @@ impl<'a> ReplyCounter<'a> {
     }
 
     /// Adds the details of the last request: its path, and how long it took to be committed.
-    pub(super) fn explain(&mut self, path: &[u8], commit_ms: u64) {
+    pub(super) fn add_slow_details(&mut self, path: &[u8], commit_ms: u64) {
         if let Some(slow) = &mut self.slow {
             slow.path = String::from_utf8_lossy(path).into_owned();
             slow.commit_ms = commit_ms;
@@ -151,21 +154,23 @@ impl<'a> ReplyCounter<'a> {
     }
 
     /// Subtracts the answered requests from those in flight, and publishes the statistics.
-    pub(super) fn show(mut self) {
+    pub(super) fn publish(mut self) {
         self.log_slow();
         if self.count == 0 {
             return;
         }
         let (shared, stats) = (self.shared, &self.shared.stats);
-        shared.clients.release(self.count, self.large_bytes);
+        shared
+            .clients
+            .remove_outstanding(self.count, self.large_bytes);
         stats.latency.merge(&self.latencies);
         let bytes = &stats.counters.response_bytes;
         count_sent(stats, self.count as u64, &self.sizes, bytes);
     }
 }
 
-/// Counts packets to clients. `sizes` are those of replies or watch events, without their length
-/// prefixes, and `bytes` counts their sum.
+/// Counts packets sent to clients. `sizes` has their sizes without the length prefixes, and their
+/// sum is added to the counter `bytes`.
 pub(super) fn count_sent(stats: &ServerStats, packets: u64, sizes: &Tally, bytes: &AtomicU64) {
     let sent = &stats.counters.packets_sent;
     sent.fetch_add(packets, Ordering::Relaxed);

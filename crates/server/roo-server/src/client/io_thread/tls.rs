@@ -1,4 +1,5 @@
-//! Reads from connections that use TLS, or may: handshakes, and whom they prove.
+//! Reads from connections that may use TLS: detects the protocol, runs the handshake, and derives
+//! the client's identities from its certificate.
 //!
 //! This happens before the state is locked, because a handshake takes about a millisecond.
 
@@ -15,12 +16,12 @@ use crate::security::acceptor::TlsAcceptor;
 use crate::shared::Shared;
 
 /// Reads and decrypts what a client has sent. Returns the number of bytes.
-pub(super) fn read(shared: &Shared, conn: &mut Connection, space: &mut [u8], now: Time) -> usize {
+pub(super) fn read(shared: &Shared, conn: &mut Connection, buffer: &mut [u8], now: Time) -> usize {
     let Some(acceptor) = &shared.clients.tls else {
-        return conn.read(space);
+        return conn.read(buffer);
     };
     if matches!(conn.transport, Transport::Undetermined) {
-        match determine(acceptor, &shared.stats.counters, &conn.stream) {
+        match detect_transport(acceptor, &shared.stats.counters, &conn.stream) {
             Ok(Some(transport)) => {
                 if matches!(transport, Transport::Plain) {
                     count_plaintext(&shared.stats.counters, conn.peer);
@@ -32,34 +33,34 @@ pub(super) fn read(shared: &Shared, conn: &mut Connection, space: &mut [u8], now
             Ok(None) => conn.readable = false,
             Err(why) => {
                 tracing::debug!(peer = %conn.peer, why, "cannot serve a client");
-                fail(conn);
+                mark_dead(conn);
             }
         }
     }
     let Transport::Tls(tls) = &mut conn.transport else {
         return if conn.wants_read() {
-            conn.read(space)
+            conn.read(buffer)
         } else {
             0
         };
     };
-    let received = match tls.receive(&mut conn.stream, conn.hung_up, space) {
+    let received = match tls.receive(&mut conn.stream, conn.hung_up, buffer) {
         Ok(received) => received,
-        Err(broken) => {
+        Err(failure) => {
             let is_handshaking = conn.transport.is_handshaking();
-            refuse(shared, acceptor, conn, &broken, is_handshaking, now);
+            handle_tls_failure(shared, acceptor, conn, &failure, is_handshaking, now);
             return 0;
         }
     };
     conn.readable = received.has_more;
-    conn.at_end = received.at_end;
-    if received.is_welcome {
+    conn.at_eof = received.at_eof;
+    if received.has_completed_handshake {
         match acceptor.identify(conn.peer.ip(), &conn.ids, tls.certificates()) {
             Ok(ids) => conn.ids = ids.into(),
             Err(why) => {
                 Counters::inc(&shared.stats.counters.auth_failed_count);
-                report(shared, acceptor, conn, &why, now);
-                fail(conn);
+                log_refusal(shared, acceptor, conn, &why, now);
+                mark_dead(conn);
                 return 0;
             }
         }
@@ -76,8 +77,9 @@ pub(super) fn count_plaintext(counters: &Counters, peer: SocketAddr) {
     });
 }
 
-/// Finds out what a client speaks that may use either; `None` if it hasn't said anything yet.
-fn determine(
+/// Detects whether a client uses TLS, on a port that accepts both TLS and plaintext; `None` if it
+/// hasn't sent anything yet.
+fn detect_transport(
     acceptor: &TlsAcceptor,
     counters: &Counters,
     socket: &Stream,
@@ -97,20 +99,20 @@ fn determine(
     }
 }
 
-fn refuse(
+fn handle_tls_failure(
     shared: &Shared,
     acceptor: &TlsAcceptor,
     conn: &mut Connection,
-    broken: &TlsFailure,
+    failure: &TlsFailure,
     is_handshaking: bool,
     now: Time,
 ) {
-    match broken {
+    match failure {
         TlsFailure::Tls(error) if is_handshaking => {
             let counters = &shared.stats.counters;
             Counters::inc(&counters.unsuccessful_handshake);
             Counters::inc(&counters.auth_failed_count);
-            report(shared, acceptor, conn, &acceptor.explain(error), now);
+            log_refusal(shared, acceptor, conn, &acceptor.explain(error), now);
         }
         TlsFailure::Tls(error) => {
             tracing::debug!(peer = %conn.peer, %error, "closed a client that violates TLS");
@@ -119,18 +121,18 @@ fn refuse(
             tracing::debug!(peer = %conn.peer, %error, "cannot read from a client");
         }
     }
-    fail(conn);
+    mark_dead(conn);
 }
 
 /// Tells the operator why a client was refused.
-fn report(shared: &Shared, acceptor: &TlsAcceptor, conn: &Connection, why: &str, now: Time) {
+fn log_refusal(shared: &Shared, acceptor: &TlsAcceptor, conn: &Connection, why: &str, now: Time) {
     acceptor.log_refusal(conn.peer, why, now);
     if let Some(audit) = shared.audit() {
-        audit.denied(&conn.client(), "authenticate", why);
+        audit.log_denied(&conn.client(), "authenticate", why);
     }
 }
 
-const fn fail(conn: &mut Connection) {
+const fn mark_dead(conn: &mut Connection) {
     conn.readable = false;
     conn.phase = Phase::Dead;
 }

@@ -1,4 +1,9 @@
-//! The parts of a round: reading, the turns of connections while the state is locked, and sending.
+//! The phases of one round of an I/O thread's event loop: read from the sockets, serve the requests
+//! while the state is locked, and send the output.
+//!
+//! Each connection is served in a *turn*. A *light turn* only allows cheap requests. Expensive work
+//! needs a *full turn*, which is charged to the round's work budget; if that is used up, the
+//! connection is *deferred* to a later round.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -6,9 +11,9 @@ use std::sync::atomic::Ordering;
 use roo_base::limits;
 use roo_proto::ids::Time;
 use roo_telemetry::counters::Counters;
-use roo_telemetry::stats::histogram::Runs;
+use roo_telemetry::stats::histogram::ValueBatcher;
 
-use super::{Sockets, account, slot_of, tls};
+use super::{Sockets, publish_round_stats, slot_of, tls};
 use crate::client::connection::{Connection, Phase};
 use crate::client::scheduler::Scheduler;
 use crate::client::serving::{Round, RoundTally};
@@ -16,7 +21,7 @@ use crate::client::transport::Transport;
 use crate::client::work_budget;
 use crate::shared::io_handle::IoHandle;
 
-/// Bytes of a round's input that are set aside for each of its connections.
+/// The bytes of the shared read buffer that are reserved for each connection in the round.
 const READ_RESERVE_BYTES: usize = 1024;
 
 /// Work that an I/O thread does before it releases the state's lock, in units of about 10 ns.
@@ -25,7 +30,7 @@ const LOCKED_WORK: usize = 200_000;
 impl Sockets {
     /// Reads from the readable sockets of the round into one buffer.
     pub(super) fn read_sockets(&mut self, now: Time) {
-        let mut at = 0;
+        let mut offset = 0;
         let slots = self.scheduler.round();
         for (index, slot) in slots.iter().enumerate() {
             let conn = self.connections.get_mut(*slot);
@@ -33,8 +38,9 @@ impl Sockets {
                 continue;
             };
             let reserved = (slots.len() - 1 - index) * READ_RESERVE_BYTES;
-            let end = (at + limits::READ_STEP_BYTES).min(self.arena.len().saturating_sub(reserved));
-            let Some(space) = self.arena.get_mut(at..end).filter(|it| !it.is_empty()) else {
+            let end =
+                (offset + limits::READ_STEP_BYTES).min(self.arena.len().saturating_sub(reserved));
+            let Some(buffer) = self.arena.get_mut(offset..end).filter(|it| !it.is_empty()) else {
                 continue;
             };
             let dialect = conn.dialect.as_ref();
@@ -43,23 +49,23 @@ impl Sockets {
                 continue;
             }
             let n = match conn.transport {
-                Transport::Plain => conn.read(space),
+                Transport::Plain => conn.read(buffer),
                 Transport::Undetermined | Transport::Tls(_) => {
-                    tls::read(&self.shared, conn, space, now)
+                    tls::read(&self.shared, conn, buffer, now)
                 }
             };
             if conn.dialect.is_some() {
-                conn.translate(space.get(..n).unwrap_or_default());
+                conn.translate(buffer.get(..n).unwrap_or_default());
                 Counters::add(&self.shared.stats.counters.bytes_received_count, n);
             } else if n > 0 {
-                self.chunks.push((*slot, at, at + n));
+                self.chunks.push((*slot, offset, offset + n));
                 Counters::add(&self.shared.stats.counters.bytes_received_count, n);
-                at += n;
+                offset += n;
             }
         }
     }
 
-    /// The part of a round for which the state is locked.
+    /// Takes the outbox and serves the round's requests, with the state locked.
     pub(super) fn serve(&mut self, now: Time) {
         let io = Arc::clone(&self.shared.clients.io[self.index]);
         let has_work = io.has_output.swap(false, Ordering::SeqCst)
@@ -74,39 +80,39 @@ impl Sockets {
     }
 
     /// Locks the state and serves connections until each has had its turn or the lock has been held
-    /// for too long. Between two calls, committed transactions can be applied. `next` counts the
-    /// chunks, and then the connections, that are done. Returns whether any are left.
+    /// for too long. Between two calls, committed transactions can be applied. `next` is where to
+    /// resume: (index in `chunks`, index in the round's connections). Returns whether work remains.
     fn serve_some(&mut self, io: &IoHandle, now: Time, next: &mut (usize, usize)) -> bool {
         let shared = Arc::clone(&self.shared);
         let state = shared.state.read();
-        let mut own = io.shared.lock();
-        self.take_read_index(io);
-        self.take_outbox(&shared, &mut own, now);
+        let mut io_shared = io.shared.lock();
+        self.wake_confirmed_reads(io);
+        self.take_outbox(&shared, &mut io_shared, now);
         self.scheduler.admit(limits::ROUND_CONNECTIONS);
-        self.update_tenants(&state, &mut own);
+        self.update_tenants(&state, &mut io_shared);
         let mut round = Round {
             shared: &shared,
             config: &self.config,
             state: &state,
-            io: &mut own,
+            io: &mut io_shared,
             io_index: self.index,
             now,
             now_us: self.began_us,
             events: &mut self.events,
-            spare: &mut self.spare,
+            buffer_pool: &mut self.buffer_pool,
             cache: &mut self.cache,
             chunk_pool: &mut self.chunk_pool,
             words: &self.words,
-            calls: &self.calls,
-            line: &mut self.line,
+            admin_calls: &self.admin_calls,
+            wait_queue: &mut self.wait_queue,
             tenants: (!self.tenants.is_empty()).then_some(&self.tenants),
             delays: &mut self.delays,
             read_indexes: &mut self.read_indexes,
-            stall_times: Runs::of(&shared.stats.request_throttle_queue_time),
+            stall_times: ValueBatcher::new(&shared.stats.request_throttle_queue_time),
             tally: RoundTally::default(),
             work: 0,
             full_turn: None,
-            is_tight: shared.memory.is_tight(),
+            is_memory_low: shared.memory.is_low(),
         };
         let (connections, scheduler) = (&mut self.connections, &mut self.scheduler);
         while let Some((slot, from, to)) = self.chunks.get(next.0).copied()
@@ -134,10 +140,10 @@ impl Sockets {
         }
         let tally = std::mem::take(&mut round.tally);
         drop(round);
-        self.count_watches(&mut own);
-        drop(own);
+        self.count_watches(&mut io_shared);
+        drop(io_shared);
         drop(state);
-        account(&shared, &tally, self.began_us);
+        publish_round_stats(&shared, &tally, self.began_us);
         more
     }
 
@@ -150,7 +156,7 @@ impl Sockets {
     }
 
     /// Sends pending output, closes dead connections, and passes the round's events to the replica.
-    pub(super) fn finish(&mut self) {
+    pub(super) fn finish_round(&mut self) {
         self.write_audit_lines();
         for slot in self.scheduler.end_round() {
             let Some(conn) = self.connections.get_mut(slot) else {
@@ -159,14 +165,14 @@ impl Sockets {
             let unsent = conn.unsent();
             let mut may_send = std::mem::take(&mut conn.budget.had_full_turn)
                 || unsent <= limits::LIGHT_OUTPUT_BYTES;
-            if !may_send && self.scheduler.spare_work().is_some() {
+            if !may_send && self.scheduler.unused_budget().is_some() {
                 self.scheduler
                     .charge(slot, work_budget::work_of_write(unsent), true);
                 may_send = true;
             }
-            conn.budget.is_sending = !may_send || conn.flush(&mut self.spare);
+            conn.budget.is_sending = !may_send || conn.flush(&mut self.buffer_pool);
             let memory = conn.memory();
-            let counted = std::mem::replace(&mut conn.budget.counted, memory);
+            let counted = std::mem::replace(&mut conn.budget.accounted_bytes, memory);
             self.buffer_bytes = self.buffer_bytes - counted + memory;
             let is_open = conn.phase != Phase::Dead;
             if is_open && conn.unsent() > self.config.connection_write_queue_max_bytes {
@@ -174,41 +180,38 @@ impl Sockets {
                 tracing::warn!(peer = %conn.peer, session = %conn.session, "closed a client: its unread replies and events exceed connectionWriteQueueMaxBytes");
                 conn.phase = Phase::Dead;
             }
-            let waits_for_reader = conn.unsent() > self.config.connection_write_queue_bytes;
-            let waits_for_others = conn.stalled.is_some()
-                || conn.awaits_lease.is_some()
+            let has_slow_reader = conn.unsent() > self.config.connection_write_queue_bytes;
+            let is_blocked = conn.throttled_since.is_some()
+                || conn.awaiting_lease_since.is_some()
                 || conn.delayed_until.is_some()
-                || conn.read_index.waits();
-            let is_deferred = conn.budget.is_over || conn.budget.is_sending;
-            let mut continues = conn.wants_read();
+                || conn.read_index.is_waiting();
+            let is_deferred = conn.budget.is_exhausted || conn.budget.is_sending;
+            let mut should_requeue = conn.wants_read();
             if is_deferred {
                 self.scheduler.defer(slot);
-            } else if conn.paused
-                && conn.in_flight.is_empty()
-                && !waits_for_reader
-                && !waits_for_others
-            {
+            } else if conn.paused && conn.in_flight.is_empty() && !has_slow_reader && !is_blocked {
                 // The replies it waited for are sent, so the remaining packets can be served.
                 conn.paused = false;
-                continues = true;
+                should_requeue = true;
             }
             // After the end of the input, requests already received are still served, and
             // four-letter words answered.
-            if conn.at_end && !conn.paused && !is_deferred && conn.phase != Phase::AwaitAnswer {
+            if conn.at_eof && !conn.paused && !is_deferred && conn.phase != Phase::AwaitAnswer {
                 conn.phase = Phase::Dead;
             }
             if conn.phase == Phase::Dead {
                 self.drop_connection(slot);
-            } else if continues {
+            } else if should_requeue {
                 self.enqueue(slot);
             }
         }
         self.shared.inbox.push_all(&mut self.events);
-        self.spare_memory();
+        self.enforce_memory_limit();
     }
 }
 
-/// The turn of a connection that was woken. It's a light one, unless there is work to spare.
+/// Serves a connection that has just become ready. It gets a full turn if the round has unused work
+/// budget, otherwise a light turn.
 fn first_turn(
     round: &mut Round<'_>,
     scheduler: &mut Scheduler,
@@ -216,27 +219,28 @@ fn first_turn(
     conn: &mut Connection,
     received: &[u8],
 ) {
-    if conn.budget.is_over {
+    if conn.budget.is_exhausted {
         conn.input.extend_from_slice(received);
-        // Pings behind a deferred request keep the session alive.
+        // Pings that are queued after a deferred request must still keep the session alive.
         if conn.readable && conn.phase == Phase::Serving {
             round.io.touch(slot_of(slot), round.now);
         }
         return;
     }
-    round.full_turn = scheduler.spare_work();
-    // Output that was waiting before isn't paid for.
+    round.full_turn = scheduler.unused_budget();
+    // This turn isn't charged for a large backlog of output, so it doesn't entitle the connection
+    // to send one.
     conn.budget.had_full_turn |=
         round.full_turn.is_some() && conn.unsent() <= limits::LIGHT_OUTPUT_BYTES;
     let before = round.work;
     serve_input(round, slot, conn, received);
     scheduler.charge(slot, round.work - before, round.full_turn.is_some());
-    if conn.budget.is_over {
+    if conn.budget.is_exhausted {
         scheduler.defer(slot);
     }
 }
 
-/// The turn of a connection that was deferred, which may cause this much work.
+/// Gives a deferred connection a full turn, with a budget of `work`.
 fn deferred_turn(
     round: &mut Round<'_>,
     scheduler: &mut Scheduler,
@@ -247,19 +251,19 @@ fn deferred_turn(
     let before = round.work;
     round.work += work_budget::work_of_write(conn.unsent());
     conn.budget.had_full_turn = true;
-    let serves = conn.budget.may_serve(conn.unsent());
-    if serves {
-        conn.budget.is_over = false;
+    let may_serve = conn.budget.may_serve(conn.unsent());
+    if may_serve {
+        conn.budget.is_exhausted = false;
         round.full_turn = Some(work);
         serve_input(round, slot, conn, &[]);
     }
     scheduler.charge(slot, round.work - before, true);
-    if serves && conn.budget.keeps_place() {
+    if may_serve && conn.budget.keeps_queue_position() {
         scheduler.put_back(slot);
     }
 }
 
-/// Serves the input that a connection has kept, and what it has just received.
+/// Serves a connection's buffered input, followed by the newly `received` bytes.
 fn serve_input(round: &mut Round<'_>, slot: usize, conn: &mut Connection, received: &[u8]) {
     let is_closing = |conn: &Connection| matches!(conn.phase, Phase::Dead | Phase::Flushing);
     if !conn.input.is_empty() {
@@ -278,5 +282,5 @@ fn serve_input(round: &mut Round<'_>, slot: usize, conn: &mut Connection, receiv
         }
     }
     let since = conn.budget.deferred_at.unwrap_or(round.now);
-    conn.budget.deferred_at = conn.budget.is_over.then_some(since);
+    conn.budget.deferred_at = conn.budget.is_exhausted.then_some(since);
 }

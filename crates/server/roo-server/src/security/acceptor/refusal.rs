@@ -2,13 +2,16 @@
 
 use rustls::{AlertDescription, CertificateError, Error, InvalidMessage, PeerIncompatible};
 
-/// A text for the log. `trust_store` is the key that names the clients' authorities.
+/// Describes a handshake error for the log. `trust_store` is the name of the setting for the CAs
+/// that clients' certificates are checked against.
 pub(super) fn explain(error: &Error, trust_store: &str) -> String {
     let text = match error {
         Error::NoCertificatesPresented => {
             "it presented no certificate; give the client one, or set ssl.clientAuth=want"
         }
-        Error::InvalidCertificate(problem) => return certificate(problem, trust_store),
+        Error::InvalidCertificate(problem) => {
+            return explain_certificate_error(problem, trust_store);
+        }
         Error::PeerIncompatible(
             PeerIncompatible::SupportedVersionsExtensionRequired
             | PeerIncompatible::ServerTlsVersionIsDisabledByOurConfig
@@ -25,13 +28,13 @@ pub(super) fn explain(error: &Error, trust_store: &str) -> String {
         Error::InvalidMessage(InvalidMessage::InvalidContentType) => {
             "it doesn't speak TLS; configure TLS for the client, or let it use clientPort"
         }
-        Error::AlertReceived(alert) => return rejected(*alert),
+        Error::AlertReceived(alert) => return explain_alert(*alert),
         _ => return error.to_string(),
     };
     text.into()
 }
 
-fn certificate(problem: &CertificateError, trust_store: &str) -> String {
+fn explain_certificate_error(problem: &CertificateError, trust_store: &str) -> String {
     let text = match problem {
         CertificateError::Expired | CertificateError::ExpiredContext { .. } => {
             "its certificate has expired; renew it"
@@ -70,8 +73,8 @@ fn certificate(problem: &CertificateError, trust_store: &str) -> String {
     text.into()
 }
 
-/// The client has refused this server.
-fn rejected(alert: AlertDescription) -> String {
+/// Describes the alert with which a client has aborted the handshake.
+fn explain_alert(alert: AlertDescription) -> String {
     match alert {
         AlertDescription::CertificateExpired => {
             "according to the client's clock, this server's certificate has expired or isn't valid \

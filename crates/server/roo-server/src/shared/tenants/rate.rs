@@ -1,15 +1,15 @@
-//! A rate that several threads charge. It allows a burst of one second.
+//! A lock-free rate limiter that several threads share. It allows a burst of one second's worth.
 
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use roo_base::limits;
 use roo_proto::ids::Time;
 
-const MS_NS: u64 = 1_000_000;
-const SECOND_NS: u64 = 1000 * MS_NS;
+const NS_PER_MS: u64 = 1_000_000;
+const NS_PER_SECOND: u64 = 1000 * NS_PER_MS;
 
-/// When everything charged so far would be done, one after another at the allowed rate, in ns.
-/// Source: the generic cell rate algorithm, ITU-T I.371.
+/// Holds the time, in ns, by which all work charged so far would be done at the allowed rate. This
+/// is the "theoretical arrival time" of the generic cell rate algorithm, ITU-T I.371.
 #[derive(Debug, Default)]
 pub(super) struct Rate(AtomicU64);
 
@@ -18,21 +18,24 @@ impl Rate {
     #[must_use]
     pub(super) fn wait_ms(&self, now: Time) -> u64 {
         let ahead = self.0.load(Ordering::Relaxed).saturating_sub(in_ns(now));
-        ahead.saturating_sub(SECOND_NS) / MS_NS
+        ahead.saturating_sub(NS_PER_SECOND) / NS_PER_MS
     }
 
-    /// Charges `amount`, of which `per_second` are allowed. If it's at most `small`, what can't be made
-    /// up for within [`limits::RATE_DEBT_MS`] is forgotten: such requests are served even out of turn.
-    pub(super) fn charge(&self, now: Time, amount: u64, per_second: u64, small: u64) {
+    /// Charges `amount` against a limit of `per_second`.
+    ///
+    /// Amounts up to `max_small` never push the wait beyond [`limits::MAX_THROTTLE_DELAY_MS`]. Small
+    /// requests are served even when the limit is exceeded, so the wait would otherwise grow
+    /// without bound.
+    pub(super) fn charge(&self, now: Time, amount: u64, per_second: u64, max_small: u64) {
         let now = in_ns(now);
-        let cost = amount.saturating_mul(SECOND_NS) / per_second.max(1);
-        let latest = if amount <= small {
-            now + SECOND_NS + limits::RATE_DEBT_MS * MS_NS
+        let cost = amount.saturating_mul(NS_PER_SECOND) / per_second.max(1);
+        let latest = if amount <= max_small {
+            now + NS_PER_SECOND + limits::MAX_THROTTLE_DELAY_MS * NS_PER_MS
         } else {
             u64::MAX
         };
         let charged = |until: u64| Some(until.max(now).saturating_add(cost).min(latest).max(until));
-        // This closure never refuses.
+        // The update can't fail, because the closure always returns `Some`.
         let _ = self
             .0
             .fetch_update(Ordering::Relaxed, Ordering::Relaxed, charged);
@@ -45,7 +48,7 @@ impl Rate {
 }
 
 const fn in_ns(time: Time) -> u64 {
-    time.0.saturating_mul(MS_NS)
+    time.0.saturating_mul(NS_PER_MS)
 }
 
 #[cfg(test)]
@@ -94,10 +97,10 @@ mod tests {
         assert_eq!(rate.wait_ms(now), 500);
         assert_eq!(rate.wait_ms(Time(5_300)), 200);
         (0..100).for_each(|_| rate.charge(now, 1, 1, 1));
-        assert_eq!(rate.wait_ms(now), limits::RATE_DEBT_MS);
-        assert_eq!(rate.wait_ms(Time(5_000 + limits::RATE_DEBT_MS)), 0);
+        assert_eq!(rate.wait_ms(now), limits::MAX_THROTTLE_DELAY_MS);
+        assert_eq!(rate.wait_ms(Time(5_000 + limits::MAX_THROTTLE_DELAY_MS)), 0);
         rate.charge(now, 60, 1, 1);
         rate.charge(now, 1, 1, 1);
-        assert_eq!(rate.wait_ms(now), limits::RATE_DEBT_MS + 60_000);
+        assert_eq!(rate.wait_ms(now), limits::MAX_THROTTLE_DELAY_MS + 60_000);
     }
 }

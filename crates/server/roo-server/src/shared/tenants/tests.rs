@@ -43,9 +43,15 @@ fn a_tenant_waits_for_the_slower_of_its_rates() {
     };
     let now = Time(1000);
     tenant.charge(now, 1, 4000);
-    assert_eq!(tenant.wait(now), Some((3000, ("bytesPerSecond", 1000))));
+    assert_eq!(
+        tenant.required_delay(now),
+        Some((3000, ("bytesPerSecond", 1000)))
+    );
     tenant.charge(now, 60, 0);
-    assert_eq!(tenant.wait(now), Some((5100, ("requestsPerSecond", 10))));
+    assert_eq!(
+        tenant.required_delay(now),
+        Some((5100, ("requestsPerSecond", 10)))
+    );
 }
 
 /// How many operations and bytes pass in 1,000 s if 20 connections always have such a request waiting.
@@ -60,8 +66,12 @@ fn passed(limits: ServiceLimits, operations: u64, bytes: u64) -> (u64, u64) {
     let (mut free_at, mut passed) = ([0; 20], 0);
     for now in (0..1_000_000).step_by(100).map(Time) {
         for at in free_at.iter_mut().filter(|at| **at <= now.0) {
-            *at = now.0 + tenant.wait(now).map_or(0, |(ms, _)| ms).min(LONGEST_MS);
-            let refusal = tenant.refusal(now, operations, bytes > SMALL_BYTES, LONGEST_MS);
+            *at = now.0
+                + tenant
+                    .required_delay(now)
+                    .map_or(0, |(ms, _)| ms)
+                    .min(LONGEST_MS);
+            let refusal = tenant.exceeded_limit(now, operations, bytes > SMALL_BYTES, LONGEST_MS);
             if refusal.is_none() {
                 tenant.charge(now, operations, bytes);
                 passed += 1;

@@ -1,4 +1,4 @@
-//! How fast the backup works.
+//! Paces the continuous backup, according to the write load and to how far the backup lags.
 //!
 //! Saving changes takes disk bandwidth from the log: at full load, reading them again and writing
 //! them to the same disk would cost half of the throughput. So while clients write a lot, the backup
@@ -9,57 +9,58 @@ use std::time::Duration;
 
 use roo_proto::ids::Time;
 
-/// How long the backup takes for a segment of 8 MiB at least, in ms, while it isn't far behind.
+/// The minimum time per segment of 8 MiB, unless the backup is far behind.
 const BACKUP_MIN_INTERVAL_MS: u64 = 100;
 
-/// The least time for a segment while the server logs more than [`BACKUP_BUSY_RATE`], in ms.
+/// The minimum time per segment while the server logs more than [`BACKUP_BUSY_RATE`].
 const BACKUP_BUSY_INTERVAL_MS: u64 = 2000;
 
 /// The server is busy while it logs more bytes per second than this.
 const BACKUP_BUSY_RATE: u64 = 16 << 20;
 
-/// The rate is measured over this time at least, in ms.
+/// The minimum period over which the write rate is measured.
 const BACKUP_MEASURE_MS: u64 = 1000;
 
-/// When the oldest unsaved change is this old, the backup works as fast as it can, in ms.
+/// When the oldest unsaved change is this old, the backup runs without pauses.
 const BACKUP_LAG_MS: u64 = 60_000;
 
-/// How much isn't saved yet, and how much clients write.
+/// Tracks how much of the log isn't backed up yet, and how fast the log grows.
 #[derive(Debug)]
 pub(super) struct Backlog {
-    /// The part of what the server has logged since its start that is saved, in bytes.
+    /// The bytes logged since the server's start that are backed up.
     saved: u64,
-    /// The part that isn't.
+    /// The bytes logged since the server's start that aren't backed up yet.
     unsaved: u64,
     /// When the rate was measured last, and how much had been logged by then.
-    measured: (Time, u64),
+    last_measurement: (Time, u64),
     /// How much the server logs, in bytes per second.
     rate: u64,
 }
 
 impl Backlog {
-    /// Nothing that the server has logged so far is saved.
+    /// Starts measuring at `now`, when the server has logged `logged` bytes since its start.
     pub(super) const fn new(now: Time, logged: u64) -> Self {
         Self {
             saved: 0,
             unsaved: 0,
-            measured: (now, logged),
+            last_measurement: (now, logged),
             rate: 0,
         }
     }
 
-    /// Takes note of a round. The server has `logged` this many bytes since its start.
+    /// Records an upload of `uploaded` bytes. `logged` is the total that the server has logged
+    /// since its start, and `is_complete` says whether the backup has caught up.
     pub(super) fn add(&mut self, now: Time, logged: u64, uploaded: u64, is_complete: bool) {
         self.saved = match is_complete {
             true => logged,
             false => logged.min(self.saved.saturating_add(uploaded)),
         };
         self.unsaved = logged - self.saved;
-        let (then, before) = self.measured;
+        let (then, before) = self.last_measurement;
         let ms = now.millis_since(then);
         if ms >= BACKUP_MEASURE_MS {
             self.rate = logged.saturating_sub(before).saturating_mul(1000) / ms;
-            self.measured = (now, logged);
+            self.last_measurement = (now, logged);
         }
     }
 
@@ -67,17 +68,18 @@ impl Backlog {
     /// old, and the server keeps up to `max_bytes` of unsaved logs.
     pub(super) fn pause(&self, took: u64, lag: u64, max_bytes: u64) -> Duration {
         let is_busy = self.rate > BACKUP_BUSY_RATE;
-        let usual = match is_busy {
+        let base_interval_ms = match is_busy {
             true => BACKUP_BUSY_INTERVAL_MS,
             false => BACKUP_MIN_INTERVAL_MS,
         };
-        // In thousandths of what is acceptable.
-        let used = |now: u64, limit: u64| now.saturating_mul(1000).checked_div(limit);
+        // How much of the acceptable lag and space is used, in thousandths. Beyond half, the
+        // interval shrinks linearly to zero.
+        let used = |value: u64, limit: u64| value.saturating_mul(1000).checked_div(limit);
         let used_time = used(lag, BACKUP_LAG_MS).unwrap_or(1000);
         let used_space = used(self.unsaved, max_bytes / 4 * 3).unwrap_or(1000);
-        let left = 1000_u64.saturating_sub(used_time.max(used_space));
-        let wanted = usual * left.min(500) / 500;
-        Duration::from_millis(wanted.saturating_sub(took))
+        let headroom = 1000_u64.saturating_sub(used_time.max(used_space));
+        let interval_ms = base_interval_ms * headroom.min(500) / 500;
+        Duration::from_millis(interval_ms.saturating_sub(took))
     }
 }
 

@@ -1,4 +1,5 @@
-//! The threads that wait for overlapping syncs, while the storage thread writes the next records.
+//! Helper threads that sync the log concurrently (overlapping syncs), while the storage thread
+//! writes the next records.
 
 use std::sync::atomic::Ordering;
 use std::sync::mpsc::{Receiver, Sender, channel};
@@ -6,12 +7,12 @@ use std::thread::{Builder, Scope};
 use std::time::Instant;
 
 use parking_lot::MutexGuard;
-use roo_base::fatal::PoisonGuard;
+use roo_base::fatal::ExitOnPanic;
 use roo_store::error::StoreError;
 use roo_store::log::pending_sync::PendingSync;
 use roo_zab::effect::FileEffect;
 
-use super::{LogSyncer, Storage, StorageInput, log_failed};
+use super::{LogSyncer, Storage, StorageInput, abort_on_log_error};
 
 /// A sync for another thread.
 pub(super) struct SyncJob {
@@ -20,7 +21,7 @@ pub(super) struct SyncJob {
     is_alone: bool,
 }
 
-/// Starts the threads when they are needed. They end when this is dropped.
+/// A pool of sync threads, which are started on demand and end when the pool is dropped.
 pub(super) struct SyncThreads<'scope, 'env> {
     scope: &'scope Scope<'scope, 'env>,
     threads: Vec<Sender<SyncJob>>,
@@ -33,7 +34,7 @@ impl<'scope, 'env> SyncThreads<'scope, 'env> {
     }
 
     /// The index of an idle thread; `None` if the system can't start another one.
-    fn idle(&mut self, storage: &'env Storage, syncer: &mut LogSyncer) -> Option<usize> {
+    fn idle_thread(&mut self, storage: &'env Storage, syncer: &mut LogSyncer) -> Option<usize> {
         if syncer.idle_threads.is_empty() {
             let (index, (sender, jobs)) = (self.threads.len(), channel());
             let thread = Builder::new().name(format!("roo-sync-{index}"));
@@ -68,9 +69,9 @@ impl Storage {
             .wait_while(syncer, |syncer| !syncer.syncing.is_empty());
     }
 
-    /// Writes a batch and lets another thread sync it, if that is possible and helps. Otherwise the
-    /// caller must go on with [`Storage::work`].
-    pub(super) fn overlap<'env>(
+    /// Writes a batch and hands its sync to a helper thread, if that is possible and useful.
+    /// Returns false if the caller must finish the batch with [`Storage::work`].
+    pub(super) fn try_overlapping_sync<'env>(
         &'env self,
         threads: &mut SyncThreads<'_, 'env>,
         syncer: &mut LogSyncer,
@@ -79,7 +80,7 @@ impl Storage {
         if !syncer.can_overlap(batch) {
             return Ok(false);
         }
-        let Some(thread) = threads.idle(self, syncer) else {
+        let Some(thread) = threads.idle_thread(self, syncer) else {
             return Ok(false);
         };
         let is_alone = syncer.syncing.is_empty();
@@ -95,9 +96,10 @@ impl Storage {
             let group = syncer.take_group();
             syncer.syncing.push_back(group);
             syncer.idle_threads.pop();
-            // The replica's thread would have to wait for this sync to write a batch itself.
-            self.owed.fetch_add(1, Ordering::AcqRel);
-            // The thread only ends after this one.
+            // Count the sync as a job, so that the replica thread queues its batches instead of
+            // blocking until the sync ends.
+            self.pending_jobs.fetch_add(1, Ordering::AcqRel);
+            // Sending can't fail: the sync thread runs until the pool is dropped.
             let _ = threads.threads[thread].send(SyncJob { sync, is_alone });
         }
         syncer.record_progress()?;
@@ -108,14 +110,14 @@ impl Storage {
     }
 
     fn run_syncs(&self, index: usize, jobs: &Receiver<SyncJob>) {
-        let _guard = PoisonGuard("sync");
+        let _guard = ExitOnPanic("sync");
         for SyncJob { sync, is_alone } in jobs {
             let began = Instant::now();
             let finished = sync.run();
             let now = Instant::now();
             let mut syncer = self.syncer.lock();
             let durable = syncer.store.end_sync(finished);
-            let durable = durable.unwrap_or_else(|error| log_failed(&error));
+            let durable = durable.unwrap_or_else(|error| abort_on_log_error(&error));
             while let Some(group) = syncer.syncing.pop_front_if(|group| group.last <= durable) {
                 syncer.report_durable(group);
             }
@@ -126,19 +128,21 @@ impl Storage {
             syncer.idle_threads.push(index);
             self.publish_speed(&syncer);
             drop(syncer);
-            self.owed.fetch_sub(1, Ordering::AcqRel);
+            self.pending_jobs.fetch_sub(1, Ordering::AcqRel);
             self.sync_ended.notify_all();
         }
     }
 }
 
 impl LogSyncer {
-    /// Whether syncs overlap at present. With `flushDelay`, the operator has asked for fewer syncs.
+    /// Whether syncs may currently overlap. They never do with `flushDelay`, with which the
+    /// operator asks for fewer syncs.
     pub(super) fn overlaps(&self) -> bool {
         self.group_commit.flush_delay.is_zero() && self.overlap.is_on(Instant::now())
     }
 
-    /// Whether a batch needs at most one sync, and nothing else that must wait for earlier ones.
+    /// Whether a batch may be written while earlier syncs are running: it must need at most one
+    /// sync, and contain no file changes that have to wait for them.
     fn can_overlap(&self, batch: &[StorageInput]) -> bool {
         self.overlaps()
             && self.keeps_log()
@@ -148,7 +152,7 @@ impl LogSyncer {
 }
 
 impl StorageInput {
-    /// Whether this needs no sync of its own.
+    /// Whether this input can be part of a batch without forcing a separate sync.
     #[must_use]
     pub const fn can_share_sync(&self) -> bool {
         matches!(
@@ -185,12 +189,12 @@ mod tests {
         let storage = server.storage();
         // Its replica wouldn't know these records.
         server.stop();
-        storage.owed.store(0, Ordering::SeqCst);
+        storage.pending_jobs.store(0, Ordering::SeqCst);
         storage.unwritten_bytes.fetch_add(64, Ordering::SeqCst);
         storage.write_now(&mut record(1));
         let is_light = || {
             storage.is_quick.store(true, Ordering::Relaxed);
-            storage.is_light(&record(3))
+            storage.can_write_inline(&record(3))
         };
         std::thread::scope(|scope| {
             let mut threads = SyncThreads::new(scope);
@@ -200,7 +204,7 @@ mod tests {
                 let slow = Duration::from_secs(1);
                 syncer.overlap.on_sync(slow, true, Instant::now());
             }
-            let overlaps = storage.overlap(&mut threads, &mut syncer, &mut record(2));
+            let overlaps = storage.try_overlapping_sync(&mut threads, &mut syncer, &mut record(2));
             assert!(overlaps.unwrap());
             assert!(!is_light());
         });

@@ -61,7 +61,7 @@ impl Host {
         );
         let server = RunningServer::start(configured(self.dir.path(), &lines)).unwrap();
         let role = || server.admin().shared.ensemble.role.lock().0;
-        await_true("the server leads", || role().decides());
+        await_true("the server leads", || role().is_proposer());
         server
     }
 

@@ -217,7 +217,7 @@ fn a_client_that_renews_its_keys_all_the_time_gets_short_turns() {
     let (mut total, mut longest) = (0, 0);
     while total < REQUESTS {
         let received = tls.receive(&mut socket, false, &mut buffer).unwrap();
-        assert!(!received.at_end);
+        assert!(!received.at_eof);
         tls.send(&mut socket, std::iter::empty(), 1).unwrap();
         total += received.bytes;
         longest = longest.max(received.bytes);

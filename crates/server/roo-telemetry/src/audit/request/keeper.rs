@@ -1,13 +1,15 @@
-//! Lines about requests of ClickHouse Keeper's clients. They have the names of Apache's operations.
+//! Audit lines for ClickHouse Keeper's extensions to the client protocol. Each is logged under the
+//! name of the closest Apache ZooKeeper operation.
 
 use roo_proto::error_code::ErrorCode;
 use roo_proto::keeper::KeeperOp;
 use roo_proto::reply::decode::{self, ReadResult};
 use roo_proto::request::Request;
 
-use super::{AddRecord, Outcome, Record, mode_name, read_name};
+use super::{AddRecord, Outcome, Record, mode_name, read_operation_name};
 
-/// Adds the line about a write. The reply doesn't tell whether it has changed anything.
+/// Adds the audit line for a write, with the common fields from `line`. A conditional write is
+/// logged even if it changed nothing, because the reply doesn't show that.
 pub(super) fn describe_write(op: &KeeperOp<'_>, line: &Record<'_>, add: &mut AddRecord<'_>) {
     let (operation, znode_type) = match op {
         KeeperOp::CreateIfNotExists(create) => ("create", mode_name(create.flags)),
@@ -42,7 +44,7 @@ pub(super) fn describe_reads(
             _ => None,
         };
         add(&Record {
-            operation: read_name(read.op()),
+            operation: read_operation_name(read.op()),
             znode,
             result: Outcome::Failure,
             ..*line

@@ -62,7 +62,13 @@ fn assert_loses(left: Zxid, damage: impl Fn(&SimDisk)) {
     assert_eq!(server.store.last(), left);
     assert!(whole_history().starts_with(&server.history));
     let (cause, had) = (Cause::Damage, Position::of(LAST));
-    assert_eq!(server.opened.recovering, Some(Recovering { cause, had }));
+    assert_eq!(
+        server.opened.recovering,
+        Some(Recovering {
+            cause,
+            highest_known_position: had
+        })
+    );
     assert_eq!(server.opened.epochs.current, left.epoch());
     assert_eq!(server.store.health().findings.len(), 1);
     // A restart in the meantime finds nothing new, and forgets nothing.
@@ -82,7 +88,7 @@ fn assert_loses(left: Zxid, damage: impl Fn(&SimDisk)) {
     assert_eq!(disk.files(), before);
     force(&disk);
     assert_eq!(Server::on(&disk, STANDALONE).store.last(), left);
-    assert_eq!(Server::on(&disk, STANDALONE).opened.doubts, []);
+    assert_eq!(Server::on(&disk, STANDALONE).opened.recovery_reasons, []);
 }
 
 #[test]
@@ -199,7 +205,7 @@ fn a_finding_may_end_with_a_space() {
     let disk = SimDisk::new();
     let mut server = Server::on(&disk, MEMBER);
     server.store.add_finding("cut after a ", NOW).unwrap();
-    assert_eq!(Server::on(&disk, MEMBER).opened.doubts, []);
+    assert_eq!(Server::on(&disk, MEMBER).opened.recovery_reasons, []);
 }
 
 #[test]
@@ -210,7 +216,11 @@ fn logs_that_are_put_back_restore_the_position() {
     for (path, _) in &logs {
         small_file::remove(&disk, path).unwrap();
     }
-    let had = Server::on(&disk, MEMBER).opened.recovering.unwrap().had;
+    let had = Server::on(&disk, MEMBER)
+        .opened
+        .recovering
+        .unwrap()
+        .highest_known_position;
     for (path, content) in &logs {
         small_file::replace(&disk, path, content).unwrap();
     }
@@ -219,7 +229,7 @@ fn logs_that_are_put_back_restore_the_position() {
         (server.opened.epochs.current, server.store.last()),
         (had.epoch, had.zxid)
     );
-    assert_eq!(server.opened.doubts, []);
+    assert_eq!(server.opened.recovery_reasons, []);
 }
 
 #[test]
@@ -306,9 +316,12 @@ fn a_member_with_any_fault_in_any_file_has_everything_or_is_recovering() {
             None => {
                 assert_eq!(server.history, whole_history());
                 assert_eq!((epochs.accepted, epochs.current), (2, 2));
-                assert_eq!(server.store.ensembles.versions().in_force, Some(2));
+                assert_eq!(server.store.ensembles.versions().active, Some(2));
             }
-            Some(Recovering { had, .. }) => assert!(had >= Position::of(LAST), "{had}"),
+            Some(Recovering {
+                highest_known_position: had,
+                ..
+            }) => assert!(had >= Position::of(LAST), "{had}"),
         }
         assert!(server.store.last() == LAST || epochs.current <= server.store.last().epoch());
         assert_recovers(disk, server);
@@ -341,7 +354,13 @@ fn a_crash_at_any_step_of_a_salvage_leaves_the_member_recovering() {
         crash_at_every_step(&disk, work, |disk, (), _| {
             let server = Server::on(disk, MEMBER);
             let (cause, had) = (Cause::Damage, Position::of(LAST));
-            assert_eq!(server.opened.recovering, Some(Recovering { cause, had }));
+            assert_eq!(
+                server.opened.recovering,
+                Some(Recovering {
+                    cause,
+                    highest_known_position: had
+                })
+            );
             assert!(whole_history().starts_with(&server.history));
             assert!(server.opened.epochs.current <= server.store.last().epoch());
         });
@@ -386,7 +405,7 @@ fn assert_any_sectors_may_be_lost(disk: &SimDisk, server: &mut Server, name: &st
         overwrite(&crashed, &path(name), &bytes);
         let mut found = Server::on(&crashed, MEMBER);
         assert_eq!(
-            found.opened.doubts,
+            found.opened.recovery_reasons,
             [],
             "{} bytes, {kept:b}",
             used_len(&before)
@@ -551,9 +570,9 @@ fn a_directory_of_version_0_3_0_opens_without_a_recovery() {
     assert_eq!(server.history, [zxids(1, 1..=3), zxids(2, 1..=3)].concat());
     assert_eq!(server.store.health().findings, []);
     let identity = identity::read(&disk, root).unwrap().unwrap();
-    assert_eq!(identity.history, 0x2f5b_82a2_32c4_ce91);
+    assert_eq!(identity.cluster_id, 0x2f5b_82a2_32c4_ce91);
     let ensembles = ensemble_file::load(&disk, root).unwrap();
-    assert_eq!(ensembles.in_force.unwrap().members.len(), 3);
+    assert_eq!(ensembles.active.unwrap().members.len(), 3);
 }
 
 #[test]

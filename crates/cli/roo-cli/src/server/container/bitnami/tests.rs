@@ -125,7 +125,7 @@ fn variables_for_tls_become_keys() {
         let root = root();
         let error = settings(root.path(), &variables).unwrap().config();
         let error = error.unwrap_err();
-        assert!(error.place.starts_with(prefix), "{error}");
+        assert!(error.origin.starts_with(prefix), "{error}");
         assert!(error.key.starts_with(key) && error.key.ends_with("Store.location"));
     }
 }

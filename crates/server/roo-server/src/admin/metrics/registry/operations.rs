@@ -1,5 +1,5 @@
-//! Apache's counters of operations. They are computed from the histograms of durations, so they
-//! cost nothing for each request.
+//! The `op_count_*` metrics of Apache ZooKeeper. They are derived from the histograms of request
+//! durations, so they add no cost per request.
 
 use roo_proto::op_code;
 use roo_telemetry::counters::Kind;
@@ -7,7 +7,7 @@ use roo_telemetry::stats::durations::index_of;
 
 use super::{Metric, Source};
 
-// Compat: C-273 refused writes count, too.
+// Compat: C-273 these counters include rejected writes, most of which Apache omits.
 const fn count(name: &'static str, op: i32) -> Metric {
     Metric {
         name,
@@ -24,7 +24,9 @@ pub(super) const OPERATIONS: &[Metric] = &[
         kind: Kind::Counter,
         help: "The sum of the other counters of operations.",
         label: "",
-        source: Source::Computed(|facts| Some(facts.shared.stats.request_durations.total().into())),
+        source: Source::Computed(|sample| {
+            Some(sample.shared.stats.request_durations.total().into())
+        }),
     },
     count("op_count_create", op_code::CREATE),
     count("op_count_delete", op_code::DELETE),

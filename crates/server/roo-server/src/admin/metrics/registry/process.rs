@@ -1,55 +1,55 @@
-//! The process itself, as Java's client library for Prometheus describes it.
+//! Metrics about the server's process, with the names that Java's Prometheus client library uses.
 
-use super::{Metric, counter, gauge, set};
+use super::{Metric, counter, gauge, labelled_gauge};
 use crate::admin::response::Value;
 
 /// Exported unless `metricsProvider.exportJvmInfo=false`.
-// Compat: C-213 of the metrics about the Java virtual machine, only those that alerts use.
+/// Compat: C-213 Apache exports 24 JVM metrics; we only emulate the three that alerts use.
 pub(super) const PROCESS: &[Metric] = &[
     counter(gauge(
         "process_cpu_seconds_total",
         "Total user and system CPU time spent in seconds.",
-        |facts| Some(facts.process.cpu_seconds.into()),
+        |sample| Some(sample.process.cpu_seconds.into()),
     )),
     gauge(
         "process_start_time_seconds",
         "Start time of the process since unix epoch in seconds.",
-        |facts| Some(facts.started_seconds().into()),
+        |sample| Some(sample.started_seconds().into()),
     ),
     gauge(
         "process_open_fds",
         "Number of open file descriptors.",
-        |facts| Some(facts.process.open_files.into()),
+        |sample| Some(sample.process.open_files.into()),
     ),
     gauge(
         "process_max_fds",
         "Maximum number of open file descriptors.",
-        |facts| Some(facts.process.max_files.into()),
+        |sample| Some(sample.process.max_files.into()),
     ),
     gauge(
         "process_virtual_memory_bytes",
         "Virtual memory size in bytes.",
-        |facts| Some(facts.process.virtual_bytes.into()),
+        |sample| Some(sample.process.virtual_bytes.into()),
     ),
     gauge(
         "process_resident_memory_bytes",
         "Resident memory size in bytes.",
-        |facts| Some(facts.process.resident_bytes.into()),
+        |sample| Some(sample.process.resident_bytes.into()),
     ),
-    set(
+    labelled_gauge(
         "jvm_memory_bytes_used",
         "area",
         "Memory that the server uses. There is no JVM; this keeps existing heap alerts working.",
-        |facts| heap(facts.process.resident_bytes),
+        |sample| heap(sample.process.resident_bytes),
     ),
-    set(
+    labelled_gauge(
         "jvm_memory_bytes_max",
         "area",
         "Memory that the server may use, see memoryLimitBytes.",
-        |facts| heap(facts.shared.memory.limit()),
+        |sample| heap(sample.shared.memory.limit()),
     ),
-    gauge("jvm_threads_current", "Threads of the server.", |facts| {
-        Some(facts.process.threads.into())
+    gauge("jvm_threads_current", "Threads of the server.", |sample| {
+        Some(sample.process.threads.into())
     }),
 ];
 

@@ -191,7 +191,7 @@ fn long_names_of_nodes_get_no_metric() {
         ..Tally::default()
     };
     for name in ["short", &"long".repeat(100)] {
-        stats.wrote(name, &sizes);
+        stats.record_namespace_writes(name, &sizes);
     }
     assert_eq!(stats.write_per_namespace.lock().len(), 1);
     assert_eq!(stats.counters.metric_namespaces.load(Ordering::Relaxed), 1);

@@ -2,7 +2,8 @@
 
 use alloc::vec::Vec;
 
-/// Where a string is. Positions keep growing when the buffer wraps around.
+/// The location of a byte string in the ring. `start` is a logical offset, which keeps growing when
+/// the buffer wraps around.
 #[derive(Clone, Copy, Debug)]
 #[repr(Rust, packed(4))]
 pub(super) struct Span {
@@ -21,9 +22,9 @@ pub(super) struct Ring {
     /// Grows until the buffer wraps around for the first time.
     bytes: Vec<u8>,
     capacity: u64,
-    /// The position of `bytes[0]` in the current lap.
-    lap: u64,
-    /// The end of the newest string.
+    /// The logical offset of `bytes[0]`. It grows by `capacity` each time the buffer wraps around.
+    base_offset: u64,
+    /// The logical offset of the end of the newest string.
     end: u64,
 }
 
@@ -36,28 +37,29 @@ impl Ring {
         }
     }
 
-    /// The place for the next string, which is never split; `None` if it's larger than the buffer.
-    pub(super) fn place_for(&self, len: usize) -> Option<Span> {
+    /// The span for the next string of `len` bytes; `None` if it's larger than the buffer. A string
+    /// is never split: if it doesn't fit at the end, it goes to the start.
+    pub(super) fn next_span(&self, len: usize) -> Option<Span> {
         let len = u32::try_from(len).ok()?;
-        let next_lap = self.lap + self.capacity;
-        let fits = self.end + u64::from(len) <= next_lap;
-        let start = if fits { self.end } else { next_lap };
+        let wrap_offset = self.base_offset + self.capacity;
+        let fits = self.end + u64::from(len) <= wrap_offset;
+        let start = if fits { self.end } else { wrap_offset };
         (u64::from(len) <= self.capacity).then_some(Span { start, len })
     }
 
-    /// Whether a string at `new` ends the life of the one at `old`.
+    /// Whether writing a string at `new` invalidates the string at `old`.
     pub(super) const fn overwrites(&self, new: Span, old: Span) -> bool {
         old.start + self.capacity < new.end()
     }
 
-    /// Writes the parts of a string to the result of [`Ring::place_for`].
-    pub(super) fn put(&mut self, place: Span, parts: &[&[u8]]) {
-        if place.start >= self.lap + self.capacity {
-            self.lap += self.capacity;
+    /// Writes the concatenation of `parts` to `span`, which must come from [`Ring::next_span`].
+    pub(super) fn put(&mut self, span: Span, parts: &[&[u8]]) {
+        if span.start >= self.base_offset + self.capacity {
+            self.base_offset += self.capacity;
         }
-        self.end = place.end();
-        let mut at = self.index(place);
-        let end = at + place.len as usize;
+        self.end = span.end();
+        let mut at = self.index(span);
+        let end = at + span.len as usize;
         if self.bytes.len() < end {
             self.bytes.resize(end, 0);
         }
@@ -69,7 +71,7 @@ impl Ring {
         }
     }
 
-    /// `None` if the string has been overwritten.
+    /// The string at `span`; `None` if it has been overwritten.
     pub(super) fn get(&self, span: Span) -> Option<&[u8]> {
         if span.start + self.capacity < self.end {
             return None;
@@ -78,11 +80,11 @@ impl Ring {
         self.bytes.get(at..at + span.len as usize)
     }
 
-    /// Where a string of this lap or the previous one is in `bytes`.
+    /// Converts the logical offset of a valid span to an index into `bytes`.
     fn index(&self, span: Span) -> usize {
         let start = span.start;
-        let in_lap = start.checked_sub(self.lap);
-        let at = in_lap.unwrap_or_else(|| start + self.capacity - self.lap);
+        let since_wrap = start.checked_sub(self.base_offset);
+        let at = since_wrap.unwrap_or_else(|| start + self.capacity - self.base_offset);
         usize::try_from(at).unwrap_or_default()
     }
 }

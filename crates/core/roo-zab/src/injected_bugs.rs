@@ -1,9 +1,9 @@
-//! Known ZooKeeper bugs that can be reintroduced, to prove that the tests catch them.
+//! Known bugs that can be injected, to prove that the tests catch them.
 //!
-//! This requires the feature `rebreak`. Without it, `Rebreak::has` is always false and the compiler
-//! removes the buggy code.
+//! This requires the feature `injected-bugs`. Without it, `InjectedBugs::has` is always false and
+//! the compiler removes the buggy code.
 
-/// A bug, named after its ZooKeeper issue.
+/// A bug to inject. Those from Apache ZooKeeper's tracker are named after their numbers there.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum Bug {
     /// ZOOKEEPER-2355: after DIFF, the learner assumes that it has received everything up to the
@@ -43,44 +43,46 @@ pub enum Bug {
     Zk5094,
     /// Apache ZooKeeper's behaviour: a server that has lost its history votes as if it had never
     /// had one.
-    BlankVotes,
+    VotesAfterDataLoss,
     /// A server that has lost its history votes as soon as it has any notification from each voter,
     /// and not necessarily for the latest history.
-    HastyBlank,
+    EarlyRecoveryVote,
     /// A server votes for a candidate that it can't connect to.
     UnreachableCandidate,
-    /// A candidate counts the promise of a learner that is ahead, without fetching its records.
+    /// A new leader counts the ACKEPOCH of a learner with a later history, without fetching its
+    /// records.
     UnfetchedHistory,
-    /// A server whose disk was rolled back ignores what the others have witnessed.
+    /// A server whose disk was rolled back ignores other voters' evidence that it once had more
+    /// records.
     IgnoredWitness,
-    /// A learner that can't truncate refuses a snapshot that is behind the common point, and asks
-    /// for another one for ever.
+    /// A learner that can't truncate its log rejects a snapshot that is older than the zxid in
+    /// TRUNC, and keeps asking for another one.
     RefusedSnapshot,
 }
 
 /// The server's bug, if any.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct Rebreak {
-    #[cfg(feature = "rebreak")]
+pub struct InjectedBugs {
+    #[cfg(feature = "injected-bugs")]
     bug: Option<Bug>,
 }
 
-impl Rebreak {
+impl InjectedBugs {
     /// A server with `bug`.
-    #[cfg(feature = "rebreak")]
+    #[cfg(feature = "injected-bugs")]
     #[must_use]
     pub const fn with(bug: Bug) -> Self {
         Self { bug: Some(bug) }
     }
 
     /// Whether the server has this bug.
-    #[cfg(feature = "rebreak")]
+    #[cfg(feature = "injected-bugs")]
     pub(crate) fn has(self, bug: Bug) -> bool {
         self.bug == Some(bug)
     }
 
     /// Without the feature, always false.
-    #[cfg(not(feature = "rebreak"))]
+    #[cfg(not(feature = "injected-bugs"))]
     #[allow(clippy::unused_self)]
     pub(crate) const fn has(self, _bug: Bug) -> bool {
         false

@@ -1,13 +1,15 @@
-//! Identifies the history that this server holds, by a number in the file `roo.identity`.
+//! Tracks the cluster id: a random number in the file `roo.identity` that identifies the
+//! transaction history in a data directory. It keeps a server from joining an ensemble with
+//! unrelated data.
 //!
-//! Every data directory starts with its own random number. A server takes over its leader's
-//! history, then its number, and then its epoch. So every later leader has the number of the last
-//! leader that a quorum followed, just as it has its history. Once all voters are known to do this,
-//! the number is settled. Servers refuse each other if both numbers are settled and differ. ADR
-//! 0025 has the reasons.
+//! Every data directory starts with its own id. A server adopts its leader's history, then its id,
+//! and then its epoch. So every later leader has the id of the last leader that a quorum followed.
+//! Once all voters are known to follow this rule, the id is *settled*, which means final. Servers
+//! refuse each other if both ids are settled and differ. ADR 0025 has the reasons.
 //!
-//! Servers that start empty and elect a leader without the others begin a history whose number isn't
-//! settled. A member that returns follows them, but keeps its files (ADR 0053).
+//! Servers that start empty and elect a leader without the others begin a new history. Its id is
+//! *original* (chosen while there was no data), but not settled. A member that returns with the old
+//! history follows them, but keeps its old files (ADR 0053).
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
@@ -17,7 +19,7 @@ use parking_lot::Mutex;
 use roo_base::clock::Clock;
 use roo_base::random::random;
 use roo_config::ServerConfig;
-use roo_peer::{HistoryId, PeerLinks};
+use roo_peer::{ClusterId, PeerLinks};
 use roo_proto::ensemble::Ensemble;
 use roo_proto::ids::{ServerId, WallTime, Zxid};
 use roo_store::data_dir::DataDir;
@@ -27,8 +29,8 @@ use roo_store::file_name::{list_logs, list_snapshots};
 use roo_store::identity::{self, Identity, Start};
 use roo_store::scrub::UncachedDisk;
 
-/// How long files from before the server's first start aren't purged, in ms: time to notice that
-/// the directory is a backup.
+/// How long the files that existed before the server's first start are exempt from purging. It
+/// gives the operator time to notice that the server was started on a backup.
 const FIRST_PURGE_AFTER_MS: i64 = 24 * 3_600_000;
 
 /// Checks that the directories belong together, and returns their identity.
@@ -48,7 +50,7 @@ pub fn check(
     };
     let identity = identity::check(disk, dir, start)?;
     if identity.since_ms == now.0
-        && let Some(found) = identity.found
+        && let Some(found) = identity.newest_inherited_file
     {
         tracing::info!(
             dir = %dir.snapshots.display(),
@@ -82,7 +84,7 @@ fn warn_of_missing_logs(logs: &Path, newest: &Path) {
 ///
 /// # Errors
 /// When the file cannot be written.
-fn begin(
+fn record_start(
     disk: &dyn Disk,
     data_dir: &Path,
     identity: &mut Identity,
@@ -92,13 +94,13 @@ fn begin(
 ) -> Result<(), StoreError> {
     let before = identity.clone();
     if has_state {
-        // `roo.state` says from now on what the logs must contain.
+        // From now on, `roo.state` must exist: it records what the logs must contain.
         identity.has_state = true;
     }
-    if is_member && identity.is_alone {
+    if is_member && identity.was_standalone {
         identity.is_settled = nodes > SYSTEM_NODES;
     }
-    identity.is_alone = !is_member && !identity.is_settled;
+    identity.was_standalone = !is_member && !identity.is_settled;
     if before != *identity {
         match identity::write(disk, data_dir, identity) {
             // With a full disk, this server only serves reads, and the next start writes the file.
@@ -109,42 +111,43 @@ fn begin(
     Ok(())
 }
 
-/// Nodes of a new server: `/`, `/zookeeper`, and `config` and `quota` there.
+/// The number of nodes in an empty tree: `/`, `/zookeeper`, `/zookeeper/config` and
+/// `/zookeeper/quota`.
 const SYSTEM_NODES: usize = 4;
 
-/// What is known about the histories of this server and the others.
-pub struct HistoryIdentity {
+/// Tracks the cluster ids of this server and its peers, and stores this server's in `roo.identity`.
+pub struct ClusterIdTracker {
     disk: Arc<dyn Disk>,
     data_dir: PathBuf,
-    known: Mutex<KnownHistories>,
-    /// The content of the file. This lock is held while the file is written, and is taken before
-    /// `known`.
+    ids: Mutex<ClusterIds>,
+    /// The content of `roo.identity`. This lock is held while the file is written, and is taken
+    /// before `ids`.
     file: Mutex<Identity>,
     links: OnceLock<Arc<PeerLinks>>,
 }
 
-struct KnownHistories {
-    own: HistoryId,
-    /// What the others reported when this server last connected to them; `None` for an older
-    /// version.
-    others: BTreeMap<ServerId, Option<HistoryId>>,
+struct ClusterIds {
+    own: ClusterId,
+    /// The id that each peer reported when this server last connected to it; `None` if its software
+    /// has no cluster ids.
+    others: BTreeMap<ServerId, Option<ClusterId>>,
     /// The leader to which this server last connected.
     leader: Option<ServerId>,
-    /// Whether that leader has demanded to truncate committed records.
+    /// Whether `leader` has told this server to truncate committed records.
     lacks_commits: bool,
 }
 
-impl KnownHistories {
+impl ClusterIds {
     fn is_unrelated(&self, peer: ServerId) -> bool {
-        let is_unique = |it: HistoryId| it.is_settled || it.is_original;
+        let is_unique = |it: ClusterId| it.is_settled || it.is_original;
         let theirs = self.others.get(&peer).copied().flatten();
         is_unique(self.own) && theirs.is_some_and(|it| is_unique(it) && it.id != self.own.id)
     }
 }
 
-const fn id_of(identity: &Identity) -> HistoryId {
-    HistoryId {
-        id: identity.history,
+const fn id_of(identity: &Identity) -> ClusterId {
+    ClusterId {
+        id: identity.cluster_id,
         is_settled: identity.is_settled,
         is_original: identity.is_original,
     }
@@ -160,9 +163,9 @@ pub enum Relation {
     Other,
 }
 
-impl HistoryIdentity {
-    /// Creates the identity of a server whose data has this number of nodes. `has_state` says whether
-    /// there is a `roo.state`.
+impl ClusterIdTracker {
+    /// Creates the tracker, and records this start in `roo.identity`. `nodes` is the size of the
+    /// loaded tree, and `has_state` says whether there is a `roo.state`.
     ///
     /// # Errors
     /// When the file cannot be written.
@@ -175,7 +178,7 @@ impl HistoryIdentity {
     ) -> Result<Self, StoreError> {
         let data_dir = config.data_dir.clone();
         let is_member = config.ensemble.is_some();
-        begin(
+        record_start(
             disk.as_ref(),
             &data_dir,
             &mut identity,
@@ -187,7 +190,7 @@ impl HistoryIdentity {
         Ok(Self {
             disk,
             data_dir,
-            known: Mutex::new(KnownHistories {
+            ids: Mutex::new(ClusterIds {
                 own,
                 others: BTreeMap::new(),
                 leader: None,
@@ -198,12 +201,13 @@ impl HistoryIdentity {
         })
     }
 
-    /// Chooses a new number for a member without data, unless it's waiting to get its history back.
-    /// If it's elected, its zxids mean something else than those of the history that was here.
+    /// Chooses a new cluster id for a member without data: if it's elected, it reuses zxids for
+    /// different transactions. A recovering member keeps a settled id, because it will get that
+    /// history back.
     pub fn start_empty(&self, is_recovering: bool) {
-        let own = &mut self.known.lock().own;
+        let own = &mut self.ids.lock().own;
         if !(is_recovering && own.is_settled) {
-            *own = HistoryId {
+            *own = ClusterId {
                 id: random(),
                 is_settled: false,
                 is_original: true,
@@ -211,118 +215,117 @@ impl HistoryIdentity {
         }
     }
 
-    /// Tells the other servers which history this one has, also after later changes.
+    /// Makes `links` send this server's cluster id to its peers, and keeps it up to date there.
     pub fn announce(&self, links: &Arc<PeerLinks>) {
-        links.set_history(self.known.lock().own);
+        links.set_cluster_id(self.ids.lock().own);
         // This can't fail, because there is only one set of links.
         let _ = self.links.set(Arc::clone(links));
     }
 
-    /// The number of this server's history. While the server has a leader, it's the leader's.
+    /// This server's cluster id. While the server has a leader, it's the leader's.
     #[must_use]
-    pub fn number(&self) -> u64 {
-        self.known.lock().own.id
+    pub fn id(&self) -> u64 {
+        self.ids.lock().own.id
     }
 
-    /// Whether this server has served in its ensemble.
+    /// Whether the cluster id is final, which means that this server has served in its ensemble.
     #[must_use]
     pub fn is_settled(&self) -> bool {
-        self.known.lock().own.is_settled
+        self.ids.lock().own.is_settled
     }
 
-    fn become_known(&self, known: &mut KnownHistories, own: HistoryId) {
-        if known.own != own {
-            known.own = own;
+    fn set_own_id(&self, ids: &mut ClusterIds, own: ClusterId) {
+        if ids.own != own {
+            ids.own = own;
             if let Some(links) = self.links.get() {
-                links.set_history(own);
+                links.set_cluster_id(own);
             }
         }
     }
 
-    /// Records which history a peer has. If most voters have another history than this server,
-    /// returns why it must stop.
+    /// Records a peer's cluster id. If a majority of the voters has a different settled id than
+    /// this server, returns the message with which this server must stop.
     pub fn on_handshake(
         &self,
         peer: ServerId,
-        history: Option<HistoryId>,
+        peer_id: Option<ClusterId>,
         ensemble: &Ensemble,
     ) -> Option<String> {
-        let mut known = self.known.lock();
-        known.others.insert(peer, history);
-        let theirs = common(&known.others, ensemble)?;
-        (known.own.is_settled && theirs != known.own.id).then(|| {
+        let mut ids = self.ids.lock();
+        ids.others.insert(peer, peer_id);
+        let theirs = majority_id(&ids.others, ensemble)?;
+        (ids.own.is_settled && theirs != ids.own.id).then(|| {
             self.explain(&format!(
                 "most servers of the ensemble have another history ({theirs:016x}, here {:016x})",
-                known.own.id
+                ids.own.id
             ))
         })
     }
 
-    pub fn dials(&self, leader: ServerId) {
-        let mut known = self.known.lock();
-        known.lacks_commits &= known.leader == Some(leader);
-        known.leader = Some(leader);
+    pub fn on_connecting_to_leader(&self, leader: ServerId) {
+        let mut ids = self.ids.lock();
+        ids.lacks_commits &= ids.leader == Some(leader);
+        ids.leader = Some(leader);
     }
 
     /// Notes that the last contacted leader has demanded to truncate committed records.
     pub fn on_lost_commits(&self) {
-        self.known.lock().lacks_commits = true;
+        self.ids.lock().lacks_commits = true;
     }
 
     /// Whether the last contacted leader is known to lack what this server has committed.
     #[must_use]
     pub fn leader_lacks_commits(&self) -> bool {
-        let known = self.known.lock();
-        known.lacks_commits
-            || known
-                .leader
-                .is_some_and(|leader| known.is_unrelated(leader))
+        let ids = self.ids.lock();
+        ids.lacks_commits || ids.leader.is_some_and(|leader| ids.is_unrelated(leader))
     }
 
     /// Whether a peer's history began independently of this server's.
     #[must_use]
     pub fn is_unrelated(&self, peer: ServerId) -> bool {
-        self.known.lock().is_unrelated(peer)
+        self.ids.lock().is_unrelated(peer)
     }
 
-    /// Adopts the leader's number after taking over its history. [`HistoryIdentity::save`] must
-    /// follow before this server confirms the epoch.
-    pub fn follows(&self) {
-        let mut known = self.known.lock();
-        let theirs = known.leader.and_then(|leader| known.others.get(&leader));
-        // Apache's leaders have no number, and their history may be older than this server's number.
-        let theirs = theirs.copied().flatten().unwrap_or(HistoryId {
+    /// Adopts the leader's cluster id after taking over its history. [`ClusterIdTracker::save`]
+    /// must follow before this server confirms the epoch.
+    pub fn adopt_leader_id(&self) {
+        let mut ids = self.ids.lock();
+        let theirs = ids.leader.and_then(|leader| ids.others.get(&leader));
+        // An Apache leader has no cluster id, so keep this server's. It's no longer original,
+        // because the leader's history may predate it.
+        let theirs = theirs.copied().flatten().unwrap_or(ClusterId {
             is_original: false,
-            ..known.own
+            ..ids.own
         });
-        if !known.own.is_settled || known.leader.is_some_and(|it| known.is_unrelated(it)) {
-            self.become_known(&mut known, theirs);
+        if !ids.own.is_settled || ids.leader.is_some_and(|it| ids.is_unrelated(it)) {
+            self.set_own_id(&mut ids, theirs);
         }
-        known.lacks_commits = false;
+        ids.lacks_commits = false;
     }
 
     /// How the history of the last contacted leader relates to this server's.
     #[must_use]
     pub fn relation(&self) -> Relation {
-        let known = self.known.lock();
-        let theirs = known.leader.and_then(|leader| known.others.get(&leader));
+        let ids = self.ids.lock();
+        let theirs = ids.leader.and_then(|leader| ids.others.get(&leader));
         match theirs.copied().flatten() {
-            Some(theirs) if theirs.id == known.own.id => Relation::Same,
-            Some(_) if known.own.is_settled => Relation::Other,
+            Some(theirs) if theirs.id == ids.own.id => Relation::Same,
+            Some(_) if ids.own.is_settled => Relation::Other,
             Some(_) | None => Relation::Unknown,
         }
     }
 
-    /// Settles the number if that is safe. Returns whether [`HistoryIdentity::save`] has something
-    /// to write. Must be called regularly while this server leads or follows.
+    /// Marks the cluster id as settled (final) if that is safe. Returns whether
+    /// [`ClusterIdTracker::save`] has something to write. Must be called regularly while this
+    /// server leads or follows.
     #[must_use]
-    pub fn settle(&self, me: ServerId, ensemble: &Ensemble) -> bool {
-        let mut known = self.known.lock();
-        if let Some(own) = settled(known.own, &known.others, me, ensemble) {
-            self.become_known(&mut known, own);
+    pub fn try_mark_settled(&self, me: ServerId, ensemble: &Ensemble) -> bool {
+        let mut ids = self.ids.lock();
+        if let Some(own) = settled_id(ids.own, &ids.others, me, ensemble) {
+            self.set_own_id(&mut ids, own);
         }
-        let own = known.own;
-        drop(known);
+        let own = ids.own;
+        drop(ids);
         // If the file is locked, it's being written.
         let file = self.file.try_lock();
         file.is_some_and(|file| id_of(&file) != own)
@@ -334,17 +337,18 @@ impl HistoryIdentity {
     /// When the file cannot be written.
     pub fn save(&self) -> Result<(), StoreError> {
         let mut file = self.file.lock();
-        let own = self.known.lock().own;
+        let own = self.ids.lock().own;
         if id_of(&file) == own {
             return Ok(());
         }
         self.change(&mut file, |identity| {
-            (identity.history, identity.is_settled) = (own.id, own.is_settled);
+            (identity.cluster_id, identity.is_settled) = (own.id, own.is_settled);
             identity.is_original = own.is_original;
         })
     }
 
-    /// Changes the file, and its content in memory if that works.
+    /// Applies `change` and writes `roo.identity`. The in-memory copy `file` is only updated if the
+    /// write succeeds.
     fn change(
         &self,
         file: &mut Identity,
@@ -357,7 +361,8 @@ impl HistoryIdentity {
         Ok(())
     }
 
-    /// See [`identity::repair`].
+    /// Rewrites damaged identity files, and adds their problems to `found`. See
+    /// [`identity::repair`].
     ///
     /// # Errors
     /// When a file is inaccessible or cannot be written.
@@ -366,19 +371,20 @@ impl HistoryIdentity {
         identity::repair(&disk, dir, &self.file.lock(), found)
     }
 
-    /// See [`spared`].
+    /// The zxid up to which files must not be purged. See [`purge_exempt_upto`].
     #[must_use]
-    pub fn spared(&self, is_configured: bool, now: WallTime) -> Option<Zxid> {
-        spared(&self.file.lock(), is_configured, now)
+    pub fn purge_exempt_upto(&self, is_configured: bool, now: WallTime) -> Option<Zxid> {
+        purge_exempt_upto(&self.file.lock(), is_configured, now)
     }
 
-    /// Records that only files up to `last` are left of those found at the first start; `None`
-    /// means none. Otherwise, files of the leader's history with lower zxids would never be purged.
-    pub fn gave_up_behind(&self, last: Option<Zxid>) {
+    /// Lowers the zxid up to which files are exempt from purging to `last`, after a truncation;
+    /// `None` ends the exemption. Otherwise, new files from the leader with zxids in that range
+    /// would never be purged.
+    pub fn lower_purge_exemption(&self, last: Option<Zxid>) {
         let mut file = self.file.lock();
-        let found = file.found.min(last);
-        if file.found != found {
-            file.found = found;
+        let found = file.newest_inherited_file.min(last);
+        if file.newest_inherited_file != found {
+            file.newest_inherited_file = found;
             // The next start corrects the file.
             if let Err(error) = identity::write(self.disk.as_ref(), &self.data_dir, &file) {
                 tracing::warn!(%error, "cannot write the identity");
@@ -399,11 +405,11 @@ impl HistoryIdentity {
     }
 }
 
-/// The settled number that a majority of the voters has, if any.
-fn common(others: &BTreeMap<ServerId, Option<HistoryId>>, ensemble: &Ensemble) -> Option<u64> {
+/// The settled cluster id that a majority of the voters has, if any.
+fn majority_id(others: &BTreeMap<ServerId, Option<ClusterId>>, ensemble: &Ensemble) -> Option<u64> {
     let mut votes: BTreeMap<u64, usize> = BTreeMap::new();
     for voter in ensemble.voters() {
-        if let Some(Some(HistoryId {
+        if let Some(Some(ClusterId {
             id,
             is_settled: true,
             ..
@@ -413,30 +419,32 @@ fn common(others: &BTreeMap<ServerId, Option<HistoryId>>, ensemble: &Ensemble) -
         }
     }
     let majority = ensemble.voters().count() / 2 + 1;
-    let most = votes.into_iter().find(|(_, count)| *count >= majority);
-    most.map(|(id, _)| id)
+    let winner = votes.into_iter().find(|(_, count)| *count >= majority);
+    winner.map(|(id, _)| id)
 }
 
-/// The number on which this server can settle, given what the others have reported.
-fn settled(
-    own: HistoryId,
-    others: &BTreeMap<ServerId, Option<HistoryId>>,
+/// The cluster id that this server can safely mark as settled, given the ids of its peers; `None`
+/// if there is none yet, or if its id is already settled.
+fn settled_id(
+    own: ClusterId,
+    others: &BTreeMap<ServerId, Option<ClusterId>>,
     me: ServerId,
     ensemble: &Ensemble,
-) -> Option<HistoryId> {
+) -> Option<ClusterId> {
     if own.is_settled {
         return None;
     }
-    let settled = |id| HistoryId {
+    let settled = |id| ClusterId {
         id,
         is_settled: true,
         is_original: false,
     };
-    if let Some(id) = common(others, ensemble).filter(|id| !own.is_original || *id == own.id) {
+    if let Some(id) = majority_id(others, ensemble).filter(|id| !own.is_original || *id == own.id) {
         return Some(settled(id));
     }
     let mut voters = ensemble.voters().filter(|voter| *voter != me);
-    // An Apache server may lead without a number, and take over another one later.
+    // Every voter must have reported an id. An Apache server has none: it could lead, and get a
+    // different id later.
     let agree = voters.all(|voter| match others.get(&voter) {
         Some(Some(theirs)) => !theirs.is_settled || theirs.id == own.id,
         Some(None) | None => false,
@@ -448,9 +456,11 @@ fn settled(
 /// autopurge key.
 // Compat: C-111 Apache purges whatever is in the directory.
 #[must_use]
-pub fn spared(identity: &Identity, is_configured: bool, now: WallTime) -> Option<Zxid> {
+pub fn purge_exempt_upto(identity: &Identity, is_configured: bool, now: WallTime) -> Option<Zxid> {
     let is_early = identity.age_ms(now.0) < FIRST_PURGE_AFTER_MS;
-    identity.found.filter(|_| is_early || !is_configured)
+    identity
+        .newest_inherited_file
+        .filter(|_| is_early || !is_configured)
 }
 
 #[cfg(test)]

@@ -13,20 +13,20 @@ use crate::state::SessionState;
 impl Session {
     /// Handles the calls in flight when the connection is lost. Repeatable ones go back to the
     /// front of the queue, in the same order; the others fail with `failure`.
-    pub(super) fn lose_sent(&mut self, failure: &Failure, effects: &mut Vec<Effect>) {
+    pub(super) fn fail_or_requeue_sent(&mut self, failure: &Failure, effects: &mut Vec<Effect>) {
         self.auths_sent.clear();
-        let mut again = Vec::new();
-        for Sent { what, .. } in std::mem::take(&mut self.sent) {
-            match what {
+        let mut retries = Vec::new();
+        for Sent { kind, .. } in std::mem::take(&mut self.sent) {
+            match kind {
                 RequestKind::Call {
                     id,
-                    repeat,
+                    retry_frame,
                     watch,
                     unwatch,
-                    is_wanted,
+                    is_awaited,
                     has_no_timeout,
-                } => match repeat {
-                    Some(frame) if is_wanted => again.push(Call {
+                } => match retry_frame {
+                    Some(frame) if is_awaited => retries.push(Call {
                         id,
                         frame,
                         was_sent: true,
@@ -46,15 +46,15 @@ impl Session {
                 }
                 RequestKind::SetWatches { .. }
                 | RequestKind::Extensions(_)
-                | RequestKind::Forgotten => {}
+                | RequestKind::FireAndForget => {}
             }
         }
-        for call in again.into_iter().rev() {
+        for call in retries.into_iter().rev() {
             self.queue.push_front(call);
         }
     }
 
-    /// Fails calls that have timed out. Calls in flight keep their place, because their replies may
+    /// Fails calls that have timed out. Calls in flight stay in `sent`, because their replies may
     /// still arrive.
     pub(super) fn expire_calls(&mut self, now: Time, effects: &mut Vec<Effect>) {
         while let Some((until, call)) = self.deadlines.front().copied() {
@@ -67,18 +67,18 @@ impl Session {
                 why: ErrorKind::TimedOut,
                 sent,
             };
-            if let Some(at) = waiting {
-                let sent = self.queue.get(at).is_some_and(|call| call.was_sent);
-                self.queue.remove(at);
+            if let Some(index) = waiting {
+                let sent = self.queue.get(index).is_some_and(|call| call.was_sent);
+                self.queue.remove(index);
                 complete(call, Err(failure(sent)), effects);
                 continue;
             }
-            let sent = self.sent.iter_mut().find_map(|sent| match &mut sent.what {
-                RequestKind::Call { id, is_wanted, .. } if *id == call => Some(is_wanted),
+            let sent = self.sent.iter_mut().find_map(|sent| match &mut sent.kind {
+                RequestKind::Call { id, is_awaited, .. } if *id == call => Some(is_awaited),
                 _ => None,
             });
-            if let Some(is_wanted) = sent
-                && std::mem::replace(is_wanted, false)
+            if let Some(is_awaited) = sent
+                && std::mem::replace(is_awaited, false)
             {
                 complete(call, Err(failure(true)), effects);
             }
@@ -86,11 +86,11 @@ impl Session {
     }
 
     /// Drops the deadlines of completed calls.
-    pub(super) fn forget_deadlines(&mut self) {
+    pub(super) fn prune_deadlines(&mut self) {
         if self.deadlines.is_empty() {
             return;
         }
-        let first = self.sent.iter().find_map(|sent| match &sent.what {
+        let first = self.sent.iter().find_map(|sent| match &sent.kind {
             RequestKind::Call {
                 id,
                 has_no_timeout: false,
@@ -107,8 +107,8 @@ impl Session {
         }
     }
 
-    /// What callers get when the session is closed as they wanted.
-    const fn closed(&self) -> Reply {
+    /// The empty reply that completes a successful `close` call.
+    const fn close_reply(&self) -> Reply {
         Reply {
             zxid: self.zxid_seen,
             body: Bytes::new(),
@@ -116,9 +116,9 @@ impl Session {
     }
 
     /// Handles the server's reply to closeSession.
-    pub(super) fn closed_by_server(&mut self, effects: &mut Vec<Effect>) {
+    pub(super) fn on_close_reply(&mut self, effects: &mut Vec<Effect>) {
         for call in self.closing.take().into_iter().flat_map(|c| c.calls) {
-            complete(call, Ok(self.closed()), effects);
+            complete(call, Ok(self.close_reply()), effects);
         }
         self.end(SessionState::Closed, ErrorKind::Closed, effects);
     }
@@ -142,9 +142,9 @@ impl Session {
         self.status.server = None;
         self.status.end = Some(why.clone());
         self.status.state = state;
-        self.tell_status(effects);
-        for Sent { what, .. } in std::mem::take(&mut self.sent) {
-            if let RequestKind::Call { id, .. } = what {
+        self.publish_status(effects);
+        for Sent { kind, .. } in std::mem::take(&mut self.sent) {
+            if let RequestKind::Call { id, .. } = kind {
                 let why = why.clone();
                 complete(id, Err(Failure { why, sent: true }), effects);
             }
@@ -167,7 +167,7 @@ impl Session {
                     why: ErrorKind::ConnectionLoss,
                     sent: true,
                 }),
-                _ => Ok(self.closed()),
+                _ => Ok(self.close_reply()),
             };
             complete(call, result, effects);
         }
@@ -191,7 +191,7 @@ impl Session {
             Event::Authenticate {
                 call: Some(call), ..
             } => complete(call, Err(Failure { why, sent: false }), effects),
-            Event::Close { call: Some(call) } => complete(call, Ok(self.closed()), effects),
+            Event::Close { call: Some(call) } => complete(call, Ok(self.close_reply()), effects),
             Event::LinkOpened { link } => effects.push(Effect::CloseLink { link }),
             _ => {}
         }

@@ -1,6 +1,6 @@
 //! Suggests a known name for a misspelled one.
 
-/// The most similar known name, if one is similar enough.
+/// Returns the candidate with the smallest edit distance to `name`, if it's close enough.
 pub(super) fn nearest<'k>(name: &str, known: impl Iterator<Item = &'k str>) -> Option<&'k str> {
     let lower = name.to_ascii_lowercase();
     let distance = |known: &str| {
@@ -16,7 +16,7 @@ pub(super) fn nearest<'k>(name: &str, known: impl Iterator<Item = &'k str>) -> O
     let limit = (name.chars().count() / 2).min(2);
     found
         .filter(|(distance, _)| *distance <= limit)
-        .map(|(_, near)| near)
+        .map(|(_, best)| best)
 }
 
 #[cfg(test)]

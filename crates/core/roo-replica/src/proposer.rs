@@ -25,13 +25,16 @@ use crate::reaper::{Reaper, ReaperRules};
 use crate::server::{InFlight, Origin, PendingRequest, Server};
 use crate::sessions::Owner;
 
-/// The state for deciding writes, on a leader or a server without an ensemble.
+/// The state for turning writes into transactions, on a leader or a standalone server.
 #[derive(Debug)]
-pub(crate) struct Decider {
+pub(crate) struct Proposer {
+    /// The changes that are proposed but not yet applied. New writes are validated against them.
     pub(crate) overlay: Overlay,
     /// The zxid of the last proposed transaction.
     pub(crate) proposed: Zxid,
     /// Transactions up to this zxid can be applied.
+    ///
+    /// Invariant: `committed <= proposed`.
     pub(crate) committed: Zxid,
     pub(crate) reaper: Reaper,
     /// The zxid of the last deletion of a container or TTL node.
@@ -42,8 +45,8 @@ pub(crate) struct Decider {
     records: ChunkPool,
 }
 
-impl Decider {
-    /// Creates a decider that continues after the state's last transaction.
+impl Proposer {
+    /// Creates a proposer that continues after the state's last transaction.
     pub(crate) fn new(now: Time, state: &State, rules: ReaperRules) -> Self {
         Self {
             overlay: Overlay::default(),
@@ -56,6 +59,11 @@ impl Decider {
         }
     }
 
+    /// Checks the invariants.
+    pub(crate) fn check(&self) {
+        assert!(self.committed <= self.proposed, "committed beyond proposed");
+    }
+
     /// Without an ensemble, records are committed as soon as they're on disk.
     pub(crate) fn on_log_durable(&mut self, upto: Zxid) {
         debug_assert!(
@@ -66,7 +74,9 @@ impl Decider {
     }
 
     /// Turns a client's write into a transaction and proposes it.
-    pub(crate) fn decide(
+    ///
+    /// If the session is already `closing`, the write is refused with SESSION_EXPIRED.
+    pub(crate) fn propose_write(
         &mut self,
         ordered: OrderedRequest,
         closing: bool,
@@ -80,8 +90,9 @@ impl Decider {
             op,
             ..
         } = ordered;
-        let Some(header) = self.header(session, xid, server) else {
-            // A leader that has stepped down, or has no zxids left, is about to be replaced.
+        let Some(header) = self.next_header(session, xid, server) else {
+            // A leader that has stepped down, or has no zxids left, is about to be replaced. Hold
+            // the write for the next leader.
             return match server.zab {
                 Some(_) => server.in_flight.push_back(InFlight::Held(ordered)),
                 None => server.close(conn, CloseReason::NotServing),
@@ -102,14 +113,14 @@ impl Decider {
             server.sessions.close(session);
         }
         let origin = Origin::Client(PendingRequest { conn, xid, op });
-        self.propose_for(Some(ordered), header, prepared, origin, server);
+        self.propose_with_request(Some(ordered), header, prepared, origin, server);
     }
 
     /// Proposes moving a session to `owner` with a new timeout, or a refusal if the session has
     /// ended. The transaction shows the previous owner that it must not send the session's
-    /// requests again, and makes sure that an end is committed before anybody hears of it. Returns
-    /// false if this leader can't assign zxids any more.
-    // Compat: C-234
+    /// requests again, and ensures that a client is only told that its session has expired once the
+    /// expiry is committed. Returns false if this leader can't assign zxids any more.
+    // Compat: C-234 Apache ZooKeeper resumes a session without a transaction.
     pub(crate) fn resume_session(
         &mut self,
         (session, timeout_ms): (SessionId, i32),
@@ -118,13 +129,13 @@ impl Decider {
         state: &State,
         server: &mut Server,
     ) -> bool {
-        let Some(header) = self.header(session, 0, server) else {
+        let Some(header) = self.next_header(session, 0, server) else {
             return false;
         };
         // Other servers can't take over local sessions.
         let tracked = server.sessions.find(session);
         let prepared = if tracked.is_some_and(|it| !it.closing && !it.local) {
-            server.leave_connection(session);
+            server.on_session_moved(session);
             server
                 .sessions
                 .attach(server.now, session, timeout_ms, owner);
@@ -138,14 +149,14 @@ impl Decider {
 
     /// Returns the header of the next transaction, or `None` if this leader can't assign zxids any
     /// more.
-    pub(crate) fn header(
+    pub(crate) fn next_header(
         &self,
         session: SessionId,
         cxid: i32,
         server: &Server,
     ) -> Option<TxnHeader> {
         let zxid = match &server.zab {
-            None => after(self.proposed)?,
+            None => next_standalone_zxid(self.proposed)?,
             Some(zab) => zab.next_zxid()?,
         };
         Some(TxnHeader {
@@ -204,10 +215,12 @@ impl Decider {
         origin: Origin,
         server: &mut Server,
     ) {
-        self.propose_for(None, header, prepared, origin, server);
+        self.propose_with_request(None, header, prepared, origin, server);
     }
 
-    fn propose_for(
+    /// Proposes a transaction, and keeps the client's `request` so that it can be resubmitted if
+    /// the next leader doesn't have the transaction.
+    fn propose_with_request(
         &mut self,
         request: Option<OrderedRequest>,
         header: TxnHeader,
@@ -254,16 +267,17 @@ impl Decider {
         state: &State,
         server: &mut Server,
     ) {
-        self.decide_alone(session, &Request::CloseSession, origin, state, server);
+        self.propose_internal(session, &Request::CloseSession, origin, state, server);
     }
 
     /// Deletes unused containers and expired TTL nodes.
-    pub(crate) fn collect_nodes(&mut self, state: &State, server: &mut Server) {
-        let (quota, after) = self.reaper.quota(server.now);
+    pub(crate) fn reap_nodes(&mut self, state: &State, server: &mut Server) {
+        let (quota, after) = self.reaper.take_budget(server.now);
         if quota == 0 {
             return;
         }
-        // Nothing else slows these proposals down, so they would pile up in front of a slow disk.
+        // Wait until the previous batch of deletions has been applied. Nothing else throttles them,
+        // so they would pile up if the disk is slow.
         if let Some(after) = after.filter(|_| state.last_zxid() < self.reaped) {
             return self.reaper.continue_soon(server.now, after, quota);
         }
@@ -277,13 +291,13 @@ impl Decider {
         }
         for path in found.paths {
             let request = Request::DeleteContainer { path: path.into() };
-            self.decide_alone(SessionId(0), &request, Origin::Elsewhere, state, server);
+            self.propose_internal(SessionId(0), &request, Origin::Elsewhere, state, server);
             self.reaped = self.proposed;
         }
     }
 
     /// Proposes a transaction that the session's client hasn't requested.
-    fn decide_alone(
+    fn propose_internal(
         &mut self,
         session: SessionId,
         request: &Request<'_>,
@@ -291,7 +305,7 @@ impl Decider {
         state: &State,
         server: &mut Server,
     ) {
-        if let Some(header) = self.header(session, 0, server) {
+        if let Some(header) = self.next_header(session, 0, server) {
             let prepared = self.prepare(&header, &[], &Bytes::new(), request, state, server);
             self.propose(header, prepared, origin, server);
         }
@@ -306,22 +320,22 @@ fn next_ensemble(
     request: &Reconfig<'_>,
     zxid: Zxid,
 ) -> Result<Ensemble, ErrorCode> {
-    let standing = ReconfigContext {
+    let context = ReconfigContext {
         committed: zab.ensemble(),
         last_seen: zab.last_seen_ensemble(),
-        fewest_voters,
+        min_voters: fewest_voters,
     };
-    let next = reconfig::plan(request, &standing, zxid).map_err(|refused| refused.code)?;
-    if zab.is_in_step(&next) {
+    let next = reconfig::plan(request, &context, zxid).map_err(|refused| refused.code)?;
+    if zab.is_quorum_synced(&next) {
         Ok(next)
     } else {
         Err(ErrorCode::NEW_CONFIG_NO_QUORUM)
     }
 }
 
-/// The next zxid of a server without an ensemble; `None` after the last one of all. As in an ensemble,
-/// no transaction has the first zxid of an epoch.
-const fn after(last: Zxid) -> Option<Zxid> {
+/// The zxid that follows `last` on a standalone server; `None` if all zxids are used up. As in an
+/// ensemble, no transaction gets a zxid with counter 0.
+const fn next_standalone_zxid(last: Zxid) -> Option<Zxid> {
     match (last.counter(), last.epoch()) {
         (u32::MAX, epoch) if epoch < i32::MAX.unsigned_abs() => Some(Zxid::new(epoch + 1, 1)),
         (u32::MAX, _) => None,
@@ -329,6 +343,7 @@ const fn after(last: Zxid) -> Option<Zxid> {
     }
 }
 
+/// The error transaction that records a refused write.
 pub(crate) const fn refusal(code: ErrorCode) -> PreparedTxn {
     PreparedTxn {
         txn: Txn::Error(code),
@@ -336,6 +351,7 @@ pub(crate) const fn refusal(code: ErrorCode) -> PreparedTxn {
     }
 }
 
+/// Whether an undecodable request is answered directly, without an error transaction.
 pub(crate) const fn takes_no_zxid(bad: BadRequest) -> bool {
     !matches!(bad, BadRequest::MalformedWrite)
 }

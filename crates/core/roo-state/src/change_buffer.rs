@@ -1,7 +1,8 @@
-//! The latest changes of the tree, for clients that have missed them: [`crate::read::Registration`]
-//! replays them as watch events, and [`crate::read::serve_feed`] returns them with their data.
+//! The change buffer: a bounded record of the tree's latest changes, for clients that have missed
+//! them: [`crate::read::Registration`] replays them as watch events, and
+//! [`crate::read::serve_feed`] returns them with their data.
 //!
-//! The history isn't replicated: each server records what it applies. Events and the nodes' content
+//! The buffer isn't replicated: each server records what it applies. Events and the nodes' content
 //! have separate limits, so that large values don't evict the events that watches need.
 
 mod ring;
@@ -19,13 +20,13 @@ use crate::acl_table::{AclId, AclTable};
 use crate::tree::{NodeId, Tree};
 use ring::{Ring, Span};
 
-/// One change. Its ACLs belong to the history's own table.
+/// One buffered change. Its ACL ids refer to the change buffer's own ACL table.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Entry {
     pub(crate) zxid: Zxid,
     pub(crate) kind: ChangeKind,
     pub(crate) acl: AclId,
-    /// The parent's ACL for a creation or deletion, and the previous one for a change of the ACL.
+    /// The parent's ACL for a creation or deletion; the node's previous ACL for an ACL change.
     pub(crate) other_acl: AclId,
     path: Span,
     content: Option<Span>,
@@ -40,20 +41,20 @@ pub(crate) struct Content<'a> {
 
 /// A change that has just been applied.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Applied<'a> {
+pub(crate) struct AppliedChange<'a> {
     pub(crate) zxid: Zxid,
     pub(crate) kind: ChangeKind,
     pub(crate) path: &'a str,
-    /// `None` if it was deleted.
+    /// The changed node; `None` if it was deleted.
     pub(crate) node: Option<NodeId>,
-    /// Only for a creation or deletion.
+    /// The node's parent; only set for a creation or deletion.
     pub(crate) parent: Option<NodeId>,
-    /// Only for a deletion or a change of the ACL.
+    /// The node's previous ACL; only set for a deletion or an ACL change.
     pub(crate) old_acl: Option<AclId>,
 }
 
-impl<'a> Applied<'a> {
-    pub(crate) const fn of(
+impl<'a> AppliedChange<'a> {
+    pub(crate) const fn new(
         zxid: Zxid,
         kind: ChangeKind,
         path: &'a str,
@@ -69,26 +70,29 @@ impl<'a> Applied<'a> {
         }
     }
 
-    pub(crate) const fn below(mut self, parent: NodeId) -> Self {
+    pub(crate) const fn with_parent(mut self, parent: NodeId) -> Self {
         self.parent = Some(parent);
         self
     }
 }
 
-/// Subtrees up to this depth have their own record of evicted changes.
+/// Evictions are tracked per subtree down to this depth; see `evicted_by_subtree`.
 const DEPTHS: usize = 3;
-/// The number of such records for each depth. Subtrees with the same hash share one.
+/// The number of hash buckets per depth in `evicted_by_subtree`. Subtrees can share a bucket.
 const BUCKETS: usize = 256;
 
-/// The approximate memory for an item of [`History::new_acls`] in bytes.
+/// The approximate memory for an item of [`ChangeBuffer::new_acls`] in bytes.
 const NEW_ACL_BYTES: u64 = 64;
 
-/// The latest changes. It's off, and takes no memory, until [`crate::state::State::begin_history`].
+/// The latest changes, numbered consecutively. The buffer is disabled, and takes no memory, until
+/// [`crate::state::State::start_change_buffer`] is called.
 #[derive(Debug, Default)]
-pub struct History {
-    /// The limit for each of entries, paths and ACLs in bytes. Content may take twice as much.
-    share: usize,
-    /// Distinguishes the numbers of these entries from those of any other history.
+pub struct ChangeBuffer {
+    /// The memory limit in bytes for each of the entries, the paths and the ACLs. Node contents may
+    /// take twice as much. 0 means that the buffer is disabled.
+    section_bytes: usize,
+    /// A random id, so that an entry number from another server's buffer, or from before a restart,
+    /// isn't mistaken for one of this buffer's.
     pub(crate) id: u64,
     entries: VecDeque<Entry>,
     /// The number of the oldest entry.
@@ -96,20 +100,22 @@ pub struct History {
     paths: Ring,
     contents: Ring,
     pub(crate) acls: AclTable,
-    /// The nodes whose ACL was set, by czxid and a hash of the path, with the entry that did so last.
+    /// The number of the latest entry that changed each node's ACL, by the node's czxid and path
+    /// hash.
     new_acls: BTreeMap<(i64, u32), u64>,
     /// The keys of `new_acls`, in the order of their entries.
     acl_changes: VecDeque<(i64, u32)>,
-    /// Nothing is known about transactions up to this one.
+    /// Only transactions after this zxid are recorded.
     base: Zxid,
-    /// The last transaction of which a change was evicted.
+    /// The zxid of the most recently evicted change.
     evicted: Zxid,
-    /// The same for subtrees, so that readers of a quiet one aren't affected by busy ones.
-    evicted_below: Vec<Zxid>,
+    /// The zxid of the most recently evicted change in each subtree's hash bucket, so that
+    /// evictions in busy subtrees don't look like a gap to readers of a quiet one.
+    evicted_by_subtree: Vec<Zxid>,
     scratch: Vec<u8>,
 }
 
-/// The places in [`History::evicted_below`] of the subtrees that contain a path.
+/// The indexes in `evicted_by_subtree` of the subtrees that contain a path.
 fn buckets(path: &[u8]) -> impl Iterator<Item = usize> {
     let names = path.split(|byte| *byte == b'/').skip(1);
     let names = names.take_while(|name| !name.is_empty()).take(DEPTHS);
@@ -120,38 +126,39 @@ fn buckets(path: &[u8]) -> impl Iterator<Item = usize> {
     })
 }
 
-impl History {
-    /// A history of the transactions after `base` that takes up to about `bytes` of memory.
+impl ChangeBuffer {
+    /// Creates a buffer for the transactions after `base` that uses up to about `bytes` of memory.
     pub(crate) fn new(bytes: usize, base: Zxid, id: u64) -> Self {
-        let share = bytes / 4;
-        if share < size_of::<Entry>() {
+        let section_bytes = bytes / 4;
+        if section_bytes < size_of::<Entry>() {
             return Self::default();
         }
         Self {
-            share,
+            section_bytes,
             id,
-            // Pages that are never written take no memory.
-            entries: VecDeque::with_capacity(share / size_of::<Entry>()),
-            paths: Ring::new(share),
-            contents: Ring::new(2 * share),
+            // Reserving is cheap: the operating system only allocates memory pages once they're
+            // written.
+            entries: VecDeque::with_capacity(section_bytes / size_of::<Entry>()),
+            paths: Ring::new(section_bytes),
+            contents: Ring::new(2 * section_bytes),
             base,
-            evicted_below: alloc::vec![Zxid::ZERO; DEPTHS * BUCKETS],
+            evicted_by_subtree: alloc::vec![Zxid::ZERO; DEPTHS * BUCKETS],
             ..Self::default()
         }
     }
 
     /// Whether changes are recorded.
     #[must_use]
-    pub const fn is_on(&self) -> bool {
-        self.share > 0
+    pub const fn is_enabled(&self) -> bool {
+        self.section_bytes > 0
     }
 
-    /// Whether it has every change at and below `path` after a transaction.
+    /// Whether the buffer has every change at or below `path` with a zxid above `after`.
     #[must_use]
     pub fn is_complete(&self, path: &str, after: Zxid) -> bool {
-        let below = buckets(path.as_bytes()).filter_map(|at| self.evicted_below.get(at));
+        let below = buckets(path.as_bytes()).filter_map(|at| self.evicted_by_subtree.get(at));
         let evicted = below.fold(self.evicted, |evicted, zxid| evicted.min(*zxid));
-        self.is_on() && after >= self.base.max(evicted)
+        self.is_enabled() && after >= self.base.max(evicted)
     }
 
     /// The number of the first entry after a transaction.
@@ -174,7 +181,8 @@ impl History {
         str::from_utf8(bytes).unwrap_or_default()
     }
 
-    /// `None` if later changes have overwritten it.
+    /// The stats and data recorded for an entry; `None` if they were too large, or have been
+    /// overwritten.
     pub(crate) fn content(&self, entry: &Entry) -> Option<Content<'_>> {
         let mut r = Reader::new(self.contents.get(entry.content?)?);
         let (mut parent, mut node) = (None, None);
@@ -191,7 +199,8 @@ impl History {
         self.acls.list(id)
     }
 
-    /// The last ACL that was set for a node, even if the node is gone, if the history has that change.
+    /// The ACL from the latest buffered ACL change of a node, even if the node has since been
+    /// deleted.
     pub(crate) fn latest_acl(&self, path: &str, czxid: i64) -> Option<AclId> {
         if self.new_acls.is_empty() {
             return None;
@@ -201,21 +210,21 @@ impl History {
     }
 
     #[inline]
-    pub(crate) fn record(&mut self, tree: &Tree, change: Applied<'_>) {
-        if self.is_on() && change.zxid > self.base {
+    pub(crate) fn record(&mut self, tree: &Tree, change: AppliedChange<'_>) {
+        if self.is_enabled() && change.zxid > self.base {
             self.push(tree, change);
         }
     }
 
-    fn push(&mut self, tree: &Tree, change: Applied<'_>) {
-        let Some(path) = self.paths.place_for(change.path.len()) else {
-            return self.forget(change.zxid);
+    fn push(&mut self, tree: &Tree, change: AppliedChange<'_>) {
+        let Some(path) = self.paths.next_span(change.path.len()) else {
+            return self.invalidate_upto(change.zxid);
         };
         // Evicting an entry reads its path, so do that before the path is overwritten.
         while self.entries.front().is_some_and(|oldest| {
             self.entries.len() >= self.max_entries()
                 || self.paths.overwrites(path, oldest.path)
-                || self.acl_bytes() > self.share as u64
+                || self.acl_bytes() > self.section_bytes as u64
         }) {
             self.evict();
         }
@@ -243,7 +252,7 @@ impl History {
         self.entries.push_back(entry);
     }
 
-    fn put_content(&mut self, tree: &Tree, change: Applied<'_>) -> Option<Span> {
+    fn put_content(&mut self, tree: &Tree, change: AppliedChange<'_>) -> Option<Span> {
         let head = &mut self.scratch;
         head.clear();
         for node in [change.parent, change.node].into_iter().flatten() {
@@ -255,13 +264,13 @@ impl History {
             None => jute::put_buffer(head, None),
         }
         let data = data.unwrap_or_default();
-        let place = self.contents.place_for(head.len() + data.len())?;
-        self.contents.put(place, &[head, data]);
-        Some(place)
+        let span = self.contents.next_span(head.len() + data.len())?;
+        self.contents.put(span, &[head, data]);
+        Some(span)
     }
 
     const fn max_entries(&self) -> usize {
-        self.share / size_of::<Entry>()
+        self.section_bytes / size_of::<Entry>()
     }
 
     fn acl_bytes(&self) -> u64 {
@@ -274,7 +283,7 @@ impl History {
         };
         self.evicted = entry.zxid;
         for at in buckets(self.paths.get(entry.path).unwrap_or_default()) {
-            if let Some(evicted) = self.evicted_below.get_mut(at) {
+            if let Some(evicted) = self.evicted_by_subtree.get_mut(at) {
                 *evicted = entry.zxid;
             }
         }
@@ -290,8 +299,9 @@ impl History {
         self.first += 1;
     }
 
-    /// Drops everything up to a transaction, because the history can't describe one of its changes.
-    pub(crate) fn forget(&mut self, upto: Zxid) {
+    /// Empties the buffer, and marks everything up to `upto` as missing. Used when a change can't
+    /// be recorded.
+    pub(crate) fn invalidate_upto(&mut self, upto: Zxid) {
         while !self.entries.is_empty() {
             self.evict();
         }

@@ -3,12 +3,12 @@
 use thiserror::Error;
 
 use crate::cursor::Cursor;
-use crate::key::{EncryptionType, Key, name_of_number};
+use crate::key::{EncryptionType, Key, encryption_type_name};
 use crate::principal::Principal;
 
 /// The keys in a file.
 #[derive(Clone, Debug, Default)]
-pub struct KeyTab {
+pub struct Keytab {
     entries: Vec<Entry>,
 }
 
@@ -18,13 +18,13 @@ struct Entry {
     principal: Principal,
     version: u32,
     kind: i32,
-    /// Nothing if the encryption type isn't supported.
+    /// `None` if the encryption type isn't supported.
     key: Option<Key>,
 }
 
 /// Why a keytab can't be used.
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
-pub enum KeyTabError {
+pub enum KeytabError {
     /// It isn't a keytab, or is damaged.
     #[error("not a keytab, or damaged at byte {0}")]
     Malformed(usize),
@@ -33,7 +33,7 @@ pub enum KeyTabError {
     NoPrincipal {
         /// The name that's missing.
         principal: Principal,
-        /// The names that are there.
+        /// The principals that the keytab does contain.
         others: Vec<Principal>,
     },
     /// All keys of the principal have encryption types that aren't safe anymore.
@@ -62,18 +62,18 @@ fn names(principals: &[Principal]) -> String {
     }
 }
 
-impl KeyTab {
+impl Keytab {
     /// Parses a file.
     ///
     /// # Errors
     /// If it isn't a keytab, or is damaged.
-    pub fn parse(file: &[u8]) -> Result<Self, KeyTabError> {
+    pub fn parse(file: &[u8]) -> Result<Self, KeytabError> {
         let mut rest = Cursor(file);
-        let error = |rest: Cursor<'_>| KeyTabError::Malformed(file.len() - rest.0.len());
+        let error = |rest: Cursor<'_>| KeytabError::Malformed(file.len() - rest.0.len());
         // Version 1 has the byte order of the machine that wrote it, and hasn't been written since
         // the 1990s.
         if rest.u16() != Some(0x0502) {
-            return Err(KeyTabError::Malformed(0));
+            return Err(KeytabError::Malformed(0));
         }
         let mut entries = Vec::new();
         while !rest.0.is_empty() {
@@ -93,18 +93,18 @@ impl KeyTab {
         Ok(Self { entries })
     }
 
-    /// Keeps only the keys of `principal`, which needs no realm.
+    /// Returns a keytab with only the keys of `principal`. Without a realm, it matches every realm.
     ///
     /// # Errors
     /// If there is none, or none of a supported type.
-    pub fn of(&self, principal: &Principal) -> Result<Self, KeyTabError> {
+    pub fn for_principal(&self, principal: &Principal) -> Result<Self, KeytabError> {
         let entries = self.entries.iter();
         let entries: Vec<Entry> = entries
             .filter(|entry| principal.matches(&entry.principal))
             .cloned()
             .collect();
         if entries.is_empty() {
-            return Err(KeyTabError::NoPrincipal {
+            return Err(KeytabError::NoPrincipal {
                 principal: principal.clone(),
                 others: self.principals(),
             });
@@ -112,11 +112,11 @@ impl KeyTab {
         if entries.iter().all(|entry| entry.key.is_none()) {
             let mut kinds: Vec<String> = entries
                 .iter()
-                .map(|entry| name_of_number(entry.kind))
+                .map(|entry| encryption_type_name(entry.kind))
                 .collect();
             kinds.sort_unstable();
             kinds.dedup();
-            return Err(KeyTabError::OnlyWeakKeys {
+            return Err(KeytabError::OnlyWeakKeys {
                 principal: principal.clone(),
                 kinds,
             });
@@ -134,9 +134,9 @@ impl KeyTab {
         names
     }
 
-    /// The key for a ticket: that of the ticket's service and version if there is one, or else the
-    /// newest. Services can have several names, and versions can be off after an export from Active
-    /// Directory.
+    /// Selects the key of type `kind` that should decrypt a ticket. Prefers a matching service,
+    /// then a matching version, then the newest version. Neither has to match, because services can
+    /// have aliases, and keytabs exported from Active Directory can have wrong versions.
     pub(crate) fn key_for(
         &self,
         service: &Principal,
@@ -144,7 +144,7 @@ impl KeyTab {
         version: Option<u32>,
     ) -> Option<&Key> {
         // Old files only have the lowest byte of the version.
-        let is_version = |entry: &Entry| {
+        let version_matches = |entry: &Entry| {
             version.is_some_and(|version| {
                 entry.version == version || entry.version < 256 && entry.version == version & 0xff
             })
@@ -153,7 +153,7 @@ impl KeyTab {
             let key = entry.key.as_ref().filter(|key| key.kind() == kind)?;
             let rank = (
                 entry.principal.matches(service),
-                is_version(entry),
+                version_matches(entry),
                 entry.version,
             );
             Some((rank, key))
@@ -175,19 +175,19 @@ impl KeyTab {
     }
 }
 
-/// Reads an entry. The inner value is nothing if its name isn't supported.
+/// Reads an entry. `None` if it's malformed, `Some(None)` if its principal's name isn't supported.
 fn parse_entry(mut rest: Cursor<'_>) -> Option<Option<Entry>> {
     let count = rest.u16()?;
-    let realm = text(rest.short_bytes()?)?;
+    let realm = text(rest.u16_prefixed_bytes()?)?;
     let mut components = Vec::new();
     for _ in 0..count {
-        components.push(text(rest.short_bytes()?)?);
+        components.push(text(rest.u16_prefixed_bytes()?)?);
     }
     let _name_type = rest.u32()?;
     let _written_at = rest.u32()?;
     let short_version = rest.u8()?;
     let kind = i32::from(rest.u16()?.cast_signed());
-    let bytes = rest.short_bytes()?;
+    let bytes = rest.u16_prefixed_bytes()?;
     let version = rest.u32().filter(|version| *version != 0);
     let key = match EncryptionType::from_number(kind) {
         Some(kind) => Some(Key::new(kind, bytes)?),

@@ -31,7 +31,7 @@ fn after(hours: i64) -> WallTime {
 #[test]
 fn existing_files_are_purged_only_on_request_and_a_day_later() {
     let (_, identity) = found();
-    let spared = |is_configured, hours| spared(&identity, is_configured, after(hours));
+    let spared = |is_configured, hours| purge_exempt_upto(&identity, is_configured, after(hours));
     assert_eq!(spared(true, 23), Some(Zxid(7)));
     assert_eq!(spared(true, 25), None);
     assert_eq!(spared(false, 25), Some(Zxid(7)));
@@ -46,13 +46,13 @@ fn a_history_that_replaces_the_files_is_purged_at_once() {
         data_dir: "/d".into(),
         ..ServerConfig::default()
     };
-    let identity = HistoryIdentity::new(Arc::clone(&disk), &config, identity, 9, true).unwrap();
+    let identity = ClusterIdTracker::new(Arc::clone(&disk), &config, identity, 9, true).unwrap();
     for (last, expected) in [(Some(Zxid(9)), 7), (Some(Zxid(5)), 5), (None, 0)] {
-        identity.gave_up_behind(last);
+        identity.lower_purge_exemption(last);
         let expected = (expected > 0).then_some(Zxid(expected));
-        assert_eq!(identity.spared(false, after(0)), expected);
+        assert_eq!(identity.purge_exempt_upto(false, after(0)), expected);
         let written = identity::read(disk.as_ref(), Path::new("/d")).unwrap();
-        assert_eq!(written.unwrap().found, expected);
+        assert_eq!(written.unwrap().newest_inherited_file, expected);
     }
 }
 
@@ -79,9 +79,9 @@ fn ensemble(count: usize) -> Ensemble {
 /// The parts of a server that matter for its number.
 #[derive(Clone, Debug)]
 struct Server {
-    own: HistoryId,
+    own: ClusterId,
     epoch: u32,
-    others: BTreeMap<ServerId, Option<HistoryId>>,
+    others: BTreeMap<ServerId, Option<ClusterId>>,
 }
 
 /// What happens in one epoch: which servers take part, which have the epoch on disk when it ends,
@@ -126,7 +126,7 @@ fn play(servers: &mut [Server], all: &Ensemble, epoch: u32, step: &Epoch) {
     for index in quorum {
         let server = &mut servers[index];
         if server.epoch == epoch && asks[index] {
-            let found = settled(server.own, &server.others, id(index), all);
+            let found = settled_id(server.own, &server.others, id(index), all);
             server.own = found.unwrap_or(server.own);
         }
     }
@@ -147,7 +147,7 @@ proptest! {
     ) {
         let all = ensemble(count);
         let server = |id| Server {
-            own: HistoryId { id, is_settled: false, is_original: false },
+            own: ClusterId { id, is_settled: false, is_original: false },
             epoch: 0,
             others: BTreeMap::new(),
         };
@@ -162,9 +162,9 @@ proptest! {
     }
 }
 
-fn heard(histories: &[(i64, u64, bool)]) -> BTreeMap<ServerId, Option<HistoryId>> {
+fn heard(histories: &[(i64, u64, bool)]) -> BTreeMap<ServerId, Option<ClusterId>> {
     let history = |(peer, id, is_settled): &(i64, u64, bool)| {
-        let history = HistoryId {
+        let history = ClusterId {
             is_original: false,
             id: *id,
             is_settled: *is_settled,
@@ -176,12 +176,12 @@ fn heard(histories: &[(i64, u64, bool)]) -> BTreeMap<ServerId, Option<HistoryId>
 
 #[test]
 fn an_identity_is_settled_only_when_all_voters_know_it() {
-    let own = HistoryId {
+    let own = ClusterId {
         is_original: false,
         id: 1,
         is_settled: false,
     };
-    let ask = |others: &BTreeMap<_, _>| settled(own, others, ServerId(0), &ensemble(3));
+    let ask = |others: &BTreeMap<_, _>| settled_id(own, others, ServerId(0), &ensemble(3));
     let all = heard(&[(1, 5, false), (2, 1, false)]);
     assert_eq!(ask(&all).map(|own| own.id), Some(1));
     assert_eq!(ask(&heard(&[(1, 5, false)])), None, "server 2 is missing");

@@ -1,5 +1,5 @@
-//! Connections that aren't plain sockets: those with TLS, and those that the caller opens. While
-//! they're idle, they need no buffers.
+//! I/O on "layered" connections, which are generic streams rather than plain TCP sockets: TLS
+//! streams, and streams that the application opens. An idle connection keeps no read buffer.
 
 use std::collections::VecDeque;
 use std::fmt;
@@ -14,14 +14,14 @@ use bytes::{Buf as _, BytesMut};
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 
 /// Bytes read at a time.
-const STEP: usize = 16 * 1024;
+const READ_CHUNK_BYTES: usize = 16 * 1024;
 
 /// A stream of bytes in both directions.
 pub trait Duplex: AsyncRead + AsyncWrite + Send + Unpin {}
 
 impl<S: AsyncRead + AsyncWrite + Send + Unpin> Duplex for S {}
 
-/// Opens connections instead of the driver.
+/// The application's function that opens a connection, in place of the driver's TCP connect.
 #[derive(Clone)]
 pub(crate) struct Opener(pub(crate) Arc<dyn Fn() -> io::Result<Box<dyn Duplex>> + Send + Sync>);
 
@@ -31,23 +31,23 @@ impl fmt::Debug for Opener {
     }
 }
 
-/// An open connection of this kind.
+/// An open connection over a TLS stream or a stream from the application.
 pub(super) struct Layered {
     stream: Box<dyn Duplex>,
-    /// Whether written data may still wait in the stream.
-    must_flush: bool,
+    /// Whether the stream may still buffer data that was written to it.
+    needs_flush: bool,
 }
 
 impl Layered {
     pub(super) const fn new(stream: Box<dyn Duplex>) -> Self {
         Self {
             stream,
-            must_flush: false,
+            needs_flush: false,
         }
     }
 
     /// Waits until data has been read, or until all output is written. This method is cancel-safe.
-    pub(super) async fn progress(
+    pub(super) async fn wait_for_io(
         &mut self,
         input: &mut BytesMut,
         output: &mut VecDeque<BytesMut>,
@@ -59,7 +59,7 @@ impl Layered {
             if let Poll::Ready(read) = self.poll_read(input, cx) {
                 return Poll::Ready(read);
             }
-            if self.must_flush || !output.is_empty() {
+            if self.needs_flush || !output.is_empty() {
                 return self.poll_write(output, cx);
             }
             Poll::Pending
@@ -68,8 +68,8 @@ impl Layered {
     }
 
     fn poll_read(&mut self, input: &mut BytesMut, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
-        let mut space = [const { MaybeUninit::uninit() }; STEP];
-        let mut read = ReadBuf::uninit(&mut space);
+        let mut buffer = [const { MaybeUninit::uninit() }; READ_CHUNK_BYTES];
+        let mut read = ReadBuf::uninit(&mut buffer);
         ready!(Pin::new(&mut self.stream).poll_read(cx, &mut read))?;
         if read.filled().is_empty() {
             return Poll::Ready(Err(io::ErrorKind::UnexpectedEof.into()));
@@ -80,7 +80,7 @@ impl Layered {
 
     /// Writes as much as possible without blocking.
     pub(super) fn write(&mut self, output: &mut VecDeque<BytesMut>) -> io::Result<()> {
-        // `progress` registers the real waker for what remains.
+        // A no-op waker is enough: `wait_for_io` later polls the remaining output with a real one.
         match self.poll_write(output, &mut Context::from_waker(Waker::noop())) {
             Poll::Ready(written) => written,
             Poll::Pending => Ok(()),
@@ -94,15 +94,15 @@ impl Layered {
     ) -> Poll<io::Result<()>> {
         while let Some(first) = output.front_mut() {
             let written = ready!(Pin::new(&mut self.stream).poll_write(cx, first))?;
-            self.must_flush = true;
+            self.needs_flush = true;
             first.advance(written);
             if first.is_empty() {
                 output.pop_front();
             }
         }
-        if self.must_flush {
+        if self.needs_flush {
             ready!(Pin::new(&mut self.stream).poll_flush(cx))?;
-            self.must_flush = false;
+            self.needs_flush = false;
         }
         Poll::Ready(Ok(()))
     }

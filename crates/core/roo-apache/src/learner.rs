@@ -1,4 +1,5 @@
-//! The link to an Apache leader.
+//! The learner's end of a link to an Apache ZooKeeper leader: decodes the leader's packets into our
+//! messages, and encodes our messages as Apache's packets.
 
 use alloc::collections::VecDeque;
 use alloc::sync::Arc;
@@ -19,31 +20,35 @@ use roo_replica::peer_message::{
 };
 use roo_zab::{Message, PeerKind, Proposal};
 
-use crate::{TranslationError, Translator, own, put};
+use crate::{TranslationError, Translator, copy_data, encode_packet};
 
-/// An Apache server that this one follows or observes.
+/// Translates for this server while it follows or observes an Apache leader.
 ///
-/// Such a leader doesn't answer requests for the read index. So this server sends a write that every
-/// leader refuses. The refusal is a transaction, which shows two things once it's committed: a quorum
+/// A linearizable read needs a *read index*: a zxid that covers every write committed before the
+/// read. Apache's leader has no request for that, so this server sends a write that always fails.
+/// The leader commits the failure as an error transaction, whose zxid is the read index: a quorum
 /// followed the leader after the request, and everything committed before has a lower zxid.
 #[derive(Clone, Debug)]
 pub struct LearnerTranslator {
     me: ServerId,
     /// Used if the leader announces no ensemble, or one that can't be read.
     ensemble: Arc<Ensemble>,
-    limit: usize,
+    max_packet_bytes: usize,
     packets: PacketDecoder,
     snapshot: Option<Snapshot>,
-    has_adopted: bool,
+    /// Whether NEWLEADER has arrived.
+    has_received_new_leader: bool,
     /// The proposals that this server hasn't acknowledged, oldest first.
     unacknowledged: VecDeque<Zxid>,
     /// The zxid of the last proposal.
-    proposed: Zxid,
-    /// The number of the last ping.
+    last_proposed: Zxid,
+    /// The round of the last ping. Apache's pings have none, so they're numbered on arrival.
     round: u64,
-    /// The pings that this server may answer: numbers and zxids.
-    pings: VecDeque<(u64, Zxid)>,
-    touched: Vec<(SessionId, i32)>,
+    /// The round and zxid of each unanswered ping, oldest first.
+    unanswered_pings: VecDeque<(u64, Zxid)>,
+    /// The sessions that clients have used, with their timeouts in ms. The next answer to a ping
+    /// reports them to the leader.
+    touched_sessions: Vec<(SessionId, i32)>,
     reads: ReadIndexes,
 }
 
@@ -55,41 +60,48 @@ struct Snapshot {
     length: u64,
 }
 
-/// Requests for the read index, as writes that the leader refuses.
+/// Tracks the failing writes that stand in for read index requests.
 #[derive(Clone, Debug)]
 struct ReadIndexes {
-    /// No client has this session, nor does another link. Otherwise the refusal of a request from an
-    /// earlier link could be taken for the answer to a later one.
+    /// The made-up session of the failing writes. It's unique to this link, or the error
+    /// transaction for an earlier link's request could be taken for the answer to a later one.
     session: SessionId,
-    /// The number of the last request, and its id.
-    asked: Option<(i32, u64)>,
-    next: i32,
-    /// The refusal that is proposed but not committed yet, and the request's id.
-    refused: Option<(Zxid, u64)>,
+    /// The cxid of the write that the leader hasn't proposed yet, and the id of its read index
+    /// request.
+    awaiting_proposal: Option<(i32, u64)>,
+    next_cxid: i32,
+    /// The zxid of the error transaction that isn't committed yet, and the id of its read index
+    /// request.
+    awaiting_commit: Option<(Zxid, u64)>,
 }
 
 impl LearnerTranslator {
-    /// `random` is a new number for each link, `ensemble` is the one that this server knows, and
-    /// `limit` is the longest packet's in bytes.
+    /// Creates a translator that accepts packets of up to `max_packet_bytes`. `random` must differ
+    /// for each link. `ensemble` is used if the leader announces none.
     #[must_use]
-    pub fn new(me: ServerId, random: u64, ensemble: Arc<Ensemble>, limit: usize) -> Self {
+    pub fn new(
+        me: ServerId,
+        random: u64,
+        ensemble: Arc<Ensemble>,
+        max_packet_bytes: usize,
+    ) -> Self {
         Self {
             me,
             ensemble,
-            limit,
-            packets: PacketDecoder::new(limit),
+            max_packet_bytes,
+            packets: PacketDecoder::new(max_packet_bytes),
             snapshot: None,
-            has_adopted: false,
+            has_received_new_leader: false,
             unacknowledged: VecDeque::new(),
-            proposed: Zxid::ZERO,
+            last_proposed: Zxid::ZERO,
             round: 0,
-            pings: VecDeque::new(),
-            touched: Vec::new(),
+            unanswered_pings: VecDeque::new(),
+            touched_sessions: Vec::new(),
             reads: ReadIndexes {
                 session: SessionId((me.0 & 0xff) << 56 | (random >> 8).cast_signed()),
-                asked: None,
-                next: 1,
-                refused: None,
+                awaiting_proposal: None,
+                next_cxid: 1,
+                awaiting_commit: None,
             },
         }
     }
@@ -105,13 +117,13 @@ impl LearnerTranslator {
             PacketKind::LeaderInfo => Message::LeaderInfo {
                 kind: PeerKind::Apache,
                 epoch: zxid.epoch(),
-                in_force: None,
+                active: None,
             },
             PacketKind::Diff => Message::Diff { upto: zxid },
             PacketKind::Trunc => Message::Trunc { to: zxid },
             PacketKind::Snap => {
                 self.snapshot = Some(Snapshot {
-                    scanner: SnapshotScanner::new(self.limit),
+                    scanner: SnapshotScanner::new(self.max_packet_bytes),
                     checksum: Hasher::new(),
                     length: 0,
                 });
@@ -119,9 +131,9 @@ impl LearnerTranslator {
             }
             PacketKind::Proposal => {
                 self.unacknowledged.push_back(zxid);
-                Message::Proposal(self.proposal(zxid, own(data)?))
+                Message::Proposal(self.translate_proposal(zxid, copy_data(data)?))
             }
-            PacketKind::Inform => Message::Inform(self.proposal(zxid, own(data)?)),
+            PacketKind::Inform => Message::Inform(self.translate_proposal(zxid, copy_data(data)?)),
             PacketKind::Commit => Message::Commit { zxid },
             PacketKind::CommitAndActivate => {
                 let (leader, _) = content::decode_activation(data)?;
@@ -129,11 +141,11 @@ impl LearnerTranslator {
             }
             PacketKind::InformAndActivate => {
                 let (leader, record) = content::decode_activation(data)?;
-                let proposal = self.proposal(zxid, own(Some(&record))?);
+                let proposal = self.translate_proposal(zxid, copy_data(Some(&record))?);
                 Message::InformAndActivate { proposal, leader }
             }
             PacketKind::NewLeader => {
-                self.has_adopted = true;
+                self.has_received_new_leader = true;
                 let text = content::decode_config(data.map(AsRef::as_ref));
                 let announced = text.and_then(|text| Ensemble::parse(&text).ok());
                 Message::NewLeader {
@@ -142,7 +154,7 @@ impl LearnerTranslator {
                 }
             }
             PacketKind::UpToDate => Message::UpToDate,
-            PacketKind::Ping => self.ping(zxid),
+            PacketKind::Ping => self.translate_ping(zxid),
             PacketKind::Sync => {
                 messages.push(PeerMessage::ToLearner(ToLearner::SyncDone));
                 return Ok(());
@@ -153,11 +165,11 @@ impl LearnerTranslator {
                 messages.push(PeerMessage::ToLearner(ToLearner::Revalidated {
                     session,
                     valid,
-                    after: self.proposed,
+                    after: self.last_proposed,
                 }));
                 return Ok(());
             }
-            // Java's learners ignore them, too.
+            // Apache's learners ignore unknown packets, too.
             PacketKind::Unknown(_) => return Ok(()),
             PacketKind::Request
             | PacketKind::Ack
@@ -166,23 +178,23 @@ impl LearnerTranslator {
             | PacketKind::AckEpoch => return Err(TranslationError::Unexpected(packet.kind)),
         };
         messages.push(PeerMessage::Zab(message));
-        self.note_commit(packet.kind, zxid, messages);
+        self.on_possible_commit(packet.kind, zxid, messages);
         Ok(())
     }
 
-    fn proposal(&mut self, zxid: Zxid, record: Bytes) -> Proposal {
-        self.proposed = self.proposed.max(zxid);
-        self.reads.note(zxid, &record);
+    fn translate_proposal(&mut self, zxid: Zxid, record: Bytes) -> Proposal {
+        self.last_proposed = self.last_proposed.max(zxid);
+        self.reads.on_proposal(zxid, &record);
         proposal_of(zxid, record)
     }
 
-    fn ping(&mut self, zxid: Zxid) -> Message {
+    fn translate_ping(&mut self, zxid: Zxid) -> Message {
         self.round += 1;
         // A learner that isn't synchronised yet doesn't answer, so only the last pings matter.
-        if self.pings.len() >= MAX_PINGS {
-            self.pings.pop_front();
+        if self.unanswered_pings.len() >= MAX_PINGS {
+            self.unanswered_pings.pop_front();
         }
-        self.pings.push_back((self.round, zxid));
+        self.unanswered_pings.push_back((self.round, zxid));
         Message::Ping {
             witnessed: WitnessedZxids::new(),
             timeout_ms: None,
@@ -193,7 +205,12 @@ impl LearnerTranslator {
 
     /// Forgets proposals that are committed before the learner adopts the history: the leader
     /// expects no ACK for them. Answers a request for the read index if it's committed now.
-    fn note_commit(&mut self, kind: PacketKind, zxid: Zxid, messages: &mut Vec<PeerMessage>) {
+    fn on_possible_commit(
+        &mut self,
+        kind: PacketKind,
+        zxid: Zxid,
+        messages: &mut Vec<PeerMessage>,
+    ) {
         let is_commit = matches!(
             kind,
             PacketKind::Commit
@@ -204,16 +221,19 @@ impl LearnerTranslator {
         if !is_commit {
             return;
         }
-        while !self.has_adopted && self.unacknowledged.front().is_some_and(|at| *at <= zxid) {
+        while !self.has_received_new_leader
+            && self.unacknowledged.front().is_some_and(|at| *at <= zxid)
+        {
             self.unacknowledged.pop_front();
         }
-        if let Some((zxid, id)) = self.reads.refused.take_if(|(at, _)| *at <= zxid) {
+        if let Some((zxid, id)) = self.reads.awaiting_commit.take_if(|(at, _)| *at <= zxid) {
             let answer = ToLearner::ReadIndexed { id, zxid };
             messages.push(PeerMessage::ToLearner(answer));
         }
     }
 
-    /// Takes the part of a snapshot that has arrived.
+    /// Moves the snapshot's bytes from `received` to `messages`. Returns whether the snapshot is
+    /// complete.
     fn take_snapshot(
         snapshot: &mut Snapshot,
         received: &mut BytesMut,
@@ -258,29 +278,32 @@ impl LearnerTranslator {
                     // A server that has never served in its ensemble has a negative version.
                     config_version: config_version.max(0),
                 };
-                put(kind, Zxid::new(accepted_epoch, 0), Some(info.encode()), out);
+                encode_packet(kind, Zxid::new(accepted_epoch, 0), Some(info.encode()), out);
             }
             Message::AckEpoch {
                 current_epoch,
                 last_zxid,
             } => {
                 let data = content::encode_current_epoch(current_epoch);
-                put(PacketKind::AckEpoch, last_zxid, Some(data), out);
+                encode_packet(PacketKind::AckEpoch, last_zxid, Some(data), out);
             }
-            Message::Ack { zxid } if zxid.counter() == 0 => put(PacketKind::Ack, zxid, None, out),
+            Message::Ack { zxid } if zxid.counter() == 0 => {
+                encode_packet(PacketKind::Ack, zxid, None, out);
+            }
             Message::Ack { zxid } => {
                 while let Some(at) = self.unacknowledged.pop_front_if(|at| *at <= zxid) {
-                    put(PacketKind::Ack, at, None, out);
+                    encode_packet(PacketKind::Ack, at, None, out);
                 }
             }
             Message::Pong { round } => {
                 let answered = |(it, _): &mut (u64, Zxid)| *it <= round;
-                let mut zxid = self.proposed;
-                while let Some((_, at)) = self.pings.pop_front_if(answered) {
+                let mut zxid = self.last_proposed;
+                while let Some((_, at)) = self.unanswered_pings.pop_front_if(answered) {
                     zxid = at;
                 }
-                let touched = content::encode_touched(&core::mem::take(&mut self.touched));
-                put(PacketKind::Ping, zxid, Some(touched), out);
+                let touched_sessions =
+                    content::encode_touched(&core::mem::take(&mut self.touched_sessions));
+                encode_packet(PacketKind::Ping, zxid, Some(touched_sessions), out);
             }
             Message::LeaderInfo { .. }
             | Message::Fetch { .. }
@@ -294,7 +317,7 @@ impl LearnerTranslator {
             | Message::InformAndActivate { .. }
             | Message::NewLeader { .. }
             | Message::UpToDate
-            | Message::Ping { .. } => return Err(TranslationError::Unknown),
+            | Message::Ping { .. } => return Err(TranslationError::Untranslatable),
         }
         Ok(())
     }
@@ -302,8 +325,8 @@ impl LearnerTranslator {
     fn send_request(&mut self, request: ToLeader, out: &mut Vec<u8>) {
         match request {
             ToLeader::Request(request) => encode_request(request, out),
-            // Only the order counts, so the leader needs no session.
-            ToLeader::Sync => encode_request(internal(SessionId(0), 0, op_code::SYNC), out),
+            // Answers to syncs are matched by their order, so the request needs no session.
+            ToLeader::Sync => encode_request(root_request(SessionId(0), 0, op_code::SYNC), out),
             ToLeader::Revalidate {
                 session,
                 timeout_ms,
@@ -312,14 +335,14 @@ impl LearnerTranslator {
                     session,
                     timeout_ms,
                 };
-                put(PacketKind::Revalidate, NONE, Some(data.encode()), out);
+                encode_packet(PacketKind::Revalidate, NO_ZXID, Some(data.encode()), out);
             }
-            ToLeader::Touched { sessions } => self.touched.extend(sessions),
-            // Only a leader that has asked for digests gets these.
+            ToLeader::Touched { sessions } => self.touched_sessions.extend(sessions),
+            // Apache's leaders neither grant leases nor compare digests.
             ToLeader::Renew { .. } | ToLeader::Digest { .. } | ToLeader::DigestMismatch => {}
             ToLeader::ReadIndex { id } => {
-                let cxid = self.reads.ask(id);
-                encode_request(internal(self.reads.session, cxid, op_code::DELETE), out);
+                let cxid = self.reads.register(id);
+                encode_request(root_request(self.reads.session, cxid, op_code::DELETE), out);
             }
         }
     }
@@ -329,10 +352,11 @@ impl LearnerTranslator {
 const MAX_PINGS: usize = 64;
 
 /// The zxid of packets that need none.
-const NONE: Zxid = Zxid(-1);
+const NO_ZXID: Zxid = Zxid(-1);
 
-/// A request of the server itself. Its path is `/`, which can't be deleted.
-fn internal(session: SessionId, cxid: i32, op: i32) -> ForwardedRequest {
+/// A request that no client has sent, with the path `/` and the version -1. As a delete it always
+/// fails, because the root can't be deleted.
+fn root_request(session: SessionId, cxid: i32, op: i32) -> ForwardedRequest {
     ForwardedRequest {
         session,
         cxid,
@@ -356,31 +380,32 @@ fn encode_request(request: ForwardedRequest, out: &mut Vec<u8>) {
         op,
         body,
     };
-    let mut packet = Packet::new(PacketKind::Request, NONE, Some(data.encode()));
+    let mut packet = Packet::new(PacketKind::Request, NO_ZXID, Some(data.encode()));
     packet.authinfo = (!ids.is_empty()).then(|| ids.to_vec());
     packet.encode(out);
 }
 
 impl ReadIndexes {
-    /// Returns the number for a new request, which replaces an older one.
-    const fn ask(&mut self, id: u64) -> i32 {
-        let cxid = self.next;
-        self.next = self.next.wrapping_add(1);
-        self.asked = Some((cxid, id));
+    /// Registers the read index request `id`, in place of any older one. Returns the cxid for its
+    /// write.
+    const fn register(&mut self, id: u64) -> i32 {
+        let cxid = self.next_cxid;
+        self.next_cxid = self.next_cxid.wrapping_add(1);
+        self.awaiting_proposal = Some((cxid, id));
         cxid
     }
 
-    /// Recognises the refusal of the last request.
-    fn note(&mut self, zxid: Zxid, record: &[u8]) {
-        let Some((cxid, id)) = self.asked else {
+    /// Remembers `zxid` if `record` is the error transaction for the last request.
+    fn on_proposal(&mut self, zxid: Zxid, record: &[u8]) {
+        let Some((cxid, id)) = self.awaiting_proposal else {
             return;
         };
         let mut header = [0; 12];
         header[..8].copy_from_slice(&self.session.0.to_be_bytes());
         header[8..].copy_from_slice(&cxid.to_be_bytes());
         if record.len() >= txn::HEADER_SIZE && record.starts_with(&header) {
-            self.asked = None;
-            self.refused = Some((zxid, id));
+            self.awaiting_proposal = None;
+            self.awaiting_commit = Some((zxid, id));
         }
     }
 }
@@ -410,7 +435,9 @@ impl Translator for LearnerTranslator {
                 self.send_request(request, out);
                 Ok(())
             }
-            PeerMessage::Snapshot(_) | PeerMessage::ToLearner(_) => Err(TranslationError::Unknown),
+            PeerMessage::Snapshot(_) | PeerMessage::ToLearner(_) => {
+                Err(TranslationError::Untranslatable)
+            }
         }
     }
 }

@@ -16,7 +16,7 @@ fn issuer(service: &str, version: u32) -> Issuer {
 fn join(issuers: &[&Issuer]) -> Vec<u8> {
     let entries = issuers
         .iter()
-        .flat_map(|issuer| issuer.key_tab().split_off(2));
+        .flat_map(|issuer| issuer.keytab().split_off(2));
     [5, 2].into_iter().chain(entries).collect()
 }
 
@@ -28,9 +28,9 @@ fn the_key_of_the_service_and_version_is_chosen() {
     let mut file = join(&[&old, &new, &other]);
     // A deleted entry, and zeros at the end.
     file.extend([0xff, 0xff, 0xff, 0xfe, 1, 2, 0, 0, 0, 0]);
-    let all = KeyTab::parse(&file).unwrap();
+    let all = Keytab::parse(&file).unwrap();
     assert_eq!(all.principals(), [name("HTTP/a@X"), name("zookeeper/a@X")]);
-    let keys = all.of(&name("zookeeper/a")).unwrap();
+    let keys = all.for_principal(&name("zookeeper/a")).unwrap();
     assert_eq!(keys.principals(), [name("zookeeper/a@X")]);
     let key = |service, version| keys.key_for(&name(service), kind, version).unwrap();
     assert_eq!(key("zookeeper/a@X", Some(1)), &old.key);
@@ -51,9 +51,9 @@ fn the_key_of_the_service_and_version_is_chosen() {
 
 #[test]
 fn missing_and_weak_keys_are_explained() {
-    let mut file = issuer("zookeeper/a@X", 1).key_tab();
-    let keys = KeyTab::parse(&file).unwrap();
-    let error = keys.of(&name("zookeeper/b@X")).unwrap_err();
+    let mut file = issuer("zookeeper/a@X", 1).keytab();
+    let keys = Keytab::parse(&file).unwrap();
+    let error = keys.for_principal(&name("zookeeper/b@X")).unwrap_err();
     assert_eq!(
         error.to_string(),
         "the keytab has no key of zookeeper/b@X, only of zookeeper/a@X"
@@ -61,8 +61,8 @@ fn missing_and_weak_keys_are_explained() {
     // The encryption type comes before the key, which is before the version.
     let kind = file.len() - 4 - 32 - 2 - 2;
     file[kind + 1] = 23;
-    let keys = KeyTab::parse(&file).unwrap();
-    let error = keys.of(&name("zookeeper/a@X")).unwrap_err();
+    let keys = Keytab::parse(&file).unwrap();
+    let error = keys.for_principal(&name("zookeeper/a@X")).unwrap_err();
     assert!(
         error
             .to_string()
@@ -73,17 +73,17 @@ fn missing_and_weak_keys_are_explained() {
 
 #[test]
 fn damaged_files_are_refused() {
-    let file = issuer("zookeeper/a@X", 1).key_tab();
-    assert_eq!(KeyTab::parse(b"").unwrap_err(), KeyTabError::Malformed(0));
+    let file = issuer("zookeeper/a@X", 1).keytab();
+    assert_eq!(Keytab::parse(b"").unwrap_err(), KeytabError::Malformed(0));
     assert_eq!(
-        KeyTab::parse(b"\x05\x01").unwrap_err(),
-        KeyTabError::Malformed(0)
+        Keytab::parse(b"\x05\x01").unwrap_err(),
+        KeytabError::Malformed(0)
     );
-    assert!(KeyTab::parse(&file[..2]).unwrap().principals().is_empty());
+    assert!(Keytab::parse(&file[..2]).unwrap().principals().is_empty());
     for end in 3..file.len() {
         assert_eq!(
-            KeyTab::parse(&file[..end]).unwrap_err(),
-            KeyTabError::Malformed(2)
+            Keytab::parse(&file[..end]).unwrap_err(),
+            KeytabError::Malformed(2)
         );
     }
 }

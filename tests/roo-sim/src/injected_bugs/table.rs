@@ -65,7 +65,7 @@ mod tests {
         let found = read(&page);
         assert!(
             found.iter().all(Option::is_some) && write(&page, &found).as_ref() == Some(&page),
-            "docs/internals/simulation.md is out of date: run cargo xtask sim --rebreak"
+            "docs/internals/simulation.md is out of date: run cargo xtask sim --injected-bugs"
         );
     }
 

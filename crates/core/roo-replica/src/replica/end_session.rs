@@ -1,4 +1,4 @@
-//! Ending a session at an operator's request. For its client, it has expired.
+//! Ends a session at an operator's request. The session's client sees an ordinary expiry.
 
 use roo_proto::error_code::ErrorCode;
 use roo_proto::ids::SessionId;
@@ -6,14 +6,14 @@ use roo_proto::op_code;
 use roo_state::state::State;
 
 use super::Replica;
-use super::roles::Machine;
+use super::roles::RoleState;
 use crate::effect::CloseReason;
 use crate::event::ConnId;
 use crate::leader::Leader;
 use crate::server::{InFlight, Origin, PendingRequest};
 
 impl Replica {
-    /// Ends a session, and then answers the request with this xid of another connection.
+    /// Ends `session`, and then replies to request `xid` on the operator's connection `conn`.
     pub(crate) fn on_session_ended(
         &mut self,
         session: SessionId,
@@ -28,27 +28,28 @@ impl Replica {
         let op = op_code::CLOSE_SESSION;
         let origin = Origin::Client(PendingRequest { conn, xid, op });
         let tracked = server.sessions.find(session).copied();
-        let code = match &mut self.machine {
+        let code = match &mut self.role_state {
             _ if tracked.is_some_and(|tracked| tracked.local) => {
                 server.end_local_session(session, CloseReason::SessionExpired);
                 ErrorCode::OK
             }
-            Machine::Learning(learner) => {
-                learner.forward_end(session, origin, server);
+            RoleState::Learning(learner) => {
+                learner.forward_end_session(session, origin, server);
                 return;
             }
-            Machine::Standalone(decider) | Machine::Leading(Leader { decider, .. }) => {
+            RoleState::Standalone(proposer) | RoleState::Leading(Leader { proposer, .. }) => {
                 if tracked.is_some_and(|tracked| !tracked.closing) {
                     server.sessions.close(session);
-                    decider.end_session(session, origin, state, server);
+                    proposer.end_session(session, origin, state, server);
                     return;
                 }
-                // It ends before this answer, which waits for everything that is in progress.
+                // The session is already closing or gone. The reply is queued after all pending
+                // transactions, so the session will have ended by the time it's sent.
                 ErrorCode::OK
             }
-            Machine::Looking { .. } | Machine::ReadOnly => ErrorCode::NOT_READ_ONLY,
+            RoleState::Looking { .. } | RoleState::ReadOnly => ErrorCode::NOT_READ_ONLY,
         };
-        server.in_flight.push_back(InFlight::Refused {
+        server.in_flight.push_back(InFlight::StatusReply {
             conn,
             xid,
             code,

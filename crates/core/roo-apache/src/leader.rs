@@ -1,4 +1,5 @@
-//! The link to an Apache learner.
+//! The leader's end of a link to an Apache ZooKeeper follower or observer: decodes the learner's
+//! packets into our messages, and encodes our messages as Apache's packets.
 
 use alloc::collections::VecDeque;
 use alloc::vec::Vec;
@@ -10,53 +11,55 @@ use roo_proto::quorum::content::{self, LearnerInfo, LearnerRequest, Revalidate, 
 use roo_proto::quorum::packet::{Packet, PacketDecoder, PacketKind};
 use roo_proto::quorum::snapshot_stream::SIGNATURE;
 use roo_replica::peer_message::{ForwardedRequest, PeerMessage, SnapshotPart, ToLeader, ToLearner};
-use roo_zab::Standing;
+use roo_zab::RecoveryStatus;
 use roo_zab::{Message, PeerKind};
 
 use crate::order::ReplyOrder;
-use crate::{TranslationError, Translator, own, put};
+use crate::{TranslationError, Translator, copy_data, encode_packet};
 
 /// How many pings a learner may leave unanswered. Linearizable reads cause thousands a second.
 const MAX_PINGS: usize = 1 << 20;
 
-/// An Apache server that follows or observes this one.
+/// Translates for this server while it leads an Apache learner.
 #[derive(Clone, Debug)]
 pub struct LeaderTranslator {
     packets: PacketDecoder,
-    /// Whether the learner has acknowledged the epoch.
-    has_epoch: bool,
-    /// The last proposal that it has acknowledged before the epoch.
-    early: Option<Zxid>,
+    /// Whether the learner has acknowledged NEWLEADER.
+    has_acked_new_leader: bool,
+    /// The last proposal that the learner acknowledged before NEWLEADER. That ACK is held back.
+    early_ack: Option<Zxid>,
     /// Whether UPTODATE has been sent. Learners don't answer earlier pings.
     is_up_to_date: bool,
-    /// The pings that the learner hasn't answered.
-    pings: VecDeque<u64>,
+    /// The rounds of the unanswered pings, oldest first. Apache's answers have no round, so they're
+    /// matched by their order.
+    unanswered_pings: VecDeque<u64>,
     order: ReplyOrder,
 }
 
 impl LeaderTranslator {
-    /// `limit` is the longest packet's in bytes.
+    /// Creates a translator that accepts packets of up to `max_packet_bytes`.
     #[must_use]
-    pub fn new(limit: usize) -> Self {
+    pub fn new(max_packet_bytes: usize) -> Self {
         Self {
-            packets: PacketDecoder::new(limit),
-            has_epoch: false,
-            early: None,
+            packets: PacketDecoder::new(max_packet_bytes),
+            has_acked_new_leader: false,
+            early_ack: None,
             is_up_to_date: false,
-            pings: VecDeque::new(),
+            unanswered_pings: VecDeque::new(),
             order: ReplyOrder::default(),
         }
     }
 
-    /// Puts a learner's acknowledgements in order. In older releases of Apache ZooKeeper, one thread of a
-    /// learner acknowledges proposals and another one the epoch (ZOOKEEPER-4685).
-    fn acknowledge(&mut self, zxid: Zxid, messages: &mut Vec<PeerMessage>) {
-        if !self.has_epoch && zxid.counter() != 0 {
-            self.early = Some(zxid);
+    /// Translates an ACK, making sure that the one for NEWLEADER comes first. Older releases of
+    /// Apache ZooKeeper acknowledge proposals on another thread, which can overtake it
+    /// (ZOOKEEPER-4685).
+    fn translate_ack(&mut self, zxid: Zxid, messages: &mut Vec<PeerMessage>) {
+        if !self.has_acked_new_leader && zxid.counter() != 0 {
+            self.early_ack = Some(zxid);
             return;
         }
-        self.has_epoch = true;
-        let all = [Some(zxid), self.early.take()].into_iter().flatten();
+        self.has_acked_new_leader = true;
+        let all = [Some(zxid), self.early_ack.take()].into_iter().flatten();
         messages.extend(all.map(|zxid| PeerMessage::Zab(Message::Ack { zxid })));
     }
 
@@ -77,24 +80,24 @@ impl LeaderTranslator {
                 last_zxid: zxid,
             }),
             PacketKind::Ack => {
-                self.acknowledge(zxid, messages);
+                self.translate_ack(zxid, messages);
                 return Ok(());
             }
             PacketKind::Ping => {
                 let sessions = content::decode_touched(bytes)?;
                 messages.push(PeerMessage::ToLeader(ToLeader::Touched { sessions }));
-                let round = self.pings.pop_front();
+                let round = self.unanswered_pings.pop_front();
                 let Some(round) = round else {
                     return Ok(());
                 };
                 PeerMessage::Zab(Message::Pong { round })
             }
             PacketKind::Request => {
-                let request = request(packet)?;
+                let request = decode_request(packet)?;
                 if let ToLeader::Request(write) = &request {
-                    self.order.write((write.session, write.cxid));
+                    self.order.on_write_request((write.session, write.cxid));
                 } else {
-                    self.order.sync();
+                    self.order.on_sync_request();
                 }
                 PeerMessage::ToLeader(request)
             }
@@ -108,7 +111,7 @@ impl LeaderTranslator {
                     timeout_ms,
                 })
             }
-            // Java's leaders ignore them, too.
+            // Apache's leaders ignore unknown packets, too.
             PacketKind::Unknown(_) => return Ok(()),
             PacketKind::Proposal
             | PacketKind::Commit
@@ -151,7 +154,7 @@ impl LeaderTranslator {
             // An operator transfers the leadership. Apache's servers need an election for that,
             // which begins when their link closes.
             Message::CommitAndActivate { zxid, .. } if zxid == Zxid::ZERO => {
-                return Err(TranslationError::Unknown);
+                return Err(TranslationError::Untranslatable);
             }
             Message::CommitAndActivate { zxid, leader } => {
                 let data = content::encode_activation(leader, &[]);
@@ -171,11 +174,11 @@ impl LeaderTranslator {
                 (PacketKind::UpToDate, Zxid(-1), None)
             }
             Message::Ping { round, zxid, .. } => {
-                if self.pings.len() >= MAX_PINGS {
-                    return Err(TranslationError::Unanswered);
+                if self.unanswered_pings.len() >= MAX_PINGS {
+                    return Err(TranslationError::UnansweredPings);
                 }
                 if self.is_up_to_date {
-                    self.pings.push_back(round);
+                    self.unanswered_pings.push_back(round);
                 }
                 (PacketKind::Ping, zxid, None)
             }
@@ -183,14 +186,14 @@ impl LeaderTranslator {
             | Message::AckEpoch { .. }
             | Message::Fetch { .. }
             | Message::Ack { .. }
-            | Message::Pong { .. } => return Err(TranslationError::Unknown),
+            | Message::Pong { .. } => return Err(TranslationError::Untranslatable),
         };
-        put(kind, zxid, data, out);
+        encode_packet(kind, zxid, data, out);
         Ok(())
     }
 }
 
-fn request(packet: &Packet) -> Result<ToLeader, TranslationError> {
+fn decode_request(packet: &Packet) -> Result<ToLeader, TranslationError> {
     let LearnerRequest {
         session,
         cxid,
@@ -204,7 +207,7 @@ fn request(packet: &Packet) -> Result<ToLeader, TranslationError> {
         session,
         cxid,
         op,
-        body: own(Some(&body))?,
+        body: copy_data(Some(&body))?,
         ids: packet.authinfo.as_deref().unwrap_or_default().into(),
     }))
 }
@@ -227,25 +230,25 @@ impl Translator for LeaderTranslator {
                 | Message::Inform(_)
                 | Message::InformAndActivate { .. }),
             ) => {
-                self.order.commit(message);
+                self.order.queue_commit(message);
                 return self.send_commits(out);
             }
             PeerMessage::Zab(message) => {
                 if let Message::Proposal(proposal) = &message {
-                    self.order.propose(proposal);
+                    self.order.on_proposal(proposal);
                 }
                 return self.send_zab(message, out);
             }
             PeerMessage::Snapshot(SnapshotPart::Slice(bytes)) => out.extend_from_slice(&bytes),
             PeerMessage::Snapshot(SnapshotPart::End { .. }) => out.extend_from_slice(SIGNATURE),
             PeerMessage::ToLearner(ToLearner::SyncDone) => {
-                put(PacketKind::Sync, Zxid::ZERO, None, out);
-                self.order.answer_sync();
+                encode_packet(PacketKind::Sync, Zxid::ZERO, None, out);
+                self.order.on_sync_answered();
                 return self.send_commits(out);
             }
             PeerMessage::ToLearner(ToLearner::Revalidated { session, valid, .. }) => {
                 let data = RevalidateReply { session, valid }.encode();
-                put(PacketKind::Revalidate, Zxid(-1), Some(data), out);
+                encode_packet(PacketKind::Revalidate, Zxid(-1), Some(data), out);
             }
             PeerMessage::ToLearner(
                 ToLearner::ReadIndexed { .. }
@@ -254,27 +257,28 @@ impl Translator for LeaderTranslator {
                 | ToLearner::DigestVerdict { .. },
             )
             | PeerMessage::ToLeader(_) => {
-                return Err(TranslationError::Unknown);
+                return Err(TranslationError::Untranslatable);
             }
         }
         Ok(())
     }
 }
 
-/// Apache's servers don't say if they are recovering, but one without an epoch is empty.
+/// Translates FOLLOWERINFO or OBSERVERINFO. Apache's servers don't report a loss of data, but one
+/// that has never accepted an epoch is empty, and so counts as recovering.
 fn follower_info(packet: &Packet, info: Option<LearnerInfo>) -> Message {
     let accepted_epoch = packet.zxid.epoch();
     Message::FollowerInfo {
         accepted_epoch,
         config_version: info.map_or(0, |info| info.config_version),
         observer: packet.kind == PacketKind::ObserverInfo,
-        standing: if accepted_epoch == 0 {
-            Standing::Recovering
+        recovery_status: if accepted_epoch == 0 {
+            RecoveryStatus::Recovering
         } else {
-            Standing::Intact
+            RecoveryStatus::Intact
         },
         kind: PeerKind::Apache,
         priority: roo_zab::config::DEFAULT_PRIORITY,
-        listed: None,
+        configured: None,
     }
 }

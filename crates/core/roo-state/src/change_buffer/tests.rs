@@ -18,11 +18,11 @@ use crate::watch::{Modes, WatchTable};
 /// A state with the node `/a`, at zxid 1.
 fn state(history_bytes: usize) -> State {
     let rules = Rules {
-        history_bytes,
+        change_buffer_bytes: history_bytes,
         ..Rules::default()
     };
     let mut state = State::new(rules, 1);
-    state.begin_history(Zxid::ZERO, 7);
+    state.start_change_buffer(Zxid::ZERO, 7);
     create(&mut state, node("/a"), 0);
     state
 }
@@ -245,11 +245,11 @@ fn a_busy_subtree_does_not_end_the_feed_of_a_quiet_one() {
     let mut state = state(4000);
     create(&mut state, node("/busy"), 0);
     (0..1000).for_each(|_| set(&mut state, "/busy", b""));
-    assert!(state.history.entries.len() <= 25);
+    assert!(state.change_buffer.entries.len() <= 25);
     assert_eq!(status(&state, 1), Status::Current);
     assert_eq!(status(&state, 0), Status::Gone);
-    assert!(!state.history.is_complete("/", Zxid(1)));
-    assert!(!state.history.is_complete("/busy", Zxid(900)));
+    assert!(!state.change_buffer.is_complete("/", Zxid(1)));
+    assert!(!state.change_buffer.is_complete("/busy", Zxid(900)));
 }
 
 #[test]
@@ -259,9 +259,9 @@ fn acls_take_bounded_memory() {
         let acl = [Acl::new(1, "digest", &format!("{version:1000}"))].into();
         let path = "/a".into();
         apply(&mut state, 0, Txn::SetAcl { path, acl, version });
-        assert!(state.history.acl_bytes() < 13_000);
+        assert!(state.change_buffer.acl_bytes() < 13_000);
     }
-    assert_eq!(state.history.new_acls.len(), 1);
+    assert_eq!(state.change_buffer.new_acls.len(), 1);
 }
 
 #[test]
@@ -279,7 +279,7 @@ fn only_the_same_history_continues_a_transaction() {
     assert_eq!((second.status, second.position), (Status::Current, Zxid(4)));
     assert_ne!(second.changes[0].path, first.changes[0].path);
     assert_eq!(second.changes[0].parent.unwrap().num_children, 0);
-    state.history.id += 1;
+    state.change_buffer.id += 1;
     let body = ask(&state, &[], Zxid(3), first.resume, 1);
     let elsewhere = FeedReply::decode(&body).unwrap();
     assert!(!elsewhere.continues && elsewhere.changes == first.changes);

@@ -4,13 +4,13 @@
 
 pub mod table;
 
-use roo_store::rebreak::Bug as StoreBug;
-use roo_zab::rebreak::Bug;
+use roo_store::injected_bugs::Bug as StoreBug;
+use roo_zab::injected_bugs::Bug;
 
-#[cfg(feature = "rebreak")]
+#[cfg(feature = "injected-bugs")]
 use roo_proto::ensemble::MemberRole;
 
-#[cfg(feature = "rebreak")]
+#[cfg(feature = "injected-bugs")]
 use crate::{damage::Damage, invariants::Violation, options::Options, run::run};
 
 /// Where a bug is put back.
@@ -52,7 +52,7 @@ pub struct KnownBug {
     pub place: BugLocation,
 }
 
-/// All known bugs. `cargo xtask sim --rebreak` adds new ones to the table.
+/// All known bugs. `cargo xtask sim --injected-bugs` adds new ones to the table.
 pub const BUGS: &[KnownBug] = &[
     KnownBug {
         name: "ZOOKEEPER-2355",
@@ -132,12 +132,12 @@ pub const BUGS: &[KnownBug] = &[
     KnownBug {
         name: "blank voter",
         what: "a server that has lost its data votes as if it had never had any",
-        place: BugLocation::Zab(Bug::BlankVotes),
+        place: BugLocation::Zab(Bug::VotesAfterDataLoss),
     },
     KnownBug {
         name: "hasty blank voter",
         what: "a server that has lost its data helps to elect an Apache server that is behind",
-        place: BugLocation::Zab(Bug::HastyBlank),
+        place: BugLocation::Zab(Bug::EarlyRecoveryVote),
     },
     KnownBug {
         name: "unreachable candidate",
@@ -233,7 +233,7 @@ pub const BUGS: &[KnownBug] = &[
 
 /// Finds a seed that fails with the bug and passes without it: `known` if it still does, otherwise
 /// the first one from 1 to `limit`.
-#[cfg(feature = "rebreak")]
+#[cfg(feature = "injected-bugs")]
 pub fn hunt(place: BugLocation, known: Option<u64>, limit: u64) -> Option<(u64, Violation)> {
     known
         .into_iter()
@@ -242,7 +242,7 @@ pub fn hunt(place: BugLocation, known: Option<u64>, limit: u64) -> Option<(u64, 
 }
 
 /// The violation that a seed shows with the bug and not without it.
-#[cfg(feature = "rebreak")]
+#[cfg(feature = "injected-bugs")]
 fn violation(place: BugLocation, seed: u64) -> Option<Violation> {
     let sound = options(place, seed);
     let mut broken = sound.clone();
@@ -252,7 +252,7 @@ fn violation(place: BugLocation, seed: u64) -> Option<Violation> {
 }
 
 /// The options of a seed, with what the bug needs.
-#[cfg(feature = "rebreak")]
+#[cfg(feature = "injected-bugs")]
 pub(crate) fn options(place: BugLocation, seed: u64) -> Options {
     let plain = Options::draw(seed).plain();
     let without_clients = Options {
@@ -264,12 +264,12 @@ pub(crate) fn options(place: BugLocation, seed: u64) -> Options {
         ..plain
     };
     match place {
-        BugLocation::Zab(Bug::BlankVotes) => Options {
+        BugLocation::Zab(Bug::VotesAfterDataLoss) => Options {
             wipes: 1_000,
             crashes: 2_000,
             ..without_clients
         },
-        BugLocation::Zab(Bug::HastyBlank) => Options {
+        BugLocation::Zab(Bug::EarlyRecoveryVote) => Options {
             voters: 3,
             wipes: 1_000,
             crashes: 2_000,
@@ -342,7 +342,7 @@ pub(crate) fn options(place: BugLocation, seed: u64) -> Options {
 }
 
 /// The options for a bug that needs certain faults of disks, or a fault during a short write.
-#[cfg(feature = "rebreak")]
+#[cfg(feature = "injected-bugs")]
 fn storage_options(place: BugLocation, plain: Options) -> Options {
     let restless = restless(plain.clone());
     let damaged = |damage| Options {
@@ -405,7 +405,7 @@ fn storage_options(place: BugLocation, plain: Options) -> Options {
 }
 
 /// Three voters with short timeouts and slow disks, so that many elections fit into a run.
-#[cfg(feature = "rebreak")]
+#[cfg(feature = "injected-bugs")]
 const fn restless(plain: Options) -> Options {
     Options {
         voters: 3,

@@ -1,4 +1,5 @@
-//! Which subtrees and clients cause the load of the whole ensemble. `load` has each server's part.
+//! The console's hot spots page: which subtrees and clients cause the most load on the ensemble. It
+//! adds up the per-server reports from the `load` module.
 
 use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
@@ -17,16 +18,16 @@ use super::clients::Client;
 use super::load::{HISTORY_MS, LoadReport, Scope, busiest, highest};
 use super::peer_query::PeerQuery;
 use super::trash::parent;
-use super::visibility::may_find;
+use super::visibility::may_discover;
 use super::{Console, ConsoleError, tree};
 
-/// The period that counts as now, in ms.
-const NOW_MS: u64 = 10_000;
-/// A client floods the ensemble if it causes this share of all requests or bytes, and at least so
-/// many of them per second.
+/// The period over which the current load is averaged, in ms.
+const DEFAULT_PERIOD_MS: u64 = 10_000;
+/// A client counts as flooding the ensemble if it causes at least this share of all requests or
+/// bytes, and also reaches the corresponding minimum rate.
 const FLOOD_SHARE: f64 = 0.25;
-const FLOOD_REQUESTS: f64 = 500.0;
-const FLOOD_BYTES: f64 = 10e6;
+const FLOOD_MIN_REQUESTS_PER_S: f64 = 500.0;
+const FLOOD_MIN_BYTES_PER_S: f64 = 10e6;
 /// A longer path may not fit into a query to another server.
 const PATH_BYTES: usize = 4096;
 
@@ -37,9 +38,9 @@ pub(crate) struct HotSpots {
     pub sampled_ms: u64,
     /// The servers whose clients aren't included, because they haven't reported.
     pub missing: Vec<i64>,
-    /// Like a subtree's size, it includes nodes that the user may not see.
+    /// The load on the whole subtree, including nodes that the user may not see.
     pub total: Load,
-    /// Of the top node alone.
+    /// The load on the subtree's root node alone.
     pub own: Load,
     pub subtrees: Vec<Subtree>,
     pub clients: Vec<ClientLoad>,
@@ -49,7 +50,7 @@ pub(crate) struct HotSpots {
 #[derive(Clone, Debug, Serialize)]
 pub(crate) struct Subtree {
     pub path: String,
-    /// `None` unless it's a child.
+    /// `None` unless the node is a direct child of the requested node.
     pub load: Option<Load>,
     pub bytes: u64,
     pub nodes: usize,
@@ -63,13 +64,15 @@ pub(crate) struct ClientLoad {
     pub load: Load,
 }
 
-/// A client that causes much of a high load. It has no paths, because everybody may see it.
+/// A client that causes a large share of a high load. No paths are included, because floods are
+/// shown without a login.
 #[derive(Clone, Debug, Serialize)]
 pub(crate) struct Flood {
     #[serde(flatten)]
     pub client: ClientLoad,
+    /// Whether the client floods with requests or with bytes.
     pub of: Measure,
-    /// Its part of the load that servers have reported, up to 1.
+    /// The client's fraction of the total reported load, from 0 to 1.
     pub share: f64,
     /// Whether some servers haven't reported.
     pub is_partial: bool,
@@ -86,18 +89,18 @@ pub(crate) enum Measure {
 pub(crate) struct Quota {
     pub count: Option<i64>,
     pub bytes: Option<i64>,
-    /// Writes beyond it are refused.
+    /// Whether writes that exceed the quota are rejected.
     pub hard: bool,
 }
 
 impl Quota {
-    fn of(limits: &StatsTrack, is_enforced: bool) -> Self {
-        let set = |limit: i64| (limit >= 0).then_some(limit);
-        let hard = [limits.count_hard_limit(), limits.bytes_hard_limit()].map(set);
+    fn from_limits(limits: &StatsTrack, is_enforced: bool) -> Self {
+        let if_set = |limit: i64| (limit >= 0).then_some(limit);
+        let hard = [limits.count_hard_limit(), limits.bytes_hard_limit()].map(if_set);
         let [count, bytes] = hard;
         Self {
-            count: count.or(set(limits.count())),
-            bytes: bytes.or(set(limits.bytes())),
+            count: count.or(if_set(limits.count())),
+            bytes: bytes.or(if_set(limits.bytes())),
             hard: is_enforced && hard.iter().any(Option::is_some),
         }
     }
@@ -108,59 +111,60 @@ impl Console {
     ///
     /// # Errors
     /// If the user may not read the node, or if the period is invalid.
-    pub(crate) async fn hot(
+    pub(crate) async fn hot_spots(
         &self,
         principal: &Principal,
-        top: &str,
+        root: &str,
         seconds: Option<&str>,
     ) -> Result<HotSpots, ConsoleError> {
-        if top.len() > PATH_BYTES || !path::is_valid(top) {
+        if root.len() > PATH_BYTES || !path::is_valid(root) {
             let text = format!("This isn't a path of at most {PATH_BYTES} bytes.");
             return Err(ConsoleError::Invalid(text));
         }
         let ids = principal.ids.iter();
         let ids = ids.map(|id| (id.scheme.clone(), id.id.clone()));
         let scope = Scope {
-            path: top.to_owned(),
-            period_ms: seconds.map_or(Ok(NOW_MS), period_ms)?,
+            path: root.to_owned(),
+            period_ms: seconds.map_or(Ok(DEFAULT_PERIOD_MS), period_ms)?,
             with_watches: true,
-            // A client's load on the whole tree says nothing about a node.
-            reader: (top != "/").then(|| ids.collect()),
+            // Per-client totals for the whole tree reveal no paths, so they need no ACL filter.
+            reader: (root != "/").then(|| ids.collect()),
         };
-        tree::find(&self.shared.state.read(), principal, top)?;
-        let own = self.load_here(&scope);
-        let (report, missing) = self.add_load_of_peers(own, scope).await;
+        tree::find(&self.shared.state.read(), principal, root)?;
+        let local = self.local_load(&scope);
+        let (report, missing) = self.add_load_of_peers(local, scope).await;
         let clients = self.client_loads(busiest(report.sessions)).await;
         Ok(HotSpots {
             sampled_ms: report.sampled_ms,
             missing,
             total: report.total,
             own: report.own,
-            subtrees: self.subtrees(principal, top, &report.children)?,
+            subtrees: self.subtrees(principal, root, &report.children)?,
             clients,
         })
     }
 
-    /// The clients that flood the ensemble now. Asking keeps all servers sampling.
+    /// The clients that are currently flooding the ensemble. Each call also keeps request sampling
+    /// active on all servers.
     pub(super) async fn floods(self: &Arc<Self>) -> Vec<Flood> {
         let scope = Scope {
             path: "/".into(),
-            period_ms: NOW_MS,
+            period_ms: DEFAULT_PERIOD_MS,
             with_watches: false,
             reader: None,
         };
-        let (console, same) = (Arc::clone(self), scope.clone());
-        let own = spawn_blocking(move || console.load_here(&same)).await;
+        let (console, local_scope) = (Arc::clone(self), scope.clone());
+        let own = spawn_blocking(move || console.local_load(&local_scope)).await;
         let (report, missing) = self.add_load_of_peers(own.ok().flatten(), scope).await;
         let LoadReport {
             total,
             mut sessions,
             ..
         } = report;
-        sessions.retain(|_, load| flooding(load, &total).is_some());
+        sessions.retain(|_, load| detect_flood(load, &total).is_some());
         let clients = self.client_loads(sessions).await.into_iter();
         let floods = clients.filter_map(|client| {
-            let (of, share) = flooding(&client.load, &total)?;
+            let (of, share) = detect_flood(&client.load, &total)?;
             Some(Flood {
                 client,
                 of,
@@ -202,7 +206,7 @@ impl Console {
 
     async fn client_loads(&self, sessions: HashMap<i64, Load>) -> Vec<ClientLoad> {
         let clients = self
-            .clients_anywhere(sessions.keys().copied().collect())
+            .look_up_sessions(sessions.keys().copied().collect())
             .await;
         let with_load = |(session, client)| {
             let load = *sessions.get(&session)?;
@@ -211,18 +215,19 @@ impl Console {
         clients.into_iter().filter_map(with_load).collect()
     }
 
-    /// The rows that the user may see, in the order of their paths.
+    /// The table rows for `root`: its largest and busiest children, and the nodes with quotas,
+    /// sorted by path. Nodes that the user may not see are left out.
     fn subtrees(
         &self,
         principal: &Principal,
-        top: &str,
+        root: &str,
         loads: &HashMap<String, Load>,
     ) -> Result<Vec<Subtree>, ConsoleError> {
         let state = self.shared.state.read();
-        let node = tree::find(&state, principal, top)?;
+        let node = tree::find(&state, principal, root)?;
         let row = |path: &str| {
             let node = tree::find(&state, principal, path).ok()?;
-            let is_child = path != top && parent(path) == top;
+            let is_child = path != root && parent(path) == root;
             let load = || {
                 loads
                     .get(state.tree.name(node))
@@ -230,7 +235,7 @@ impl Console {
                     .unwrap_or_default()
             };
             let (nodes, bytes) = size(&state, node);
-            may_find(&state, principal, top, path).then(|| Subtree {
+            may_discover(&state, principal, root, path).then(|| Subtree {
                 path: path.to_owned(),
                 load: is_child.then(load),
                 bytes,
@@ -241,14 +246,14 @@ impl Console {
         let large = largest_children(&state, principal, node).into_iter();
         let names = large.map(|child| state.tree.name(child));
         let names = names.chain(loads.keys().map(String::as_str));
-        let rows = names.filter_map(|name| row(&path::join(top, name)));
+        let rows = names.filter_map(|name| row(&path::join(root, name)));
         let mut rows: BTreeMap<_, _> = rows.map(|row| (row.path.clone(), row)).collect();
         let quotas = state.quota_usages().take(limits::LISTING_STEP);
-        let quotas = quotas.filter(|(path, ..)| path::is_under(path, top));
+        let quotas = quotas.filter(|(path, ..)| path::is_under(path, root));
         for (path, limits, _) in quotas.take(limits::CONSOLE_PAGE) {
             if let Some(row) = row(path) {
                 let row = rows.entry(path.to_owned()).or_insert(row);
-                row.quota = Some(Quota::of(&limits, self.config.enforce_quota));
+                row.quota = Some(Quota::from_limits(&limits, self.config.enforce_quota));
             }
         }
         Ok(rows.into_values().collect())
@@ -265,17 +270,23 @@ fn period_ms(seconds: &str) -> Result<u64, ConsoleError> {
     }
 }
 
-/// With what a client floods the ensemble, and its share of that.
-fn flooding(client: &Load, total: &Load) -> Option<(Measure, f64)> {
+/// If a client's load counts as a flood, returns the measure that is too high and the client's
+/// share of the total.
+fn detect_flood(client: &Load, total: &Load) -> Option<(Measure, f64)> {
     let requests = |load: &Load| load.reads + load.writes;
     let measures = [
         (
             Measure::Requests,
             requests(client),
             requests(total),
-            FLOOD_REQUESTS,
+            FLOOD_MIN_REQUESTS_PER_S,
         ),
-        (Measure::Bytes, client.bytes, total.bytes, FLOOD_BYTES),
+        (
+            Measure::Bytes,
+            client.bytes,
+            total.bytes,
+            FLOOD_MIN_BYTES_PER_S,
+        ),
     ];
     measures.into_iter().find_map(|(measure, own, all, min)| {
         (own >= min && own >= all * FLOOD_SHARE).then_some((measure, own / all))
@@ -284,12 +295,13 @@ fn flooding(client: &Load, total: &Load) -> Option<(Measure, f64)> {
 
 /// The number of nodes in a subtree, and the bytes of their data.
 fn size(state: &State, node: NodeId) -> (usize, u64) {
-    let (nodes, bytes) = state.tree.below(node);
+    let (nodes, bytes) = state.tree.descendant_totals(node);
     let own = state.tree.data(node).map_or(0, <[u8]>::len);
     (nodes + 1, bytes + own as u64)
 }
 
-/// The readable children with the most nodes or bytes. Of very many, only some are examined.
+/// The readable children with the most nodes or bytes, among the first `limits::LISTING_STEP`
+/// children.
 fn largest_children(state: &State, principal: &Principal, node: NodeId) -> Vec<NodeId> {
     let children = state.tree.child_ids(node).take(limits::LISTING_STEP);
     let children = children.filter(|child| principal.may_read(state, *child));
@@ -324,7 +336,7 @@ mod tests {
             ),
         ];
         for (client, total, expected) in cases {
-            assert_eq!(flooding(&client, &total), expected);
+            assert_eq!(detect_flood(&client, &total), expected);
         }
     }
 }
