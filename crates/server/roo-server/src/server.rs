@@ -61,7 +61,6 @@ use crate::shared::clients::Clients;
 use crate::shared::cluster_id;
 use crate::shared::inbox::Input;
 use crate::shared::io_handle::IoHandle;
-use crate::shared::scrub_state::ScrubState;
 use crate::shared::snapshot_publisher::SnapshotPublisher;
 use crate::shared::{EnsembleView, Shared};
 pub use crate::start_error::StartError;
@@ -204,30 +203,30 @@ impl BoundServer {
         let (polls, io) = io_parts(&config)?;
         let purge = Purge::of(&config);
         let has_disk_space = has_disk_space(disk.as_ref(), &dir, purge.as_ref(), &identity, clock)?;
-        let stats = ServerStats::default();
+        let stats = Arc::new(ServerStats::default());
         loaded.record_stats(&stats);
         let (keys, state, opened) = (passwords.keys, &loaded.state, loaded.opened);
         let replica = replica(&config, keys, &dir, state, opened, clock, has_disk_space);
         let cluster_id = data::cluster_id_tracker(&disk, &config, identity, &store, &loaded.state)?;
         let (sasl, keytab) = logins(&config)?;
-        let backup = BackupState::new(&config, last);
-        let traces = Traces::start(&config.traces, clock)?;
+        let backup = BackupState::new(&config, last).map(Arc::new);
+        let traces = Traces::start(&config.traces, clock)?.map(Arc::new);
         let epoch = replica.zab().map_or(0, |zab| zab.status().epoch);
         let log = DurableLog::new(last, epoch);
         let config = Arc::new(config);
         let shared = Arc::new(Shared {
-            config: Mutex::new(Arc::clone(&config)),
+            config: Arc::new(Mutex::new(Arc::clone(&config))),
             disk,
             dir: Arc::new(dir),
-            state: AppliedState::new(loaded.state),
-            publisher: SnapshotPublisher::new(log),
-            health: Mutex::new(store.health().clone()),
-            sync_timer: SyncTimer::new(clock),
+            state: Arc::new(AppliedState::new(loaded.state)),
+            publisher: Arc::new(SnapshotPublisher::new(log)),
+            health: Arc::new(Mutex::new(store.health().clone())),
+            sync_timer: Arc::new(SyncTimer::new(clock)),
             disk_usage: DiskUsageCache::default(),
-            scrub: ScrubState::default(),
+            scrub: Arc::default(),
             has_digest_mismatch: false.into(),
             has_secret_passwords: passwords.are_secret,
-            ensemble: EnsembleView {
+            ensemble: Arc::new(EnsembleView {
                 cluster_id,
                 is_member: config.ensemble.is_some() && has_disk_space,
                 role: Mutex::new((replica.role(), clock.now())),
@@ -235,7 +234,7 @@ impl BoundServer {
                 was_removed: false.into(),
                 peers: Mutex::default(),
                 kinds: Mutex::default(),
-            },
+            }),
             clients: Clients::new(io, &config, clock.now()),
             sasl,
             keytab,
@@ -464,7 +463,11 @@ impl Starter {
     ) -> Result<(RunningServer, Vec<IoThread>), StartError> {
         let (address, secure_address) = (ports.address(Port::Client), ports.address(Port::Secure));
         let member_files = self.member_files();
-        let storage = Arc::new(Storage::new(Arc::clone(&self.shared), store, member_files));
+        let storage = Arc::new(Storage::new(
+            self.shared.storage_context(),
+            store,
+            member_files,
+        ));
         let ensemble = self
             .config
             .ensemble
@@ -542,7 +545,7 @@ impl Starter {
 
     fn backup_thread(&self, snapshots: &SyncSender<SnapshotInput>) -> BackupThread {
         BackupThread {
-            shared: Arc::clone(&self.shared),
+            shared: self.shared.storage_context(),
             config: Arc::clone(&self.config),
             snapshots: snapshots.clone(),
         }
@@ -594,7 +597,7 @@ impl Starter {
         links: Option<Arc<PeerLinks>>,
     ) -> SnapshotThread {
         SnapshotThread {
-            shared: Arc::clone(&self.shared),
+            shared: self.shared.storage_context(),
             inbox,
             links,
             purge: self.purge,
@@ -611,7 +614,7 @@ impl Starter {
     ) -> io::Result<()> {
         if self.has_disk_space && ensemble_files::keeps_log(&self.config) {
             let thread = ScrubThread {
-                shared: Arc::clone(&self.shared),
+                shared: self.shared.storage_context(),
                 storage: Arc::clone(storage),
                 snapshots: snapshots.clone(),
                 settings: self.config.scrub.clone(),
@@ -661,7 +664,6 @@ impl Starter {
     fn member_files(&self) -> Option<MemberFiles> {
         let ensemble = self.config.ensemble.as_ref()?;
         let dynamic = DynamicFiles {
-            shared: Arc::clone(&self.shared),
             files: self.rewritable_config_files(),
             configured: ensemble.clone(),
             keeps_log: ensemble_files::keeps_log(&self.config),
@@ -672,7 +674,7 @@ impl Starter {
         };
         // The active ensemble may give this server a client address that its configuration lacks.
         dynamic.update_client_ports(&ensemble.ensemble);
-        let shared = Arc::clone(&self.shared);
+        let shared = self.shared.storage_context();
         Some(MemberFiles {
             replacement: HistoryReplacement { shared },
             dynamic,

@@ -8,6 +8,8 @@
 //! - [`peer_table`] and [`cluster_id`]: what is known about the other servers
 //! - [`snapshot_publisher`], [`backup_state`] and [`scrub_state`]: coordination with the snapshot,
 //!   backup and scrub threads
+//!
+//! The threads that write files only get a [`storage_context`].
 
 pub mod applied_state;
 pub mod backup_state;
@@ -21,6 +23,7 @@ pub mod recent_disconnects;
 pub mod sampler;
 pub mod scrub_state;
 pub mod snapshot_publisher;
+pub mod storage_context;
 pub mod tenants;
 pub mod throttle;
 
@@ -58,23 +61,23 @@ use self::snapshot_publisher::SnapshotPublisher;
 
 pub struct Shared {
     /// The current configuration. Some settings can be reloaded while the server runs.
-    pub config: Mutex<Arc<ServerConfig>>,
+    pub config: Arc<Mutex<Arc<ServerConfig>>>,
     pub disk: Arc<dyn Disk>,
     /// The directories for logs and snapshots.
     pub dir: Arc<DataDir>,
-    pub state: AppliedState,
-    pub publisher: SnapshotPublisher,
+    pub state: Arc<AppliedState>,
+    pub publisher: Arc<SnapshotPublisher>,
     /// Whether this server is recovering, and the damage that it has found. The storage thread
     /// keeps this up to date.
-    pub health: Mutex<Health>,
-    pub sync_timer: SyncTimer,
+    pub health: Arc<Mutex<Health>>,
+    pub sync_timer: Arc<SyncTimer>,
     pub disk_usage: DiskUsageCache,
-    pub scrub: ScrubState,
+    pub scrub: Arc<ScrubState>,
     /// See [`roo_replica::Replica::has_digest_mismatch`].
     pub has_digest_mismatch: AtomicBool,
     /// Whether the passwords of new sessions depend on a secret. It never becomes false again.
     pub has_secret_passwords: Arc<AtomicBool>,
-    pub ensemble: EnsembleView,
+    pub ensemble: Arc<EnsembleView>,
     pub clients: Clients,
     /// Authenticates clients with SASL; `None` if that isn't configured.
     pub sasl: Option<Arc<SaslServer>>,
@@ -83,12 +86,12 @@ pub struct Shared {
     pub inbox: Arc<Inbox>,
     pub memory: Memory,
     pub clock: Clock,
-    pub stats: ServerStats,
+    pub stats: Arc<ServerStats>,
     pub audit_log: Option<Arc<AuditLog>>,
     /// The continuous backup, if there is one.
-    pub backup: Option<BackupState>,
+    pub backup: Option<Arc<BackupState>>,
     /// Traces of requests; `None` if no collector is configured.
-    pub traces: Option<Traces>,
+    pub traces: Option<Arc<Traces>>,
     /// The recent warnings and errors in the server's log, for operators.
     pub problems: Arc<RecentProblems>,
     /// The web console, once `roo-http` has attached one.

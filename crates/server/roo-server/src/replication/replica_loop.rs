@@ -651,7 +651,7 @@ impl ReplicaLoop {
                     self.peer_name(link)
                 );
                 if let Some(peers) = &self.peers {
-                    reject_learner(&self.shared, &peers.links, link);
+                    reject_learner(&self.shared.storage_context(), &peers.links, link);
                 }
             }
             // `Due` only speeds up the snapshot thread, which already runs at full speed when its

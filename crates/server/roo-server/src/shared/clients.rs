@@ -56,7 +56,7 @@ pub struct Clients {
     /// The server has begun to stop, so it should get no new clients.
     pub is_shutting_down: AtomicBool,
     /// The I/O threads must end.
-    pub stopping: AtomicBool,
+    pub stopping: Arc<AtomicBool>,
 }
 
 impl Clients {
@@ -79,7 +79,7 @@ impl Clients {
             tenants: TenantRegistry::new(&config.client_limits),
             tls: TlsAcceptor::from_config(&config.client_tls),
             is_shutting_down: AtomicBool::new(false),
-            stopping: AtomicBool::new(false),
+            stopping: Arc::default(),
         }
     }
 

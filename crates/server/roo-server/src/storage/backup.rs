@@ -33,8 +33,8 @@ use tokio::sync::oneshot;
 use tokio::task::spawn_blocking;
 
 use self::backlog::Backlog;
-use crate::shared::Shared;
 use crate::shared::backup_state::Failure;
+use crate::shared::storage_context::StorageContext;
 use crate::storage::ensemble_files;
 use crate::storage::snapshot_thread::SnapshotInput;
 
@@ -68,7 +68,7 @@ pub(super) fn mark_location_as_original(
 
 /// The thread that uploads.
 pub struct BackupThread {
-    pub shared: Arc<Shared>,
+    pub shared: Arc<StorageContext>,
     pub config: Arc<ServerConfig>,
     pub snapshots: SyncSender<SnapshotInput>,
 }

@@ -6,7 +6,6 @@
 
 use std::fmt::Display;
 use std::path::Path;
-use std::sync::Arc;
 
 use roo_base::fatal::fatal;
 use roo_config::ServerConfig;
@@ -20,7 +19,6 @@ use roo_store::error::StoreError;
 use roo_store::store::Store;
 
 use crate::client::listener::ClientListener;
-use crate::shared::Shared;
 
 /// Loads the ensemble in which this server last served into `config`. The configured ensemble
 /// doesn't replace it directly: the active one only changes by `reconfig` requests, or when enough
@@ -235,7 +233,6 @@ pub fn keeps_log(config: &ServerConfig) -> bool {
 
 /// Records changes of the ensemble in the files of a member.
 pub struct DynamicFiles {
-    pub shared: Arc<Shared>,
     /// The configuration files; `None` without a configuration file or without `reconfigEnabled`.
     pub files: Option<ConfigFiles>,
     pub configured: EnsembleConfig,

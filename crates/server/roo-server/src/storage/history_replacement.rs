@@ -27,16 +27,16 @@ use roo_store::store::Store;
 use roo_telemetry::disk_monitor::SyncTimer;
 use roo_zab::message::LinkId;
 
-use crate::shared::Shared;
 use crate::shared::cluster_id::Relation;
 use crate::shared::inbox::Input;
+use crate::shared::storage_context::StorageContext;
 use crate::storage::load_settings;
 use crate::storage::loading;
 use crate::storage::snapshot_thread::{Purge, remove_replaced};
 
 /// Truncates or replaces the history.
 pub struct HistoryReplacement {
-    pub shared: Arc<Shared>,
+    pub shared: Arc<StorageContext>,
 }
 
 /// Why no snapshot was installed.

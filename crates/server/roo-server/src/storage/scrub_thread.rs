@@ -25,7 +25,7 @@ use thiserror::Error;
 use tokio::sync::oneshot;
 use tokio::sync::oneshot::error::TryRecvError;
 
-use crate::shared::Shared;
+use crate::shared::storage_context::StorageContext;
 use crate::storage::history_replacement::log_replaced_files;
 use crate::storage::snapshot_thread::SnapshotInput;
 use crate::storage::storage_thread::Storage;
@@ -53,7 +53,7 @@ pub(crate) enum ScrubAbort {
 
 /// The thread that checks all files in regular passes, and repairs damaged ones.
 pub struct ScrubThread {
-    pub shared: Arc<Shared>,
+    pub shared: Arc<StorageContext>,
     pub storage: Arc<Storage>,
     pub snapshots: SyncSender<SnapshotInput>,
     pub settings: ScrubSettings,
@@ -219,7 +219,7 @@ fn read_snapshot(disk: &dyn Disk, file: &SnapshotFile) -> Result<(), StoreError>
 }
 
 /// Sleeps for `time`. Fails with `Interrupted` if the server is stopping.
-fn pause(shared: &Shared, time: Duration) -> Result<(), ScrubAbort> {
+fn pause(shared: &StorageContext, time: Duration) -> Result<(), ScrubAbort> {
     let is_running = shared.scrub.pause(time);
     is_running.then_some(()).ok_or(ScrubAbort::Interrupted)
 }

@@ -40,8 +40,8 @@ use roo_zab::effect::CloseReason;
 use roo_zab::message::LinkId;
 use tokio::sync::oneshot;
 
-use crate::shared::Shared;
 use crate::shared::inbox::Input;
+use crate::shared::storage_context::StorageContext;
 use crate::storage::disk_space::{self, snapshot_bytes};
 
 /// Nodes written to a snapshot before others may use the state.
@@ -87,7 +87,7 @@ pub enum SnapshotInput {
 }
 
 pub struct SnapshotThread {
-    pub shared: Arc<Shared>,
+    pub shared: Arc<StorageContext>,
     pub inbox: Receiver<SnapshotInput>,
     /// Links to the learners; `None` for a standalone server.
     pub links: Option<Arc<PeerLinks>>,
@@ -120,7 +120,7 @@ impl Purge {
     }
 
     /// Removes the old snapshots and logs, and logs the outcome.
-    pub(crate) fn run(&self, shared: &Shared) {
+    pub(crate) fn run(&self, shared: &StorageContext) {
         let (disk, dir, cluster_id) = (
             shared.disk.as_ref(),
             &shared.dir,
@@ -213,7 +213,7 @@ impl SnapshotThread {
     }
 
     fn remove_replaced(&self) {
-        let Shared {
+        let StorageContext {
             disk, dir, clock, ..
         } = &*self.shared;
         remove_replaced(disk.as_ref(), dir, clock.wall());
@@ -226,7 +226,7 @@ impl SnapshotThread {
     }
 
     fn is_stopping(&self) -> bool {
-        self.shared.clients.stopping.load(Ordering::SeqCst)
+        self.shared.stopping.load(Ordering::SeqCst)
     }
 
     /// Writes a snapshot if it fits on the disk, and sends the file to `operator` if one requested
@@ -383,7 +383,7 @@ impl SnapshotThread {
     ) -> Result<Option<SnapshotFile>, StoreError> {
         let began = Instant::now();
         let config = Arc::clone(&self.shared.config.lock());
-        let Shared {
+        let StorageContext {
             disk,
             dir,
             publisher,
@@ -466,7 +466,7 @@ impl SnapshotThread {
 }
 
 /// Closes the link of a learner that doesn't get its snapshot. The learner connects again.
-pub(crate) fn reject_learner(shared: &Shared, links: &PeerLinks, link: LinkId) {
+pub(crate) fn reject_learner(shared: &StorageContext, links: &PeerLinks, link: LinkId) {
     links.close(link, CloseReason::RoleChanged);
     // The transport doesn't report links that this server closes itself.
     shared.ensemble.peers.lock().remove_link(link);
@@ -543,7 +543,7 @@ impl WriteRate {
 
 /// A snapshot in progress, for a file or a learner.
 struct Slices<'a> {
-    shared: &'a Shared,
+    shared: &'a StorageContext,
     meta: SnapshotMeta,
     generation: u64,
     /// Minimum size of each part except the last.
@@ -651,7 +651,7 @@ mod tests {
         links: Option<Arc<PeerLinks>>,
     ) -> SnapshotThread {
         SnapshotThread {
-            shared: Arc::clone(&admin.shared),
+            shared: admin.shared.storage_context(),
             inbox,
             links,
             purge: None,
@@ -709,7 +709,7 @@ mod tests {
 
     /// Writes a snapshot of a state that is ahead of the log, and calls `meanwhile` when it waits.
     /// Returns whether the snapshot is published in the end.
-    fn is_published(meanwhile: impl Fn(&Shared, Zxid)) -> bool {
+    fn is_published(meanwhile: impl Fn(&StorageContext, Zxid)) -> bool {
         let dir = tempfile::tempdir().unwrap();
         let server = RunningServer::for_test(dir.path());
         let shared = &server.admin().shared;
@@ -725,7 +725,7 @@ mod tests {
             assert!(!exists());
             if pause != Pause::AfterPart {
                 has_waited = true;
-                meanwhile(shared, zxid);
+                meanwhile(&shared.storage_context(), zxid);
             }
             ControlFlow::Continue(())
         });
@@ -753,7 +753,9 @@ mod tests {
 
     #[test]
     fn a_waiting_snapshot_is_discarded_when_the_server_stops() {
-        assert!(!is_published(|shared, _| shared.clients.stop()));
+        assert!(!is_published(|shared, _| {
+            shared.stopping.store(true, Ordering::SeqCst);
+        }));
     }
 
     #[test]

@@ -32,8 +32,8 @@ use roo_zab::effect::FileEffect;
 use roo_zab::event::EpochKind;
 use roo_zab::message::LinkId;
 
-use crate::shared::Shared;
 use crate::shared::inbox::Input;
+use crate::shared::storage_context::StorageContext;
 use crate::storage::ensemble_files::DynamicFiles;
 use crate::storage::history_replacement::{HistoryReplacement, SlicePart};
 use crate::storage::overlap::{Overlap, RecentMedian};
@@ -103,7 +103,7 @@ pub struct Storage {
 impl Storage {
     /// Creates the storage. `member` is `None` for a standalone server.
     #[must_use]
-    pub fn new(shared: Arc<Shared>, store: Store, member: Option<MemberFiles>) -> Self {
+    pub fn new(shared: Arc<StorageContext>, store: Store, member: Option<MemberFiles>) -> Self {
         let syncer = LogSyncer::new(shared, store, member);
         Self {
             queue: BatchQueue::default(),
@@ -249,7 +249,7 @@ fn abort_on_log_error(error: &StoreError) -> ! {
 
 /// Writes and syncs the log.
 struct LogSyncer {
-    shared: Arc<Shared>,
+    shared: Arc<StorageContext>,
     store: Store,
     /// The highest committed zxid and the zxids seen on other servers. They wait here to be stored
     /// until the records queued before them are durable.
@@ -355,7 +355,7 @@ impl MemberFiles {
 }
 
 impl LogSyncer {
-    fn new(shared: Arc<Shared>, store: Store, member: Option<MemberFiles>) -> Self {
+    fn new(shared: Arc<StorageContext>, store: Store, member: Option<MemberFiles>) -> Self {
         let config = Arc::clone(&shared.config.lock());
         Self {
             store,
