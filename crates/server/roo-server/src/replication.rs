@@ -1,6 +1,6 @@
 //! Runs the replica, and connects it to the other servers.
 //!
-//! - [`replica_loop`][]: the replica thread
+//! - [`replica_loop`][]: the replica thread, which `replica_metrics` observes
 //! - [`group_commit`][]: batches writes so that they share one disk sync
 //! - [`dispatcher`][]: sends replies and watch events
 //! - [`member`][]: sets up Zab and the links to other servers, which `peer_logins` authenticates
@@ -14,3 +14,4 @@ pub mod member;
 pub mod peer_inbox;
 mod peer_logins;
 pub mod replica_loop;
+pub(crate) mod replica_metrics;

@@ -54,7 +54,8 @@ use crate::replication::group_commit::AdaptiveGroupCommit;
 use crate::replication::history_thread::HistoryThread;
 use crate::replication::member::{self, Peers};
 use crate::replication::peer_inbox::SliceChannel;
-use crate::replication::replica_loop::{ReplicaLoop, RoleTimers};
+use crate::replication::replica_loop::ReplicaLoop;
+use crate::replication::replica_metrics::ReplicaMetrics;
 use crate::shared::applied_state::AppliedState;
 use crate::shared::backup_state::BackupState;
 use crate::shared::clients::Clients;
@@ -705,7 +706,7 @@ impl Starter {
             peers,
             history,
             keeps_log: ensemble_files::keeps_log(&self.config),
-            timers: RoleTimers::default(),
+            metrics: ReplicaMetrics::new(&self.shared),
             backlog: Backlog::new(STORAGE_QUEUE_BYTES),
             group_commit: AdaptiveGroupCommit::default(),
         };
