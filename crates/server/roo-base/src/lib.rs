@@ -5,7 +5,7 @@
 //! - [`buffer_pool`][]: empty buffers for reuse
 //! - [`clock`], [`random`], [`thread`] and [`queue`]: time, random numbers, threads, batch queues
 //! - [`fatal`][]: ends the process
-//! - [`rare_warning`][]: warnings that appear at most once a minute
+//! - [`log_limiter`][]: limits how often a message is logged
 //! - [`caller`][]: groups client addresses for limits; the reasons for failed logins
 //! - [`ownership`][]: advice about the permissions of files
 //! - [`java_text`][]: Java's notation for numbers, dates and addresses
@@ -16,9 +16,9 @@ pub mod clock;
 pub mod fatal;
 pub mod java_text;
 pub mod limits;
+pub mod log_limiter;
 pub mod memory;
 pub mod ownership;
 pub mod queue;
 pub mod random;
-pub mod rare_warning;
 pub mod thread;

@@ -7,7 +7,7 @@
 use std::sync::atomic::{AtomicUsize, Ordering};
 
 use crate::limits;
-use crate::rare_warning::RareWarning;
+use crate::log_limiter::LogLimiter;
 
 #[derive(Debug)]
 pub struct Memory {
@@ -15,7 +15,7 @@ pub struct Memory {
     /// Bytes used by the buffers, requests in flight and watches of all connections.
     connection_bytes: AtomicUsize,
     /// Rate-limits the warning that something was refused for lack of memory.
-    pub warning: RareWarning,
+    pub warning: LogLimiter,
 }
 
 impl Memory {
@@ -30,7 +30,7 @@ impl Memory {
         Self {
             limit,
             connection_bytes: AtomicUsize::new(0),
-            warning: RareWarning::default(),
+            warning: LogLimiter::default(),
         }
     }
 

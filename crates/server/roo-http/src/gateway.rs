@@ -3,7 +3,7 @@
 
 use std::sync::Arc;
 
-use roo_base::rare_warning::RareWarning;
+use roo_base::log_limiter::LogLimiter;
 use roo_config::ServerConfig;
 use roo_gateway::{Caller, Gateway, Server};
 use roo_server::access::Principal;
@@ -26,7 +26,7 @@ pub(crate) fn caller(principal: &Principal) -> Caller {
 #[must_use]
 pub(crate) fn new(shared: &Arc<Shared>, config: &Arc<ServerConfig>) -> Arc<Gateway> {
     let memory_bytes = shared.memory.api_budget_bytes(config.jute_max_buffer);
-    let (log_limiter, clock) = (RareWarning::default(), shared.clock);
+    let (log_limiter, clock) = (LogLimiter::default(), shared.clock);
     let (login_shared, settings) = (Arc::clone(shared), Arc::clone(config));
     let shared = Arc::clone(shared);
     Gateway::new(Server {

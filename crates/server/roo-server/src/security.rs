@@ -8,5 +8,4 @@
 pub mod acceptor;
 pub mod auth;
 pub mod kerberos;
-pub(crate) mod log_budget;
 pub mod login_throttle;

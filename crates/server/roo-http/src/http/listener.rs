@@ -22,7 +22,7 @@ use parking_lot::Mutex;
 use roo_base::caller::network;
 use roo_base::clock::Clock;
 use roo_base::limits;
-use roo_base::rare_warning::RareWarning;
+use roo_base::log_limiter::LogLimiter;
 use roo_config::admin::AdminConfig;
 use roo_gateway::{AdaptiveTimeout, KeyedSemaphore};
 use roo_proto::acl::Id;
@@ -131,7 +131,7 @@ pub(super) struct Listener {
     requests_per_address: KeyedSemaphore<IpAddr>,
     request_budget: RequestBudget,
     /// Rate-limits the warning that `http2_memory` is exhausted.
-    warning: RareWarning,
+    warning: LogLimiter,
     clock: Clock,
 }
 
@@ -148,7 +148,7 @@ impl Listener {
             memory_sample: Mutex::new((Instant::now(), false)),
             requests: Arc::new(Semaphore::new(limits::API_REQUESTS)),
             request_budget: RequestBudget::new(config.api_max_streams),
-            warning: RareWarning::default(),
+            warning: LogLimiter::default(),
             clock: Clock::new(),
             requests_per_address: KeyedSemaphore::new(limits::API_REQUESTS / 2),
         }

@@ -7,7 +7,7 @@ use std::sync::atomic::Ordering;
 use std::sync::mpsc::{Receiver, RecvTimeoutError};
 use std::time::Duration;
 
-use roo_base::rare_warning::RareWarning;
+use roo_base::log_limiter::LogLimiter;
 use roo_proto::four_letter_word::FourLetterWord;
 use roo_replica::effect::CloseReason;
 
@@ -25,7 +25,7 @@ const CHECK_INTERVAL: Duration = Duration::from_millis(500);
 /// Runs the thread that answers four-letter words, until the server stops.
 pub fn run(admin: &Admin, requests: &Receiver<WordRequest>) {
     let mut leaderless_warning = LeaderlessWarning::default();
-    let stall_warning = RareWarning::default();
+    let stall_warning = LogLimiter::default();
     loop {
         if let Some(age) = admin.shared.sync_timer.stalled_for()
             && stall_warning.is_due(admin.shared.clock.now())

@@ -6,6 +6,7 @@ use std::sync::Arc;
 use std::thread;
 
 use roo_base::limits;
+use roo_base::log_limiter::LogLimiter;
 use roo_proto::ids::{ServerId, Time};
 use roo_proto::recovery::Cause;
 use roo_replica::Role;
@@ -19,7 +20,7 @@ use crate::shared::Shared;
 pub(super) struct LeaderlessWarning {
     /// Since when there has been no leader.
     since: Option<Time>,
-    last_warned: Option<Time>,
+    limiter: LogLimiter,
     /// The last logged reason why recovering voters block the election.
     waiting: Option<Waiting>,
 }
@@ -51,14 +52,13 @@ impl LeaderlessWarning {
             .metrics
             .zab()
             .and_then(|zab| admin.election_wait_reason(&zab));
-        let is_new = waiting.is_some() && waiting != self.waiting;
-        let is_recent = |warned_at: Time| now.millis_since(warned_at) < limits::WARN_INTERVAL_MS;
-        if self.last_warned.is_some_and(is_recent) && !is_new {
-            return;
-        }
-        self.last_warned = Some(now);
-        if is_new {
+        if waiting.is_some() && waiting != self.waiting {
+            // A new reason is logged at once.
             self.waiting.clone_from(&waiting);
+            self.limiter.reset();
+        }
+        if !self.limiter.is_due(now) {
+            return;
         }
         let ensemble = shared.ensemble.active.lock().clone();
         let reachable_servers: BTreeSet<ServerId> = shared

@@ -26,6 +26,7 @@ use std::time::Duration;
 use mio::{Events, Interest, Poll, Registry, Token};
 use roo_base::buffer_pool::{BufferPool, ShrinkTimer};
 use roo_base::limits;
+use roo_base::log_limiter::LogLimiter;
 use roo_config::ServerConfig;
 use roo_config::port::Port;
 use roo_proto::chunk_pool::ChunkPool;
@@ -51,7 +52,6 @@ use crate::client::reply_cache::ReplyCache;
 use crate::client::scheduler::Scheduler;
 use crate::client::serving::RoundTally;
 use crate::client::transport::Transport;
-use crate::security::log_budget::LogBudget;
 use crate::shared::Shared;
 use crate::shared::inbox::Input;
 use crate::shared::io_handle::{ConnectionKey, IoHandle, IoShared, NO_SESSION, OutboxItem};
@@ -95,7 +95,7 @@ struct Sockets {
     /// When to call `accept` again without waiting for an event. Readiness is edge-triggered, so
     /// waiting connections aren't reported twice.
     accept_at: Option<Time>,
-    refusals: LogBudget,
+    refusals: LogLimiter,
     /// Connections without a session, as (handshake deadline, slot, generation), oldest first.
     sessionless: VecDeque<(Time, usize, u32)>,
     /// Connections past their handshake deadline, as (slot, generation). They are closed only after
@@ -178,7 +178,7 @@ impl IoThread {
             connections: Slab::new(),
             generation: 0,
             accept_at: None,
-            refusals: LogBudget::default(),
+            refusals: LogLimiter::for_refusals(),
             sessionless: VecDeque::new(),
             overdue: Vec::new(),
             began_us: 0,

@@ -1,7 +1,7 @@
 //! Tells operators which setting has refused a client, since the client only sees an error code or a
 //! lost connection. Each kind of warning appears at most once a minute.
 
-use roo_base::rare_warning::RareWarning;
+use roo_base::log_limiter::LogLimiter;
 use roo_proto::error_code::ErrorCode;
 use roo_proto::ids::Time;
 use roo_proto::request::Request;
@@ -12,7 +12,7 @@ use crate::client::connection::Connection;
 use crate::client::io_thread::report_lapsed_lease;
 use crate::shared::Shared;
 
-fn warn(warning: &RareWarning, conn: &Connection, now: Time, text: &str) {
+fn warn(warning: &LogLimiter, conn: &Connection, now: Time, text: &str) {
     if warning.is_due(now) {
         tracing::warn!(peer = %conn.peer, session = %conn.session, "{text}");
     }

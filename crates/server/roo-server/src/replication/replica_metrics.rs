@@ -6,7 +6,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Instant;
 
 use roo_base::clock::Clock;
-use roo_base::rare_warning::RareWarning;
+use roo_base::log_limiter::LogLimiter;
 use roo_proto::error_code::ErrorCode;
 use roo_proto::ids::{Time, Zxid};
 use roo_proto::jute::Reader;
@@ -36,11 +36,11 @@ pub(crate) struct ReplicaMetrics {
     /// Since when there has been no leader.
     leaderless_since: Option<Time>,
     /// Limits the warning that a learner's accepted epoch is later than its leader's.
-    epoch_conflict_warning: RareWarning,
+    epoch_conflict_warning: LogLimiter,
     /// Limits the warning that a client has seen newer data than this server has.
-    lost_data_warning: RareWarning,
+    lost_data_warning: LogLimiter,
     /// Limits the warning that digests differ.
-    mismatch_warning: RareWarning,
+    mismatch_warning: LogLimiter,
     /// The last reason why this leader could not propose the configured ensemble.
     last_reconfig_error: Option<ErrorCode>,
 }
@@ -54,9 +54,9 @@ impl ReplicaMetrics {
             clock: shared.clock,
             zab_state: None,
             leaderless_since: Some(shared.clock.now()),
-            epoch_conflict_warning: RareWarning::default(),
-            lost_data_warning: RareWarning::default(),
-            mismatch_warning: RareWarning::default(),
+            epoch_conflict_warning: LogLimiter::default(),
+            lost_data_warning: LogLimiter::default(),
+            mismatch_warning: LogLimiter::default(),
             last_reconfig_error: None,
         }
     }

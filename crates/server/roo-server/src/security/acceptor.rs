@@ -9,8 +9,8 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::{Duration, UNIX_EPOCH};
 
-use parking_lot::Mutex;
 use roo_base::limits;
+use roo_base::log_limiter::LogLimiter;
 use roo_config::client_tls::ClientTlsConfig;
 use roo_proto::acl::Id;
 use roo_proto::ids::{Time, WallTime};
@@ -18,7 +18,6 @@ use roo_tls::{Expiry, ServerTls};
 use rustls::pki_types::CertificateDer;
 
 use crate::security::auth;
-use crate::security::log_budget::LogBudget;
 
 /// The state that is shared by all TLS client connections.
 #[derive(Debug)]
@@ -33,7 +32,7 @@ pub struct TlsAcceptor {
     pub(crate) handshakes: Arc<AtomicUsize>,
     /// The limit for `handshakes`; 0 means no limit.
     max_handshakes: usize,
-    refusals: Mutex<LogBudget>,
+    refusals: LogLimiter,
 }
 
 impl TlsAcceptor {
@@ -46,7 +45,7 @@ impl TlsAcceptor {
             checks_addresses: config.checks_client_names && config.checks_names,
             handshakes: Arc::default(),
             max_handshakes: config.max_handshakes,
-            refusals: Mutex::default(),
+            refusals: LogLimiter::for_refusals(),
         })
     }
 
@@ -126,7 +125,7 @@ impl TlsAcceptor {
 
     /// Logs why a client was refused, unless there have been many of these lines recently.
     pub fn log_refusal(&self, peer: SocketAddr, why: &str, now: Time) {
-        let Some(skipped) = self.refusals.lock().spend(now) else {
+        let Some(skipped) = self.refusals.admit(now) else {
             return;
         };
         if skipped > 0 {

@@ -10,7 +10,8 @@ use std::time::{Duration, Instant};
 
 use parking_lot::Mutex;
 use roo_base::caller::{Denied, network};
-use roo_base::limits;
+use roo_base::clock::Clock;
+use roo_base::log_limiter::LogLimiter;
 
 /// The maximum number of addresses whose login attempts are tracked.
 const MAX_ADDRESSES: usize = 1_000;
@@ -42,7 +43,8 @@ struct LoginAttempts {
     addresses: HashMap<IpAddr, RecentFailures>,
     /// The hash of the first `digest` login, by the hash of its address and user.
     first_digests: HashMap<u64, u64>,
-    warned_at: Option<Instant>,
+    warning: LogLimiter,
+    clock: Clock,
 }
 
 #[derive(Debug, Default)]
@@ -197,9 +199,7 @@ impl LoginAttempts {
         now: Instant,
     ) -> Result<Instant, Denied> {
         let next = self.check_attempt(address, group(user), now);
-        let interval = Duration::from_millis(limits::WARN_INTERVAL_MS);
-        if next.is_err() && self.warned_at.is_none_or(|at| now >= at + interval) {
-            self.warned_at = Some(now);
+        if next.is_err() && self.warning.is_due(self.clock.now()) {
             tracing::warn!(
                 %address,
                 "refused a login after too many different passwords; if nobody is guessing them, \

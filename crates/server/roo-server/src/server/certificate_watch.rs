@@ -9,6 +9,7 @@ use std::sync::mpsc::{self, Receiver, RecvTimeoutError, Sender};
 use std::thread::JoinHandle;
 use std::time::Duration;
 
+use roo_base::log_limiter::LogLimiter;
 use roo_base::thread::spawn;
 use roo_config::ServerConfig;
 use roo_config::peer_certificates::PeerCertificates;
@@ -119,8 +120,7 @@ struct WatchedCertificates {
     prefix: &'static str,
     /// Why the last reload failed.
     last_error: Option<TlsError>,
-    /// When the server last warned that a certificate expires.
-    last_warned: Option<Time>,
+    expiry_warning: LogLimiter,
 }
 
 impl WatchedCertificates {
@@ -134,7 +134,7 @@ impl WatchedCertificates {
             audience,
             prefix,
             last_error: None,
-            last_warned: None,
+            expiry_warning: LogLimiter::once_per(DAY),
         }
     }
 
@@ -145,7 +145,7 @@ impl WatchedCertificates {
             Ok(has_changed) => {
                 self.last_error = None;
                 if has_changed {
-                    self.last_warned = None;
+                    self.expiry_warning.reset();
                     tracing::info!("new TLS connections with {audience} use the new certificates");
                 }
                 has_changed
@@ -172,10 +172,9 @@ impl WatchedCertificates {
         };
         let left = time_left(expiry, wall);
         let days = left.as_secs() / DAY.as_secs();
-        if days >= DAYS_OF_WARNINGS || self.last_warned.is_some_and(|at| now < at.after(DAY)) {
+        if days >= DAYS_OF_WARNINGS || !self.expiry_warning.is_due(now) {
             return;
         }
-        self.last_warned = Some(now);
         let (audience, prefix, key) = (self.audience, self.prefix, expiry.key);
         if left.is_zero() {
             tracing::error!(

@@ -8,7 +8,7 @@ use std::sync::mpsc::{self, RecvTimeoutError};
 use std::time::Duration;
 
 use parking_lot::Mutex;
-use roo_base::rare_warning::RareWarning;
+use roo_base::log_limiter::LogLimiter;
 use roo_config::ServerConfig;
 use roo_proto::ids::Time;
 use roo_replica::effect::CloseReason;
@@ -52,7 +52,7 @@ pub struct Clients {
     pub tls: Option<TlsAcceptor>,
     /// Rate-limits the warning about connections that are closed because the server's lease has
     /// lapsed.
-    pub lease_warning: RareWarning,
+    pub lease_warning: LogLimiter,
     /// The server has begun to stop, so it should get no new clients.
     pub is_shutting_down: AtomicBool,
     /// The I/O threads must end.
@@ -66,7 +66,7 @@ impl Clients {
         Self {
             io,
             next_local: AtomicUsize::new(0),
-            lease_warning: RareWarning::default(),
+            lease_warning: LogLimiter::default(),
             connections: Mutex::default(),
             recent_disconnects: RecentDisconnects::default(),
             by_address: Mutex::default(),
@@ -161,9 +161,9 @@ impl Clients {
 /// Rate limiters for the warnings about each limit that a client can reach.
 #[derive(Debug, Default)]
 pub struct LimitWarnings {
-    pub(crate) reads: RareWarning,
-    pub(crate) watches: RareWarning,
-    pub(crate) outbox: RareWarning,
-    pub(crate) four_letter_words: RareWarning,
-    pub(crate) change_buffer: RareWarning,
+    pub(crate) reads: LogLimiter,
+    pub(crate) watches: LogLimiter,
+    pub(crate) outbox: LogLimiter,
+    pub(crate) four_letter_words: LogLimiter,
+    pub(crate) change_buffer: LogLimiter,
 }

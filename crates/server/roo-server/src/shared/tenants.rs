@@ -16,7 +16,7 @@ use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 
 use parking_lot::Mutex;
 use roo_base::limits;
-use roo_base::rare_warning::RareWarning;
+use roo_base::log_limiter::LogLimiter;
 use roo_config::client_limits::ClientLimit;
 use roo_proto::acl::Id;
 use roo_proto::ids::Time;
@@ -57,7 +57,7 @@ pub struct Usage {
     watches: Box<[AtomicUsize]>,
     request_rate: Rate,
     byte_rate: Rate,
-    pub(crate) warning: RareWarning,
+    pub(crate) warning: LogLimiter,
 }
 
 impl Usage {
@@ -246,7 +246,7 @@ pub struct TenantRegistry {
     clients: Mutex<Vec<ClientLimit>>,
     current: Mutex<Arc<Tenants>>,
     /// Rate-limits the warning about writes that exceed a quota.
-    pub quota_warning: RareWarning,
+    pub quota_warning: LogLimiter,
 }
 
 impl TenantRegistry {

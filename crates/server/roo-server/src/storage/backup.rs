@@ -20,6 +20,7 @@ use roo_backup::location::Location;
 use roo_backup::store::Store;
 use roo_backup::upload::{self, Progress, RoundContext, UploadError, Uploader};
 use roo_base::limits;
+use roo_base::log_limiter::LogLimiter;
 use roo_base::thread::spawn;
 use roo_config::ServerConfig;
 use roo_proto::ids::{ServerId, Time, Zxid};
@@ -85,8 +86,7 @@ struct UploadState {
     snapshot_requested_at: Option<Time>,
     /// Rounds that have failed in a row.
     failures: u32,
-    /// When a failure was last logged.
-    failure_logged_at: Option<Time>,
+    failure_warning: LogLimiter,
 }
 
 impl BackupThread {
@@ -166,7 +166,7 @@ impl BackupThread {
             tracing::info!("changes are saved in {location} again");
         }
         upload.failures = 0;
-        upload.failure_logged_at = None;
+        upload.failure_warning.reset();
         if let Some(state) = &self.shared.backup {
             *state.failure.lock() = None;
         }
@@ -183,9 +183,7 @@ impl BackupThread {
             let why = error.to_string();
             *failure = Some(Failure { since, why });
         }
-        let is_due = |logged| now.millis_since(logged) >= limits::WARN_INTERVAL_MS;
-        if upload.failure_logged_at.is_none_or(is_due) {
-            upload.failure_logged_at = Some(now);
+        if upload.failure_warning.is_due(now) {
             tracing::warn!("changes aren't saved at the moment: {error}");
         }
         let wait = self.config.backup.interval * upload.failures.min(BACKUP_MAX_BACKOFF);

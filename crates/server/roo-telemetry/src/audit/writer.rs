@@ -7,6 +7,7 @@ use std::sync::mpsc::{self, Receiver, RecvTimeoutError};
 use std::time::{Duration, Instant};
 
 use roo_base::clock::Clock;
+use roo_base::log_limiter::LogLimiter;
 use roo_base::thread::spawn;
 use roo_base::{limits, ownership};
 use roo_config::ServerConfig;
@@ -105,7 +106,7 @@ impl AuditThread {
             file,
             path: path.to_owned(),
             unsynced_since: None,
-            last_error_logged_at: None,
+            write_errors: None,
         };
         let (sender, ended) = mpsc::sync_channel(0);
         spawn("audit", move || {
@@ -130,8 +131,8 @@ struct Writer {
     path: PathBuf,
     /// When the oldest unsynced line was written.
     unsynced_since: Option<Instant>,
-    /// When the last warning was logged, while writing fails.
-    last_error_logged_at: Option<Instant>,
+    /// Limits the messages about failed writes; `None` while writing works.
+    write_errors: Option<LogLimiter>,
 }
 
 impl Writer {
@@ -152,7 +153,7 @@ impl Writer {
                 is_stopping = self.log.wait_before_retry(AUDIT_INTERVAL);
             }
             self.log.record_write_result(true);
-            if self.last_error_logged_at.take().is_some() {
+            if self.write_errors.take().is_some() {
                 tracing::info!("the audit log works again");
             }
             if is_stopping {
@@ -181,11 +182,10 @@ impl Writer {
     }
 
     fn log_write_error(&mut self, error: &io::Error) {
-        let is_recent = |at: Instant| at.elapsed().as_millis() < limits::WARN_INTERVAL_MS.into();
-        if self.last_error_logged_at.is_some_and(is_recent) {
+        let limiter = self.write_errors.get_or_insert_default();
+        if !limiter.is_due(self.log.clock.now()) {
             return;
         }
-        self.last_error_logged_at = Some(Instant::now());
         let (path, advice) = (self.path.display(), write_error_advice(error));
         if self.log.refuses_writes_on_failure() {
             tracing::error!(

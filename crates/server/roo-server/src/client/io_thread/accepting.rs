@@ -106,9 +106,9 @@ impl Sockets {
     }
 
     /// Logs why a client was refused, unless there have been many of these lines recently.
-    fn refuse(&mut self, address: IpAddr, why: &str, now: Time) {
+    fn refuse(&self, address: IpAddr, why: &str, now: Time) {
         Counters::inc(&self.shared.stats.counters.connection_rejected);
-        let Some(skipped) = self.refusals.spend(now) else {
+        let Some(skipped) = self.refusals.admit(now) else {
             return;
         };
         if skipped > 0 {
