@@ -4,6 +4,7 @@
 //! - [`response`][]: the results of commands, which [`json`] formats
 //! - [`four_letter_words`] and [`client_port`]: the threads for commands on the client port
 //! - [`disk_thread`][]: does disk I/O in the background, so that commands don't block on it
+//! - `housekeeping`: periodic warnings, the cluster id, and the console's samples
 //! - [`metrics`][]: all metrics, for `mntr` and Prometheus
 //! - `handover`: passes leadership to another server
 //! - the other modules: the commands themselves, by topic, each with the text of its four-letter word
@@ -19,6 +20,7 @@ pub mod environment;
 pub mod four_letter_words;
 pub(crate) mod handover;
 pub mod health;
+pub(crate) mod housekeeping;
 pub mod json;
 mod keeper;
 mod leaderless_warning;

@@ -46,7 +46,7 @@ use roo_telemetry::traces::Traces;
 use roo_zab::effect::HistoryJob;
 use tokio::sync::oneshot;
 
-use crate::admin::{Admin, client_port, disk_thread, four_letter_words, handover};
+use crate::admin::{Admin, client_port, disk_thread, four_letter_words, handover, housekeeping};
 use crate::client::administration::{Call, WordRequest};
 use crate::client::io_thread::{IoThread, WAKE};
 use crate::client::listener::{ClientListener, ClientPorts};
@@ -100,6 +100,8 @@ pub struct RunningServer {
     secure_address: Option<SocketAddr>,
     /// Reloads the certificates; `None` without any.
     certificates: Option<Sender<()>>,
+    /// Ends the housekeeping thread when it's dropped.
+    housekeeping: Sender<()>,
     storage: Arc<Storage>,
     snapshots: SyncSender<SnapshotInput>,
     links: Option<Arc<PeerLinks>>,
@@ -374,6 +376,7 @@ impl RunningServer {
         join(self.storage_thread);
         self.shared.clients.stop();
         drop(self.certificates);
+        drop(self.housekeeping);
         drop(self.backup);
         // This waits at most for the snapshot that is being written: without links, queued
         // transfers fail at once, and the thread skips operators' requests. If sending fails, the
@@ -508,6 +511,7 @@ impl Starter {
             let _ = snapshots.try_send(SnapshotInput::Take);
         }
         Self::spawn_admin(&admin, &snapshots, (word_inbox, call_inbox), &mut threads)?;
+        let housekeeping = housekeeping::start(&admin, &mut threads)?;
         let certificates = certificate_watch::start(&self.shared, &self.config, &mut threads)?;
         self.spawn_scrub(&storage, &snapshots, &mut threads)?;
         let backup = self.backup_thread(&snapshots);
@@ -518,6 +522,7 @@ impl Starter {
             address,
             secure_address,
             certificates,
+            housekeeping,
             storage,
             snapshots,
             links,

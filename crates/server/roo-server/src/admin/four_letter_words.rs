@@ -4,50 +4,21 @@
 //! A separate thread answers them, so that a long answer doesn't delay other clients.
 
 use std::sync::atomic::Ordering;
-use std::sync::mpsc::{Receiver, RecvTimeoutError};
-use std::time::Duration;
+use std::sync::mpsc::Receiver;
 
-use roo_base::log_limiter::LogLimiter;
 use roo_proto::four_letter_word::FourLetterWord;
 use roo_replica::effect::CloseReason;
 
 use super::command::Command;
 use super::environment::VERSION;
 use super::json::Response;
-use super::leaderless_warning::LeaderlessWarning;
 use super::{Admin, NOT_SERVING, TRACE_MASK};
 use crate::client::administration::WordRequest;
 use crate::shared::io_handle::OutboxItem;
 
-/// How often the thread checks for a leader and a stalled disk while no words arrive.
-const CHECK_INTERVAL: Duration = Duration::from_millis(500);
-
 /// Runs the thread that answers four-letter words, until the server stops.
 pub fn run(admin: &Admin, requests: &Receiver<WordRequest>) {
-    let mut leaderless_warning = LeaderlessWarning::default();
-    let stall_warning = LogLimiter::default();
-    loop {
-        if let Some(age) = admin.shared.sync_timer.stalled_for()
-            && stall_warning.is_due(admin.shared.clock.now())
-        {
-            tracing::warn!(
-                ms = age.as_millis(),
-                "the disk is stalled: this server can't log any writes until it responds; check \
-                 the disk, for example with dmesg and iostat"
-            );
-        }
-        leaderless_warning.check(admin);
-        if let Some(console) = admin.shared.console() {
-            console.tick();
-        }
-        let request = match requests.recv_timeout(CHECK_INTERVAL) {
-            Ok(request) => request,
-            Err(RecvTimeoutError::Timeout) => continue,
-            Err(RecvTimeoutError::Disconnected) => {
-                admin.shared.disk_usage.close();
-                return;
-            }
-        };
+    for request in requests {
         let response = admin.respond_to_word(request.word, request.argument);
         let Some(io) = admin.shared.clients.io.get(request.key.io) else {
             continue;
@@ -66,6 +37,8 @@ pub fn run(admin: &Admin, requests: &Receiver<WordRequest>) {
         drop(locked);
         io.notify();
     }
+    // The I/O threads have ended, so no further command needs the disk thread.
+    admin.shared.disk_usage.close();
 }
 
 impl Admin {

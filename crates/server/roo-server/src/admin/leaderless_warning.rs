@@ -2,8 +2,6 @@
 //! reaches too few servers would fail silently.
 
 use std::collections::BTreeSet;
-use std::sync::Arc;
-use std::thread;
 
 use roo_base::limits;
 use roo_base::log_limiter::LogLimiter;
@@ -14,7 +12,6 @@ use roo_status::waiting::{Voters, Waiting};
 use roo_zab::status::{Phase, Status};
 
 use crate::admin::Admin;
-use crate::shared::Shared;
 
 #[derive(Debug, Default)]
 pub(super) struct LeaderlessWarning {
@@ -26,8 +23,7 @@ pub(super) struct LeaderlessWarning {
 }
 
 impl LeaderlessWarning {
-    /// Warns if there has been no leader for too long. While there is a leader, finalises the
-    /// cluster id instead, once that is safe. Must be called about once a second.
+    /// Warns if there has been no leader for too long. Must be called about once a second.
     pub(super) fn check(&mut self, admin: &Admin) {
         let shared = &admin.shared;
         let me = admin.config.ensemble.as_ref().map(|member| member.me);
@@ -37,10 +33,6 @@ impl LeaderlessWarning {
         let (role, _) = *shared.ensemble.role.lock();
         if !is_leaderless(role) {
             *self = Self::default();
-            let ensemble = Arc::clone(&shared.ensemble.active.lock());
-            if shared.ensemble.cluster_id.try_mark_settled(me, &ensemble) {
-                save_cluster_id(shared);
-            }
             return;
         }
         let now = shared.clock.now();
@@ -92,23 +84,8 @@ impl LeaderlessWarning {
     }
 }
 
-const fn is_leaderless(role: Role) -> bool {
+pub(super) const fn is_leaderless(role: Role) -> bool {
     matches!(role, Role::Looking | Role::ReadOnly)
-}
-
-/// Saves the cluster id on a separate thread, because a slow disk must not delay four-letter words.
-/// After a failure, the next check retries.
-fn save_cluster_id(shared: &Arc<Shared>) {
-    let shared = Arc::clone(shared);
-    let save = move || {
-        if let Err(error) = shared.ensemble.cluster_id.save() {
-            tracing::debug!(%error, "cannot write the identity");
-        }
-    };
-    let thread = thread::Builder::new().name("roo-identity".into());
-    if let Err(error) = thread.spawn(save) {
-        tracing::debug!(%error, "cannot start a thread");
-    }
 }
 
 /// The state of this server's data, which determines how many voters an election needs.

@@ -1,0 +1,87 @@
+//! A timer thread for small periodic tasks. None of them may access the disk on this thread, which
+//! must keep running to report that the disk is stalled.
+
+use std::io;
+use std::sync::Arc;
+use std::sync::mpsc::{self, Receiver, RecvTimeoutError, Sender};
+use std::thread::JoinHandle;
+use std::time::Duration;
+
+use roo_base::log_limiter::LogLimiter;
+use roo_base::thread::spawn;
+
+use super::Admin;
+use super::leaderless_warning::{LeaderlessWarning, is_leaderless};
+use crate::shared::Shared;
+
+/// How often the tasks run.
+const INTERVAL: Duration = Duration::from_millis(500);
+
+/// Starts the thread, which runs until the returned sender is dropped.
+pub(crate) fn start(
+    admin: &Arc<Admin>,
+    threads: &mut Vec<JoinHandle<()>>,
+) -> io::Result<Sender<()>> {
+    // Limit: nothing is ever sent.
+    let (handle, stop) = mpsc::channel();
+    let admin = Arc::clone(admin);
+    threads.push(spawn("housekeeper", move || run(&admin, &stop))?);
+    Ok(handle)
+}
+
+fn run(admin: &Admin, stop: &Receiver<()>) {
+    let mut leaderless_warning = LeaderlessWarning::default();
+    let stall_warning = LogLimiter::default();
+    loop {
+        warn_of_stalled_disk(&admin.shared, &stall_warning);
+        leaderless_warning.check(admin);
+        settle_cluster_id(admin);
+        if let Some(console) = admin.shared.console() {
+            console.tick();
+        }
+        if stop.recv_timeout(INTERVAL) != Err(RecvTimeoutError::Timeout) {
+            return;
+        }
+    }
+}
+
+fn warn_of_stalled_disk(shared: &Shared, limiter: &LogLimiter) {
+    if let Some(age) = shared.sync_timer.stalled_for()
+        && limiter.is_due(shared.clock.now())
+    {
+        tracing::warn!(
+            ms = age.as_millis(),
+            "the disk is stalled: this server can't log any writes until it responds; check \
+                 the disk, for example with dmesg and iostat"
+        );
+    }
+}
+
+/// Makes the cluster id final once that is safe, which requires a leader, and saves it.
+fn settle_cluster_id(admin: &Admin) {
+    let view = &admin.shared.ensemble;
+    let (role, _) = *view.role.lock();
+    if let Some(member) = &admin.config.ensemble
+        && view.is_member
+        && !is_leaderless(role)
+    {
+        let ensemble = Arc::clone(&view.active.lock());
+        if view.cluster_id.try_mark_settled(member.me, &ensemble) {
+            save_cluster_id(&admin.shared);
+        }
+    }
+}
+
+/// Saves the cluster id on a separate thread, because a slow disk must not delay the other tasks.
+/// After a failure, the next check retries.
+fn save_cluster_id(shared: &Arc<Shared>) {
+    let shared = Arc::clone(shared);
+    let save = move || {
+        if let Err(error) = shared.ensemble.cluster_id.save() {
+            tracing::debug!(%error, "cannot write the identity");
+        }
+    };
+    if let Err(error) = spawn("identity", save) {
+        tracing::debug!(%error, "cannot start a thread");
+    }
+}
