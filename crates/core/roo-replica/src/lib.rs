@@ -19,6 +19,7 @@
 //! - [`lease`]: how long a server may serve its clients without hearing from a leader;
 //!   `replica::elections`: keeps clients connected during an election
 //! - `digests`: detects which server's tree has diverged
+//! - [`routing`]: which requests the I/O threads serve themselves
 //! - [`read_index`]: linearizable reads on the I/O threads; `rounds`: combines their requests
 //! - [`sessions`]: session expiry; [`session_keys`]: session ids and passwords; `local_sessions`:
 //!   sessions that only one server knows
@@ -49,6 +50,7 @@ pub mod reaper;
 pub mod replica;
 mod requests;
 mod rounds;
+pub mod routing;
 mod server;
 pub mod session_keys;
 pub mod sessions;

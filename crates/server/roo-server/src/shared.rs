@@ -39,6 +39,7 @@ use roo_config::ServerConfig;
 use roo_proto::ensemble::Ensemble;
 use roo_proto::ids::{ServerId, Time};
 use roo_replica::Role;
+use roo_replica::routing::Router;
 use roo_sasl::SaslServer;
 use roo_store::data_dir::DataDir;
 use roo_store::disk::Disk;
@@ -112,6 +113,15 @@ impl Shared {
     #[must_use]
     pub fn console(&self) -> Option<Arc<dyn ConsoleHooks>> {
         self.console.get()?.upgrade()
+    }
+
+    /// How requests are routed. The result is valid while the caller holds the state's lock.
+    #[inline]
+    pub(crate) fn router(&self) -> Router {
+        Router {
+            is_member: self.ensemble.is_member,
+            needs_read_index: self.state.needs_read_index.load(Ordering::Relaxed),
+        }
     }
 
     /// The audit log, if this server writes one.

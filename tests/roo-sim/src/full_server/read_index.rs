@@ -6,10 +6,10 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use roo_proto::ids::{Time, WallTime};
-use roo_proto::op_code;
 use roo_proto::request::{self, RequestHeader};
 use roo_replica::event::{ConnId, Event, OrderedRequest};
 use roo_replica::read_index::ReadIndexState;
+use roo_replica::routing::{Route, Router};
 use roo_state::read::Reader;
 
 use crate::injected_bugs::BugLocation;
@@ -80,9 +80,12 @@ impl FullServer {
             return Disposition::Served;
         };
         let session = known.session;
-        let needs_read_index = op_code::reads_tree(op) && self.needs_read_index;
-        let must_order = op_code::is_write(op) || op == op_code::SYNC;
-        if known.in_flight > 0 || must_order {
+        let router = Router {
+            is_member: true,
+            needs_read_index: self.needs_read_index,
+        };
+        let route = router.route(op, known.in_flight, known.read_index, end);
+        if route == Route::Replica {
             known.in_flight += 1;
             return Disposition::Ordered(OrderedRequest {
                 conn,
@@ -94,7 +97,7 @@ impl FullServer {
                 arrived: now,
             });
         }
-        if needs_read_index && !known.read_index.covers(end) {
+        if route == Route::AwaitReadIndex {
             if !known.read_index.is_waiting() {
                 known.read_index = ReadIndexState::Waiting;
                 self.read_indexes.add_waiter(conn);

@@ -26,6 +26,7 @@ use roo_replica::event::{Connect, Event, OrderedRequest};
 use roo_replica::lease::Lease;
 use roo_replica::read_index::{ReadIndexRequests, ReadIndexState};
 use roo_replica::replica::read_path::put_bad_request;
+use roo_replica::routing::{Route, Router};
 use roo_state::read::{self, Reader};
 use roo_state::state::State;
 use roo_state::watch::WatcherId;
@@ -58,6 +59,7 @@ pub struct Round<'a> {
     pub config: &'a ServerConfig,
     /// The applied state.
     pub state: &'a State,
+    pub router: Router,
     /// The data that this thread shares with others.
     pub io: &'a mut IoShared,
     /// Index of the thread.
@@ -400,71 +402,91 @@ impl Round<'_> {
             return true;
         };
         if matches!(header.op, op_code::AUTH | op_code::SASL) {
-            if self.has_slow_reader(conn) {
+            return self.handle_login_packet(slot, conn, header, body);
+        }
+        let is_server_user = || conn.is_server_user(self.config);
+        if !access::is_request_allowed(self.config, &conn.ids, header.op, is_server_user) {
+            self.reject_unauthenticated(conn, header);
+            return true;
+        }
+        if conn.awaits_administration() {
+            if header.op != op_code::PING {
                 return false;
             }
-        } else {
-            let is_server_user = || conn.is_server_user(self.config);
-            if !access::is_request_allowed(self.config, &conn.ids, header.op, is_server_user) {
-                self.reject_unauthenticated(conn, header);
-                return true;
+            // Answer pings at once: the admin command may take longer than the client's read
+            // timeout.
+            self.count_received(conn);
+            return self.read(slot, conn, header, body);
+        }
+        if self.must_wait(conn) {
+            return false;
+        }
+        if conn.speaks_keeper || header.op >= op_code::FIRST_EXTENSION {
+            match self.translate(conn, header) {
+                Translation::Request(op) => header.op = op,
+                Translation::Answered => return true,
+                Translation::Later => return false,
             }
-            if conn.awaits_administration() {
-                if header.op != op_code::PING {
-                    return false;
-                }
-                // Answer pings at once: the admin command may take longer than the client's read
-                // timeout.
-                self.count_received(conn);
-                return self.read(slot, conn, header, body);
-            }
-            if self.must_wait(conn) {
-                return false;
-            }
-            if conn.speaks_keeper || header.op >= op_code::FIRST_EXTENSION {
-                match self.translate(conn, header) {
-                    Translation::Request(op) => header.op = op,
-                    Translation::Answered => return true,
-                    Translation::Later => return false,
-                }
-            }
-            let has_in_flight = !conn.in_flight.is_empty();
-            let ordered = has_in_flight || op_code::is_write(header.op);
-            if has_in_flight && work_budget::is_heavy(self.state, header.op, body) {
-                return false;
-            }
-            if ordered && self.is_held_by_throttle(slot, conn) {
-                return false;
-            }
-            let is_read = !ordered && !self.must_order(header.op);
-            if is_read && self.needs_read_index(header.op) && !conn.read_index.covers(end) {
-                self.await_read_index(slot, conn);
-                return false;
-            }
-            let is_light_turn = self.full_turn.is_none();
-            if is_read && is_light_turn && work_budget::is_heavy(self.state, header.op, body) {
+        }
+        let in_flight = conn.in_flight.len();
+        let route = self
+            .router
+            .route(header.op, in_flight, conn.read_index, end);
+        let is_heavy = || work_budget::is_heavy(self.state, header.op, body);
+        match route {
+            Route::Serve if self.full_turn.is_none() && is_heavy() => {
                 conn.budget.is_exhausted = true;
                 return false;
             }
-            if let Some(tenants) = self.tenants
-                && let Some(is_done) = self.apply_tenant_limits(tenants, slot, conn, header, body)
-            {
-                return is_done;
+            Route::AwaitReadIndex => {
+                self.await_read_index(slot, conn);
+                return false;
             }
+            // A heavy read would delay the replica thread, so it waits until it can be served here.
+            Route::Replica if in_flight > 0 && is_heavy() => return false,
+            // The throttle only holds back writes, and requests that follow others.
+            Route::Replica if in_flight == 0 && header.op == op_code::SYNC => {}
+            Route::Replica if self.is_held_by_throttle(slot, conn) => return false,
+            Route::Serve | Route::Replica => {}
+        }
+        if let Some(tenants) = self.tenants
+            && let Some(is_done) = self.apply_tenant_limits(tenants, slot, conn, header, body)
+        {
+            return is_done;
         }
         if !conn.budget.has_partial_request() {
             self.count_received(conn);
         }
         match header.op {
-            op_code::AUTH => self.auth(slot, conn, header, body),
-            op_code::SASL => self.sasl(slot, conn, header, body),
             op_code::ADMIN if self.config.admin_requests => {
                 self.queue_admin_request(slot, conn, header, body);
             }
-            op if conn.in_flight.is_empty() && !op_code::is_write(op) && !self.must_order(op) => {
+            _ if route == Route::Serve => {
                 return self.read_and_sample(slot, conn, header, body);
             }
             _ => self.submit_to_replica(slot, conn, header, body),
+        }
+        true
+    }
+
+    /// Serves an `auth` or SASL packet, which never waits for earlier requests.
+    fn handle_login_packet(
+        &mut self,
+        slot: u32,
+        conn: &mut Connection,
+        header: RequestHeader,
+        body: &[u8],
+    ) -> bool {
+        if self.has_slow_reader(conn) {
+            return false;
+        }
+        if !conn.budget.has_partial_request() {
+            self.count_received(conn);
+        }
+        if header.op == op_code::AUTH {
+            self.auth(slot, conn, header, body);
+        } else {
+            self.sasl(slot, conn, header, body);
         }
         true
     }
@@ -476,15 +498,6 @@ impl Round<'_> {
         reply::header_only(conn.output(self.buffer_pool), header.xid, Zxid::ZERO, code);
         self.count_received(conn);
         conn.end();
-    }
-
-    fn needs_read_index(&self, op: i32) -> bool {
-        op_code::reads_tree(op) && self.shared.state.needs_read_index.load(Ordering::Relaxed)
-    }
-
-    /// Whether `op` isn't a write, but must still be ordered by the leader.
-    fn must_order(&self, op: i32) -> bool {
-        op == op_code::SYNC && self.shared.ensemble.is_member
     }
 
     fn await_read_index(&mut self, slot: u32, conn: &mut Connection) {

@@ -94,6 +94,7 @@ impl Sockets {
             shared: &shared,
             config: &self.config,
             state: &state,
+            router: shared.router(),
             io: &mut io_shared,
             io_index: self.index,
             now,
