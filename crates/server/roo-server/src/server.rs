@@ -351,9 +351,9 @@ impl RunningServer {
             .clients
             .is_shutting_down
             .store(true, Ordering::SeqCst);
-        let has_stepped_down = handover::before_stop(&self.admin);
+        let leadership = handover::before_stop(&self.admin);
         self.shared.clients.drain();
-        if has_stepped_down {
+        if leadership == handover::Leadership::Released {
             // The server may have become the leader meanwhile.
             handover::before_stop(&self.admin);
         }

@@ -33,9 +33,18 @@ pub(crate) fn candidates(shared: &Shared, zab: &Status) -> Vec<ServerId> {
     links.iter().map(|link| link.peer).collect()
 }
 
-/// Starts a transfer. Returns whether this server has stepped down in time; Zab silently drops a
-/// transfer whose target doesn't respond.
-pub(crate) fn transfer(admin: &Admin, to: ServerId, epoch: u32, deadline: Instant) -> bool {
+/// Whether this server still leads after an attempt to hand over.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Leadership {
+    /// The server has stepped down, or wasn't the leader.
+    Released,
+    /// The handover failed or didn't complete in time.
+    Retained,
+}
+
+/// Starts a transfer, and waits for this server to step down. Zab silently drops a transfer whose
+/// target doesn't respond.
+pub(crate) fn transfer(admin: &Admin, to: ServerId, epoch: u32, deadline: Instant) -> Leadership {
     let event = Event::Zab(roo_zab::Event::TransferLeadership { to });
     admin.shared.inbox.push(Input::Event(event));
     let mut has_stepped_down = false;
@@ -43,24 +52,27 @@ pub(crate) fn transfer(admin: &Admin, to: ServerId, epoch: u32, deadline: Instan
         has_stepped_down = zab.phase != Phase::Broadcasting || zab.epoch != epoch;
         has_stepped_down || !zab.transferring
     });
-    has_stepped_down
+    if has_stepped_down {
+        Leadership::Released
+    } else {
+        Leadership::Retained
+    }
 }
 
 /// If this server is the leader, hands over leadership and waits until the successor no longer
-/// needs this server for a quorum, for at most about [`HANDOVER_TIMEOUT`]. Returns false if a
-/// handover was needed and failed.
-pub(crate) fn before_stop(admin: &Admin) -> bool {
+/// needs this server for a quorum, for at most about [`HANDOVER_TIMEOUT`].
+pub(crate) fn before_stop(admin: &Admin) -> Leadership {
     if !matches!(admin.shared.ensemble.role.lock().0, Role::Leading { .. }) {
-        return true;
+        return Leadership::Released;
     }
     match hand_over(admin, Instant::now() + HANDOVER_TIMEOUT) {
         Ok(()) => {
             tracing::info!("handed over leadership");
-            true
+            Leadership::Released
         }
         Err(why) => {
             tracing::info!("stopping without a handover: {why}");
-            false
+            Leadership::Retained
         }
     }
 }
@@ -84,7 +96,7 @@ fn hand_over(admin: &Admin, deadline: Instant) -> Result<(), &'static str> {
             return Err("some voters run Apache ZooKeeper, or this server can't connect to them");
         }
         let next = candidates.into_iter().find(|peer| tried.insert(*peer));
-        if transfer(admin, next.ok_or(NO_RESPONSE)?, zab.epoch, deadline) {
+        if transfer(admin, next.ok_or(NO_RESPONSE)?, zab.epoch, deadline) == Leadership::Released {
             break;
         }
     }

@@ -193,18 +193,26 @@ pub(super) const fn is_set_watches(op: i32) -> bool {
     matches!(op, op_code::SET_WATCHES | op_code::SET_WATCHES2)
 }
 
-/// Returns the result of `apply_tenant_limits` for a request that must wait. Closes the connection
-/// if the client has hung up.
-fn postpone(conn: &mut Connection) -> Option<bool> {
+/// What the limits of its tenants mean for a request.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Admission {
+    Admitted,
+    /// The request stays in the connection's input, and is checked again later.
+    Delayed,
+    /// The client gets an error.
+    Rejected,
+}
+
+/// Delays a request. Closes the connection if the client has hung up.
+fn postpone(conn: &mut Connection) -> Admission {
     if conn.hung_up {
         conn.phase = Phase::Dead;
     }
-    Some(false)
+    Admission::Delayed
 }
 
 impl<'a> Round<'a> {
-    /// Applies the limits of the client's tenants to a request. Returns `None` if it may be served
-    /// now, `Some(false)` if it must wait, and `Some(true)` if it was rejected.
+    /// Applies the limits of the client's tenants to a request.
     pub(super) fn apply_tenant_limits(
         &mut self,
         tenants: &'a Arc<Tenants>,
@@ -212,14 +220,14 @@ impl<'a> Round<'a> {
         conn: &mut Connection,
         header: RequestHeader,
         body: &[u8],
-    ) -> Option<bool> {
+    ) -> Admission {
         self.delays.shares.clear();
         let is_exempt = matches!(
             header.op,
             op_code::PING | op_code::CLOSE_SESSION | op_code::ADMIN
         );
         if is_exempt {
-            return None;
+            return Admission::Admitted;
         }
         if conn.delayed_until.is_some_and(|until| self.now < until) {
             return postpone(conn);
@@ -227,7 +235,7 @@ impl<'a> Round<'a> {
         self.find_shares(tenants, slot, conn, header.op, body);
         // A request that was partly served or already delayed has been charged before.
         if conn.budget.has_partial_request() {
-            return None;
+            return Admission::Admitted;
         }
         if conn.delayed_until.take().is_none() {
             // Only replies that the I/O thread produces are charged. So under a byte limit, a read
@@ -235,20 +243,23 @@ impl<'a> Round<'a> {
             let is_queued_read = !conn.in_flight.is_empty() && !op_code::is_write(header.op);
             let has_byte_limit = |(it, _): (&Tenant, u64)| it.limits.bytes_per_second.is_some();
             if is_queued_read && self.tenants_of_request(tenants).any(has_byte_limit) {
-                return Some(false);
+                return Admission::Delayed;
             }
-            if let Some(outcome) = self.charge_request(tenants, slot, conn, header.op, body) {
-                return Some(outcome);
+            if self.charge_request(tenants, slot, conn, header.op, body) == Admission::Delayed {
+                return Admission::Delayed;
             }
         }
         if !std::mem::take(&mut conn.is_over_limit) {
-            let (tenant, max) = self.exceeded_watch_limit(tenants, slot, header.op, body)?;
+            let Some((tenant, max)) = self.exceeded_watch_limit(tenants, slot, header.op, body)
+            else {
+                return Admission::Admitted;
+            };
             tenant.usage.watches_refused.fetch_add(1, Ordering::Relaxed);
             self.warn(conn, tenant, "refused a watch", ("watches", max));
         }
         self.count_received(conn);
         self.refuse(slot, conn, header, ErrorCode::THROTTLED_OP);
-        Some(true)
+        Admission::Rejected
     }
 
     /// The tenants of the current request, with their numbers of operations.
@@ -285,9 +296,8 @@ impl<'a> Round<'a> {
         refusal.is_some()
     }
 
-    /// Charges a request to its tenants. Returns `Some(false)` if it must wait, otherwise `None`. A
-    /// request that will be rejected is delayed and charged like a small one, because the client
-    /// may retry at once.
+    /// Charges a request to its tenants, and delays it if they exceed a rate. A request that will be
+    /// rejected is delayed and charged like a small one, because the client may retry at once.
     fn charge_request(
         &mut self,
         tenants: &'a Tenants,
@@ -295,7 +305,7 @@ impl<'a> Round<'a> {
         conn: &mut Connection,
         op: i32,
         body: &[u8],
-    ) -> Option<bool> {
+    ) -> Admission {
         let now = self.now;
         conn.is_over_limit = self.is_over_limit(tenants, conn, op, body);
         let slowest = self.tenants_of_request(tenants).filter_map(|(tenant, _)| {
@@ -311,10 +321,12 @@ impl<'a> Round<'a> {
                 tenant.charge(now, operations, bytes);
             }
         }
-        let (wait_ms, limit, tenant) = slowest?;
+        let Some((wait_ms, limit, tenant)) = slowest else {
+            return Admission::Admitted;
+        };
         let wait_ms = wait_ms.min(longest_wait_ms(conn));
         if wait_ms == 0 {
-            return None;
+            return Admission::Admitted;
         }
         let usage = &tenant.usage;
         usage.delayed.fetch_add(1, Ordering::Relaxed);

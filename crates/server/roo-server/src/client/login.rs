@@ -22,7 +22,7 @@ use crate::access::login::Authenticator;
 use crate::client::connection::{Connection, Phase};
 use crate::client::serving::Round;
 use crate::client::work_budget;
-use crate::security::auth;
+use crate::security::auth::{self, EnsembleCheck};
 
 /// A factor for the scheduling cost of adding an identity, which copies and sorts all identities of
 /// the connection.
@@ -48,10 +48,10 @@ impl Round<'_> {
         let (scheme, settings) = (scheme.as_deref(), &self.config.auth);
         if scheme == Some(ENSEMBLE) && settings.has_scheme(ENSEMBLE) {
             let counters = &self.shared.stats.counters;
-            match auth::expects_this_ensemble(data, settings) {
-                None => Counters::inc(&counters.ensemble_auth_skip),
-                Some(true) => Counters::inc(&counters.ensemble_auth_success),
-                Some(false) => {
+            match auth::check_ensemble_name(data, settings) {
+                EnsembleCheck::Skipped => Counters::inc(&counters.ensemble_auth_skip),
+                EnsembleCheck::Match => Counters::inc(&counters.ensemble_auth_success),
+                EnsembleCheck::Mismatch => {
                     Counters::inc(&counters.ensemble_auth_fail);
                     tracing::warn!(peer = %conn.peer, "closed a client that expects another ensemble");
                     // Close without an error code, which would make the client give up instead of

@@ -27,9 +27,19 @@ use crate::client::work_budget;
 /// Paths of a setWatches request that are registered at a time.
 const SET_WATCHES_STEP: usize = 2_000;
 
+/// The result of one step of a read.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum ReadProgress {
+    /// The caller must serve the request as an ordinary read.
+    NotApplicable,
+    /// The read continues in the connection's next turn.
+    Pending,
+    /// The reply has been written.
+    Done,
+}
+
 impl Round<'_> {
-    /// Serves a read that may need several steps or may use the reply cache. Returns whether it's
-    /// complete, or `None` if the caller must serve it as an ordinary read.
+    /// Serves a read that may need several steps or may use the reply cache.
     #[inline]
     pub(super) fn long_read(
         &mut self,
@@ -37,11 +47,9 @@ impl Round<'_> {
         conn: &mut Connection,
         header: RequestHeader,
         request: &Request<'_>,
-    ) -> Option<bool> {
+    ) -> ReadProgress {
         match request {
-            Request::SetWatches(set_watches) => {
-                Some(self.set_watches(slot, conn, header, set_watches))
-            }
+            Request::SetWatches(set_watches) => self.set_watches(slot, conn, header, set_watches),
             Request::GetChildren {
                 path,
                 watch,
@@ -55,16 +63,18 @@ impl Round<'_> {
                 self.get_children_step(slot, conn, header, request)
             }
             Request::GetData { path, watch } => {
-                let node = read::find_listable(self.state, &conn.ids, path)?;
+                let Some(node) = read::find_listable(self.state, &conn.ids, path) else {
+                    return ReadProgress::NotApplicable;
+                };
                 self.get_data(slot, conn, header, (path, node), *watch);
-                Some(true)
+                ReadProgress::Done
             }
             Request::GetEphemerals { prefix }
                 if self.state.tree.count_ephemerals_of(conn.session) > limits::LISTING_STEP =>
             {
-                Some(self.get_ephemerals_step(conn, header, prefix.as_deref()))
+                self.get_ephemerals_step(conn, header, prefix.as_deref())
             }
-            _ => None,
+            _ => ReadProgress::NotApplicable,
         }
     }
 
@@ -75,31 +85,33 @@ impl Round<'_> {
         conn: &mut Connection,
         header: RequestHeader,
         request: &SetWatches<'_>,
-    ) -> bool {
+    ) -> ReadProgress {
         let mut progress = Registration::new(SET_WATCHES_STEP);
-        let is_done = self.set_watches_step(slot, conn, header, request, &mut progress);
-        if !is_done {
+        let step = self.set_watches_step(slot, conn, header, request, &mut progress);
+        if step == ReadProgress::Pending {
             let pending = PendingWatches::new(progress, request);
             self.work += work_budget::work_of(pending.bytes, 0, 0);
             conn.budget.registration = Some(Box::new(pending));
         }
-        is_done
+        step
     }
 
-    /// Continues a setWatches, and returns whether it's done; `None` if none has begun.
+    /// Continues a setWatches, if one has begun.
     #[inline]
     pub(super) fn continue_set_watches(
         &mut self,
         slot: u32,
         conn: &mut Connection,
         header: RequestHeader,
-    ) -> Option<bool> {
+    ) -> ReadProgress {
         let pending = conn.budget.registration.take();
-        let mut pending = pending.filter(|_| is_set_watches(header.op))?;
-        let is_done =
+        let Some(mut pending) = pending.filter(|_| is_set_watches(header.op)) else {
+            return ReadProgress::NotApplicable;
+        };
+        let step =
             self.set_watches_step(slot, conn, header, &pending.request, &mut pending.progress);
-        conn.budget.registration = (!is_done).then_some(pending);
-        Some(is_done)
+        conn.budget.registration = (step == ReadProgress::Pending).then_some(pending);
+        step
     }
 
     /// Does one step of a setWatches, and replies after the last one.
@@ -110,7 +122,7 @@ impl Round<'_> {
         header: RequestHeader,
         request: &SetWatches<'_>,
         registration: &mut Registration,
-    ) -> bool {
+    ) -> ReadProgress {
         let RequestHeader { xid, op } = header;
         let ids = Arc::clone(&conn.ids);
         let reader = Reader {
@@ -126,7 +138,7 @@ impl Round<'_> {
         self.work += paths.max(1) * work_budget::work_of(0, 0, ids.len());
         if more == Ok(true) {
             conn.budget.is_exhausted = true;
-            return false;
+            return ReadProgress::Pending;
         }
         if registration.has_gap {
             report_gap(self.shared, conn, self.now);
@@ -140,7 +152,7 @@ impl Round<'_> {
             // reconnects and sends them again.
             conn.end();
         }
-        true
+        ReadProgress::Done
     }
 
     /// Answers a request for the changes in a subtree. The client asks again for the next part.
@@ -157,14 +169,13 @@ impl Round<'_> {
         self.record_reply(conn, header.op, header.xid, self.state.last_zxid(), size);
     }
 
-    /// Serves one step of a getEphemerals for a session with very many ephemeral nodes. Returns
-    /// whether the request is complete.
+    /// Serves one step of a getEphemerals for a session with very many ephemeral nodes.
     fn get_ephemerals_step(
         &mut self,
         conn: &mut Connection,
         header: RequestHeader,
         prefix: Option<&str>,
-    ) -> bool {
+    ) -> ReadProgress {
         let (state, unfinished) = (self.state, conn.budget.search.take());
         let begin = || Box::new(EphemeralSearch::new(state, conn.session));
         let mut search = unfinished.unwrap_or_else(begin);
@@ -172,7 +183,7 @@ impl Round<'_> {
         if search.collect(state, prefix, limits::LISTING_STEP) {
             conn.budget.search = Some(search);
             conn.budget.is_exhausted = true;
-            return false;
+            return ReadProgress::Pending;
         }
         let out = conn.output(self.buffer_pool);
         let (zxid, size) = (state.last_zxid(), search.paths().map_or(0, <[u8]>::len));
@@ -181,21 +192,23 @@ impl Round<'_> {
             Err(code) => reply::header_only(out, header.xid, zxid, code),
         }
         self.record_reply(conn, header.op, header.xid, zxid, size);
-        true
+        ReadProgress::Done
     }
 
-    /// Serves a getChildren, or one step of it if there are very many children. Returns whether the
-    /// request is complete; `None` if the node is missing or the client may not read it.
+    /// Serves a getChildren, or one step of it if there are very many children. Doesn't apply if
+    /// the node is missing or the client may not read it.
     fn get_children_step(
         &mut self,
         slot: u32,
         conn: &mut Connection,
         header: RequestHeader,
         request: ListRequest<'_>,
-    ) -> Option<bool> {
+    ) -> ReadProgress {
         let unfinished = conn.budget.listing.take();
         let state = self.state;
-        let node = read::find_listable(state, &conn.ids, request.path)?;
+        let Some(node) = read::find_listable(state, &conn.ids, request.path) else {
+            return ReadProgress::NotApplicable;
+        };
         let content = CacheKey::children(state, self.shared.state.generation(), node);
         let count = state.tree.num_children(node) as usize;
         let lookup = self.cache.look_up(content);
@@ -211,7 +224,7 @@ impl Round<'_> {
                     if listing.restarts() <= limits::LISTING_RESTARTS {
                         conn.budget.listing = Some(listing);
                         conn.budget.is_exhausted = true;
-                        return Some(false);
+                        return ReadProgress::Pending;
                     }
                     listing.collect(state, node, usize::MAX);
                     self.work += count * WORK_PER_CHILD;
@@ -240,7 +253,7 @@ impl Round<'_> {
         let code = read::serve_children(state, watches, reader, header.xid, request, children, out);
         let shared = shared.filter(|_| code == ErrorCode::OK);
         self.finish_reply(conn, header, request.path, at, shared);
-        Some(true)
+        ReadProgress::Done
     }
 
     /// Answers a getData for a node that the client may read.

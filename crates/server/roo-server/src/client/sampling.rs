@@ -6,12 +6,11 @@ use roo_proto::request::{self, MultiOp, Request, RequestHeader};
 
 use crate::client::admission::{each_path, path_in_multi};
 use crate::client::connection::Connection;
-use crate::client::serving::Round;
+use crate::client::serving::{Progress, Round};
 use crate::shared::sampler::{Load, source};
 
 impl Round<'_> {
-    /// Serves a read, and offers it to the sampler once it's complete. Returns false if the read
-    /// needs further steps.
+    /// Serves a read, and offers it to the sampler once it's complete.
     #[inline]
     pub(super) fn read_and_sample(
         &mut self,
@@ -19,14 +18,14 @@ impl Round<'_> {
         conn: &mut Connection,
         header: RequestHeader,
         body: &[u8],
-    ) -> bool {
+    ) -> Progress {
         let before = conn.unsent();
-        let is_done = self.read(slot, conn, header, body);
-        if is_done {
+        let progress = self.read(slot, conn, header, body);
+        if progress == Progress::Done {
             let reply_bytes = conn.unsent().saturating_sub(before);
             self.sample(conn, header.op, body, reply_bytes);
         }
-        is_done
+        progress
     }
 
     /// Offers a request to the sampler, if there is one.

@@ -37,11 +37,12 @@ use roo_telemetry::stats::{Tally, durations};
 
 use crate::access;
 use crate::client::administration::{Call, WordRequest};
-use crate::client::admission::Delays;
+use crate::client::admission::{Admission, Delays};
 use crate::client::connection::{Connection, Pending, Phase};
 use crate::client::dialect::{Dialect, Selection};
 use crate::client::keeper::Translation;
 use crate::client::limit_warnings::{report_read, report_word};
+use crate::client::long_reads::ReadProgress;
 use crate::client::reply_cache::ReplyCache;
 use crate::client::transport::{self, Transport};
 use crate::client::{fair_share, work_budget};
@@ -111,6 +112,15 @@ pub struct RoundTally {
     pub waited: u64,
 }
 
+/// How far the I/O thread got with a packet.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Progress {
+    /// The packet stays in the connection's input for a later turn.
+    Pending,
+    /// The packet was answered, rejected or passed on.
+    Done,
+}
+
 impl Round<'_> {
     pub(super) fn key(&self, slot: u32, conn: &Connection) -> ConnectionKey {
         ConnectionKey {
@@ -174,11 +184,12 @@ impl Round<'_> {
                 self.await_lease(slot, conn, lease);
                 break;
             }
-            if !self.handle_packet(slot, conn, packet, at + frame::LENGTH_SIZE + packet.len()) {
+            let end = at + frame::LENGTH_SIZE + packet.len();
+            if self.handle_packet(slot, conn, packet, end) == Progress::Pending {
                 conn.paused = true;
                 break;
             }
-            at += frame::LENGTH_SIZE + packet.len();
+            at = end;
         }
         match (was_held, conn.is_held_by_global_limit) {
             (false, true) => self
@@ -388,18 +399,17 @@ impl Round<'_> {
         self.shared.clients.add_outstanding(large_bytes);
     }
 
-    /// Serves one packet of a session. `end` is the packet's end in the input. Returns false if the
-    /// packet must wait.
+    /// Serves one packet of a session. `end` is the packet's end in the input.
     fn handle_packet(
         &mut self,
         slot: u32,
         conn: &mut Connection,
         packet: &[u8],
         end: usize,
-    ) -> bool {
+    ) -> Progress {
         let Some((mut header, body)) = RequestHeader::split(packet) else {
             conn.end();
-            return true;
+            return Progress::Done;
         };
         if matches!(header.op, op_code::AUTH | op_code::SASL) {
             return self.handle_login_packet(slot, conn, header, body);
@@ -407,11 +417,11 @@ impl Round<'_> {
         let is_server_user = || conn.is_server_user(self.config);
         if !access::is_request_allowed(self.config, &conn.ids, header.op, is_server_user) {
             self.reject_unauthenticated(conn, header);
-            return true;
+            return Progress::Done;
         }
         if conn.awaits_administration() {
             if header.op != op_code::PING {
-                return false;
+                return Progress::Pending;
             }
             // Answer pings at once: the admin command may take longer than the client's read
             // timeout.
@@ -419,13 +429,13 @@ impl Round<'_> {
             return self.read(slot, conn, header, body);
         }
         if self.must_wait(conn) {
-            return false;
+            return Progress::Pending;
         }
         if conn.speaks_keeper || header.op >= op_code::FIRST_EXTENSION {
             match self.translate(conn, header) {
                 Translation::Request(op) => header.op = op,
-                Translation::Answered => return true,
-                Translation::Later => return false,
+                Translation::Answered => return Progress::Done,
+                Translation::Later => return Progress::Pending,
             }
         }
         let in_flight = conn.in_flight.len();
@@ -436,23 +446,25 @@ impl Round<'_> {
         match route {
             Route::Serve if self.full_turn.is_none() && is_heavy() => {
                 conn.budget.is_exhausted = true;
-                return false;
+                return Progress::Pending;
             }
             Route::AwaitReadIndex => {
                 self.await_read_index(slot, conn);
-                return false;
+                return Progress::Pending;
             }
             // A heavy read would delay the replica thread, so it waits until it can be served here.
-            Route::Replica if in_flight > 0 && is_heavy() => return false,
+            Route::Replica if in_flight > 0 && is_heavy() => return Progress::Pending,
             // The throttle only holds back writes, and requests that follow others.
             Route::Replica if in_flight == 0 && header.op == op_code::SYNC => {}
-            Route::Replica if self.is_held_by_throttle(slot, conn) => return false,
+            Route::Replica if self.is_held_by_throttle(slot, conn) => return Progress::Pending,
             Route::Serve | Route::Replica => {}
         }
-        if let Some(tenants) = self.tenants
-            && let Some(is_done) = self.apply_tenant_limits(tenants, slot, conn, header, body)
-        {
-            return is_done;
+        if let Some(tenants) = self.tenants {
+            match self.apply_tenant_limits(tenants, slot, conn, header, body) {
+                Admission::Admitted => {}
+                Admission::Delayed => return Progress::Pending,
+                Admission::Rejected => return Progress::Done,
+            }
         }
         if !conn.budget.has_partial_request() {
             self.count_received(conn);
@@ -466,7 +478,7 @@ impl Round<'_> {
             }
             _ => self.submit_to_replica(slot, conn, header, body),
         }
-        true
+        Progress::Done
     }
 
     /// Serves an `auth` or SASL packet, which never waits for earlier requests.
@@ -476,9 +488,9 @@ impl Round<'_> {
         conn: &mut Connection,
         header: RequestHeader,
         body: &[u8],
-    ) -> bool {
+    ) -> Progress {
         if self.has_slow_reader(conn) {
-            return false;
+            return Progress::Pending;
         }
         if !conn.budget.has_partial_request() {
             self.count_received(conn);
@@ -488,7 +500,7 @@ impl Round<'_> {
         } else {
             self.sasl(slot, conn, header, body);
         }
-        true
+        Progress::Done
     }
 
     /// Refuses a request of a client that hasn't authenticated, and closes its connection.
@@ -587,28 +599,31 @@ impl Round<'_> {
         true
     }
 
-    /// Serves a read on a connection without requests in flight. Returns false if the read
-    /// continues in the next turn.
+    /// Serves a read on a connection without requests in flight.
     pub(super) fn read(
         &mut self,
         slot: u32,
         conn: &mut Connection,
         header: RequestHeader,
         body: &[u8],
-    ) -> bool {
+    ) -> Progress {
         let RequestHeader { xid, op } = header;
         if op == op_code::FEED {
             self.serve_feed(conn, header, body);
-            return true;
+            return Progress::Done;
         }
-        if let Some(is_done) = self.continue_set_watches(slot, conn, header) {
-            return is_done;
+        match self.continue_set_watches(slot, conn, header) {
+            ReadProgress::NotApplicable => {}
+            ReadProgress::Pending => return Progress::Pending,
+            ReadProgress::Done => return Progress::Done,
         }
         let decoded = request::decode(op, body, self.config.max_record_bytes());
-        if let Ok(request) = &decoded
-            && let Some(is_done) = self.long_read(slot, conn, header, request)
-        {
-            return is_done;
+        if let Ok(request) = &decoded {
+            match self.long_read(slot, conn, header, request) {
+                ReadProgress::NotApplicable => {}
+                ReadProgress::Pending => return Progress::Pending,
+                ReadProgress::Done => return Progress::Done,
+            }
         }
         let (session, ids) = (conn.session, Arc::clone(&conn.ids));
         let out = conn.output(self.buffer_pool);
@@ -650,7 +665,7 @@ impl Round<'_> {
         let size = (conn.output.len().saturating_sub(before)).saturating_sub(frame::LENGTH_SIZE);
         self.work += work_budget::work_of(body.len(), size, ids.len());
         self.record_reply(conn, op, xid, zxid, size);
-        true
+        Progress::Done
     }
 
     /// Writes the audit lines about a read that was refused, or that is a multiRead. Its reply begins

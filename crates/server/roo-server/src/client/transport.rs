@@ -54,15 +54,23 @@ impl Transport {
     }
 }
 
-/// Whether the client of a new connection uses TLS; `None` if it hasn't sent anything yet.
+/// What a client speaks on a port that accepts connections with and without TLS.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Protocol {
+    Plain,
+    Tls,
+}
+
+/// The protocol of a new connection's client; `None` if it hasn't sent anything yet.
 ///
 /// # Errors
 /// When the connection is broken or closed.
-pub fn speaks_tls(socket: &Stream) -> io::Result<Option<bool>> {
+pub(super) fn detect_protocol(socket: &Stream) -> io::Result<Option<Protocol>> {
     let mut first = [0];
     match socket.peek(&mut first) {
         Ok(0) => Err(io::ErrorKind::UnexpectedEof.into()),
-        Ok(_) => Ok(Some(is_tls(&first))),
+        Ok(_) if is_tls(&first) => Ok(Some(Protocol::Tls)),
+        Ok(_) => Ok(Some(Protocol::Plain)),
         Err(error) if would_block(&error) => Ok(None),
         Err(error) => Err(error),
     }

@@ -5,6 +5,7 @@
 //! Transfers proceed round-robin, one part at a time, both while their log is verified and while
 //! it's sent.
 
+use std::ops::ControlFlow;
 use std::sync::Arc;
 use std::sync::mpsc::{self, Receiver, RecvTimeoutError};
 use std::time::{Duration, Instant};
@@ -77,7 +78,7 @@ impl HistoryThread {
             transfers.retain_mut(|transfer| match self.links.has_space(transfer.job.link) {
                 Ok(true) => {
                     wait = Duration::ZERO;
-                    self.send_part(transfer)
+                    self.send_part(transfer).is_continue()
                 }
                 has_space => has_space.is_ok(),
             });
@@ -87,21 +88,24 @@ impl HistoryThread {
         }
     }
 
-    /// Checks or sends the next part of a transfer. Returns whether more parts follow.
-    fn send_part(&self, transfer: &mut Transfer) -> bool {
+    /// Checks or sends the next part of a transfer. Breaks after the last part.
+    fn send_part(&self, transfer: &mut Transfer) -> ControlFlow<()> {
         let link = transfer.job.link;
         let history = transfer.read(&self.shared).unwrap_or_else(|error| {
             self.log_error(link, &error);
             Some(History::Unavailable)
         });
-        let Some(history) = history else { return true };
+        let Some(history) = history else {
+            return ControlFlow::Continue(());
+        };
         let has_more = matches!(history, History::Records { end: false, .. });
         let event = roo_zab::Event::HistoryRead { link, history };
         self.shared.inbox.push(Input::Event(Event::Zab(event)));
-        if has_more {
-            self.await_replica();
+        if !has_more {
+            return ControlFlow::Break(());
         }
-        has_more
+        self.await_replica();
+        ControlFlow::Continue(())
     }
 
     /// Waits until the replica thread has handled the last part. Otherwise, parts would pile up in

@@ -81,13 +81,27 @@ pub fn authenticate(
     }
 }
 
-/// Whether a client that names the ensemble it expects has reached the right one. `None` if the
-/// client or the server has no name for it.
-#[must_use]
-pub fn expects_this_ensemble(name: Option<&[u8]>, settings: &AuthSettings) -> Option<bool> {
-    let name = jute::decode_utf8(name.filter(|name| !name.is_empty())?);
+/// Whether a client has reached the ensemble that it expects.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum EnsembleCheck {
+    /// The client or the server has no name for the ensemble.
+    Skipped,
+    Match,
+    Mismatch,
+}
+
+/// Compares the ensemble name that a client has sent with the configured names.
+pub(crate) fn check_ensemble_name(name: Option<&[u8]>, settings: &AuthSettings) -> EnsembleCheck {
     let names = &settings.ensemble_names;
-    (!names.is_empty()).then(|| names.iter().any(|configured| *configured == name))
+    let Some(name) = name.filter(|name| !name.is_empty() && !names.is_empty()) else {
+        return EnsembleCheck::Skipped;
+    };
+    let name = jute::decode_utf8(name);
+    if names.iter().any(|configured| *configured == name) {
+        EnsembleCheck::Match
+    } else {
+        EnsembleCheck::Mismatch
+    }
 }
 
 /// The identities of a client that has logged in with SASL.

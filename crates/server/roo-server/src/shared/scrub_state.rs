@@ -1,5 +1,6 @@
 //! Controls the scrub thread, which regularly checks all data files for damage.
 
+use std::ops::ControlFlow;
 use std::time::Duration;
 
 use parking_lot::{Condvar, Mutex};
@@ -20,6 +21,16 @@ pub(crate) struct Signals {
     is_stopping: bool,
 }
 
+impl Signals {
+    const fn break_if_stopping(&self) -> ControlFlow<()> {
+        if self.is_stopping {
+            ControlFlow::Break(())
+        } else {
+            ControlFlow::Continue(())
+        }
+    }
+}
+
 impl ScrubState {
     /// Starts a pass at once, or after the current one.
     pub fn request(&self) {
@@ -33,21 +44,21 @@ impl ScrubState {
         self.changed.notify_all();
     }
 
-    /// Waits until a pass is due or requested. Returns false if the server stops.
-    pub(crate) fn await_pass(&self, due_in: Duration) -> bool {
+    /// Waits until a pass is due or requested. Breaks if the server stops.
+    pub(crate) fn await_pass(&self, due_in: Duration) -> ControlFlow<()> {
         let mut signals = self.signals.lock();
         let should_wait = |it: &mut Signals| !it.is_requested && !it.is_stopping;
         self.changed
             .wait_while_for(&mut signals, should_wait, due_in);
         signals.is_requested = false;
-        !signals.is_stopping
+        signals.break_if_stopping()
     }
 
-    /// Sleeps for `time`. Returns false, possibly early, if the server is stopping.
-    pub(crate) fn pause(&self, time: Duration) -> bool {
+    /// Sleeps for `time`. Breaks, possibly early, if the server is stopping.
+    pub(crate) fn pause(&self, time: Duration) -> ControlFlow<()> {
         let mut signals = self.signals.lock();
         let should_wait = |it: &mut Signals| !it.is_stopping;
         self.changed.wait_while_for(&mut signals, should_wait, time);
-        !signals.is_stopping
+        signals.break_if_stopping()
     }
 }

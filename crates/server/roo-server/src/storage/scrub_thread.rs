@@ -71,7 +71,7 @@ impl ScrubThread {
         // The damage that was reported but isn't repaired yet, so that retries don't report it
         // again.
         let mut unrepaired = None;
-        while self.shared.scrub.await_pass(wait) {
+        while self.shared.scrub.await_pass(wait).is_continue() {
             wait = match self.pass(&mut unrepaired) {
                 Ok(()) => {
                     unrepaired = None;
@@ -220,6 +220,6 @@ fn read_snapshot(disk: &dyn Disk, file: &SnapshotFile) -> Result<(), StoreError>
 
 /// Sleeps for `time`. Fails with `Interrupted` if the server is stopping.
 fn pause(shared: &StorageContext, time: Duration) -> Result<(), ScrubAbort> {
-    let is_running = shared.scrub.pause(time);
+    let is_running = shared.scrub.pause(time).is_continue();
     is_running.then_some(()).ok_or(ScrubAbort::Interrupted)
 }

@@ -52,7 +52,8 @@ pub(in crate::admin) fn transfer(context: &mut Context, call: &Call) -> Result<R
     }
     let deadline = Instant::now() + TIMEOUT;
     let mut remaining = targets.iter();
-    if let Some(to) = remaining.find(|to| handover::transfer(admin, **to, zab.epoch, deadline)) {
+    let transfer = |to| handover::transfer(admin, to, zab.epoch, deadline);
+    if let Some(to) = remaining.find(|to| transfer(**to) == handover::Leadership::Released) {
         return Reply::json(&Transfer { to: to.0 });
     }
     let names: Vec<String> = targets.iter().map(|id| id.0.to_string()).collect();

@@ -11,7 +11,7 @@ use roo_telemetry::counters::Counters;
 
 use crate::client::connection::{Connection, Phase};
 use crate::client::stream::Stream;
-use crate::client::transport::{self, TlsFailure, Transport};
+use crate::client::transport::{self, Protocol, TlsFailure, Transport};
 use crate::security::acceptor::TlsAcceptor;
 use crate::shared::Shared;
 
@@ -84,14 +84,14 @@ fn detect_transport(
     counters: &Counters,
     socket: &Stream,
 ) -> Result<Option<Transport>, String> {
-    match transport::speaks_tls(socket) {
+    match transport::detect_protocol(socket) {
         Ok(None) => Ok(None),
-        Ok(Some(false)) => Ok(Some(Transport::Plain)),
-        Ok(Some(true)) if acceptor.is_full() => {
+        Ok(Some(Protocol::Plain)) => Ok(Some(Transport::Plain)),
+        Ok(Some(Protocol::Tls)) if acceptor.is_full() => {
             Counters::inc(&counters.tls_handshake_exceeded);
             Err("too many handshakes are in progress".into())
         }
-        Ok(Some(true)) => match acceptor.accept() {
+        Ok(Some(Protocol::Tls)) => match acceptor.accept() {
             Ok(tls) => Ok(Some(Transport::Tls(Box::new(tls)))),
             Err(error) => Err(error.to_string()),
         },
