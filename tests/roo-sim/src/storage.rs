@@ -13,6 +13,7 @@ use bytes::Bytes;
 use roo_proto::ensemble::Ensemble;
 use roo_proto::ids::{ServerId, WallTime, Zxid};
 use roo_proto::jute;
+use roo_proto::jute::DecodeError;
 use roo_proto::txn::{self, Txn, TxnHeader};
 use roo_replica::durable_log::{DurableLog, Generation, Publication};
 use roo_replica::peer_message::proposal_of;
@@ -174,7 +175,7 @@ impl Loader for LoadedHistory {
         Ok(file.zxid)
     }
 
-    fn apply(&mut self, _: Zxid, payload: &[u8]) -> Result<(), String> {
+    fn apply(&mut self, _: Zxid, payload: &[u8]) -> Result<(), DecodeError> {
         self.entries.push(entry_of(payload));
         self.records.push(payload.to_vec());
         Ok(())

@@ -12,7 +12,7 @@ use std::time::Duration;
 use roo_base::ownership;
 use roo_store::disk::{Disk, OsDisk};
 use roo_store::encryption::EncryptedDisk;
-use roo_store::keys::Keys;
+use roo_store::keys::{Keys, ParseKeysError};
 use roo_store::unsynced_disk::UnsyncedDisk;
 use rustix::io::retry_on_intr;
 use rustix::process::{Pid, WaitId, WaitIdOptions, waitid};
@@ -49,7 +49,7 @@ pub enum KeyError {
         /// The file or command that the keys came from.
         origin: String,
         /// What is wrong.
-        what: String,
+        what: ParseKeysError,
     },
 }
 

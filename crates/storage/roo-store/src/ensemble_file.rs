@@ -4,7 +4,8 @@
 
 use std::path::{Path, PathBuf};
 
-use roo_proto::ensemble::{Endpoints, Ensemble};
+use roo_proto::ensemble::{Endpoints, Ensemble, EnsembleError};
+use thiserror::Error;
 
 use crate::disk::Disk;
 use crate::error::StoreError;
@@ -103,15 +104,24 @@ pub fn load(disk: &dyn Disk, data_dir: &Path) -> Result<RememberedEnsembles, Sto
     };
     let text = small_file::without_checksum(&bytes);
     let text = text.ok_or_else(|| "the checksum doesn't match the content".to_owned());
-    text.and_then(parse)
+    text.and_then(|text| parse(text).map_err(|error| error.to_string()))
         .map_err(|what| StoreError::corrupt(&path, 0, what, ADVICE))
+}
+
+/// Why the text of `roo.ensemble` is invalid.
+#[derive(Debug, Error)]
+pub enum ParseError {
+    #[error("{0:?} is in none of its sections")]
+    OutsideSection(String),
+    #[error("{0}")]
+    Ensemble(EnsembleError),
 }
 
 /// Parses the text of the file.
 ///
 /// # Errors
 /// If the text is invalid.
-pub fn parse(text: &str) -> Result<RememberedEnsembles, String> {
+pub fn parse(text: &str) -> Result<RememberedEnsembles, ParseError> {
     let (mut active, mut proposed) = (String::new(), String::new());
     let mut section = None;
     let mut configured = Endpoints::new();
@@ -126,14 +136,14 @@ pub fn parse(text: &str) -> Result<RememberedEnsembles, String> {
             }
             (line, None) => {
                 let endpoint = parse_endpoint(line)
-                    .ok_or_else(|| format!("{line:?} is in none of its sections"))?;
+                    .ok_or_else(|| ParseError::OutsideSection(line.to_owned()))?;
                 configured.insert(endpoint);
             }
         }
     }
     let ensemble = |text: String| {
         let parsed = (!text.is_empty()).then(|| Ensemble::parse(&text));
-        parsed.transpose().map_err(|error| error.to_string())
+        parsed.transpose().map_err(ParseError::Ensemble)
     };
     Ok(RememberedEnsembles {
         active: ensemble(active)?,

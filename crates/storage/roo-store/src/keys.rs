@@ -5,6 +5,7 @@ use std::fmt;
 use std::io;
 
 use aws_lc_rs::hkdf::{HKDF_SHA256, KeyType, Salt};
+use thiserror::Error;
 
 pub(crate) const ID_LEN: usize = 8;
 pub(crate) const KEY_LEN: usize = 32;
@@ -12,6 +13,20 @@ pub(crate) const KEY_LEN: usize = 32;
 /// A key file with more keys than this is rejected as a likely mistake.
 const MAX_KEYS: usize = 100;
 const EXPECTED: &str = "expected 64 hexadecimal digits, as `roo encryption key` prints";
+
+/// Why a text isn't a valid list of keys.
+#[derive(Clone, Copy, Debug, Error, PartialEq, Eq)]
+pub enum ParseKeysError {
+    /// The line with this number, counted from 1, isn't a key.
+    #[error("line {0}: {EXPECTED}")]
+    InvalidLine(usize),
+    #[error("the cipher failed")]
+    Cipher,
+    #[error("there is no key: {EXPECTED}")]
+    Empty,
+    #[error("there are more than {MAX_KEYS} keys")]
+    TooMany,
+}
 
 /// The public identifier of a key, derived from its secret. The header of each encrypted file
 /// contains the id of the key that it needs.
@@ -59,25 +74,25 @@ impl Keys {
     ///
     /// # Errors
     /// If a line is invalid or there is no key. The message doesn't contain the text.
-    pub fn parse(text: &str) -> Result<Self, String> {
+    pub fn parse(text: &str) -> Result<Self, ParseKeysError> {
         let mut keys = Vec::new();
         for (at, line) in text.lines().enumerate() {
             let line = line.trim();
             if line.is_empty() || line.starts_with('#') {
                 continue;
             }
-            let secret = from_hex(line).ok_or_else(|| format!("line {}: {EXPECTED}", at + 1))?;
-            let key = Key::new(secret).ok_or("the cipher failed")?;
+            let secret = from_hex(line).ok_or(ParseKeysError::InvalidLine(at + 1))?;
+            let key = Key::new(secret).ok_or(ParseKeysError::Cipher)?;
             keys.push(key);
         }
         match keys.len() {
-            0 => Err(format!("there is no key: {EXPECTED}")),
+            0 => Err(ParseKeysError::Empty),
             1..=MAX_KEYS => Ok(Self {
                 keys,
                 encrypts: true,
                 refuses_plain: false,
             }),
-            _ => Err(format!("there are more than {MAX_KEYS} keys")),
+            _ => Err(ParseKeysError::TooMany),
         }
     }
 

@@ -10,6 +10,7 @@ mod scan;
 use std::path::{Path, PathBuf};
 
 use roo_proto::ids::{ServerId, WallTime, Zxid};
+use roo_proto::jute::DecodeError;
 use roo_proto::recovery::{Cause, Recovering, WitnessedZxids};
 
 pub use self::open::open;
@@ -41,7 +42,7 @@ pub trait Loader {
     ///
     /// # Errors
     /// If the record can't be decoded.
-    fn apply(&mut self, zxid: Zxid, payload: &[u8]) -> Result<(), String>;
+    fn apply(&mut self, zxid: Zxid, payload: &[u8]) -> Result<(), DecodeError>;
 
     /// Completes the state. Returns false if it doesn't match the last digest in the files.
     fn finish(&mut self) -> bool;

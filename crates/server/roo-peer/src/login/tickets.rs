@@ -4,14 +4,16 @@
 //! an election doesn't wait for a KDC, and succeeds while all KDCs are down.
 
 use std::collections::BTreeMap;
-use std::fmt;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
+use std::{fmt, io};
 
 use parking_lot::Mutex;
 use roo_kerberos::Timestamp;
 use roo_kerberos::initiator::Credential;
+use roo_kerberos::system::SystemError;
+use thiserror::Error;
 use tokio::sync::{Notify, watch};
 use tokio::task::spawn_blocking;
 use tokio::time::{sleep, timeout};
@@ -26,12 +28,24 @@ pub trait TicketSource: fmt::Debug + Send + Sync {
     ///
     /// # Errors
     ///
-    /// With the reason, for the operator.
-    fn fetch(&self, host: &str, now: Timestamp) -> Result<Credential, String>;
+    /// If no ticket can be requested, or no KDC issues one.
+    fn fetch(&self, host: &str, now: Timestamp) -> Result<Credential, TicketError>;
 
     /// Records an event for the audit log. Of several failures in a row, only the first one is
     /// recorded. Must not block.
     fn record(&self, event: TicketEvent, has_succeeded: bool);
+}
+
+/// Why a [`TicketSource`] couldn't get a ticket.
+#[derive(Debug, Error)]
+pub enum TicketError {
+    #[error("{0:?} can't be part of a principal")]
+    InvalidHost(String),
+    /// The operating system has no random numbers.
+    #[error(transparent)]
+    Random(io::Error),
+    #[error(transparent)]
+    Kerberos(SystemError),
 }
 
 /// What has happened to this server's tickets.
@@ -166,7 +180,10 @@ impl Tickets {
     async fn request(self: &Arc<Self>, host: &str, ticket: &CachedTicket) -> Option<Duration> {
         let (tickets, name) = (Arc::clone(self), host.to_owned());
         let fetched = spawn_blocking(move || tickets.source.fetch(&name, now())).await;
-        let fetched = fetched.unwrap_or_else(|error| Err(error.to_string()));
+        let fetched = match fetched {
+            Ok(result) => result.map_err(|error| error.to_string()),
+            Err(error) => Err(error.to_string()),
+        };
         let before = ticket.state.borrow().clone();
         let event = match before.credential {
             Some(_) => TicketEvent::Renewal,

@@ -11,7 +11,7 @@ use roo_kerberos::Timestamp;
 use roo_kerberos::initiator::Credential;
 use roo_kerberos::random::Random;
 use roo_kerberos::system::{self, Source};
-use roo_peer::login::tickets::{TicketEvent, TicketSource, Tickets};
+use roo_peer::login::tickets::{TicketError, TicketEvent, TicketSource, Tickets};
 use roo_peer::login::{Logins, OwnCredentials};
 use roo_sasl::{SaslServer, Service, Users};
 use roo_telemetry::audit::AuditLog;
@@ -84,17 +84,17 @@ struct KdcClient {
 }
 
 impl TicketSource for KdcClient {
-    fn fetch(&self, host: &str, now: Timestamp) -> Result<Credential, String> {
+    fn fetch(&self, host: &str, now: Timestamp) -> Result<Credential, TicketError> {
         let service = service_on(&self.service, host)
-            .ok_or_else(|| format!("{host:?} can't be part of a principal"))?;
+            .ok_or_else(|| TicketError::InvalidHost(host.to_owned()))?;
         let source = Source::Keytab {
             path: self.login.keytab.clone(),
             client: self.login.principal.clone(),
         };
         let conf = system::krb5_conf(self.krb5_conf.as_deref());
-        let mut random = Random::new(random().map_err(|error| error.to_string())?);
+        let mut random = Random::new(random().map_err(TicketError::Random)?);
         let ticket = system::ticket(&conf, &source, &service, now, &mut random);
-        ticket.map_err(|error| error.to_string())
+        ticket.map_err(TicketError::Kerberos)
     }
 
     // Compat: C-303 we audit the ticket for each member; Apache audits each section of the JAAS

@@ -14,10 +14,25 @@ use roo_base::log_limiter::LogLimiter;
 use roo_config::client_tls::ClientTlsConfig;
 use roo_proto::acl::Id;
 use roo_proto::ids::{Time, WallTime};
-use roo_tls::{Expiry, ServerTls};
+use roo_tls::{Expiry, ServerTls, TlsError};
 use rustls::pki_types::CertificateDer;
+use thiserror::Error;
 
 use crate::security::auth;
+
+/// Why a client is refused although its certificate is trusted.
+#[derive(Debug, Error)]
+pub enum IdentifyError {
+    #[error(transparent)]
+    Unreadable(#[from] TlsError),
+    #[error(
+        "its certificate doesn't name its address, and ssl.clientHostnameVerification=true \
+         requires that"
+    )]
+    AddressMismatch,
+    #[error("the subject of its certificate is too long")]
+    SubjectTooLong,
+}
 
 /// The state that is shared by all TLS client connections.
 #[derive(Debug)]
@@ -79,26 +94,24 @@ impl TlsAcceptor {
         address: IpAddr,
         existing: &[Id],
         certificates: &[CertificateDer<'_>],
-    ) -> Result<Vec<Id>, String> {
+    ) -> Result<Vec<Id>, IdentifyError> {
         let mut ids = existing.to_vec();
         let Some(leaf) = certificates.first() else {
             return Ok(ids);
         };
         if self.checks_addresses {
-            let names = roo_tls::names(leaf).map_err(|error| error.to_string())?;
+            let names = roo_tls::names(leaf)?;
             if !names.matches(&address.to_string()) {
-                return Err("its certificate doesn't name its address, and \
-                     ssl.clientHostnameVerification=true requires that"
-                    .into());
+                return Err(IdentifyError::AddressMismatch);
             }
         }
-        let subject = roo_tls::subject(leaf).map_err(|error| error.to_string())?;
+        let subject = roo_tls::subject(leaf)?;
         if self.super_user.as_ref() == Some(&subject) {
             auth::add_id(&mut ids, Id::new("super", ""));
         }
         auth::add_id(&mut ids, Id::new("x509", &subject));
         if auth::bytes_of(&ids) > limits::IDENTITIES_BYTES {
-            return Err("the subject of its certificate is too long".into());
+            return Err(IdentifyError::SubjectTooLong);
         }
         Ok(ids)
     }

@@ -10,6 +10,7 @@ use roo_history::replay::Replay;
 use roo_history::snapshot::{LoadSettings, LoadedSnapshot, read_snapshot};
 use roo_proto::ensemble::Ensemble;
 use roo_proto::ids::Zxid;
+use roo_proto::jute::DecodeError;
 use roo_proto::recovery::{Cause, Recovering};
 use roo_proto::txn;
 use roo_state::state::State;
@@ -178,8 +179,8 @@ impl Loader for TreeLoader<'_> {
         Ok(self.replay.comparable_after)
     }
 
-    fn apply(&mut self, zxid: Zxid, payload: &[u8]) -> Result<(), String> {
-        let transaction = txn::decode_record(payload).map_err(|e| e.to_string())?;
+    fn apply(&mut self, zxid: Zxid, payload: &[u8]) -> Result<(), DecodeError> {
+        let transaction = txn::decode_record(payload)?;
         self.replay.apply(transaction);
         if self.replay.unmatched_digest().is_some() {
             self.mismatches += 1;

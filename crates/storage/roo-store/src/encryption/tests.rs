@@ -250,11 +250,13 @@ fn only_whole_keys_are_accepted_and_errors_do_not_show_them() {
         &format!("{key}0"),
         &"\u{e9}".repeat(32),
     ] {
-        let error = Keys::parse(wrong).unwrap_err();
+        let error = Keys::parse(wrong).unwrap_err().to_string();
         assert!(error.contains("64 hexadecimal digits"), "{error}");
         assert!(wrong.len() < 6 || !error.contains(wrong), "{error}");
     }
-    let error = Keys::parse(&format!("{key}\nsecret")).unwrap_err();
+    let error = Keys::parse(&format!("{key}\nsecret"))
+        .unwrap_err()
+        .to_string();
     assert!(error.starts_with("line 2: "), "{error}");
 }
 

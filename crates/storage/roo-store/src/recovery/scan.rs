@@ -251,7 +251,7 @@ impl Scan {
             if must_apply {
                 loader
                     .apply(record.zxid, record.payload)
-                    .map_err(|what| undecodable(&record, &what))?;
+                    .map_err(|what| undecodable(&record, &what.to_string()))?;
                 self.applied = record.zxid;
             } else {
                 self.unapplied

@@ -6,6 +6,7 @@ use std::sync::Arc;
 
 use roo_proto::ensemble::Ensemble;
 use roo_proto::ids::{ServerId, WallTime, Zxid};
+use roo_proto::jute::DecodeError;
 use roo_proto::recovery::{Cause, WitnessedZxids};
 
 use super::payload;
@@ -70,7 +71,7 @@ impl Loader for ZxidLoader {
         Ok(file.zxid)
     }
 
-    fn apply(&mut self, zxid: Zxid, _: &[u8]) -> Result<(), String> {
+    fn apply(&mut self, zxid: Zxid, _: &[u8]) -> Result<(), DecodeError> {
         self.zxids.push(zxid);
         Ok(())
     }

@@ -15,6 +15,7 @@ use roo_proto::ids::Time;
 use roo_telemetry::counters::Counters;
 use roo_telemetry::stats::ConnectionStats;
 use rustix::process::{Resource, getrlimit};
+use thiserror::Error;
 
 use super::{ACCEPT_RETRY_DELAY, Sockets, slot_of, tls};
 use crate::client::connection::{Connection, Phase};
@@ -29,8 +30,26 @@ const ACCEPTS_PER_ROUND: usize = 32;
 
 /// File descriptors reserved for logs, snapshots and links to other servers.
 const RESERVED_DESCRIPTORS: u64 = 64;
-const FEW_DESCRIPTORS: &str = "the server is close to its limit of open files; raise the limit (LimitNOFILE or ulimit -n), \
-     or set maxCnxns";
+
+/// The limit that a new connection would exceed.
+#[derive(Clone, Copy, Debug, Error)]
+enum ConnectionLimit {
+    #[error(
+        "the server is close to its limit of open files; raise the limit (LimitNOFILE or ulimit \
+         -n), or set maxCnxns"
+    )]
+    OpenFiles,
+    #[error(
+        "this address already has {0} connections, the limit set by maxClientCnxns; look for a \
+         client that opens too many, or raise the limit"
+    )]
+    PerAddress(usize),
+    #[error(
+        "there are already {0} connections, the limit set by maxCnxns; `roo client list` shows who \
+         has them"
+    )]
+    Total(usize),
+}
 
 /// Whether enough descriptors are left. The system assigns the lowest free number, so a high one
 /// means that many are in use.
@@ -55,10 +74,10 @@ impl Sockets {
                     let admitted = if has_free_descriptors(&stream) {
                         self.admit(peer.ip())
                     } else {
-                        Err(FEW_DESCRIPTORS.into())
+                        Err(ConnectionLimit::OpenFiles)
                     };
                     if let Err(why) = admitted {
-                        self.refuse(peer.ip(), &why, now);
+                        self.refuse(peer.ip(), why, now);
                         continue;
                     }
                     let target = self.next_io % self.shared.clients.io.len();
@@ -83,30 +102,23 @@ impl Sockets {
         self.accept_at = Some(now);
     }
 
-    /// Counts a new connection against `maxClientCnxns` and `maxCnxns`. The error explains which
-    /// limit it would exceed.
-    fn admit(&self, address: IpAddr) -> Result<(), String> {
+    /// Counts a new connection against `maxClientCnxns` and `maxCnxns`.
+    fn admit(&self, address: IpAddr) -> Result<(), ConnectionLimit> {
         let (address_limit, limit) = (self.config.max_client_cnxns, self.config.max_cnxns);
         let mut by_address = self.shared.clients.by_address.lock();
         let count = by_address.get(&address).copied().unwrap_or(0);
         if address_limit > 0 && count >= address_limit {
-            return Err(format!(
-                "this address already has {address_limit} connections, the limit set by \
-                 maxClientCnxns; look for a client that opens too many, or raise the limit"
-            ));
+            return Err(ConnectionLimit::PerAddress(address_limit));
         }
         if limit > 0 && by_address.values().sum::<usize>() >= limit {
-            return Err(format!(
-                "there are already {limit} connections, the limit set by maxCnxns; `roo client \
-                 list` shows who has them"
-            ));
+            return Err(ConnectionLimit::Total(limit));
         }
         by_address.insert(address, count + 1);
         Ok(())
     }
 
     /// Logs why a client was refused, unless there have been many of these lines recently.
-    fn refuse(&self, address: IpAddr, why: &str, now: Time) {
+    fn refuse(&self, address: IpAddr, why: ConnectionLimit, now: Time) {
         Counters::inc(&self.shared.stats.counters.connection_rejected);
         let Some(skipped) = self.refusals.admit(now) else {
             return;
@@ -170,7 +182,7 @@ impl Sockets {
         for (end, origin) in arrivals.local {
             match self.admit(origin.address.ip()) {
                 Ok(()) => self.add_local(end, origin, now),
-                Err(why) => self.refuse(origin.address.ip(), &why, now),
+                Err(why) => self.refuse(origin.address.ip(), why, now),
             }
         }
         for slot in arrivals.ready {

@@ -59,7 +59,7 @@ pub(super) fn read(shared: &Shared, conn: &mut Connection, buffer: &mut [u8], no
             Ok(ids) => conn.ids = ids.into(),
             Err(why) => {
                 Counters::inc(&shared.stats.counters.auth_failed_count);
-                log_refusal(shared, acceptor, conn, &why, now);
+                log_refusal(shared, acceptor, conn, &why.to_string(), now);
                 mark_dead(conn);
                 return 0;
             }
