@@ -63,7 +63,7 @@ impl ServerWithHttp {
                 admin: Arc::clone(admin),
                 console: Console::attach(admin, Arc::clone(&gateway)),
                 gateway,
-                snapshots: server.snapshots().clone(),
+                snapshots: server.snapshots(),
             };
             for port in http.iter().chain(&metrics) {
                 port.attach_backend(backend.clone());

@@ -2,8 +2,8 @@
 //!
 //! - [`command`][]: the table of commands, and who may run them
 //! - [`response`][]: the results of commands, which [`json`] formats
-//! - [`four_letter_words`] and [`client_port`]: the threads for commands on the client port
-//! - [`disk_thread`][]: does disk I/O in the background, so that commands don't block on it
+//! - `four_letter_words` and [`client_port`]: the threads for commands on the client port
+//! - `disk_thread`: does disk I/O in the background, so that commands don't block on it
 //! - `housekeeping`: periodic warnings, the cluster id, and the console's samples
 //! - [`metrics`][]: all metrics, for `mntr` and Prometheus
 //! - `handover`: passes leadership to another server
@@ -12,12 +12,12 @@
 pub mod client_port;
 pub mod command;
 pub mod connections;
-pub mod disk_forecast;
-pub mod disk_thread;
+pub(crate) mod disk_forecast;
+pub(crate) mod disk_thread;
 mod dump;
 mod ensemble;
 pub mod environment;
-pub mod four_letter_words;
+pub(crate) mod four_letter_words;
 pub(crate) mod handover;
 pub mod health;
 pub(crate) mod housekeeping;
@@ -39,9 +39,10 @@ use std::time::Duration;
 
 use roo_config::ServerConfig;
 use roo_peer::PeerLinks;
-use roo_proto::ids::Time;
+use roo_proto::ids::{SessionId, Time};
 use roo_proto::op_code;
 use roo_replica::Replica;
+use roo_replica::event::{ConnId, Event};
 use roo_store::data_dir::DataDir;
 use roo_store::disk::Disk;
 
@@ -138,6 +139,19 @@ impl Admin {
             settings: &self.config.auth,
             address,
         }
+    }
+
+    /// Ends a session as if it had expired, without waiting for the result. The caller must have
+    /// checked the operator's permission.
+    pub fn end_session(&self, session: SessionId) {
+        // A placeholder, because no client connection waits for a reply.
+        let conn = ConnId(u64::MAX);
+        let event = Event::SessionEnded {
+            session,
+            conn,
+            xid: 0,
+        };
+        self.shared.inbox.push(Input::Event(event));
     }
 
     /// Whether audited commands must be refused, because the audit log can't be written.

@@ -69,6 +69,7 @@ use crate::storage::backup::BackupThread;
 use crate::storage::ensemble_files::{self, DynamicFiles};
 use crate::storage::history_replacement::HistoryReplacement;
 use crate::storage::scrub_thread::ScrubThread;
+use crate::storage::snapshot_requests::SnapshotRequester;
 use crate::storage::snapshot_thread::{Purge, SnapshotInput, SnapshotThread, remove_replaced};
 use crate::storage::storage_thread::{MemberFiles, Storage};
 pub use data::{CheckedData, check_data};
@@ -240,7 +241,7 @@ impl BoundServer {
             }),
             clients: Clients::new(io, &config, clock.now()),
             sasl,
-            keytab,
+            _keytab: keytab,
             inbox: Arc::default(),
             memory: Memory::new(config.memory_limit_bytes),
             clock,
@@ -300,10 +301,10 @@ impl RunningServer {
         &self.admin
     }
 
-    /// The queue for requesting snapshots.
+    /// A handle for requesting snapshots.
     #[must_use]
-    pub const fn snapshots(&self) -> &SyncSender<SnapshotInput> {
-        &self.snapshots
+    pub fn snapshots(&self) -> SnapshotRequester {
+        SnapshotRequester(self.snapshots.clone())
     }
 
     /// Triggers a reload of the certificates without waiting for the next periodic one. Returns

@@ -1,12 +1,12 @@
 //! The data that the threads of a server share. [`Shared`] combines these parts:
 //!
 //! - [`applied_state`][]: the state, and the order of locks
-//! - [`inbox`][]: messages for the replica thread
-//! - [`clients`][]: all connections, with their [`tenants`], [`throttle`] and [`recent_disconnects`]
+//! - `inbox`: messages for the replica thread
+//! - [`clients`][]: all connections, with their [`tenants`], `throttle` and [`recent_disconnects`]
 //! - [`io_handle`][]: what an I/O thread shares, with its [`sampler`]
 //! - [`local`][]: connections inside the process
 //! - [`peer_table`] and [`cluster_id`]: what is known about the other servers
-//! - [`snapshot_publisher`], [`backup_state`] and [`scrub_state`]: coordination with the snapshot,
+//! - `snapshot_publisher`, [`backup_state`] and `scrub_state`: coordination with the snapshot,
 //!   backup and scrub threads
 //!
 //! The threads that write files only get a [`storage_context`].
@@ -15,17 +15,17 @@ pub mod applied_state;
 pub mod backup_state;
 pub mod clients;
 pub mod cluster_id;
-pub mod inbox;
+pub(crate) mod inbox;
 pub mod io_handle;
 pub mod local;
 pub mod peer_table;
 pub mod recent_disconnects;
 pub mod sampler;
-pub mod scrub_state;
-pub mod snapshot_publisher;
+pub(crate) mod scrub_state;
+pub(crate) mod snapshot_publisher;
 pub mod storage_context;
 pub mod tenants;
-pub mod throttle;
+pub(crate) mod throttle;
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -60,39 +60,40 @@ use self::peer_table::PeerTable;
 use self::scrub_state::ScrubState;
 use self::snapshot_publisher::SnapshotPublisher;
 
+/// The data that the threads of a server share. Only the fields that `roo-http` needs are public.
 pub struct Shared {
     /// The current configuration. Some settings can be reloaded while the server runs.
-    pub config: Arc<Mutex<Arc<ServerConfig>>>,
-    pub disk: Arc<dyn Disk>,
+    pub(crate) config: Arc<Mutex<Arc<ServerConfig>>>,
+    pub(crate) disk: Arc<dyn Disk>,
     /// The directories for logs and snapshots.
-    pub dir: Arc<DataDir>,
+    pub(crate) dir: Arc<DataDir>,
     pub state: Arc<AppliedState>,
-    pub publisher: Arc<SnapshotPublisher>,
+    pub(crate) publisher: Arc<SnapshotPublisher>,
     /// Whether this server is recovering, and the damage that it has found. The storage thread
     /// keeps this up to date.
-    pub health: Arc<Mutex<Health>>,
+    pub(crate) health: Arc<Mutex<Health>>,
     pub sync_timer: Arc<SyncTimer>,
-    pub disk_usage: DiskUsageCache,
-    pub scrub: Arc<ScrubState>,
+    pub(crate) disk_usage: DiskUsageCache,
+    pub(crate) scrub: Arc<ScrubState>,
     /// See [`roo_replica::Replica::has_digest_mismatch`].
-    pub has_digest_mismatch: AtomicBool,
+    pub(crate) has_digest_mismatch: AtomicBool,
     /// Whether the passwords of new sessions depend on a secret. It never becomes false again.
-    pub has_secret_passwords: Arc<AtomicBool>,
+    pub(crate) has_secret_passwords: Arc<AtomicBool>,
     pub ensemble: Arc<EnsembleView>,
     pub clients: Clients,
     /// Authenticates clients with SASL; `None` if that isn't configured.
-    pub sasl: Option<Arc<SaslServer>>,
+    pub(crate) sasl: Option<Arc<SaslServer>>,
     /// Dropping this stops the thread that reloads the keytab.
-    pub keytab: Option<Sender<()>>,
-    pub inbox: Arc<Inbox>,
+    pub(crate) _keytab: Option<Sender<()>>,
+    pub(crate) inbox: Arc<Inbox>,
     pub memory: Memory,
     pub clock: Clock,
     pub stats: Arc<ServerStats>,
-    pub audit_log: Option<Arc<AuditLog>>,
+    pub(crate) audit_log: Option<Arc<AuditLog>>,
     /// The continuous backup, if there is one.
     pub backup: Option<Arc<BackupState>>,
     /// Traces of requests; `None` if no collector is configured.
-    pub traces: Option<Arc<Traces>>,
+    pub(crate) traces: Option<Arc<Traces>>,
     /// The recent warnings and errors in the server's log, for operators.
     pub problems: Arc<RecentProblems>,
     /// The web console, once `roo-http` has attached one.
@@ -111,7 +112,7 @@ pub trait ConsoleHooks: Send + Sync {
 impl Shared {
     /// The web console, if there is one.
     #[must_use]
-    pub fn console(&self) -> Option<Arc<dyn ConsoleHooks>> {
+    pub(crate) fn console(&self) -> Option<Arc<dyn ConsoleHooks>> {
         self.console.get()?.upgrade()
     }
 
@@ -137,23 +138,23 @@ impl Shared {
 /// What this server knows about its ensemble.
 pub struct EnsembleView {
     /// The cluster ids of this server and of its peers.
-    pub cluster_id: ClusterIdTracker,
+    pub(crate) cluster_id: ClusterIdTracker,
     /// Whether this server takes part in an ensemble.
-    pub is_member: bool,
+    pub(crate) is_member: bool,
     /// The role of this server, and since when.
     pub role: Mutex<(Role, Time)>,
     /// The active ensemble; empty on a standalone server.
     pub active: Mutex<Arc<Ensemble>>,
     /// Whether a reconfiguration has removed this server since it started.
-    pub was_removed: AtomicBool,
+    pub(crate) was_removed: AtomicBool,
     pub peers: Mutex<PeerTable>,
     /// Whether each peer ran RooKeeper or Apache ZooKeeper when this server last connected to it.
-    pub kinds: Mutex<BTreeMap<ServerId, PeerKind>>,
+    pub(crate) kinds: Mutex<BTreeMap<ServerId, PeerKind>>,
 }
 
 impl EnsembleView {
     /// Makes `ensemble` the active one, and records whether it removes this server, `me`.
-    pub fn activate(&self, ensemble: &Arc<Ensemble>, me: Option<ServerId>) {
+    pub(crate) fn activate(&self, ensemble: &Arc<Ensemble>, me: Option<ServerId>) {
         let has_me = |list: &Ensemble| me.is_some_and(|me| list.members.contains_key(&me));
         let old = std::mem::replace(&mut *self.active.lock(), Arc::clone(ensemble));
         if has_me(ensemble) {
@@ -169,7 +170,7 @@ impl EnsembleView {
     /// Whether the server that orders writes runs RooKeeper, and so supports ClickHouse Keeper's
     /// extensions. This only changes with the role, which closes all connections.
     #[must_use]
-    pub fn has_extensions(&self) -> bool {
+    pub(crate) fn has_extensions(&self) -> bool {
         match self.role.lock().0 {
             Role::Standalone | Role::Leading { .. } => true,
             Role::Learning { leader, .. } => self.is_rookeeper(leader),

@@ -3,23 +3,24 @@
 //!
 //! - [`loading`][]: loads the state
 //! - [`storage_thread`][]: writes the log, and [`overlap`] decides whether its syncs overlap
-//! - [`snapshot_thread`][]: writes snapshots
+//! - `snapshot_thread`: writes snapshots, also for [`snapshot_requests`]
 //! - [`history_replacement`][]: truncates or replaces the history when the leader requires it
 //! - [`ensemble_files`][]: the files that record the ensemble
 //! - [`clones`][]: keeps a copy of a data directory away from the original's ensemble
-//! - [`scrub_thread`][]: checks and repairs files
-//! - [`backup`][]: uploads changes to a directory or object storage
+//! - `scrub_thread`: checks and repairs files
+//! - `backup`: uploads changes to a directory or object storage
 //! - [`disk_space`][]: warns of full disks
 
-pub mod backup;
+pub(crate) mod backup;
 pub mod clones;
 pub mod disk_space;
 pub mod ensemble_files;
 pub mod history_replacement;
 pub mod loading;
 pub mod overlap;
-pub mod scrub_thread;
-pub mod snapshot_thread;
+pub(crate) mod scrub_thread;
+pub mod snapshot_requests;
+pub(crate) mod snapshot_thread;
 pub mod storage_thread;
 
 use roo_base::memory::Memory;

@@ -16,7 +16,9 @@ use roo_tls::pki::{Authority, IssuedCertificate, Validity};
 use roo_tls::{StoreSettings, TlsSettings};
 use tempfile::TempDir;
 
+use crate::admin::Admin;
 use crate::server::RunningServer;
+use crate::shared::inbox::Input;
 
 /// A loopback address with port 0, for which the system picks a free port.
 pub const FREE: SocketAddr = SocketAddr::new(IpAddr::V4(Ipv4Addr::LOCALHOST), 0);
@@ -161,4 +163,9 @@ impl Pki {
 #[allow(clippy::disallowed_methods)] // Certificates need the time.
 pub fn days(days: u32) -> Validity {
     Validity::days(SystemTime::now(), days)
+}
+
+/// Queues `work` for the replica thread, for example to block that thread.
+pub fn run_on_replica_thread(admin: &Admin, work: impl FnOnce() + Send + 'static) {
+    admin.shared.inbox.push(Input::Query(Box::new(|_| work())));
 }

@@ -10,10 +10,8 @@ use roo_client::subtree::{self, Atomicity, Change};
 use roo_client::{Client, CreateOptions, ErrorKind, NodeKind, Revision, Version};
 use roo_proto::acl::{Acl, Id, PERM_ADMIN, PERM_READ};
 use roo_proto::ids::{ServerId, SessionId};
-use roo_replica::event::{ConnId, Event};
 use roo_server::access::{Location, Port, Principal};
 use roo_server::admin::command::{AuthorizeError, Command, SESSION_KILL, SNAPSHOT_BEGIN};
-use roo_server::shared::inbox::Input;
 use roo_server::storage::load_settings;
 use roo_state::access::permits;
 use roo_state::snapshot::SavedNode;
@@ -462,14 +460,7 @@ impl Console {
             return Err(ConsoleError::NoSession);
         }
         self.authorize_and_audit(principal, &SESSION_KILL, &format!(" session={session}"))?;
-        // A placeholder, because no client connection waits for a reply.
-        let conn = ConnId(u64::MAX);
-        let event = Event::SessionEnded {
-            session,
-            conn,
-            xid: 0,
-        };
-        self.shared.inbox.push(Input::Event(event));
+        self.admin.end_session(session);
         Ok(())
     }
 }

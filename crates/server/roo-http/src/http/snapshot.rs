@@ -1,7 +1,6 @@
 //! The admin command `snapshot`: takes a snapshot, and streams it in the HTTP response.
 
 use std::sync::Arc;
-use std::sync::mpsc::TrySendError;
 use std::time::Instant;
 
 use axum::response::{IntoResponse as _, Response};
@@ -11,11 +10,10 @@ use roo_server::access::Principal;
 use roo_server::admin::command::Command;
 use roo_server::client::administration::Arguments;
 use roo_server::storage::ensemble_files::keeps_log;
-use roo_server::storage::snapshot_thread::SnapshotInput;
+use roo_server::storage::snapshot_requests::RequestError;
 use roo_store::file_name::SnapshotFile;
 use roo_store::snapshot_file::{SnapshotContent, content};
 use roo_telemetry::counters::Counters;
-use tokio::sync::oneshot;
 use tokio::task::spawn_blocking;
 
 use super::data_commands::{CommandError, success};
@@ -82,12 +80,10 @@ impl AppState {
 
 /// Asks the snapshot thread to write the current state, and waits for the file.
 pub(super) async fn write(backend: &Backend) -> Result<SnapshotFile, &'static str> {
-    let (done, written) = oneshot::channel();
-    match backend.snapshots.try_send(SnapshotInput::TakeFor(done)) {
-        Ok(()) => {}
-        Err(TrySendError::Full(_)) => return Err("too many snapshots are in progress: try again"),
-        Err(TrySendError::Disconnected(_)) => return Err("the server is stopping"),
-    }
+    let written = backend.snapshots.request().map_err(|error| match error {
+        RequestError::QueueFull => "too many snapshots are in progress: try again",
+        RequestError::Stopping => "the server is stopping",
+    })?;
     // The snapshot thread logs why it failed.
     written
         .await

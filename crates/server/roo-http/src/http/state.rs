@@ -11,7 +11,7 @@ use roo_config::admin::AdminConfig;
 use roo_gateway::http::with_guard;
 use roo_gateway::{AdaptiveTimeout, Gateway};
 use roo_server::admin::Admin;
-use roo_server::storage::snapshot_thread::SnapshotInput;
+use roo_server::storage::snapshot_requests::SnapshotRequester;
 use roo_telemetry::counters::Counters;
 use tokio::sync::Semaphore;
 
@@ -58,7 +58,7 @@ pub(crate) struct Backend {
     /// The sessions of clients that use HTTP.
     pub(crate) gateway: Arc<Gateway>,
     pub(crate) console: Arc<Console>,
-    pub(crate) snapshots: std::sync::mpsc::SyncSender<SnapshotInput>,
+    pub(crate) snapshots: SnapshotRequester,
 }
 
 impl AppState {

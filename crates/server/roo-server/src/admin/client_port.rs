@@ -63,7 +63,7 @@ pub(super) struct Context {
 }
 
 /// Answers requests until the server stops.
-pub fn run(admin: Arc<Admin>, snapshots: SyncSender<SnapshotInput>, calls: &Receiver<Call>) {
+pub(crate) fn run(admin: Arc<Admin>, snapshots: SyncSender<SnapshotInput>, calls: &Receiver<Call>) {
     let mut context = Context {
         admin,
         transfers: Transfers::new(snapshots),

@@ -8,9 +8,9 @@ use roo_store::data_dir::DataDir;
 use roo_store::disk::Disk;
 
 /// The interval between two samples of the free disk space.
-pub const SAMPLE_INTERVAL_MS: u64 = 600_000;
+pub(crate) const SAMPLE_INTERVAL_MS: u64 = 600_000;
 /// The number of samples that are kept: one day's worth.
-pub const MAX_SAMPLES: usize = 144;
+pub(crate) const MAX_SAMPLES: usize = 144;
 
 /// Samples of the free space on the log disk, as (time, free bytes), oldest first.
 #[derive(Debug, Default)]
@@ -40,7 +40,7 @@ impl DiskForecast {
 
 /// Estimates the days until a disk is full from samples of (time, free bytes). Compares the
 /// averages of the older and the newer half, because purges make single samples jump.
-pub fn estimate_days_until_full(samples: &VecDeque<(Time, u64)>) -> Option<u64> {
+pub(crate) fn estimate_days_until_full(samples: &VecDeque<(Time, u64)>) -> Option<u64> {
     // An estimate needs at least two hours of samples.
     const MIN_SAMPLES: usize = 12;
     const DAY_MS: u64 = 24 * 3_600_000;

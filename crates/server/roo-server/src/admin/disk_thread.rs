@@ -23,7 +23,7 @@ const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 const SAVE_INTERVAL_MS: u64 = 10_000;
 
 /// Runs until the thread for four-letter words has ended.
-pub fn run(admin: &Admin) {
+pub(crate) fn run(admin: &Admin) {
     let (shared, disk) = (&admin.shared, admin.disk.as_ref());
     let mut health_watch = HealthWatch::default();
     let mut disk_space_warning = DiskSpaceWarning::default();

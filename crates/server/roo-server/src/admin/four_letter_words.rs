@@ -17,7 +17,7 @@ use crate::client::administration::WordRequest;
 use crate::shared::io_handle::OutboxItem;
 
 /// Runs the thread that answers four-letter words, until the server stops.
-pub fn run(admin: &Admin, requests: &Receiver<WordRequest>) {
+pub(crate) fn run(admin: &Admin, requests: &Receiver<WordRequest>) {
     for request in requests {
         let response = admin.respond_to_word(request.word, request.argument);
         let Some(io) = admin.shared.clients.io.get(request.key.io) else {

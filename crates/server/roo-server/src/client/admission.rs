@@ -29,7 +29,7 @@ use crate::shared::tenants::{Limit, SMALL_BYTES, Tenant, Tenants, is_superuser};
 
 /// Caches the tenants to which a connection belongs because of its identities.
 #[derive(Debug)]
-pub struct Membership {
+pub(crate) struct Membership {
     tenants: Arc<Tenants>,
     ids: Arc<[Id]>,
     /// The indexes in `tenants` of the tenants that match `ids`.
@@ -67,7 +67,7 @@ struct TenantShare {
 
 /// The connections of an I/O thread that are delayed by a rate limit or by an outdated lease.
 #[derive(Debug, Default)]
-pub struct Delays {
+pub(crate) struct Delays {
     /// The rate-limited connections, as (time to resume, slot, generation).
     pub connections: BTreeSet<(Time, usize, u32)>,
     /// The slots of the connections that wait for a newer lease than `old_lease`.

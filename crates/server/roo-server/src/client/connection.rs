@@ -32,7 +32,7 @@ const WRITE_PIECES: usize = 32;
 
 /// The phase of a connection.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Phase {
+pub(crate) enum Phase {
     /// Waiting for a handshake or a four-letter word.
     AwaitHandshake,
     /// Waiting for the response to a handshake, a four-letter word or closeSession.
@@ -47,7 +47,7 @@ pub enum Phase {
 
 /// A request that the replica hasn't answered yet.
 #[derive(Debug)]
-pub struct Pending {
+pub(crate) struct Pending {
     pub op: i32,
     pub xid: i32,
     /// When it arrived.
@@ -62,7 +62,7 @@ pub struct Pending {
 }
 
 #[derive(Debug)]
-pub struct Connection {
+pub(crate) struct Connection {
     pub stream: Stream,
     pub transport: Transport,
     /// The client's address.
@@ -126,7 +126,7 @@ pub struct Connection {
 impl Connection {
     /// A new connection.
     #[must_use]
-    pub fn new(
+    pub(crate) fn new(
         stream: Stream,
         transport: Transport,
         peer: SocketAddr,
@@ -171,7 +171,14 @@ impl Connection {
 
     /// Records a reply that has been added to the output.
     #[inline]
-    pub fn record_reply(&mut self, op: i32, xid: i32, zxid: Zxid, now: Time, latency_ms: u64) {
+    pub(crate) fn record_reply(
+        &mut self,
+        op: i32,
+        xid: i32,
+        zxid: Zxid,
+        now: Time,
+        latency_ms: u64,
+    ) {
         self.last_zxid = self.last_zxid.max(zxid);
         self.stats.sent.fetch_add(1, Ordering::Relaxed);
         self.stats.record_reply(op, xid, zxid.0, now, latency_ms);
@@ -179,7 +186,7 @@ impl Connection {
 
     /// Memory used by its buffers and its requests in flight, in bytes.
     #[must_use]
-    pub fn memory(&self) -> usize {
+    pub(crate) fn memory(&self) -> usize {
         let listing = self.budget.listing.as_ref();
         let listing_bytes = listing.map_or(0, |listing| listing.names().capacity());
         let buffers = self.input.capacity() + self.output.capacity() + self.transport.memory();
@@ -199,20 +206,20 @@ impl Connection {
 
     /// Number of bytes that wait to be sent.
     #[must_use]
-    pub const fn unsent(&self) -> usize {
+    pub(crate) const fn unsent(&self) -> usize {
         self.output.len() - self.sent + self.shared_output.unsent()
     }
 
     /// Whether to send `bytes` from a shared body instead of copying them. That isn't possible with
     /// ClickHouse's wire format, which rewrites the output.
     #[must_use]
-    pub const fn should_share_body(&self, bytes: &[u8]) -> bool {
+    pub(crate) const fn should_share_body(&self, bytes: &[u8]) -> bool {
         bytes.len() > limits::LIGHT_DATA_BYTES && self.dialect.is_none()
     }
 
     /// How long the reads that can now be served have waited for a read index or for the scheduler.
     #[must_use]
-    pub const fn waited_ms(&self, now: Time) -> u64 {
+    pub(crate) const fn waited_ms(&self, now: Time) -> u64 {
         match self.read_index {
             ReadIndexState::Confirmed { .. } => now.millis_since(self.read_index_since),
             ReadIndexState::Idle | ReadIndexState::Waiting | ReadIndexState::Requested { .. } => {
@@ -227,14 +234,14 @@ impl Connection {
     /// Whether to read from the socket. While requests wait for a read index, a limited amount of
     /// further input is accepted, so that the next read index covers more requests.
     #[must_use]
-    pub fn wants_read(&self) -> bool {
+    pub(crate) fn wants_read(&self) -> bool {
         let takes_more = !self.paused
             || (self.read_index.is_waiting() && self.input.len() < limits::READ_STEP_BYTES);
         self.readable && takes_more && self.phase != Phase::Dead
     }
 
     /// Reads once from the socket and returns the number of bytes. Sets `readable` and `at_eof`.
-    pub fn read(&mut self, buffer: &mut [u8]) -> usize {
+    pub(crate) fn read(&mut self, buffer: &mut [u8]) -> usize {
         loop {
             match self.stream.read(buffer) {
                 Ok(0) => {
@@ -266,7 +273,7 @@ impl Connection {
 
     /// Translates received bytes from ClickHouse's wire format, and appends them to `input`. With
     /// empty `bytes`, continues with the data that is already buffered.
-    pub fn translate(&mut self, bytes: &[u8]) {
+    pub(crate) fn translate(&mut self, bytes: &[u8]) {
         let Some(dialect) = &mut self.dialect else {
             return;
         };
@@ -315,7 +322,7 @@ impl Connection {
 
     /// Sends up to `WRITE_STEP_BYTES` of pending output. Returns whether output remains that the
     /// socket may accept. An emptied buffer is returned to the pool `spare`.
-    pub fn flush(&mut self, spare: &mut BufferPool) -> bool {
+    pub(crate) fn flush(&mut self, spare: &mut BufferPool) -> bool {
         if let Some(dialect) = &mut self.dialect {
             dialect.send(&mut self.output);
         }
@@ -347,7 +354,7 @@ impl Connection {
     }
 
     /// The output buffer. If it has no memory, takes a buffer from `spare`.
-    pub fn output(&mut self, spare: &mut BufferPool) -> &mut Vec<u8> {
+    pub(crate) fn output(&mut self, spare: &mut BufferPool) -> &mut Vec<u8> {
         if self.output.capacity() == 0 {
             self.output = spare.take();
         }
@@ -356,7 +363,7 @@ impl Connection {
 
     /// The client, as the audit log names it.
     #[must_use]
-    pub fn client(&self) -> Client<'_> {
+    pub(crate) fn client(&self) -> Client<'_> {
         Client {
             session: self.session,
             ids: &self.ids,
@@ -366,7 +373,7 @@ impl Connection {
 
     /// A request of this client, for the audit log.
     #[must_use]
-    pub fn audited_request(&self, op: i32, body: Bytes) -> AuditedRequest {
+    pub(crate) fn audited_request(&self, op: i32, body: Bytes) -> AuditedRequest {
         AuditedRequest {
             session: self.session,
             ids: Arc::clone(&self.ids),
@@ -377,7 +384,7 @@ impl Connection {
     }
 
     /// Keeps the newest request in flight for the audit log.
-    pub fn audit(&mut self, op: i32, body: &Bytes) {
+    pub(crate) fn audit(&mut self, op: i32, body: &Bytes) {
         let audited = Box::new(self.audited_request(op, body.clone()));
         if let Some(pending) = self.in_flight.back_mut() {
             pending.audited = Some(audited);
@@ -385,7 +392,7 @@ impl Connection {
     }
 
     /// Stops serving the connection. Pending output is still sent.
-    pub fn end(&mut self) {
+    pub(crate) fn end(&mut self) {
         if self.phase != Phase::Dead {
             self.phase = Phase::Flushing;
         }
@@ -395,7 +402,7 @@ impl Connection {
     }
 
     /// Closes the connection: after its output has been sent if `flush` is set, otherwise at once.
-    pub fn close(&mut self, flush: bool) {
+    pub(crate) fn close(&mut self, flush: bool) {
         if flush {
             self.end();
         } else {

@@ -9,7 +9,7 @@
 /// Whether a connection with `in_flight` requests must wait for replies, while `outstanding`
 /// requests of all connections are in flight and the limit holds back `held` connections.
 #[must_use]
-pub fn must_wait(limit: usize, outstanding: usize, in_flight: usize, held: usize) -> bool {
+pub(crate) fn must_wait(limit: usize, outstanding: usize, in_flight: usize, held: usize) -> bool {
     if limit == 0 || in_flight == 0 {
         return false;
     }

@@ -63,7 +63,7 @@ use crate::shared::tenants::Tenants;
 const MAX_IMMEDIATE_RECEIVERS: usize = 16;
 
 /// The waker's token.
-pub const WAKE: Token = Token(usize::MAX);
+pub(crate) const WAKE: Token = Token(usize::MAX);
 const CLIENT_PORT: Token = Token(usize::MAX - 1);
 const SECURE_PORT: Token = Token(usize::MAX - 2);
 
@@ -74,7 +74,7 @@ const MAX_POLL_TIMEOUT: Duration = Duration::from_secs(1);
 const ACCEPT_RETRY_DELAY: Duration = Duration::from_millis(100);
 
 /// An I/O thread: waits for its sockets and serves them in rounds.
-pub struct IoThread {
+pub(crate) struct IoThread {
     index: usize,
     shared: Arc<Shared>,
     poll: Poll,
@@ -151,7 +151,7 @@ impl IoThread {
     ///
     /// # Errors
     /// When the listener cannot be registered.
-    pub fn new(
+    pub(crate) fn new(
         index: usize,
         shared: Arc<Shared>,
         config: Arc<ServerConfig>,
@@ -215,7 +215,7 @@ impl IoThread {
     }
 
     /// Runs until the server stops.
-    pub fn run(mut self) {
+    pub(crate) fn run(mut self) {
         let mut polled = Events::with_capacity(1024);
         while !self.shared.clients.stopping.load(Ordering::Relaxed) {
             self.wait(&mut polled);

@@ -29,7 +29,7 @@ const KEEPER: &str = "/keeper";
 
 /// The version of the protocol for clients that are too old for feature flags. It stands for flags 0
 /// to 2.
-pub const API_VERSION: &str = "3";
+pub(crate) const API_VERSION: &str = "3";
 
 /// Flags 0 to 14. In ClickHouse's order, the first one is the highest bit.
 const FLAGS: u16 = 0xFFFE;
@@ -47,7 +47,7 @@ pub(super) enum Translation {
 
 /// The feature flags that clients get: none if there are no extensions.
 #[must_use]
-pub fn offered_flags(shared: &Shared, config: &ServerConfig, state: &State) -> u16 {
+pub(crate) fn offered_flags(shared: &Shared, config: &ServerConfig, state: &State) -> u16 {
     let is_offered = config.keeper_extensions
         && state.tree.find(KEEPER).is_none()
         && shared.ensemble.has_extensions();

@@ -16,7 +16,7 @@ const REPLY_CACHE_BYTES: usize = 4 * 1024 * 1024;
 /// A body is only cached on the second request, so nodes that change between any two requests add
 /// no cost. The cache is direct-mapped: each body has only one possible slot.
 #[derive(Debug, Default)]
-pub struct ReplyCache {
+pub(crate) struct ReplyCache {
     slots: Vec<Slot>,
     /// The total size of all bodies, including evicted ones that connections are still sending.
     total: Arc<AtomicUsize>,
@@ -30,7 +30,7 @@ struct Slot {
 
 /// Identifies one version of a node's child list or data.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct CacheKey {
+pub(crate) struct CacheKey {
     /// How often the whole state has been replaced.
     generation: u64,
     node: NodeId,
@@ -46,7 +46,7 @@ pub struct CacheKey {
 impl CacheKey {
     /// The key for the current data of a node.
     #[must_use]
-    pub fn data(state: &State, generation: u64, node: NodeId) -> Self {
+    pub(crate) fn data(state: &State, generation: u64, node: NodeId) -> Self {
         let stat = state.tree.persisted(node);
         Self {
             generation,
@@ -59,7 +59,7 @@ impl CacheKey {
 
     /// The key for the current child list of a node.
     #[must_use]
-    pub fn children(state: &State, generation: u64, node: NodeId) -> Self {
+    pub(crate) fn children(state: &State, generation: u64, node: NodeId) -> Self {
         Self {
             zxid: state.tree.persisted(node).pzxid,
             children: Some(state.tree.num_children(node)),
@@ -70,7 +70,7 @@ impl CacheKey {
 
 /// The result of a cache lookup.
 #[derive(Debug)]
-pub enum Lookup {
+pub(crate) enum Lookup {
     Found(Arc<SharedBody>),
     /// A miss for a key that hasn't been requested recently.
     First,
@@ -89,7 +89,7 @@ impl ReplyCache {
     }
 
     /// Looks for a body, and remembers the request.
-    pub fn look_up(&mut self, key: CacheKey) -> Lookup {
+    pub(crate) fn look_up(&mut self, key: CacheKey) -> Lookup {
         let slot = self.slot(key);
         if slot.key.replace(key) != Some(key) {
             slot.body = None;
@@ -100,7 +100,7 @@ impl ReplyCache {
 
     /// Wraps `bytes` in a shared body, and caches it unless it's too large. If there is no room,
     /// evicts all other bodies.
-    pub fn insert(&mut self, key: CacheKey, bytes: Vec<u8>) -> Arc<SharedBody> {
+    pub(crate) fn insert(&mut self, key: CacheKey, bytes: Vec<u8>) -> Arc<SharedBody> {
         let length = bytes.len();
         let body = SharedBody::new(bytes, &self.total);
         if length <= REPLY_CACHE_BYTES {
@@ -119,7 +119,7 @@ impl ReplyCache {
 
     /// Memory beyond the cache's own limit, for bodies that slow clients haven't read yet.
     #[must_use]
-    pub fn excess_bytes(&self) -> usize {
+    pub(crate) fn excess_bytes(&self) -> usize {
         let total = self.total.load(Ordering::Relaxed);
         total.saturating_sub(REPLY_CACHE_BYTES)
     }

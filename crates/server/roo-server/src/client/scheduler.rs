@@ -24,7 +24,7 @@ const HANDSHAKES_PER_ROUND: usize = 2;
 /// The run queues of one I/O thread. They identify connections by their slot in the thread's table.
 /// If a slot is reused, the new connection may get a harmless extra turn.
 #[derive(Debug, Default)]
-pub struct Scheduler {
+pub(crate) struct Scheduler {
     slots: Vec<SlotState>,
     woken: VecDeque<usize>,
     handshakes: VecDeque<usize>,
@@ -75,7 +75,7 @@ impl Scheduler {
     }
 
     /// Queues a connection for a light turn, unless it's part of this round.
-    pub fn wake(&mut self, slot: usize) {
+    pub(crate) fn wake(&mut self, slot: usize) {
         let state = self.state(slot);
         if !state.is_in_round && !std::mem::replace(&mut state.is_woken, true) {
             self.woken.push_back(slot);
@@ -83,14 +83,14 @@ impl Scheduler {
     }
 
     /// Queues a connection for the next step of its TLS handshake.
-    pub fn wake_for_handshake(&mut self, slot: usize) {
+    pub(crate) fn wake_for_handshake(&mut self, slot: usize) {
         if !std::mem::replace(&mut self.state(slot).is_handshaking, true) {
             self.handshakes.push_back(slot);
         }
     }
 
     /// Queues a connection for a full turn.
-    pub fn defer(&mut self, slot: usize) {
+    pub(crate) fn defer(&mut self, slot: usize) {
         let ticket = self.next_ticket;
         let state = self.state(slot);
         if !state.is_deferred {
@@ -102,7 +102,7 @@ impl Scheduler {
 
     /// Inserts a connection into the deferred queues with its existing rank, so that it keeps its
     /// position.
-    pub fn put_back(&mut self, slot: usize) {
+    pub(crate) fn put_back(&mut self, slot: usize) {
         let state = self.state(slot);
         state.is_deferred = true;
         let (usage, ticket) = state.rank;
@@ -111,13 +111,13 @@ impl Scheduler {
     }
 
     /// Forgets the usage of a connection that is closed.
-    pub fn forget(&mut self, slot: usize) {
+    pub(crate) fn forget(&mut self, slot: usize) {
         self.state(slot).usage = 0;
     }
 
     /// Whether no connection waits for a turn.
     #[must_use]
-    pub fn is_idle(&self) -> bool {
+    pub(crate) fn is_idle(&self) -> bool {
         self.round.is_empty()
             && self.woken.is_empty()
             && self.handshakes.is_empty()
@@ -126,18 +126,18 @@ impl Scheduler {
 
     /// Whether a connection waits for a full turn.
     #[must_use]
-    pub fn has_deferred(&self) -> bool {
+    pub(crate) fn has_deferred(&self) -> bool {
         !self.by_age.is_empty()
     }
 
     /// Whether the queue for full turns is too long to clear within a few rounds.
     #[must_use]
-    pub fn is_overloaded(&self) -> bool {
+    pub(crate) fn is_overloaded(&self) -> bool {
         self.by_age.len() > limits::ROUND_CONNECTIONS
     }
 
     /// Chooses the connections that are read in a round.
-    pub fn begin_round(&mut self, now: Time) {
+    pub(crate) fn begin_round(&mut self, now: Time) {
         self.epoch = self.epoch.max(now.0 / USAGE_HALF_LIFE_MS);
         self.slice = SLICE_WORK;
         self.serves_oldest = !self.serves_oldest;
@@ -151,7 +151,7 @@ impl Scheduler {
     }
 
     /// Adds woken connections to the round until it has `max`.
-    pub fn admit(&mut self, max: usize) {
+    pub(crate) fn admit(&mut self, max: usize) {
         while self.round.len() < max
             && let Some(slot) = self.woken.pop_front()
         {
@@ -168,18 +168,18 @@ impl Scheduler {
 
     /// The connections of this round.
     #[must_use]
-    pub fn round(&self) -> &[usize] {
+    pub(crate) fn round(&self) -> &[usize] {
         &self.round
     }
 
     /// The work that is left of the slice, if no deferred connection needs it.
     #[must_use]
-    pub fn unused_budget(&self) -> Option<usize> {
+    pub(crate) fn unused_budget(&self) -> Option<usize> {
         (self.slice > 0 && !self.has_deferred()).then_some(self.slice)
     }
 
     /// Adds the next deferred connection to the round. Returns (slot, work budget).
-    pub fn next_full_turn(&mut self) -> Option<(usize, usize)> {
+    pub(crate) fn next_full_turn(&mut self) -> Option<(usize, usize)> {
         if self.slice == 0 {
             return None;
         }
@@ -199,7 +199,7 @@ impl Scheduler {
 
     /// Adds the work of a turn to the connection's usage. With `is_full`, also subtracts it from
     /// the round's slice.
-    pub fn charge(&mut self, slot: usize, work: usize, is_full: bool) {
+    pub(crate) fn charge(&mut self, slot: usize, work: usize, is_full: bool) {
         let state = self.state(slot);
         state.usage = state.usage.saturating_add(work);
         if is_full {
@@ -208,7 +208,7 @@ impl Scheduler {
     }
 
     /// Ends the round, and returns its connections.
-    pub fn end_round(&mut self) -> Vec<usize> {
+    pub(crate) fn end_round(&mut self) -> Vec<usize> {
         let round = std::mem::take(&mut self.round);
         for slot in &round {
             self.state(*slot).is_in_round = false;

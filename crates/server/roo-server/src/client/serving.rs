@@ -55,7 +55,7 @@ use crate::shared::tenants::Tenants;
 const LIGHT_WORK: usize = 2_000;
 
 /// The context for serving connections during one round of an I/O thread.
-pub struct Round<'a> {
+pub(crate) struct Round<'a> {
     pub shared: &'a Shared,
     pub config: &'a ServerConfig,
     /// The applied state.
@@ -99,7 +99,7 @@ pub struct Round<'a> {
 
 /// The counts of one round, which are published when it ends.
 #[derive(Debug, Default)]
-pub struct RoundTally {
+pub(crate) struct RoundTally {
     /// Packets received.
     pub received: u64,
     /// Write requests passed to the replica.
@@ -131,7 +131,7 @@ impl Round<'_> {
     }
 
     /// Serves as many complete packets as possible now, and returns their length in bytes.
-    pub fn serve(&mut self, slot: u32, conn: &mut Connection, bytes: &[u8]) -> usize {
+    pub(crate) fn serve(&mut self, slot: u32, conn: &mut Connection, bytes: &[u8]) -> usize {
         let mut at = 0;
         conn.paused = false;
         let was_held = std::mem::take(&mut conn.is_held_by_global_limit);

@@ -7,7 +7,7 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 /// A node's encoded data or child list. Its size is counted once in `total`, until the last
 /// reference is dropped.
 #[derive(Debug)]
-pub struct SharedBody {
+pub(crate) struct SharedBody {
     bytes: Vec<u8>,
     total: Arc<AtomicUsize>,
 }
@@ -15,7 +15,7 @@ pub struct SharedBody {
 impl SharedBody {
     /// Adds the length of `bytes` to `total` until they are dropped.
     #[must_use]
-    pub fn new(mut bytes: Vec<u8>, total: &Arc<AtomicUsize>) -> Arc<Self> {
+    pub(crate) fn new(mut bytes: Vec<u8>, total: &Arc<AtomicUsize>) -> Arc<Self> {
         bytes.shrink_to_fit();
         total.fetch_add(bytes.len(), Ordering::Relaxed);
         let total = Arc::clone(total);
@@ -23,7 +23,7 @@ impl SharedBody {
     }
 
     #[must_use]
-    pub fn bytes(&self) -> &[u8] {
+    pub(crate) fn bytes(&self) -> &[u8] {
         &self.bytes
     }
 }
@@ -36,7 +36,7 @@ impl Drop for SharedBody {
 
 /// The shared bodies in a connection's output.
 #[derive(Debug, Default)]
-pub struct SharedOutput {
+pub(crate) struct SharedOutput {
     /// Each body, with the offset in the connection's output buffer at which it's inserted.
     bodies: VecDeque<(usize, Arc<SharedBody>)>,
     /// How many bytes of the first body have been sent.
@@ -46,20 +46,20 @@ pub struct SharedOutput {
 
 impl SharedOutput {
     /// Inserts a body at offset `at` of the connection's output buffer. Offsets must not decrease.
-    pub fn push(&mut self, at: usize, body: Arc<SharedBody>) {
+    pub(crate) fn push(&mut self, at: usize, body: Arc<SharedBody>) {
         self.unsent += body.bytes.len();
         self.bodies.push_back((at, body));
     }
 
     /// The bytes of the bodies that wait to be sent.
     #[must_use]
-    pub const fn unsent(&self) -> usize {
+    pub(crate) const fn unsent(&self) -> usize {
         self.unsent
     }
 
     /// The unsent output as non-empty slices: the connection's `buffer` from offset `from` on,
     /// interleaved with the shared bodies.
-    pub fn pieces<'a>(
+    pub(crate) fn pieces<'a>(
         &'a self,
         buffer: &'a [u8],
         mut from: usize,
@@ -77,7 +77,7 @@ impl SharedOutput {
 
     /// Skips `count` bytes that have been sent, and advances `from`, the offset in the connection's
     /// output buffer.
-    pub fn advance(&mut self, from: &mut usize, mut count: usize) {
+    pub(crate) fn advance(&mut self, from: &mut usize, mut count: usize) {
         while let Some((at, body)) = self.bodies.front()
             && *from + count > *at
         {

@@ -27,11 +27,11 @@ const COPIED_BYTES_PER_UNIT: usize = 64;
 const SOCKET_WRITE_WORK: usize = 600;
 
 /// Bytes sent per unit of work.
-pub const SENT_BYTES_PER_UNIT: usize = 32;
+pub(crate) const SENT_BYTES_PER_UNIT: usize = 32;
 
 /// State that a connection keeps from turn to turn.
 #[derive(Debug, Default)]
-pub struct WorkBudget {
+pub(crate) struct WorkBudget {
     /// More of the connection's input could be served, but has to wait for a full turn.
     pub is_exhausted: bool,
     /// Since when the connection has been waiting for a full turn.
@@ -55,7 +55,7 @@ pub struct WorkBudget {
 impl WorkBudget {
     /// Whether the request at the front of the input has been partly served.
     #[must_use]
-    pub const fn has_partial_request(&self) -> bool {
+    pub(crate) const fn has_partial_request(&self) -> bool {
         self.registration.is_some() || self.listing.is_some() || self.search.is_some()
     }
 
@@ -63,7 +63,7 @@ impl WorkBudget {
     /// if the backlog is too large for one turn, because replies would pile up. A smaller backlog
     /// must not block requests, or a steady stream of watch events would starve them.
     #[must_use]
-    pub const fn may_serve(&self, unsent: usize) -> bool {
+    pub(crate) const fn may_serve(&self, unsent: usize) -> bool {
         !self.is_sending || unsent <= limits::WRITE_STEP_BYTES
     }
 
@@ -71,7 +71,7 @@ impl WorkBudget {
     /// served request first. Long lists are collected one at a time, because each needs memory
     /// until it's complete, and the next client may be able to reuse it.
     #[must_use]
-    pub fn keeps_queue_position(&self) -> bool {
+    pub(crate) fn keeps_queue_position(&self) -> bool {
         let replay = self.registration.as_ref().map(|it| &it.progress);
         self.is_exhausted
             && (self.listing.is_some() || replay.is_some_and(Registration::is_catching_up))
@@ -81,13 +81,13 @@ impl WorkBudget {
 /// The work of serving or forwarding a request, given the sizes of its `body` and `reply` in bytes.
 /// The number of `identities` matters because each ACL check compares them all.
 #[must_use]
-pub const fn work_of(body: usize, reply: usize, identities: usize) -> usize {
+pub(crate) const fn work_of(body: usize, reply: usize, identities: usize) -> usize {
     REQUEST_WORK + (body + reply) / COPIED_BYTES_PER_UNIT + identities * 4
 }
 
 /// The work of writing to a socket in one turn, if this many bytes wait.
 #[must_use]
-pub fn work_of_write(unsent: usize) -> usize {
+pub(crate) fn work_of_write(unsent: usize) -> usize {
     SOCKET_WRITE_WORK + unsent.min(limits::WRITE_STEP_BYTES) / SENT_BYTES_PER_UNIT
 }
 
@@ -95,7 +95,7 @@ pub fn work_of_write(unsent: usize) -> usize {
 /// also waits for the write's reply. Otherwise, the replica thread would serve it while holding the
 /// state's write lock.
 #[must_use]
-pub fn is_heavy(state: &State, op: i32, body: &[u8]) -> bool {
+pub(crate) fn is_heavy(state: &State, op: i32, body: &[u8]) -> bool {
     match op {
         op_code::ADMIN
         | op_code::CHILDREN_PAGE

@@ -46,7 +46,7 @@ const APPLIED_WORK: usize = 200;
 const LONG_EVENT_BYTES: usize = 4096;
 
 /// Holds the locks of all I/O threads' shared data while a batch is applied.
-pub struct Dispatcher<'a> {
+pub(crate) struct Dispatcher<'a> {
     shared: &'a Shared,
     /// For each I/O thread: its handle, its locked data, and whether it has new output.
     threads: Vec<(&'a Arc<IoHandle>, MutexGuard<'a, IoShared>, bool)>,
@@ -75,7 +75,7 @@ pub struct Dispatcher<'a> {
 impl<'a> Dispatcher<'a> {
     /// Locks the data of all I/O threads. The caller must hold the state's lock.
     #[must_use]
-    pub fn new(shared: &'a Shared) -> Self {
+    pub(crate) fn new(shared: &'a Shared) -> Self {
         let threads = shared
             .clients
             .io
@@ -100,7 +100,7 @@ impl<'a> Dispatcher<'a> {
     }
 
     /// Unlocks the I/O threads and wakes those with output.
-    pub fn finish(mut self) {
+    pub(crate) fn finish(mut self) {
         self.count_applied();
         self.publish_write_sizes();
         for (io, guard, has_output) in self.threads {
@@ -134,7 +134,7 @@ impl<'a> Dispatcher<'a> {
     }
 
     /// Answers a handshake.
-    pub fn handshake(&mut self, conn: ConnId, response: &ConnectResponse) {
+    pub(crate) fn handshake(&mut self, conn: ConnId, response: &ConnectResponse) {
         let (session, timeout_ms) = (response.session, response.timeout_ms);
         self.post(
             conn,
@@ -148,7 +148,7 @@ impl<'a> Dispatcher<'a> {
     }
 
     /// Closes a connection at once and discards its unsent output.
-    pub fn close_now(&mut self, conn: ConnId, why: CloseReason) {
+    pub(crate) fn close_now(&mut self, conn: ConnId, why: CloseReason) {
         self.post(conn, |_| {}, |_| OutboxItem::Close { why, flush: false });
     }
 

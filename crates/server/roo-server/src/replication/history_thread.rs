@@ -35,7 +35,7 @@ const HISTORY_POLL: Duration = Duration::from_millis(2);
 const REPLICA_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// The thread that reads the log for learners.
-pub struct HistoryThread {
+pub(crate) struct HistoryThread {
     /// Provides the files, and the replica's inbox to which the records are sent.
     pub shared: Arc<Shared>,
     /// The links to the learners.
@@ -64,7 +64,7 @@ struct CheckLimits {
 
 impl HistoryThread {
     /// Runs until the sender is dropped.
-    pub fn run(self, jobs: &Receiver<HistoryJob>) {
+    pub(crate) fn run(self, jobs: &Receiver<HistoryJob>) {
         // Limit: each link has at most one transfer.
         let mut transfers = Vec::new();
         let mut wait = limits::LONG_WAIT;

@@ -38,7 +38,7 @@ use crate::shared::inbox::Input;
 use crate::storage::snapshot_thread::{SnapshotInput, reject_learner};
 use crate::storage::storage_thread::{Storage, StorageInput};
 
-pub struct ReplicaLoop {
+pub(crate) struct ReplicaLoop {
     pub shared: Arc<Shared>,
     pub replica: Replica,
     /// Writes and syncs the log.
@@ -51,7 +51,7 @@ pub struct ReplicaLoop {
     pub history: Option<Sender<HistoryJob>>,
     /// Whether this server writes a log and snapshots.
     pub keeps_log: bool,
-    pub(crate) metrics: ReplicaMetrics,
+    pub metrics: ReplicaMetrics,
     /// Applies backpressure to the leader while it sends records faster than the disk writes them.
     pub backlog: Backlog<Permit>,
     pub group_commit: AdaptiveGroupCommit,
@@ -96,7 +96,7 @@ enum CommitProgress {
 
 impl ReplicaLoop {
     /// Runs until the server stops.
-    pub fn run(mut self) {
+    pub(crate) fn run(mut self) {
         let mut batch = Vec::new();
         let mut effects = Vec::new();
         let mut pending = PendingEffects::default();

@@ -21,14 +21,14 @@ pub struct AppliedState {
     state: RwLock<State>,
     generation: AtomicU64,
     /// Whether the leader must confirm reads of the tree. Changes only under the lock.
-    pub needs_read_index: AtomicBool,
+    pub(crate) needs_read_index: AtomicBool,
     /// The fields `since` and `max_ms` of the replica's [`Lease`].
     lease: [AtomicU64; 2],
 }
 
 impl AppliedState {
     #[must_use]
-    pub const fn new(state: State) -> Self {
+    pub(crate) const fn new(state: State) -> Self {
         Self {
             state: RwLock::new(state),
             generation: AtomicU64::new(0),
@@ -41,7 +41,7 @@ impl AppliedState {
     }
 
     /// For how long clients may be served from this state.
-    pub fn lease(&self) -> Lease {
+    pub(crate) fn lease(&self) -> Lease {
         let [since, max_ms] = self.lease.each_ref().map(|it| it.load(Ordering::Relaxed));
         Lease {
             since: Time(since),
@@ -49,7 +49,7 @@ impl AppliedState {
         }
     }
 
-    pub fn set_lease(&self, lease: Lease) {
+    pub(crate) fn set_lease(&self, lease: Lease) {
         if self.lease() != lease {
             self.lease[0].store(lease.since.0, Ordering::Relaxed);
             self.lease[1].store(lease.max_ms, Ordering::Relaxed);
@@ -70,7 +70,7 @@ impl AppliedState {
     }
 
     /// Replaces the whole state. Snapshots of the old one can't be finished.
-    pub fn replace(&self, state: State) {
+    pub(crate) fn replace(&self, state: State) {
         let mut current = self.state.write();
         self.generation.fetch_add(1, Ordering::SeqCst);
         let old = std::mem::replace(&mut *current, state);

@@ -29,39 +29,39 @@ const DRAIN_TIMEOUT: Duration = Duration::from_secs(5);
 pub struct Clients {
     pub io: Vec<Arc<IoHandle>>,
     /// A round-robin counter that assigns in-process connections to I/O threads.
-    pub next_local: AtomicUsize,
-    pub connections: Mutex<HashMap<u64, Arc<ConnectionStats>>>,
+    pub(crate) next_local: AtomicUsize,
+    pub(crate) connections: Mutex<HashMap<u64, Arc<ConnectionStats>>>,
     /// The last clients that have disconnected.
     pub recent_disconnects: RecentDisconnects,
     /// The number of connections from each address.
-    pub by_address: Mutex<HashMap<IpAddr, usize>>,
-    pub warnings: LimitWarnings,
+    pub(crate) by_address: Mutex<HashMap<IpAddr, usize>>,
+    pub(crate) warnings: LimitWarnings,
     /// Limits the rate of session handshakes.
-    pub throttle: Mutex<Throttle>,
+    pub(crate) throttle: Mutex<Throttle>,
     /// Limits login attempts, on all ports.
     pub login_throttle: LoginThrottle,
     /// Requests that the replica hasn't answered yet.
-    pub outstanding: AtomicUsize,
+    pub(crate) outstanding: AtomicUsize,
     /// The total size of the outstanding requests that exceed `largeRequestThreshold`.
-    pub large_bytes: AtomicUsize,
+    pub(crate) large_bytes: AtomicUsize,
     /// Connections that wait because of the limit on outstanding requests.
-    pub held_connections: AtomicUsize,
+    pub(crate) held_connections: AtomicUsize,
     /// Limits for applications that share this server.
-    pub tenants: TenantRegistry,
+    pub(crate) tenants: TenantRegistry,
     /// `None` if no port for clients uses TLS.
     pub tls: Option<TlsAcceptor>,
     /// Rate-limits the warning about connections that are closed because the server's lease has
     /// lapsed.
-    pub lease_warning: LogLimiter,
+    pub(crate) lease_warning: LogLimiter,
     /// The server has begun to stop, so it should get no new clients.
     pub is_shutting_down: AtomicBool,
     /// The I/O threads must end.
-    pub stopping: Arc<AtomicBool>,
+    pub(crate) stopping: Arc<AtomicBool>,
 }
 
 impl Clients {
     #[must_use]
-    pub fn new(io: Vec<Arc<IoHandle>>, config: &ServerConfig, now: Time) -> Self {
+    pub(crate) fn new(io: Vec<Arc<IoHandle>>, config: &ServerConfig, now: Time) -> Self {
         let throttle = Throttle::new(config.connection_throttle, now);
         Self {
             io,
@@ -84,7 +84,7 @@ impl Clients {
     }
 
     /// Counts a request that is passed to the replica.
-    pub fn add_outstanding(&self, large_bytes: usize) {
+    pub(crate) fn add_outstanding(&self, large_bytes: usize) {
         self.outstanding.fetch_add(1, Ordering::Relaxed);
         if large_bytes > 0 {
             self.large_bytes.fetch_add(large_bytes, Ordering::Relaxed);
@@ -92,7 +92,7 @@ impl Clients {
     }
 
     /// Subtracts requests that were answered or whose connection has closed.
-    pub fn remove_outstanding(&self, requests: usize, large_bytes: usize) {
+    pub(crate) fn remove_outstanding(&self, requests: usize, large_bytes: usize) {
         self.outstanding.fetch_sub(requests, Ordering::Relaxed);
         if large_bytes > 0 {
             self.large_bytes.fetch_sub(large_bytes, Ordering::Relaxed);
@@ -101,7 +101,7 @@ impl Clients {
 
     /// Closes this percentage of the connections, evenly over all threads, and returns how many.
     #[must_use]
-    pub fn shed(&self, percentage: u32) -> usize {
+    pub(crate) fn shed(&self, percentage: u32) -> usize {
         let mut count = 0;
         let mut accumulated_percent = 0;
         for io in &self.io {
@@ -133,7 +133,7 @@ impl Clients {
 
     /// Closes the ports, and each connection once its requests in progress are answered. Waits for
     /// at most `DRAIN_TIMEOUT`.
-    pub fn drain(&self) {
+    pub(crate) fn drain(&self) {
         let (done, finished) = mpsc::channel();
         for io in &self.io {
             io.pending_changes.lock().drain = Some(done.clone());
@@ -150,7 +150,7 @@ impl Clients {
         }
     }
 
-    pub fn stop(&self) {
+    pub(crate) fn stop(&self) {
         self.stopping.store(true, Ordering::SeqCst);
         for io in &self.io {
             io.notify();

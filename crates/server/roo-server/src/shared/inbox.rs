@@ -6,10 +6,10 @@ use roo_replica::Replica;
 use roo_replica::event::Event;
 
 /// A function that inspects the replica, on the replica thread.
-pub type Query = Box<dyn FnOnce(&Replica) + Send>;
+pub(crate) type Query = Box<dyn FnOnce(&Replica) + Send>;
 
 /// The inputs of the replica thread.
-pub enum Input {
+pub(crate) enum Input {
     /// An event for the replica.
     Event(Event),
     /// An event from another server.
@@ -26,4 +26,4 @@ pub enum Input {
 }
 
 /// The replica's inbox.
-pub type Inbox = BatchQueue<Input>;
+pub(crate) type Inbox = BatchQueue<Input>;

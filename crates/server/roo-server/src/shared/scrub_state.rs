@@ -8,7 +8,7 @@ use roo_proto::ids::WallTime;
 
 /// Signals for the scrub thread, and the time of its last complete pass over the files.
 #[derive(Debug, Default)]
-pub struct ScrubState {
+pub(crate) struct ScrubState {
     signals: Mutex<Signals>,
     changed: Condvar,
     /// When the last complete pass ended.
@@ -33,13 +33,13 @@ impl Signals {
 
 impl ScrubState {
     /// Starts a pass at once, or after the current one.
-    pub fn request(&self) {
+    pub(crate) fn request(&self) {
         self.signals.lock().is_requested = true;
         self.changed.notify_all();
     }
 
     /// Stops the scrub thread, even in the middle of a pass.
-    pub fn stop(&self) {
+    pub(crate) fn stop(&self) {
         self.signals.lock().is_stopping = true;
         self.changed.notify_all();
     }

@@ -10,7 +10,7 @@ use roo_replica::durable_log::{DurableLog, Generation, Publication};
 
 /// Orders the publication of snapshots with the changes of the log.
 #[derive(Debug)]
-pub struct SnapshotPublisher {
+pub(crate) struct SnapshotPublisher {
     /// Never locked while a thread waits for the disk, so that a slow snapshot can't delay the log.
     log: Mutex<DurableLog>,
     changed: Condvar,
@@ -21,14 +21,14 @@ pub struct SnapshotPublisher {
 
 /// A guard that blocks the publication of snapshots while the history is being replaced.
 #[must_use]
-pub struct Replacement<'a> {
+pub(crate) struct Replacement<'a> {
     publisher: &'a SnapshotPublisher,
     _files: MutexGuard<'a, ()>,
 }
 
 impl Replacement<'_> {
     /// Records that the files and the state now hold the new history, which ends at `last`.
-    pub fn finish(self, last: Zxid) {
+    pub(crate) fn finish(self, last: Zxid) {
         self.publisher.update(|log| log.on_replaced(last));
     }
 }
@@ -36,7 +36,7 @@ impl Replacement<'_> {
 impl SnapshotPublisher {
     /// `log` describes the files that the server has loaded.
     #[must_use]
-    pub const fn new(log: DurableLog) -> Self {
+    pub(crate) const fn new(log: DurableLog) -> Self {
         Self {
             log: Mutex::new(log),
             changed: Condvar::new(),
@@ -45,13 +45,13 @@ impl SnapshotPublisher {
     }
 
     /// Applies `change` to the record of what is durable, and wakes the waiting snapshot thread.
-    pub fn update(&self, change: impl FnOnce(&mut DurableLog)) {
+    pub(crate) fn update(&self, change: impl FnOnce(&mut DurableLog)) {
         change(&mut self.log.lock());
         self.changed.notify_all();
     }
 
     /// Begins to replace the history. Must be called before the first file is changed.
-    pub fn begin_replacement(&self) -> Replacement<'_> {
+    pub(crate) fn begin_replacement(&self) -> Replacement<'_> {
         Replacement {
             publisher: self,
             _files: self.files.lock(),
@@ -60,13 +60,13 @@ impl SnapshotPublisher {
 
     /// Identifies the current history, so that a snapshot of an earlier one isn't published. See
     /// [`DurableLog::generation`].
-    pub fn generation(&self) -> Generation {
+    pub(crate) fn generation(&self) -> Generation {
         self.log.lock().generation()
     }
 
     /// Waits up to `timeout` for the log to become durable up to `zxid`. Returns whether the
     /// snapshot must wait longer.
-    pub fn must_wait(&self, generation: Generation, zxid: Zxid, timeout: Duration) -> bool {
+    pub(crate) fn must_wait(&self, generation: Generation, zxid: Zxid, timeout: Duration) -> bool {
         let should_wait =
             |log: &mut DurableLog| log.publication(generation, zxid) == Publication::Wait;
         let mut log = self.log.lock();
@@ -75,7 +75,7 @@ impl SnapshotPublisher {
     }
 
     /// Calls `rename` if the snapshot may be published now.
-    pub fn publish<T>(
+    pub(crate) fn publish<T>(
         &self,
         generation: Generation,
         zxid: Zxid,

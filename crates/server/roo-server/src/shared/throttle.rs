@@ -11,7 +11,7 @@ use roo_config::throttling::ConnectionThrottle;
 use roo_proto::ids::Time;
 
 #[derive(Debug)]
-pub struct Throttle {
+pub(crate) struct Throttle {
     settings: ConnectionThrottle,
     /// Tokens in a full bucket.
     capacity: u64,
@@ -27,7 +27,7 @@ pub struct Throttle {
 impl Throttle {
     /// A full bucket.
     #[must_use]
-    pub fn new(settings: ConnectionThrottle, now: Time) -> Self {
+    pub(crate) fn new(settings: ConnectionThrottle, now: Time) -> Self {
         let unit = if settings.is_weighted {
             settings.new_session_weight
         } else {
@@ -48,18 +48,18 @@ impl Throttle {
 
     /// Number of tokens missing from a full bucket.
     #[must_use]
-    pub const fn deficit(&self) -> u64 {
+    pub(crate) const fn deficit(&self) -> u64 {
         self.capacity - self.tokens
     }
 
     /// The probability, from 0 to 1, that a handshake is refused at random.
     #[must_use]
-    pub const fn drop_chance(&self) -> f64 {
+    pub(crate) const fn drop_chance(&self) -> f64 {
         self.drop_chance
     }
 
     /// Takes the tokens for a handshake. Returns false if it must be refused.
-    pub fn admit(&mut self, now: Time, is_reconnect: bool) -> bool {
+    pub(crate) fn admit(&mut self, now: Time, is_reconnect: bool) -> bool {
         if self.capacity == 0 {
             return true;
         }

@@ -68,7 +68,7 @@ pub(super) fn mark_location_as_original(
 }
 
 /// The thread that uploads.
-pub struct BackupThread {
+pub(crate) struct BackupThread {
     pub shared: Arc<StorageContext>,
     pub config: Arc<ServerConfig>,
     pub snapshots: SyncSender<SnapshotInput>,
@@ -94,7 +94,7 @@ impl BackupThread {
     ///
     /// # Errors
     /// When the system refuses to create a thread.
-    pub fn start(
+    pub(crate) fn start(
         self,
         has_disk_space: bool,
         threads: &mut Vec<JoinHandle<()>>,

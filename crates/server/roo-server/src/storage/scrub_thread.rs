@@ -52,7 +52,7 @@ pub(crate) enum ScrubAbort {
 }
 
 /// The thread that checks all files in regular passes, and repairs damaged ones.
-pub struct ScrubThread {
+pub(crate) struct ScrubThread {
     pub shared: Arc<StorageContext>,
     pub storage: Arc<Storage>,
     pub snapshots: SyncSender<SnapshotInput>,
@@ -61,7 +61,7 @@ pub struct ScrubThread {
 
 impl ScrubThread {
     /// Runs until `ScrubState::stop`.
-    pub fn run(self) {
+    pub(crate) fn run(self) {
         let interval = self.settings.interval;
         let interval_capped_at = |limit: Duration| match interval {
             Duration::ZERO => Duration::MAX,

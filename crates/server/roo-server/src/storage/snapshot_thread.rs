@@ -72,7 +72,7 @@ const LOG_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Work for the snapshot thread.
 #[derive(Debug)]
-pub enum SnapshotInput {
+pub(crate) enum SnapshotInput {
     /// Write a snapshot.
     Take,
     /// Write a snapshot for an operator, and return the file. If it can't be written or the server
@@ -86,7 +86,7 @@ pub enum SnapshotInput {
     Stop,
 }
 
-pub struct SnapshotThread {
+pub(crate) struct SnapshotThread {
     pub shared: Arc<StorageContext>,
     pub inbox: Receiver<SnapshotInput>,
     /// Links to the learners; `None` for a standalone server.
@@ -99,7 +99,7 @@ pub struct SnapshotThread {
 
 /// How old files are removed.
 #[derive(Clone, Copy, Debug)]
-pub struct Purge {
+pub(crate) struct Purge {
     /// Snapshots to keep.
     pub retain: usize,
     /// Time between two purges.
@@ -111,7 +111,7 @@ pub struct Purge {
 impl Purge {
     /// The configured purges; `None` if the server keeps all files.
     #[must_use]
-    pub fn of(config: &ServerConfig) -> Option<Self> {
+    pub(crate) fn of(config: &ServerConfig) -> Option<Self> {
         (config.purge_interval_ms > 0).then(|| Self {
             retain: config.snap_retain_count,
             interval: Duration::from_millis(config.purge_interval_ms),
@@ -166,7 +166,7 @@ pub(crate) fn remove_replaced(disk: &dyn Disk, dir: &DataDir, now: WallTime) {
 
 impl SnapshotThread {
     /// Runs until the server stops.
-    pub fn run(self) {
+    pub(crate) fn run(self) {
         let mut next_purge = Instant::now();
         // Work that arrived while a snapshot was being written.
         let mut waiting = None;
@@ -377,7 +377,7 @@ impl SnapshotThread {
     ///
     /// # Errors
     /// When the file cannot be written.
-    pub fn write(
+    pub(crate) fn write(
         &self,
         mut pause: impl FnMut(Pause) -> ControlFlow<()>,
     ) -> Result<Option<SnapshotFile>, StoreError> {
@@ -476,7 +476,7 @@ pub(crate) fn reject_learner(shared: &StorageContext, links: &PeerLinks, link: L
 
 /// Why the writing of a snapshot pauses.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Pause {
+pub(crate) enum Pause {
     /// A part has been written.
     AfterPart,
     /// All parts have been written, but the log isn't durable up to the snapshot yet. Another

@@ -6,7 +6,6 @@ use roo_config::metrics::MetricsProvider;
 use roo_proto::op_code;
 use roo_server::admin::metrics::prometheus::render;
 use roo_server::server::RunningServer;
-use roo_server::shared::inbox::Input;
 use roo_testkit::servers::{four_letter_word, free_ports};
 use roo_testkit::session::Session;
 use roo_testkit::text::assert_contains;
@@ -166,9 +165,8 @@ fn metrics_do_not_wait_for_the_thread_that_orders_writes() {
     let delay = || value(&server, "roo_replica_delay_seconds");
     await_value("a prompt answer", delay, |seconds| *seconds < 0.1);
     let (release, released) = mpsc::channel::<()>();
-    let block = move |_: &_| released.recv().unwrap_or_default();
-    let inbox = &server.admin().shared.inbox;
-    inbox.push(Input::Query(Box::new(block)));
+    let block = move || released.recv().unwrap_or_default();
+    roo_server::testing::run_on_replica_thread(server.admin(), block);
     // Two questions, but the second one isn't asked while the first waits.
     assert!(delay() >= 0.1);
     assert!(delay() >= 0.2);

@@ -81,7 +81,7 @@ impl Host {
     fn await_ports(&self, server: &RunningServer, plain: Option<usize>, secure: Option<usize>) {
         let wanted = [plain, secure].map(|index| index.map(|it| self.address(it)));
         await_true("the ports have changed", || {
-            let config = server.admin().shared.config.lock();
+            let config = server.admin().current_config();
             [config.client_address, config.client_tls.secure_address] == wanted
         });
         for index in 1..self.ports.len() {
