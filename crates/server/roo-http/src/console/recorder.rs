@@ -14,8 +14,8 @@ use super::Console;
 use super::events::{Event, Level};
 use super::samples::{Election, Period, STEP_MS, Sample, Samples};
 
-/// How long sampling waits for the lock on the tree. It's short, because the same thread answers
-/// four-letter words.
+/// How long sampling waits for the lock on the tree. It's short, because the same thread runs
+/// the other housekeeping tasks.
 pub(super) const STATE_TIMEOUT: Duration = Duration::from_millis(100);
 
 /// The cumulative bucket counts of the latency histograms at the time `at`.

@@ -296,8 +296,8 @@ impl<'a> Round<'a> {
         refusal.is_some()
     }
 
-    /// Charges a request to its tenants, and delays it if they exceed a rate. A request that will be
-    /// rejected is delayed and charged like a small one, because the client may retry at once.
+    /// Charges a request to its tenants, and delays it if they exceed a rate. A request that will
+    /// be rejected is delayed and charged like a small one, because the client may retry at once.
     fn charge_request(
         &mut self,
         tenants: &'a Tenants,

@@ -191,17 +191,10 @@ impl Round<'_> {
             }
             at = end;
         }
+        let held = &self.shared.clients.held_connections;
         match (was_held, conn.is_held_by_global_limit) {
-            (false, true) => self
-                .shared
-                .clients
-                .held_connections
-                .fetch_add(1, Ordering::Relaxed),
-            (true, false) => self
-                .shared
-                .clients
-                .held_connections
-                .fetch_sub(1, Ordering::Relaxed),
+            (false, true) => held.fetch_add(1, Ordering::Relaxed),
+            (true, false) => held.fetch_sub(1, Ordering::Relaxed),
             (false, false) | (true, true) => 0,
         };
         conn.read_index.consume(at);

@@ -29,19 +29,20 @@ impl Stream {
         }
     }
 
-    /// Registers the stream for readiness events, with `slot` as its token. Returns whether the
-    /// client has already disconnected.
+    /// Registers the stream for readiness events, with `slot` as its token.
     ///
     /// # Errors
     /// When the system can't watch the socket.
-    pub fn register(&mut self, registry: &Registry, slot: usize) -> io::Result<bool> {
+    pub fn register(&mut self, registry: &Registry, slot: usize) -> io::Result<()> {
         match self {
             Self::Socket(socket) => {
                 let interest = Interest::READABLE | Interest::WRITABLE;
-                registry.register(socket, Token(slot), interest)?;
-                Ok(false)
+                registry.register(socket, Token(slot), interest)
             }
-            Self::Local(end) => Ok(end.register(slot)),
+            Self::Local(end) => {
+                end.register(slot);
+                Ok(())
+            }
         }
     }
 

@@ -127,13 +127,9 @@ fn wake(waker: Option<Waker>) {
 pub struct ServerEnd(Arc<SharedPipe>);
 
 impl ServerEnd {
-    /// Registers the connection's slot for notifications. Returns whether the client has already
-    /// closed its end.
-    #[must_use]
-    pub fn register(&self, slot: usize) -> bool {
-        let mut pipe = self.0.pipe.lock();
-        pipe.slot = Some(slot);
-        pipe.is_client_closed
+    /// Registers the connection's slot for notifications.
+    pub fn register(&self, slot: usize) {
+        self.0.pipe.lock().slot = Some(slot);
     }
 
     /// Whether the client will send no more.

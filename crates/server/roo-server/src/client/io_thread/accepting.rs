@@ -262,14 +262,13 @@ impl Sockets {
         self.generation = self.generation % 0xFF_FFFF + 1;
         let entry = self.connections.vacant_entry();
         let (slot, peer) = (entry.key(), stats.peer);
-        let hung_up = match stream.register(&self.registry, slot) {
-            Ok(hung_up) => hung_up,
-            Err(error) => {
-                tracing::warn!(%peer, %error, "refused a connection: cannot watch its socket");
-                self.release_address(peer.ip());
-                return;
-            }
-        };
+        if let Err(error) = stream.register(&self.registry, slot) {
+            tracing::warn!(%peer, %error, "refused a connection: cannot watch its socket");
+            self.release_address(peer.ip());
+            return;
+        }
+        // A local client that closed its end before the registration has caused no event.
+        let hung_up = matches!(&stream, Stream::Local(end) if end.is_client_closed());
         let stats = Arc::new(stats);
         let key = ConnectionKey {
             io: self.index,
