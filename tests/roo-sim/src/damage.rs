@@ -85,6 +85,8 @@ pub struct DiskHealth {
     old: Option<OldDisk>,
     /// Whether the directory was replaced with `old`, and the server hasn't served since.
     is_restored: bool,
+    /// Whether the directory is a copy that no start has opened yet.
+    is_unopened_copy: bool,
 }
 
 impl DiskHealth {
@@ -108,7 +110,7 @@ impl DiskHealth {
 
     /// The server has opened its files.
     pub const fn on_start(&mut self) {
-        self.is_unseen = false;
+        (self.is_unseen, self.is_unopened_copy) = (false, false);
         (self.has_lost_power, self.has_changed_log) = (false, false);
         self.has_old_marks = false;
     }
@@ -137,7 +139,7 @@ fn live_files(disk: &SimDisk) -> Vec<(PathBuf, Vec<u8>)> {
 }
 
 fn stored_state(process: &Process) -> Option<StoredState> {
-    StoredState::read(&process.storage.disk, &version_dir()).ok()?
+    StoredState::read(&process.storage.host.disk, &version_dir()).ok()?
 }
 
 impl World {
@@ -225,7 +227,7 @@ impl World {
             zxid: zab.status().last_proposed.max(process.state_zxid),
         };
         self.servers[server].health.old = Some(OldDisk {
-            disk: process.storage.disk.after_kill(),
+            disk: process.storage.host.disk.after_kill(),
             position,
             ensemble: zab.recorded_ensemble().clone(),
         });
@@ -259,7 +261,7 @@ impl World {
 
     fn write_back(&self, server: usize) {
         let path = version_dir().join(state_file::NAME);
-        let disk = &self.servers[server].storage.disk;
+        let disk = &self.servers[server].storage.host.disk;
         disk.rewrite(&path, |_| {});
         disk.write_back_names(&version_dir());
     }
@@ -284,7 +286,7 @@ impl World {
     /// Picks a file; the newest log more often than the others.
     fn pick_file(&mut self, server: usize, disk: &SimDisk) -> Option<(PathBuf, Vec<u8>)> {
         let mut files = live_files(disk);
-        if self.servers[server].storage.evidence().is_copy {
+        if self.servers[server].health.is_unopened_copy {
             // A copied directory without its own `roo.state` looks like one of another program.
             files.retain(|(path, _)| !path.ends_with(state_file::NAME));
         }
@@ -304,7 +306,7 @@ impl World {
     }
 
     fn damage_file(&mut self, server: usize, damage: Damage) -> Option<()> {
-        let disk = self.servers[server].storage.disk.clone();
+        let disk = self.servers[server].storage.host.disk.clone();
         let (path, content) = self.pick_file(server, &disk)?;
         let used = content.iter().rposition(|byte| *byte != 0)? + 1;
         let at = self.rng.index(used);
@@ -331,10 +333,10 @@ impl World {
         let (path, content) = self.pick_file(server, &old)?;
         let process = &mut self.servers[server];
         if self.rng.chance(500) {
-            process.storage.disk.replace(&path, Some(&content));
+            process.storage.host.disk.replace(&path, Some(&content));
         } else {
             process.health.has_old_marks |= path.ends_with(state_file::NAME);
-            let disk = &process.storage.disk;
+            let disk = &process.storage.host.disk;
             disk.rewrite(&path, |bytes| *bytes = content);
         }
         self.note_damage(server, Damage::OldFile, &path);
@@ -350,8 +352,8 @@ impl World {
         copy.move_to(&format!("copy{}", self.now));
         self.say(|_| format!("server {} gets an old copy", server + 1));
         self.crash(server);
-        self.servers[server].storage.replace_disk(copy);
-        self.servers[server].storage.evidence().is_copy = true;
+        self.servers[server].storage.host.disk = copy;
+        self.servers[server].health.is_unopened_copy = true;
         let health = &mut self.servers[server].health;
         (health.needs_list, health.is_restored) = (true, true);
         Some(())
@@ -382,8 +384,8 @@ impl World {
         self.say(|_| format!("server {} is rolled back", server + 1));
         self.counts.reach("disk rolled back");
         self.crash(server);
-        self.servers[server].storage.replace_disk(disk);
-        self.servers[server].storage.evidence().is_copy = false;
+        self.servers[server].storage.host.disk = disk;
+        self.servers[server].health.is_unopened_copy = false;
         self.servers[server].health.is_rolled_back = true;
         Some(())
     }

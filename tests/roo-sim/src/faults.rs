@@ -145,7 +145,7 @@ impl World {
                     .rng
                     .pick(&[io::ErrorKind::StorageFull, io::ErrorKind::Other]);
                 let step = self.rng.below(8);
-                let disk = &self.servers[server].storage.disk;
+                let disk = &self.servers[server].storage.host.disk;
                 disk.fail_from(disk.steps() + step, kind);
             }
             Fault::Rot => self.rot(),
@@ -357,7 +357,7 @@ impl World {
                 process.back_at = 0;
             }
             self.servers[server].clock.set_rate(now, 1000);
-            let disk = &self.servers[server].storage.disk;
+            let disk = &self.servers[server].storage.host.disk;
             disk.fail_from(u64::MAX, io::ErrorKind::Other);
             if self.servers[server].paused {
                 self.resume(server);

@@ -32,8 +32,8 @@ use roo_state::rules::Rules;
 use roo_state::snapshot;
 use roo_state::state::{Change, State};
 use roo_state::watch::{WatchTable, WatcherId};
+use roo_zab::Proposal;
 use roo_zab::message::LinkId;
-use roo_zab::{Proposal, Zab};
 
 use crate::clients::frames;
 use crate::injected_bugs::BugLocation;
@@ -210,9 +210,9 @@ pub fn rebuild(
 }
 
 impl FullServer {
-    /// A server that starts with this state.
-    pub fn new(options: &Options, zab: Zab, me: i64, life: u64, state: State, now: Time) -> Self {
-        let config = Config {
+    /// The settings of the replica of server `me`, in the run `life` of its process.
+    pub fn config(options: &Options, me: i64, life: u64) -> Config {
+        Config {
             tick_ms: options.tick_ms,
             min_session_timeout_ms: 1,
             max_session_timeout_ms: i32::MAX,
@@ -239,7 +239,11 @@ impl FullServer {
             read_only_after_ms: options.read_only_after_ms,
             // Small, so that learners have to hold back requests.
             learner_request_bytes: 6144,
-        };
+        }
+    }
+
+    /// A server that starts with this state.
+    pub fn new(options: &Options, replica: Replica, state: State) -> Self {
         let mut ids = vec![Id {
             scheme: "ip".to_owned(),
             id: "127.0.0.1".to_owned(),
@@ -252,7 +256,7 @@ impl FullServer {
             });
         }
         Self {
-            replica: Replica::member(config, zab, now),
+            replica,
             state,
             watches: WatchTable::new(),
             subscribers: Subscribers::default(),

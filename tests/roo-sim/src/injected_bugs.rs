@@ -11,7 +11,7 @@ use roo_zab::injected_bugs::Bug;
 use roo_proto::ensemble::MemberRole;
 
 #[cfg(feature = "injected-bugs")]
-use crate::{damage::Damage, invariants::Violation, options::Options, run::run};
+use crate::{damage::Damage, invariants::Violation, lost_majority, options::Options, run::run};
 
 /// Where a bug is put back.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -27,14 +27,12 @@ pub enum BugLocation {
     Syncs,
     /// In what a learner does with the verdict on its digest: nothing.
     Verdicts,
-    /// In how a server remembers its ensemble: at each start, it counts votes by its configuration.
-    Ensembles,
     /// In how messages become Apache's packets: an ACK covers all proposals that have arrived,
     /// durable or not.
     Translation,
     /// In what a server does when its lease lapses: nothing.
     Leases,
-    /// In roo-store.
+    /// In roo-store or roo-node.
     Store(StoreBug),
     /// In when snapshots are published: without waiting for the log.
     Publication,
@@ -172,7 +170,7 @@ pub const BUGS: &[KnownBug] = &[
     KnownBug {
         name: "forgotten ensembles",
         what: "after a restart, a server counts quorums by the list in its configuration",
-        place: BugLocation::Ensembles,
+        place: BugLocation::Store(StoreBug::ForgottenEnsemble),
     },
     KnownBug {
         name: "hasty ACKs",
@@ -229,6 +227,31 @@ pub const BUGS: &[KnownBug] = &[
         what: "after a kill, a start relies on a `roo.ensemble` that a power failure can still undo",
         place: BugLocation::Store(StoreBug::UnsyncedEnsemble),
     },
+    KnownBug {
+        name: "late cluster id",
+        what: "the current epoch is stored before the cluster id in `roo.identity`",
+        place: BugLocation::Store(StoreBug::LateClusterId),
+    },
+    KnownBug {
+        name: "late dynamic configuration",
+        what: "`roo.ensemble` is written before the dynamic configuration",
+        place: BugLocation::Store(StoreBug::LateDynamicConfig),
+    },
+    KnownBug {
+        name: "discarded files",
+        what: "a leader's snapshot deletes the files that it should move aside",
+        place: BugLocation::Store(StoreBug::DiscardedFiles),
+    },
+    KnownBug {
+        name: "reused cluster id",
+        what: "emptied servers keep their cluster id, so the only copy of the data looks outdated and is deleted",
+        place: BugLocation::Store(StoreBug::ReusedClusterId),
+    },
+    KnownBug {
+        name: "overtaken proposals",
+        what: "any message overtakes the proposals that wait for a shared sync",
+        place: BugLocation::Store(StoreBug::OvertakenProposals),
+    },
 ];
 
 /// Finds a seed that fails with the bug and passes without it: `known` if it still does, otherwise
@@ -245,6 +268,12 @@ pub fn hunt(place: BugLocation, known: Option<u64>, limit: u64) -> Option<(u64, 
 #[cfg(feature = "injected-bugs")]
 fn violation(place: BugLocation, seed: u64) -> Option<Violation> {
     let sound = options(place, seed);
+    let run = match place {
+        BugLocation::Store(StoreBug::DiscardedFiles | StoreBug::ReusedClusterId) => {
+            lost_majority::run
+        }
+        _ => run,
+    };
     let mut broken = sound.clone();
     broken.bug = Some(place);
     let violation = run(broken, false).violation?;
@@ -328,12 +357,6 @@ pub(crate) fn options(place: BugLocation, seed: u64) -> Options {
             batch_us: 10_000,
             ..with_clients
         },
-        BugLocation::Ensembles => Options {
-            relistings: 3_000,
-            spares: 2,
-            spare_role: Some(MemberRole::Voter),
-            ..without_clients
-        },
         BugLocation::Translation => Options {
             apache_links: 1_000,
             ..without_clients
@@ -399,6 +422,36 @@ fn storage_options(place: BugLocation, plain: Options) -> Options {
             crash_all: 300,
             partitions: 3_000,
             ..restless
+        },
+        BugLocation::Store(bug) => node_options(bug, plain),
+        _ => plain,
+    }
+}
+
+/// The options for a bug in roo-node.
+#[cfg(feature = "injected-bugs")]
+fn node_options(bug: StoreBug, plain: Options) -> Options {
+    match bug {
+        StoreBug::ForgottenEnsemble => Options {
+            relistings: 3_000,
+            spares: 2,
+            spare_role: Some(MemberRole::Voter),
+            ..plain
+        },
+        StoreBug::LateDynamicConfig => Options {
+            reconfigurations: 3_000,
+            disk_failures: 800,
+            ..plain
+        },
+        StoreBug::DiscardedFiles | StoreBug::ReusedClusterId => Options {
+            force_snapshot_sync: true,
+            ..lost_majority::options(plain.seed)
+        },
+        StoreBug::OvertakenProposals => Options {
+            max_hold_us: 10_000,
+            clients: 5,
+            transfers: 2_000,
+            ..plain
         },
         _ => plain,
     }

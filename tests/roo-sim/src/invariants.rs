@@ -85,6 +85,16 @@ impl Invariants {
         named("configuration", self.configuration.observe(fact))
     }
 
+    /// Passes a fact to the checkers that need no epochs. A standalone server has none, and uses the
+    /// zxids of unacknowledged transactions again after a crash.
+    pub fn observe_standalone(&mut self, fact: &Fact) -> Result<(), Violation> {
+        named(
+            "commit consistency (I-9)",
+            self.commit_consistency.observe(fact),
+        )?;
+        named("durability", self.durability.observe(fact))
+    }
+
     /// Passes a fact to the checkers that go through a server's history one transaction at a time.
     fn observe_order(&mut self, fact: &Fact) -> Result<(), Violation> {
         named("integrity (I-2)", self.integrity.observe(fact))?;

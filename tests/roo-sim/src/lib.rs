@@ -9,6 +9,7 @@
 //! goes wrong; [`damage`], disks that lie;
 //! [`fact`], what the checkers see; [`invariants`], the checkers; [`run`], a seed from
 //! its options to its verdict; [`slow`], runs in which everything is slow and nothing is broken;
+//! [`lost_majority`], runs in which emptied servers begin a second history;
 //! [`users`], processes that run the real client; [`recipes`], what they do with it, and its
 //! checkers; [`injected_bugs`], known bugs that must be found; [`traces`], runs for the specification.
 
@@ -20,6 +21,7 @@ pub mod faults;
 pub mod full_server;
 pub mod injected_bugs;
 pub mod invariants;
+pub mod lost_majority;
 pub mod network;
 pub mod options;
 pub mod oracle;

@@ -11,9 +11,9 @@ use std::time::Instant;
 
 use clap::Parser;
 use roo_sim::options::Options;
-use roo_sim::recipes;
 use roo_sim::run::{Verdict, run};
 use roo_sim::world::Counts;
+use roo_sim::{lost_majority, recipes};
 
 /// Runs seeds of the simulator
 #[derive(Parser)]
@@ -54,6 +54,12 @@ struct Arguments {
     /// Make every disk and link slow, break nothing, and check that nobody notices more than that
     #[arg(long)]
     slow: bool,
+    /// Run a standalone server
+    #[arg(long)]
+    standalone: bool,
+    /// Let two emptied servers begin a second history, and check that the third keeps the first
+    #[arg(long)]
+    lost_majority: bool,
     /// Make each known mistake of users in turn, and report the first seed that reveals it
     #[arg(long)]
     naive: bool,
@@ -86,12 +92,15 @@ impl Arguments {
     }
 
     /// The option that selects this kind of run.
-    const fn mode(&self) -> &'static str {
-        match (self.recipes, self.slow) {
-            (true, _) => " --recipes",
-            (false, true) => " --slow",
-            (false, false) => "",
-        }
+    fn mode(&self) -> &'static str {
+        let modes = [
+            (self.recipes, " --recipes"),
+            (self.slow, " --slow"),
+            (self.lost_majority, " --lost-majority"),
+            (self.standalone, " --standalone"),
+        ];
+        let selected = modes.into_iter().find(|(is_set, _)| *is_set);
+        selected.map_or("", |(_, option)| option)
     }
 
     fn jobs(&self) -> usize {
@@ -215,7 +224,14 @@ fn run_seed(
     if arguments.slow {
         return roo_sim::slow::run(seed, arguments.verbose);
     }
-    let options = Options::draw(seed);
+    if arguments.lost_majority {
+        return lost_majority::run(lost_majority::options(seed), arguments.verbose);
+    }
+    let options = if arguments.standalone {
+        Options::standalone(seed)
+    } else {
+        Options::draw(seed)
+    };
     if arguments.verbose {
         println!("{options:#?}");
     }

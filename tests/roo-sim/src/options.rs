@@ -117,6 +117,10 @@ pub struct Options {
     pub firewalls: usize,
     /// The number of zxids in an epoch.
     pub last_counter: u32,
+    /// How long a leader expects a sync to take when it holds back proposals; 0 if it never does.
+    pub max_hold_us: u64,
+    /// Whether there is one server without an ensemble; see [`Options::standalone`].
+    pub is_standalone: bool,
     /// The bug that is put back into every server.
     pub bug: Option<BugLocation>,
 }
@@ -164,8 +168,25 @@ impl Options {
         options.heartbeat_limit = rng.pick(&[2, 2, 3, 5]);
         // Nobody could follow a preferred server behind a firewall.
         options.has_priorities = options.firewalls == 0 && rng.chance(150);
+        if rng.chance(300) {
+            options.max_hold_us = options.sync_max_us.min(10_000);
+        }
         options.be_reasonable();
         options
+    }
+
+    /// Draws the options of a seed with a standalone server.
+    pub fn standalone(seed: u64) -> Self {
+        let drawn = Self::draw(seed);
+        Self {
+            is_standalone: true,
+            voters: 1,
+            observers: 0,
+            clients: 3,
+            quorum_reads: false,
+            max_hold_us: drawn.max_hold_us,
+            ..drawn.plain()
+        }
     }
 
     /// Raises the tick if a calm network and calm disks couldn't meet the timeouts: no ensemble
@@ -213,9 +234,6 @@ impl Options {
         self.stalls = rng.pick(&[0, 0, 0, 200]);
         self.backlog_bytes = rng.pick(&[0, 500, usize::MAX, usize::MAX]);
         self.has_lasting_faults = !self.is_changing() && self.firewalls == 0 && rng.chance(700);
-        if self.read_only_after_ms.is_some() {
-            self.max_unapplied_bytes = 0;
-        }
     }
 
     /// Whether trees change. No other fault may then take a server out of the majority, or keep it
@@ -281,7 +299,7 @@ impl Options {
     }
 
     /// The same options without reconfigurations, lost or damaged disks, lasting faults, groups, local
-    /// sessions, read-only servers, batches, Apache's packets, firewalls, short epochs and early
+    /// sessions, read-only servers, batches, held proposals, Apache's packets, firewalls, short epochs and early
     /// snapshots.
     pub const fn plain(mut self) -> Self {
         self.reconfigurations = 0;
@@ -297,6 +315,7 @@ impl Options {
         self.local_sessions = LocalSessions::Off;
         self.read_only_after_ms = None;
         self.batch_us = 0;
+        self.max_hold_us = 0;
         self.apache_links = 0;
         self.leaders_trust_blanks = false;
         self.firewalls = 0;
@@ -333,6 +352,7 @@ impl Options {
         }
     }
 
+    #[expect(clippy::too_many_lines, reason = "one line for each option")]
     fn draw_all(seed: u64, rng: &mut Rng) -> Self {
         let (tick_ms, delay_min_us) = (rng.pick(&[20, 50, 100, 200]), rng.pick(&[50, 200, 1000]));
         let (spread, sync_min_us) = (rng.pick(&[1, 3, 10, 30]), rng.pick(&[0, 100, 1000]));
@@ -402,6 +422,8 @@ impl Options {
             leaders_trust_blanks: false,
             firewalls: 0,
             last_counter: u32::MAX,
+            max_hold_us: 0,
+            is_standalone: false,
             bug: None,
         }
     }

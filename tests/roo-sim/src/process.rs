@@ -5,15 +5,15 @@
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 
+use roo_node::outbox::Outbox;
 use roo_proto::ensemble::Ensemble;
 use roo_proto::ids::{ServerId, Time, Zxid};
 use roo_replica::backlog::{Backlog, StorageQueue};
 use roo_replica::event::Event as ReplicaEvent;
-use roo_replica::peer_message::proposal_of;
 use roo_state::state::State;
 use roo_store::keys::Keys;
 use roo_store::sim_disk::SimDisk;
-use roo_zab::config::{Config, ConfiguredEnsemble, RecoveredState};
+use roo_zab::config::Config;
 use roo_zab::effect::Role;
 use roo_zab::message::LinkId;
 use roo_zab::{Effect, Event, Zab};
@@ -21,7 +21,6 @@ use roo_zab::{Effect, Event, Zab};
 use crate::damage::DiskHealth;
 use crate::fact::Entry;
 use crate::full_server::{Action, FullServer};
-use crate::injected_bugs::BugLocation;
 use crate::options::Options;
 use crate::storage::{StartupState, Storage};
 
@@ -129,6 +128,8 @@ pub struct Process {
     /// How far its wall clock is ahead of the world's, ms.
     pub wall_ahead_ms: i64,
     pub storage: Storage,
+    /// The messages and jobs that the process hasn't passed on yet.
+    pub outbox: Outbox<Vec<u8>>,
     /// The id of the next link that the server accepts.
     pub next_accepted: u64,
     /// How many effects it will execute before it crashes.
@@ -183,7 +184,8 @@ impl Process {
             batch: Vec::new(),
             clock,
             wall_ahead_ms: 0,
-            storage: Storage::new(disk(options), id, options, first),
+            storage: Storage::new(disk(options), options, first),
+            outbox: Outbox::default(),
             next_accepted: 1,
             crash_in: None,
             role: Role::Looking,
@@ -256,12 +258,6 @@ impl Process {
         }
     }
 
-    /// The ensemble with which the server starts.
-    pub fn ensemble_in(&self, found: &StartupState) -> Arc<Ensemble> {
-        let active = found.ensembles.active.clone();
-        active.map_or_else(|| Arc::clone(&self.storage.listed), Arc::new)
-    }
-
     /// Starts the process with what its disk holds.
     pub fn boot(
         &mut self,
@@ -271,60 +267,42 @@ impl Process {
         state: Option<State>,
         acts: &mut Vec<Action>,
     ) {
-        let ensemble = self.ensemble_in(&found);
+        self.safe_version = found.ensemble().version;
         self.log = found.history();
         self.durable.clone_from(&self.log);
         self.applied = found.loaded.entries;
         self.old_log = None;
-        let opened = found.opened;
-        self.state_zxid = opened.applied;
-        self.promised = opened.epochs.accepted;
-        self.safe_version = ensemble.version;
-        let listed = (options.relistings > 0).then(|| ConfiguredEnsemble {
-            ensemble: Arc::clone(&self.storage.listed),
-            has_served: found.ensembles.active.is_some(),
-        });
-        let unapplied = opened.unapplied.into_iter();
-        let unapplied = unapplied.map(|(zxid, record)| proposal_of(zxid, record.into()));
-        let recovered = RecoveredState {
-            accepted_epoch: opened.epochs.accepted,
-            current_epoch: opened.epochs.current,
-            applied: opened.applied,
-            unapplied: unapplied.collect(),
-            commit_mark: opened.commit_mark,
-            ensemble,
-            next_ensemble: found.ensembles.proposed.map(Arc::new),
-            recovering: opened.recovering,
-            is_forced: opened.is_forced,
-            witnessed: opened.witnessed,
-            configured: listed,
-        };
-        let recovered = if options.bug == Some(BugLocation::Ensembles) {
-            RecoveredState {
-                ensemble: Arc::clone(&self.storage.listed),
-                next_ensemble: None,
-                configured: None,
-                ..recovered
-            }
-        } else {
-            recovered
-        };
-        let mut zab = Zab::new(config(self.id, options), recovered, now);
-        if options.is_traced {
+        let mut node = found.node;
+        self.state_zxid = node.opened.applied;
+        self.promised = node.opened.epochs.accepted;
+        let mut zab = node.zab(config(self.id, options), now);
+        if let Some(zab) = zab.as_mut().filter(|_| options.is_traced) {
             zab.enable_trace();
         }
         #[cfg(feature = "injected-bugs")]
-        if let Some(BugLocation::Zab(bug)) = options.bug {
+        if let (Some(zab), Some(crate::injected_bugs::BugLocation::Zab(bug))) =
+            (&mut zab, options.bug)
+        {
             zab.set_injected_bugs(roo_zab::injected_bugs::InjectedBugs::with(bug));
         }
         let Some(state) = state else {
+            let Some(mut zab) = zab else { return };
             let mut effects: Vec<Effect> = Vec::new();
             zab.start(now, &mut effects);
             acts.extend(effects.into_iter().map(Action::Zab));
             self.subject = Some(Subject::Zab(Box::new(zab)));
             return;
         };
-        let mut full_server = FullServer::new(options, zab, self.id.0, self.life, state, now);
+        let replica = node.replica(
+            FullServer::config(options, self.id.0, self.life),
+            zab,
+            &state,
+            now,
+        );
+        if options.is_standalone {
+            acts.push(Action::Role(replica.role()));
+        }
+        let mut full_server = FullServer::new(options, replica, state);
         full_server.start(now, acts);
         self.subject = Some(Subject::FullServer(Box::new(full_server)));
     }
@@ -343,6 +321,7 @@ impl Process {
         self.receiving.clear();
         self.sending.clear();
         self.storage.stop();
+        self.outbox = Outbox::default();
         self.backlog.release(self.storage_queue());
         self.is_throttled = false;
     }

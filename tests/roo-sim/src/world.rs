@@ -1,9 +1,11 @@
 //! The simulated world: the clock, the event queue, and the network between the processes. Events
 //! happen in one thread, ordered by virtual time, then by when they were scheduled.
 
+mod cluster_ids;
 mod disks;
 pub(crate) mod ensembles;
 mod event_queue;
+mod outboxes;
 mod servers;
 mod starts;
 mod wires;
@@ -73,6 +75,10 @@ pub enum SimEvent {
         server: usize,
         life: u64,
         lane: usize,
+    },
+    /// A leader has held back its proposals for long enough.
+    HoldEnded {
+        server: usize,
     },
     /// Another part of a snapshot can be sent.
     Slice {
@@ -214,6 +220,11 @@ pub struct World {
     pub next_conn: u64,
     /// The full servers that have led, with the epoch.
     led: BTreeSet<(usize, u32)>,
+    /// The cluster id of each epoch's leader.
+    cluster_ids: BTreeMap<u32, u64>,
+    /// Whether emptied servers have begun a second history; see [`crate::lost_majority`]. The checkers
+    /// that assume a single history are off then.
+    pub has_two_histories: bool,
     /// Whether clients have stopped sending requests.
     pub is_quiet: bool,
     /// Whether the faults have gone beyond what the protocol promises to tolerate. That ends the run.
@@ -264,6 +275,8 @@ impl World {
             shown: BTreeMap::new(),
             next_conn: 1,
             led: BTreeSet::new(),
+            cluster_ids: BTreeMap::new(),
+            has_two_histories: false,
             is_quiet: false,
             is_beyond_model: false,
             users: Users::default(),
@@ -325,6 +338,7 @@ impl World {
             SimEvent::User(_) => (17, 0, 0),
             SimEvent::ReadIndexConfirmed { server, .. } => (18, *server, 0),
             SimEvent::Batch { server, .. } => (19, *server, 0),
+            SimEvent::HoldEnded { server } => (20, *server, 0),
             SimEvent::Workload => (9, 0, 0),
             SimEvent::Fault(_) => (10, 0, 0),
         };
@@ -348,11 +362,15 @@ impl World {
 
     /// Passes a fact to the invariant checkers.
     pub fn observe(&mut self, fact: &Fact) {
-        if !self.has_ended()
-            && let Err(violation) = self.invariants.observe(fact)
-        {
-            self.violation = Some(violation);
+        if self.has_ended() || self.has_two_histories {
+            return;
         }
+        let result = if self.options.is_standalone {
+            self.invariants.observe_standalone(fact)
+        } else {
+            self.invariants.observe(fact)
+        };
+        self.violation = result.err();
     }
 
     /// Records a violation, unless there already is one.
@@ -384,6 +402,7 @@ impl World {
                 if process.life == life && process.deadline == Some(self.now) {
                     process.deadline = None;
                     self.give(server, Event::DeadlineReached);
+                    self.settle_cluster_id(server);
                     if self.options.relistings > 0 {
                         self.obey_lists(server);
                     }
@@ -425,6 +444,7 @@ impl World {
                 }
             }
             SimEvent::User(event) => self.on_user(event),
+            SimEvent::HoldEnded { server } => self.start_disk(server),
             SimEvent::Workload => self.on_workload(),
             SimEvent::Fault(fault) => self.on_fault(fault),
         }

@@ -258,6 +258,8 @@ fn simulation(size: Size) -> Result<()> {
     crate::sim(&["--seed", "1", "--seeds", seeds])?;
     crate::sim(&["--recipes", "--seed", "1", "--seeds", "60"])?;
     crate::sim(&["--slow", "--seed", "1", "--seeds", "100"])?;
+    crate::sim(&["--standalone", "--seed", "1", "--seeds", "100"])?;
+    crate::sim(&["--lost-majority", "--seed", "1", "--seeds", "100"])?;
     crate::sim(&["--injected-bugs", "--check"])
 }
 

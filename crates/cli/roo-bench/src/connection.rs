@@ -248,7 +248,7 @@ impl<T: Copy> Connection<T> {
             let mut on_bytes = |bytes: &[u8]| {
                 let missing = wire::CREDENTIALS_END - self.credentials.len();
                 self.credentials.extend(bytes.iter().take(missing));
-                deframer.feed(bytes, |head| on_message(self.to_message(head)?))
+                deframer.feed(bytes, |head| on_message(self.match_reply(head)?))
             };
             match &mut tls {
                 Some(tls) => tls
@@ -270,7 +270,7 @@ impl<T: Copy> Connection<T> {
     }
 
     /// Classifies an incoming frame, and matches a reply with its request.
-    fn to_message(&mut self, head: ReplyHead) -> Result<Message<T>> {
+    fn match_reply(&mut self, head: ReplyHead) -> Result<Message<T>> {
         if !self.handshake_done {
             if self.is_resuming && head.session_timeout_ms <= 0 {
                 self.is_expired = true;

@@ -83,7 +83,7 @@ Examples:
     Pull(PullArguments),
 }
 
-/// What both directions know.
+/// The options that `push` and `pull` have in common.
 #[derive(Args, Clone, Debug)]
 struct CommonArguments {
     /// Keep running and copy every change

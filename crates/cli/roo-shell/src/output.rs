@@ -14,7 +14,7 @@ pub struct Output {
     out: BufWriter<Stdout>,
     /// Whether control characters are escaped, as they must be for a terminal.
     escapes: bool,
-    /// Whether everything is flushed at once.
+    /// Whether all output is flushed immediately.
     flushes: bool,
     /// Whether colours are wanted.
     pub(crate) colours: bool,

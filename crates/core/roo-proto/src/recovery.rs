@@ -150,3 +150,24 @@ pub fn snapshot_may_lose_records(zxid: Zxid, last: Zxid, proposed: Option<i64>) 
 
 /// For each voter, a committed zxid that it is known to have had on disk.
 pub type WitnessedZxids = BTreeMap<ServerId, Zxid>;
+
+/// Identifies the cluster that a server's data belongs to. Servers compare it in their handshake.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct ClusterId {
+    /// A random number.
+    pub id: u64,
+    /// Whether the id is final: all later leaders of this cluster will use it.
+    pub is_settled: bool,
+    /// Whether the id was chosen while the cluster had no data. If so, it distinguishes this
+    /// cluster from all others even before it's final, unlike an id that was assigned to existing
+    /// data.
+    pub is_original: bool,
+}
+
+impl ClusterId {
+    /// Whether two servers with these ids must refuse to connect to each other.
+    #[must_use]
+    pub const fn conflicts_with(self, other: Self) -> bool {
+        self.is_settled && other.is_settled && self.id != other.id
+    }
+}

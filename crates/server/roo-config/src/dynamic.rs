@@ -17,17 +17,13 @@ use roo_peer::Listen;
 use roo_proto::ensemble::{Ensemble, parse_text_version, text_version};
 use roo_proto::ids::ServerId;
 use roo_store::disk::OsDisk;
+use roo_store::ensemble_file::{FALLBACK_FILE, FALLBACK_NEXT_FILE};
 use roo_store::error::StoreError;
 use roo_store::small_file;
 use thiserror::Error;
 
 use super::properties;
 use crate::port::Port;
-
-/// The file name of [`ConfigFiles::fallback_path`].
-pub const FALLBACK_FILE: &str = "roo.dynamic";
-/// The file name of [`ConfigFiles::fallback_next_path`].
-pub const FALLBACK_NEXT_FILE: &str = "roo.dynamic.next";
 
 /// The files that belong to one `zoo.cfg`.
 #[derive(Clone, Debug, PartialEq, Eq)]

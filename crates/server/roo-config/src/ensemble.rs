@@ -40,8 +40,6 @@ settings! {
         /// The addresses of the configured ensemble, regardless of what the data directory has
         /// stored.
         endpoints: Endpoints = Endpoints::new(),
-        /// Whether `ensemble` is the one in which this server last served.
-        has_served: bool = false,
         /// An ensemble that was proposed before the last stop, and may not be active yet. It's
         /// newer than `ensemble`.
         next_ensemble: Option<Ensemble> = None,

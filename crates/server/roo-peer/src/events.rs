@@ -6,25 +6,13 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use roo_proto::ids::ServerId;
+pub use roo_proto::recovery::ClusterId;
 use roo_replica::peer_message::PeerMessage;
 use roo_zab::message::LinkId;
 use roo_zab::{Notification, PeerKind};
 use tokio::sync::{OwnedSemaphorePermit, oneshot};
 
 use crate::error::StartError;
-
-/// Identifies the cluster that a server's data belongs to. Servers compare it in their handshake.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct ClusterId {
-    /// A random number.
-    pub id: u64,
-    /// Whether the id is final: all later leaders of this cluster will use it.
-    pub is_settled: bool,
-    /// Whether the id was chosen while the cluster had no data. If so, it distinguishes this
-    /// cluster from all others even before it's final, unlike an id that was assigned to existing
-    /// data.
-    pub is_original: bool,
-}
 
 /// The ports on which a server accepts clients. The `server.N` lines don't have to list them.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]

@@ -227,7 +227,7 @@ pub struct SecretConfig {
 
 impl fmt::Debug for SecretConfig {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Trust")
+        f.debug_struct("SecretConfig")
             .field("proven", &self.proven)
             .finish_non_exhaustive()
     }

@@ -1,14 +1,12 @@
 //! Runs the replica, and connects it to the other servers.
 //!
 //! - `replica_loop`: the replica thread, which `replica_metrics` observes
-//! - [`group_commit`][]: batches writes so that they share one disk sync
 //! - `dispatcher`: sends replies and watch events
 //! - [`member`][]: sets up Zab and the links to other servers, which `peer_logins` authenticates
 //! - [`peer_inbox`][]: messages from other servers
 //! - `history_thread`: reads the log for learners
 
 pub(crate) mod dispatcher;
-pub mod group_commit;
 pub(crate) mod history_thread;
 pub mod member;
 pub mod peer_inbox;

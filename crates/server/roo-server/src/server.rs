@@ -15,6 +15,7 @@ use std::sync::atomic::Ordering;
 use std::sync::mpsc::{self, Receiver, Sender, SyncSender};
 use std::sync::{Arc, OnceLock};
 use std::thread::{self, JoinHandle};
+use std::time::Instant;
 
 use mio::{Poll, Waker};
 use parking_lot::Mutex;
@@ -25,17 +26,14 @@ use roo_base::thread::spawn;
 use roo_config::dynamic::ConfigFiles;
 use roo_config::port::Port;
 use roo_config::{ServerConfig, encryption_keys, keys};
+use roo_node::start::{Node, OnDamage, TreeSummary};
+use roo_node::worker::StorageWorker;
 use roo_peer::PeerLinks;
 use roo_peer::secret::SecretConfig;
 use roo_replica::Replica;
 use roo_replica::backlog::Backlog;
-use roo_replica::durable_log::DurableLog;
-use roo_store::data_dir::{self, DataDir};
+use roo_store::data_dir::DataDir;
 use roo_store::disk::{Disk, DiskLock};
-use roo_store::error::StoreError;
-use roo_store::identity::Identity;
-use roo_store::retention::{self, Exemptions};
-use roo_store::store::Store;
 use roo_telemetry::audit::AuditLog;
 use roo_telemetry::audit::line::Outcome;
 use roo_telemetry::audit::writer::AuditThread;
@@ -50,7 +48,6 @@ use crate::admin::{Admin, client_port, disk_thread, four_letter_words, handover,
 use crate::client::administration::{Call, WordRequest};
 use crate::client::io_thread::{IoThread, WAKE};
 use crate::client::listener::{ClientListener, ClientPorts};
-use crate::replication::group_commit::AdaptiveGroupCommit;
 use crate::replication::history_thread::HistoryThread;
 use crate::replication::member::{self, Peers};
 use crate::replication::peer_inbox::SliceChannel;
@@ -59,19 +56,17 @@ use crate::replication::replica_metrics::ReplicaMetrics;
 use crate::shared::applied_state::AppliedState;
 use crate::shared::backup_state::BackupState;
 use crate::shared::clients::Clients;
-use crate::shared::cluster_id;
 use crate::shared::inbox::Input;
 use crate::shared::io_handle::IoHandle;
 use crate::shared::snapshot_publisher::SnapshotPublisher;
 use crate::shared::{EnsembleView, Shared};
 pub use crate::start_error::StartError;
 use crate::storage::backup::BackupThread;
-use crate::storage::ensemble_files::{self, DynamicFiles};
-use crate::storage::history_replacement::HistoryReplacement;
+use crate::storage::host::ServerHost;
 use crate::storage::scrub_thread::ScrubThread;
 use crate::storage::snapshot_requests::SnapshotRequester;
-use crate::storage::snapshot_thread::{Purge, SnapshotInput, SnapshotThread, remove_replaced};
-use crate::storage::storage_thread::{MemberFiles, Storage};
+use crate::storage::snapshot_thread::{Purge, SnapshotInput, SnapshotThread};
+use crate::storage::storage_thread::Storage;
 pub use data::{CheckedData, check_data};
 use data::{StoredData, open_dir};
 use logins::logins;
@@ -85,10 +80,6 @@ const ADMIN_QUEUE: usize = 32;
 
 /// Bytes of records that may wait for this server's disk before it stops reading from the leader.
 const STORAGE_QUEUE_BYTES: usize = 64 * 1024 * 1024;
-
-/// The free disk space that a server needs at its start to accept writes. With less, the first
-/// write could fill the disk and stop the server.
-const FREE_BYTES_TO_START: u64 = 1 << 20;
 
 /// Snapshots that may wait to be written or sent.
 const SNAPSHOT_QUEUE: usize = 32;
@@ -198,41 +189,40 @@ impl BoundServer {
         let StoredData {
             trust,
             passwords,
-            identity,
-            store,
+            node,
             loaded,
-        } = StoredData::read(&mut config, &disk, &dir, clock, true)?;
-        let (last, fresh) = (store.last(), loaded.opened.snapshot.is_none());
-        let snapshot_due = loaded.opened.replayed.records > 0;
+        } = StoredData::read(&mut config, &disk, &dir, clock, OnDamage::Recover)?;
+        let (last, health) = (node.store.last(), node.store.health().clone());
         let (polls, io) = io_parts(&config)?;
-        let purge = Purge::of(&config);
-        let has_disk_space = has_disk_space(disk.as_ref(), &dir, purge.as_ref(), &identity, clock)?;
+        let (mut node, worker) = node.finish(TreeSummary::of(&loaded.state))?;
         let stats = Arc::new(ServerStats::default());
-        loaded.record_stats(&stats);
-        let (keys, state, opened) = (passwords.keys, &loaded.state, loaded.opened);
-        let replica = replica(&config, keys, &dir, state, opened, clock, has_disk_space);
-        let cluster_id = data::cluster_id_tracker(&disk, &config, identity, &store, &loaded.state)?;
+        loaded.record_stats(&node.opened, &stats);
+        let replica = replica(
+            &config,
+            passwords.keys,
+            &mut node,
+            &loaded.state,
+            clock.now(),
+        );
         let (sasl, keytab) = logins(&config)?;
         let backup = BackupState::new(&config, last).map(Arc::new);
         let traces = Traces::start(&config.traces, clock)?.map(Arc::new);
-        let epoch = replica.zab().map_or(0, |zab| zab.status().epoch);
-        let log = DurableLog::new(last, epoch);
         let config = Arc::new(config);
         let shared = Arc::new(Shared {
             config: Arc::new(Mutex::new(Arc::clone(&config))),
             disk,
             dir: Arc::new(dir),
             state: Arc::new(AppliedState::new(loaded.state)),
-            publisher: Arc::new(SnapshotPublisher::new(log)),
-            health: Arc::new(Mutex::new(store.health().clone())),
+            publisher: Arc::new(SnapshotPublisher::new(node.durable_log())),
+            health: Arc::new(Mutex::new(health)),
             sync_timer: Arc::new(SyncTimer::new(clock)),
             disk_usage: DiskUsageCache::default(),
             scrub: Arc::default(),
             has_digest_mismatch: false.into(),
             has_secret_passwords: passwords.are_secret,
             ensemble: Arc::new(EnsembleView {
-                cluster_id,
-                is_member: config.ensemble.is_some() && has_disk_space,
+                cluster_id: Arc::clone(&node.cluster_id),
+                is_member: replica.zab().is_some(),
                 role: Mutex::new((replica.role(), clock.now())),
                 active: Mutex::new(member::initial_ensemble(&config)),
                 was_removed: false.into(),
@@ -254,12 +244,11 @@ impl BoundServer {
         });
         let starter = Starter {
             config,
-            purge,
             shared,
             trust,
-            has_disk_space,
+            node,
         };
-        starter.start(self.ports, polls, replica, store, fresh, snapshot_due)
+        starter.start(self.ports, polls, replica, worker)
     }
 }
 
@@ -419,41 +408,12 @@ fn join(thread: JoinHandle<()>) {
     }
 }
 
-/// Whether the disk has room for the first writes. If not, removes old files and checks again.
-fn has_disk_space(
-    disk: &dyn Disk,
-    dir: &DataDir,
-    purge: Option<&Purge>,
-    identity: &Identity,
-    clock: Clock,
-) -> Result<bool, StoreError> {
-    let has_disk_space = || data_dir::has_disk_space(disk, &dir.logs, FREE_BYTES_TO_START);
-    if has_disk_space()? {
-        return Ok(true);
-    }
-    if let Some(purge) = purge {
-        let exempt = cluster_id::purge_exempt_upto(identity, purge.is_configured, clock.wall());
-        let exempt = Exemptions {
-            upto: exempt,
-            unsaved: None,
-        };
-        retention::purge(disk, dir, purge.retain, exempt)?;
-        if has_disk_space()? {
-            return Ok(true);
-        }
-    }
-    remove_replaced(disk, dir, clock.wall());
-    has_disk_space()
-}
-
 /// Everything needed to start the server's threads.
 struct Starter {
     config: Arc<ServerConfig>,
-    purge: Option<Purge>,
     shared: Arc<Shared>,
     trust: Option<SecretConfig>,
-    /// If false, the server writes nothing, and restarts when the disk has room.
-    has_disk_space: bool,
+    node: Node,
 }
 
 impl Starter {
@@ -462,22 +422,15 @@ impl Starter {
         ports: ClientPorts,
         polls: Vec<Poll>,
         replica: Replica,
-        store: Store,
-        fresh: bool,
-        snapshot_due: bool,
+        worker: StorageWorker,
     ) -> Result<(RunningServer, Vec<IoThread>), StartError> {
         let (address, secure_address) = (ports.address(Port::Client), ports.address(Port::Secure));
-        let member_files = self.member_files();
-        let storage = Arc::new(Storage::new(
-            self.shared.storage_context(),
-            store,
-            member_files,
-        ));
+        let storage = Arc::new(Storage::new(worker, self.storage_host()));
         let ensemble = self
             .config
             .ensemble
             .as_ref()
-            .filter(|_| self.has_disk_space);
+            .filter(|_| self.node.has_disk_space);
         let connect =
             |ensemble| member::connect(&self.config, ensemble, self.trust.clone(), &self.shared);
         let peers = ensemble.map(connect).transpose()?;
@@ -490,12 +443,8 @@ impl Starter {
         let admin = Arc::new(admin);
         let (snapshots, snapshot_inbox) = mpsc::sync_channel(SNAPSHOT_QUEUE);
         let snapshot_thread = self.snapshot_thread(snapshot_inbox, links.clone());
-        // Apache does not start from logs alone, so a new database needs its first snapshot
-        // before its first record.
-        if fresh && self.has_disk_space {
-            snapshot_thread.write(|_| ControlFlow::Continue(()))?;
-        }
-        self.remove_initialize_file()?;
+        let write_snapshot = || snapshot_thread.write(|_| ControlFlow::Continue(()));
+        self.node.create_database(|| write_snapshot().map(drop))?;
         self.warn_of_settings();
         let (words, word_inbox) = mpsc::sync_channel(FOUR_LETTER_QUEUE);
         let (calls, call_inbox) = mpsc::sync_channel(ADMIN_QUEUE);
@@ -506,8 +455,7 @@ impl Starter {
         let history = self.spawn_history(links.as_ref(), &mut threads)?;
         let replica_thread = self.spawn_replica(replica, &storage, &snapshots, peers, history)?;
         threads.push(spawn("snapshots", move || snapshot_thread.run())?);
-        // Only on a standalone server: a member's state may have transactions that aren't committed.
-        if snapshot_due && links.is_none() && self.has_disk_space {
+        if self.node.is_snapshot_due() {
             // The channel is empty, since no other thread uses it yet.
             let _ = snapshots.try_send(SnapshotInput::Take);
         }
@@ -516,7 +464,7 @@ impl Starter {
         let certificates = certificate_watch::start(&self.shared, &self.config, &mut threads)?;
         self.spawn_scrub(&storage, &snapshots, &mut threads)?;
         let backup = self.backup_thread(&snapshots);
-        let backup = backup.start(self.has_disk_space, &mut threads)?;
+        let backup = backup.start(self.node.has_disk_space, &mut threads)?;
         let server = RunningServer {
             shared: self.shared,
             admin,
@@ -607,8 +555,8 @@ impl Starter {
             shared: self.shared.storage_context(),
             inbox,
             links,
-            purge: self.purge,
-            is_disk_full: !self.has_disk_space,
+            purge: Purge::of(&self.config),
+            is_disk_full: !self.node.has_disk_space,
         }
     }
 
@@ -619,7 +567,7 @@ impl Starter {
         snapshots: &SyncSender<SnapshotInput>,
         threads: &mut Vec<JoinHandle<()>>,
     ) -> io::Result<()> {
-        if self.has_disk_space && ensemble_files::keeps_log(&self.config) {
+        if self.node.has_disk_space && self.node.config.keeps_log() {
             let thread = ScrubThread {
                 shared: self.shared.storage_context(),
                 storage: Arc::clone(storage),
@@ -656,36 +604,17 @@ impl Starter {
         files.filter(|_| self.config.reconfig_enabled)
     }
 
-    /// Removes the file `initialize`, which is valid for one start. A member's store does that
-    /// when it opens.
-    fn remove_initialize_file(&self) -> Result<(), StoreError> {
-        match self.config.ensemble {
-            None if self.has_disk_space => {
-                self.shared.dir.remove_initialize(self.shared.disk.as_ref())
-            }
-            None | Some(_) => Ok(()),
-        }
-    }
-
-    /// What the storage thread needs in an ensemble.
-    fn member_files(&self) -> Option<MemberFiles> {
-        let ensemble = self.config.ensemble.as_ref()?;
-        let dynamic = DynamicFiles {
-            files: self.rewritable_config_files(),
-            configured: ensemble.clone(),
-            keeps_log: ensemble_files::keeps_log(&self.config),
+    fn storage_host(&self) -> ServerHost {
+        let host = ServerHost {
+            shared: self.shared.storage_context(),
             listener: ClientListener {
                 io: Arc::clone(&self.shared.clients.io[0]),
                 ports_in_line: Mutex::default(),
             },
         };
         // The active ensemble may give this server a client address that its configuration lacks.
-        dynamic.update_client_ports(&ensemble.ensemble);
-        let shared = self.shared.storage_context();
-        Some(MemberFiles {
-            replacement: HistoryReplacement { shared },
-            dynamic,
-        })
+        host.update_client_ports(&member::initial_ensemble(&self.config));
+        host
     }
 
     fn spawn_storage(storage: &Arc<Storage>) -> io::Result<JoinHandle<()>> {
@@ -711,10 +640,10 @@ impl Starter {
             snapshots: snapshots.clone(),
             peers,
             history,
-            keeps_log: ensemble_files::keeps_log(&self.config),
+            keeps_log: self.node.config.keeps_log(),
             metrics: ReplicaMetrics::new(&self.shared),
             backlog: Backlog::new(STORAGE_QUEUE_BYTES),
-            group_commit: AdaptiveGroupCommit::default(),
+            started: Instant::now(),
         };
         spawn("replica", move || {
             let _guard = ExitOnPanic("replica");

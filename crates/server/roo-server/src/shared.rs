@@ -5,7 +5,7 @@
 //! - [`clients`][]: all connections, with their [`tenants`], `throttle` and [`recent_disconnects`]
 //! - [`io_handle`][]: what an I/O thread shares, with its [`sampler`]
 //! - [`local`][]: connections inside the process
-//! - [`peer_table`] and [`cluster_id`]: what is known about the other servers
+//! - [`peer_table`][]: what is known about the other servers
 //! - `snapshot_publisher`, [`backup_state`] and `scrub_state`: coordination with the snapshot,
 //!   backup and scrub threads
 //!
@@ -14,7 +14,6 @@
 pub mod applied_state;
 pub mod backup_state;
 pub mod clients;
-pub mod cluster_id;
 pub(crate) mod inbox;
 pub mod io_handle;
 pub mod local;
@@ -36,6 +35,7 @@ use parking_lot::Mutex;
 use roo_base::clock::Clock;
 use roo_base::memory::Memory;
 use roo_config::ServerConfig;
+use roo_node::cluster_id::ClusterIdTracker;
 use roo_proto::ensemble::Ensemble;
 use roo_proto::ids::{ServerId, Time};
 use roo_replica::Role;
@@ -54,7 +54,6 @@ use roo_zab::PeerKind;
 use self::applied_state::AppliedState;
 use self::backup_state::BackupState;
 use self::clients::Clients;
-use self::cluster_id::ClusterIdTracker;
 use self::inbox::Inbox;
 use self::peer_table::PeerTable;
 use self::scrub_state::ScrubState;
@@ -138,7 +137,7 @@ impl Shared {
 /// What this server knows about its ensemble.
 pub struct EnsembleView {
     /// The cluster ids of this server and of its peers.
-    pub(crate) cluster_id: ClusterIdTracker,
+    pub(crate) cluster_id: Arc<ClusterIdTracker>,
     /// Whether this server takes part in an ensemble.
     pub(crate) is_member: bool,
     /// The role of this server, and since when.

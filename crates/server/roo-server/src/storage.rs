@@ -2,34 +2,86 @@
 //! snapshots.
 //!
 //! - [`loading`][]: loads the state
-//! - [`storage_thread`][]: writes the log, and [`overlap`] decides whether its syncs overlap
+//! - `storage_thread`: writes the log, and [`overlap`] decides whether its syncs overlap
 //! - `snapshot_thread`: writes snapshots, also for [`snapshot_requests`]
-//! - [`history_replacement`][]: truncates or replaces the history when the leader requires it
-//! - [`ensemble_files`][]: the files that record the ensemble
-//! - [`clones`][]: keeps a copy of a data directory away from the original's ensemble
+//! - `host`: connects the storage worker of `roo-node` to the rest of the server
 //! - `scrub_thread`: checks and repairs files
 //! - `backup`: uploads changes to a directory or object storage
 //! - [`disk_space`][]: warns of full disks
 
 pub(crate) mod backup;
-pub mod clones;
 pub mod disk_space;
-pub mod ensemble_files;
-pub mod history_replacement;
+pub(crate) mod host;
 pub mod loading;
 pub mod overlap;
 pub(crate) mod scrub_thread;
 pub mod snapshot_requests;
 pub(crate) mod snapshot_thread;
-pub mod storage_thread;
+pub(crate) mod storage_thread;
 
 use roo_base::memory::Memory;
 use roo_base::random::random;
 use roo_config::ServerConfig;
 use roo_config::auth::SASL;
 use roo_history::snapshot::LoadSettings;
+use roo_node::config::{MemberConfig, NodeConfig};
 use roo_proto::acl::Id;
 use roo_state::rules::{ReadLimits, Rules};
+use roo_store::log::writer::LogOptions;
+
+use self::snapshot_thread::Purge;
+
+/// See [`NodeConfig::max_unapplied_bytes`].
+const UNAPPLIED_BYTES: usize = 64 << 20;
+
+/// Free bytes that a server needs on its disk to accept writes. With less, its first client could
+/// make it stop.
+const FREE_BYTES_TO_START: u64 = 1 << 20;
+
+/// The settings that affect the server's files.
+#[must_use]
+pub fn node_config(config: &ServerConfig) -> NodeConfig {
+    NodeConfig {
+        data_dir: config.data_dir.clone(),
+        data_log_dir: config.data_log_dir.clone(),
+        creates_directories: config.datadir_autocreate,
+        creates_database: config.db_autocreate,
+        trusts_logs_alone: config.snapshot_trust_empty,
+        log: LogOptions {
+            preallocate: config.pre_alloc_size,
+            size_limit: config.txn_log_size_limit,
+            force_sync: config.force_sync,
+            direct: config.direct_io,
+        },
+        max_record_bytes: config.max_record_bytes(),
+        max_unapplied_bytes: UNAPPLIED_BYTES,
+        max_batch_records: match config.group_commit.max_batch {
+            0 => usize::MAX,
+            limit => limit,
+        },
+        min_free_bytes: FREE_BYTES_TO_START,
+        snapshot_compression: config.snapshot_compression,
+        purge: Purge::of(config).map(|purge| purge.policy),
+        member: config.ensemble.as_ref().map(|member| MemberConfig {
+            me: member.me,
+            ensemble: member.ensemble.clone(),
+            next_ensemble: member.next_ensemble.clone(),
+            configured: member.configured.clone(),
+            has_served: false,
+            endpoints: member.endpoints.clone(),
+            reconfig_enabled: config.reconfig_enabled,
+            is_unlisted_observer: member.is_unlisted_observer,
+            sync_enabled: member.sync_enabled,
+            read_only_mode: member.read_only_mode,
+        }),
+    }
+}
+
+/// Whether the server writes a log and snapshots; see [`NodeConfig::keeps_log`].
+#[must_use]
+pub fn keeps_log(config: &ServerConfig) -> bool {
+    node_config(config).keeps_log()
+}
 
 /// The capacity of the change buffer, which holds recent changes. It's deducted from the memory
 /// available to the tree.

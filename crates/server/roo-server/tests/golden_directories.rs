@@ -10,7 +10,7 @@ use roo_history::snapshot::LoadSettings;
 use roo_proto::connect::session_password;
 use roo_proto::ids::SessionId;
 use roo_proto::ids::WallTime;
-use roo_server::storage::loading::{LoadedState, load};
+use roo_server::storage::loading::{LoadedState, TreeLoader};
 use roo_state::state::State;
 use roo_store::data_dir::DataDir;
 use roo_store::disk::{Disk, OsDisk};
@@ -36,7 +36,7 @@ fn copy(name: &str) -> tempfile::TempDir {
     copy
 }
 
-fn open(dir: &Path) -> Result<LoadedState, StoreError> {
+fn open(dir: &Path) -> Result<Loaded, StoreError> {
     let disk: Arc<dyn Disk> = Arc::new(OsDisk);
     let data_dir = DataDir::open(disk.as_ref(), dir, dir, false)?;
     let settings = LoadSettings {
@@ -53,7 +53,23 @@ fn open(dir: &Path) -> Result<LoadedState, StoreError> {
         now: WallTime(0),
         date: String::new(),
     };
-    load(&disk, &data_dir, &settings, &store).map(|(_, loaded)| loaded)
+    let mut loader = TreeLoader::new(disk.as_ref(), &data_dir, settings);
+    let (_, opened) = recovery::open(&disk, &data_dir, &store, &mut loader)?;
+    let LoadedState {
+        state, mismatches, ..
+    } = loader.into_state();
+    Ok(Loaded {
+        state,
+        mismatches,
+        opened,
+    })
+}
+
+#[derive(Debug)]
+struct Loaded {
+    state: State,
+    mismatches: u64,
+    opened: recovery::OpenReport,
 }
 
 fn hex(bytes: &[u8]) -> String {
@@ -85,7 +101,7 @@ fn node(state: &State, path: &str) -> Value {
     })
 }
 
-fn compare(name: &str, loaded: &LoadedState, expected: &Value) {
+fn compare(name: &str, loaded: &Loaded, expected: &Value) {
     let state = &loaded.state;
     assert_eq!(
         state.last_zxid().to_string(),

@@ -241,13 +241,12 @@ pub fn has_disk_space(disk: &dyn Disk, dir: &Path, bytes: u64) -> Result<bool, S
 }
 
 fn write_zeros(disk: &dyn Disk, path: &Path, bytes: u64) -> io::Result<()> {
-    const CHUNK_BYTES: usize = 1 << 20;
-    let zeros = vec![0; CHUNK_BYTES];
+    let zeros = vec![0; usize::try_from(bytes).unwrap_or(usize::MAX).min(1 << 20)];
     let mut file = disk.open(path, OpenMode::Create)?;
     let mut end = 0;
     while end < bytes {
         file.write_at(end, &zeros)?;
-        end += CHUNK_BYTES as u64;
+        end += zeros.len() as u64;
     }
     // Some file systems only report that they are full when the file is synced. But a sync would
     // delay every start, so skip it if there is plenty of free space.

@@ -13,6 +13,10 @@ use crate::small_file;
 
 /// The name of the file.
 pub const NAME: &str = "roo.ensemble";
+/// The file in `dataDir` that holds the dynamic configuration if the server can't write beside `zoo.cfg`.
+pub const FALLBACK_FILE: &str = "roo.dynamic";
+/// The counterpart of [`FALLBACK_FILE`] for a proposed ensemble.
+pub const FALLBACK_NEXT_FILE: &str = "roo.dynamic.next";
 /// Maximum length of the file.
 const MAX_TEXT: usize = 1 << 20;
 const HEADER_COMMENT: &str =

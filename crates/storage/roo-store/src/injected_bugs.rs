@@ -1,8 +1,8 @@
-//! Bugs that can be injected into the store, to prove that the simulator finds them.
+//! Bugs that can be injected into the store and into `roo-node`, to prove that the simulator finds them.
 //!
 //! This requires the feature `injected-bugs`. Without it, the compiler removes the buggy code.
 
-/// A bug of the store.
+/// A bug in the code between the replica and the disk.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Bug {
     /// The first record of an epoch is accepted after any record, so a log that has lost the end of
@@ -24,6 +24,18 @@ pub enum Bug {
     /// A start relies on `roo.ensemble` without syncing its directory, so a power failure can bring
     /// back the previous file.
     UnsyncedEnsemble,
+    /// A start ignores `roo.ensemble`, and counts quorums by the configured ensemble.
+    ForgottenEnsemble,
+    /// The current epoch is stored before the leader's cluster id.
+    LateClusterId,
+    /// `roo.ensemble` is written before the dynamic configuration.
+    LateDynamicConfig,
+    /// The files that a leader's history replaces are always deleted instead of being moved aside.
+    DiscardedFiles,
+    /// A member that starts without data keeps the cluster id of the history that it has lost.
+    ReusedClusterId,
+    /// Any message may overtake the proposals that are held back for a shared sync.
+    OvertakenProposals,
 }
 
 #[cfg(feature = "injected-bugs")]
@@ -39,11 +51,14 @@ pub fn set(bug: Option<Bug>) {
 
 /// Whether `bug` is injected on this thread.
 #[cfg(feature = "injected-bugs")]
-pub(crate) fn has(bug: Bug) -> bool {
+#[must_use]
+pub fn has(bug: Bug) -> bool {
     BUG.get() == Some(bug)
 }
 
 #[cfg(not(feature = "injected-bugs"))]
-pub(crate) const fn has(_bug: Bug) -> bool {
+#[inline]
+#[must_use]
+pub const fn has(_bug: Bug) -> bool {
     false
 }

@@ -81,7 +81,7 @@ impl FullServer {
         };
         let session = known.session;
         let router = Router {
-            is_member: true,
+            is_member: self.replica.zab().is_some(),
             needs_read_index: self.needs_read_index,
         };
         let route = router.route(op, known.in_flight, known.read_index, end);

@@ -1,9 +1,9 @@
 //! The disks of a world, and the snapshots that are read from and written to them.
 
+use roo_node::worker::FatalError;
 use roo_proto::ids::Zxid;
 use roo_proto::recovery::Cause;
 use roo_replica::peer_message::{PeerMessage, SnapshotPart};
-use roo_store::error::StoreError;
 use roo_zab::event::EpochKind;
 use roo_zab::message::LinkId;
 use roo_zab::{Event, Message};
@@ -11,16 +11,17 @@ use roo_zab::{Event, Message};
 use crate::fact::{Entry, Fact};
 use crate::full_server::FullServer;
 use crate::injected_bugs::BugLocation;
-use crate::storage::{self, Job, JobResult, LANES, LoadedHistory, SNAPSHOT_LANE};
+use crate::storage::{self, JobResult, LoadedHistory, SNAPSHOT_LANE, Work};
 
 use super::{SimEvent, World};
 
 impl World {
     pub(super) fn start_disk(&mut self, server: usize) {
-        for lane in 0..LANES {
-            match self.servers[server].storage.begin(lane) {
-                Ok(false) => {}
-                Ok(true) => {
+        self.flush_outbox(server);
+        loop {
+            match self.servers[server].storage.begin() {
+                Ok(None) => return,
+                Ok(Some(lane)) => {
                     let us = self.sync_time();
                     let life = self.servers[server].life;
                     self.after(us, SimEvent::Disk { server, life, lane });
@@ -41,11 +42,12 @@ impl World {
         }
     }
 
-    /// Ends a process whose disk has failed.
-    fn exit(&mut self, server: usize, error: &StoreError) {
-        self.say(|_| format!("the disk of server {} fails: {error}", server + 1));
+    /// Ends a process after a fatal error. Only a faulty disk may cause one.
+    pub(super) fn exit(&mut self, server: usize, error: &FatalError) {
+        self.say(|_| format!("server {} exits: {error}", server + 1));
         let process = &self.servers[server];
-        if !process.storage.disk.has_failed() && !process.health.is_damaged {
+        let is_damaged = process.health.is_damaged && matches!(error, FatalError::Log(_));
+        if !process.storage.host.disk.has_failed() && !is_damaged {
             self.break_rule("store", format!("server {} exits: {error}", process.id.0));
         }
         self.crash(server);
@@ -60,16 +62,18 @@ impl World {
             let life = process.life;
             return self.after(20_000, SimEvent::Disk { server, life, lane });
         }
-        if let [Job::File(_) | Job::Install(..)] = process.storage.busy[lane][..] {
+        if let Some(Work::Execute(_)) = process.storage.busy[lane] {
             self.may_interrupt(server);
         }
-        let syncs_before = self.servers[server].storage.disk.sequential_syncs();
+        let process = &mut self.servers[server];
+        process.storage.host.is_state_untouched = process.applied.is_empty();
+        let syncs_before = self.servers[server].storage.host.disk.sequential_syncs();
         // The disk finishes even if the process is paused; the process learns of it later.
         let done = match self.servers[server].storage.finish(lane) {
             Ok(done) => done,
             Err(error) => return self.exit(server, &error),
         };
-        let syncs = self.servers[server].storage.disk.sequential_syncs() - syncs_before;
+        let syncs = self.servers[server].storage.host.disk.sequential_syncs() - syncs_before;
         let mut extra_us = 0;
         if self.options.has_real_timing && lane != SNAPSHOT_LANE {
             extra_us = (1..syncs).map(|_| self.sync_time()).sum();
@@ -249,8 +253,8 @@ impl World {
             let (zxid, count) = process.fuzzy.take().unwrap_or(full_server);
             let applied = process.applied.get(..count).unwrap_or_default();
             let body = storage::snapshot_body(zxid, applied, &state);
-            let job = Job::Snapshot(process.storage.durable_log.generation(), zxid, body);
-            process.storage.lanes[SNAPSHOT_LANE].push_back(job);
+            let job = Work::Snapshot(process.storage.host.durable_log.generation(), zxid, body);
+            process.storage.queues[SNAPSHOT_LANE].push_back(job);
             self.start_disk(server);
         }
     }

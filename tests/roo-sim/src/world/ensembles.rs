@@ -259,7 +259,10 @@ impl World {
     /// which don't have to hear from everyone before their first election. Once a leader has been
     /// accepted, it no longer needs everyone either.
     fn may_begin_with(&self, list: &Ensemble) -> bool {
-        let mut lists = self.servers.iter().map(|server| &server.storage.listed);
+        let mut lists = self
+            .servers
+            .iter()
+            .map(|server| &server.storage.host.configured);
         let has_common_voter = |other: &Ensemble| other.voters().any(|id| list.is_voter(id));
         !self.options.are_marked_new
             && !self.invariants.configuration.has_promises()
@@ -267,7 +270,7 @@ impl World {
     }
 
     fn list(&mut self, server: usize, list: &Arc<Ensemble>) {
-        self.servers[server].storage.listed = Arc::clone(list);
+        self.servers[server].storage.host.configured = Arc::clone(list);
         self.crash(server);
     }
 
@@ -293,7 +296,7 @@ impl World {
         };
         for server in 0..self.servers.len() {
             let process = &self.servers[server];
-            let listed = &process.storage.listed;
+            let listed = &process.storage.host.configured;
             let is_settled = if process.health.lacks_ensemble() {
                 listed.has_same_quorums(&active)
             } else {
@@ -306,12 +309,15 @@ impl World {
         }
     }
 
-    /// A server that has lost its `roo.ensemble` starts with the list that is in force.
-    pub(super) fn active_list(&mut self, server: usize) {
-        if self.servers[server].health.needs_list {
+    /// A server that has lost its `roo.ensemble` starts with the active ensemble in its `zoo.cfg`, unless it
+    /// still has a dynamic configuration.
+    pub(super) fn configure_active_ensemble(&mut self, server: usize) {
+        let process = &self.servers[server];
+        if process.health.needs_list && process.storage.host.configured.version == 0 {
             let mut list = Ensemble::clone(self.invariants.durability.active());
             list.version = 0;
-            self.servers[server].storage.listed = Arc::new(list);
+            let host = &mut self.servers[server].storage.host;
+            (host.configured, host.configured_next) = (Arc::new(list), None);
         }
     }
 

@@ -18,7 +18,7 @@ use crate::full_server::{self, Action, FullServer};
 use crate::injected_bugs::BugLocation;
 use crate::invariants::conduct;
 use crate::process::{OutgoingSnapshot, Subject};
-use crate::storage::{self, Job, LoadedHistory, SNAPSHOT_LANE};
+use crate::storage::{self, Job, LoadedHistory, READ_LANE, SNAPSHOT_LANE, Work};
 
 use super::{SimEvent, World};
 
@@ -163,7 +163,7 @@ impl World {
     pub(super) fn act(&mut self, server: usize, act: Action) {
         match act {
             Action::Zab(effect) => self.execute(server, effect),
-            Action::Peer(link, message) => self.send(server, link, message),
+            Action::Peer(link, message) => self.queue_message(server, link, message),
             Action::Applied(zxid, effect) => {
                 let log = &self.servers[server].log;
                 let at = log.partition_point(|entry| entry.zxid < zxid);
@@ -233,6 +233,10 @@ impl World {
     }
 
     pub(super) fn execute(&mut self, server: usize, effect: Effect) {
+        self.track_cluster_id(server, &effect);
+        if matches!(effect, Effect::Link(_)) {
+            self.flush_messages(server);
+        }
         match effect {
             Effect::Link(LinkEffect::Notify { to, notification }) => {
                 if let Some(to) = self.position(to) {
@@ -248,19 +252,22 @@ impl World {
             }
             Effect::Link(LinkEffect::Open { link, to }) => self.dial(server, link, to),
             Effect::Link(LinkEffect::Close { link, why }) => {
-                if let Err(what) = conduct::check(why) {
+                if let Err(what) = conduct::check(why)
+                    && !self.has_two_histories
+                {
                     let id = self.servers[server].id.0;
                     self.break_rule("conduct", format!("at server {id} {what}"));
                 }
                 self.hang_up(server, link);
             }
-            Effect::Send { link, message } => self.send(server, link, PeerMessage::Zab(message)),
+            Effect::Send { link, message } => {
+                self.queue_message(server, link, PeerMessage::Zab(message))
+            }
             Effect::Append { proposal } => self.append(server, proposal),
-            Effect::File(effect) => self.change_files(server, effect),
+            Effect::File(effect) => self.queue_file_effect(server, effect),
             Effect::ReadHistory(job) => {
                 self.counts.histories_read += 1;
-                let job = Job::History(job);
-                self.servers[server].storage.lanes[0].push_back(job);
+                self.servers[server].storage.queues[READ_LANE].push_back(Work::Read(job));
             }
             Effect::SendSnapshot { link } => {
                 let process = &mut self.servers[server];
@@ -290,7 +297,7 @@ impl World {
         }
     }
 
-    fn change_files(&mut self, server: usize, effect: FileEffect) {
+    fn queue_file_effect(&mut self, server: usize, effect: FileEffect) {
         let process = &mut self.servers[server];
         match effect {
             FileEffect::Truncate { after } => {
@@ -303,20 +310,12 @@ impl World {
             FileEffect::PersistEpoch { .. }
                 if self.options.bug == Some(BugLocation::Zab(Bug::Zk4712)) =>
             {
-                return process.storage.lanes[SNAPSHOT_LANE].push_back(Job::File(effect));
+                return process.storage.queues[SNAPSHOT_LANE]
+                    .push_back(Work::Execute(Job::File(effect)));
             }
-            FileEffect::PersistEpoch { .. }
-            | FileEffect::BeginRecovery(_)
-            | FileEffect::RecordProgress { .. } => {}
-            FileEffect::PersistNextEnsemble { .. }
-            | FileEffect::ForgetNextEnsemble
-            | FileEffect::Activate { .. } => {
-                if !self.options.is_changing() {
-                    return;
-                }
-            }
+            _ => {}
         }
-        process.storage.lanes[0].push_back(Job::File(effect));
+        process.outbox.jobs.push(Job::File(effect));
     }
 
     pub(crate) fn position(&self, id: ServerId) -> Option<usize> {
@@ -347,7 +346,12 @@ impl World {
         }
         let process = &mut self.servers[server];
         process.log.push(entry);
-        process.storage.append(proposal);
+        process.storage.unwritten_bytes += proposal.txn.len();
+        process.outbox.jobs.push(Job::Append {
+            zxid: proposal.zxid,
+            record: proposal.txn,
+            queued: process.clock.time(self.now),
+        });
         let (id, epoch) = (process.id, process.epoch());
         if let Some(epoch) = epoch {
             self.observe(&Fact::Logged {
@@ -532,9 +536,8 @@ fn replica_event(event: Event) -> ReplicaEvent {
 
 fn zab_role(role: roo_replica::Role) -> Role {
     match role {
-        roo_replica::Role::Standalone
-        | roo_replica::Role::Looking
-        | roo_replica::Role::ReadOnly => Role::Looking,
+        roo_replica::Role::Standalone => Role::Leading { epoch: 0 },
+        roo_replica::Role::Looking | roo_replica::Role::ReadOnly => Role::Looking,
         roo_replica::Role::Leading { epoch } => Role::Leading { epoch },
         roo_replica::Role::Learning {
             leader,

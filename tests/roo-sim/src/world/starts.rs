@@ -10,6 +10,7 @@ use roo_zab::message::PeerState;
 use crate::fact::{Entry, Fact};
 use crate::faults::Fault;
 use crate::invariants::fork;
+use crate::process::Process;
 use crate::storage::StartupState;
 
 use super::{SimEvent, World};
@@ -25,20 +26,22 @@ impl World {
             let us = back_at - self.now;
             return self.after(us, SimEvent::Fault(Fault::Start { server }));
         }
-        self.active_list(server);
+        self.configure_active_ensemble(server);
         let Some(found) = self.open_files(server) else {
             return;
         };
         self.count_branches(&found);
-        for (_, doubt) in &found.opened.recovery_reasons {
+        for (_, doubt) in &found.node.opened.recovery_reasons {
             self.say(|_| format!("server {} finds: {doubt}", server + 1));
         }
         let health = &mut self.servers[server].health;
-        health.is_damaged |= health.was_damaged && found.opened.moved_aside.is_some();
+        health.is_damaged |= health.was_damaged && found.node.opened.moved_aside.is_some();
         let history = found.history();
         self.check_found(server, &found, &history);
+        self.check_cluster_id(server, &found);
+        self.check_dynamic_config(server, &found);
         let id = self.servers[server].id;
-        let epoch = found.opened.epochs.accepted;
+        let epoch = found.node.opened.epochs.accepted;
         self.observe(&Fact::Promised { server: id, epoch });
         if self.may_vote(server) {
             self.observe(&Fact::DurableIs {
@@ -46,13 +49,14 @@ impl World {
                 history,
             });
         }
-        let ensemble = self.servers[server].ensemble_in(&found);
+        let ensemble = found.ensemble();
         let is_verified = found
+            .node
             .opened
             .recovering
             .is_none_or(|it| !it.cause.needs_snapshot());
         let state = self.rebuild(&found.loaded, &ensemble, is_verified);
-        let has_replayed = found.opened.replayed.records > 0 && is_verified;
+        let has_replayed = found.node.opened.replayed.records > 0 && is_verified;
         let mut acts = Vec::new();
         let process = &mut self.servers[server];
         let now = process.clock.time(self.now);
@@ -73,10 +77,10 @@ impl World {
     /// Opens a server's files. Only a disk that fails to write may prevent that.
     fn open_files(&mut self, server: usize) -> Option<StartupState> {
         self.may_interrupt(server);
-        let storage = &mut self.servers[server].storage;
-        match storage.start() {
+        let Process { id, storage, .. } = &mut self.servers[server];
+        match storage.start(*id, &self.options, &mut self.rng) {
             // A server whose disk is full doesn't join its ensemble.
-            _ if storage.disk.has_failed() => {
+            _ if storage.host.disk.has_failed() => {
                 storage.stop();
                 self.counts.refused_starts += 1;
                 self.end_on_disk(server);
@@ -94,13 +98,13 @@ impl World {
     /// Sometimes makes a disk fail in the middle of the work that it's about to do.
     pub(super) fn may_interrupt(&mut self, server: usize) {
         if self.is_stormy && self.rng.chance(self.options.disk_failures / 4) {
-            let disk = &self.servers[server].storage.disk;
-            disk.fail_from(disk.steps() + self.rng.below(25), io::ErrorKind::Other);
+            let disk = &self.servers[server].storage.host.disk;
+            disk.fail_from(disk.steps() + self.rng.below(35), io::ErrorKind::Other);
         }
     }
 
     fn count_branches(&mut self, found: &StartupState) {
-        let opened = &found.opened;
+        let opened = &found.node.opened;
         for warning in &opened.replayed.warnings {
             self.counts.reach(match warning {
                 LogWarning::Torn(_) => "torn write",
@@ -125,10 +129,7 @@ impl World {
         let old_log = process.old_log.as_ref().unwrap_or(log);
         let is_appended = log.starts_with(history) || old_log.starts_with(history);
         let is_whole = is_appended && history.len() >= kept;
-        let (epoch, version) = (
-            found.opened.epochs.accepted,
-            process.ensemble_in(found).version,
-        );
+        let (epoch, version) = (found.node.opened.epochs.accepted, found.ensemble().version);
         let has_promises = epoch >= process.promised && version >= process.safe_version;
         if is_whole && has_promises {
             return;
@@ -136,9 +137,9 @@ impl World {
         let is_superseded = process.superseded_log.as_deref() == Some(history);
         let health = &process.health;
         let is_excused = if health.is_damaged {
-            found.opened.recovering.is_some() || health.is_rolled_back
+            found.node.opened.recovering.is_some() || health.is_rolled_back
         } else {
-            let cause = found.opened.recovering.map(|it| it.cause);
+            let cause = found.node.opened.recovering.map(|it| it.cause);
             is_appended && matches!(cause, Some(Cause::OldSnapshot | Cause::Divergence))
         };
         if is_excused {
@@ -164,6 +165,28 @@ impl World {
         }
     }
 
+    /// Checks that Apache ZooKeeper, which reads only the dynamic configuration, would start with the same
+    /// ensemble.
+    fn check_dynamic_config(&mut self, server: usize, found: &StartupState) {
+        let process = &self.servers[server];
+        let member = found.node.config.member.as_ref();
+        let Some(member) = member.filter(|it| it.reconfig_enabled && !process.health.was_damaged)
+        else {
+            return;
+        };
+        let (active, configured) = (
+            member.ensemble.version,
+            process.storage.host.configured.version,
+        );
+        if active != configured {
+            let id = process.id.0;
+            let what = format!(
+                "server {id} has ensemble {active:x}, but {configured:x} in its dynamic configuration"
+            );
+            self.break_rule("dynamic configuration", what);
+        }
+    }
+
     /// Checks that crashes and power failures alone never make a server doubt its files.
     pub(super) fn check_recovering(&mut self, server: usize) {
         let process = &mut self.servers[server];
@@ -185,7 +208,7 @@ impl World {
             Cause::Divergence => process.health.had_wrong_tree,
             cause => cause == Cause::OldSnapshot,
         };
-        if !is_expected && !process.health.is_damaged {
+        if !is_expected && !process.health.is_damaged && !self.has_two_histories {
             let (id, cause) = (process.id.0, cause.name());
             let what = format!("server {id} is recovering ({cause}), but its files are intact");
             self.break_rule("needless recovery", what);
@@ -224,7 +247,7 @@ impl World {
     /// Decides whether the page cache of a stopped server survives.
     pub(crate) fn end_on_disk(&mut self, server: usize) {
         let process = &mut self.servers[server];
-        let disk = &process.storage.disk;
+        let disk = &process.storage.host.disk;
         if self.rng.chance(self.options.kills) {
             disk.fail_from(u64::MAX, io::ErrorKind::Other);
         } else {

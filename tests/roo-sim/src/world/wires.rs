@@ -40,6 +40,7 @@ impl World {
     pub(super) fn on_way(&mut self, at: usize, to: usize, open: bool) {
         let (peer, connect_ms) = (self.servers[to].id, self.options.delay_max_us / 500);
         if open {
+            self.handshake(at, to);
             return self.give(at, Event::Reachable { peer, connect_ms });
         }
         self.give(at, Event::Unreachable { peer });
@@ -294,7 +295,10 @@ impl World {
         }
         let (server, link) = (end.server, end.id);
         match packet {
-            Packet::Opened => self.give(server, Event::LinkOpened { link }),
+            Packet::Opened => {
+                self.handshake(server, other);
+                self.give(server, Event::LinkOpened { link });
+            }
             Packet::Part => self.give(server, Event::Receiving { link }),
             Packet::Closed => self.lose_link(number, side),
             Packet::Data(message) => self.receive_message(server, link, message),
@@ -490,7 +494,11 @@ impl World {
             process.old_log.get_or_insert_with(|| process.log.clone());
             let body = storage::from_tree(&body).to_vec();
             process.log = storage::entries_of(&body);
-            process.storage.lanes[0].push_back(Job::Install(link, zxid, body));
+            process.outbox.jobs.push(Job::Install {
+                link,
+                zxid,
+                source: body,
+            });
         }
     }
 

@@ -9,7 +9,7 @@ use hyper::header::CONTENT_LENGTH;
 use roo_server::access::Principal;
 use roo_server::admin::command::Command;
 use roo_server::client::administration::Arguments;
-use roo_server::storage::ensemble_files::keeps_log;
+use roo_server::storage::keeps_log;
 use roo_server::storage::snapshot_requests::RequestError;
 use roo_store::file_name::SnapshotFile;
 use roo_store::snapshot_file::{SnapshotContent, content};

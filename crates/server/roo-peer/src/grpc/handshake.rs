@@ -75,7 +75,7 @@ impl LocalServer {
             return Err(RefusalReason::OtherEnsemble);
         }
         if let (Some(ours), Some(theirs)) = (self.cluster_id, theirs.cluster_id)
-            && (ours.is_settled && theirs.is_settled && ours.id != theirs.id)
+            && ours.conflicts_with(theirs)
         {
             return Err(RefusalReason::OtherEnsemble);
         }

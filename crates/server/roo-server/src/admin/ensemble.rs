@@ -1,6 +1,7 @@
 //! The server's part in its ensemble: the mode shown to clients, and what admin commands show about
 //! the ensemble.
 
+use roo_node::membership;
 use roo_proto::ensemble::{ClientAddress, Member, PeerAddress, host_and_port};
 use roo_replica::Role;
 use roo_zab::status::Phase;
@@ -8,7 +9,6 @@ use serde::Serialize;
 
 use super::Admin;
 use super::response::{CommandResult, Failure, Pairs, json, object};
-use crate::storage::ensemble_files;
 
 /// The mode of a server without a leader.
 pub(super) const LOOKING: &str = "looking";
@@ -86,8 +86,7 @@ impl Admin {
         let member = self.config.ensemble.as_ref()?;
         let ensemble = self.shared.ensemble.active.lock().clone();
         // The server listens on the addresses in its own configuration.
-        let servers =
-            ensemble_files::with_configured_servers(member.configured.as_ref(), &ensemble);
+        let servers = membership::with_configured_servers(member.configured.as_ref(), &ensemble);
         let own_entry = servers.members.get(&member.me);
         let addresses = own_entry.map(|own_entry| own_entry.addresses.as_slice());
         let addresses = addresses.unwrap_or_default();

@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use roo_base::limits;
 use roo_config::ensemble::EnsembleConfig;
+use roo_node::membership;
 use roo_proto::ids::Time;
 use roo_status::status::{
     BackupStatus, Disk, EnsembleStatus, Latency, Learner, Peer, Product, Refusal, Role,
@@ -21,7 +22,6 @@ use super::Admin;
 use super::ensemble::{LOOKING, Mode, zab_state};
 use crate::security::acceptor::time_left;
 use crate::shared::peer_table::PeerInfo;
-use crate::storage::ensemble_files;
 
 /// How long to wait for the state's lock. Even if a thread hangs, the status must arrive before
 /// `roo` times out.
@@ -128,8 +128,7 @@ impl Admin {
         let status = EnsembleStatus {
             name: member.name.clone(),
             servers: Some(ensemble.to_text()),
-            configured: configured
-                .and_then(|it| ensemble_files::difference(it, &ensemble, member.me)),
+            configured: configured.and_then(|it| membership::difference(it, &ensemble, member.me)),
             was_removed: self.shared.ensemble.was_removed.load(Ordering::Relaxed),
             peers: self.peers(now),
             ..EnsembleStatus::default()

@@ -8,6 +8,7 @@ use std::path::Path;
 
 use roo_base::java_text::file_timestamp;
 use roo_history::snapshot::{LoadedSnapshot, read_state, write_snapshot};
+use roo_node::cleanup::log_replaced_files;
 use roo_proto::ids::Zxid;
 use roo_store::error::StoreError;
 use roo_store::history_replacement::keep_only;
@@ -17,7 +18,6 @@ use thiserror::Error;
 
 use super::Admin;
 use crate::storage::disk_space::{self, snapshot_bytes};
-use crate::storage::history_replacement::log_replaced_files;
 use crate::storage::load_settings;
 
 /// The maximum size of a node or ACL in an uploaded snapshot, unless `jute.maxbuffer` allows more.

@@ -121,7 +121,7 @@ impl Round<'_> {
     }
 
     /// The content of the virtual node at `path`, if there is one.
-    /// Compat: C-220 Apache has none of the nodes that announce ClickHouse's extensions.
+    // Compat: C-220 Apache has none of the nodes that announce ClickHouse's extensions.
     fn virtual_node_data(&self, path: &str) -> Option<Vec<u8>> {
         // Compat: C-227 announces paginated lists of children, which Apache lacks.
         if path == pages::ANNOUNCEMENT {

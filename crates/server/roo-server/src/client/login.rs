@@ -93,7 +93,7 @@ impl Round<'_> {
 
     /// Closes a connection without revealing whether its password was right. No error code is sent,
     /// because the client would give up instead of retrying later.
-    /// Compat: C-241 Apache doesn't limit password attempts.
+    // Compat: C-241 Apache doesn't limit password attempts.
     fn drop_throttled(&self, conn: &mut Connection) {
         Counters::inc(&self.shared.stats.counters.auth_failed_count);
         self.audit_denied(conn, "too many different passwords");

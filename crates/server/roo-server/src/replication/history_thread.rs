@@ -12,6 +12,7 @@ use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use roo_base::limits;
+use roo_node::clones::without_foreign_ensemble;
 use roo_peer::PeerLinks;
 use roo_replica::event::Event;
 use roo_replica::peer_message::proposal_of;
@@ -23,7 +24,6 @@ use roo_zab::message::LinkId;
 
 use crate::shared::Shared;
 use crate::shared::inbox::Input;
-use crate::storage::clones::without_foreign_ensemble;
 
 /// Bytes of the log read for a learner at a time.
 const HISTORY_PART_BYTES: usize = 1024 * 1024;

@@ -8,23 +8,18 @@ use std::time::Duration;
 
 use roo_config::ServerConfig;
 use roo_config::ensemble::EnsembleConfig;
+use roo_node::membership::with_configured_servers;
 use roo_peer::secret::SecretConfig;
 use roo_peer::{ClientPortNumbers, Joiners, Listen, Parameters, PeerEvents, PeerLinks};
 use roo_proto::ensemble::Ensemble;
-use roo_proto::ids::{ServerId, Time};
-use roo_proto::recovery::Cause;
-use roo_replica::peer_message::proposal_of;
-use roo_replica::{Config as ReplicaConfig, LocalSessions, Replica};
-use roo_store::recovery::OpenReport;
-use roo_zab::Zab;
-use roo_zab::config::{Config as ZabConfig, ConfiguredEnsemble, RecoveredState};
+use roo_proto::ids::ServerId;
+use roo_replica::{Config as ReplicaConfig, LocalSessions};
+use roo_zab::config::Config as ZabConfig;
 
 use crate::replication::peer_inbox::PeerInbox;
 use crate::replication::peer_logins;
 use crate::shared::Shared;
 use crate::start_error::StartError;
-use crate::storage::clones::without_foreign_ensemble;
-use crate::storage::ensemble_files::with_configured_servers;
 
 /// How long a winning vote waits for a better one, in ms. Java waits 200.
 const FINALIZE_WAIT_MS: u64 = 50;
@@ -35,34 +30,12 @@ const COMMIT_LOG_BYTES: usize = 64 * 1024 * 1024;
 /// Minimum time without a leader before a server serves reads, in ms.
 const READ_ONLY_AFTER_MS: u64 = 2000;
 
-/// Creates the replica of a member, which then looks for a leader.
-pub fn replica(
+/// Adds the settings that only the replica of a member has.
+pub fn configure_replica(
     config: &ServerConfig,
     member: &EnsembleConfig,
-    mut replica: ReplicaConfig,
-    opened: OpenReport,
-    now: Time,
-) -> Replica {
-    let unapplied = opened.unapplied.into_iter();
-    let recovered = RecoveredState {
-        accepted_epoch: opened.epochs.accepted,
-        current_epoch: opened.epochs.current,
-        applied: opened.applied,
-        unapplied: unapplied
-            .map(|(zxid, record)| proposal_of(zxid, record.into()))
-            .map(|it| without_foreign_ensemble(it, &member.ensemble, member.next_ensemble.as_ref()))
-            .collect(),
-        commit_mark: opened.commit_mark,
-        ensemble: Arc::new(member.ensemble.clone()),
-        next_ensemble: member.next_ensemble.clone().map(Arc::new),
-        recovering: opened.recovering,
-        is_forced: opened.is_forced,
-        witnessed: opened.witnessed,
-        configured: member.configured.clone().map(|listed| ConfiguredEnsemble {
-            ensemble: Arc::new(listed),
-            has_served: member.has_served,
-        }),
-    };
+    replica: &mut ReplicaConfig,
+) {
     replica.read_mode = member.read_mode;
     replica.min_voters = member.fewest_voters();
     replica.leader_serves = member.leader_serves;
@@ -74,19 +47,6 @@ pub fn replica(
     // Java: `ReadOnlyZooKeeperServer` uses the same delay.
     let timeout_ms = config.tick_time_ms.max(READ_ONLY_AFTER_MS);
     replica.read_only_after_ms = member.read_only_mode.then_some(timeout_ms);
-    let mut zab = Zab::new(zab_config(config, member), recovered, now);
-    if tracing::enabled!(target: "roo_zab::trace", tracing::Level::TRACE) {
-        zab.enable_trace();
-    }
-    let mut replica = Replica::member(replica, zab, now);
-    if opened
-        .recovery_reasons
-        .iter()
-        .any(|it| it.0 == Cause::Mismatch)
-    {
-        replica.suspect_tree();
-    }
-    replica
 }
 
 /// The active ensemble when the server starts; empty for a standalone server.
@@ -95,7 +55,9 @@ pub fn initial_ensemble(config: &ServerConfig) -> Arc<Ensemble> {
     Arc::new(member.map(|m| m.ensemble.clone()).unwrap_or_default())
 }
 
-fn zab_config(config: &ServerConfig, member: &EnsembleConfig) -> ZabConfig {
+/// The settings of the consensus core.
+#[must_use]
+pub fn zab_config(config: &ServerConfig, member: &EnsembleConfig) -> ZabConfig {
     let tick_ms = config.tick_time_ms.max(1);
     // Heartbeats renew the lease under which a server serves clients. A lease is valid for a third
     // of a session's timeout, and a renewal takes up to two heartbeats; a twelfth leaves a margin.
@@ -192,7 +154,11 @@ pub fn connect(
         links.set_identity(identity_of(name));
     }
     let links = Arc::new(links);
-    shared.ensemble.cluster_id.announce(&links);
+    let announcer = Arc::clone(&links);
+    shared
+        .ensemble
+        .cluster_id
+        .subscribe(move |id| announcer.set_cluster_id(id));
     Ok(Peers {
         links,
         inbox,

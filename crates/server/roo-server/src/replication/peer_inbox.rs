@@ -7,7 +7,7 @@ use std::sync::mpsc::{self, Receiver, Sender};
 
 use bytes::Bytes;
 use parking_lot::Mutex;
-use roo_base::fatal::{fatal_data_error, fatal_with};
+use roo_base::fatal::fatal_with;
 use roo_peer::{ClientPortNumbers, ClusterId, PeerEvent, PeerEvents};
 use roo_proto::ids::ServerId;
 use roo_replica::event::Event;
@@ -21,7 +21,7 @@ use tokio::task::spawn_blocking;
 use crate::shared::Shared;
 use crate::shared::inbox::Input;
 use crate::shared::peer_table::Refusal;
-use crate::storage::history_replacement::SlicePart;
+use crate::storage::host::{SlicePart, or_abort};
 
 /// The maximum number of concurrent queries from other servers' consoles. Further ones are refused.
 const MAX_CONCURRENT_QUERIES: usize = 4;
@@ -59,7 +59,7 @@ impl SliceChannel {
 
     /// The receiver for the slices of a link; `None` if the link is closed or the receiver was
     /// already taken.
-    pub fn take(&self, link: LinkId) -> Option<Receiver<SlicePart>> {
+    pub(crate) fn take(&self, link: LinkId) -> Option<Receiver<SlicePart>> {
         let mut open = self.0.lock();
         let of_link = open.as_mut().filter(|open| open.link == link);
         of_link.and_then(|open| open.receiver.take())
@@ -175,13 +175,8 @@ impl PeerInbox {
             PeerEvent::Refused { peer, reason, text } => {
                 let at = self.shared.clock.now();
                 let refusal = Refusal { reason, text, at };
-                if !self
-                    .shared
-                    .ensemble
-                    .peers
-                    .lock()
-                    .record_refusal(peer, refusal)
-                {
+                let peers = &self.shared.ensemble.peers;
+                if !peers.lock().record_refusal(peer, refusal) {
                     Counters::inc(&self.shared.stats.counters.refused_peers);
                 }
                 return None;
@@ -211,12 +206,9 @@ impl PeerEvents for PeerInbox {
     fn on_handshake(&self, peer: ServerId, cluster_id: Option<ClusterId>, kind: PeerKind) {
         let view = &self.shared.ensemble;
         let ensemble = Arc::clone(&view.active.lock());
-        if let Some(why) = view.cluster_id.on_handshake(peer, cluster_id, &ensemble) {
-            fatal_data_error(&why);
-        }
+        let event = or_abort(view.cluster_id.on_handshake(peer, cluster_id, &ensemble));
         view.kinds.lock().insert(peer, kind);
-        if view.cluster_id.is_unrelated(peer) {
-            let event = roo_zab::Event::UnrelatedHistory { peer };
+        if let Some(event) = event {
             self.shared.inbox.push(Input::Event(Event::Zab(event)));
         }
     }

@@ -23,7 +23,7 @@ use crate::start_error::StartError;
 
 /// Sets up authentication between servers. Returns the logins (`None` if they are disabled) and,
 /// with Kerberos, a handle that keeps the keytab's reload thread running until it's dropped.
-/// Compat: C-302 unlike Apache, the server starts even if no KDC is reachable.
+// Compat: C-302 unlike Apache, the server starts even if no KDC is reachable.
 pub(crate) fn start(
     config: &PeerLoginConfig,
     auth: &AuthSettings,

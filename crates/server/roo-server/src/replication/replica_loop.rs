@@ -11,8 +11,10 @@ use std::time::{Duration, Instant};
 
 use roo_base::buffer_pool::ShrinkTimer;
 use roo_base::limits;
+use roo_node::group_commit::Messages;
+use roo_node::outbox::Outbox;
 use roo_peer::Permit;
-use roo_proto::ids::{Time, Zxid};
+use roo_proto::ids::Time;
 use roo_replica::Replica;
 use roo_replica::backlog::{Backlog, StorageQueue, contains_record};
 use roo_replica::effect::{ClientEffect, Deliveries, Effect};
@@ -22,19 +24,15 @@ use roo_replica::peer_message::PeerMessage;
 use roo_state::state::State;
 use roo_telemetry::stats::Tally;
 use roo_telemetry::stats::histogram::ValueBatcher;
-use roo_zab::Zab;
-use roo_zab::effect::{CloseReason, FileEffect, HistoryJob, LinkEffect};
-use roo_zab::event::EpochKind;
-use roo_zab::message::{LinkId, Message, PeerState};
+use roo_zab::effect::{FileEffect, HistoryJob, LinkEffect};
+use roo_zab::message::{LinkId, Message};
 
 use crate::replication::dispatcher::Dispatcher;
-use crate::replication::group_commit::{
-    AdaptiveGroupCommit, Messages, can_hold, take_non_proposals,
-};
 use crate::replication::member::Peers;
 use crate::replication::replica_metrics::ReplicaMetrics;
 use crate::shared::Shared;
 use crate::shared::inbox::Input;
+use crate::storage::host::SnapshotSlices;
 use crate::storage::snapshot_thread::{SnapshotInput, reject_learner};
 use crate::storage::storage_thread::{Storage, StorageInput};
 
@@ -54,15 +52,15 @@ pub(crate) struct ReplicaLoop {
     pub metrics: ReplicaMetrics,
     /// Applies backpressure to the leader while it sends records faster than the disk writes them.
     pub backlog: Backlog<Permit>,
-    pub group_commit: AdaptiveGroupCommit,
+    /// When the loop started. The [`Outbox`] reads no clock, and is given the time since then.
+    pub started: Instant,
 }
 
 /// Effects that are collected during an iteration of the loop, and then executed in batches.
 #[derive(Default)]
 struct PendingEffects {
-    /// Outgoing messages, batched per link so that each link's task wakes up only once.
-    messages: Messages,
-    records: Vec<StorageInput>,
+    /// Messages for other servers, and storage jobs.
+    outbox: Outbox<SnapshotSlices>,
     /// Effects on client connections, batched because they need the locks of all I/O threads.
     client_effects: Vec<ClientEffect>,
     /// Work for the snapshot thread. It waits until committed transactions are applied, because the
@@ -72,16 +70,8 @@ struct PendingEffects {
 
 impl PendingEffects {
     fn shrink_buffers(&mut self) {
-        self.records.shrink_to_fit();
+        self.outbox.jobs.shrink_to_fit();
         self.client_effects.shrink_to_fit();
-    }
-
-    /// The zxid of the last record.
-    fn last_zxid(&self) -> Option<Zxid> {
-        self.records.iter().rev().find_map(|input| match input {
-            StorageInput::Append { zxid, .. } => Some(*zxid),
-            _ => None,
-        })
     }
 }
 
@@ -118,7 +108,7 @@ impl ReplicaLoop {
             // wait for that.
             timeout = self.flush(&mut pending, true);
         }
-        self.storage.enqueue(&mut pending.records);
+        self.storage.enqueue(&mut pending.outbox.jobs);
     }
 
     /// Waits for inputs, at most for `timeout` or until the replica's next deadline.
@@ -192,8 +182,9 @@ impl ReplicaLoop {
         pending: &mut PendingEffects,
     ) -> CommitProgress {
         self.execute(effects, pending);
-        // Publish the new lease only after closing the connections for which the old one had
-        // lapsed.
+        // The lease tells the I/O threads for how long they may answer clients without hearing from the
+        // leader. Renew it only after `execute` has closed the connections whose sessions may have
+        // expired while there was none.
         self.shared.state.set_lease(self.replica.lease());
         self.metrics.measure_election(&self.replica);
         let progress = if self.replica.can_commit() {
@@ -222,9 +213,10 @@ impl ReplicaLoop {
         } else {
             CommitProgress::Done
         };
-        let (held, max_delay) = (pending.last_zxid(), self.storage.max_delay());
-        self.group_commit
-            .on_commit(state.last_zxid(), held, max_delay, Instant::now());
+        let (applied, max_delay) = (state.last_zxid(), self.storage.max_delay());
+        pending
+            .outbox
+            .on_commit(applied, max_delay, self.started.elapsed());
         dispatcher.finish();
         drop(state);
         self.metrics.measure_role(before, self.replica.role(), now);
@@ -235,28 +227,22 @@ impl ReplicaLoop {
     /// Passes messages to the links and records to the log, unless new proposals wait for more
     /// writes to share their sync. With `may_block`, a small batch may be synced on this thread.
     /// Returns how long to wait for the next input.
-    fn flush(&mut self, pending: &mut PendingEffects, may_block: bool) -> Duration {
-        let last = pending.last_zxid();
-        if let Some(last) = last
+    fn flush(&self, pending: &mut PendingEffects, may_block: bool) -> Duration {
+        let outbox = &mut pending.outbox;
+        if !outbox.jobs.is_empty()
             && self.replica.role().is_proposer()
-            && let Some(delay) =
-                (self.group_commit).delay(last, self.storage.max_delay(), Instant::now())
-            && pending.records.iter().all(StorageInput::can_share_sync)
-            && pending.messages.iter().all(|(_, queue)| can_hold(queue))
+            && let Some(mut hold) = outbox.hold(self.storage.max_delay(), || self.started.elapsed())
         {
-            self.send(&mut take_non_proposals(&mut pending.messages));
-            return delay;
+            self.send(&mut hold.other_messages);
+            return hold.timeout;
         }
-        self.send(&mut pending.messages);
-        if pending.records.is_empty() || !self.should_write_inline(&pending.records) {
-            self.storage.enqueue(&mut pending.records);
+        self.send(&mut outbox.messages);
+        if outbox.jobs.is_empty() || !self.should_write_inline(&outbox.jobs) {
+            self.storage.enqueue(outbox.release_jobs());
         } else if may_block {
-            self.storage.write_now(&mut pending.records);
+            self.storage.write_now(outbox.release_jobs());
         } else {
             return Duration::ZERO;
-        }
-        if let Some(last) = last {
-            self.group_commit.on_release(last);
         }
         // Even an idle thread must wake up to shrink its buffers.
         limits::SPARE_BUFFER_LIFETIME
@@ -326,14 +312,14 @@ impl ReplicaLoop {
                 Effect::Append { zxid, record } => {
                     proposals.add(record.len() as u64);
                     self.metrics.trace_transaction(zxid, &record);
-                    pending.records.push(StorageInput::Append {
+                    pending.outbox.jobs.push(StorageInput::Append {
                         zxid,
                         record,
                         queued,
                     });
                 }
                 Effect::RollLog => {
-                    pending.records.push(StorageInput::Roll);
+                    pending.outbox.jobs.push(StorageInput::Roll);
                     pending.after_commit.push(SnapshotInput::Due);
                 }
                 Effect::TakeSnapshot if !self.keeps_log => self.skip_snapshot(),
@@ -342,18 +328,18 @@ impl ReplicaLoop {
                 Effect::ReadIndexConfirmed(request) => self.confirm_reads(request),
                 Effect::Send { link, message } => self.queue(link, message, pending),
                 Effect::Link(effect) => {
-                    self.send(&mut pending.messages);
+                    self.send(&mut pending.outbox.messages);
                     self.change_links(effect);
                 }
                 Effect::File(effect) => {
                     self.publish_file_effect(&effect);
-                    pending.records.push(StorageInput::File(effect));
+                    pending.outbox.jobs.push(StorageInput::File(effect));
                 }
                 Effect::InstallSnapshot { link, zxid } => {
                     let inbox = self.peers.as_ref().map(|peers| &peers.inbox);
-                    let slices = inbox.and_then(|inbox| inbox.slices.take(link));
-                    let install = StorageInput::Install { link, zxid, slices };
-                    pending.records.push(install);
+                    let source = inbox.and_then(|inbox| inbox.slices.take(link));
+                    let install = StorageInput::Install { link, zxid, source };
+                    pending.outbox.jobs.push(install);
                 }
                 Effect::SendSnapshot { link } => {
                     pending.after_commit.push(SnapshotInput::Send { link });
@@ -372,7 +358,7 @@ impl ReplicaLoop {
                 .unwritten_bytes
                 .fetch_add(bytes, Ordering::SeqCst);
             self.metrics
-                .count_proposals(self.replica.role(), &proposals, &pending.records);
+                .count_proposals(self.replica.role(), &proposals, &pending.outbox.jobs);
         }
         self.flush(pending, false);
         self.execute_client_effects(&mut pending.client_effects);
@@ -397,11 +383,7 @@ impl ReplicaLoop {
 
     fn queue(&self, link: LinkId, message: PeerMessage, pending: &mut PendingEffects) {
         self.metrics.count_message(&message);
-        let queues = &mut pending.messages;
-        match queues.iter_mut().find(|(to, _)| *to == link) {
-            Some((_, queue)) => queue.push(message),
-            None => queues.push((link, vec![message])),
-        }
+        pending.outbox.push_message(link, message);
     }
 
     fn send(&self, messages: &mut Messages) {
@@ -413,10 +395,8 @@ impl ReplicaLoop {
     }
 
     fn change_links(&self, effect: LinkEffect) {
+        self.shared.ensemble.cluster_id.on_link_effect(&effect);
         if let LinkEffect::Close { link, why } = effect {
-            if why == CloseReason::LostCommits {
-                self.shared.ensemble.cluster_id.on_lost_commits();
-            }
             self.metrics.log_closed_link(link, why);
         }
         let Some(peers) = &self.peers else {
@@ -435,7 +415,6 @@ impl ReplicaLoop {
                 links.redial(peer);
             }
             LinkEffect::Open { link, to } => {
-                self.shared.ensemble.cluster_id.on_connecting_to_leader(to);
                 self.shared.ensemble.peers.lock().add_link(link, to);
                 links.open(link, to);
             }
@@ -453,24 +432,18 @@ impl ReplicaLoop {
 
     /// Updates the cluster id, the links and the shared view of the ensemble for a file effect.
     fn publish_file_effect(&self, effect: &FileEffect) {
-        match effect {
-            FileEffect::PersistEpoch {
-                which: EpochKind::Current,
-                ..
-            } => {
-                let state = self.replica.zab().map(Zab::state);
-                if let Some(PeerState::Following | PeerState::Observing) = state {
-                    self.shared.ensemble.cluster_id.adopt_leader_id();
-                }
+        if let Some(zab) = self.replica.zab() {
+            self.shared
+                .ensemble
+                .cluster_id
+                .on_file_effect(effect, zab.state());
+        }
+        if let FileEffect::Activate { ensemble } = effect {
+            if let Some(peers) = &self.peers {
+                peers.connect(ensemble);
             }
-            FileEffect::Activate { ensemble } => {
-                if let Some(peers) = &self.peers {
-                    peers.connect(ensemble);
-                }
-                let me = self.shared.config.lock().ensemble.as_ref().map(|it| it.me);
-                self.shared.ensemble.activate(ensemble, me);
-            }
-            _ => {}
+            let me = self.shared.config.lock().ensemble.as_ref().map(|it| it.me);
+            self.shared.ensemble.activate(ensemble, me);
         }
     }
 

@@ -1,19 +1,17 @@
 //! Creates the replica of a server from its configuration.
 
-use roo_base::clock::Clock;
-use roo_base::limits;
 use roo_base::memory::Memory;
 use roo_base::random::random;
 use roo_config::ServerConfig;
 use roo_config::auth::{SASL, X509};
+use roo_node::start::Node;
+use roo_proto::ids::Time;
 use roo_replica::reaper::ReaperRules;
 use roo_replica::session_keys::SessionKeys;
 use roo_replica::{Config as ReplicaConfig, LocalSessions, ReadMode, Replica};
 use roo_state::access::Providers;
 use roo_state::prepare::PrepareRules;
 use roo_state::state::State;
-use roo_store::data_dir::DataDir;
-use roo_store::recovery::OpenReport;
 
 use crate::replication::member;
 
@@ -21,47 +19,24 @@ use crate::replication::member;
 /// at most half of it; the leader closes the link of one that exceeds it.
 const LEARNER_REQUEST_BYTES: usize = 64 * 1024 * 1024;
 
-/// Creates the replica. If the disk is full, a standalone server serves reads only, and a member
-/// doesn't join its ensemble: it couldn't acknowledge anything, and its clients can use other
-/// servers.
+/// Creates the replica from the files that `node` has loaded.
 pub(super) fn replica(
     config: &ServerConfig,
     session_keys: SessionKeys,
-    dir: &DataDir,
+    node: &mut Node,
     state: &State,
-    opened: OpenReport,
-    clock: Clock,
-    has_disk_space: bool,
+    now: Time,
 ) -> Replica {
-    let now = clock.now();
-    let for_replica = replica_config(config, session_keys);
-    match &config.ensemble {
-        None if has_disk_space => Replica::standalone(for_replica, state, now),
-        None => {
-            tracing::warn!(
-                "the disk of {} is full: this server serves reads only, until there is room",
-                dir.logs.display()
-            );
-            Replica::read_only(for_replica, state, now)
+    let mut replica_config = replica_config(config, session_keys);
+    let zab = config.ensemble.as_ref().and_then(|member| {
+        let mut zab = node.zab(member::zab_config(config, member), now)?;
+        member::configure_replica(config, member, &mut replica_config);
+        if tracing::enabled!(target: "roo_zab::trace", tracing::Level::TRACE) {
+            zab.enable_trace();
         }
-        Some(_) if !has_disk_space => {
-            tracing::warn!(
-                "the disk of {} is full: this server stays out of its ensemble until {} MiB are \
-                 free",
-                dir.logs.display(),
-                limits::FREE_BYTES_TO_RESUME >> 20
-            );
-            Replica::suspended(for_replica, now)
-        }
-        Some(ensemble) => {
-            // Count the replayed records towards the next snapshot. A standalone server doesn't
-            // need this, because it takes a snapshot when it starts.
-            let (records, bytes) = (opened.replayed.records, opened.replayed.bytes);
-            let mut replica = member::replica(config, ensemble, for_replica, opened, now);
-            replica.count_replayed(records, bytes);
-            replica
-        }
-    }
+        Some(zab)
+    });
+    node.replica(replica_config, zab, state, now)
 }
 
 fn replica_config(config: &ServerConfig, session_keys: SessionKeys) -> ReplicaConfig {

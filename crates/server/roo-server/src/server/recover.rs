@@ -7,6 +7,8 @@ use std::sync::Arc;
 
 use roo_base::clock::Clock;
 use roo_config::{ServerConfig, encryption_keys};
+use roo_node::membership;
+use roo_node::start::OnDamage;
 use roo_proto::ids::Zxid;
 use roo_proto::recovery::Recovering;
 use roo_status::recovery::explain;
@@ -18,7 +20,6 @@ use roo_store::state_file::StoredState;
 use roo_store::{ensemble_file, identity, small_file};
 
 use super::{StartError, StoredData, open_dir};
-use crate::storage::ensemble_files;
 
 /// How many times to try reading `roo.state`, which can look damaged while a running server is
 /// updating it.
@@ -84,14 +85,14 @@ fn require_ensemble(config: &ServerConfig, disk: &dyn Disk) -> Result<(), StoreE
     if config.ensemble.is_some() {
         return Ok(());
     }
-    match ensemble_files::multi_voter_ensemble(ensemble_file::load(disk, &config.data_dir)?) {
+    match membership::multi_voter_ensemble(ensemble_file::load(disk, &config.data_dir)?) {
         None => Ok(()),
         Some(ensemble) => Err(StoreError::Layout {
             path: config.data_dir.clone(),
             what: format!(
                 "this is a stopped member of an ensemble ({}), and its directory isn't enough to \
                  examine it",
-                ensemble_files::names(&ensemble)
+                membership::names(&ensemble)
             ),
             advice: PASS_CONFIG_ADVICE.into(),
         }),
@@ -124,14 +125,14 @@ fn examine_stopped(
     let disk: Arc<dyn Disk> = Arc::new(OverlayDisk::new(disk));
     let dir = open_dir(&config, disk.as_ref())?;
     small_file::replace(disk.as_ref(), &config.data_dir.join(FORCE_FILE), b"")?;
-    let StoredData { store, loaded, .. } =
-        StoredData::read(&mut config, &disk, &dir, Clock::new(), true)?;
-    if store.health().forced_at == before.health.forced_at {
+    let StoredData { node, .. } =
+        StoredData::read(&mut config, &disk, &dir, Clock::new(), OnDamage::Recover)?;
+    if node.store.health().forced_at == before.health.forced_at {
         return Ok(None);
     }
     let recovering = before.health.recovering;
     let earlier = recovering.map(|recovering| earlier_problem(before, recovering));
-    let found = loaded
+    let found = node
         .opened
         .recovery_reasons
         .into_iter()
@@ -146,7 +147,7 @@ fn examine_stopped(
         .unwrap_or_default();
     Ok(Some(DataLoss {
         problems,
-        last_remaining_zxid: Some(loaded.opened.replayed.last),
+        last_remaining_zxid: Some(node.opened.replayed.last),
         highest_known_zxid: highest_known.max(before.durable_mark),
         is_member: config.ensemble.is_some(),
         is_running: false,
@@ -157,7 +158,7 @@ fn examine_stopped(
 fn ordinary_start_error(config: &mut ServerConfig, disk: &Arc<dyn Disk>) -> Option<StartError> {
     let disk: Arc<dyn Disk> = Arc::new(OverlayDisk::new(Arc::clone(disk)));
     match open_dir(config, disk.as_ref()) {
-        Ok(dir) => StoredData::read(config, &disk, &dir, Clock::new(), true).err(),
+        Ok(dir) => StoredData::read(config, &disk, &dir, Clock::new(), OnDamage::Recover).err(),
         Err(error) => Some(error.into()),
     }
 }

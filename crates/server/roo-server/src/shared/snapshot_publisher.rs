@@ -19,20 +19,6 @@ pub(crate) struct SnapshotPublisher {
     files: Mutex<()>,
 }
 
-/// A guard that blocks the publication of snapshots while the history is being replaced.
-#[must_use]
-pub(crate) struct Replacement<'a> {
-    publisher: &'a SnapshotPublisher,
-    _files: MutexGuard<'a, ()>,
-}
-
-impl Replacement<'_> {
-    /// Records that the files and the state now hold the new history, which ends at `last`.
-    pub(crate) fn finish(self, last: Zxid) {
-        self.publisher.update(|log| log.on_replaced(last));
-    }
-}
-
 impl SnapshotPublisher {
     /// `log` describes the files that the server has loaded.
     #[must_use]
@@ -50,12 +36,10 @@ impl SnapshotPublisher {
         self.changed.notify_all();
     }
 
-    /// Begins to replace the history. Must be called before the first file is changed.
-    pub(crate) fn begin_replacement(&self) -> Replacement<'_> {
-        Replacement {
-            publisher: self,
-            _files: self.files.lock(),
-        }
+    /// Keeps snapshots from being published until the guard is dropped. Call this before the history is
+    /// replaced.
+    pub(crate) fn begin_replacement(&self) -> MutexGuard<'_, ()> {
+        self.files.lock()
     }
 
     /// Identifies the current history, so that a snapshot of an earlier one isn't published. See

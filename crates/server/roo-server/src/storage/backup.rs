@@ -8,7 +8,6 @@
 mod backlog;
 
 use std::io;
-use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::sync::mpsc::SyncSender;
@@ -23,9 +22,9 @@ use roo_base::limits;
 use roo_base::log_limiter::LogLimiter;
 use roo_base::thread::spawn;
 use roo_config::ServerConfig;
+use roo_node::clones::{BACKUP_LOCATION_FILE, MAX_LOCATION_BYTES, ORIGINAL_BACKUP_LOCATION_FILE};
 use roo_proto::ids::{ServerId, Time, Zxid};
 use roo_replica::Role;
-use roo_store::disk::Disk;
 use roo_store::error::StoreError;
 use roo_store::small_file;
 use roo_telemetry::counters::Counters;
@@ -36,7 +35,6 @@ use tokio::task::spawn_blocking;
 use self::backlog::Backlog;
 use crate::shared::backup_state::Failure;
 use crate::shared::storage_context::StorageContext;
-use crate::storage::ensemble_files;
 use crate::storage::snapshot_thread::SnapshotInput;
 
 /// After each failed round, the backup waits one more interval, up to this many.
@@ -47,25 +45,6 @@ const BACKUP_RETRY: Duration = Duration::from_secs(60);
 
 /// How long the backup waits for a snapshot before it requests another one, in ms.
 const BACKUP_SNAPSHOT_MS: u64 = 600_000;
-
-/// The file in `dataDir` that records the backup location that this server last used.
-const LOCATION_FILE: &str = "roo.backup";
-/// The file in a cloned `dataDir` that records the backup location of the original server.
-const ORIGINAL_LOCATION_FILE: &str = "roo.backup.original";
-/// The maximum size of a file that records a backup location.
-const MAX_LOCATION_BYTES: usize = 4096;
-
-/// Records that the backup location belongs to the server from which this directory was cloned, so
-/// that the clone doesn't write to it.
-pub(super) fn mark_location_as_original(
-    disk: &dyn Disk,
-    data_dir: &Path,
-) -> Result<(), StoreError> {
-    match small_file::read(disk, &data_dir.join(LOCATION_FILE), MAX_LOCATION_BYTES)? {
-        Some(used) => small_file::replace(disk, &data_dir.join(ORIGINAL_LOCATION_FILE), &used),
-        None => Ok(()),
-    }
-}
 
 /// The thread that uploads.
 pub(crate) struct BackupThread {
@@ -99,7 +78,7 @@ impl BackupThread {
         has_disk_space: bool,
         threads: &mut Vec<JoinHandle<()>>,
     ) -> io::Result<Option<oneshot::Sender<()>>> {
-        let has_log = has_disk_space && ensemble_files::keeps_log(&self.config);
+        let has_log = has_disk_space && super::keeps_log(&self.config);
         let location = self.config.backup.location.clone();
         let Some(location) = location.filter(|_| has_log) else {
             return Ok(None);
@@ -225,16 +204,16 @@ impl BackupThread {
     async fn uploader(&self, location: &Location) -> Result<Uploader, UploadError> {
         let settings = &self.config.backup;
         let (destination, store_settings) = (location.clone(), settings.clone());
-        if self.is_named_in(ORIGINAL_LOCATION_FILE, location)? {
+        if self.is_named_in(ORIGINAL_BACKUP_LOCATION_FILE, location)? {
             return Err(UploadError::from(StoreError::Layout {
-                path: self.config.data_dir.join(ORIGINAL_LOCATION_FILE),
+                path: self.config.data_dir.join(ORIGINAL_BACKUP_LOCATION_FILE),
                 what: format!("this data was copied from the ensemble whose backup is {location}"),
                 advice: "set backup.url to another place, or delete this file if these servers \
                          have replaced that ensemble"
                     .into(),
             }));
         }
-        let was_used = self.is_named_in(LOCATION_FILE, location)?;
+        let was_used = self.is_named_in(BACKUP_LOCATION_FILE, location)?;
         // Open the store on a blocking thread: a network file system can hang, and the server must
         // still be able to stop.
         let opened = spawn_blocking(move || {
@@ -242,7 +221,7 @@ impl BackupThread {
         });
         let store = opened.await.map_err(BackupError::from)??;
         if !was_used {
-            let path = self.config.data_dir.join(LOCATION_FILE);
+            let path = self.config.data_dir.join(BACKUP_LOCATION_FILE);
             let disk = self.shared.disk.as_ref();
             small_file::replace(disk, &path, location.to_string().as_bytes())?;
         }

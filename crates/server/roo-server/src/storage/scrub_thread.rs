@@ -12,6 +12,7 @@ use roo_base::java_text::file_timestamp;
 use roo_base::limits;
 use roo_config::scrub::ScrubSettings;
 use roo_history::snapshot::examine_snapshot;
+use roo_node::cleanup::log_replaced_files;
 use roo_proto::ids::Zxid;
 use roo_replica::Role;
 use roo_store::disk::Disk;
@@ -26,7 +27,6 @@ use tokio::sync::oneshot;
 use tokio::sync::oneshot::error::TryRecvError;
 
 use crate::shared::storage_context::StorageContext;
-use crate::storage::history_replacement::log_replaced_files;
 use crate::storage::snapshot_thread::SnapshotInput;
 use crate::storage::storage_thread::Storage;
 

@@ -17,21 +17,19 @@ use bytes::Bytes;
 use crc32fast::Hasher;
 use parking_lot::RwLockWriteGuard;
 use roo_base::fatal::restart_process;
-use roo_base::java_text::file_timestamp;
 use roo_base::limits;
 use roo_config::ServerConfig;
 use roo_history::snapshot::trailer;
+use roo_node::cleanup::{PurgePolicy, remove_replaced};
 use roo_peer::{LinkGone, PeerLinks};
-use roo_proto::ids::{WallTime, Zxid};
+use roo_proto::ids::Zxid;
 use roo_replica::event::Event;
 use roo_replica::peer_message::{PeerMessage, SnapshotPart};
 use roo_state::snapshot::SnapshotMeta;
-use roo_store::data_dir::{DataDir, has_disk_space};
-use roo_store::disk::Disk;
+use roo_store::data_dir::has_disk_space;
 use roo_store::error::StoreError;
 use roo_store::file_name::{SnapshotFile, list_logs};
 use roo_store::log::writer::sync_logs;
-use roo_store::replaced_files;
 use roo_store::retention::{self, Exemptions, PurgeReport};
 use roo_store::snapshot_file::SnapshotWriter;
 use roo_telemetry::counters::Counters;
@@ -60,10 +58,6 @@ const SNAPSHOT_PART_BYTES: usize = 256 * 1024;
 
 /// How often a server with a full disk checks the free space.
 const DISK_FULL_INTERVAL: Duration = Duration::from_secs(2);
-
-/// How long files replaced by a leader's history are kept even on a full disk, so that operators
-/// have time to notice missing data.
-const REPLACED_RETENTION_MS: i64 = 24 * 3_600_000;
 
 /// If a snapshot waits this long for the log to become durable, the log counts as stalled. The
 /// thread then sends snapshots to learners while it waits, and rejects operators' requests so that
@@ -100,12 +94,9 @@ pub(crate) struct SnapshotThread {
 /// How old files are removed.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Purge {
-    /// Snapshots to keep.
-    pub retain: usize,
+    pub policy: PurgePolicy,
     /// Time between two purges.
     pub interval: Duration,
-    /// Whether the operator has set an autopurge key.
-    pub is_configured: bool,
 }
 
 impl Purge {
@@ -113,9 +104,11 @@ impl Purge {
     #[must_use]
     pub(crate) fn of(config: &ServerConfig) -> Option<Self> {
         (config.purge_interval_ms > 0).then(|| Self {
-            retain: config.snap_retain_count,
+            policy: PurgePolicy {
+                retain: config.snap_retain_count,
+                is_configured: config.is_purge_configured,
+            },
             interval: Duration::from_millis(config.purge_interval_ms),
-            is_configured: config.is_purge_configured,
         })
     }
 
@@ -128,11 +121,11 @@ impl Purge {
         );
         let backup = shared.backup.as_ref();
         let exemptions = Exemptions {
-            upto: cluster_id.purge_exempt_upto(self.is_configured, shared.clock.wall()),
+            upto: cluster_id.purge_exempt_upto(self.policy.is_configured, shared.clock.wall()),
             unsaved: backup.map(|backup| backup.unsaved(disk, &dir.logs)),
         };
         let PurgeReport { files, unsaved } =
-            match retention::purge(disk, dir, self.retain, exemptions) {
+            match retention::purge(disk, dir, self.policy.retain, exemptions) {
                 Ok(purged) => purged,
                 Err(error) => {
                     tracing::error!(%error, "cannot remove old snapshots and logs");
@@ -150,17 +143,6 @@ impl Purge {
                  moments in them can't be restored. A new snapshot will continue the backup"
             );
         }
-    }
-}
-
-/// Makes room on a full disk: removes files that a leader's history replaced more than a day ago.
-pub(crate) fn remove_replaced(disk: &dyn Disk, dir: &DataDir, now: WallTime) {
-    let before = now.0.saturating_sub(REPLACED_RETENTION_MS);
-    for path in replaced_files::remove_before(disk, dir, &file_timestamp(WallTime(before))) {
-        tracing::warn!(
-            "the disk is full: removed the old files in {}, which the leader's data had replaced",
-            path.display()
-        );
     }
 }
 
@@ -747,7 +729,7 @@ mod tests {
     #[test]
     fn a_waiting_snapshot_is_discarded_when_the_history_is_replaced() {
         assert!(!is_published(|shared, zxid| {
-            shared.publisher.begin_replacement().finish(zxid.next());
+            shared.publisher.update(|log| log.on_replaced(zxid.next()));
         }));
     }
 

@@ -4,10 +4,11 @@ use std::fs;
 use std::path::Path;
 
 use roo_config::parse::Settings;
+use roo_node::membership::load_membership;
 use roo_proto::ensemble::Ensemble;
 use roo_proto::ids::ServerId;
 use roo_server::server::RunningServer;
-use roo_server::storage::ensemble_files;
+use roo_server::storage::node_config;
 use roo_store::disk::OsDisk;
 use roo_store::ensemble_file::{self, RememberedEnsembles};
 use roo_testkit::servers::{await_mode, free_ports};
@@ -17,9 +18,9 @@ use crate::ensemble::{configured, member_dir};
 
 /// The ensemble in force when a server starts with these lines.
 fn active(dir: &Path, lines: &str) -> Ensemble {
-    let mut config = configured(dir, lines);
-    ensemble_files::load_membership(&mut config, &OsDisk).unwrap();
-    config.ensemble.unwrap().ensemble
+    let mut config = node_config(&configured(dir, lines));
+    load_membership(&mut config, &OsDisk).unwrap();
+    config.member.unwrap().ensemble
 }
 
 fn remember(dir: &Path, text: &str) {

@@ -8,11 +8,11 @@ use std::time::Instant;
 
 use parking_lot::MutexGuard;
 use roo_base::fatal::ExitOnPanic;
-use roo_store::error::StoreError;
+use roo_node::worker::{Step, SyncMode};
 use roo_store::log::pending_sync::PendingSync;
-use roo_zab::effect::FileEffect;
 
-use super::{LogSyncer, Storage, StorageInput, abort_on_log_error};
+use super::{LogSyncer, Storage, StorageInput};
+use crate::storage::host::or_abort;
 
 /// A sync for another thread.
 pub(super) struct SyncJob {
@@ -53,7 +53,7 @@ impl Storage {
         let mut has_waited = false;
         while let Some(latest) = syncer.syncing.back() {
             let running = u32::try_from(syncer.syncing.len()).unwrap_or(u32::MAX);
-            let delay = syncer.overlap.delay(running, latest.age());
+            let delay = syncer.overlap.delay(running, latest.began.elapsed());
             if delay.is_zero() {
                 break;
             }
@@ -76,24 +76,25 @@ impl Storage {
         threads: &mut SyncThreads<'_, 'env>,
         syncer: &mut LogSyncer,
         batch: &mut Vec<StorageInput>,
-    ) -> Result<bool, StoreError> {
+    ) -> bool {
         if !syncer.can_overlap(batch) {
-            return Ok(false);
+            return false;
         }
         let Some(thread) = threads.idle_thread(self, syncer) else {
-            return Ok(false);
+            return false;
         };
         let is_alone = syncer.syncing.is_empty();
         if is_alone {
             syncer.shared.sync_timer.restart();
         }
-        syncer.take_inputs(batch)?;
-        if syncer.group.last.is_some() {
-            syncer.write()?;
-            let Some(sync) = syncer.store.begin_sync()? else {
-                return Ok(false);
-            };
-            let group = syncer.take_group();
+        syncer.accept(batch);
+        let began = Instant::now();
+        let LogSyncer {
+            worker, jobs, host, ..
+        } = syncer;
+        let step = or_abort(worker.run(jobs, SyncMode::Overlapping, host));
+        if let Step::BeginSync(sync, records) = step {
+            let group = syncer.begin_group(records, began, Instant::now());
             syncer.syncing.push_back(group);
             syncer.idle_threads.pop();
             // Count the sync as a job, so that the replica thread queues its batches instead of
@@ -101,12 +102,13 @@ impl Storage {
             self.pending_jobs.fetch_add(1, Ordering::AcqRel);
             // Sending can't fail: the sync thread runs until the pool is dropped.
             let _ = threads.threads[thread].send(SyncJob { sync, is_alone });
+        } else if !matches!(step, Step::Idle) {
+            return false;
         }
-        syncer.record_progress()?;
         if syncer.syncing.is_empty() {
             syncer.shared.sync_timer.stop();
         }
-        Ok(true)
+        true
     }
 
     fn run_syncs(&self, index: usize, jobs: &Receiver<SyncJob>) {
@@ -116,10 +118,13 @@ impl Storage {
             let finished = sync.run();
             let now = Instant::now();
             let mut syncer = self.syncer.lock();
-            let durable = syncer.store.end_sync(finished);
-            let durable = durable.unwrap_or_else(|error| abort_on_log_error(&error));
-            while let Some(group) = syncer.syncing.pop_front_if(|group| group.last <= durable) {
-                syncer.report_durable(group);
+            let LogSyncer { worker, host, .. } = &mut *syncer;
+            let durable = or_abort(worker.on_synced(finished, host));
+            while let Some(group) = syncer
+                .syncing
+                .pop_front_if(|it| Some(it.batch.last) <= durable)
+            {
+                syncer.report_durable(&group, Instant::now());
             }
             if syncer.syncing.is_empty() {
                 syncer.shared.sync_timer.stop();
@@ -145,20 +150,9 @@ impl LogSyncer {
     /// sync, and contain no file changes that have to wait for them.
     fn can_overlap(&self, batch: &[StorageInput]) -> bool {
         self.overlaps()
-            && self.keeps_log()
+            && self.worker.keeps_log()
             && !self.group_commit.is_full(batch.len())
             && batch.iter().all(StorageInput::can_share_sync)
-    }
-}
-
-impl StorageInput {
-    /// Whether this input can be part of a batch without forcing a separate sync.
-    #[must_use]
-    pub const fn can_share_sync(&self) -> bool {
-        matches!(
-            self,
-            Self::Append { .. } | Self::File(FileEffect::RecordProgress { .. })
-        )
     }
 }
 
@@ -205,7 +199,7 @@ mod tests {
                 syncer.overlap.on_sync(slow, true, Instant::now());
             }
             let overlaps = storage.try_overlapping_sync(&mut threads, &mut syncer, &mut record(2));
-            assert!(overlaps.unwrap());
+            assert!(overlaps);
             assert!(!is_light());
         });
         assert!(is_light());

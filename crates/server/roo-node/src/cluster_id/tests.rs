@@ -42,11 +42,7 @@ fn existing_files_are_purged_only_on_request_and_a_day_later() {
 #[test]
 fn a_history_that_replaces_the_files_is_purged_at_once() {
     let (disk, identity) = found();
-    let config = ServerConfig {
-        data_dir: "/d".into(),
-        ..ServerConfig::default()
-    };
-    let identity = ClusterIdTracker::new(Arc::clone(&disk), &config, identity, 9, true).unwrap();
+    let identity = ClusterIdTracker::new(Arc::clone(&disk), "/d".into(), identity);
     for (last, expected) in [(Some(Zxid(9)), 7), (Some(Zxid(5)), 5), (None, 0)] {
         identity.lower_purge_exemption(last);
         let expected = (expected > 0).then_some(Zxid(expected));

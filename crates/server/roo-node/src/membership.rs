@@ -1,24 +1,18 @@
-//! The files that record the ensemble's membership: they are loaded at the start, and written by
-//! reconfigurations.
+//! Decides in which ensemble a server starts, and describes ensembles for operators.
 //!
 //! The *active* ensemble is the one whose quorums count. The *configured* ensemble is the list of
 //! servers in zoo.cfg, which may differ from it.
 
-use std::fmt::Display;
 use std::path::Path;
 
-use roo_base::fatal::fatal;
-use roo_config::ServerConfig;
-use roo_config::dynamic::{ConfigFiles, WriteError};
-use roo_config::ensemble::EnsembleConfig;
 use roo_proto::ensemble::{Ensemble, Member, MemberRole, text_version};
 use roo_proto::ids::ServerId;
 use roo_store::disk::Disk;
 use roo_store::ensemble_file::{self, RememberedEnsembles};
 use roo_store::error::StoreError;
-use roo_store::store::Store;
+use roo_store::injected_bugs::{self, Bug};
 
-use crate::client::listener::ClientListener;
+use crate::config::{MemberConfig, NodeConfig};
 
 /// Loads the ensemble in which this server last served into `config`. The configured ensemble
 /// doesn't replace it directly: the active one only changes by `reconfig` requests, or when enough
@@ -26,23 +20,24 @@ use crate::client::listener::ClientListener;
 ///
 /// # Errors
 /// When the file cannot be read, or a member is configured as a standalone server.
-/// Compat: C-100 Apache doesn't store the ensemble, and always trusts zoo.cfg.
-pub fn load_membership(config: &mut ServerConfig, disk: &dyn Disk) -> Result<(), StoreError> {
+// Compat: C-100 Apache doesn't store the ensemble, and always trusts zoo.cfg.
+pub fn load_membership(config: &mut NodeConfig, disk: &dyn Disk) -> Result<(), StoreError> {
     let stored = match ensemble_file::load(disk, &config.data_dir) {
         // The store detects this damage too, and starts a recovery, in which the member learns the
         // ensemble from the others.
-        Err(error) if error.is_damage() && config.ensemble.is_some() => {
+        Err(error) if error.is_damage() && config.member.is_some() => {
             RememberedEnsembles::default()
         }
+        _ if injected_bugs::has(Bug::ForgottenEnsemble) => RememberedEnsembles::default(),
         stored => stored?,
     };
-    let Some(member) = &mut config.ensemble else {
+    let Some(member) = &mut config.member else {
         return match multi_voter_ensemble(stored) {
             Some(ensemble) => Err(standalone_member_error(config, &ensemble)),
             None => Ok(()),
         };
     };
-    if config.reconfig_enabled {
+    if member.reconfig_enabled {
         if choose_newest_ensemble(member, stored) {
             record_configured(member, disk, &config.data_dir);
         }
@@ -70,11 +65,8 @@ pub fn load_membership(config: &mut ServerConfig, disk: &dyn Disk) -> Result<(),
 
 /// For `reconfigEnabled`: uses the configured ensemble or the stored one, whichever is newer.
 /// Returns whether it's the configured one.
-/// Compat: C-154 Apache uses the configured ensemble even if it's outdated.
-pub(crate) fn choose_newest_ensemble(
-    member: &mut EnsembleConfig,
-    stored: RememberedEnsembles,
-) -> bool {
+// Compat: C-154 Apache uses the configured ensemble even if it's outdated.
+fn choose_newest_ensemble(member: &mut MemberConfig, stored: RememberedEnsembles) -> bool {
     let configured = &member.ensemble;
     let remembered = stored.active;
     let remembered = remembered.filter(|it| it.version >= configured.version);
@@ -105,7 +97,7 @@ pub(crate) fn choose_newest_ensemble(
 }
 
 /// Stores the configured ensemble, which became active while Apache ZooKeeper used the directory.
-pub(crate) fn record_configured(member: &EnsembleConfig, disk: &dyn Disk, data_dir: &Path) {
+fn record_configured(member: &MemberConfig, disk: &dyn Disk, data_dir: &Path) {
     if member.ensemble.version == 0 {
         return;
     }
@@ -122,7 +114,7 @@ pub(crate) fn record_configured(member: &EnsembleConfig, disk: &dyn Disk, data_d
 
 /// Replaces the members' addresses with the configured ones. A wildcard peer address is skipped,
 /// because other servers may learn the ensemble from this one, and couldn't connect to it.
-pub(crate) fn use_configured_addresses(ensemble: &mut Ensemble, configured: &Ensemble) {
+fn use_configured_addresses(ensemble: &mut Ensemble, configured: &Ensemble) {
     for (id, member) in &mut ensemble.members {
         if let Some(configured) = configured.members.get(id) {
             member.client.clone_from(&configured.client);
@@ -171,13 +163,14 @@ pub fn difference(configured: &Ensemble, active: &Ensemble, me: ServerId) -> Opt
 }
 
 /// The active ensemble, if it has several voters.
-pub(crate) fn multi_voter_ensemble(stored: RememberedEnsembles) -> Option<Ensemble> {
+#[must_use]
+pub fn multi_voter_ensemble(stored: RememberedEnsembles) -> Option<Ensemble> {
     stored.active.filter(|it| it.voters().count() > 1)
 }
 
 /// The error for a member that is configured as a standalone server. It would accept writes that
 /// the rest of its ensemble never sees.
-pub(crate) fn standalone_member_error(config: &ServerConfig, ensemble: &Ensemble) -> StoreError {
+fn standalone_member_error(config: &NodeConfig, ensemble: &Ensemble) -> StoreError {
     StoreError::Layout {
         path: ensemble_file::path(&config.data_dir),
         what: format!(
@@ -214,97 +207,4 @@ pub fn with_configured_servers(configured: Option<&Ensemble>, ensemble: &Ensembl
         all.members.insert(*id, member.clone());
     }
     all
-}
-
-/// Whether a server writes a log and snapshots. An observer with `syncEnabled=false` copies
-/// everything from its leader after each start, unless it may become a voter.
-#[must_use]
-pub fn keeps_log(config: &ServerConfig) -> bool {
-    let Some(member) = &config.ensemble else {
-        return true;
-    };
-    let observes = |ensemble: &Ensemble| {
-        let me = ensemble.members.get(&member.me);
-        me.is_some_and(|me| me.role == MemberRole::Observer)
-    };
-    let observes = observes(&member.ensemble) && member.configured.as_ref().is_none_or(observes);
-    member.sync_enabled || !observes || config.reconfig_enabled
-}
-
-/// Records changes of the ensemble in the files of a member.
-pub struct DynamicFiles {
-    /// The configuration files; `None` without a configuration file or without `reconfigEnabled`.
-    pub files: Option<ConfigFiles>,
-    pub configured: EnsembleConfig,
-    /// Whether this server writes a log, which a voter needs.
-    pub keeps_log: bool,
-    /// The ports for clients, which can change with the ensemble.
-    pub listener: ClientListener,
-}
-
-impl DynamicFiles {
-    /// Records a proposed ensemble, before its transaction can be durable.
-    pub fn persist_proposed(&self, store: &mut Store, ensemble: &Ensemble) {
-        self.write(|files| files.persist_next(ensemble));
-        or_abort(store.change_ensembles(|stored| stored.proposed = Some(ensemble.clone())));
-    }
-
-    /// Removes a proposed ensemble that will never become active, before any later transaction can
-    /// be durable.
-    pub fn remove_proposed(&self, store: &mut Store) {
-        self.write(ConfigFiles::forget_next);
-        or_abort(store.change_ensembles(|stored| stored.proposed = None));
-    }
-
-    /// Records the new active ensemble, before any later transaction can be durable, and updates
-    /// the client ports.
-    pub fn activate(&self, store: &mut Store, ensemble: &Ensemble) {
-        let config = &self.configured;
-        if config.is_unlisted_observer && ensemble.is_voter(config.me) {
-            fatal(&format!(
-                "the ensemble has a new server {0}, and this observer has the same number: give \
-                 it another one",
-                config.me.0
-            ));
-        }
-        self.write(|files| files.activate(ensemble, config.me));
-        or_abort(store.change_ensembles(|stored| stored.activate(ensemble)));
-        if !self.keeps_log && ensemble.is_voter(config.me) {
-            fatal(
-                "this server votes in the ensemble from now on, and as an observer with \
-                 syncEnabled=false it has kept no log: start it again with its new role",
-            );
-        }
-        let configured = config
-            .configured
-            .as_ref()
-            .filter(|_| !config.is_unlisted_observer);
-        if let Some(description) = configured.and_then(|it| difference(it, ensemble, config.me)) {
-            warn_of_config_mismatch(&description, ensemble);
-        }
-        self.update_client_ports(ensemble);
-    }
-
-    /// Listens for clients at the addresses in this server's `server.N` line.
-    pub fn update_client_ports(&self, ensemble: &Ensemble) {
-        let servers = with_configured_servers(self.configured.configured.as_ref(), ensemble);
-        self.listener.update_ports(&servers, self.configured.me);
-    }
-
-    fn write(&self, write: impl FnOnce(&ConfigFiles) -> Result<(), WriteError>) {
-        if let Some(files) = &self.files {
-            or_abort(write(files));
-        }
-    }
-}
-
-/// Ends the process if a change couldn't be written. If the server continued, it could count the
-/// quorum of an outdated ensemble after its next start.
-pub(crate) fn or_abort(written: Result<(), impl Display>) {
-    if let Err(error) = written {
-        fatal(&format!(
-            "cannot record a change of the ensemble: {error}; free some space or make the data \
-             directory writable, then start the server again"
-        ));
-    }
 }

@@ -5,7 +5,7 @@
 //! synced, the other's arrive, and have to wait for two syncs. The leader holds the proposals back
 //! from its followers as well as from its own log, so that all servers sync the same batch.
 
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use roo_proto::ids::Zxid;
 use roo_replica::peer_message::PeerMessage;
@@ -25,7 +25,8 @@ const MAX_PAUSE: u32 = 512;
 /// disk idle while the CPU works.
 const FULL_GROUP: i64 = 100;
 
-/// Decides how long proposals are held back. It counts proposals by subtracting their zxids.
+/// Decides how long proposals are held back. It counts proposals by subtracting their zxids. Moments, such
+/// as `now`, are durations since a fixed point of a monotonic clock.
 #[derive(Debug, Default)]
 pub struct AdaptiveGroupCommit {
     applied: Zxid,
@@ -33,9 +34,9 @@ pub struct AdaptiveGroupCommit {
     released: Zxid,
     /// The zxid that is reached when every client that was answered has written again, and when to
     /// stop waiting for it.
-    expected: Option<(Zxid, Instant)>,
+    expected: Option<(Zxid, Duration)>,
     /// Since when proposals have been held back.
-    held_since: Option<Instant>,
+    held_since: Option<Duration>,
     credit: u32,
     /// The number of commits until proposals may be held back again.
     pause_left: u32,
@@ -52,7 +53,7 @@ impl AdaptiveGroupCommit {
         applied: Zxid,
         held: Option<Zxid>,
         max_delay: Duration,
-        now: Instant,
+        now: Duration,
     ) {
         let before = std::mem::replace(&mut self.applied, applied);
         if applied <= before {
@@ -67,7 +68,7 @@ impl AdaptiveGroupCommit {
 
     /// How much longer the proposals up to `held` should wait. The total is at most three times
     /// `max_delay`, even if nothing is committed.
-    pub fn delay(&mut self, held: Zxid, max_delay: Duration, now: Instant) -> Option<Duration> {
+    pub fn delay(&mut self, held: Zxid, max_delay: Duration, now: Duration) -> Option<Duration> {
         let is_full = held.0.saturating_sub(self.released.0) >= FULL_GROUP;
         if self.pause_left > 0 || max_delay.is_zero() || is_full {
             return None;
@@ -165,7 +166,7 @@ mod tests {
         mut due: Vec<u32>,
         mut next: impl FnMut(u32, u32) -> u32,
     ) -> Vec<u32> {
-        let (mut group_commit, start) = (AdaptiveGroupCommit::default(), Instant::now());
+        let (mut group_commit, start) = (AdaptiveGroupCommit::default(), Duration::ZERO);
         let (mut writes, mut latencies) = (Vec::new(), Vec::new());
         let zxid = |count: usize| Zxid(i64::try_from(count).unwrap());
         let (mut released, mut sync) = (0, None);
@@ -229,7 +230,7 @@ mod tests {
 
     #[test]
     fn proposals_are_passed_on_even_if_nothing_is_committed() {
-        let (mut group_commit, now) = (AdaptiveGroupCommit::default(), Instant::now());
+        let (mut group_commit, now) = (AdaptiveGroupCommit::default(), Duration::ZERO);
         group_commit.on_release(Zxid(1));
         assert_eq!(group_commit.delay(Zxid(2), SYNC, now), Some(3 * SYNC));
         assert_eq!(group_commit.delay(Zxid(3), SYNC, now + 3 * SYNC), None);
@@ -237,7 +238,7 @@ mod tests {
 
     #[test]
     fn deep_pipelines_keep_the_disk_busy() {
-        let (mut group_commit, now) = (AdaptiveGroupCommit::default(), Instant::now());
+        let (mut group_commit, now) = (AdaptiveGroupCommit::default(), Duration::ZERO);
         group_commit.on_release(Zxid(500));
         assert_eq!(group_commit.delay(Zxid(1000), SYNC, now), None);
         group_commit.on_release(Zxid(1000));

@@ -9,12 +9,9 @@
 //!
 //! ADR 0053 has the reasons.
 
-use std::collections::BTreeSet;
-use std::net::{SocketAddr, ToSocketAddrs, UdpSocket};
+use std::path::Path;
 
-use roo_config::ensemble::EnsembleConfig;
-use roo_config::{ServerConfig, dynamic};
-use roo_proto::ensemble::{Endpoints, Ensemble, is_wildcard};
+use roo_proto::ensemble::{Endpoints, Ensemble};
 use roo_proto::recovery::Cause;
 use roo_store::data_dir::DataDir;
 use roo_store::disk::{Disk, OpenMode};
@@ -24,8 +21,19 @@ use roo_store::small_file;
 use roo_store::state_file::StoredState;
 use roo_zab::message::Proposal;
 
-use super::backup;
-use super::ensemble_files::names;
+use crate::config::{MemberConfig, NodeConfig};
+use crate::membership::names;
+
+/// The file in `dataDir` that names the location to which this server last saved a backup.
+pub const BACKUP_LOCATION_FILE: &str = "roo.backup";
+/// The file in a clone's `dataDir` that names the backup location of its original.
+pub const ORIGINAL_BACKUP_LOCATION_FILE: &str = "roo.backup.original";
+/// The maximum length of a backup location, in bytes.
+pub const MAX_LOCATION_BYTES: usize = 4096;
+
+/// Answers whether the configuration names one of the given addresses under an alias, such as another
+/// host name. The caller supplies this, because it takes DNS lookups.
+pub type AliasCheck<'a> = &'a dyn Fn(&Endpoints) -> bool;
 
 /// Removes the old ensemble's addresses from the data directory if the configuration has none of
 /// them. Must run before the membership is loaded. Returns whether the directory was a clone, whose
@@ -34,21 +42,20 @@ use super::ensemble_files::names;
 /// # Errors
 /// When the disk fails, or the configured servers aren't a quorum of an ensemble that this server
 /// may still belong to.
-/// Compat: C-100 Apache doesn't store the ensemble, and always trusts zoo.cfg.
-pub fn detach_from_original(
-    config: &ServerConfig,
+// Compat: C-100 Apache doesn't store the ensemble, and always trusts zoo.cfg.
+pub(crate) fn detach_from_original(
+    config: &NodeConfig,
     disk: &dyn Disk,
     dir: &DataDir,
+    has_alias: AliasCheck<'_>,
 ) -> Result<bool, StoreError> {
-    let (root, member) = (&config.data_dir, config.ensemble.as_ref());
-    // `ensemble_files::load_membership` handles a file that can't be read.
+    let (root, member) = (&config.data_dir, config.member.as_ref());
+    // `membership::load_membership` handles a file that can't be read.
     let Ok(mut remembered) = ensemble_file::load(disk, root) else {
         return Ok(false);
     };
     let configured = member.map(|it| it.endpoints.clone()).unwrap_or_default();
-    if !remembered.is_foreign_to(&configured)
-        || member.is_some_and(|it| has_alias_of_stored_server(it, &remembered))
-    {
+    if !remembered.is_foreign_to(&configured) || has_alias(&remembered.endpoints()) {
         if member.is_some() && remembered.configured != configured {
             remembered.configured = configured;
             match ensemble_file::store(disk, root, &remembered) {
@@ -65,7 +72,7 @@ pub fn detach_from_original(
             "this data directory is a copy, and the configuration names none of the servers of its \
              ensemble: this server keeps the data, and forgets those servers"
         );
-        backup::mark_location_as_original(disk, root)?;
+        mark_backup_as_original(disk, root)?;
         remembered = RememberedEnsembles::default();
     } else if let Some(member) = member {
         for ensemble in remembered.active.iter_mut().chain(&mut remembered.proposed) {
@@ -78,7 +85,10 @@ pub fn detach_from_original(
     }
     // Safety of order: remove the saved dynamic configuration first. It's only ignored while
     // `roo.ensemble` still has the old addresses.
-    for name in [dynamic::FALLBACK_FILE, dynamic::FALLBACK_NEXT_FILE] {
+    for name in [
+        ensemble_file::FALLBACK_FILE,
+        ensemble_file::FALLBACK_NEXT_FILE,
+    ] {
         small_file::remove(disk, &root.join(name))?;
     }
     remembered.configured = configured;
@@ -87,15 +97,14 @@ pub fn detach_from_original(
 }
 
 /// Whether an ensemble member has used this directory, or the one from which it was copied.
-#[must_use]
-pub fn was_member(disk: &dyn Disk, dir: &DataDir) -> bool {
+pub(crate) fn was_member(disk: &dyn Disk, dir: &DataDir) -> bool {
     disk.open(&ensemble_file::path(dir.root()), OpenMode::Read)
         .is_ok()
 }
 
 /// Whether the directory is a copy that hasn't served yet.
 fn is_copy(
-    member: Option<&EnsembleConfig>,
+    member: Option<&MemberConfig>,
     disk: &dyn Disk,
     dir: &DataDir,
 ) -> Result<bool, StoreError> {
@@ -109,20 +118,20 @@ fn is_copy(
     Ok(was_copy || state.is_copy(disk, &dir.snapshots, member.map(|it| it.me))?)
 }
 
-/// Whether the configuration refers to one of the stored servers under an alias: another host name,
-/// or a wildcard address on that server's host.
-fn has_alias_of_stored_server(member: &EnsembleConfig, stored: &RememberedEnsembles) -> bool {
-    let resolve = |endpoints: &Endpoints| -> BTreeSet<SocketAddr> {
-        let found = endpoints.iter().filter_map(|it| it.to_socket_addrs().ok());
-        found.flatten().collect()
-    };
-    let is_own = |address: &SocketAddr| {
-        let mut own = member.my_member().into_iter().flat_map(|it| &it.addresses);
-        own.any(|it| is_wildcard(&it.host) && it.peer_port == address.port())
-            && UdpSocket::bind((address.ip(), 0)).is_ok()
-    };
-    let stored = resolve(&stored.endpoints());
-    stored.iter().any(is_own) || !stored.is_disjoint(&resolve(&member.endpoints))
+/// Keeps a clone from saving its changes in the backup of its original.
+fn mark_backup_as_original(disk: &dyn Disk, data_dir: &Path) -> Result<(), StoreError> {
+    match small_file::read(
+        disk,
+        &data_dir.join(BACKUP_LOCATION_FILE),
+        MAX_LOCATION_BYTES,
+    )? {
+        Some(location) => small_file::replace(
+            disk,
+            &data_dir.join(ORIGINAL_BACKUP_LOCATION_FILE),
+            &location,
+        ),
+        None => Ok(()),
+    }
 }
 
 /// Fails if this server is a voter of `ensemble`, and the configured servers aren't a quorum of it.
@@ -130,7 +139,7 @@ fn has_alias_of_stored_server(member: &EnsembleConfig, stored: &RememberedEnsemb
 /// elect a second leader beside the existing one.
 fn require_quorum(
     ensemble: &Ensemble,
-    member: &EnsembleConfig,
+    member: &MemberConfig,
     dir: &DataDir,
 ) -> Result<(), StoreError> {
     let is_configured = |id: &_| *id == member.me || member.ensemble.members.contains_key(id);
@@ -153,7 +162,7 @@ fn require_quorum(
 
 /// Gives each member of `ensemble` its configured address. Members that aren't configured get a
 /// host name that never resolves (RFC 6761).
-fn replace_addresses(ensemble: &mut Ensemble, config: &EnsembleConfig) {
+fn replace_addresses(ensemble: &mut Ensemble, config: &MemberConfig) {
     for (id, member) in &mut ensemble.members {
         if let Some(configured) = config.ensemble.members.get(id) {
             let role = member.role;

@@ -16,18 +16,21 @@ use std::path::{Path, PathBuf};
 use std::sync::{Arc, OnceLock};
 
 use parking_lot::Mutex;
-use roo_base::clock::Clock;
-use roo_base::random::random;
-use roo_config::ServerConfig;
-use roo_peer::{ClusterId, PeerLinks};
 use roo_proto::ensemble::Ensemble;
 use roo_proto::ids::{ServerId, WallTime, Zxid};
+use roo_proto::recovery::ClusterId;
 use roo_store::data_dir::DataDir;
 use roo_store::disk::Disk;
 use roo_store::error::StoreError;
 use roo_store::file_name::{list_logs, list_snapshots};
 use roo_store::identity::{self, Identity, Start};
 use roo_store::scrub::UncachedDisk;
+use roo_zab::effect::{CloseReason, FileEffect, LinkEffect};
+use roo_zab::event::EpochKind;
+use roo_zab::message::PeerState;
+
+use crate::config::NodeConfig;
+use crate::worker::FatalError;
 
 /// How long the files that existed before the server's first start are exempt from purging. It
 /// gives the operator time to notice that the server was started on a backup.
@@ -37,19 +40,14 @@ const FIRST_PURGE_AFTER_MS: i64 = 24 * 3_600_000;
 ///
 /// # Errors
 /// When some files are missing or belong to another server, or the disk fails.
-pub fn check(
+pub(crate) fn check(
     disk: &dyn Disk,
     dir: &DataDir,
-    clock: Clock,
-    config: &ServerConfig,
+    start: Start,
+    config: &NodeConfig,
 ) -> Result<Identity, StoreError> {
-    let now = clock.wall();
-    let start = Start {
-        random: [random(), random()],
-        now_ms: now.0,
-    };
     let identity = identity::check(disk, dir, start)?;
-    if identity.since_ms == now.0
+    if identity.since_ms == start.now_ms
         && let Some(found) = identity.newest_inherited_file
     {
         tracing::info!(
@@ -58,7 +56,7 @@ pub fn check(
             "first start in this directory: the snapshots and logs in it are not purged, unless an \
              autopurge key is set, and then not before tomorrow"
         );
-        if config.ensemble.is_none() && list_logs(disk, &dir.logs)?.is_empty() {
+        if config.member.is_none() && list_logs(disk, &dir.logs)?.is_empty() {
             let snapshots = list_snapshots(disk, &dir.snapshots)?;
             if let Some(newest) = snapshots.iter().find(|file| !file.temporary) {
                 warn_of_missing_logs(&dir.logs, &newest.path);
@@ -84,7 +82,7 @@ fn warn_of_missing_logs(logs: &Path, newest: &Path) {
 ///
 /// # Errors
 /// When the file cannot be written.
-fn record_start(
+pub(crate) fn record_start(
     disk: &dyn Disk,
     data_dir: &Path,
     identity: &mut Identity,
@@ -123,7 +121,8 @@ pub struct ClusterIdTracker {
     /// The content of `roo.identity`. This lock is held while the file is written, and is taken
     /// before `ids`.
     file: Mutex<Identity>,
-    links: OnceLock<Arc<PeerLinks>>,
+    /// Called with each new id of this server.
+    listener: OnceLock<Box<dyn Fn(ClusterId) + Send + Sync>>,
 }
 
 struct ClusterIds {
@@ -155,7 +154,7 @@ const fn id_of(identity: &Identity) -> ClusterId {
 
 /// How the leader's history relates to this server's.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Relation {
+pub(crate) enum Relation {
     Same,
     /// The histories may differ.
     Unknown,
@@ -164,30 +163,10 @@ pub enum Relation {
 }
 
 impl ClusterIdTracker {
-    /// Creates the tracker, and records this start in `roo.identity`. `nodes` is the size of the
-    /// loaded tree, and `has_state` says whether there is a `roo.state`.
-    ///
-    /// # Errors
-    /// When the file cannot be written.
-    pub fn new(
-        disk: Arc<dyn Disk>,
-        config: &ServerConfig,
-        mut identity: Identity,
-        nodes: usize,
-        has_state: bool,
-    ) -> Result<Self, StoreError> {
-        let data_dir = config.data_dir.clone();
-        let is_member = config.ensemble.is_some();
-        record_start(
-            disk.as_ref(),
-            &data_dir,
-            &mut identity,
-            is_member,
-            nodes,
-            has_state,
-        )?;
+    /// `identity` is the content of `roo.identity` in `data_dir`.
+    pub(crate) fn new(disk: Arc<dyn Disk>, data_dir: PathBuf, identity: Identity) -> Self {
         let own = id_of(&identity);
-        Ok(Self {
+        Self {
             disk,
             data_dir,
             ids: Mutex::new(ClusterIds {
@@ -197,29 +176,35 @@ impl ClusterIdTracker {
                 lacks_commits: false,
             }),
             file: Mutex::new(identity),
-            links: OnceLock::new(),
-        })
+            listener: OnceLock::new(),
+        }
     }
 
     /// Chooses a new cluster id for a member without data: if it's elected, it reuses zxids for
     /// different transactions. A recovering member keeps a settled id, because it will get that
     /// history back.
-    pub fn start_empty(&self, is_recovering: bool) {
+    pub(crate) fn start_empty(&self, is_recovering: bool, random_id: u64) {
         let own = &mut self.ids.lock().own;
         if !(is_recovering && own.is_settled) {
             *own = ClusterId {
-                id: random(),
+                id: random_id,
                 is_settled: false,
                 is_original: true,
             };
         }
     }
 
-    /// Makes `links` send this server's cluster id to its peers, and keeps it up to date there.
-    pub fn announce(&self, links: &Arc<PeerLinks>) {
-        links.set_cluster_id(self.ids.lock().own);
-        // This can't fail, because there is only one set of links.
-        let _ = self.links.set(Arc::clone(links));
+    /// Calls `listener` with this server's cluster id, now and after every change. Only the first
+    /// listener is told of changes.
+    pub fn subscribe(&self, listener: impl Fn(ClusterId) + Send + Sync + 'static) {
+        listener(self.own());
+        let _ = self.listener.set(Box::new(listener));
+    }
+
+    /// The cluster id that this server sends in its handshakes.
+    #[must_use]
+    pub fn own(&self) -> ClusterId {
+        self.ids.lock().own
     }
 
     /// This server's cluster id. While the server has a leader, it's the leader's.
@@ -237,58 +222,77 @@ impl ClusterIdTracker {
     fn set_own_id(&self, ids: &mut ClusterIds, own: ClusterId) {
         if ids.own != own {
             ids.own = own;
-            if let Some(links) = self.links.get() {
-                links.set_cluster_id(own);
+            if let Some(listener) = self.listener.get() {
+                listener(own);
             }
         }
     }
 
-    /// Records a peer's cluster id. If a majority of the voters has a different settled id than
-    /// this server, returns the message with which this server must stop.
+    /// Records a peer's cluster id. Returns an event for Zab if the peer's history began independently
+    /// of this server's.
+    ///
+    /// # Errors
+    /// If a majority of the voters has a different settled id than this server.
     pub fn on_handshake(
         &self,
         peer: ServerId,
         peer_id: Option<ClusterId>,
         ensemble: &Ensemble,
-    ) -> Option<String> {
+    ) -> Result<Option<roo_zab::Event>, FatalError> {
         let mut ids = self.ids.lock();
         ids.others.insert(peer, peer_id);
-        let theirs = majority_id(&ids.others, ensemble)?;
-        (ids.own.is_settled && theirs != ids.own.id).then(|| {
-            self.explain(&format!(
-                "most servers of the ensemble have another history ({theirs:016x}, here {:016x})",
-                ids.own.id
-            ))
-        })
+        match majority_id(&ids.others, ensemble) {
+            Some(theirs) if ids.own.is_settled && theirs != ids.own.id => {
+                Err(self.other_history_error(&format!(
+                    "most servers of the ensemble have another history ({theirs:016x}, here {:016x})",
+                    ids.own.id
+                )))
+            }
+            _ => Ok(ids.is_unrelated(peer).then_some(roo_zab::Event::UnrelatedHistory { peer })),
+        }
     }
 
-    pub fn on_connecting_to_leader(&self, leader: ServerId) {
-        let mut ids = self.ids.lock();
-        ids.lacks_commits &= ids.leader == Some(leader);
-        ids.leader = Some(leader);
+    /// Notes which leader this server contacts, and whether that leader has demanded to truncate
+    /// committed records. Call it before the effect is executed.
+    pub fn on_link_effect(&self, effect: &LinkEffect) {
+        match *effect {
+            LinkEffect::Open { to, .. } => {
+                let mut ids = self.ids.lock();
+                ids.lacks_commits &= ids.leader == Some(to);
+                ids.leader = Some(to);
+            }
+            LinkEffect::Close {
+                why: CloseReason::LostCommits,
+                ..
+            } => self.ids.lock().lacks_commits = true,
+            _ => {}
+        }
     }
 
-    /// Notes that the last contacted leader has demanded to truncate committed records.
-    pub fn on_lost_commits(&self) {
-        self.ids.lock().lacks_commits = true;
+    /// Makes a learner adopt its leader's cluster id together with the epoch. Call it before the effect
+    /// is queued, with the state of Zab.
+    pub fn on_file_effect(&self, effect: &FileEffect, state: PeerState) {
+        let adopts_epoch = matches!(
+            effect,
+            FileEffect::PersistEpoch {
+                which: EpochKind::Current,
+                ..
+            }
+        );
+        if adopts_epoch && matches!(state, PeerState::Following | PeerState::Observing) {
+            self.adopt_leader_id();
+        }
     }
 
     /// Whether the last contacted leader is known to lack what this server has committed.
-    #[must_use]
-    pub fn leader_lacks_commits(&self) -> bool {
+    pub(crate) fn leader_lacks_commits(&self) -> bool {
         let ids = self.ids.lock();
         ids.lacks_commits || ids.leader.is_some_and(|leader| ids.is_unrelated(leader))
     }
 
-    /// Whether a peer's history began independently of this server's.
-    #[must_use]
-    pub fn is_unrelated(&self, peer: ServerId) -> bool {
-        self.ids.lock().is_unrelated(peer)
-    }
-
     /// Adopts the leader's cluster id after taking over its history. [`ClusterIdTracker::save`]
     /// must follow before this server confirms the epoch.
-    pub fn adopt_leader_id(&self) {
+    pub(crate) fn adopt_leader_id(&self) {
         let mut ids = self.ids.lock();
         let theirs = ids.leader.and_then(|leader| ids.others.get(&leader));
         // An Apache leader has no cluster id, so keep this server's. It's no longer original,
@@ -304,8 +308,7 @@ impl ClusterIdTracker {
     }
 
     /// How the history of the last contacted leader relates to this server's.
-    #[must_use]
-    pub fn relation(&self) -> Relation {
+    pub(crate) fn relation(&self) -> Relation {
         let ids = self.ids.lock();
         let theirs = ids.leader.and_then(|leader| ids.others.get(&leader));
         match theirs.copied().flatten() {
@@ -393,15 +396,14 @@ impl ClusterIdTracker {
     }
 
     /// Explains why this server cannot follow its leader, and what to do.
-    #[must_use]
-    pub fn explain(&self, what: &str) -> String {
+    pub(crate) fn other_history_error(&self, what: &str) -> FatalError {
         let dir = self.data_dir.display();
-        format!(
+        FatalError::WrongData(format!(
             "{what}: following it would replace the data in {dir}, so this server stops and \
              changes nothing. If the ensemble has the right data, move version-2 and roo.identity \
              out of {dir}, and this server copies everything from the others. If this server has \
              it, stop the others, move theirs away, and start this one first"
-        )
+        ))
     }
 }
 

@@ -1,0 +1,26 @@
+//! One server between its files and its replica: how it starts, and how it executes the replica's
+//! storage jobs. `roo-server` adds threads and metrics, and the simulator adds delays and faults.
+//! Neither decides what happens to the files.
+//!
+//! This crate starts no threads, opens no sockets and reads no clock. It reaches files only through
+//! [`roo_store::disk::Disk`], and returns fatal conditions as errors.
+//!
+//! - [`config`][]: the settings that affect the files
+//! - [`start`][]: from the files to a replica
+//! - [`membership`][]: the ensemble in which a server starts
+//! - [`clones`][]: keeps a copy of a data directory away from the original's ensemble
+//! - [`cluster_id`][]: tells this ensemble's history from unrelated ones
+//! - [`worker`][]: executes storage jobs
+//! - [`cleanup`][]: removes old files, and reports those that were moved aside
+//! - [`outbox`][]: collects the replica's messages and jobs, and holds back proposals for as long as
+//!   [`group_commit`] advises
+
+pub mod cleanup;
+pub mod clones;
+pub mod cluster_id;
+pub mod config;
+pub mod group_commit;
+pub mod membership;
+pub mod outbox;
+pub mod start;
+pub mod worker;

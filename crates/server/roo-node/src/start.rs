@@ -1,0 +1,494 @@
+//! A server's start, from its files to a replica. Each stage returns what the next one needs, so they
+//! can only run in this order:
+//!
+//! 1. [`open_dir`] locks the directories.
+//! 2. [`Startup::new`] decides the membership.
+//! 3. [`Startup::load`] loads the history. Tools that only examine a directory stop here.
+//! 4. [`LoadedNode::finish`] checks for free space, and returns the [`StorageWorker`].
+//! 5. [`Node::zab`] and [`Node::replica`] create the state machines.
+
+use std::sync::Arc;
+
+use roo_base::java_text::file_timestamp;
+use roo_base::limits;
+use roo_proto::ensemble::Ensemble;
+use roo_proto::ids::{Time, WallTime};
+use roo_proto::recovery::{Cause, Recovering};
+use roo_replica::Replica;
+use roo_replica::durable_log::DurableLog;
+use roo_replica::peer_message::proposal_of;
+use roo_state::state::State;
+use roo_store::data_dir::{self, DataDir};
+use roo_store::disk::Disk;
+use roo_store::error::StoreError;
+use roo_store::identity::{self, Identity};
+use roo_store::injected_bugs::{self, Bug};
+use roo_store::recovery::{self, Loader, OpenReport};
+use roo_store::retention::{self, Exemptions};
+use roo_store::store::Store;
+use roo_zab::Zab;
+use roo_zab::config::{ConfiguredEnsemble, RecoveredState};
+
+use crate::cleanup::{log_lost_writes, log_replaced_files, remove_replaced};
+use crate::clones::{self, AliasCheck, without_foreign_ensemble};
+use crate::cluster_id::{self, ClusterIdTracker};
+use crate::config::NodeConfig;
+use crate::membership::load_membership;
+use crate::worker::StorageWorker;
+
+/// Opens and locks the directories.
+///
+/// # Errors
+/// If a directory is missing, unusable or in use.
+pub fn open_dir(config: &NodeConfig, disk: &dyn Disk) -> Result<DataDir, StoreError> {
+    let (data_dir, logs) = (&config.data_dir, &config.data_log_dir);
+    let member = config.member.as_ref();
+    // Only a voter refuses to start without the logs that Apache ZooKeeper wrote. An observer can't
+    // become the leader, and a standalone server may start from a restored snapshot.
+    if member.is_some_and(|member| member.ensemble.is_voter(member.me)) {
+        identity::require_apaches_logs(disk, data_dir, logs)?;
+    }
+    DataDir::open(disk, data_dir, logs, config.creates_directories)
+}
+
+/// The inputs of a start that come neither from the configuration nor from the disk.
+#[derive(Clone, Copy, Debug)]
+pub struct Environment {
+    pub now: WallTime,
+    /// Random numbers for the ids of a new directory.
+    pub directory_ids: [u64; 2],
+    /// A random number, which becomes the cluster id of a member without data.
+    pub empty_cluster_id: u64,
+}
+
+/// What a member of an ensemble does with damaged files. A standalone server always refuses them.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum OnDamage {
+    /// Move them aside, and get the data from the leader.
+    Recover,
+    /// Return an error.
+    Refuse,
+}
+
+/// A start that has decided the membership, but hasn't loaded the history yet.
+pub struct Startup {
+    disk: Arc<dyn Disk>,
+    dir: DataDir,
+    /// The configuration, corrected with the ensemble that the directory records.
+    pub config: NodeConfig,
+    environment: Environment,
+    is_clone: bool,
+}
+
+impl Startup {
+    /// Decides in which ensemble the server starts.
+    ///
+    /// # Errors
+    /// If the disk fails, or the configuration could split the ensemble that the directory records.
+    pub fn new(
+        disk: Arc<dyn Disk>,
+        dir: &DataDir,
+        mut config: NodeConfig,
+        environment: Environment,
+        has_alias: AliasCheck<'_>,
+    ) -> Result<Self, StoreError> {
+        data_dir::read_my_id(disk.as_ref(), &config.data_dir)?;
+        let is_clone = clones::detach_from_original(&config, disk.as_ref(), dir, has_alias)?;
+        load_membership(&mut config, disk.as_ref())?;
+        let dir = dir.without_locks();
+        Ok(Self {
+            disk,
+            dir,
+            config,
+            environment,
+            is_clone,
+        })
+    }
+
+    /// Verifies the files, and passes the history to `loader`.
+    ///
+    /// # Errors
+    /// If the disk fails, or files are damaged or missing and the server can't recover them.
+    pub fn load(
+        self,
+        loader: &mut dyn Loader,
+        on_damage: OnDamage,
+    ) -> Result<LoadedNode, StoreError> {
+        let (disk, dir, config, now) = (
+            self.disk.as_ref(),
+            &self.dir,
+            &self.config,
+            self.environment.now,
+        );
+        let member = config
+            .member
+            .as_ref()
+            .filter(|_| on_damage == OnDamage::Recover);
+        // Safety of order: `cluster_id::check` rewrites the file that the evidence comes from.
+        let evidence = identity::evidence(disk, dir, member.is_some())?;
+        let had_data = evidence.had_state;
+        let start = identity::Start {
+            random: self.environment.directory_ids,
+            now_ms: now.0,
+        };
+        let identity = cluster_id::check(disk, dir, start, config)?;
+        // A standalone server applies its whole log. So does a member that may serve reads without a
+        // leader.
+        let applies_all = member.is_none_or(|member| member.read_only_mode);
+        let settings = recovery::Settings {
+            member: member.map(|member| member.me),
+            log: config.log,
+            max_payload: config.max_record_bytes,
+            max_unapplied_bytes: if applies_all {
+                0
+            } else {
+                config.max_unapplied_bytes
+            },
+            trust_empty: config.trusts_logs_alone,
+            evidence,
+            now,
+            date: file_timestamp(now),
+        };
+        let has_initialize_file = dir.has_initialize(disk)?;
+        let (store, mut opened) = recovery::open(&self.disk, dir, &settings, loader)?;
+        log_findings(&opened, disk);
+        log_lost_writes(disk, dir);
+        if self.is_clone {
+            // Forget the zxids seen on other servers. They belong to the ensemble that was cloned,
+            // whose servers may be ahead of their copies.
+            opened.witnessed.clear();
+        }
+        // An empty member that isn't recovering had the file `initialize` at an earlier start.
+        let may_start_empty =
+            has_initialize_file || (member.is_some() && opened.recovering.is_none());
+        if is_fresh(&opened) && !config.creates_database && !may_start_empty {
+            return Err(unexpectedly_empty(dir, config));
+        }
+        if is_fresh(&opened) && had_data && config.member.is_none() {
+            tracing::warn!(
+                "{} is empty, although a server has used it: this one starts without data. With \
+                 db.autocreate=false, it refuses to",
+                dir.snapshots.display()
+            );
+        }
+        Ok(LoadedNode {
+            startup: self,
+            identity,
+            store,
+            opened,
+        })
+    }
+}
+
+/// What a start must know about the tree that the caller's [`Loader`] has built.
+#[derive(Clone, Copy, Debug)]
+pub struct TreeSummary {
+    /// The number of znodes, including the built-in ones.
+    pub nodes: usize,
+    /// See [`State::is_untouched`].
+    pub is_untouched: bool,
+}
+
+impl TreeSummary {
+    #[must_use]
+    pub fn of(state: &State) -> Self {
+        Self {
+            nodes: state.tree.node_count(),
+            is_untouched: state.is_untouched(),
+        }
+    }
+}
+
+/// A start that has loaded the history.
+pub struct LoadedNode {
+    startup: Startup,
+    identity: Identity,
+    pub store: Store,
+    pub opened: OpenReport,
+}
+
+impl LoadedNode {
+    /// Whether the directory had neither data nor damage.
+    #[must_use]
+    pub const fn is_fresh(&self) -> bool {
+        is_fresh(&self.opened)
+    }
+
+    /// Writes the active ensemble to `/zookeeper/config`, where clients read it, because a snapshot may
+    /// not contain it. Java: `ZKDatabase.initConfigInZKDatabase`.
+    pub fn set_config_node(&self, state: &mut State) {
+        let Startup {
+            disk, dir, config, ..
+        } = &self.startup;
+        // No client watches the node yet, so the change that this returns is of no use.
+        if let Some(member) = &config.member {
+            let _ = state.set_config(&member.ensemble);
+        } else if clones::was_member(disk.as_ref(), dir) {
+            // Clients such as Curator would otherwise move to the old ensemble's servers.
+            let _ = state.set_config(&Ensemble::default());
+        }
+    }
+
+    /// Checks for free space, and records this start in `roo.identity`.
+    ///
+    /// # Errors
+    /// If the disk fails in another way than by being full.
+    pub fn finish(mut self, tree: TreeSummary) -> Result<(Node, StorageWorker), StoreError> {
+        let has_disk_space = self.make_disk_space()?;
+        let Startup {
+            disk,
+            dir,
+            config,
+            environment,
+            ..
+        } = self.startup;
+        let (root, store) = (&config.data_dir, self.store);
+        let (is_member, has_state) = (config.member.is_some(), store.has_state_file());
+        cluster_id::record_start(
+            disk.as_ref(),
+            root,
+            &mut self.identity,
+            is_member,
+            tree.nodes,
+            has_state,
+        )?;
+        let cluster_id = Arc::new(ClusterIdTracker::new(
+            Arc::clone(&disk),
+            root.clone(),
+            self.identity,
+        ));
+        if store.is_empty_member() && tree.is_untouched && !injected_bugs::has(Bug::ReusedClusterId)
+        {
+            cluster_id.start_empty(
+                store.health().recovering.is_some(),
+                environment.empty_cluster_id,
+            );
+        }
+        let node = Node {
+            disk,
+            dir,
+            config,
+            cluster_id,
+            opened: self.opened,
+            has_disk_space,
+        };
+        let worker = StorageWorker::new(&node, store);
+        Ok((node, worker))
+    }
+
+    /// Returns whether the disk has room for the first writes, after removing old files if necessary.
+    fn make_disk_space(&self) -> Result<bool, StoreError> {
+        let Startup {
+            disk,
+            dir,
+            config,
+            environment,
+            ..
+        } = &self.startup;
+        let (disk, now) = (disk.as_ref(), environment.now);
+        let has_disk_space = || data_dir::has_disk_space(disk, &dir.logs, config.min_free_bytes);
+        if has_disk_space()? {
+            return Ok(true);
+        }
+        if let Some(purge) = config.purge {
+            let exemptions = Exemptions {
+                upto: cluster_id::purge_exempt_upto(&self.identity, purge.is_configured, now),
+                ..Exemptions::default()
+            };
+            retention::purge(disk, dir, purge.retain, exemptions)?;
+            if has_disk_space()? {
+                return Ok(true);
+            }
+        }
+        remove_replaced(disk, dir, now);
+        has_disk_space()
+    }
+}
+
+/// A server whose files are open, and whose state machines can be created.
+pub struct Node {
+    pub(crate) disk: Arc<dyn Disk>,
+    pub(crate) dir: DataDir,
+    pub config: NodeConfig,
+    pub cluster_id: Arc<ClusterIdTracker>,
+    /// What the start has found.
+    pub opened: OpenReport,
+    /// If false, the server writes nothing, and must start again when the disk has room.
+    pub has_disk_space: bool,
+}
+
+impl Node {
+    /// Completes a new database, and does nothing for an existing one. Call it before the first job:
+    /// Apache ZooKeeper doesn't start from logs alone, so `write_snapshot` must precede the first record.
+    ///
+    /// # Errors
+    /// If the disk fails.
+    pub fn create_database<E: From<StoreError>>(
+        &self,
+        write_snapshot: impl FnOnce() -> Result<(), E>,
+    ) -> Result<(), E> {
+        if !self.has_disk_space {
+            return Ok(());
+        }
+        if self.opened.snapshot.is_none() {
+            write_snapshot()?;
+        }
+        // The file `initialize` is valid for one start. A member's store has removed it already.
+        if self.config.member.is_none() {
+            self.dir.remove_initialize(self.disk.as_ref())?;
+        }
+        Ok(())
+    }
+
+    /// Whether the server should take a snapshot now, so that its next start needn't replay the same
+    /// records. A member doesn't, because its state may contain uncommitted transactions.
+    #[must_use]
+    pub const fn is_snapshot_due(&self) -> bool {
+        self.opened.replayed.records > 0 && self.config.member.is_none() && self.has_disk_space
+    }
+
+    /// How far the log is durable at the start.
+    #[must_use]
+    pub const fn durable_log(&self) -> DurableLog {
+        DurableLog::new(self.opened.replayed.last, self.opened.epochs.current)
+    }
+
+    /// Creates the consensus core, which takes over the unapplied records, so call this only once.
+    /// Returns `None` for a standalone server, and for a member with a full disk: it couldn't
+    /// acknowledge anything, and its clients can use other servers.
+    pub fn zab(&mut self, config: roo_zab::config::Config, now: Time) -> Option<Zab> {
+        let member = self
+            .config
+            .member
+            .as_ref()
+            .filter(|_| self.has_disk_space)?;
+        let opened = &mut self.opened;
+        let unapplied = std::mem::take(&mut opened.unapplied).into_iter();
+        let recovered = RecoveredState {
+            accepted_epoch: opened.epochs.accepted,
+            current_epoch: opened.epochs.current,
+            applied: opened.applied,
+            unapplied: unapplied
+                .map(|(zxid, record)| proposal_of(zxid, record.into()))
+                .map(|it| {
+                    without_foreign_ensemble(it, &member.ensemble, member.next_ensemble.as_ref())
+                })
+                .collect(),
+            commit_mark: opened.commit_mark,
+            ensemble: Arc::new(member.ensemble.clone()),
+            next_ensemble: member.next_ensemble.clone().map(Arc::new),
+            recovering: opened.recovering,
+            is_forced: opened.is_forced,
+            witnessed: opened.witnessed.clone(),
+            configured: member
+                .configured
+                .clone()
+                .map(|configured| ConfiguredEnsemble {
+                    ensemble: Arc::new(configured),
+                    has_served: member.has_served,
+                }),
+        };
+        Some(Zab::new(config, recovered, now))
+    }
+
+    /// Creates the replica around the result of [`Self::zab`].
+    #[must_use]
+    pub fn replica(
+        &self,
+        config: roo_replica::Config,
+        zab: Option<Zab>,
+        state: &State,
+        now: Time,
+    ) -> Replica {
+        let (logs, opened) = (self.dir.logs.display(), &self.opened);
+        if let Some(zab) = zab {
+            let mut replica = Replica::member(config, zab, now);
+            if opened
+                .recovery_reasons
+                .iter()
+                .any(|(cause, _)| *cause == Cause::Mismatch)
+            {
+                replica.suspect_tree();
+            }
+            replica.count_replayed(opened.replayed.records, opened.replayed.bytes);
+            replica
+        } else if self.config.member.is_some() {
+            tracing::warn!(
+                "the disk of {logs} is full: this server stays out of its ensemble until {} MiB are \
+                 free",
+                limits::FREE_BYTES_TO_RESUME >> 20
+            );
+            Replica::suspended(config, now)
+        } else if self.has_disk_space {
+            Replica::standalone(config, state, now)
+        } else {
+            tracing::warn!(
+                "the disk of {logs} is full: this server serves reads only, until there is room"
+            );
+            Replica::read_only(config, state, now)
+        }
+    }
+}
+
+/// Logs what was wrong with the files, and what was done about it.
+fn log_findings(opened: &OpenReport, disk: &dyn Disk) {
+    for path in &opened.unfinished {
+        tracing::warn!(path = %path.display(), "unfinished snapshot ignored");
+    }
+    for warning in &opened.replayed.warnings {
+        tracing::warn!("{warning}");
+    }
+    for problem in &opened.repaired {
+        tracing::warn!("{problem}; nothing is lost, because other files make up for it");
+    }
+    for (cause, problem) in &opened.recovery_reasons {
+        if cause.is_fault() {
+            tracing::error!("{problem}");
+        } else {
+            tracing::warn!("{problem}");
+        }
+    }
+    if let Some(kept) = &opened.moved_aside {
+        log_replaced_files(
+            kept,
+            disk,
+            "the damaged files, and those after them, were moved to",
+        );
+    }
+    let last = opened.replayed.last;
+    match opened.recovering {
+        Some(Recovering {
+            cause,
+            highest_known_position,
+        }) if cause != Cause::Empty => tracing::warn!(
+            cause = cause.name(), %last, had = %highest_known_position,
+            "this server is recovering: it gets what it lacks from the leader, and doesn't count \
+             towards a quorum until then"),
+        None if opened.is_forced || !opened.recovery_reasons.is_empty() => {
+            tracing::warn!(%last, "starting with the remaining data, as requested by `roo recover`")
+        }
+        Some(_) | None => {}
+    }
+}
+
+const fn is_fresh(opened: &OpenReport) -> bool {
+    opened.snapshot.is_none() && opened.replayed.records == 0 && opened.recovery_reasons.is_empty()
+}
+
+// Compat: C-19 Apache's server would start at zxid -1.
+fn unexpectedly_empty(dir: &DataDir, config: &NodeConfig) -> StoreError {
+    StoreError::Layout {
+        path: dir.snapshots.clone(),
+        what: "it has no database, and db.autocreate=false forbids creating one".into(),
+        // With `initialize`, an empty server votes, and could elect one that lacks writes.
+        advice: if config.member.is_some() {
+            "is the disk mounted? If the data is lost, start once with db.autocreate=true, and the \
+             server copies everything from the others. Only if this ensemble has never held data, \
+             create a file named initialize in dataDir instead"
+        } else {
+            "restore the missing database; to create a new one, create a file named initialize in \
+             dataDir"
+        }
+        .into(),
+    }
+}

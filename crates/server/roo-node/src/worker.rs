@@ -1,0 +1,348 @@
+//! Executes the replica's storage jobs, in the order in which it has requested them.
+//!
+//! Consecutive records are written together and share a sync. Every other job waits until all earlier
+//! records are durable. The worker never waits for a sync unasked: [`StorageWorker::run`] returns the
+//! next slow [`Step`], and the caller decides on which thread, or at which simulated time, it happens.
+
+mod file_effects;
+mod replacement;
+
+use std::collections::VecDeque;
+use std::sync::Arc;
+
+use bytes::Bytes;
+use roo_proto::ensemble::Ensemble;
+use roo_proto::ids::{Time, WallTime, Zxid};
+use roo_proto::recovery::WitnessedZxids;
+use roo_replica::durable_log::DurableLog;
+use roo_store::data_dir::DataDir;
+use roo_store::disk::Disk;
+use roo_store::error::StoreError;
+use roo_store::file_name::SnapshotFile;
+use roo_store::log::pending_sync::{FinishedSync, PendingSync};
+use roo_store::snapshot_file::{SnapshotWriter, Trailer};
+use roo_store::store::Store;
+use roo_zab::effect::FileEffect;
+use roo_zab::message::LinkId;
+use thiserror::Error;
+
+use crate::cluster_id::ClusterIdTracker;
+use crate::config::NodeConfig;
+use crate::start::Node;
+
+/// A change to the server's files. `S` is the [`Host::SnapshotSource`].
+#[derive(Debug)]
+pub enum Job<S> {
+    /// Append a record to the log.
+    Append {
+        zxid: Zxid,
+        record: Bytes,
+        /// When the job was created, for the caller's metrics.
+        queued: Time,
+    },
+    /// Start a new log file with the next record.
+    Roll,
+    /// Truncate the log, or change a small file.
+    File(FileEffect),
+    /// Replace all data with the leader's snapshot at `zxid`, which arrives on `link`.
+    Install { link: LinkId, zxid: Zxid, source: S },
+    /// Make everything durable, because the server stops.
+    Stop,
+}
+
+impl<S> Job<S> {
+    /// Whether this job can run while syncs are in progress, and needs none of its own.
+    #[must_use]
+    pub const fn can_share_sync(&self) -> bool {
+        matches!(
+            self,
+            Self::Append { .. } | Self::File(FileEffect::RecordProgress { .. })
+        )
+    }
+}
+
+/// Records that share a sync.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct Batch {
+    /// The zxid of the last record.
+    pub last: Zxid,
+    pub records: usize,
+    /// The total size of the records.
+    pub bytes: usize,
+}
+
+/// Whether the caller can run a sync while the worker writes further records.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum SyncMode {
+    Blocking,
+    Overlapping,
+}
+
+/// What the caller must do before it calls [`StorageWorker::run`] again.
+#[must_use]
+pub enum Step<S> {
+    /// Nothing: no jobs are left.
+    Idle,
+    /// Finish the overlapping syncs that are in progress.
+    AwaitSyncs,
+    /// Start this sync in the background, and pass its result to [`StorageWorker::on_synced`].
+    BeginSync(PendingSync, Batch),
+    /// Call [`StorageWorker::sync`].
+    Sync(Batch),
+    /// Pass this job to [`StorageWorker::execute`].
+    Execute(Job<S>),
+}
+
+/// The result of a job, on which the caller must act.
+#[derive(Debug)]
+pub enum Completion {
+    /// An event for the replica.
+    Event(roo_zab::Event),
+    /// This ensemble is durably recorded as the active one.
+    Activated(Arc<Ensemble>),
+    /// [`Job::Stop`] is done.
+    Stopped,
+}
+
+/// Why the server must end at once. Nothing more may be acknowledged.
+#[derive(Debug, Error)]
+pub enum FatalError {
+    #[error(
+        "cannot write the transaction log: {0}; nothing more is acknowledged; free some space or \
+         replace the disk, then start again"
+    )]
+    Log(#[from] StoreError),
+    /// If the server continued, it could count the quorum of an outdated ensemble after its next start.
+    #[error(
+        "cannot record a change of the ensemble: {0}; free some space or make the data directory \
+         writable, then start the server again"
+    )]
+    Ensemble(BoxedError),
+    /// The ensemble has given this server a role that its configuration doesn't allow.
+    #[error("{0}")]
+    WrongRole(String),
+    /// The data belongs to another ensemble or keeps getting damaged, so a restart won't help.
+    #[error("{0}")]
+    WrongData(String),
+}
+
+pub type BoxedError = Box<dyn std::error::Error + Send + Sync>;
+
+/// Why a snapshot from the leader wasn't received.
+#[derive(Debug, Error)]
+pub enum ReceiveError {
+    /// The leader or the link to it has failed, so the transfer can be repeated.
+    #[error("{0}")]
+    Peer(String),
+    #[error(transparent)]
+    Store(#[from] StoreError),
+}
+
+/// A change of the ensemble that must be recorded.
+#[derive(Clone, Copy, Debug)]
+pub enum EnsembleChange<'a> {
+    /// A leader has proposed this ensemble.
+    Propose(&'a Ensemble),
+    /// The proposed ensemble will never become active.
+    Withdraw,
+    /// This ensemble is active from now on.
+    Activate(&'a Ensemble),
+}
+
+/// What the worker needs from the process around it: the real server, or the simulator.
+pub trait Host {
+    /// Where the bytes of a leader's snapshot come from.
+    type SnapshotSource;
+
+    fn now(&self) -> WallTime;
+
+    /// Changes the [`DurableLog`] for which snapshots wait.
+    fn update_durable_log(&mut self, change: impl FnOnce(&mut DurableLog));
+
+    /// Runs `work` while the server publishes no snapshot of its own.
+    fn without_snapshots<T>(&mut self, work: impl FnOnce(&mut Self) -> T) -> T;
+
+    /// Removes the old snapshots and logs that the next periodic purge would remove.
+    fn purge(&mut self);
+
+    /// Durably records a change in the dynamic configuration beside `zoo.cfg`.
+    ///
+    /// # Errors
+    /// If it can't be written.
+    fn write_dynamic_config(&mut self, change: EnsembleChange<'_>) -> Result<(), BoxedError>;
+
+    /// Copies the leader's snapshot at `zxid` to `file`, and returns the trailer that must end the file.
+    ///
+    /// # Errors
+    /// If the snapshot is incomplete or damaged, or the disk fails.
+    fn receive_snapshot(
+        &mut self,
+        source: Self::SnapshotSource,
+        zxid: Zxid,
+        file: &mut SnapshotWriter,
+    ) -> Result<Trailer, ReceiveError>;
+
+    /// Whether the tree in memory is that of a new server.
+    fn is_state_untouched(&self) -> bool;
+
+    /// Frees the tree in memory, before another one is loaded.
+    fn drop_state(&mut self);
+
+    /// Replaces the tree in memory with the content of a snapshot.
+    ///
+    /// # Errors
+    /// If the file is damaged or can't be read.
+    fn load_state(&mut self, file: &SnapshotFile) -> Result<(), StoreError>;
+}
+
+/// Owns the files of a running server. After any error, the server must end.
+pub struct StorageWorker {
+    disk: Arc<dyn Disk>,
+    dir: DataDir,
+    config: NodeConfig,
+    cluster_id: Arc<ClusterIdTracker>,
+    store: Store,
+    /// The result of [`NodeConfig::keeps_log`]. If false, records count as durable without being written.
+    keeps_log: bool,
+    /// The records that were appended, and whose sync hasn't begun.
+    unsynced: Batch,
+    /// The number of overlapping syncs. While there are any, only jobs that can share a sync may run.
+    running_syncs: usize,
+    /// The commit mark and the zxids seen on other servers. They wait here until the sync of `unsynced`
+    /// has begun, because the mark must not cover records that a crash could lose.
+    progress: Option<(Zxid, WitnessedZxids)>,
+}
+
+impl StorageWorker {
+    pub(crate) fn new(node: &Node, store: Store) -> Self {
+        Self {
+            disk: Arc::clone(&node.disk),
+            dir: node.dir.without_locks(),
+            config: node.config.clone(),
+            cluster_id: Arc::clone(&node.cluster_id),
+            store,
+            keeps_log: node.config.keeps_log(),
+            unsynced: Batch::default(),
+            running_syncs: 0,
+            progress: None,
+        }
+    }
+
+    /// The store, for its status and for repairs. Change it only while all records are durable.
+    pub const fn store(&mut self) -> &mut Store {
+        &mut self.store
+    }
+
+    /// See [`NodeConfig::keeps_log`].
+    #[must_use]
+    pub const fn keeps_log(&self) -> bool {
+        self.keeps_log
+    }
+
+    /// Runs queued jobs up to the next step that waits for the disk, and returns that step.
+    ///
+    /// # Errors
+    /// If the disk fails.
+    pub fn run<H: Host>(
+        &mut self,
+        jobs: &mut VecDeque<Job<H::SnapshotSource>>,
+        mode: SyncMode,
+        host: &mut H,
+    ) -> Result<Step<H::SnapshotSource>, FatalError> {
+        let is_syncing = self.running_syncs > 0;
+        let joins_batch =
+            |job: &mut Job<_>| job.can_share_sync() || (matches!(job, Job::Roll) && !is_syncing);
+        while self.unsynced.records < self.config.max_batch_records
+            && let Some(job) = jobs.pop_front_if(joins_batch)
+        {
+            self.execute(job, host)?;
+        }
+        if self.unsynced.records == 0 {
+            self.record_progress()?;
+            if is_syncing && !jobs.is_empty() {
+                return Ok(Step::AwaitSyncs);
+            }
+            return Ok(jobs.pop_front().map_or(Step::Idle, Step::Execute));
+        }
+        self.store.write()?;
+        if mode == SyncMode::Overlapping
+            && let Some(sync) = self.store.begin_sync()?
+        {
+            self.running_syncs += 1;
+            self.record_progress()?;
+            return Ok(Step::BeginSync(sync, std::mem::take(&mut self.unsynced)));
+        }
+        Ok(if is_syncing {
+            Step::AwaitSyncs
+        } else {
+            Step::Sync(self.unsynced)
+        })
+    }
+
+    /// Makes the batch of a [`Step::Sync`] durable. Its records may be acknowledged afterwards.
+    ///
+    /// # Errors
+    /// If the disk fails.
+    pub fn sync(&mut self, host: &mut impl Host) -> Result<(), FatalError> {
+        if self.keeps_log {
+            self.store.sync()?;
+        }
+        let batch = std::mem::take(&mut self.unsynced);
+        host.update_durable_log(|log| log.on_records(batch.last));
+        Ok(self.record_progress()?)
+    }
+
+    /// Ends an overlapping sync; they may end in any order. If more of the log has become durable, returns
+    /// the zxid up to which records may be acknowledged.
+    ///
+    /// # Errors
+    /// If the sync has failed.
+    pub fn on_synced(
+        &mut self,
+        sync: FinishedSync,
+        host: &mut impl Host,
+    ) -> Result<Option<Zxid>, FatalError> {
+        self.running_syncs -= 1;
+        let durable = self.store.end_sync(sync)?;
+        if let Some(upto) = durable {
+            host.update_durable_log(|log| log.on_records(upto));
+        }
+        Ok(durable)
+    }
+
+    /// Executes the job of a [`Step::Execute`].
+    ///
+    /// # Errors
+    /// If the disk fails, or the job shows that this server can't stay in its ensemble.
+    #[inline]
+    pub fn execute<H: Host>(
+        &mut self,
+        job: Job<H::SnapshotSource>,
+        host: &mut H,
+    ) -> Result<Option<Completion>, FatalError> {
+        match job {
+            Job::Append { zxid, record, .. } => {
+                if self.keeps_log {
+                    self.store.append(zxid, &record);
+                }
+                self.unsynced.last = zxid;
+                self.unsynced.records += 1;
+                self.unsynced.bytes += record.len();
+                Ok(None)
+            }
+            Job::Roll => Ok(self.store.roll().map(|()| None)?),
+            Job::File(effect) => self.change_files(effect, host),
+            Job::Install { link, zxid, source } => Ok(Some(Completion::Event(
+                self.install(link, zxid, source, host)?,
+            ))),
+            Job::Stop => Ok(self.store.close().map(|()| Some(Completion::Stopped))?),
+        }
+    }
+
+    fn record_progress(&mut self) -> Result<(), StoreError> {
+        match self.progress.take() {
+            Some((commit_mark, witnessed)) => self.store.record_progress(commit_mark, witnessed),
+            None => Ok(()),
+        }
+    }
+}

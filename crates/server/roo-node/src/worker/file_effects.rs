@@ -1,0 +1,160 @@
+//! Executes Zab's [`FileEffect`]s. Epochs and ensembles are each stored in several files, and the
+//! order of those writes is decided here.
+
+use roo_proto::ensemble::Ensemble;
+use roo_proto::ids::WallTime;
+use roo_proto::recovery::{Cause, Recovering};
+use roo_store::epoch_file::EpochFile;
+use roo_store::error::StoreError;
+use roo_store::injected_bugs::{self, Bug};
+use roo_zab::Event;
+use roo_zab::effect::FileEffect;
+use roo_zab::event::EpochKind;
+
+use super::{Completion, EnsembleChange, FatalError, Host, StorageWorker};
+use crate::membership::{difference, warn_of_config_mismatch};
+
+impl StorageWorker {
+    /// Executes an effect. Except for `RecordProgress`, all earlier records must be durable.
+    pub(super) fn change_files(
+        &mut self,
+        effect: FileEffect,
+        host: &mut impl Host,
+    ) -> Result<Option<Completion>, FatalError> {
+        match effect {
+            FileEffect::PersistEpoch { which, epoch } => {
+                match which {
+                    EpochKind::Accepted => self.store.persist_epoch(EpochFile::Accepted, epoch)?,
+                    EpochKind::Current => self.adopt_epoch(epoch, host)?,
+                }
+                // A standalone server has no Zab that could wait for the event.
+                let completion = Completion::Event(Event::EpochDurable { which, epoch });
+                return Ok(self.config.member.is_some().then_some(completion));
+            }
+            FileEffect::Truncate { after } => {
+                self.truncate(after, host)?;
+                return Ok(Some(Completion::Event(Event::Truncated { last: after })));
+            }
+            FileEffect::Activate { ensemble } => {
+                self.activate(&ensemble, host)?;
+                return Ok(Some(Completion::Activated(ensemble)));
+            }
+            FileEffect::BeginRecovery(recovering) => self.begin_recovery(recovering, host.now())?,
+            FileEffect::RecordProgress {
+                commit_mark,
+                witnessed,
+            } => self.progress = Some((commit_mark, witnessed)),
+            FileEffect::PersistNextEnsemble { ensemble } => {
+                self.record_ensemble(EnsembleChange::Propose(&ensemble), host)?
+            }
+            FileEffect::ForgetNextEnsemble => {
+                self.record_ensemble(EnsembleChange::Withdraw, host)?
+            }
+        }
+        Ok(None)
+    }
+
+    /// Stores the current epoch, which also ends a recovery.
+    fn adopt_epoch(&mut self, epoch: u32, host: &mut impl Host) -> Result<(), StoreError> {
+        let recovering = self.store.health().recovering;
+        // Safety of order: with the leader's epoch, this server can be elected next. If a crash left it
+        // with its old cluster id, the others would take the same history for an unrelated one.
+        if !injected_bugs::has(Bug::LateClusterId) {
+            self.cluster_id.save()?;
+        }
+        self.store.persist_epoch(EpochFile::Current, epoch)?;
+        host.update_durable_log(|log| log.on_current_epoch(epoch));
+        if let Some(Recovering { cause, .. }) = recovering.filter(|it| it.cause != Cause::Empty) {
+            tracing::info!(
+                cause = cause.name(), last = %self.store.last(),
+                "this server has recovered, and counts towards quorums again"
+            );
+        }
+        Ok(())
+    }
+
+    fn begin_recovery(&mut self, recovering: Recovering, now: WallTime) -> Result<(), FatalError> {
+        let store = &mut self.store;
+        let finding = if recovering.cause == Cause::Divergence {
+            "the data differs from that of most other servers, according to the digests".to_owned()
+        } else {
+            format!(
+                "the files have been rolled back: the log ends with {}, but another server knows that it had {}",
+                store.last(),
+                recovering.highest_known_position.zxid
+            )
+        };
+        store
+            .begin_recovery(recovering, &finding, now)
+            .map_err(|error| FatalError::WrongData(error.to_string()))?;
+        if store.health().recovering.map(|it| it.cause) == Some(Cause::Empty) {
+            tracing::info!(had = %recovering.highest_known_position.zxid, "this server's data directory has been emptied");
+        } else {
+            tracing::error!(
+                cause = recovering.cause.name(),
+                "{finding}. This server is recovering: it gets the right data from the leader, and \
+                 doesn't count towards a quorum until then"
+            );
+        }
+        Ok(())
+    }
+
+    /// Records the new active ensemble, and checks that this server can play its role in it.
+    fn activate(&mut self, ensemble: &Ensemble, host: &mut impl Host) -> Result<(), FatalError> {
+        let Some(member) = self.config.member.clone() else {
+            return Ok(());
+        };
+        if member.is_unlisted_observer && ensemble.is_voter(member.me) {
+            return Err(FatalError::WrongRole(format!(
+                "the ensemble has a new server {}, and this observer has the same number: give it \
+                 another one",
+                member.me.0
+            )));
+        }
+        self.record_ensemble(EnsembleChange::Activate(ensemble), host)?;
+        if !self.keeps_log && ensemble.is_voter(member.me) {
+            return Err(FatalError::WrongRole(
+                "this server votes in the ensemble from now on, and as an observer with \
+                 syncEnabled=false it has kept no log: start it again with its new role"
+                    .into(),
+            ));
+        }
+        let configured = member.configured.filter(|_| !member.is_unlisted_observer);
+        if let Some(description) = configured.and_then(|it| difference(&it, ensemble, member.me)) {
+            warn_of_config_mismatch(&description, ensemble);
+        }
+        Ok(())
+    }
+
+    /// Durably records a change of the ensemble, before any later transaction can be durable.
+    fn record_ensemble(
+        &mut self,
+        change: EnsembleChange<'_>,
+        host: &mut impl Host,
+    ) -> Result<(), FatalError> {
+        let is_dynamic = self
+            .config
+            .member
+            .as_ref()
+            .is_some_and(|it| it.reconfig_enabled);
+        let is_late = injected_bugs::has(Bug::LateDynamicConfig);
+        // Safety of order: Apache ZooKeeper reads only the dynamic configuration. If a crash left it
+        // behind `roo.ensemble`, nothing would write it again, and after a rollback to Apache ZooKeeper
+        // this server would count outdated quorums.
+        if is_dynamic && !is_late {
+            host.write_dynamic_config(change)
+                .map_err(FatalError::Ensemble)?;
+        }
+        let stored = self.store.change_ensembles(|stored| match change {
+            EnsembleChange::Propose(ensemble) => stored.proposed = Some(ensemble.clone()),
+            EnsembleChange::Withdraw => stored.proposed = None,
+            EnsembleChange::Activate(ensemble) => stored.activate(ensemble),
+        });
+        stored.map_err(|error| FatalError::Ensemble(error.into()))?;
+        if is_dynamic && is_late {
+            host.write_dynamic_config(change)
+                .map_err(FatalError::Ensemble)?;
+        }
+        Ok(())
+    }
+}

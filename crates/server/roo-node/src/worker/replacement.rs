@@ -1,0 +1,212 @@
+//! Truncates or replaces this server's history when the leader demands it (TRUNC, SNAP), and decides
+//! whether the old files are deleted or moved aside.
+
+use std::sync::Arc;
+
+use roo_base::java_text::file_timestamp;
+use roo_proto::ids::Zxid;
+use roo_proto::recovery::Cause;
+use roo_store::error::StoreError;
+use roo_store::file_name::{SnapshotFile, list_logs};
+use roo_store::history_replacement::move_snapshots;
+use roo_store::injected_bugs::{self, Bug};
+use roo_store::replaced_files::{Reason, ReplacedFiles};
+use roo_store::snapshot_file::{SnapshotWriter, Trailer};
+use roo_zab::Event;
+use roo_zab::message::LinkId;
+
+use super::{FatalError, Host, ReceiveError, StorageWorker};
+use crate::cleanup::{log_lost_writes, log_replaced_files, remove_replaced};
+use crate::cluster_id::Relation;
+
+impl StorageWorker {
+    /// Removes the records after `after` from the log, and keeps them aside.
+    pub(super) fn truncate(&mut self, after: Zxid, host: &mut impl Host) -> Result<(), FatalError> {
+        tracing::info!(%after, had = %self.store.last(), "the leader doesn't have the end of this server's log");
+        let mut replaced = self.replaced_files(after, Reason::Cut, host)?;
+        host.update_durable_log(|log| log.on_truncated(after));
+        self.store.truncate(after, &mut replaced)?;
+        self.cluster_id.lower_purge_exemption(Some(after));
+        log_replaced_files(
+            &replaced,
+            self.disk.as_ref(),
+            "changes that the leader doesn't have were cut off. Usually they were never \
+             acknowledged; `roo log dump` shows them in",
+        );
+        Ok(())
+    }
+
+    /// Replaces the log and the state with the leader's snapshot. If the transfer fails, nothing changes.
+    /// Returns the event that tells Zab the outcome.
+    pub(super) fn install<H: Host>(
+        &mut self,
+        link: LinkId,
+        zxid: Zxid,
+        source: H::SnapshotSource,
+        host: &mut H,
+    ) -> Result<Event, FatalError> {
+        let installed = match self.receive(zxid, source, host) {
+            Ok((file, trailer)) => {
+                host.without_snapshots(|host| self.replace_history(zxid, file, trailer, host))
+            }
+            Err(ReceiveError::Store(error)) => Err(error.into()),
+            Err(ReceiveError::Peer(why)) => {
+                tracing::warn!(%zxid, "cannot take the leader's snapshot, trying again: {why}");
+                return Ok(Event::SnapshotFailed { link });
+            }
+        };
+        if matches!(&installed, Err(FatalError::Log(error)) if error.is_full()) {
+            // Make room for the next start.
+            remove_replaced(self.disk.as_ref(), &self.dir, host.now());
+        }
+        installed.map(|()| Event::SnapshotInstalled { link, zxid })
+    }
+
+    /// Writes the leader's snapshot under a temporary name.
+    fn receive<H: Host>(
+        &self,
+        zxid: Zxid,
+        source: H::SnapshotSource,
+        host: &mut H,
+    ) -> Result<(SnapshotWriter, Trailer), ReceiveError> {
+        let (disk, compression) = (Arc::clone(&self.disk), self.config.snapshot_compression);
+        let mut file =
+            SnapshotWriter::create_received(disk, &self.dir.snapshots, zxid, compression)?;
+        let trailer = host.receive_snapshot(source, zxid, &mut file)?;
+        Ok((file, trailer))
+    }
+
+    fn replace_history(
+        &mut self,
+        zxid: Zxid,
+        file: SnapshotWriter,
+        trailer: Trailer,
+        host: &mut impl Host,
+    ) -> Result<(), FatalError> {
+        let (disk, dir, cluster_id) = (self.disk.as_ref(), &self.dir, &self.cluster_id);
+        if self.store.last() == Zxid::ZERO {
+            // Store the leader's cluster id before its data. Otherwise, a crash could leave that
+            // data under this server's own id.
+            cluster_id.adopt_leader_id();
+            cluster_id.save()?;
+        }
+        let has_lost_commits = cluster_id.leader_lacks_commits();
+        let reason = if has_lost_commits {
+            Reason::Lost
+        } else {
+            Reason::Replaced
+        };
+        let mut replaced = self.replaced_files(zxid, reason, host)?;
+        if has_lost_commits {
+            // The leader's snapshot would overwrite one with the same name.
+            let has_same_name = |file: &SnapshotFile| file.zxid == zxid && !file.temporary;
+            move_snapshots(disk, dir, has_same_name, &mut replaced)?;
+        }
+        // Drop the state before its files, so that the snapshot thread can tell why its file is
+        // missing.
+        host.drop_state();
+        let file = self
+            .store
+            .install(zxid, &mut replaced, || file.finish(trailer))?;
+        cluster_id.lower_purge_exemption(None);
+        log_replaced_files(
+            &replaced,
+            disk,
+            "the leader's data has replaced this server's, which can happen after a change of \
+             leader. If anything is missing, `roo restore` brings it back from the old files in",
+        );
+        if has_lost_commits {
+            log_lost_writes(disk, dir);
+            // The cluster id is usually saved with a new epoch. But an unrelated history can have
+            // the same epoch, so save it here.
+            cluster_id.adopt_leader_id();
+            cluster_id.save()?;
+        }
+        host.load_state(&file)?;
+        host.update_durable_log(|log| log.on_replaced(zxid));
+        tracing::info!(%zxid, path = %file.path.display(), "the leader's snapshot is installed");
+        Ok(())
+    }
+
+    /// Decides where to keep the files that the leader's history, which ends at `upto`, replaces.
+    /// They aren't kept if they are empty, or if this server merely lagged and the leader has
+    /// everything in them. Fails if the leader's history belongs to another cluster.
+    fn replaced_files(
+        &self,
+        upto: Zxid,
+        reason: Reason,
+        host: &mut impl Host,
+    ) -> Result<ReplacedFiles, FatalError> {
+        let (disk, dir, store) = (self.disk.as_ref(), &self.dir, &self.store);
+        let last_logged = store.last();
+        let is_trusted = store
+            .health()
+            .recovering
+            .is_none_or(|it| it.cause == Cause::Empty);
+        let cluster_id = &self.cluster_id;
+        let relation = cluster_id.relation();
+        let drops_data = last_logged > upto || reason != Reason::Cut;
+        // If the ensemble has lost this server's writes, the server follows it anyway. That doesn't
+        // apply to data from a standalone server (epoch 0), which the ensemble never had.
+        let is_lost_by_ensemble = reason == Reason::Lost && last_logged.epoch() > 0;
+        if relation == Relation::Other
+            && last_logged > Zxid::ZERO
+            && drops_data
+            && !is_lost_by_ensemble
+        {
+            return Err(cluster_id.other_history_error("the leader has another history"));
+        }
+        let is_empty = || -> Result<bool, StoreError> {
+            Ok(host.is_state_untouched() && list_logs(disk, &dir.logs)?.is_empty())
+        };
+        let is_only_lagging = is_trusted && leader_has_all(relation, last_logged, upto);
+        if (reason == Reason::Replaced && is_only_lagging)
+            || (reason != Reason::Cut && is_empty()?)
+            || injected_bugs::has(Bug::DiscardedFiles)
+        {
+            return Ok(ReplacedFiles::deleting());
+        }
+        // Purge now, because autopurge ignores the files once they have been moved.
+        if reason == Reason::Replaced {
+            host.purge();
+        }
+        Ok(ReplacedFiles::new(
+            disk,
+            dir,
+            reason,
+            &file_timestamp(host.now()),
+        )?)
+    }
+}
+
+/// Whether a leader whose snapshot ends at `upto` certainly has all transactions up to
+/// `last_logged`. That is only certain within one epoch: the leader of a later epoch may have lost
+/// its files before it was elected.
+fn leader_has_all(relation: Relation, last_logged: Zxid, upto: Zxid) -> bool {
+    let is_same_epoch = last_logged.epoch() == upto.epoch() && last_logged <= upto;
+    last_logged == Zxid::ZERO || (relation == Relation::Same && is_same_epoch)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_records_known_to_the_leader_of_the_same_epoch_are_dropped_without_a_copy() {
+        let dropped = [
+            (Relation::Unknown, (0, 0), (1, 5)),
+            (Relation::Same, (2, 3), (2, 5)),
+        ];
+        let kept = [
+            // A leader that has lost its logs and then written something.
+            (Relation::Same, (2, 100), (3, 1)),
+            (Relation::Same, (2, 7), (2, 5)),
+            (Relation::Unknown, (2, 3), (2, 5)),
+        ];
+        let is_dropped = |(relation, had, upto): (Relation, (u32, u32), (u32, u32))| {
+            leader_has_all(relation, Zxid::new(had.0, had.1), Zxid::new(upto.0, upto.1))
+        };
+        assert!(dropped.into_iter().all(is_dropped));
+        assert!(!kept.into_iter().any(is_dropped));
+    }
+}

@@ -1,0 +1,92 @@
+//! Connects each server's [`ClusterIdTracker`] to the simulated network, and checks that the servers of
+//! one ensemble never take each other's history for an unrelated one.
+
+use std::sync::Arc;
+
+use roo_node::cluster_id::ClusterIdTracker;
+use roo_zab::effect::FileEffect;
+use roo_zab::event::EpochKind;
+use roo_zab::message::PeerState;
+use roo_zab::{Effect, Zab};
+
+use super::World;
+use crate::storage::StartupState;
+
+impl World {
+    /// The tracker and the consensus core of a running member.
+    fn tracker(&self, server: usize) -> Option<(&Arc<ClusterIdTracker>, &Zab)> {
+        let process = &self.servers[server];
+        process.storage.host.cluster_id.as_ref().zip(process.zab())
+    }
+
+    /// Tells a server the cluster id of a peer to which it has connected.
+    pub(super) fn handshake(&mut self, server: usize, peer: usize) {
+        let (Some((ours, zab)), Some((theirs, _))) = (self.tracker(server), self.tracker(peer))
+        else {
+            return;
+        };
+        // Apache's packets have no cluster id.
+        let theirs = (self.options.apache_links == 0).then(|| theirs.own());
+        if theirs.is_some_and(|it| it.conflicts_with(ours.own())) {
+            let what = format!("servers {} and {} refuse each other", server + 1, peer + 1);
+            return self.break_rule("cluster id", what);
+        }
+        match ours.on_handshake(self.servers[peer].id, theirs, zab.recorded_ensemble()) {
+            Ok(None) => {}
+            Ok(Some(event)) => self.give(server, event),
+            Err(error) => self.exit(server, &error),
+        }
+    }
+
+    /// Shows the tracker an effect that is about to be executed.
+    pub(super) fn track_cluster_id(&mut self, server: usize, effect: &Effect) {
+        let Some((tracker, zab)) = self.tracker(server) else {
+            return;
+        };
+        match effect {
+            Effect::Link(effect) => tracker.on_link_effect(effect),
+            Effect::File(effect) => {
+                tracker.on_file_effect(effect, zab.state());
+                if let FileEffect::PersistEpoch {
+                    which: EpochKind::Current,
+                    epoch,
+                } = *effect
+                    && zab.state() == PeerState::Leading
+                {
+                    self.cluster_ids.insert(epoch, tracker.id());
+                }
+            }
+            _ => {}
+        }
+    }
+
+    /// Now and then, makes a serving member's cluster id final, like the server's housekeeping.
+    pub(super) fn settle_cluster_id(&mut self, server: usize) {
+        let process = &self.servers[server];
+        if process.epoch().is_some()
+            && !process.paused
+            && self.rng.chance(100)
+            && let Some((tracker, zab)) = self.tracker(server)
+            && tracker.try_mark_settled(process.id, zab.recorded_ensemble())
+        {
+            // The server only logs a failure, and tries again.
+            _ = tracker.save();
+        }
+    }
+
+    /// Checks that a server starts with the cluster id of its current epoch's leader, or of a later one.
+    pub(super) fn check_cluster_id(&mut self, server: usize, found: &StartupState) {
+        let (epoch, id) = (found.node.opened.epochs.current, found.node.cluster_id.id());
+        let is_comparable = self.options.apache_links == 0
+            && !self.has_two_histories
+            && !self.servers[server].health.was_damaged
+            && self.cluster_ids.contains_key(&epoch);
+        if is_comparable && self.cluster_ids.range(epoch..).all(|(_, it)| *it != id) {
+            let what = format!(
+                "server {} has epoch {epoch} without its leader's cluster id",
+                server + 1
+            );
+            self.break_rule("cluster id", what);
+        }
+    }
+}
