@@ -36,7 +36,24 @@ const IMPURE: &[&str] = &[
 /// Pure files in other crates: the client's session state machine.
 const PURE_FILES: &[&str] = &["crates/client/roo-client/src/session"];
 
-/// What these files must not use either. Socket addresses are allowed, since they're only numbers.
+/// The crate that the simulator shares with the server. It uses `std`, but must be deterministic.
+const NODE_CRATE: &str = "crates/server/roo-node/src";
+
+/// What [`NODE_CRATE`] must not use.
+const NONDETERMINISTIC: &[&str] = &[
+    "std::fs",
+    "std::net",
+    "::thread",
+    "::clock",
+    "::random",
+    "Instant",
+    "SystemTime",
+    "HashMap",
+    "HashSet",
+    "OsDisk",
+];
+
+/// What [`PURE_FILES`] must not use either. Socket addresses are allowed, since they're only numbers.
 const IMPURE_FILES: &[&str] = &[
     "tokio",
     "std::io",
@@ -264,16 +281,21 @@ fn check_source(name: &str, content: &str, errors: &mut Vec<String>) {
         }
     }
     let pure_file = PURE_FILES.iter().any(|pure| name.starts_with(pure));
-    if is_test || !(pure || pure_file) {
+    let forbidden: Vec<&str> = if is_test {
         return;
-    }
+    } else if pure {
+        IMPURE.to_vec()
+    } else if pure_file {
+        let words = IMPURE.iter().filter(|word| **word != "std::");
+        words.chain(IMPURE_FILES).copied().collect()
+    } else if name.starts_with(NODE_CRATE) {
+        NONDETERMINISTIC.to_vec()
+    } else {
+        return;
+    };
     for (at, line) in product.lines().enumerate() {
         let code = line.split("//").next().unwrap_or_default();
-        let mut words = IMPURE.iter().filter(|word| pure || **word != "std::");
-        let more = IMPURE_FILES.iter().filter(|_| pure_file);
-        let word = words.find(|word| code.contains(**word));
-        let word = word.or_else(|| more.into_iter().find(|word| code.contains(**word)));
-        if let Some(word) = word {
+        if let Some(word) = forbidden.iter().find(|word| code.contains(**word)) {
             errors.push(format!(
                 "{name}:{}: a pure crate or file must not say {word}",
                 at + 1
