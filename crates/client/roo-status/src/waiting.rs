@@ -27,7 +27,8 @@ pub struct Waiting {
     pub first: i64,
     /// The highest zxid that any recovering voter is known to have had; `None` if all were empty.
     #[serde(with = "zxid")]
-    pub had: Option<Zxid>,
+    #[serde(rename = "had")]
+    pub highest_known_zxid: Option<Zxid>,
 }
 
 /// What a server knows about the voters in an election, including itself.
@@ -91,7 +92,7 @@ impl Waiting {
             first: first.0,
             missing: missing.iter().map(|id| id.0).collect(),
             recovering: recovering.iter().map(|(id, _)| id.0).collect(),
-            had: (latest != Position::default()).then_some(latest.zxid),
+            highest_known_zxid: (latest != Position::default()).then_some(latest.zxid),
         })
     }
 }
@@ -105,7 +106,7 @@ impl fmt::Display for Waiting {
                 f,
                 "the ensemble waits for the changes up to {} that {recovering} had: all voters take \
                  part, but none can provide them. Put the lost files back, and restart {recovering}",
-                self.had.unwrap_or_default()
+                self.highest_known_zxid.unwrap_or_default()
             )?;
         } else {
             let verb = if self.recovering.len() == 1 {
@@ -201,7 +202,7 @@ mod tests {
         );
         let lost = waiting(&[], &[(2, 9), (3, 4)], 5).unwrap();
         assert_eq!(
-            (lost.recovering, lost.had),
+            (lost.recovering, lost.highest_known_zxid),
             (vec![2], Some(Zxid::new(1, 9)))
         );
     }

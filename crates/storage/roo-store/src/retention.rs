@@ -223,11 +223,11 @@ mod tests {
             (snapshots.collect(), logs.collect())
         };
         let expected: Vec<i64> = vec![1, 2, 3, 4, 7, 8, 9];
-        let spared = Exemptions {
+        let exemptions = Exemptions {
             upto: Some(Zxid(4)),
             unsaved: None,
         };
-        purge(&disk, &dir, 3, spared).unwrap();
+        purge(&disk, &dir, 3, exemptions).unwrap();
         assert_eq!(left(), (expected.clone(), expected));
         purge(&disk, &dir, 3, Exemptions::default()).unwrap();
         assert_eq!(left(), (vec![7, 8, 9], vec![7, 8, 9]));
@@ -249,13 +249,13 @@ mod tests {
         for zxid in &zxids[3..] {
             put(&disk, &snapshot(zxid.0).path);
         }
-        let spared = Exemptions {
+        let exemptions = Exemptions {
             upto: Some(zxids[0]),
             unsaved: None,
         };
         let read = || read_logs(&disk, &dir.logs, 0, |_| ()).map(|(zxids, _)| zxids.len());
         assert_eq!(read().unwrap(), 6);
-        purge(&disk, &dir, 3, spared).unwrap();
+        purge(&disk, &dir, 3, exemptions).unwrap();
         let left = list_logs(&disk, &dir.logs).unwrap();
         let left: Vec<Zxid> = left.iter().map(|log| log.zxid).collect();
         assert_eq!(left, [&zxids[..1], &zxids[2..]].concat());

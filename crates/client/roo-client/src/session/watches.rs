@@ -92,7 +92,7 @@ pub(super) struct Watches {
     /// [`EventKind::Gap`] yet. Until then, they only get events with a zxid. Events without one are
     /// meant for one-shot watches: the server generates them for nodes that changed during the
     /// disconnection.
-    awaiting_gap: BTreeSet<WatcherId>,
+    pending_gap: BTreeSet<WatcherId>,
 }
 
 /// The content of one setWatches packet.
@@ -196,7 +196,7 @@ impl Watches {
         if kind != EventKind::ChildrenChanged && !self.table(Table::Recursive).is_empty() {
             self.fire_recursive(path, &mut notified);
         }
-        notified.retain(|(watcher, _)| zxid.is_some() || !self.awaiting_gap.contains(watcher));
+        notified.retain(|(watcher, _)| zxid.is_some() || !self.pending_gap.contains(watcher));
         notified
     }
 
@@ -218,11 +218,11 @@ impl Watches {
     pub(super) fn begin_gap(&mut self) {
         let streams = [Table::Persistent, Table::Recursive];
         let watchers = streams.iter().flat_map(|table| self.table(*table).values());
-        self.awaiting_gap = watchers.flatten().copied().collect();
+        self.pending_gap = watchers.flatten().copied().collect();
     }
 
     pub(super) fn end_gap(&mut self, watcher: WatcherId) {
-        self.awaiting_gap.remove(&watcher);
+        self.pending_gap.remove(&watcher);
     }
 
     /// All watches, split into packets of limited size.

@@ -92,14 +92,14 @@ impl Disk {
             }
             Op::Install(link, zxid, history) => {
                 if zxid < self.last() {
-                    let had = Position {
+                    let highest_known_position = Position {
                         epoch: self.current,
                         zxid: self.last(),
                     };
                     self.recovering = Some(
                         Recovering {
                             cause: Cause::OldSnapshot,
-                            highest_known_position: had,
+                            highest_known_position,
                         }
                         .merged_with(self.recovering),
                     );

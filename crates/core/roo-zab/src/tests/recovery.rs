@@ -15,10 +15,10 @@ fn ensemble_of<const N: usize>() -> (World, [ServerId; N]) {
 /// Removes the last record of a stopped server. It notices that if there is a `cause`.
 fn lose_last_record(world: &mut World, id: ServerId, cause: Option<Cause>) {
     let disk = &mut world.nodes.get_mut(&id).unwrap().disk;
-    let had = Position::of(disk.history.pop().unwrap().zxid);
+    let highest_known_position = Position::of(disk.history.pop().unwrap().zxid);
     disk.recovering = cause.map(|cause| Recovering {
         cause,
-        highest_known_position: had,
+        highest_known_position,
     });
 }
 
@@ -61,10 +61,10 @@ fn all_voters_go_on_only_if_nothing_is_known_to_be_missing() {
         if is_lost {
             lose_last_record(&mut world, leader, Some(Cause::Damage));
         } else {
-            let (cause, had) = (Cause::Copy, Position::of(acknowledged));
+            let (cause, highest_known_position) = (Cause::Copy, Position::of(acknowledged));
             world.nodes.get_mut(&leader).unwrap().disk.recovering = Some(Recovering {
                 cause,
-                highest_known_position: had,
+                highest_known_position,
             });
         }
         for id in [behind, damaged, leader] {
@@ -214,11 +214,11 @@ fn growing(applied: Zxid) -> RecoveredState {
 
 #[test]
 fn a_proposed_ensemble_outlives_the_loss_of_its_record() {
-    let (cause, had) = (Cause::Damage, Position::of(Zxid::new(1, 5)));
+    let (cause, highest_known_position) = (Cause::Damage, Position::of(Zxid::new(1, 5)));
     let damaged = RecoveredState {
         recovering: Some(Recovering {
             cause,
-            highest_known_position: had,
+            highest_known_position,
         }),
         ..growing(Zxid::new(1, 2))
     };
@@ -258,7 +258,7 @@ fn a_history_that_may_have_a_gap_never_leads() {
     for id in ids {
         world.crash(id, 0);
         let disk = &mut world.nodes.get_mut(&id).unwrap().disk;
-        let had = Position::of(disk.history.last().unwrap().zxid);
+        let highest_known_position = Position::of(disk.history.last().unwrap().zxid);
         let cause = if id == unverified {
             Cause::Unverified
         } else {
@@ -266,7 +266,7 @@ fn a_history_that_may_have_a_gap_never_leads() {
         };
         disk.recovering = Some(Recovering {
             cause,
-            highest_known_position: had,
+            highest_known_position,
         });
     }
     for id in ids {
@@ -278,11 +278,11 @@ fn a_history_that_may_have_a_gap_never_leads() {
 
 #[test]
 fn votes_from_before_a_restart_dont_make_a_damaged_server_lead() {
-    let (cause, had) = (Cause::Damage, Position::of(Zxid::new(1, 9)));
+    let (cause, highest_known_position) = (Cause::Damage, Position::of(Zxid::new(1, 9)));
     let damaged = RecoveredState {
         recovering: Some(Recovering {
             cause,
-            highest_known_position: had,
+            highest_known_position,
         }),
         ..recovered(ensemble(0, &[1, 2, 3], &[]))
     };
@@ -297,11 +297,11 @@ fn votes_from_before_a_restart_dont_make_a_damaged_server_lead() {
 
 #[test]
 fn an_old_ensemble_in_a_vote_doesnt_replace_the_voters_that_a_damaged_server_waits_for() {
-    let (cause, had) = (Cause::Damage, Position::of(Zxid::new(1, 3)));
+    let (cause, highest_known_position) = (Cause::Damage, Position::of(Zxid::new(1, 3)));
     let damaged = RecoveredState {
         recovering: Some(Recovering {
             cause,
-            highest_known_position: had,
+            highest_known_position,
         }),
         ..recovered(ensemble(0, &[3], &[1, 2]))
     };
@@ -326,10 +326,10 @@ fn an_observer_with_damaged_epochs_recovers_in_a_later_epoch() {
     let disk = &mut world.nodes.get_mut(&observer).unwrap().disk;
     (disk.accepted, disk.current) = (epoch, epoch);
     let (cause, zxid) = (Cause::Damage, written);
-    let had = Position { epoch, zxid };
+    let highest_known_position = Position { epoch, zxid };
     disk.recovering = Some(Recovering {
         cause,
-        highest_known_position: had,
+        highest_known_position,
     });
     world.start(observer);
     world.advance(5_000);
@@ -352,12 +352,12 @@ fn a_recovering_voter_that_cannot_truncate_helps_to_establish_the_epoch() {
     let disk = &mut world.nodes.get_mut(&leader).unwrap().disk;
     (disk.accepted, disk.current) = (2, 2);
     let disk = &mut world.nodes.get_mut(&copy).unwrap().disk;
-    let (cause, had) = (Cause::Copy, Position::of(uncommitted));
+    let (cause, highest_known_position) = (Cause::Copy, Position::of(uncommitted));
     (disk.snapshot, disk.recovering) = (
         uncommitted,
         Some(Recovering {
             cause,
-            highest_known_position: had,
+            highest_known_position,
         }),
     );
     for id in [leader, copy] {

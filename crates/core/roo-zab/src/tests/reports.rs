@@ -115,11 +115,11 @@ fn a_candidate_that_gave_up_while_it_was_dialled_gets_no_vote_until_it_is_reache
 #[test]
 fn a_recovering_server_votes_once_a_former_voter_has_shown_that_it_is_not_ahead() {
     for (former_counter, votes) in [(5, true), (6, false)] {
-        let (cause, had) = (Cause::OldSnapshot, Position::of(Zxid::new(1, 3)));
+        let (cause, highest_known_position) = (Cause::OldSnapshot, Position::of(Zxid::new(1, 3)));
         let recovering = RecoveredState {
             recovering: Some(Recovering {
                 cause,
-                highest_known_position: had,
+                highest_known_position,
             }),
             ..recovered(ensemble(Zxid::new(1, 1).0, &[1, 2, 3], &[]))
         };

@@ -120,7 +120,7 @@ pub(super) fn refusal(refusal: &pb::Refusal) -> RefusalReason {
     }
 }
 
-/// Decodes an election vote. The protobuf field `had` carries the highest known position.
+/// Decodes an election vote.
 pub(super) fn notification(notification: pb::Notification) -> Result<Notification> {
     let state = match notification.state() {
         pb::State::Looking => PeerState::Looking,
@@ -145,7 +145,7 @@ pub(super) fn notification(notification: pb::Notification) -> Result<Notificatio
         },
         round: notification.round,
         state,
-        highest_known_position: notification.had.map(position),
+        highest_known_position: notification.highest_known_position.map(position),
         report: notification.report.map(|it| Report {
             position: it.position.map(position).unwrap_or_default(),
             reaches_receiver: it.reaches_receiver,
@@ -225,7 +225,7 @@ fn packet(packet: pb::Packet) -> Result<PeerMessage> {
     Ok(PeerMessage::Zab(zab))
 }
 
-/// Decodes a learner's first message. The protobuf field `listed` carries its configured ensemble.
+/// Decodes a learner's first message.
 fn follower_info(it: pb::FollowerInfo) -> Result<Message> {
     Ok(Message::FollowerInfo {
         accepted_epoch: it.accepted_epoch,
@@ -238,7 +238,7 @@ fn follower_info(it: pb::FollowerInfo) -> Result<Message> {
         },
         kind: PeerKind::RooKeeper,
         priority: it.priority,
-        configured: it.listed.map(ensemble).transpose()?.map(Arc::new),
+        configured: it.configured.map(ensemble).transpose()?.map(Arc::new),
     })
 }
 

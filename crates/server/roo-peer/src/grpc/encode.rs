@@ -111,7 +111,7 @@ pub(super) fn response(text: Bytes) -> pb::Frame {
     frame(FrameKind::Answer(pb::Answer { text }))
 }
 
-/// Encodes an election vote. The protobuf field `had` carries the highest known position.
+/// Encodes an election vote.
 pub(super) fn notification(notification: &Notification) -> pb::Frame {
     let state = match notification.state {
         PeerState::Looking => pb::State::Looking,
@@ -126,7 +126,7 @@ pub(super) fn notification(notification: &Notification) -> pb::Frame {
         round: notification.round,
         state: state.into(),
         ensemble: Some(ensemble(&notification.ensemble)),
-        had: notification.highest_known_position.map(position),
+        highest_known_position: notification.highest_known_position.map(position),
         report: notification.report.map(|it| pb::Report {
             position: Some(position(it.position)),
             reaches_receiver: it.reaches_receiver,
@@ -262,7 +262,7 @@ fn to_learner(message: ToLearner) -> Kind {
     }
 }
 
-/// Encodes a Zab message. The protobuf field `listed` carries the learner's configured ensemble.
+/// Encodes a Zab message.
 fn zab(message: Message) -> Kind {
     match message {
         Message::FollowerInfo {
@@ -277,7 +277,7 @@ fn zab(message: Message) -> Kind {
             accepted_epoch,
             config_version,
             observer,
-            listed: configured.as_deref().map(ensemble),
+            configured: configured.as_deref().map(ensemble),
             is_recovering: recovery_status != RecoveryStatus::Intact,
             may_have_promised: recovery_status == RecoveryStatus::MayHavePromised,
             priority,

@@ -178,7 +178,7 @@ pub struct Notification {
     pub ensemble: ::core::option::Option<Ensemble>,
     /// Only if the sender is recovering: the latest position that it is known to have reached.
     #[prost(message, optional, tag = "7")]
-    pub had: ::core::option::Option<Position>,
+    pub highest_known_position: ::core::option::Option<Position>,
     /// A committed zxid that the receiver is known to have had on disk, or 0.
     #[prost(sfixed64, tag = "8")]
     pub witnessed: i64,
@@ -415,7 +415,7 @@ pub struct FollowerInfo {
     pub observer: bool,
     /// What the operator's configuration lists there, unless requests change the ensemble.
     #[prost(message, optional, tag = "4")]
-    pub listed: ::core::option::Option<Ensemble>,
+    pub configured: ::core::option::Option<Ensemble>,
     /// It may have lost records or promises.
     #[prost(bool, tag = "5")]
     pub is_recovering: bool,

@@ -112,8 +112,9 @@ fn warning_text(
     let (all, needed) = (voters.len(), voters.len() / 2 + 1);
     let present = all - missing.len();
     let seconds = leaderless_ms / 1000;
-    let are_all_empty =
-        |waiting: &Waiting| waiting.had.is_none() && waiting.recovering.len() >= present;
+    let are_all_empty = |waiting: &Waiting| {
+        waiting.highest_known_zxid.is_none() && waiting.recovering.len() >= present
+    };
     if own_data == OwnData::New
         && present < all
         && present >= needed
