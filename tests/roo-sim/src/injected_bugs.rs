@@ -252,6 +252,11 @@ pub const BUGS: &[KnownBug] = &[
         what: "any message overtakes the proposals that wait for a shared sync",
         place: BugLocation::Store(StoreBug::OvertakenProposals),
     },
+    KnownBug {
+        name: "skipped cluster id",
+        what: "a learner that loses its link just after NEWLEADER stores the epoch without the cluster id",
+        place: BugLocation::Store(StoreBug::SkippedClusterId),
+    },
 ];
 
 /// Finds a seed that fails with the bug and passes without it: `known` if it still does, otherwise
@@ -446,6 +451,14 @@ fn node_options(bug: StoreBug, plain: Options) -> Options {
         StoreBug::DiscardedFiles | StoreBug::ReusedClusterId => Options {
             force_snapshot_sync: true,
             ..lost_majority::options(plain.seed)
+        },
+        StoreBug::SkippedClusterId => Options {
+            clients: 2,
+            batch_us: 10_000,
+            duration_ms: 1_000,
+            resets: 50_000,
+            crashes: 20_000,
+            ..plain
         },
         StoreBug::OvertakenProposals => Options {
             max_hold_us: 10_000,

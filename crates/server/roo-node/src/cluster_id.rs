@@ -24,7 +24,9 @@ use roo_store::disk::Disk;
 use roo_store::error::StoreError;
 use roo_store::file_name::{list_logs, list_snapshots};
 use roo_store::identity::{self, Identity, Start};
+use roo_store::injected_bugs::{self, Bug};
 use roo_store::scrub::UncachedDisk;
+use roo_zab::Zab;
 use roo_zab::effect::{CloseReason, FileEffect, LinkEffect};
 use roo_zab::event::EpochKind;
 use roo_zab::message::PeerState;
@@ -270,8 +272,8 @@ impl ClusterIdTracker {
     }
 
     /// Makes a learner adopt its leader's cluster id together with the epoch. Call it before the effect
-    /// is queued, with the state of Zab.
-    pub fn on_file_effect(&self, effect: &FileEffect, state: PeerState) {
+    /// is queued.
+    pub fn on_file_effect(&self, effect: &FileEffect, zab: &Zab) {
         let adopts_epoch = matches!(
             effect,
             FileEffect::PersistEpoch {
@@ -279,7 +281,11 @@ impl ClusterIdTracker {
                 ..
             }
         );
-        if adopts_epoch && matches!(state, PeerState::Following | PeerState::Observing) {
+        // The current role doesn't show who has requested the write: a learner can lose its link in the
+        // same batch of events that brought the epoch.
+        let is_skipped =
+            injected_bugs::has(Bug::SkippedClusterId) && zab.state() == PeerState::Looking;
+        if adopts_epoch && !zab.has_won_last_election() && !is_skipped {
             self.adopt_leader_id();
         }
     }

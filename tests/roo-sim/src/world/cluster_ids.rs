@@ -6,7 +6,6 @@ use std::sync::Arc;
 use roo_node::cluster_id::ClusterIdTracker;
 use roo_zab::effect::FileEffect;
 use roo_zab::event::EpochKind;
-use roo_zab::message::PeerState;
 use roo_zab::{Effect, Zab};
 
 use super::World;
@@ -46,12 +45,12 @@ impl World {
         match effect {
             Effect::Link(effect) => tracker.on_link_effect(effect),
             Effect::File(effect) => {
-                tracker.on_file_effect(effect, zab.state());
+                tracker.on_file_effect(effect, zab);
                 if let FileEffect::PersistEpoch {
                     which: EpochKind::Current,
                     epoch,
                 } = *effect
-                    && zab.state() == PeerState::Leading
+                    && zab.has_won_last_election()
                 {
                     self.cluster_ids.insert(epoch, tracker.id());
                 }

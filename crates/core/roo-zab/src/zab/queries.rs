@@ -10,6 +10,13 @@ use crate::leader::Leader;
 use crate::message::{LinkId, PeerKind, PeerState};
 
 impl Zab {
+    /// Whether this server won the last election, even if it has stepped down since. No election begins
+    /// while a write is pending, so this tells which role has requested a pending write.
+    #[must_use]
+    pub fn has_won_last_election(&self) -> bool {
+        self.server.vote.leader == self.server.me()
+    }
+
     /// The zxid that the next [`crate::Event::Propose`] must have. `None` unless this server leads
     /// an established epoch that has zxids left.
     #[must_use]

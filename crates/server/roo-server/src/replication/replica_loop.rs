@@ -433,10 +433,7 @@ impl ReplicaLoop {
     /// Updates the cluster id, the links and the shared view of the ensemble for a file effect.
     fn publish_file_effect(&self, effect: &FileEffect) {
         if let Some(zab) = self.replica.zab() {
-            self.shared
-                .ensemble
-                .cluster_id
-                .on_file_effect(effect, zab.state());
+            self.shared.ensemble.cluster_id.on_file_effect(effect, zab);
         }
         if let FileEffect::Activate { ensemble } = effect {
             if let Some(peers) = &self.peers {
