@@ -231,6 +231,9 @@ impl World {
             position,
             ensemble: zab.recorded_ensemble().clone(),
         });
+        if self.rng.chance(200) {
+            self.start_clone(server);
+        }
     }
 
     /// Damages one or several files of a server, whether it runs or not.

@@ -257,6 +257,11 @@ pub const BUGS: &[KnownBug] = &[
         what: "a learner that loses its link just after NEWLEADER stores the epoch without the cluster id",
         place: BugLocation::Store(StoreBug::SkippedClusterId),
     },
+    KnownBug {
+        name: "attached clone",
+        what: "a copy that is configured with other addresses contacts the original's ensemble",
+        place: BugLocation::Store(StoreBug::AttachedClone),
+    },
 ];
 
 /// Finds a seed that fails with the bug and passes without it: `known` if it still does, otherwise
@@ -458,6 +463,13 @@ fn node_options(bug: StoreBug, plain: Options) -> Options {
             duration_ms: 1_000,
             resets: 50_000,
             crashes: 20_000,
+            ..plain
+        },
+        StoreBug::AttachedClone => Options {
+            rot: 300,
+            relistings: 1_000,
+            spares: 1,
+            spare_role: Some(MemberRole::Voter),
             ..plain
         },
         StoreBug::OvertakenProposals => Options {

@@ -1,6 +1,7 @@
 //! The simulated world: the clock, the event queue, and the network between the processes. Events
 //! happen in one thread, ordered by virtual time, then by when they were scheduled.
 
+mod clones;
 mod cluster_ids;
 mod disks;
 pub(crate) mod ensembles;

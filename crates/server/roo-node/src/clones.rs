@@ -17,6 +17,7 @@ use roo_store::data_dir::DataDir;
 use roo_store::disk::{Disk, OpenMode};
 use roo_store::ensemble_file::{self, RememberedEnsembles};
 use roo_store::error::StoreError;
+use roo_store::injected_bugs::{self, Bug};
 use roo_store::small_file;
 use roo_store::state_file::StoredState;
 use roo_zab::message::Proposal;
@@ -55,7 +56,10 @@ pub(crate) fn detach_from_original(
         return Ok(false);
     };
     let configured = member.map(|it| it.endpoints.clone()).unwrap_or_default();
-    if !remembered.is_foreign_to(&configured) || has_alias(&remembered.endpoints()) {
+    if injected_bugs::has(Bug::AttachedClone)
+        || !remembered.is_foreign_to(&configured)
+        || has_alias(&remembered.endpoints())
+    {
         if member.is_some() && remembered.configured != configured {
             remembered.configured = configured;
             match ensemble_file::store(disk, root, &remembered) {

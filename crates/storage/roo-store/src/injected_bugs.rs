@@ -36,6 +36,8 @@ pub enum Bug {
     ReusedClusterId,
     /// Any message may overtake the proposals that are held back for a shared sync.
     OvertakenProposals,
+    /// A copy of a data directory keeps the addresses of the ensemble that it was copied from.
+    AttachedClone,
     /// A learner that has just lost its link stores the leader's epoch without its cluster id.
     SkippedClusterId,
 }

@@ -27,6 +27,7 @@ impl World {
             return self.after(us, SimEvent::Fault(Fault::Start { server }));
         }
         self.configure_active_ensemble(server);
+        self.end_if_all_addresses_changed(server);
         let Some(found) = self.open_files(server) else {
             return;
         };
