@@ -671,3 +671,6 @@ impl RunningServer {
         Arc::clone(&self.storage)
     }
 }
+
+#[cfg(test)]
+mod tests;

@@ -239,7 +239,12 @@ impl PeerEvents for PeerInbox {
 
 #[cfg(test)]
 mod tests {
+    use tokio::runtime::Builder;
+    use tokio::sync::oneshot::error::TryRecvError;
+
     use super::*;
+    use crate::shared::ConsoleHooks;
+    use crate::testing::TestServer;
 
     const LINK: LinkId = LinkId(2);
 
@@ -274,5 +279,50 @@ mod tests {
         way.open(LINK);
         way.end(LINK);
         assert!(way.take(LinkId(4)).is_some());
+    }
+
+    /// A console that echoes each query, but not while `gate` is locked.
+    #[derive(Default)]
+    struct EchoConsole {
+        gate: Mutex<()>,
+    }
+
+    impl ConsoleHooks for EchoConsole {
+        fn tick(&self) {}
+
+        fn respond(&self, query: &[u8]) -> Vec<u8> {
+            let _gate = self.gate.lock();
+            query.to_vec()
+        }
+    }
+
+    #[test]
+    fn a_query_is_refused_while_too_many_are_being_answered() {
+        let server = TestServer::start(|_| {});
+        let shared = &server.admin().shared;
+        let console = Arc::new(EchoConsole::default());
+        let hooks = Arc::downgrade(&console);
+        shared.console.set(hooks).unwrap();
+        let inbox = PeerInbox::new(Arc::clone(shared));
+        let runtime = Builder::new_current_thread().build().unwrap();
+        let query = Bytes::from_static(b"query");
+        let ask = || {
+            let _context = runtime.enter();
+            let (sender, response) = oneshot::channel();
+            inbox.on_query(ServerId(2), query.clone(), sender);
+            response
+        };
+
+        let gate = console.gate.lock();
+        let accepted: Vec<_> = (0..MAX_CONCURRENT_QUERIES).map(|_| ask()).collect();
+        assert_eq!(ask().try_recv(), Err(TryRecvError::Closed));
+        drop(gate);
+        for response in accepted {
+            assert_eq!(response.blocking_recv().unwrap(), query);
+        }
+        assert_eq!(shared.stats.counters.questions.load(Ordering::Relaxed), 1);
+        // This waits for the tasks, which count as running until just after they have responded.
+        drop(runtime);
+        assert_eq!(inbox.running_queries.load(Ordering::Relaxed), 0);
     }
 }
