@@ -87,6 +87,11 @@ pub(crate) struct Leader {
     learners: BTreeMap<LinkId, LearnerLink>,
     /// Voters that have voted for another server since this one was elected.
     lost_voters: BTreeSet<ServerId>,
+    /// Whether a voter has been looking for a leader since this server chose its epoch.
+    has_seen_election: bool,
+    /// For how many heartbeats in a row the connected learners have been too few to establish the
+    /// epoch, while `has_seen_election` was set.
+    heartbeats_without_quorum: u64,
     /// An earlier deadline for discovery. Set if too many voters have chosen another server, or if
     /// a learner was lost while its records were being fetched.
     gives_up_at: Option<Time>,
@@ -120,6 +125,8 @@ impl Leader {
             epoch: 0,
             learners: BTreeMap::new(),
             lost_voters: BTreeSet::new(),
+            has_seen_election: false,
+            heartbeats_without_quorum: 0,
             gives_up_at: None,
             later_epoch_claims: BTreeMap::new(),
             deadline: server.in_ticks(server.config.init_limit),
@@ -350,6 +357,8 @@ impl Leader {
         server: &Server,
     ) {
         if self.stage != LeaderStage::AwaitEpochQuorum {
+            self.has_seen_election |=
+                notification.state == PeerState::Looking && server.membership.is_voter(from);
             return;
         }
         let is_for_me = notification.vote.leader == server.me();
@@ -370,6 +379,36 @@ impl Leader {
             self.gives_up_at
                 .get_or_insert(server.in_ms(wait_ms.max(MIN_GIVE_UP_DELAY_MS)));
         }
+    }
+
+    /// Called at each heartbeat. Returns whether this server has lost the quorum that it needs to
+    /// establish its epoch, and should join the election of the others.
+    ///
+    /// A follower that has restarted can't rejoin it: no quorum confirms this leader, and a repeated
+    /// promise doesn't count. Both would wait for `initLimit`. A learner that merely reconnects, for
+    /// example to ask for a snapshot, holds no election, so it may take as long as it needs.
+    fn has_lost_initial_quorum(&mut self, server: &Server) -> bool {
+        let has_quorum = match self.stage {
+            LeaderStage::AwaitAckEpochQuorum => self.has_quorum(server, |it| {
+                !matches!(it.step, LearnerStep::Promised { counts: false })
+            }),
+            LeaderStage::AwaitSyncQuorum => self.has_quorum(server, |it| {
+                !matches!(it.step, LearnerStep::AwaitAdmission { .. })
+            }),
+            // In these stages, this server waits for its own disk, or other rules apply.
+            LeaderStage::AwaitEpochQuorum
+            | LeaderStage::AwaitAcceptedEpoch
+            | LeaderStage::AwaitCurrentEpoch
+            | LeaderStage::Broadcasting
+            | LeaderStage::Retiring { .. } => true,
+        };
+        if has_quorum || !self.has_seen_election {
+            self.heartbeats_without_quorum = 0;
+            return false;
+        }
+        self.heartbeats_without_quorum += 1;
+        let config = &server.config;
+        config.heartbeats_ms(self.heartbeats_without_quorum) >= config.heartbeat_timeout_ms
     }
 
     /// Closes all links because this server stops leading.

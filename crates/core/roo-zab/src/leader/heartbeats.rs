@@ -131,7 +131,7 @@ impl Leader {
             self.ping(&witnessed, server, effects);
             self.measure_disks(server);
             self.consider_transfer(server, effects);
-            if self.is_stuck_candidate(server) {
+            if self.is_stuck_candidate(server) || self.has_lost_initial_quorum(server) {
                 NextRole::Look
             } else {
                 NextRole::Stay

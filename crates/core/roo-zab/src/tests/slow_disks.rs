@@ -3,6 +3,7 @@
 use super::failures::ensemble_of;
 use super::harness::{Choice, World};
 use crate::Event;
+use crate::message::PeerState;
 
 /// Lets `ms` pass, after which every disk finishes the write that it was working on.
 fn one_slow_write(world: &mut World, ms: u64) {
@@ -200,4 +201,23 @@ fn a_preferred_server_comes_to_lead_an_idle_ensemble_with_slow_disks() {
     }
     assert_eq!(world.leader(), Some(preferred));
     assert!(world.epoch() <= 4, "{}", world.epoch());
+}
+
+#[test]
+fn a_candidate_whose_only_follower_restarts_does_not_wait_for_its_timeout() {
+    for (writes, is_last_write_kept) in [(0, false), (1, false), (1, true), (2, false), (2, true)] {
+        let (mut world, [leader, follower, candidate]) = ensemble_of();
+        world.crash(leader, 0);
+        for _ in 0..writes {
+            one_slow_write(&mut world, 300);
+        }
+        world.held_disks.extend(world.running());
+        world.advance(300);
+        assert_eq!(world.zab(candidate).state(), PeerState::Leading);
+        world.crash(follower, usize::from(is_last_write_kept));
+        world.held_disks.clear();
+        world.start(follower);
+        world.advance(2_000);
+        assert!(world.leader().is_some(), "{writes}, {is_last_write_kept}");
+    }
 }
