@@ -32,7 +32,7 @@ use roo_zab::event::EpochKind;
 use roo_zab::message::PeerState;
 
 use crate::config::NodeConfig;
-use crate::worker::FatalError;
+use crate::error::FatalError;
 
 /// How long the files that existed before the server's first start are exempt from purging. It
 /// gives the operator time to notice that the server was started on a backup.

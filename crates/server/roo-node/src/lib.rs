@@ -19,6 +19,7 @@ pub mod cleanup;
 pub mod clones;
 pub mod cluster_id;
 pub mod config;
+mod error;
 pub mod group_commit;
 pub mod membership;
 pub mod outbox;

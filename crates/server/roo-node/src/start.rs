@@ -264,6 +264,7 @@ impl LoadedNode {
                 environment.empty_cluster_id,
             );
         }
+        let worker = StorageWorker::new(&disk, &dir, &config, &cluster_id, store);
         let node = Node {
             disk,
             dir,
@@ -272,7 +273,6 @@ impl LoadedNode {
             opened: self.opened,
             has_disk_space,
         };
-        let worker = StorageWorker::new(&node, store);
         Ok((node, worker))
     }
 
@@ -307,8 +307,8 @@ impl LoadedNode {
 
 /// A server whose files are open, and whose state machines can be created.
 pub struct Node {
-    pub(crate) disk: Arc<dyn Disk>,
-    pub(crate) dir: DataDir,
+    disk: Arc<dyn Disk>,
+    dir: DataDir,
     pub config: NodeConfig,
     pub cluster_id: Arc<ClusterIdTracker>,
     /// What the start has found.

@@ -28,7 +28,7 @@ use thiserror::Error;
 
 use crate::cluster_id::ClusterIdTracker;
 use crate::config::NodeConfig;
-use crate::start::Node;
+pub use crate::error::{BoxedError, FatalError};
 
 /// A change to the server's files. `S` is the [`Host::SnapshotSource`].
 #[derive(Debug)]
@@ -103,30 +103,6 @@ pub enum Completion {
     /// [`Job::Stop`] is done.
     Stopped,
 }
-
-/// Why the server must end at once. Nothing more may be acknowledged.
-#[derive(Debug, Error)]
-pub enum FatalError {
-    #[error(
-        "cannot write the transaction log: {0}; nothing more is acknowledged; free some space or \
-         replace the disk, then start again"
-    )]
-    Log(#[from] StoreError),
-    /// If the server continued, it could count the quorum of an outdated ensemble after its next start.
-    #[error(
-        "cannot record a change of the ensemble: {0}; free some space or make the data directory \
-         writable, then start the server again"
-    )]
-    Ensemble(BoxedError),
-    /// The ensemble has given this server a role that its configuration doesn't allow.
-    #[error("{0}")]
-    WrongRole(String),
-    /// The data belongs to another ensemble or keeps getting damaged, so a restart won't help.
-    #[error("{0}")]
-    WrongData(String),
-}
-
-pub type BoxedError = Box<dyn std::error::Error + Send + Sync>;
 
 /// Why a snapshot from the leader wasn't received.
 #[derive(Debug, Error)]
@@ -214,14 +190,20 @@ pub struct StorageWorker {
 }
 
 impl StorageWorker {
-    pub(crate) fn new(node: &Node, store: Store) -> Self {
+    pub(crate) fn new(
+        disk: &Arc<dyn Disk>,
+        dir: &DataDir,
+        config: &NodeConfig,
+        cluster_id: &Arc<ClusterIdTracker>,
+        store: Store,
+    ) -> Self {
         Self {
-            disk: Arc::clone(&node.disk),
-            dir: node.dir.without_locks(),
-            config: node.config.clone(),
-            cluster_id: Arc::clone(&node.cluster_id),
+            disk: Arc::clone(disk),
+            dir: dir.without_locks(),
+            config: config.clone(),
+            cluster_id: Arc::clone(cluster_id),
             store,
-            keeps_log: node.config.keeps_log(),
+            keeps_log: config.keeps_log(),
             unsynced: Batch::default(),
             running_syncs: 0,
             progress: None,
