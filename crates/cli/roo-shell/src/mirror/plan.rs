@@ -245,13 +245,13 @@ mod tests {
     #[test]
     fn conflicting_changes_are_not_overwritten() {
         let cases = [
-            ("a=2", "a=3", "a=1", "Both a", "change a"),
-            ("a=2", "a=3", "", "Both a", "change a"),
+            ("a=2", "a=3", "a=1", "BothChanged a", "change a"),
+            ("a=2", "a=3", "", "BothChanged a", "change a"),
             ("a=2", "", "a=1", "ChangedAndDeleted a", "create a"),
             ("", "a=2", "a=1", "DeletedAndChanged a", "delete a"),
-            ("a=1", "a=2", "a=1", "TargetOnly a", "change a"),
-            ("a=1", "", "a=1", "TargetOnly a", "create a"),
-            ("", "a=1", "", "Unknown a", "delete a"),
+            ("a=1", "a=2", "a=1", "ChangedInTarget a", "change a"),
+            ("a=1", "", "a=1", "ChangedInTarget a", "create a"),
+            ("", "a=1", "", "Untracked a", "delete a"),
         ];
         for (source, target, old, left, forced) in cases {
             assert_eq!(shown(source, target, old, DELETE), left);
@@ -264,10 +264,10 @@ mod tests {
         let gone = shown("a/x=1", "a=1", "a=1", DELETE);
         assert_eq!(gone, "delete a, create a/x");
         let kept = shown("a/x=1", "a=1", "a=1", Rules::default());
-        assert_eq!(kept, "create a/x, Shape a");
+        assert_eq!(kept, "create a/x, FileVsDirectory a");
         assert_eq!(
             shown("a=1", "a/b/x=1", "", Rules::default()),
-            "create a, Shape a"
+            "create a, FileVsDirectory a"
         );
     }
 
