@@ -117,8 +117,8 @@ pub(crate) fn create(url: &str, credentials: Option<&Path>) -> Result<Store> {
     Ok(Store::create(&location, &load_credentials(credentials)?)?)
 }
 
-/// Uploads a snapshot file to a continuous backup. It's stored under the id `SAVED`, separately
-/// from the data that servers upload.
+/// Uploads a snapshot file to a continuous backup. It's stored under `MANUAL_CLUSTER_ID`,
+/// separately from the data that servers upload.
 pub(crate) fn upload(
     store: &Store,
     file: &Path,

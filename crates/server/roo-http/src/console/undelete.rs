@@ -23,7 +23,7 @@ pub(crate) struct Undeleted {
     pub restored: usize,
     /// Nodes that were ephemeral, or that the user couldn't read.
     pub skipped: usize,
-    /// See [`RecursiveDelete::earlier`].
+    /// See [`RecursiveDelete::earlier_deletions`].
     pub earlier: usize,
 }
 

@@ -2,8 +2,8 @@
 //!
 //! A ClickHouse client first reads a node below `/keeper`, to learn which requests the server
 //! supports. These nodes are virtual here: they aren't in the tree, so other clients never see
-//! them. After reading one, the connection may send all requests of [`op_code::is_keepers`], and
-//! its multi and multiRead requests use ClickHouse's format.
+//! them. After reading one, the connection may send all requests of
+//! [`op_code::is_keeper_extension`], and its multi and multiRead requests use ClickHouse's format.
 
 use roo_config::ServerConfig;
 use roo_proto::error_code::ErrorCode;
