@@ -456,11 +456,9 @@ impl<'a> Startup<'a> {
         let snapshot = scan.snapshot.as_ref();
         let snapshot_path = snapshot.map(|file| file.path.as_path());
         let mut sync_history = || make_durable(disk, &dir.logs, snapshot_path, &scan.replayed);
-        // A process that was killed may have replaced `roo.ensemble` only in the page cache.
-        // Without a sync, a power failure could bring back the old ensemble after the new one was
-        // used.
-        let has_ensembles = store.state.ensembles != ensemble_file::Versions::default();
-        let syncs_root = has_ensembles && !injected_bugs::has(Bug::UnsyncedEnsemble);
+        // A process that was killed may have replaced `roo.ensemble` or `roo.identity` only in the page
+        // cache. Without a sync, a power failure could bring back the old file after the new one was used.
+        let syncs_root = !injected_bugs::has(Bug::UnsyncedEnsemble);
         let root = syncs_root.then_some(SyncTarget::Dir(dir.root()));
         disk.join(&mut sync_history, &mut || sync_all(disk, root))?;
         if settings.log.force_sync {
