@@ -118,6 +118,7 @@ impl LearnerTranslator {
                 kind: PeerKind::Apache,
                 epoch: zxid.epoch(),
                 active: None,
+                proposed: None,
             },
             PacketKind::Diff => Message::Diff { upto: zxid },
             PacketKind::Trunc => Message::Trunc { to: zxid },

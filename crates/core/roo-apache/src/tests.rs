@@ -130,6 +130,7 @@ fn a_learner_synchronises() {
         Message::LeaderInfo {
             epoch: 2,
             active: None,
+            proposed: None,
             kind: PeerKind::Apache,
         },
         Message::Diff { upto: next },

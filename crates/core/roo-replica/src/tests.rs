@@ -267,6 +267,7 @@ impl Server {
         self.receive(Message::LeaderInfo {
             epoch,
             active: None,
+            proposed: None,
             kind,
         });
     }

@@ -114,6 +114,8 @@ pub(crate) struct Learner {
     sync_point: Zxid,
     /// Whether this server can't truncate its history as the leader has demanded.
     cannot_truncate: bool,
+    /// The proposed ensemble in LEADERINFO.
+    leader_proposed: Option<Arc<Ensemble>>,
     /// Whether this server's history began independently of the leader's, so that equal zxids name
     /// different records.
     pub(crate) has_unrelated_history: bool,
@@ -155,6 +157,7 @@ impl Learner {
             pending_commit: Zxid::ZERO,
             sync_point: Zxid::ZERO,
             cannot_truncate: false,
+            leader_proposed: None,
             has_unrelated_history: false,
             acked: Zxid::ZERO,
             ensemble: None,

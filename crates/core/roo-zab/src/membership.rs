@@ -351,6 +351,12 @@ impl Membership {
             .or_else(|| unconfirmed?.proposed.as_ref())
     }
 
+    /// The proposed ensemble in this server's files, unless it's an initial one, which has no record.
+    pub(crate) fn pending_reconfiguration(&self) -> Option<&Arc<Ensemble>> {
+        self.persisted_proposed()
+            .filter(|it| Zxid(it.version).counter() > 0)
+    }
+
     /// Activates an ensemble, if it's newer.
     pub(crate) fn activate(&mut self, ensemble: &Arc<Ensemble>, effects: &mut Vec<Effect>) {
         let is_older = self.unconfirmed.is_some() && ensemble.version < self.active.version;

@@ -142,6 +142,9 @@ pub enum Message {
         epoch: u32,
         /// The active ensemble at the leader. A new server needs it before it receives any data.
         active: Option<Arc<Ensemble>>,
+        /// The ensemble of a reconfiguration in the leader's log that isn't active yet. A snapshot may
+        /// include that transaction, and then the learner never sees its record.
+        proposed: Option<Arc<Ensemble>>,
         /// Which software the leader runs.
         kind: PeerKind,
     },

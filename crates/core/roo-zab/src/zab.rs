@@ -255,6 +255,7 @@ impl Zab {
             }
             Event::SnapshotFailed { link } => {
                 self.server.log.on_install_failed();
+                self.server.forget_unlogged_ensemble(effects);
                 if let RoleState::Learning(learner) = &mut self.role_state {
                     return learner.on_install_failed(link, effects);
                 }

@@ -161,6 +161,7 @@ impl Leader {
                 message: Message::LeaderInfo {
                     epoch: self.epoch,
                     active: server.membership.confirmed(),
+                    proposed: server.membership.pending_reconfiguration().cloned(),
                     kind: PeerKind::RooKeeper,
                 },
             });

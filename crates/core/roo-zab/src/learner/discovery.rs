@@ -78,6 +78,7 @@ impl Learner {
         let Message::LeaderInfo {
             epoch,
             active,
+            proposed,
             kind,
         } = message
         else {
@@ -108,6 +109,7 @@ impl Learner {
         if epoch > MAX_EPOCH || !active.as_deref().is_none_or(has_plausible_version) {
             return self.leave(CloseReason::UnexpectedPacket, effects);
         }
+        self.leader_proposed.clone_from(proposed);
         // A server with data doesn't take over an initial ensemble (version 0) yet. Its data may
         // turn out to belong to another cluster, and its files must then be unchanged.
         let is_needed = |ensemble: &&Arc<Ensemble>| ensemble.version > 0 || !server.has_history();

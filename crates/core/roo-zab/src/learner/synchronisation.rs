@@ -62,6 +62,7 @@ impl Learner {
             Message::Snap { zxid } if self.is_plausible_zxid(zxid) => {
                 self.sync_point = zxid;
                 self.stage = LearnerStage::AwaitSnapshot;
+                self.record_ensemble_in_snapshot(zxid, server, effects);
                 server.log.install(self.link, zxid, effects);
                 if server.injected_bugs.has(Bug::Zk3642) {
                     server.log.restart_at(zxid);
@@ -85,6 +86,27 @@ impl Learner {
             | Message::Pong { .. } => return self.leave(CloseReason::UnexpectedPacket, effects),
         }
         NextRole::Stay
+    }
+
+    /// Records the leader's proposed ensemble if the snapshot at `zxid` brings its transaction.
+    ///
+    /// NEWLEADER would be too late. After a crash, this server would have the transaction without knowing
+    /// the ensemble. It could be elected and go on with the old quorums, while a server that gets the
+    /// record switches to the new ones. A server with a proposal of its own keeps that: any snapshot
+    /// makes it recover until it adopts the epoch.
+    fn record_ensemble_in_snapshot(
+        &self,
+        zxid: Zxid,
+        server: &mut Server,
+        effects: &mut Vec<Effect>,
+    ) {
+        if let Some(proposed) = &self.leader_proposed
+            && server.log.last() < Zxid(proposed.version)
+            && Zxid(proposed.version) <= zxid
+            && server.membership.pending_reconfiguration().is_none()
+        {
+            server.membership.propose(proposed, effects);
+        }
     }
 
     // Compat: C-232 Apache's learner exits if it can't truncate.

@@ -146,6 +146,7 @@ fn a_learner_gets_the_first_ensemble_before_any_data() {
     let expected = Message::LeaderInfo {
         epoch: 2,
         active: Some(first),
+        proposed: None,
         kind: PeerKind::RooKeeper,
     };
     let tells =
@@ -166,6 +167,7 @@ fn after_a_failed_truncation(later_epoch: u32) -> (Zab, LinkId, Vec<Effect>) {
         let message = Message::LeaderInfo {
             epoch,
             active,
+            proposed: None,
             kind: PeerKind::RooKeeper,
         };
         [
@@ -249,6 +251,7 @@ fn a_commit_mark_at_the_beginning_of_an_epoch_proves_no_loss() {
             received(Message::LeaderInfo {
                 epoch: 2,
                 active,
+                proposed: None,
                 kind: PeerKind::RooKeeper,
             }),
             received(Message::Trunc { to }),
@@ -332,4 +335,40 @@ fn a_first_start_ends_although_the_lists_have_changed_before_all_have_activated_
         }
     }
     assert!(stuck.is_empty(), "{stuck:?}");
+}
+
+#[test]
+fn a_learner_records_a_proposed_ensemble_before_a_snapshot_that_includes_it() {
+    let proposed = ensemble(Zxid::new(1, 20).0, &[1, 2], &[]);
+    for (counter, is_included) in [(19, false), (20, true)] {
+        let (mut zab, _) = started(config(ServerId(1)), recovered(ensemble(0, &[1, 2, 3], &[])));
+        let (link, which, epoch, zxid) = (LinkId(2), EpochKind::Accepted, 2, Zxid::new(1, counter));
+        let message = Message::LeaderInfo {
+            epoch,
+            active: None,
+            proposed: Some(proposed.clone()),
+            kind: PeerKind::RooKeeper,
+        };
+        let discovery = [
+            notified(3, PeerState::Leading, 1, 3, 20),
+            notified(2, PeerState::Following, 1, 3, 20),
+            Event::LinkOpened { link },
+            Event::Received { link, message },
+            Event::EpochDurable { which, epoch },
+        ];
+        handle(&mut zab, discovery);
+        let message = Message::Snap { zxid };
+        let effects = handle(&mut zab, [Event::Received { link, message }]);
+        assert!(matches!(
+            effects.last(),
+            Some(Effect::InstallSnapshot { .. })
+        ));
+        let is_recorded = matches!(
+            effects[0],
+            Effect::File(FileEffect::PersistNextEnsemble { .. })
+        );
+        assert_eq!(is_recorded, is_included);
+        handle(&mut zab, [Event::SnapshotFailed { link }]);
+        assert_eq!(zab.last_seen_ensemble().version, 0);
+    }
 }

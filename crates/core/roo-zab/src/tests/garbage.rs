@@ -181,6 +181,7 @@ impl Victim {
             1 | 2 => Message::LeaderInfo {
                 epoch,
                 active: None,
+                proposed: None,
                 kind: self.peer_kind(),
             },
             3 => Message::AckEpoch {
@@ -237,6 +238,7 @@ impl Victim {
             Phase::AwaitLeaderInfo => Message::LeaderInfo {
                 epoch: epoch + 1,
                 active: None,
+                proposed: None,
                 kind: PeerKind::Apache,
             },
             Phase::AwaitSync => match self.rng.roll(3) {

@@ -174,11 +174,7 @@ fn packet(packet: pb::Packet) -> Result<PeerMessage> {
     };
     let zab = match kind {
         Kind::FollowerInfo(it) => follower_info(it)?,
-        Kind::LeaderInfo(epoch) => Message::LeaderInfo {
-            epoch,
-            kind: PeerKind::RooKeeper,
-            active: packet.active.map(ensemble).transpose()?.map(Arc::new),
-        },
+        Kind::LeaderInfo(it) => leader_info(it)?,
         Kind::AckEpoch(it) => Message::AckEpoch {
             current_epoch: it.current_epoch,
             last_zxid: Zxid(it.last_zxid),
@@ -223,6 +219,15 @@ fn packet(packet: pb::Packet) -> Result<PeerMessage> {
         other => return replica_message(other),
     };
     Ok(PeerMessage::Zab(zab))
+}
+
+fn leader_info(it: pb::LeaderInfo) -> Result<Message> {
+    Ok(Message::LeaderInfo {
+        epoch: it.epoch,
+        active: it.active.map(ensemble).transpose()?.map(Arc::new),
+        proposed: it.proposed.map(ensemble).transpose()?.map(Arc::new),
+        kind: PeerKind::RooKeeper,
+    })
 }
 
 /// Decodes a learner's first message.

@@ -158,15 +158,8 @@ pub(super) fn packets(mut messages: Vec<PeerMessage>) -> pb::Frame {
     });
     let packets = messages
         .into_iter()
-        .map(|message| {
-            let active = match &message {
-                PeerMessage::Zab(Message::LeaderInfo { active, .. }) => {
-                    active.as_deref().map(ensemble)
-                }
-                _ => None,
-            };
-            let kind = Some(packet(message));
-            pb::Packet { kind, active }
+        .map(|message| pb::Packet {
+            kind: Some(packet(message)),
         })
         .collect();
     frame(FrameKind::Packets(pb::Packets { packets }))
@@ -262,6 +255,14 @@ fn to_learner(message: ToLearner) -> Kind {
     }
 }
 
+fn leader_info(epoch: u32, active: Option<&Ensemble>, proposed: Option<&Ensemble>) -> Kind {
+    Kind::LeaderInfo(pb::LeaderInfo {
+        epoch,
+        active: active.map(ensemble),
+        proposed: proposed.map(ensemble),
+    })
+}
+
 /// Encodes a Zab message.
 fn zab(message: Message) -> Kind {
     match message {
@@ -282,7 +283,12 @@ fn zab(message: Message) -> Kind {
             may_have_promised: recovery_status == RecoveryStatus::MayHavePromised,
             priority,
         }),
-        Message::LeaderInfo { epoch, .. } => Kind::LeaderInfo(epoch),
+        Message::LeaderInfo {
+            epoch,
+            active,
+            proposed,
+            ..
+        } => leader_info(epoch, active.as_deref(), proposed.as_deref()),
         Message::AckEpoch {
             current_epoch,
             last_zxid,

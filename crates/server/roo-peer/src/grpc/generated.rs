@@ -303,9 +303,6 @@ pub struct Packets {
 /// Everything that travels on a link; the names of Zab's packets are Java's.
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct Packet {
-    /// With `leader_info`: the ensemble in force at the leader, unless the learner must have it already.
-    #[prost(message, optional, tag = "27")]
-    pub active: ::core::option::Option<Ensemble>,
     #[prost(
         oneof = "packet::Kind",
         tags = "1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15, 16, 17, 18, 19, 20, 21, 22, 23, 24, 25, 26, 28, 29, 30, 31, 33, 34, 35"
@@ -318,9 +315,8 @@ pub mod packet {
     pub enum Kind {
         #[prost(message, tag = "1")]
         FollowerInfo(super::FollowerInfo),
-        /// Its epoch.
-        #[prost(fixed32, tag = "2")]
-        LeaderInfo(u32),
+        #[prost(message, tag = "2")]
+        LeaderInfo(super::LeaderInfo),
         #[prost(message, tag = "3")]
         AckEpoch(super::AckEpoch),
         /// The end of the difference.
@@ -401,6 +397,19 @@ pub mod packet {
 /// Nothing.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct Empty {}
+/// LEADERINFO.
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct LeaderInfo {
+    /// The leader's new epoch.
+    #[prost(uint32, tag = "1")]
+    pub epoch: u32,
+    /// The active ensemble at the leader, unless the learner must have it already.
+    #[prost(message, optional, tag = "2")]
+    pub active: ::core::option::Option<Ensemble>,
+    /// The ensemble of a reconfiguration in the leader's log that isn't active yet.
+    #[prost(message, optional, tag = "3")]
+    pub proposed: ::core::option::Option<Ensemble>,
+}
 /// FOLLOWERINFO, OBSERVERINFO.
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct FollowerInfo {
@@ -802,10 +811,10 @@ pub mod peer_client {
         dead_code,
         missing_docs,
         clippy::wildcard_imports,
-        clippy::let_unit_value,
+        clippy::let_unit_value
     )]
-    use tonic::codegen::*;
     use tonic::codegen::http::Uri;
+    use tonic::codegen::*;
     /// The one service of the peer port.
     #[derive(Debug, Clone)]
     pub struct PeerClient<T> {
@@ -826,22 +835,18 @@ pub mod peer_client {
             let inner = tonic::client::Grpc::with_origin(inner, origin);
             Self { inner }
         }
-        pub fn with_interceptor<F>(
-            inner: T,
-            interceptor: F,
-        ) -> PeerClient<InterceptedService<T, F>>
+        pub fn with_interceptor<F>(inner: T, interceptor: F) -> PeerClient<InterceptedService<T, F>>
         where
             F: tonic::service::Interceptor,
             T::ResponseBody: Default,
             T: tonic::codegen::Service<
-                http::Request<tonic::body::Body>,
-                Response = http::Response<
-                    <T as tonic::client::GrpcService<tonic::body::Body>>::ResponseBody,
+                    http::Request<tonic::body::Body>,
+                    Response = http::Response<
+                        <T as tonic::client::GrpcService<tonic::body::Body>>::ResponseBody,
+                    >,
                 >,
-            >,
-            <T as tonic::codegen::Service<
-                http::Request<tonic::body::Body>,
-            >>::Error: Into<StdError> + std::marker::Send + std::marker::Sync,
+            <T as tonic::codegen::Service<http::Request<tonic::body::Body>>>::Error:
+                Into<StdError> + std::marker::Send + std::marker::Sync,
         {
             PeerClient::new(InterceptedService::new(inner, interceptor))
         }
@@ -885,18 +890,14 @@ pub mod peer_client {
             tonic::Response<tonic::codec::Streaming<super::Frame>>,
             tonic::Status,
         > {
-            self.inner
-                .ready()
-                .await
-                .map_err(|e| {
-                    tonic::Status::unknown(
-                        format!("Service was not ready: {}", e.into()),
-                    )
-                })?;
+            self.inner.ready().await.map_err(|e| {
+                tonic::Status::unknown(format!("Service was not ready: {}", e.into()))
+            })?;
             let codec = tonic_prost::ProstCodec::default();
             let path = http::uri::PathAndQuery::from_static("/roo.peer.Peer/Link");
             let mut req = request.into_streaming_request();
-            req.extensions_mut().insert(GrpcMethod::new("roo.peer.Peer", "Link"));
+            req.extensions_mut()
+                .insert(GrpcMethod::new("roo.peer.Peer", "Link"));
             self.inner.streaming(req, path, codec).await
         }
     }
@@ -908,7 +909,7 @@ pub mod peer_server {
         dead_code,
         missing_docs,
         clippy::wildcard_imports,
-        clippy::let_unit_value,
+        clippy::let_unit_value
     )]
     use tonic::codegen::*;
     /// Generated trait containing gRPC methods that should be implemented for use with PeerServer.
@@ -917,8 +918,7 @@ pub mod peer_server {
         /// Server streaming response type for the Link method.
         type LinkStream: tonic::codegen::tokio_stream::Stream<
                 Item = std::result::Result<super::Frame, tonic::Status>,
-            >
-            + std::marker::Send
+            > + std::marker::Send
             + 'static;
         /// A stream for elections or questions, or a link between a learner and its leader: the first frame
         /// in each direction is a Hello, and the caller's says which.
@@ -949,10 +949,7 @@ pub mod peer_server {
                 max_encoding_message_size: None,
             }
         }
-        pub fn with_interceptor<F>(
-            inner: T,
-            interceptor: F,
-        ) -> InterceptedService<Self, F>
+        pub fn with_interceptor<F>(inner: T, interceptor: F) -> InterceptedService<Self, F>
         where
             F: tonic::service::Interceptor,
         {
@@ -1007,22 +1004,17 @@ pub mod peer_server {
                 "/roo.peer.Peer/Link" => {
                     #[allow(non_camel_case_types)]
                     struct LinkSvc<T: Peer>(pub Arc<T>);
-                    impl<T: Peer> tonic::server::StreamingService<super::Frame>
-                    for LinkSvc<T> {
+                    impl<T: Peer> tonic::server::StreamingService<super::Frame> for LinkSvc<T> {
                         type Response = super::Frame;
                         type ResponseStream = T::LinkStream;
-                        type Future = BoxFuture<
-                            tonic::Response<Self::ResponseStream>,
-                            tonic::Status,
-                        >;
+                        type Future =
+                            BoxFuture<tonic::Response<Self::ResponseStream>, tonic::Status>;
                         fn call(
                             &mut self,
                             request: tonic::Request<tonic::Streaming<super::Frame>>,
                         ) -> Self::Future {
                             let inner = Arc::clone(&self.0);
-                            let fut = async move {
-                                <T as Peer>::link(&inner, request).await
-                            };
+                            let fut = async move { <T as Peer>::link(&inner, request).await };
                             Box::pin(fut)
                         }
                     }
@@ -1048,25 +1040,19 @@ pub mod peer_server {
                     };
                     Box::pin(fut)
                 }
-                _ => {
-                    Box::pin(async move {
-                        let mut response = http::Response::new(
-                            tonic::body::Body::default(),
-                        );
-                        let headers = response.headers_mut();
-                        headers
-                            .insert(
-                                tonic::Status::GRPC_STATUS,
-                                (tonic::Code::Unimplemented as i32).into(),
-                            );
-                        headers
-                            .insert(
-                                http::header::CONTENT_TYPE,
-                                tonic::metadata::GRPC_CONTENT_TYPE,
-                            );
-                        Ok(response)
-                    })
-                }
+                _ => Box::pin(async move {
+                    let mut response = http::Response::new(tonic::body::Body::default());
+                    let headers = response.headers_mut();
+                    headers.insert(
+                        tonic::Status::GRPC_STATUS,
+                        (tonic::Code::Unimplemented as i32).into(),
+                    );
+                    headers.insert(
+                        http::header::CONTENT_TYPE,
+                        tonic::metadata::GRPC_CONTENT_TYPE,
+                    );
+                    Ok(response)
+                }),
             }
         }
     }

@@ -248,10 +248,7 @@ fn ensembles_that_cannot_be_written_to_a_file_are_refused_in_every_message() {
 #[test]
 fn invalid_messages_are_refused_with_a_reason() {
     let no_kind = generated::Packets {
-        packets: vec![generated::Packet {
-            kind: None,
-            active: None,
-        }],
+        packets: vec![generated::Packet { kind: None }],
     };
     let error = decode::packets(no_kind).unwrap_err();
     assert!(error.to_string().contains("newer"), "{error}");
@@ -262,7 +259,6 @@ fn invalid_messages_are_refused_with_a_reason() {
     let packets = generated::Packets {
         packets: vec![generated::Packet {
             kind: Some(generated::packet::Kind::Touched(no_timeouts)),
-            active: None,
         }],
     };
     assert_eq!(

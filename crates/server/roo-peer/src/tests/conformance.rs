@@ -185,12 +185,14 @@ fn every_kind_of_zab(ensemble: Arc<Ensemble>) -> Vec<Message> {
         Message::LeaderInfo {
             epoch: 4,
             active: None,
+            proposed: None,
             kind: PeerKind::RooKeeper,
         },
         Message::LeaderInfo {
             kind: PeerKind::RooKeeper,
             epoch: 4,
             active: Some(Arc::clone(&ensemble)),
+            proposed: Some(Arc::clone(&ensemble)),
         },
         Message::AckEpoch {
             current_epoch: None,

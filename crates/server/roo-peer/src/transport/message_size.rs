@@ -48,7 +48,13 @@ fn of_zab(message: &Message) -> usize {
         | Message::InformAndActivate { proposal, .. } => of_proposal(proposal),
         Message::NewLeader { ensemble, .. } => of_ensemble(ensemble),
         Message::FollowerInfo { configured, .. } => configured.as_deref().map_or(0, of_ensemble),
-        Message::LeaderInfo { active, .. } => active.as_deref().map_or(0, of_ensemble),
+        Message::LeaderInfo {
+            active, proposed, ..
+        } => active
+            .iter()
+            .chain(proposed)
+            .map(|it| of_ensemble(it))
+            .sum(),
         Message::AckEpoch { .. }
         | Message::Fetch { .. }
         | Message::Diff { .. }
