@@ -209,7 +209,9 @@ impl World {
             Cause::Divergence => process.health.had_wrong_tree,
             cause => cause == Cause::OldSnapshot,
         };
-        if !is_expected && !process.health.is_damaged && !self.has_two_histories {
+        // What a server has witnessed in the other history looks like a rollback.
+        let is_witnessed = self.has_two_histories && cause == Cause::Rollback;
+        if !is_expected && !process.health.is_damaged && !is_witnessed {
             let (id, cause) = (process.id.0, cause.name());
             let what = format!("server {id} is recovering ({cause}), but its files are intact");
             self.break_rule("needless recovery", what);

@@ -7,8 +7,8 @@ use roo_base::java_text::file_timestamp;
 use roo_proto::ids::Zxid;
 use roo_proto::recovery::Cause;
 use roo_store::error::StoreError;
-use roo_store::file_name::{SnapshotFile, list_logs};
-use roo_store::history_replacement::move_snapshots;
+use roo_store::file_name::list_logs;
+use roo_store::history_replacement::copy_snapshot;
 use roo_store::injected_bugs::{self, Bug};
 use roo_store::replaced_files::{Reason, ReplacedFiles};
 use roo_store::snapshot_file::{SnapshotWriter, Trailer};
@@ -98,9 +98,7 @@ impl StorageWorker {
         };
         let mut replaced = self.replaced_files(zxid, reason, host)?;
         if has_lost_commits {
-            // The leader's snapshot would overwrite one with the same name.
-            let has_same_name = |file: &SnapshotFile| file.zxid == zxid && !file.temporary;
-            move_snapshots(disk, dir, has_same_name, &mut replaced)?;
+            copy_snapshot(disk, dir, zxid, &mut replaced)?;
         }
         // Drop the state before its files, so that the snapshot thread can tell why its file is
         // missing.

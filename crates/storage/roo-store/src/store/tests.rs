@@ -310,6 +310,27 @@ fn a_crash_at_any_step_of_an_installation_leaves_one_history_or_the_other() {
 }
 
 #[test]
+fn a_crash_while_a_snapshot_is_kept_aside_leaves_the_history_whole() {
+    let (disk, leaders) = (member_disk(), zxids(2, 1..=20));
+    intact(&disk).install(&leaders).unwrap();
+    let work = |disk: &Arc<dyn Disk>, (): &mut ()| {
+        let server = Server::start(disk, MEMBER)?;
+        let mut lost = server.replaced_files(crate::replaced_files::Reason::Lost)?;
+        history_replacement::copy_snapshot(
+            disk.as_ref(),
+            &server.store.dir,
+            Zxid::new(2, 20),
+            &mut lost,
+        )
+    };
+    crash_at_every_step(&disk, work, |disk, (), is_done| {
+        assert_eq!(intact(disk).history, leaders);
+        let copy = Path::new(ROOT).join("version-2.lost-DATE/snapshot.200000014");
+        assert!(!is_done || content(disk, &copy) == content(disk, &path("snapshot.200000014")));
+    });
+}
+
+#[test]
 fn a_server_is_recovering_while_an_old_snapshot_replaces_its_history() {
     let leaders = upto(Zxid::new(1, 9));
     let work = |disk: &_, (): &mut ()| Server::start(disk, MEMBER)?.install(&leaders);
