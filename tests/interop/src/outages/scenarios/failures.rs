@@ -200,9 +200,10 @@ pub(super) const SCENARIOS: &[Scenario] = &[
         ..FAILOVER
     },
     Scenario {
-        name: "snapshot-sync-1s",
-        description: "the quorum needs a server that must start and get a snapshot, and syncs take 1 s",
-        script: snapshot_with_slow_syncs,
+        name: "catch-up-sync-1s",
+        description: "the quorum needs a server that must start and catch up, and syncs take 1 s",
+        script: catch_up_with_slow_syncs,
+        is_open: true,
         goals: &[NoExpiry],
         session_ms: 30_000,
         ..Scenario::DEFAULT
@@ -316,7 +317,7 @@ fn leave_last_behind(trial: &mut Trial, node_bytes: usize) -> Result<()> {
     Ok(())
 }
 
-fn snapshot_with_slow_syncs(trial: &mut Trial) -> Result<()> {
+fn catch_up_with_slow_syncs(trial: &mut Trial) -> Result<()> {
     leave_last_behind(trial, 4000)?;
     let leader = trial.begin()?;
     trial.victims = vec![leader, LAST];
