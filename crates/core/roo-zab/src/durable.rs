@@ -161,8 +161,8 @@ impl Log {
         effects.push(Effect::Append { proposal });
     }
 
-    /// Whether so many records are unsynced that a leader must wait for its own disk before it
-    /// commits more.
+    /// Whether the backlog of unsynced records is too large. If so, a leader waits for its own
+    /// disk before it commits more.
     pub(crate) fn is_backlogged(&self) -> bool {
         self.unsynced_chunk_ends.len() >= MAX_UNSYNCED_CHUNKS
     }

@@ -80,8 +80,8 @@ pub(crate) struct Leader {
     /// The server's role is [`Role::Leading`] exactly in [`LeaderStage::Broadcasting`].
     pub(crate) stage: LeaderStage,
     /// The new epoch; 0 exactly in [`LeaderStage::AwaitEpochQuorum`], and constant afterwards. It's
-    /// durable as the accepted epoch before any learner is told, so that a restart can't choose it
-    /// again, and as the current epoch before anything is proposed.
+    /// durable as the accepted epoch before it's sent to a learner, so that a restart can't choose
+    /// it again, and as the current epoch before anything is proposed.
     pub(crate) epoch: u32,
     /// The connected learners, with at most one link per server.
     learners: BTreeMap<LinkId, LearnerLink>,

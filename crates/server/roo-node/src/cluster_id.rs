@@ -197,7 +197,7 @@ impl ClusterIdTracker {
     }
 
     /// Calls `listener` with this server's cluster id, now and after every change. Only the first
-    /// listener is told of changes.
+    /// listener receives changes; later ones are called just once.
     pub fn subscribe(&self, listener: impl Fn(ClusterId) + Send + Sync + 'static) {
         listener(self.own());
         let _ = self.listener.set(Box::new(listener));
