@@ -11,7 +11,7 @@ use roo_store::data_dir::VERSION_DIR;
 use roo_store::disk::SECTOR;
 use roo_store::sim_disk::SimDisk;
 use roo_store::state_file::{self, StoredState};
-use roo_store::{ensemble_file, file_name};
+use roo_store::{file_name, meta};
 use roo_zab::weight;
 
 use crate::faults::Fault;
@@ -70,7 +70,7 @@ pub struct DiskHealth {
     is_unseen: bool,
     /// Whether the damage is one that only witnesses can show.
     pub is_rolled_back: bool,
-    /// Whether the server may have lost its `roo.ensemble`, so that it needs the list in force.
+    /// Whether the server may have lost its `roo.meta`, so that it needs the list in force.
     pub needs_list: bool,
     /// Whether its tree has ever differed from the right one.
     pub had_wrong_tree: bool,
@@ -103,7 +103,7 @@ impl DiskHealth {
         self.has_old_marks || (self.has_lost_power && self.has_changed_log)
     }
 
-    /// Whether the server has started without its `roo.ensemble`, and hasn't got it back yet.
+    /// Whether the server has started without its `roo.meta`, and hasn't got it back yet.
     pub const fn lacks_ensemble(&self) -> bool {
         self.needs_list && !self.is_unseen
     }
@@ -132,9 +132,11 @@ fn version_dir() -> PathBuf {
 
 /// The files that a server reads, without those that it has moved aside.
 fn live_files(disk: &SimDisk) -> Vec<(PathBuf, Vec<u8>)> {
-    let (dir, ensembles) = (version_dir(), ensemble_file::path(Path::new(ROOT)));
+    let (dir, meta) = (version_dir(), Path::new(ROOT).join(meta::NAME));
     let mut files = disk.files();
-    files.retain(|(path, _)| path.parent() == Some(&dir) || *path == ensembles);
+    files.retain(|(path, _)| path.parent() == Some(&dir) || *path == meta);
+    // Damage to such a file looks like a write that the power failure has torn (ADR 0055).
+    files.retain(|(path, _)| !meta::is_staged(path));
     files
 }
 
@@ -293,6 +295,13 @@ impl World {
             // A copied directory without its own `roo.state` looks like one of another program.
             files.retain(|(path, _)| !path.ends_with(state_file::NAME));
         }
+        // A directory without both metadata files looks like one of another program, too.
+        let is_metadata =
+            |path: &Path| path.ends_with(meta::NAME) || path.ends_with(state_file::NAME);
+        let present = live_files(&self.servers[server].storage.host.disk);
+        if present.iter().filter(|(path, _)| is_metadata(path)).count() < 2 {
+            files.retain(|(path, _)| !is_metadata(path));
+        }
         let logs = file_name::list_logs(disk, &version_dir()).ok()?;
         if let Some(newest) = logs.last().filter(|_| self.rng.chance(250)) {
             files.retain(|(path, _)| *path == newest.path);
@@ -303,7 +312,7 @@ impl World {
     fn note_damage(&mut self, server: usize, damage: Damage, path: &Path) {
         self.say(|_| format!("server {}: {damage:?}, {}", server + 1, path.display()));
         let health = &mut self.servers[server].health;
-        health.needs_list |= path.ends_with(ensemble_file::NAME);
+        health.needs_list |= path.ends_with(meta::NAME);
         let is_log = path.file_stem().is_some_and(|stem| stem == "log");
         health.has_changed_log |= is_log;
     }

@@ -223,18 +223,18 @@ pub const BUGS: &[KnownBug] = &[
         place: BugLocation::Store(StoreBug::RevivedChanges),
     },
     KnownBug {
-        name: "unsynced ensemble",
-        what: "after a kill, a start relies on a `roo.ensemble` that a power failure can still undo",
-        place: BugLocation::Store(StoreBug::UnsyncedEnsemble),
+        name: "ignored staged file",
+        what: "a start ignores a metadata file whose rename a power failure has undone",
+        place: BugLocation::Store(StoreBug::IgnoredStagedFile),
     },
     KnownBug {
         name: "late cluster id",
-        what: "the current epoch is stored before the cluster id in `roo.identity`",
+        what: "the current epoch is stored before the cluster id in `roo.meta`",
         place: BugLocation::Store(StoreBug::LateClusterId),
     },
     KnownBug {
         name: "late dynamic configuration",
-        what: "`roo.ensemble` is written before the dynamic configuration",
+        what: "`roo.meta` is written before the dynamic configuration",
         place: BugLocation::Store(StoreBug::LateDynamicConfig),
     },
     KnownBug {
@@ -398,7 +398,7 @@ fn storage_options(place: BugLocation, plain: Options) -> Options {
             segment_bytes: 0,
             ..restless
         },
-        BugLocation::Store(StoreBug::UnsyncedEnsemble) => Options {
+        BugLocation::Store(StoreBug::IgnoredStagedFile) => Options {
             reconfigurations: 3_000,
             disk_failures: 800,
             crashes: 4_000,

@@ -10,7 +10,6 @@ use std::hash::BuildHasher as _;
 use std::io::ErrorKind;
 use std::os::unix::fs::DirBuilderExt as _;
 use std::path::{Path, PathBuf, absolute};
-use std::sync::Arc;
 use std::time::Duration;
 
 use clap::Args;
@@ -24,8 +23,8 @@ use roo_shell::connect::{self, ConnectArguments};
 use roo_shell::failure::{Exit, Failure};
 use roo_shell::output::Output;
 use roo_status::probe::parse_list;
-use roo_store::disk::{Disk, OsDisk};
-use roo_store::ensemble_file;
+use roo_store::disk::OsDisk;
+use roo_store::meta;
 use serde_json::json;
 
 use crate::server::{self, ServerArguments};
@@ -166,10 +165,7 @@ impl Observer {
         let (Some(id), true) = (id, text.starts_with(MARK)) else {
             return Err(foreign_files_error(dir));
         };
-        let disk: Arc<dyn Disk> = Arc::new(OsDisk);
-        let stored = ensemble_file::load(disk.as_ref(), dir);
-        let stored =
-            stored.map_err(|error| Failure::new(EXIT_DATA_DIRECTORY, error.to_string()))?;
+        let stored = meta::read_ensembles(&OsDisk, dir);
         let ensembles = [parse_list(&text), stored.active];
         Ok(Some(Self {
             id: ServerId(id),

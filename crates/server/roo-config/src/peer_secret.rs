@@ -11,7 +11,7 @@ pub use roo_peer::secret::Secret;
 use roo_peer::secret::{PersistProven, ProvenServers, SecretConfig};
 use roo_store::disk::{Disk, read_small};
 use roo_store::error::StoreError;
-use roo_store::{identity, small_file};
+use roo_store::{meta, small_file};
 use thiserror::Error;
 
 use crate::ServerConfig;
@@ -151,7 +151,7 @@ fn load_for_member(
 /// it yet. Any other server requires it from all peers.
 fn initial_proven_servers(disk: &dyn Disk, data_dir: &Path) -> Result<ProvenServers, SecretError> {
     let mut proven = ProvenServers::default();
-    if !identity::has_served(disk, data_dir) {
+    if !meta::has_served(disk, data_dir) {
         proven.all = true;
         // This must be durable before the server serves.
         let text = proven.to_text();
@@ -213,8 +213,8 @@ fn persist(disk: Arc<dyn Disk>, path: PathBuf) -> PersistProven {
 
 #[cfg(test)]
 mod tests {
+    use roo_proto::ids::WallTime;
     use roo_proto::ids::{ServerId, Zxid};
-    use roo_store::identity::Start;
     use roo_store::sim_disk::SimDisk;
 
     use super::*;
@@ -240,8 +240,8 @@ mod tests {
 
     /// Leaves the files of a member that has served.
     fn serve(disk: &dyn Disk) {
-        let (dir, random) = (Path::new("/d"), [1, 2]);
-        identity::assign_cluster_id(disk, dir, Zxid::ZERO, 1, Start { random, now_ms: 0 }).unwrap();
+        let dir = Path::new("/d");
+        meta::assign_cluster_id(disk, dir, Zxid::ZERO, 1, WallTime(0)).unwrap();
         small_file::replace(disk, &dir.join(EPOCH_FILE), b"1").unwrap();
     }
 

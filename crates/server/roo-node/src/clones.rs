@@ -9,158 +9,102 @@
 //!
 //! ADR 0053 has the reasons.
 
-use std::path::Path;
-
 use roo_proto::ensemble::{Endpoints, Ensemble};
-use roo_proto::recovery::Cause;
-use roo_store::data_dir::DataDir;
-use roo_store::disk::{Disk, OpenMode};
-use roo_store::ensemble_file::{self, RememberedEnsembles};
+use roo_store::ensemble_file::RememberedEnsembles;
 use roo_store::error::StoreError;
 use roo_store::injected_bugs::{self, Bug};
-use roo_store::small_file;
-use roo_store::state_file::StoredState;
+use roo_store::recovery::StartPlan;
 use roo_zab::message::Proposal;
 
 use crate::config::{MemberConfig, NodeConfig};
-use crate::membership::names;
-
-/// The file in `dataDir` that names the location to which this server last saved a backup.
-pub const BACKUP_LOCATION_FILE: &str = "roo.backup";
-/// The file in a clone's `dataDir` that names the backup location of its original.
-pub const ORIGINAL_BACKUP_LOCATION_FILE: &str = "roo.backup.original";
-/// The maximum length of a backup location, in bytes.
-pub const MAX_LOCATION_BYTES: usize = 4096;
+use crate::membership::{multi_voter_ensemble, names};
 
 /// Answers whether the configuration names one of the given addresses under an alias, such as another
 /// host name. The caller supplies this, because it takes DNS lookups.
 pub type AliasCheck<'a> = &'a dyn Fn(&Endpoints) -> bool;
 
-/// Removes the old ensemble's addresses from the data directory if the configuration has none of
-/// them. Must run before the membership is loaded. Returns whether the directory was a clone, whose
-/// ensemble has been forgotten.
+/// Removes the old ensemble's addresses from the plan if the configuration has none of them.
 ///
 /// # Errors
-/// When the disk fails, or the configured servers aren't a quorum of an ensemble that this server
-/// may still belong to.
+/// If the configured servers aren't a quorum of an ensemble that this server may still belong to. A
+/// forced start makes the directory a clone instead.
 // Compat: C-100 Apache doesn't store the ensemble, and always trusts zoo.cfg.
 pub(crate) fn detach_from_original(
     config: &NodeConfig,
-    disk: &dyn Disk,
-    dir: &DataDir,
+    plan: &mut StartPlan,
     has_alias: AliasCheck<'_>,
-) -> Result<bool, StoreError> {
-    let (root, member) = (&config.data_dir, config.member.as_ref());
-    // `membership::load_membership` handles a file that can't be read.
-    let Ok(mut remembered) = ensemble_file::load(disk, root) else {
-        return Ok(false);
-    };
-    let configured = member.map(|it| it.endpoints.clone()).unwrap_or_default();
-    if injected_bugs::has(Bug::AttachedClone)
-        || !remembered.is_foreign_to(&configured)
-        || has_alias(&remembered.endpoints())
-    {
-        if member.is_some() && remembered.configured != configured {
-            remembered.configured = configured;
-            match ensemble_file::store(disk, root, &remembered) {
-                // The next start tries again.
-                Err(error) if error.is_full() => {}
-                stored => stored?,
-            }
-        }
-        return Ok(false);
-    }
-    let is_clone = is_copy(member, disk, dir)?;
-    if is_clone {
-        tracing::warn!(
-            "this data directory is a copy, and the configuration names none of the servers of its \
-             ensemble: this server keeps the data, and forgets those servers"
-        );
-        mark_backup_as_original(disk, root)?;
-        remembered = RememberedEnsembles::default();
-    } else if let Some(member) = member {
-        for ensemble in remembered.active.iter_mut().chain(&mut remembered.proposed) {
-            require_quorum(ensemble, member, dir)?;
-            replace_addresses(ensemble, member);
-        }
-        tracing::info!("all addresses in the configuration are new: forgetting the old ones");
-    } else {
-        return Ok(false);
-    }
-    // Safety of order: remove the saved dynamic configuration first. It's only ignored while
-    // `roo.ensemble` still has the old addresses.
-    for name in [
-        ensemble_file::FALLBACK_FILE,
-        ensemble_file::FALLBACK_NEXT_FILE,
-    ] {
-        small_file::remove(disk, &root.join(name))?;
-    }
-    remembered.configured = configured;
-    ensemble_file::store(disk, root, &remembered)?;
-    Ok(is_clone)
-}
-
-/// Whether an ensemble member has used this directory, or the one from which it was copied.
-pub(crate) fn was_member(disk: &dyn Disk, dir: &DataDir) -> bool {
-    disk.open(&ensemble_file::path(dir.root()), OpenMode::Read)
-        .is_ok()
-}
-
-/// Whether the directory is a copy that hasn't served yet.
-fn is_copy(
-    member: Option<&MemberConfig>,
-    disk: &dyn Disk,
-    dir: &DataDir,
-) -> Result<bool, StoreError> {
-    let Ok(Some(state)) = StoredState::read(disk, &dir.snapshots) else {
-        return Ok(false);
-    };
-    let was_copy = state
-        .health
-        .recovering
-        .is_some_and(|it| it.cause == Cause::Copy);
-    Ok(was_copy || state.is_copy(disk, &dir.snapshots, member.map(|it| it.me))?)
-}
-
-/// Keeps a clone from saving its changes in the backup of its original.
-fn mark_backup_as_original(disk: &dyn Disk, data_dir: &Path) -> Result<(), StoreError> {
-    match small_file::read(
-        disk,
-        &data_dir.join(BACKUP_LOCATION_FILE),
-        MAX_LOCATION_BYTES,
-    )? {
-        Some(location) => small_file::replace(
-            disk,
-            &data_dir.join(ORIGINAL_BACKUP_LOCATION_FILE),
-            &location,
-        ),
-        None => Ok(()),
-    }
-}
-
-/// Fails if this server is a voter of `ensemble`, and the configured servers aren't a quorum of it.
-/// They could never elect a leader under the stored ensemble, and as a new ensemble they could
-/// elect a second leader beside the existing one.
-fn require_quorum(
-    ensemble: &Ensemble,
-    member: &MemberConfig,
-    dir: &DataDir,
 ) -> Result<(), StoreError> {
-    let is_configured = |id: &_| *id == member.me || member.ensemble.members.contains_key(id);
-    let configured = ensemble.voters().filter(is_configured).collect();
-    if !ensemble.is_voter(member.me) || ensemble.tolerated_failures(&configured).is_some() {
-        return Ok(());
+    let (member, remembered) = (config.member.as_ref(), &plan.meta.cluster.ensembles);
+    let configured = member.map(|it| it.endpoints.clone()).unwrap_or_default();
+    let has_other_addresses = remembered.is_foreign_to(&configured)
+        && !has_alias(&remembered.endpoints())
+        && !injected_bugs::has(Bug::AttachedClone);
+    if has_other_addresses && plan.is_unused_copy() {
+        forget_original(plan);
+    } else if has_other_addresses || member.is_none() {
+        if let Err(error) = require_quorum(remembered, config) {
+            plan.refuse_unless_forced(error)?;
+            forget_original(plan);
+        } else if let Some(member) = member {
+            tracing::info!("all addresses in the configuration are new: forgetting the old ones");
+            let remembered = &mut plan.meta.cluster.ensembles;
+            for ensemble in remembered.active.iter_mut().chain(&mut remembered.proposed) {
+                replace_addresses(ensemble, member);
+            }
+            plan.forgets_dynamic_config = true;
+        }
     }
-    Err(StoreError::Layout {
-        path: ensemble_file::path(dir.root()),
-        what: format!(
-            "this server belongs to an ensemble ({}), but its configuration has none of those \
-             addresses, and too few of those servers for a quorum",
-            names(ensemble)
+    if member.is_some() {
+        plan.meta.cluster.ensembles.configured = configured;
+    }
+    Ok(())
+}
+
+fn forget_original(plan: &mut StartPlan) {
+    tracing::warn!(
+        "this data directory is a copy, and the configuration names none of the servers of its \
+         ensemble: this server keeps the data, and forgets those servers"
+    );
+    let cluster = &mut plan.meta.cluster;
+    cluster.ensembles = RememberedEnsembles::default();
+    cluster.original_backup = cluster.backup.take().or(cluster.original_backup.take());
+    plan.forgets_dynamic_config = true;
+}
+
+/// Fails if the configured servers aren't a quorum of an ensemble in which this server votes. They could
+/// never elect a leader under that ensemble, and on their own they would accept writes that the rest of it
+/// never sees.
+fn require_quorum(remembered: &RememberedEnsembles, config: &NodeConfig) -> Result<(), StoreError> {
+    let (ensemble, problem) = match &config.member {
+        None => (
+            multi_voter_ensemble(remembered.clone()),
+            "makes it standalone",
         ),
-        advice: "list those servers again; if this directory is a copy, such as a snapshot of a \
-                 volume, remove this file and any roo.dynamic* to start a separate ensemble"
-            .into(),
+        Some(member) => {
+            let is_configured =
+                |id: &_| *id == member.me || member.ensemble.members.contains_key(id);
+            let lacks_quorum = |it: &&Ensemble| {
+                let configured = it.voters().filter(is_configured).collect();
+                it.is_voter(member.me) && it.tolerated_failures(&configured).is_none()
+            };
+            let mut ensembles = remembered.active.iter().chain(&remembered.proposed);
+            let problem = "has none of those addresses, and too few of those servers for a quorum";
+            (ensembles.find(lacks_quorum).cloned(), problem)
+        }
+    };
+    let Some(ensemble) = ensemble else {
+        return Ok(());
+    };
+    Err(StoreError::Layout {
+        path: config.data_dir.clone(),
+        what: format!(
+            "this server belongs to an ensemble ({}), but its configuration {problem}",
+            names(&ensemble)
+        ),
+        advice:
+            "list the other servers again; if they are gone for good, or this directory is a copy \
+                 such as a snapshot of a volume, run `roo recover` to continue without them"
+                .into(),
     })
 }
 

@@ -1,4 +1,4 @@
-//! Tracks the cluster id: a random number in the file `roo.identity` that identifies the
+//! Tracks the cluster id: a random number in the file `roo.meta` that identifies the
 //! transaction history in a data directory. It keeps a server from joining an ensemble with
 //! unrelated data.
 //!
@@ -23,9 +23,8 @@ use roo_store::data_dir::DataDir;
 use roo_store::disk::Disk;
 use roo_store::error::StoreError;
 use roo_store::file_name::{list_logs, list_snapshots};
-use roo_store::identity::{self, Identity, Start};
 use roo_store::injected_bugs::{self, Bug};
-use roo_store::scrub::UncachedDisk;
+use roo_store::meta::{Meta, MetaFile};
 use roo_zab::Zab;
 use roo_zab::effect::{CloseReason, FileEffect, LinkEffect};
 use roo_zab::event::EpochKind;
@@ -38,19 +37,16 @@ use crate::error::FatalError;
 /// gives the operator time to notice that the server was started on a backup.
 const FIRST_PURGE_AFTER_MS: i64 = 24 * 3_600_000;
 
-/// Checks that the directories belong together, and returns their identity.
-///
-/// # Errors
-/// When some files are missing or belong to another server, or the disk fails.
-pub(crate) fn check(
+/// Says what happens to the files that a server finds at its first start in a directory.
+pub(crate) fn log_inherited_files(
     disk: &dyn Disk,
     dir: &DataDir,
-    start: Start,
+    meta: &Meta,
     config: &NodeConfig,
-) -> Result<Identity, StoreError> {
-    let identity = identity::check(disk, dir, start)?;
-    if identity.since_ms == start.now_ms
-        && let Some(found) = identity.newest_inherited_file
+    now: WallTime,
+) -> Result<(), StoreError> {
+    if meta.since_ms == now.0
+        && let Some(found) = meta.newest_inherited_file
     {
         tracing::info!(
             dir = %dir.snapshots.display(),
@@ -61,20 +57,18 @@ pub(crate) fn check(
         if config.member.is_none() && list_logs(disk, &dir.logs)?.is_empty() {
             let snapshots = list_snapshots(disk, &dir.snapshots)?;
             if let Some(newest) = snapshots.iter().find(|file| !file.temporary) {
-                warn_of_missing_logs(&dir.logs, &newest.path);
+                warn_of_missing_logs(&newest.path);
             }
         }
     }
-    Ok(identity)
+    Ok(())
 }
 
-fn warn_of_missing_logs(logs: &Path, newest: &Path) {
+fn warn_of_missing_logs(newest: &Path) {
     tracing::warn!(
         "there are snapshots, but no logs with later changes: if Apache's server kept them \
-         elsewhere, stop this server, delete roo.identity in dataDir, roo.state and the log.* files in {}, and \
-         all snapshots newer than {}, and set dataLogDir; what was written since this start is \
-         lost then",
-        logs.display(),
+         elsewhere, stop this server, and start it with that dataLogDir and with a new dataDir that \
+         has only a copy of {} in its version-2; what was written since this start is lost then",
         newest.display()
     );
 }
@@ -85,44 +79,32 @@ fn warn_of_missing_logs(logs: &Path, newest: &Path) {
 /// # Errors
 /// When the file cannot be written.
 pub(crate) fn record_start(
-    disk: &dyn Disk,
-    data_dir: &Path,
-    identity: &mut Identity,
+    file: &MetaFile,
     is_member: bool,
     nodes: usize,
-    has_state: bool,
 ) -> Result<(), StoreError> {
-    let before = identity.clone();
-    if has_state {
-        // From now on, `roo.state` must exist: it records what the logs must contain.
-        identity.has_state = true;
-    }
-    if is_member && identity.was_standalone {
-        identity.is_settled = nodes > SYSTEM_NODES;
-    }
-    identity.was_standalone = !is_member && !identity.is_settled;
-    if before != *identity {
-        match identity::write(disk, data_dir, identity) {
-            // With a full disk, this server only serves reads, and the next start writes the file.
-            Err(error) if error.is_full() => {}
-            written => written?,
+    file.change(|Meta { cluster, .. }| {
+        if is_member && cluster.was_standalone {
+            cluster.id.is_settled = nodes > SYSTEM_NODES;
         }
+        cluster.was_standalone = !is_member && !cluster.id.is_settled;
+    });
+    match file.save() {
+        // With a full disk, this server only serves reads, and the next start writes the file.
+        Err(error) if error.is_full() => Ok(()),
+        saved => saved,
     }
-    Ok(())
 }
 
 /// The number of nodes in an empty tree: `/`, `/zookeeper`, `/zookeeper/config` and
 /// `/zookeeper/quota`.
 const SYSTEM_NODES: usize = 4;
 
-/// Tracks the cluster ids of this server and its peers, and stores this server's in `roo.identity`.
+/// Tracks the cluster ids of this server and its peers, and stores this server's in `roo.meta`.
 pub struct ClusterIdTracker {
-    disk: Arc<dyn Disk>,
     data_dir: PathBuf,
     ids: Mutex<ClusterIds>,
-    /// The content of `roo.identity`. This lock is held while the file is written, and is taken
-    /// before `ids`.
-    file: Mutex<Identity>,
+    file: Arc<MetaFile>,
     /// Called with each new id of this server.
     listener: OnceLock<Box<dyn Fn(ClusterId) + Send + Sync>>,
 }
@@ -146,14 +128,6 @@ impl ClusterIds {
     }
 }
 
-const fn id_of(identity: &Identity) -> ClusterId {
-    ClusterId {
-        id: identity.cluster_id,
-        is_settled: identity.is_settled,
-        is_original: identity.is_original,
-    }
-}
-
 /// How the leader's history relates to this server's.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Relation {
@@ -165,11 +139,9 @@ pub(crate) enum Relation {
 }
 
 impl ClusterIdTracker {
-    /// `identity` is the content of `roo.identity` in `data_dir`.
-    pub(crate) fn new(disk: Arc<dyn Disk>, data_dir: PathBuf, identity: Identity) -> Self {
-        let own = id_of(&identity);
+    pub(crate) fn new(file: Arc<MetaFile>, data_dir: PathBuf) -> Self {
+        let own = file.get().cluster.id;
         Self {
-            disk,
             data_dir,
             ids: Mutex::new(ClusterIds {
                 own,
@@ -177,7 +149,7 @@ impl ClusterIdTracker {
                 leader: None,
                 lacks_commits: false,
             }),
-            file: Mutex::new(identity),
+            file,
             listener: OnceLock::new(),
         }
     }
@@ -333,11 +305,9 @@ impl ClusterIdTracker {
         if let Some(own) = settled_id(ids.own, &ids.others, me, ensemble) {
             self.set_own_id(&mut ids, own);
         }
-        let own = ids.own;
         drop(ids);
-        // If the file is locked, it's being written.
-        let file = self.file.try_lock();
-        file.is_some_and(|file| id_of(&file) != own)
+        self.stage();
+        self.file.needs_saving()
     }
 
     /// Writes the file if its content is outdated.
@@ -345,59 +315,36 @@ impl ClusterIdTracker {
     /// # Errors
     /// When the file cannot be written.
     pub fn save(&self) -> Result<(), StoreError> {
-        let mut file = self.file.lock();
-        let own = self.ids.lock().own;
-        if id_of(&file) == own {
-            return Ok(());
-        }
-        self.change(&mut file, |identity| {
-            (identity.cluster_id, identity.is_settled) = (own.id, own.is_settled);
-            identity.is_original = own.is_original;
-        })
+        self.stage();
+        self.file.save()
     }
 
-    /// Applies `change` and writes `roo.identity`. The in-memory copy `file` is only updated if the
-    /// write succeeds.
-    fn change(
-        &self,
-        file: &mut Identity,
-        change: impl FnOnce(&mut Identity),
-    ) -> Result<(), StoreError> {
-        let mut identity = file.clone();
-        change(&mut identity);
-        identity::write(self.disk.as_ref(), &self.data_dir, &identity)?;
-        *file = identity;
-        Ok(())
+    /// Lets the cluster id become durable together with the next change of `roo.state`.
+    pub(crate) fn stage(&self) {
+        let ids = self.ids.lock();
+        self.file.change(|meta| meta.cluster.id = ids.own);
     }
 
-    /// Rewrites damaged identity files, and adds their problems to `found`. See
-    /// [`identity::repair`].
-    ///
-    /// # Errors
-    /// When a file is inaccessible or cannot be written.
-    pub fn repair(&self, dir: &DataDir, found: &mut Vec<String>) -> Result<(), StoreError> {
-        let disk = UncachedDisk::new(Arc::clone(&self.disk), |_| Ok(()));
-        identity::repair(&disk, dir, &self.file.lock(), found)
+    #[must_use]
+    pub fn meta(&self) -> &MetaFile {
+        &self.file
     }
 
     /// The zxid up to which files must not be purged. See [`purge_exempt_upto`].
     #[must_use]
     pub fn purge_exempt_upto(&self, is_configured: bool, now: WallTime) -> Option<Zxid> {
-        purge_exempt_upto(&self.file.lock(), is_configured, now)
+        purge_exempt_upto(&self.file.get(), is_configured, now)
     }
 
     /// Lowers the zxid up to which files are exempt from purging to `last`, after a truncation;
     /// `None` ends the exemption. Otherwise, new files from the leader with zxids in that range
     /// would never be purged.
     pub fn lower_purge_exemption(&self, last: Option<Zxid>) {
-        let mut file = self.file.lock();
-        let found = file.newest_inherited_file.min(last);
-        if file.newest_inherited_file != found {
-            file.newest_inherited_file = found;
-            // The next start corrects the file.
-            if let Err(error) = identity::write(self.disk.as_ref(), &self.data_dir, &file) {
-                tracing::warn!(%error, "cannot write the identity");
-            }
+        self.file
+            .change(|it| it.newest_inherited_file = it.newest_inherited_file.min(last));
+        // The next start corrects the file.
+        if let Err(error) = self.file.save() {
+            tracing::warn!(%error, "cannot record which files may be purged");
         }
     }
 
@@ -406,9 +353,9 @@ impl ClusterIdTracker {
         let dir = self.data_dir.display();
         FatalError::WrongData(format!(
             "{what}: following it would replace the data in {dir}, so this server stops and \
-             changes nothing. If the ensemble has the right data, move version-2 and roo.identity \
-             out of {dir}, and this server copies everything from the others. If this server has \
-             it, stop the others, move theirs away, and start this one first"
+             changes nothing. If the ensemble has the right data, run `roo recover --rejoin` here, \
+             and this server copies everything from the others. If this server has it, stop the \
+             others, run that command on them, and start this one first"
         ))
     }
 }
@@ -464,10 +411,9 @@ fn settled_id(
 /// autopurge key.
 // Compat: C-111 Apache purges whatever is in the directory.
 #[must_use]
-pub fn purge_exempt_upto(identity: &Identity, is_configured: bool, now: WallTime) -> Option<Zxid> {
-    let is_early = identity.age_ms(now.0) < FIRST_PURGE_AFTER_MS;
-    identity
-        .newest_inherited_file
+pub fn purge_exempt_upto(meta: &Meta, is_configured: bool, now: WallTime) -> Option<Zxid> {
+    let is_early = meta.age_ms(now.0) < FIRST_PURGE_AFTER_MS;
+    meta.newest_inherited_file
         .filter(|_| is_early || !is_configured)
 }
 

@@ -3,45 +3,32 @@
 //! The *active* ensemble is the one whose quorums count. The *configured* ensemble is the list of
 //! servers in zoo.cfg, which may differ from it.
 
-use std::path::Path;
-
 use roo_proto::ensemble::{Ensemble, Member, MemberRole, text_version};
 use roo_proto::ids::ServerId;
-use roo_store::disk::Disk;
-use roo_store::ensemble_file::{self, RememberedEnsembles};
+use roo_store::ensemble_file::RememberedEnsembles;
 use roo_store::error::StoreError;
 use roo_store::injected_bugs::{self, Bug};
+use roo_store::recovery::StartPlan;
 
 use crate::config::{MemberConfig, NodeConfig};
 
-/// Loads the ensemble in which this server last served into `config`. The configured ensemble
+/// Loads the ensemble in which this server last served into `member`. The configured ensemble
 /// doesn't replace it directly: the active one only changes by `reconfig` requests, or when enough
 /// servers have the same new configuration.
-///
-/// # Errors
-/// When the file cannot be read, or a member is configured as a standalone server.
 // Compat: C-100 Apache doesn't store the ensemble, and always trusts zoo.cfg.
-pub fn load_membership(config: &mut NodeConfig, disk: &dyn Disk) -> Result<(), StoreError> {
-    let stored = match ensemble_file::load(disk, &config.data_dir) {
-        // The store detects this damage too, and starts a recovery, in which the member learns the
-        // ensemble from the others.
-        Err(error) if error.is_damage() && config.member.is_some() => {
-            RememberedEnsembles::default()
-        }
-        _ if injected_bugs::has(Bug::ForgottenEnsemble) => RememberedEnsembles::default(),
-        stored => stored?,
-    };
-    let Some(member) = &mut config.member else {
-        return match multi_voter_ensemble(stored) {
-            Some(ensemble) => Err(standalone_member_error(config, &ensemble)),
-            None => Ok(()),
-        };
+pub fn load_membership(member: &mut MemberConfig, remembered: &mut RememberedEnsembles) {
+    let stored = if injected_bugs::has(Bug::ForgottenEnsemble) {
+        RememberedEnsembles::default()
+    } else {
+        remembered.clone()
     };
     if member.reconfig_enabled {
-        if choose_newest_ensemble(member, stored) {
-            record_configured(member, disk, &config.data_dir);
+        // The configured ensemble may have become active while Apache ZooKeeper used the directory.
+        if choose_newest_ensemble(member, stored) && member.ensemble.version > 0 {
+            remembered.active = Some(member.ensemble.clone());
+            remembered.proposed.clone_from(&member.next_ensemble);
         }
-        return Ok(());
+        return;
     }
     let configured = member.ensemble.clone();
     member.next_ensemble = stored.proposed.or(member.next_ensemble.take());
@@ -60,7 +47,26 @@ pub fn load_membership(config: &mut NodeConfig, disk: &dyn Disk) -> Result<(), S
         member.has_served = true;
     }
     member.configured = Some(configured);
-    Ok(())
+}
+
+/// Refuses a member that has lost its membership, and is a quorum alone according to its zoo.cfg. That
+/// list may not have taken effect yet, and no other server would tell it.
+pub(crate) fn require_known_membership(
+    config: &NodeConfig,
+    plan: &mut StartPlan,
+) -> Result<(), StoreError> {
+    let is_alone = |it: &MemberConfig| it.ensemble.tolerated_failures(&[it.me].into()).is_some();
+    if !plan.has_lost_membership || !config.member.as_ref().is_some_and(is_alone) {
+        return Ok(());
+    }
+    plan.refuse_unless_forced(StoreError::Layout {
+        path: config.data_dir.clone(),
+        what:
+            "this server has lost the record of its ensemble, and with its configuration it would \
+               lead alone"
+                .into(),
+        advice: "list the other voters in zoo.cfg; if there are none, run `roo recover`".into(),
+    })
 }
 
 /// For `reconfigEnabled`: uses the configured ensemble or the stored one, whichever is newer.
@@ -81,9 +87,8 @@ fn choose_newest_ensemble(member: &mut MemberConfig, stored: RememberedEnsembles
                 configured = describe(configured),
                 active = describe(&active),
                 "zoo.cfg differs from the current configuration in its servers, roles or \
-                 weights, and only its addresses are used: copy the lines from {} to zoo.cfg, \
-                 and change the ensemble with `roo reconfig`",
-                ensemble_file::NAME
+                 weights, and only its addresses are used: `roo doctor` prints the lines to correct, \
+                 and `roo reconfig` changes the ensemble"
             );
         }
         member.ensemble = active;
@@ -94,22 +99,6 @@ fn choose_newest_ensemble(member: &mut MemberConfig, stored: RememberedEnsembles
         .filter(|next| next.version > member.ensemble.version)
         .max_by_key(|next| next.version);
     is_configured
-}
-
-/// Stores the configured ensemble, which became active while Apache ZooKeeper used the directory.
-fn record_configured(member: &MemberConfig, disk: &dyn Disk, data_dir: &Path) {
-    if member.ensemble.version == 0 {
-        return;
-    }
-    let stored = RememberedEnsembles {
-        active: Some(member.ensemble.clone()),
-        proposed: member.next_ensemble.clone(),
-        configured: member.endpoints.clone(),
-    };
-    // A full disk must not stop the server. The next start tries again.
-    if let Err(error) = ensemble_file::store(disk, data_dir, &stored) {
-        tracing::warn!("cannot record the current configuration: {error}");
-    }
 }
 
 /// Replaces the members' addresses with the configured ones. A wildcard peer address is skipped,
@@ -166,21 +155,6 @@ pub fn difference(configured: &Ensemble, active: &Ensemble, me: ServerId) -> Opt
 #[must_use]
 pub fn multi_voter_ensemble(stored: RememberedEnsembles) -> Option<Ensemble> {
     stored.active.filter(|it| it.voters().count() > 1)
-}
-
-/// The error for a member that is configured as a standalone server. It would accept writes that
-/// the rest of its ensemble never sees.
-fn standalone_member_error(config: &NodeConfig, ensemble: &Ensemble) -> StoreError {
-    StoreError::Layout {
-        path: ensemble_file::path(&config.data_dir),
-        what: format!(
-            "this server belongs to an ensemble ({}), but its configuration makes it standalone",
-            names(ensemble)
-        ),
-        advice: "list the other servers again; if they are gone for good, or this directory is a \
-                 copy, remove this file to run the server standalone with its current data"
-            .into(),
-    }
 }
 
 /// The servers of an ensemble, for messages.

@@ -2,7 +2,7 @@
 //! can only run in this order:
 //!
 //! 1. [`open_dir`] locks the directories.
-//! 2. [`Startup::new`] decides the membership.
+//! 2. [`Startup::new`] reads the metadata files, and decides the membership. It writes nothing.
 //! 3. [`Startup::load`] loads the history. Tools that only examine a directory stop here.
 //! 4. [`LoadedNode::finish`] checks for free space, and returns the [`StorageWorker`].
 //! 5. [`Node::zab`] and [`Node::replica`] create the state machines.
@@ -21,9 +21,9 @@ use roo_state::state::State;
 use roo_store::data_dir::{self, DataDir};
 use roo_store::disk::Disk;
 use roo_store::error::StoreError;
-use roo_store::identity::{self, Identity};
 use roo_store::injected_bugs::{self, Bug};
-use roo_store::recovery::{self, Loader, OpenReport};
+use roo_store::log_location;
+use roo_store::recovery::{self, Loader, OpenReport, PlanInputs, StartPlan};
 use roo_store::retention::{self, Exemptions};
 use roo_store::store::Store;
 use roo_zab::Zab;
@@ -33,7 +33,7 @@ use crate::cleanup::{log_lost_writes, log_replaced_files, remove_replaced};
 use crate::clones::{self, AliasCheck, without_foreign_ensemble};
 use crate::cluster_id::{self, ClusterIdTracker};
 use crate::config::NodeConfig;
-use crate::membership::load_membership;
+use crate::membership::{load_membership, require_known_membership};
 use crate::worker::StorageWorker;
 
 /// Opens and locks the directories.
@@ -46,7 +46,7 @@ pub fn open_dir(config: &NodeConfig, disk: &dyn Disk) -> Result<DataDir, StoreEr
     // Only a voter refuses to start without the logs that Apache ZooKeeper wrote. An observer can't
     // become the leader, and a standalone server may start from a restored snapshot.
     if member.is_some_and(|member| member.ensemble.is_voter(member.me)) {
-        identity::require_apaches_logs(disk, data_dir, logs)?;
+        log_location::require_apaches_logs(disk, data_dir, logs)?;
     }
     DataDir::open(disk, data_dir, logs, config.creates_directories)
 }
@@ -77,7 +77,7 @@ pub struct Startup {
     /// The configuration, corrected with the ensemble that the directory records.
     pub config: NodeConfig,
     environment: Environment,
-    is_clone: bool,
+    plan: StartPlan,
 }
 
 impl Startup {
@@ -93,15 +93,25 @@ impl Startup {
         has_alias: AliasCheck<'_>,
     ) -> Result<Self, StoreError> {
         data_dir::read_my_id(disk.as_ref(), &config.data_dir)?;
-        let is_clone = clones::detach_from_original(&config, disk.as_ref(), dir, has_alias)?;
-        load_membership(&mut config, disk.as_ref())?;
+        let inputs = PlanInputs {
+            member: config.member.as_ref().map(|member| member.me),
+            random: environment.directory_ids,
+            now: environment.now,
+            is_forced: dir.has_force_mark(disk.as_ref())?,
+        };
+        let mut plan = StartPlan::read(disk.as_ref(), dir, inputs)?;
+        require_known_membership(&config, &mut plan)?;
+        clones::detach_from_original(&config, &mut plan, has_alias)?;
+        if let Some(member) = &mut config.member {
+            load_membership(member, &mut plan.meta.cluster.ensembles);
+        }
         let dir = dir.without_locks();
         Ok(Self {
             disk,
             dir,
             config,
             environment,
-            is_clone,
+            plan,
         })
     }
 
@@ -124,14 +134,8 @@ impl Startup {
             .member
             .as_ref()
             .filter(|_| on_damage == OnDamage::Recover);
-        // Safety of order: `cluster_id::check` rewrites the file that the evidence comes from.
-        let evidence = identity::evidence(disk, dir, member.is_some())?;
-        let had_data = evidence.had_state;
-        let start = identity::Start {
-            random: self.environment.directory_ids,
-            now_ms: now.0,
-        };
-        let identity = cluster_id::check(disk, dir, start, config)?;
+        let had_data = self.plan.had_state;
+        cluster_id::log_inherited_files(disk, dir, &self.plan.meta, config, now)?;
         // A standalone server applies its whole log. So does a member that may serve reads without a
         // leader.
         let applies_all = member.is_none_or(|member| member.read_only_mode);
@@ -145,19 +149,13 @@ impl Startup {
                 config.max_unapplied_bytes
             },
             trust_empty: config.trusts_logs_alone,
-            evidence,
             now,
             date: file_timestamp(now),
         };
         let has_initialize_file = dir.has_initialize(disk)?;
-        let (store, mut opened) = recovery::open(&self.disk, dir, &settings, loader)?;
+        let (store, opened) = recovery::open(&self.disk, dir, &settings, self.plan, loader)?;
         log_findings(&opened, disk);
         log_lost_writes(disk, dir);
-        if self.is_clone {
-            // Forget the zxids seen on other servers. They belong to the ensemble that was cloned,
-            // whose servers may be ahead of their copies.
-            opened.witnessed.clear();
-        }
         // An empty member that isn't recovering had the file `initialize` at an earlier start.
         let may_start_empty =
             has_initialize_file || (member.is_some() && opened.recovering.is_none());
@@ -172,8 +170,10 @@ impl Startup {
             );
         }
         Ok(LoadedNode {
-            startup: self,
-            identity,
+            disk: self.disk,
+            dir: self.dir,
+            config: self.config,
+            environment: self.environment,
             store,
             opened,
         })
@@ -201,8 +201,10 @@ impl TreeSummary {
 
 /// A start that has loaded the history.
 pub struct LoadedNode {
-    startup: Startup,
-    identity: Identity,
+    disk: Arc<dyn Disk>,
+    dir: DataDir,
+    config: NodeConfig,
+    environment: Environment,
     pub store: Store,
     pub opened: OpenReport,
 }
@@ -217,45 +219,33 @@ impl LoadedNode {
     /// Writes the active ensemble to `/zookeeper/config`, where clients read it, because a snapshot may
     /// not contain it. Java: `ZKDatabase.initConfigInZKDatabase`.
     pub fn set_config_node(&self, state: &mut State) {
-        let Startup {
-            disk, dir, config, ..
-        } = &self.startup;
         // No client watches the node yet, so the change that this returns is of no use.
-        if let Some(member) = &config.member {
+        if let Some(member) = &self.config.member {
             let _ = state.set_config(&member.ensemble);
-        } else if clones::was_member(disk.as_ref(), dir) {
+        } else if self.store.meta().get().cluster.was_member {
             // Clients such as Curator would otherwise move to the old ensemble's servers.
             let _ = state.set_config(&Ensemble::default());
         }
     }
 
-    /// Checks for free space, and records this start in `roo.identity`.
+    /// Checks for free space, and records this start in `roo.meta`.
     ///
     /// # Errors
     /// If the disk fails in another way than by being full.
-    pub fn finish(mut self, tree: TreeSummary) -> Result<(Node, StorageWorker), StoreError> {
+    pub fn finish(self, tree: TreeSummary) -> Result<(Node, StorageWorker), StoreError> {
         let has_disk_space = self.make_disk_space()?;
-        let Startup {
+        let Self {
             disk,
             dir,
             config,
             environment,
+            store,
             ..
-        } = self.startup;
-        let (root, store) = (&config.data_dir, self.store);
-        let (is_member, has_state) = (config.member.is_some(), store.has_state_file());
-        cluster_id::record_start(
-            disk.as_ref(),
-            root,
-            &mut self.identity,
-            is_member,
-            tree.nodes,
-            has_state,
-        )?;
+        } = self;
+        cluster_id::record_start(store.meta(), config.member.is_some(), tree.nodes)?;
         let cluster_id = Arc::new(ClusterIdTracker::new(
-            Arc::clone(&disk),
-            root.clone(),
-            self.identity,
+            Arc::clone(store.meta()),
+            config.data_dir.clone(),
         ));
         if store.is_empty_member() && tree.is_untouched && !injected_bugs::has(Bug::ReusedClusterId)
         {
@@ -278,21 +268,19 @@ impl LoadedNode {
 
     /// Returns whether the disk has room for the first writes, after removing old files if necessary.
     fn make_disk_space(&self) -> Result<bool, StoreError> {
-        let Startup {
-            disk,
-            dir,
-            config,
-            environment,
-            ..
-        } = &self.startup;
-        let (disk, now) = (disk.as_ref(), environment.now);
+        let (dir, config) = (&self.dir, &self.config);
+        let (disk, now) = (self.disk.as_ref(), self.environment.now);
         let has_disk_space = || data_dir::has_disk_space(disk, &dir.logs, config.min_free_bytes);
         if has_disk_space()? {
             return Ok(true);
         }
         if let Some(purge) = config.purge {
             let exemptions = Exemptions {
-                upto: cluster_id::purge_exempt_upto(&self.identity, purge.is_configured, now),
+                upto: cluster_id::purge_exempt_upto(
+                    &self.store.meta().get(),
+                    purge.is_configured,
+                    now,
+                ),
                 ..Exemptions::default()
             };
             retention::purge(disk, dir, purge.retain, exemptions)?;
@@ -456,6 +444,15 @@ fn log_findings(opened: &OpenReport, disk: &dyn Disk) {
         );
     }
     let last = opened.replayed.last;
+    match opened.original_last {
+        Some(original) if original > last => tracing::warn!(
+            "this copy of a data directory ends at {last}, although its original had reached {original}"
+        ),
+        Some(_) if opened.recovering.is_none() => tracing::warn!(
+            "this data directory is a copy or a backup, and has no changes after {last}"
+        ),
+        Some(_) | None => {}
+    }
     match opened.recovering {
         Some(Recovering {
             cause,

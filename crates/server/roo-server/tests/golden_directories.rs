@@ -15,7 +15,6 @@ use roo_state::state::State;
 use roo_store::data_dir::DataDir;
 use roo_store::disk::{Disk, OsDisk};
 use roo_store::error::StoreError;
-use roo_store::identity::Evidence;
 use roo_store::log::writer::LogOptions;
 use roo_store::recovery;
 use serde_json::{Value, json};
@@ -49,12 +48,18 @@ fn open(dir: &Path) -> Result<Loaded, StoreError> {
         max_payload: settings.max_record,
         max_unapplied_bytes: 0,
         trust_empty: false,
-        evidence: Evidence::default(),
         now: WallTime(0),
         date: String::new(),
     };
     let mut loader = TreeLoader::new(disk.as_ref(), &data_dir, settings);
-    let (_, opened) = recovery::open(&disk, &data_dir, &store, &mut loader)?;
+    let inputs = recovery::PlanInputs {
+        member: None,
+        random: [1, 2],
+        now: store.now,
+        is_forced: false,
+    };
+    let plan = recovery::StartPlan::read(disk.as_ref(), &data_dir, inputs)?;
+    let (_, opened) = recovery::open(&disk, &data_dir, &store, plan, &mut loader)?;
     let LoadedState {
         state, mismatches, ..
     } = loader.into_state();

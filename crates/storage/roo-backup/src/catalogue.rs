@@ -17,7 +17,7 @@ pub struct Catalogue {
 /// The snapshots and log segments that were saved under one cluster id.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct History {
-    /// The cluster id, as in `roo.identity`.
+    /// The cluster id, as in `roo.meta`.
     pub id: u64,
     /// Sorted by zxid.
     pub snapshots: Vec<Snapshot>,

@@ -6,7 +6,7 @@
 //! CLUSTER/logs/log.AFTER-LAST.TIME-TIME.DIGEST
 //! ```
 //!
-//! CLUSTER is the cluster id in `roo.identity`. All numbers are hexadecimal and have leading zeros,
+//! CLUSTER is the cluster id in `roo.meta`. All numbers are hexadecimal and have leading zeros,
 //! so that names sort by zxid.
 
 use std::fmt;

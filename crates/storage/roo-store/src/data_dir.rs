@@ -89,6 +89,20 @@ impl DataDir {
         self.snapshots.parent().unwrap_or(&self.snapshots)
     }
 
+    /// Whether a server has completed a start here, according to its lock file. Without that, a directory
+    /// that has lost both `roo.meta` and `roo.state` would look like one of Apache's.
+    pub(crate) fn was_used(&self, disk: &dyn Disk) -> bool {
+        let content = small_file::read(disk, &self.root().join(LOCK_FILE), 1);
+        content.is_ok_and(|it| it.is_some_and(|it| !it.is_empty()))
+    }
+
+    /// See [`Self::was_used`]. It's only a third line of defence, so a failure doesn't end the start.
+    pub(crate) fn mark_as_used(&self, disk: &dyn Disk) {
+        if let Ok(mut file) = disk.open(&self.root().join(LOCK_FILE), OpenMode::Modify) {
+            let _ = file.write_at(0, b"A RooKeeper server locks this file while it runs.\n");
+        }
+    }
+
     /// Whether there is a [`FORCE_FILE`].
     ///
     /// # Errors
@@ -284,17 +298,15 @@ fn ensure_dir_exists(disk: &dyn Disk, dir: &Path, create: bool) -> Result<(), St
                 )
             })?;
             // Synced files are lost if the name of their directory isn't durable.
-            for parent in dir.ancestors().skip(1).take(2) {
-                if parent.as_os_str().is_empty() {
-                    continue;
-                }
-                match disk.sync_dir(parent) {
+            let sync_ancestor = |level| match dir.ancestors().nth(level) {
+                Some(parent) if !parent.as_os_str().is_empty() => match disk.sync_dir(parent) {
                     // We can't have created a parent that we aren't allowed to read.
-                    Err(error) if error.kind() == io::ErrorKind::PermissionDenied => {}
-                    synced => synced.at("sync", parent)?,
-                }
-            }
-            Ok(())
+                    Err(error) if error.kind() == io::ErrorKind::PermissionDenied => Ok(()),
+                    synced => synced.at("sync", parent),
+                },
+                _ => Ok(()),
+            };
+            disk.join(&mut || sync_ancestor(1), &mut || sync_ancestor(2))
         }
         Err(error) if error.kind() == io::ErrorKind::NotFound => Err(StoreError::layout(
             dir,

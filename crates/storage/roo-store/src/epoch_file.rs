@@ -104,6 +104,22 @@ pub fn store_both(disk: &dyn Disk, dir: &Path, epochs: Epochs) -> Result<(), Sto
     Ok(())
 }
 
+/// Runs the task `first`, and then [`store_both`]. If neither file exists, that adds no sync to those of
+/// `first`, and a power failure can undo it.
+pub(crate) fn store_both_after(
+    disk: &dyn Disk,
+    dir: &Path,
+    epochs: Epochs,
+    first: DiskTask<'_>,
+) -> Result<(), StoreError> {
+    let is_missing = |file| matches!(read(disk, dir, file), Ok(None));
+    if !is_missing(EpochFile::Accepted) || !is_missing(EpochFile::Current) {
+        return first().and_then(|()| store_both(disk, dir, epochs));
+    }
+    let mut accepted = || store_after(disk, dir, EpochFile::Accepted, epochs.accepted, first);
+    store_after(disk, dir, EpochFile::Current, epochs.current, &mut accepted)
+}
+
 const ADVICE: &str = "the files in this directory don't belong together: restore all of them \
                       from one backup, or move the directory away and let the server copy \
                       everything from the ensemble";

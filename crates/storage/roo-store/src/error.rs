@@ -111,6 +111,14 @@ impl StoreError {
         }
     }
 
+    /// Separates damage, which a start may repair, from other errors, which end it.
+    pub(crate) fn keep_damage<T>(result: Result<T, Self>) -> Result<Result<T, Self>, Self> {
+        match result {
+            Err(error) if !error.is_damage() => Err(error),
+            result => Ok(result),
+        }
+    }
+
     /// The file or directory that the error is about.
     #[must_use]
     pub fn path(&self) -> &Path {

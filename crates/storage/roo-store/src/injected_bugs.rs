@@ -21,14 +21,13 @@ pub enum Bug {
     /// Records that a leader has truncated are accepted again if an old copy of their file
     /// reappears.
     RevivedChanges,
-    /// A start relies on `roo.ensemble` without syncing its directory, so a power failure can bring
-    /// back the previous file.
-    UnsyncedEnsemble,
-    /// A start ignores `roo.ensemble`, and counts quorums by the configured ensemble.
+    /// A start ignores a metadata file whose rename a power failure has undone.
+    IgnoredStagedFile,
+    /// A start ignores the remembered ensemble, and counts quorums by the configured one.
     ForgottenEnsemble,
     /// The current epoch is stored before the leader's cluster id.
     LateClusterId,
-    /// `roo.ensemble` is written before the dynamic configuration.
+    /// `roo.meta` is written before the dynamic configuration.
     LateDynamicConfig,
     /// The files that a leader's history replaces are always deleted instead of being moved aside.
     DiscardedFiles,

@@ -20,7 +20,9 @@
 //! - [`history`][]: reading the log for another server
 //! - [`epoch_file`][]: the accepted and the current epoch
 //! - [`ensemble_file`][]: the ensemble in which this server last served
-//! - [`identity`][]: the cluster id of a directory, and which directories belong together
+//! - [`meta`][]: `roo.meta`, with the cluster id and that ensemble; `metadata_file`: what it has in
+//!   common with `roo.state`
+//! - [`log_location`][]: which directories belong together
 //! - [`retention`][]: purging old files; [`rewriting`]: encrypting or decrypting existing ones
 //! - [`small_file`][]: replacing small files atomically
 //! - `aligned_buffer`: memory for direct I/O
@@ -37,10 +39,12 @@ pub mod file_name;
 pub mod health;
 pub mod history;
 pub mod history_replacement;
-pub mod identity;
 pub mod injected_bugs;
 pub mod keys;
 pub mod log;
+pub mod log_location;
+pub mod meta;
+mod metadata_file;
 pub mod overlay_disk;
 pub mod predecessors;
 pub mod recovery;

@@ -1,10 +1,12 @@
 //! Loads a server's snapshot and logs at startup, and verifies that they are complete.
 //!
+//! [`StartPlan::read`] decides what the metadata files prove.
 //! [`open()`] loads the newest usable snapshot and the records after it, compares them with
 //! `roo.state`, and returns the [`crate::store::Store`] that continues the history. Tools that only
 //! read use `roo-history`.
 
 mod open;
+mod plan;
 mod scan;
 
 use std::path::{Path, PathBuf};
@@ -14,12 +16,12 @@ use roo_proto::jute::DecodeError;
 use roo_proto::recovery::{Cause, Recovering, WitnessedZxids};
 
 pub use self::open::open;
+pub use self::plan::{PlanInputs, StartPlan};
 use crate::disk::{Disk, OpenMode, SyncTarget, sync_all};
 use crate::epoch_file::Epochs;
 use crate::error::{IoContext, REPAIR, StoreError};
 use crate::file_name::{SnapshotFile, list_logs, list_snapshots};
 use crate::history::HistoryRecord;
-use crate::identity::Evidence;
 use crate::log::reader::{FileReader, LogWarning, Record};
 use crate::log::writer::LogOptions;
 use crate::replaced_files::ReplacedFiles;
@@ -61,8 +63,6 @@ pub struct Settings {
     pub max_unapplied_bytes: usize,
     /// Whether to accept logs without a snapshot (`snapshot.trust.empty`).
     pub trust_empty: bool,
-    /// What `roo.identity` says.
-    pub evidence: Evidence,
     pub now: WallTime,
     /// `now`, formatted for use in directory names, as in `2026-12-26T120000Z`.
     pub date: String,
@@ -98,6 +98,8 @@ pub struct OpenReport {
     pub recovery_reasons: Vec<(Cause, String)>,
     /// Descriptions of damage that lost no data, because other files had the same information.
     pub repaired: Vec<String>,
+    /// Set if the history is a copy: the zxid that its original is known to have reached.
+    pub original_last: Option<Zxid>,
     /// The directories to which damaged files were moved.
     pub moved_aside: Option<ReplacedFiles>,
 }

@@ -7,12 +7,11 @@
 //! | offset | content | written |
 //! |---|---|---|
 //! | 0 | the durable mark | in place, after each sync of the log |
-//! | 512 | the commit mark, other voters' acknowledged zxids, and a new epoch | in place, with each ping |
+//! | 512 | the commit mark, other voters' acknowledged zxids, and whether the server has stopped cleanly | in place, with each ping |
 //! | 1024 | everything else | by replacing the file |
 //!
 //! The first two parts are one sector each and aren't synced. A power failure leaves an older
-//! version of them, which is safe, because the marks are lower bounds. Only a new epoch is synced
-//! there (ADR 0051).
+//! version of them, which is safe, because the marks are lower bounds.
 
 use std::fmt::Write as _;
 use std::path::{Path, PathBuf};
@@ -21,18 +20,16 @@ use roo_proto::ids::{ServerId, WallTime, Zxid};
 use roo_proto::recovery::{Cause, Position, Recovering, WitnessedZxids};
 
 use crate::disk::{Disk, DiskFile, OpenMode, SECTOR};
-use crate::ensemble_file::Versions;
 use crate::epoch_file::Epochs;
-use crate::error::{IoContext, REPAIR, StoreError};
-use crate::file_name::TEMPORARY_PREFIX;
+use crate::error::{IoContext, StoreError};
 use crate::health::Health;
+use crate::meta::ClusterRecord;
+use crate::metadata_file::{self, FORMAT, Fields, ReadFile};
 use crate::predecessors::Predecessors;
-use crate::small_file::{self, CHECKSUM_LEN, put_hex, with_checksum, without_checksum};
+use crate::small_file::{self, CHECKSUM_LEN, put_hex, with_checksum};
 
 /// The name of the file.
 pub const NAME: &str = "roo.state";
-/// The size limit of the file, in bytes.
-const MAX_CONTENT: usize = 64 << 10;
 const DURABLE: &[u8] = b"durable=";
 
 /// The content of the file.
@@ -56,9 +53,8 @@ pub struct StoredState {
     /// raised here before it's raised in `acceptedEpoch` or `currentEpoch`, so a higher epoch in
     /// those files wasn't written by this server.
     pub member: Option<(ServerId, Epochs)>,
-    /// The versions of the ensembles in `roo.ensemble`. On disk, they are never ahead of that file,
-    /// so a `roo.ensemble` with lower versions is an old copy.
-    pub ensembles: Versions,
+    /// A copy of the record in `roo.meta`, as it was when this file was replaced. Version 0.3.0 wrote none.
+    pub cluster: Option<ClusterRecord>,
     /// The last zxid before each epoch. An entry is saved before the epoch's first record is
     /// written.
     pub predecessors: Predecessors,
@@ -71,17 +67,8 @@ pub struct StoredState {
     /// The zxid up to which the tree digests in the log may be wrong: another program, such as
     /// Apache's server, wrote them, or an operator accepted them with `roo recover`.
     pub inherited: Zxid,
-    /// An epoch change that is already applied to the other fields, but is stored in the file's
-    /// second part instead of its third. Only members have one, and replacing the file clears it.
-    amendment: Option<EpochChange>,
-}
-
-/// A new epoch of a member.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum EpochChange {
-    Accepted(u32),
-    /// The current epoch, and the last zxid of the history.
-    Adopted(u32, Zxid),
+    /// Whether the server has stopped cleanly. A copy of such a directory must be complete.
+    pub(crate) is_closed: bool,
 }
 
 impl StoredState {
@@ -90,24 +77,17 @@ impl StoredState {
     /// # Errors
     /// If it's damaged or can't be read. While a server writes marks, they can seem damaged.
     pub fn read(disk: &dyn Disk, dir: &Path) -> Result<Option<Self>, StoreError> {
-        Self::read_parts(disk, dir, 3)
+        Ok(Self::find(&metadata_file::reader(disk), dir)?.map(|(state, _)| state))
     }
 
-    /// Whether this state was read from a copy of the file, or was written by a server other than
-    /// `member`.
-    ///
-    /// # Errors
-    /// If the file in `dir` can't be examined.
-    pub fn is_copy(
-        &self,
-        disk: &dyn Disk,
+    /// Returns the content, and the path of the file that has it.
+    pub(crate) fn find(
+        read_file: ReadFile<'_>,
         dir: &Path,
-        member: Option<ServerId>,
-    ) -> Result<bool, StoreError> {
-        let path = dir.join(NAME);
-        let ids = self.member.map(|(id, _)| id).zip(member);
-        Ok(self.file_id != disk.file_id(&path).at("examine", &path)?
-            || ids.is_some_and(|(before, now)| before != now))
+    ) -> Result<Option<(Self, PathBuf)>, StoreError> {
+        metadata_file::read(read_file, &dir.join(NAME), |bytes, path| {
+            Self::decode(bytes, path, 3)
+        })
     }
 
     /// Reads only the predecessors, which is also reliable while a server runs.
@@ -115,63 +95,37 @@ impl StoredState {
     /// # Errors
     /// If the file is damaged or can't be read.
     pub fn read_predecessors(disk: &dyn Disk, dir: &Path) -> Result<Predecessors, StoreError> {
-        let state = Self::read_parts(disk, dir, 1)?;
-        Ok(state.unwrap_or_default().predecessors)
+        let decode = |bytes: &[u8], path: &Path| Self::decode(bytes, path, 1);
+        let found = metadata_file::read(&metadata_file::reader(disk), &dir.join(NAME), decode)?;
+        Ok(found.unwrap_or_default().0.predecessors)
     }
 
-    /// Changes an epoch in memory.
-    pub(crate) fn amend(&mut self, change: EpochChange) {
-        let Some((_, epochs)) = &mut self.member else {
-            return;
-        };
-        match change {
-            EpochChange::Accepted(epoch) => epochs.accepted = epoch,
-            EpochChange::Adopted(epoch, last) => {
-                epochs.current = epoch;
-                // Record the predecessor now, so that the epoch's first write needn't replace the
-                // file.
-                if last.epoch() < epoch {
-                    self.predecessors.forget_after(last);
-                    self.predecessors.insert(epoch, last);
-                }
-            }
-        }
-        self.amendment = Some(change);
-    }
-
-    fn read_parts(disk: &dyn Disk, dir: &Path, count: usize) -> Result<Option<Self>, StoreError> {
-        let path = dir.join(NAME);
-        let bytes = small_file::read(disk, &path, MAX_CONTENT)?;
-        bytes
-            .map(|bytes| Self::decode(&bytes, &path, count))
-            .transpose()
-    }
-
-    /// Decodes the last `count` parts, from the end, because the second part amends the third.
+    /// Decodes the last `count` parts.
     fn decode(bytes: &[u8], path: &Path, count: usize) -> Result<Self, StoreError> {
         let mut state = Self::default();
         let parts = [2 * SECTOR..bytes.len(), SECTOR..2 * SECTOR, 0..SECTOR];
-        for part in parts.into_iter().take(count) {
-            let (offset, is_sector) = (part.start as u64, part.start < 2 * SECTOR);
-            let text = bytes.get(part).and_then(|part| {
-                // Sectors are padded with spaces, and end with a line break.
-                let padded = part.strip_suffix(b" \n").filter(|_| is_sector);
-                let padded = padded.map(<[u8]>::trim_ascii_end);
-                let part = padded.map_or(Some(part), |text| part.get(..=text.len()));
-                without_checksum(part?)
-            });
-            if text.is_none_or(|text| text.lines().any(|line| state.parse(line).is_none())) {
-                let what = "the checksum doesn't match the content";
-                return Err(StoreError::corrupt(path, offset, what, REPAIR));
+        for range in parts.into_iter().take(count) {
+            let (offset, mut part) = (range.start, bytes.get(range).unwrap_or_default());
+            // Sectors are padded with spaces, and end with a line break.
+            if offset < 2 * SECTOR
+                && let Some(padded) = part.strip_suffix(b" \n")
+            {
+                part = &part[..=padded.trim_ascii_end().len()];
             }
+            Fields::decode(part, path, offset, |fields| {
+                if fields.get("history").is_some() {
+                    state.cluster = Some(ClusterRecord::parse(fields)?);
+                }
+                fields
+                    .iter()
+                    .try_for_each(|(key, value)| state.parse(key, value))
+            })?;
         }
         Ok(state)
     }
 
-    /// Applies one `key=value` line; `None` if it's invalid. Unknown keys are ignored, because a
-    /// later version may have written them.
-    fn parse(&mut self, line: &str) -> Option<()> {
-        let (key, value) = line.split_once('=')?;
+    /// Applies one line; `None` if it's invalid.
+    fn parse(&mut self, key: &str, value: &str) -> Option<()> {
         let zxid = |text: &str| Some(Zxid(u64::from_str_radix(text, 16).ok()?.cast_signed()));
         let mut fields = value.split(' ');
         let mut field = || fields.next();
@@ -182,19 +136,13 @@ impl StoredState {
                 let voter = ServerId(field()?.parse().ok()?);
                 self.witnessed.insert(voter, zxid(field()?)?);
             }
-            "accepted" => self.amend(EpochChange::Accepted(value.parse().ok()?)),
-            "adopted" => self.amend(EpochChange::Adopted(
-                field()?.parse().ok()?,
-                zxid(field()?)?,
-            )),
+            "closed" => self.is_closed = true,
             "place" => value.clone_into(&mut self.file_id),
             "member" => {
                 let id = ServerId(field()?.parse().ok()?);
                 let (accepted, current) = (field()?.parse().ok()?, field()?.parse().ok()?);
                 self.member = Some((id, Epochs { accepted, current }));
             }
-            "ensemble" => self.ensembles.active = Some(zxid(value)?.0),
-            "proposed" => self.ensembles.proposed = Some(zxid(value)?.0),
             "predecessor" => {
                 let epoch = field()?.parse().ok()?;
                 self.predecessors.insert(epoch, zxid(field()?)?);
@@ -221,12 +169,12 @@ impl StoredState {
     }
 
     fn content(&self) -> Vec<u8> {
-        [self.sectors(), self.last_part()].concat()
-    }
-
-    /// Encodes the first two parts of the file, one sector each.
-    fn sectors(&self) -> Vec<u8> {
-        [pad_to_sector(&self.durable_part()), self.progress_part()].concat()
+        [
+            pad_to_sector(&self.durable_part()),
+            self.progress_part(),
+            self.last_part(),
+        ]
+        .concat()
     }
 
     /// Encodes the durable mark, without padding. It doesn't allocate, because it runs after every
@@ -241,14 +189,12 @@ impl StoredState {
         part
     }
 
-    /// Encodes the second part: the commit mark, any epoch change, and as many witnessed zxids as
-    /// fit.
+    /// Encodes the second part, with as many witnessed zxids as fit.
     fn progress_part(&self) -> Vec<u8> {
         let mut text = format!("committed={:x}\n", self.commit_mark.0);
-        text.extend(self.amendment.map(|change| match change {
-            EpochChange::Accepted(epoch) => format!("accepted={epoch}\n"),
-            EpochChange::Adopted(epoch, last) => format!("adopted={epoch} {:x}\n", last.0),
-        }));
+        if self.is_closed {
+            text.push_str("closed=true\n");
+        }
         for (voter, zxid) in &self.witnessed {
             let line = format!("witnessed={} {:x}\n", voter.0, zxid.0);
             if CHECKSUM_LEN + text.len() + line.len() + 2 <= SECTOR {
@@ -259,17 +205,15 @@ impl StoredState {
     }
 
     fn last_part(&self) -> Vec<u8> {
-        let mut text = format!("place={}\ninherited={:x}\n", self.file_id, self.inherited.0);
+        let mut text = format!(
+            "format={FORMAT}\nplace={}\ninherited={:x}\n",
+            self.file_id, self.inherited.0
+        );
+        text.extend(self.cluster.as_ref().map(ClusterRecord::to_string));
         // Writing to a string can't fail.
         let mut line = |line: std::fmt::Arguments<'_>| _ = writeln!(text, "{line}");
         if let Some((id, Epochs { accepted, current })) = self.member {
             line(format_args!("member={} {accepted} {current}", id.0));
-        }
-        if let Some(version) = self.ensembles.active {
-            line(format_args!("ensemble={version:x}"));
-        }
-        if let Some(version) = self.ensembles.proposed {
-            line(format_args!("proposed={version:x}"));
         }
         if let Some(Recovering {
             cause,
@@ -309,8 +253,6 @@ pub(crate) struct StateFile {
     file: Option<Box<dyn DiskFile>>,
     /// Whether the last attempt to replace the file has succeeded.
     is_saved: bool,
-    /// Whether a power failure could bring back the previous file.
-    has_unsynced_name: bool,
 }
 
 impl StateFile {
@@ -320,7 +262,6 @@ impl StateFile {
             path,
             file: None,
             is_saved: false,
-            has_unsynced_name: false,
         }
     }
 
@@ -338,7 +279,7 @@ impl StateFile {
 
     /// Whether the file is the one that was saved, and has exactly this content.
     pub(crate) fn matches(&self, disk: &dyn Disk, state: &StoredState) -> Result<bool, StoreError> {
-        let found = small_file::read(disk, &self.path, MAX_CONTENT)?;
+        let found = metadata_file::reader(disk)(&self.path)?;
         Ok(found == Some(state.content())
             && disk.file_id(&self.path).at("examine", &self.path)? == state.file_id)
     }
@@ -355,53 +296,12 @@ impl StateFile {
         state: &mut StoredState,
     ) -> Result<(), StoreError> {
         self.is_saved = false;
-        let staged = StagedFile::write(disk, &self.path, state)?;
-        *state = self.publish(disk, staged)?;
-        sync_name(disk, &self.path)?;
-        (self.is_saved, self.has_unsynced_name) = (true, false);
+        self.file = Some(metadata_file::replace(disk, &self.path, |file_id| {
+            state.file_id = file_id;
+            state.content()
+        })?);
+        self.is_saved = true;
         Ok(())
-    }
-
-    /// Durably stores `state`, like [`Self::save`], but waits for only one sync if the change fits
-    /// into the first two parts. The old file is then updated in place while the new one is
-    /// written, so the rename needn't be durable. The file is still replaced, because the new file
-    /// id makes it detectable if somebody overwrites it with an older copy.
-    pub(crate) fn update(
-        &mut self,
-        disk: &dyn Disk,
-        state: &mut StoredState,
-    ) -> Result<(), StoreError> {
-        if !self.can_amend(disk, state) {
-            return self.save(disk, state);
-        }
-        self.write(0, &state.sectors())?;
-        let (path, mut staged) = (self.path.clone(), None);
-        let mut stage = || StagedFile::write(disk, &path, state).map(|file| staged = Some(file));
-        disk.join(&mut || self.sync(disk), &mut stage)?;
-        *state = self.publish(disk, staged.expect("both tasks have succeeded"))?;
-        Ok(())
-    }
-
-    /// Whether the open file is still the one at `path`, and overwriting its first two parts would
-    /// make it contain `state`.
-    fn can_amend(&self, disk: &dyn Disk, state: &StoredState) -> bool {
-        let Ok(Some(found)) = small_file::read(disk, &self.path, MAX_CONTENT) else {
-            return false;
-        };
-        let mut amended = state.sectors();
-        amended.extend(found.iter().skip(2 * SECTOR));
-        let amended = StoredState::decode(&amended, &self.path, 3);
-        self.is_saved
-            && amended.is_ok_and(|it| it.content() == state.content())
-            && disk.file_id(&self.path).is_ok_and(|id| id == state.file_id)
-    }
-
-    /// Renames the staged file to `roo.state`, keeps it open, and returns its content.
-    fn publish(&mut self, disk: &dyn Disk, staged: StagedFile) -> Result<StoredState, StoreError> {
-        disk.rename(&staged.path, &self.path)
-            .at("rename", &staged.path)?;
-        (self.file, self.has_unsynced_name) = (Some(staged.file), true);
-        Ok(staged.state)
     }
 
     pub(crate) fn write_durable_mark(&mut self, state: &StoredState) -> Result<(), StoreError> {
@@ -412,17 +312,14 @@ impl StateFile {
         self.write(SECTOR, &state.progress_part())
     }
 
-    /// Makes the marks durable.
+    /// Makes the marks and the file's name durable.
     pub(crate) fn sync(&mut self, disk: &dyn Disk) -> Result<(), StoreError> {
         let Some(file) = &mut self.file else {
             return Ok(());
         };
+        let dir = self.path.parent().unwrap_or(&self.path);
         let mut sync_marks = || file.sync_data().at("sync", &self.path);
-        if std::mem::take(&mut self.has_unsynced_name) {
-            disk.join(&mut sync_marks, &mut || sync_name(disk, &self.path))
-        } else {
-            sync_marks()
-        }
+        disk.join(&mut sync_marks, &mut || disk.sync_dir(dir).at("sync", dir))
     }
 
     fn write(&mut self, offset: usize, bytes: &[u8]) -> Result<(), StoreError> {
@@ -430,32 +327,5 @@ impl StateFile {
             Some(file) => file.write_at(offset as u64, bytes).at("write", &self.path),
             None => Ok(()),
         }
-    }
-}
-
-fn sync_name(disk: &dyn Disk, path: &Path) -> Result<(), StoreError> {
-    let dir = path.parent().unwrap_or(path);
-    disk.sync_dir(dir).at("sync", dir)
-}
-
-/// The next `roo.state`, synced under a temporary name.
-struct StagedFile {
-    path: PathBuf,
-    file: Box<dyn DiskFile>,
-    state: StoredState,
-}
-
-impl StagedFile {
-    fn write(disk: &dyn Disk, target: &Path, state: &StoredState) -> Result<Self, StoreError> {
-        let path = target.with_file_name(format!("{TEMPORARY_PREFIX}state"));
-        let mut file = disk.open(&path, OpenMode::Create).at("write", &path)?;
-        let state = StoredState {
-            file_id: disk.file_id(&path).at("examine", &path)?,
-            amendment: None,
-            ..state.clone()
-        };
-        file.write_at(0, &state.content()).at("write", &path)?;
-        file.sync_data().at("sync", &path)?;
-        Ok(Self { path, file, state })
     }
 }

@@ -19,7 +19,7 @@ use roo_proto::recovery::{Cause, Position, Recovering, WitnessedZxids, snapshot_
 
 use crate::data_dir::DataDir;
 use crate::disk::Disk;
-use crate::ensemble_file::{self, RememberedEnsembles};
+use crate::ensemble_file::RememberedEnsembles;
 use crate::epoch_file::{self, EpochFile};
 use crate::error::StoreError;
 use crate::file_name::SnapshotFile;
@@ -28,10 +28,11 @@ use crate::history_replacement;
 use crate::log::pending_sync::{FinishedSync, PendingSync};
 use crate::log::record::encode_record;
 use crate::log::writer::{LogOptions, LogWriter};
+use crate::meta::{Meta, MetaFile};
 use crate::replaced_files::ReplacedFiles;
-use crate::state_file::{EpochChange, StateFile, StoredState};
+use crate::state_file::{StateFile, StoredState};
 
-/// Writes the log, the epochs, `roo.state` and `roo.ensemble` of a running server.
+/// Writes the log, the epochs, `roo.state` and `roo.meta` of a running server.
 pub struct Store {
     disk: Arc<dyn Disk>,
     dir: DataDir,
@@ -52,8 +53,7 @@ pub struct Store {
     /// Whether [`Self::append`] has changed the predecessors since the last save. If so, they are
     /// saved before the records are written; otherwise a start couldn't verify those records.
     has_new_predecessor: bool,
-    /// The content of `roo.ensemble`. Between operations, its versions equal `state.ensembles`.
-    pub(crate) ensembles: RememberedEnsembles,
+    meta: Arc<MetaFile>,
     /// The snapshots that existed at startup but weren't loaded. They may be incomplete without
     /// being damaged, because Apache's server leaves unfinished snapshots.
     pub(crate) unverified_snapshots: Vec<PathBuf>,
@@ -81,6 +81,7 @@ impl Store {
         options: LogOptions,
         max_payload: usize,
         state: StoredState,
+        meta: Meta,
         last: Zxid,
     ) -> Self {
         Self {
@@ -94,7 +95,7 @@ impl Store {
             last,
             unwritten: (None, Vec::new()),
             has_new_predecessor: false,
-            ensembles: RememberedEnsembles::default(),
+            meta: Arc::new(MetaFile::new(disk, dir.root(), meta)),
             unverified_snapshots: Vec::new(),
             revision: 0,
             deferred_commit_mark: None,
@@ -119,10 +120,9 @@ impl Store {
         self.last == Zxid::ZERO && self.state.member.is_some_and(|(_, it)| it.current == 0)
     }
 
-    /// Whether `roo.state` exists. A first start on a full disk can't write it.
     #[must_use]
-    pub const fn has_state_file(&self) -> bool {
-        self.file.exists()
+    pub const fn meta(&self) -> &Arc<MetaFile> {
+        &self.meta
     }
 
     /// Adds a record to the log. It's durable after [`Self::sync`].
@@ -189,8 +189,13 @@ impl Store {
 
         self.write_marks()?;
         // Sync the mark once per new log. Otherwise a power failure could reset it to before that
-        // log, and the loss of the whole file would go unnoticed.
-        if is_new_log {
+        // log, and the loss of the whole file would go unnoticed. A learner that has yet to adopt
+        // its epoch saves the mark then, before it acknowledges anything.
+        let is_adoption_due = self
+            .state
+            .member
+            .is_some_and(|(_, it)| it.accepted > it.current);
+        if is_new_log && !is_adoption_due {
             self.file.sync(self.disk.as_ref())?;
         }
         self.check_in_debug_builds();
@@ -265,6 +270,8 @@ impl Store {
     /// # Errors
     /// If the disk fails.
     pub fn close(&mut self) -> Result<(), StoreError> {
+        self.state.is_closed = true;
+        self.file.write_progress(&self.state)?;
         self.file.sync(self.disk.as_ref())?;
         self.check_in_debug_builds();
         Ok(())
@@ -301,30 +308,32 @@ impl Store {
     /// # Errors
     /// If the disk fails.
     pub fn persist_epoch(&mut self, which: EpochFile, epoch: u32) -> Result<(), StoreError> {
-        let (disk, dir) = (self.disk.as_ref(), &self.dir.snapshots);
-        if self.state.member.is_none() {
+        let (disk, dir) = (&*Arc::clone(&self.disk), &self.dir.snapshots.clone());
+        let Some((_, epochs)) = &mut self.state.member else {
             if epoch_file::read(disk, dir, which)?.is_some_and(|older| older < epoch) {
                 epoch_file::store(disk, dir, which, epoch)?;
             }
             return Ok(());
-        }
+        };
         match which {
-            EpochFile::Accepted => self.state.amend(EpochChange::Accepted(epoch)),
+            EpochFile::Accepted => epochs.accepted = epoch,
             EpochFile::Current => {
-                self.state.amend(EpochChange::Adopted(epoch, self.last));
+                epochs.current = epoch;
+                // Record the predecessor now, so that the epoch's first write needn't wait for it.
+                if self.last.epoch() < epoch {
+                    self.state.predecessors.forget_after(self.last);
+                    self.state.predecessors.insert(epoch, self.last);
+                }
                 self.state.health.recovering = None;
                 self.state.is_forced = false;
             }
         }
         // Update `roo.state` before the epoch file. If the epoch file were ahead after a crash, the
         // next start would conclude that another program has used the directory.
-        let mut update = || self.file.update(disk, &mut self.state);
-        epoch_file::store_after(disk, dir, which, epoch, &mut update)?;
-        self.check_in_debug_builds();
-        Ok(())
+        epoch_file::store_after(disk, dir, which, epoch, &mut || self.save())
     }
 
-    /// Durably changes `roo.ensemble`.
+    /// Durably changes the ensembles that the directory remembers.
     ///
     /// # Errors
     /// If the disk fails.
@@ -332,20 +341,8 @@ impl Store {
         &mut self,
         change: impl FnOnce(&mut RememberedEnsembles),
     ) -> Result<(), StoreError> {
-        change(&mut self.ensembles);
-        // A start treats `roo.ensemble` as outdated if its versions are lower than those in
-        // `roo.state`. So `roo.state` is written first if they fall, and last if they rise.
-        let is_lowered = self.ensembles.versions() < self.state.ensembles;
-        self.state.ensembles = self.ensembles.versions();
-        if is_lowered {
-            self.save()?;
-        }
-        ensemble_file::store(self.disk.as_ref(), self.dir.root(), &self.ensembles)?;
-        if !is_lowered {
-            self.save()?;
-        }
-        self.check_in_debug_builds();
-        Ok(())
+        self.meta.change(|meta| change(&mut meta.cluster.ensembles));
+        self.save()
     }
 
     /// Durably marks the server as recovering, so that its history isn't trusted even after a
@@ -399,7 +396,7 @@ impl Store {
         self.state.durable_mark = self.state.durable_mark.min(after);
         // Lower the durable mark first, or a crash would look like a loss of records. Keep the
         // predecessors: after a crash, they are needed to verify the records that are still there.
-        self.file.update(self.disk.as_ref(), &mut self.state)?;
+        self.save()?;
         self.log
             .truncate(after, self.max_payload, &mut replaced.logs)?;
         // Snapshots after the cut can only be unfinished ones. Keep those whose zxid has the
@@ -424,7 +421,8 @@ impl Store {
         self.revision += 1;
         self.log.close_without_sync()?;
         let recovering = self.state.health.recovering;
-        let is_doubtful = snapshot_may_lose_records(zxid, self.last, self.state.ensembles.proposed);
+        let proposed = self.meta.get().cluster.ensembles.proposed;
+        let is_doubtful = snapshot_may_lose_records(zxid, self.last, proposed.map(|it| it.version));
         // Discard the old history first if it must not survive a crash: a start would replay its
         // later records on top of the snapshot, or load a tree that is known to be wrong.
         if is_doubtful || recovering.is_some_and(|it| it.cause.needs_snapshot()) {
@@ -438,10 +436,10 @@ impl Store {
         let file = publish()?;
         self.last = zxid;
         self.raise_durable_mark();
-        let disk = self.disk.as_ref();
+        let (disk, dir) = (&*Arc::clone(&self.disk), self.dir.without_locks());
         disk.join(
-            &mut || history_replacement::keep_only(disk, &self.dir, &file.path, replaced),
-            &mut || self.file.update(disk, &mut self.state),
+            &mut || history_replacement::keep_only(disk, &dir, &file.path, replaced),
+            &mut || self.save(),
         )?;
         self.check_in_debug_builds();
         Ok(file)
@@ -469,10 +467,14 @@ impl Store {
         history_replacement::move_snapshots(disk.as_ref(), &self.dir, |_| true, replaced)
     }
 
-    /// Durably replaces `roo.state` with the state in memory.
+    /// Durably replaces `roo.state`, and `roo.meta` if it has changed. Waits for one sync.
     pub(crate) fn save(&mut self) -> Result<(), StoreError> {
         self.has_new_predecessor = false;
-        self.file.save(self.disk.as_ref(), &mut self.state)?;
+        self.state.cluster = Some(self.meta.get().cluster);
+        let disk = self.disk.as_ref();
+        disk.join(&mut || self.file.save(disk, &mut self.state), &mut || {
+            self.meta.save()
+        })?;
         self.check_in_debug_builds();
         Ok(())
     }

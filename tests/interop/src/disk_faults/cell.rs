@@ -14,14 +14,13 @@ pub(super) enum File {
     AcceptedEpoch,
     CurrentEpoch,
     MyId,
-    Identity,
-    Ensemble,
+    Meta,
     State,
     Directory,
 }
 
 impl File {
-    pub(super) const ALL: [Self; 11] = [
+    pub(super) const ALL: [Self; 10] = [
         Self::NewestLog,
         Self::OlderLog,
         Self::NewestSnapshot,
@@ -29,8 +28,7 @@ impl File {
         Self::AcceptedEpoch,
         Self::CurrentEpoch,
         Self::MyId,
-        Self::Identity,
-        Self::Ensemble,
+        Self::Meta,
         Self::State,
         Self::Directory,
     ];
@@ -45,15 +43,14 @@ impl File {
             Self::AcceptedEpoch => "acceptedEpoch",
             Self::CurrentEpoch => "currentEpoch",
             Self::MyId => "myid",
-            Self::Identity => "roo.identity",
-            Self::Ensemble => "roo.ensemble",
+            Self::Meta => "roo.meta",
             Self::State => "roo.state",
             Self::Directory => "whole directory",
         }
     }
 
     pub(super) const fn is_in_apache(self) -> bool {
-        !matches!(self, Self::Identity | Self::Ensemble | Self::State)
+        !matches!(self, Self::Meta | Self::State)
     }
 
     /// Whether the fault is possible. A file that never changes has no old copy, and one that isn't
@@ -61,7 +58,7 @@ impl File {
     const fn can_have(self, fault: Fault) -> bool {
         match self {
             Self::Directory => matches!(fault, Fault::Removed | Fault::OldCopy | Fault::FullDisk),
-            Self::MyId | Self::Ensemble => !matches!(fault, Fault::OldCopy | Fault::FullDisk),
+            Self::MyId => !matches!(fault, Fault::OldCopy | Fault::FullDisk),
             Self::OlderLog | Self::OlderSnapshot => !matches!(fault, Fault::FullDisk),
             _ => true,
         }
@@ -172,8 +169,8 @@ impl Cell {
             (File::AcceptedEpoch, Fault::OldCopy, follower_behind),
             (File::CurrentEpoch, Fault::FlippedBit, leader_behind),
             (File::MyId, Fault::ZeroedBlock, follower),
-            (File::Identity, Fault::ReadError, follower),
-            (File::Ensemble, Fault::CutShort, leader),
+            (File::Meta, Fault::ReadError, follower),
+            (File::Meta, Fault::CutShort, leader),
             (File::State, Fault::Removed, follower_behind),
             (File::Directory, Fault::OldCopy, follower_behind),
             (File::Directory, Fault::FullDisk, leader),

@@ -109,7 +109,7 @@ fn path_of(file: File, data_dir: &Path) -> Result<PathBuf> {
         File::AcceptedEpoch | File::CurrentEpoch | File::State => {
             Ok(data_dir.join("version-2").join(file.name()))
         }
-        File::MyId | File::Identity | File::Ensemble => Ok(data_dir.join(file.name())),
+        File::MyId | File::Meta => Ok(data_dir.join(file.name())),
         // With the slash, it's no prefix of the server's output file.
         File::Directory => Ok(data_dir.join("")),
     }

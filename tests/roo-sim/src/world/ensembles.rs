@@ -309,7 +309,7 @@ impl World {
         }
     }
 
-    /// A server that has lost its `roo.ensemble` starts with the active ensemble in its `zoo.cfg`, unless it
+    /// A server that has lost its `roo.meta` starts with the active ensemble in its `zoo.cfg`, unless it
     /// still has a dynamic configuration.
     pub(super) fn configure_active_ensemble(&mut self, server: usize) {
         let process = &self.servers[server];

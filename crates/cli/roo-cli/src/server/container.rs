@@ -419,7 +419,7 @@ mod tests {
             (&["data/version-2/log.1"], false),
             (&["data/version-2/log.1", "datalog/version-2/other"], false),
             (&["datalog/version-2/log.1"], true),
-            (&["datalog/version-2/roo.identity"], true),
+            (&["datalog/version-2/roo.pair"], true),
         ];
         for (files, is_separate) in cases {
             let root = tempfile::tempdir().unwrap();

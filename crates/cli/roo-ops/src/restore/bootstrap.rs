@@ -21,7 +21,7 @@ use roo_shell::shell::commit_file;
 use roo_shell::terminal;
 use roo_status::probe::{ProbedStatus, has_no_data};
 use roo_store::data_dir::VERSION_DIR;
-use roo_store::identity;
+use roo_store::meta;
 use serde_json::{Value, json};
 
 use super::new_ensemble;
@@ -158,7 +158,7 @@ fn restore(
     new_ensemble::write(&mut replay.state, &staging, &[], &disk)?;
     // Move the snapshot's directory last: its presence tells the next run that the restore is
     // complete.
-    for name in [identity::FILE, VERSION_DIR] {
+    for name in [meta::NAME, VERSION_DIR] {
         commit_file(&staging.join(name), &data_dir.join(name)).with_context(error_context)?;
     }
     fs::remove_dir_all(&staging).with_context(error_context)?;

@@ -15,6 +15,7 @@ use jiff::Timestamp;
 use roo_history::replay::Replay;
 use roo_history::snapshot::{LoadSettings, read_snapshot, write_snapshot};
 use roo_proto::ensemble::Ensemble;
+use roo_proto::ids::WallTime;
 use roo_proto::ids::{ServerId, Zxid};
 use roo_proto::path::CONFIG;
 use roo_shell::shell::{commit_file, temp_path};
@@ -23,7 +24,7 @@ use roo_state::state::State;
 use roo_store::data_dir::VERSION_DIR;
 use roo_store::disk::Disk;
 use roo_store::file_name::Compression;
-use roo_store::identity::{self, Start};
+use roo_store::meta;
 use roo_units::size;
 use serde_json::json;
 
@@ -161,11 +162,8 @@ pub(super) fn write(
                 disk.sync_dir(&files).with_context(write_error)?;
             }
         }
-        let start = Start {
-            random: [random(), random()],
-            now_ms: Timestamp::now().as_millisecond(),
-        };
-        identity::assign_cluster_id(disk.as_ref(), dir, state.last_zxid(), cluster_id, start)?;
+        let now = WallTime(Timestamp::now().as_millisecond());
+        meta::assign_cluster_id(disk.as_ref(), dir, state.last_zxid(), cluster_id, now)?;
         if let Some((id, _)) = members.get(index) {
             fs::write(dir.join("myid"), format!("{}\n", id.0)).with_context(write_error)?;
         }

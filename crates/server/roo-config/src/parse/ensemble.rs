@@ -11,8 +11,9 @@ use roo_proto::ensemble::{
     Ensemble, EnsembleError, Member, MemberRole, parse_member, parse_text_version,
 };
 use roo_proto::ids::ServerId;
-use roo_store::ensemble_file::{self, RememberedEnsembles};
+use roo_store::ensemble_file::RememberedEnsembles;
 use roo_store::error::StoreError;
+use roo_store::meta;
 
 use super::{ConfigResult, Settings};
 use crate::dynamic::{ConfigFiles, is_member_key};
@@ -385,8 +386,7 @@ impl Settings {
     /// Reads the ensemble in which this server last served. Errors are ignored here; they are
     /// reported when the server loads its membership.
     fn read_remembered(&self, config: &ServerConfig) -> RememberedEnsembles {
-        let bytes = (self.env.read)(&ensemble_file::path(&config.data_dir)).unwrap_or_default();
-        ensemble_file::parse(&String::from_utf8_lossy(&bytes)).unwrap_or_default()
+        meta::peek_ensembles(&|path| Ok((self.env.read)(path).ok()), &config.data_dir)
     }
 
     fn read_if_exists(&self, files: &ConfigFiles, path: &Path) -> ConfigResult<Option<Entries>> {

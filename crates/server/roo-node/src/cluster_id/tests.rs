@@ -1,6 +1,7 @@
 use proptest::prelude::*;
 use roo_proto::ensemble::{Member, MemberRole, PeerAddress};
 use roo_store::disk::OpenMode;
+use roo_store::recovery::{PlanInputs, StartPlan};
 use roo_store::sim_disk::SimDisk;
 
 use super::*;
@@ -10,17 +11,19 @@ const NOW_MS: i64 = 1_800_000_000_000;
 
 /// A server's directory that already contains files up to zxid 7 at its first start, at 1,000,000
 /// ms.
-fn found() -> (Arc<dyn Disk>, Identity) {
+fn found() -> (Arc<dyn Disk>, Meta) {
     let disk: Arc<dyn Disk> = Arc::new(SimDisk::new());
     let root = Path::new("/d");
     let dir = DataDir::open(disk.as_ref(), root, root, true).unwrap();
     let file = dir.snapshots.join("snapshot.7");
     disk.open(&file, OpenMode::Create).unwrap();
-    let start = Start {
+    let inputs = PlanInputs {
+        member: None,
         random: [1, 2],
-        now_ms: NOW_MS,
+        now: after(0),
+        is_forced: false,
     };
-    let identity = identity::check(disk.as_ref(), &dir, start).unwrap();
+    let identity = StartPlan::read(disk.as_ref(), &dir, inputs).unwrap().meta;
     (disk, identity)
 }
 
@@ -42,12 +45,13 @@ fn existing_files_are_purged_only_on_request_and_a_day_later() {
 #[test]
 fn a_history_that_replaces_the_files_is_purged_at_once() {
     let (disk, identity) = found();
-    let identity = ClusterIdTracker::new(Arc::clone(&disk), "/d".into(), identity);
+    let file = Arc::new(MetaFile::new(&disk, Path::new("/d"), identity));
+    let identity = ClusterIdTracker::new(file, "/d".into());
     for (last, expected) in [(Some(Zxid(9)), 7), (Some(Zxid(5)), 5), (None, 0)] {
         identity.lower_purge_exemption(last);
         let expected = (expected > 0).then_some(Zxid(expected));
         assert_eq!(identity.purge_exempt_upto(false, after(0)), expected);
-        let written = identity::read(disk.as_ref(), Path::new("/d")).unwrap();
+        let written = Meta::read(disk.as_ref(), Path::new("/d")).unwrap();
         assert_eq!(written.unwrap().newest_inherited_file, expected);
     }
 }

@@ -60,7 +60,7 @@ impl StorageWorker {
         // Safety of order: with the leader's epoch, this server can be elected next. If a crash left it
         // with its old cluster id, the others would take the same history for an unrelated one.
         if !injected_bugs::has(Bug::LateClusterId) {
-            self.cluster_id.save()?;
+            self.cluster_id.stage();
         }
         self.store.persist_epoch(EpochFile::Current, epoch)?;
         host.update_durable_log(|log| log.on_current_epoch(epoch));
@@ -139,7 +139,7 @@ impl StorageWorker {
             .is_some_and(|it| it.reconfig_enabled);
         let is_late = injected_bugs::has(Bug::LateDynamicConfig);
         // Safety of order: Apache ZooKeeper reads only the dynamic configuration. If a crash left it
-        // behind `roo.ensemble`, nothing would write it again, and after a rollback to Apache ZooKeeper
+        // behind `roo.meta`, nothing would write it again, and after a rollback to Apache ZooKeeper
         // this server would count outdated quorums.
         if is_dynamic && !is_late {
             host.write_dynamic_config(change)

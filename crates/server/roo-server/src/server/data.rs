@@ -66,7 +66,7 @@ impl StoredData {
             member.next_ensemble = decided.next_ensemble;
             member.configured = decided.configured;
         }
-        // Safety of order: this reads `roo.identity`, which loading the history may rewrite.
+        // Safety of order: this reads `roo.meta`, which loading the history may rewrite.
         let mut trust = peer_secret::load(disk, config)?;
         let mut loader = TreeLoader::new(disk.as_ref(), dir, load_settings(config));
         let node = startup.load(&mut loader, on_damage)?;

@@ -17,7 +17,7 @@ use roo_store::disk::Disk;
 use roo_store::error::StoreError;
 use roo_store::overlay_disk::OverlayDisk;
 use roo_store::state_file::StoredState;
-use roo_store::{ensemble_file, identity, small_file};
+use roo_store::{meta, small_file};
 
 use super::{StartError, StoredData, open_dir};
 
@@ -67,7 +67,7 @@ pub fn examine(config: ServerConfig) -> Result<Option<DataLoss>, StartError> {
 fn require_data_dir(dir: &Path) -> Result<(), StoreError> {
     // If the lookup fails, let the trial start report the error.
     let may_exist = |name| dir.join(name).try_exists().unwrap_or(true);
-    let names = [VERSION_DIR, "myid", identity::FILE];
+    let names = [VERSION_DIR, "myid", meta::NAME];
     if names.into_iter().any(may_exist) {
         return Ok(());
     }
@@ -85,7 +85,7 @@ fn require_ensemble(config: &ServerConfig, disk: &dyn Disk) -> Result<(), StoreE
     if config.ensemble.is_some() {
         return Ok(());
     }
-    match membership::multi_voter_ensemble(ensemble_file::load(disk, &config.data_dir)?) {
+    match membership::multi_voter_ensemble(meta::read_ensembles(disk, &config.data_dir)) {
         None => Ok(()),
         Some(ensemble) => Err(StoreError::Layout {
             path: config.data_dir.clone(),

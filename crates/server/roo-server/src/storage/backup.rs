@@ -22,11 +22,9 @@ use roo_base::limits;
 use roo_base::log_limiter::LogLimiter;
 use roo_base::thread::spawn;
 use roo_config::ServerConfig;
-use roo_node::clones::{BACKUP_LOCATION_FILE, MAX_LOCATION_BYTES, ORIGINAL_BACKUP_LOCATION_FILE};
 use roo_proto::ids::{ServerId, Time, Zxid};
 use roo_replica::Role;
 use roo_store::error::StoreError;
-use roo_store::small_file;
 use roo_telemetry::counters::Counters;
 use tokio::runtime::Builder;
 use tokio::sync::oneshot;
@@ -204,37 +202,29 @@ impl BackupThread {
     async fn uploader(&self, location: &Location) -> Result<Uploader, UploadError> {
         let settings = &self.config.backup;
         let (destination, store_settings) = (location.clone(), settings.clone());
-        if self.is_named_in(ORIGINAL_BACKUP_LOCATION_FILE, location)? {
+        let meta = self.shared.ensemble.cluster_id.meta();
+        let (cluster, name) = (meta.get().cluster, Some(location.to_string()));
+        if cluster.original_backup == name {
             return Err(UploadError::from(StoreError::Layout {
-                path: self.config.data_dir.join(ORIGINAL_BACKUP_LOCATION_FILE),
+                path: self.config.data_dir.clone(),
                 what: format!("this data was copied from the ensemble whose backup is {location}"),
-                advice: "set backup.url to another place, or delete this file if these servers \
-                         have replaced that ensemble"
-                    .into(),
+                advice:
+                    "set backup.url to another place; the existing backup can still be restored"
+                        .into(),
             }));
         }
-        let was_used = self.is_named_in(BACKUP_LOCATION_FILE, location)?;
+        let was_used = cluster.backup == name;
         // Open the store on a blocking thread: a network file system can hang, and the server must
         // still be able to stop.
         let opened = spawn_blocking(move || {
             Store::open_for_server(&destination, &store_settings.credentials()?, was_used)
         });
         let store = opened.await.map_err(BackupError::from)??;
-        if !was_used {
-            let path = self.config.data_dir.join(BACKUP_LOCATION_FILE);
-            let disk = self.shared.disk.as_ref();
-            small_file::replace(disk, &path, location.to_string().as_bytes())?;
-        }
+        meta.change(|meta| meta.cluster.backup = name);
+        meta.save()?;
         let (disk, dir) = (Arc::clone(&self.shared.disk), &self.shared.dir);
         let (retention, max_record) = (settings.retention.clone(), self.config.max_record_bytes());
         Ok(Uploader::new(store, disk, dir, retention, max_record))
-    }
-
-    /// Whether a file in `dataDir` names this location.
-    fn is_named_in(&self, file: &str, location: &Location) -> Result<bool, StoreError> {
-        let path = self.config.data_dir.join(file);
-        let used = small_file::read(self.shared.disk.as_ref(), &path, MAX_LOCATION_BYTES)?;
-        Ok(used.is_some_and(|used| used == location.to_string().as_bytes()))
     }
 
     /// The inputs for a round; `None` while the server doesn't know what is committed.

@@ -136,13 +136,11 @@ impl ScrubThread {
             })
     }
 
-    /// Checks and rewrites the metadata files, such as `roo.identity` and `roo.state`.
+    /// Checks and rewrites the metadata files, such as `roo.meta` and `roo.state`.
     fn repair_small_files(&self, unrepaired: &mut Option<String>) -> Result<(), StoreError> {
         let mut problems = Vec::new();
-        let cluster_id = &self.shared.ensemble.cluster_id;
-        let identity_result = cluster_id.repair(&self.shared.dir, &mut problems);
         self.storage.with_store(|store| {
-            let repaired = store.repair_small_files(&mut problems).and(identity_result);
+            let repaired = store.repair_small_files(&mut problems);
             if !problems.is_empty() {
                 self.report(store, &problems, unrepaired);
                 if repaired.is_ok() {

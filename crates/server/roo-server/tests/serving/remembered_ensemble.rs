@@ -10,7 +10,8 @@ use roo_proto::ids::ServerId;
 use roo_server::server::RunningServer;
 use roo_server::storage::node_config;
 use roo_store::disk::OsDisk;
-use roo_store::ensemble_file::{self, RememberedEnsembles};
+use roo_store::ensemble_file::RememberedEnsembles;
+use roo_store::meta;
 use roo_testkit::servers::{await_mode, free_ports};
 use roo_testkit::text::assert_contains;
 
@@ -18,9 +19,11 @@ use crate::ensemble::{configured, member_dir};
 
 /// The ensemble in force when a server starts with these lines.
 fn active(dir: &Path, lines: &str) -> Ensemble {
-    let mut config = node_config(&configured(dir, lines));
-    load_membership(&mut config, &OsDisk).unwrap();
-    config.member.unwrap().ensemble
+    let mut member = node_config(&configured(dir, lines)).member.unwrap();
+    let mut remembered = meta::read_ensembles(&OsDisk, &dir.join("data"));
+    load_membership(&mut member, &mut remembered);
+    meta::write_sample(&OsDisk, &dir.join("data"), remembered).unwrap();
+    member.ensemble
 }
 
 fn remember(dir: &Path, text: &str) {
@@ -28,7 +31,7 @@ fn remember(dir: &Path, text: &str) {
         active: Some(Ensemble::parse(text).unwrap()),
         ..RememberedEnsembles::default()
     };
-    ensemble_file::store(&OsDisk, &dir.join("data"), &known).unwrap();
+    meta::write_sample(&OsDisk, &dir.join("data"), known).unwrap();
 }
 
 #[test]
@@ -79,10 +82,24 @@ fn the_newer_of_the_configured_and_the_remembered_ensemble_counts() {
     );
     assert_eq!(active(dir, &newer).members.len(), 4);
     assert_eq!(active(dir, &restored).version, 0x1_0000_0007);
+}
 
-    // This is how an operator forces a list.
-    fs::remove_file(dir.join("data/roo.ensemble")).unwrap();
-    assert_eq!(active(dir, &restored).members.len(), 3);
+#[test]
+fn a_member_that_has_lost_both_copies_of_its_membership_does_not_lead_alone() {
+    let (dir, ports) = (member_dir(1), free_ports(2).unwrap());
+    let alone = format!(
+        "server.1=127.0.0.1:{};127.0.0.1:{}\nstandaloneEnabled=false",
+        ports[1], ports[0]
+    );
+    let start = || RunningServer::start(configured(dir.path(), &alone));
+    start().unwrap().stop();
+    for file in ["data/roo.meta", "data/version-2/roo.state"] {
+        fs::remove_file(dir.path().join(file)).unwrap();
+    }
+    assert_contains(
+        start().err().unwrap().to_string(),
+        "has lost the record of its ensemble",
+    );
 }
 
 #[test]

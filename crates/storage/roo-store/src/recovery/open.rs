@@ -13,10 +13,10 @@ use roo_proto::ids::{ServerId, Zxid};
 use roo_proto::recovery::{Cause, Position, Recovering};
 
 use super::scan::{ExpectedLogs, Loss, Scan, scan};
-use super::{Loader, OpenReport, Settings, make_durable};
+use super::{Loader, OpenReport, Settings, StartPlan, make_durable};
 use crate::data_dir::DataDir;
-use crate::disk::{Disk, SyncTarget, sync_all};
-use crate::ensemble_file;
+use crate::disk::{Disk, DiskTask};
+use crate::ensemble_file::{FALLBACK_FILE, FALLBACK_NEXT_FILE};
 use crate::epoch_file::{self, EpochFile, Epochs};
 use crate::error::{IoContext, REPAIR, StoreError};
 use crate::file_name::{LogFile, TEMPORARY_PREFIX, list_logs, list_snapshots, log_name};
@@ -24,9 +24,12 @@ use crate::history_replacement::{move_logs, move_snapshots};
 use crate::injected_bugs::{self, Bug};
 use crate::log::reader::{FileReader, LogWarning};
 use crate::log::truncate::{copy_file, copy_records};
+use crate::log_location::{self, LogLocation};
+use crate::meta::legacy;
 use crate::replaced_files::{Reason, ReplacedFiles};
-use crate::state_file::{self, StoredState};
+use crate::state_file::StoredState;
 use crate::store::{Store, refuse_endless_repairs};
+use crate::{metadata_file, small_file};
 
 /// How far another program can plausibly have raised an epoch. Leaders refuse learners that are
 /// much further ahead.
@@ -44,9 +47,10 @@ pub fn open(
     disk: &Arc<dyn Disk>,
     dir: &DataDir,
     settings: &Settings,
+    plan: StartPlan,
     loader: &mut dyn Loader,
 ) -> Result<(Store, OpenReport), StoreError> {
-    let mut start = Startup::new(disk, dir, settings)?;
+    let mut start = Startup::new(disk, dir, settings, plan);
     let expected = start.expected_logs();
     let mut scan = scan(disk, dir, settings, expected, loader)?;
     start.assess(&scan, loader.finish())?;
@@ -62,15 +66,12 @@ struct Startup<'a> {
     state: StoredState,
     /// Whether there was an intact `roo.state`.
     has_state: bool,
-    /// Whether `roo.state`, or the whole directory, is a copy or comes from another server.
-    is_copy: bool,
-    /// Whether an operator has accepted that changes may be lost.
-    is_forced: bool,
-    /// The reasons not to trust the files.
-    recovery_reasons: Vec<(Cause, StoreError)>,
-    /// Descriptions of damage that lost no data, because other files had the same information.
-    repaired: Vec<String>,
-    has_damaged_ensembles: bool,
+    /// Whether the files may have been copied one by one while a server was writing them. The marks in
+    /// `roo.state` can then be ahead of the logs, although the original has lost nothing.
+    is_live_copy: bool,
+    /// The durable mark as it was read.
+    stored_mark: Zxid,
+    plan: StartPlan,
 }
 
 impl<'a> Startup<'a> {
@@ -78,57 +79,35 @@ impl<'a> Startup<'a> {
         disk: &'a Arc<dyn Disk>,
         dir: &'a DataDir,
         settings: &'a Settings,
-    ) -> Result<Self, StoreError> {
-        let mut this = Self {
+        mut plan: StartPlan,
+    ) -> Self {
+        let has_state = plan.state.is_some();
+        let mut state = plan.state.take().unwrap_or_default();
+        // A program that has adopted a later epoch here may have truncated the log. The old durable mark
+        // would then report a loss that didn't happen.
+        let adopted = epoch_file::read(disk.as_ref(), &dir.snapshots, EpochFile::Current);
+        let adopted = adopted.ok().flatten().filter(|_| settings.member.is_some());
+        if state
+            .member
+            .is_some_and(|(_, epochs)| adopted > Some(epochs.current))
+        {
+            state.durable_mark = Zxid::ZERO;
+        }
+        if plan.is_copy {
+            // The other servers' copies may have been taken earlier.
+            state.witnessed.clear();
+        }
+        let was_closed = std::mem::take(&mut state.is_closed);
+        Self {
             disk,
             dir,
             settings,
-            state: StoredState::default(),
-            has_state: false,
-            is_copy: false,
-            is_forced: dir.has_force_mark(disk.as_ref())?,
-            recovery_reasons: Vec::new(),
-            repaired: Vec::new(),
-            has_damaged_ensembles: false,
-        };
-        let (disk, evidence) = (disk.as_ref(), &settings.evidence);
-        let path = dir.snapshots.join(state_file::NAME);
-        match StoredState::read(disk, &dir.snapshots) {
-            Ok(Some(state)) => {
-                this.is_copy = state.is_copy(disk, &dir.snapshots, settings.member)?;
-                // A program that has adopted a later epoch here may have truncated the log. The old
-                // durable mark would then report a loss that didn't happen.
-                let adopted = epoch_file::read(disk, &dir.snapshots, EpochFile::Current)
-                    .ok()
-                    .flatten();
-                let is_outdated = state
-                    .member
-                    .is_some_and(|(_, epochs)| adopted > Some(epochs.current));
-                (this.state, this.has_state) = (state, true);
-                if is_outdated && settings.member.is_some() {
-                    this.state.durable_mark = Zxid::ZERO;
-                }
-            }
-            // An operator may have emptied the directory on purpose, which must not count as
-            // damage.
-            Ok(None)
-                if list_snapshots(disk, &dir.snapshots)?.is_empty()
-                    && list_logs(disk, &dir.logs)?.is_empty() => {}
-            Ok(None) => {
-                this.is_copy = evidence.is_copy;
-                // Without the durable mark, a log that has lost its end would look complete.
-                if evidence.had_state && !evidence.is_copy {
-                    this.add_recovery_reason(
-                        Cause::Damage,
-                        path,
-                        "the file is missing, so the logs can't be verified",
-                    );
-                }
-            }
-            Err(error) if error.is_damage() => this.recovery_reasons.push((Cause::Damage, error)),
-            Err(error) => return Err(error),
+            has_state,
+            is_live_copy: plan.is_copy && !was_closed,
+            stored_mark: state.durable_mark,
+            state,
+            plan,
         }
-        Ok(this)
     }
 
     fn add_recovery_reason(&mut self, cause: Cause, path: PathBuf, what: &str) {
@@ -137,21 +116,15 @@ impl<'a> Startup<'a> {
             what: what.into(),
             advice: REPAIR.into(),
         };
-        self.recovery_reasons.push((cause, error));
+        self.plan.recovery_reasons.push((cause, error));
     }
 
     fn expected_logs(&self) -> ExpectedLogs {
-        // A standalone server may start from a backup that was copied while a server ran. Its
-        // durable mark can be ahead of its logs, and would make the start fail.
-        let evidence = &self.settings.evidence;
-        let has_moved = evidence.is_copy || evidence.is_missing;
-        let is_restored = self.is_copy && has_moved && self.settings.member.is_none();
-        let durable_mark = self.state.durable_mark;
-        let trusts_mark = self.has_state && !is_restored;
+        let trusts_mark = self.has_state && !self.is_live_copy;
         let is_member = self.state.member.is_some() && self.settings.member.is_some();
         let defers_uncommitted = is_member && self.settings.max_unapplied_bytes > 0;
         ExpectedLogs {
-            durable_mark: trusts_mark.then_some(durable_mark),
+            durable_mark: trusts_mark.then_some(self.stored_mark),
             commit_mark: defers_uncommitted.then_some(self.state.commit_mark),
             predecessors: self.state.predecessors.clone(),
             is_member,
@@ -164,7 +137,7 @@ impl<'a> Startup<'a> {
     /// them.
     fn predecessors_required_upto(&self) -> Zxid {
         if self.settings.member.is_none()
-            || self.is_forced
+            || self.plan.is_forced
             || injected_bugs::has(Bug::UnverifiedEpochs)
         {
             Zxid::ZERO
@@ -181,10 +154,9 @@ impl<'a> Startup<'a> {
     /// or was replaced alone, or an earlier start was interrupted while it moved damaged files
     /// aside.
     fn may_lack_predecessors(&self) -> bool {
-        let evidence = &self.settings.evidence;
         let recovering = self.state.health.recovering;
-        !self.recovery_reasons.is_empty()
-            || (self.is_copy && evidence.had_state && !evidence.is_copy)
+        !self.plan.recovery_reasons.is_empty()
+            || self.plan.is_state_replaced
             || recovering.is_some_and(|it| it.cause >= Cause::Damage)
     }
 
@@ -192,14 +164,16 @@ impl<'a> Startup<'a> {
     fn assess(&mut self, scan: &Scan, matches_digest: bool) -> Result<(), StoreError> {
         let last = scan.replayed.last;
         if let Some(loss) = &scan.loss {
-            self.recovery_reasons
+            self.plan
+                .recovery_reasons
                 .insert(0, (Cause::Damage, loss.error.clone()));
         } else {
             let rejected = scan.rejected.iter();
-            self.repaired
+            self.plan
+                .repaired
                 .extend(rejected.map(|(_, error)| error.problem()));
         }
-        self.recovery_reasons.extend(
+        self.plan.recovery_reasons.extend(
             scan.unverified
                 .clone()
                 .map(|error| (Cause::Unverified, error)),
@@ -220,28 +194,29 @@ impl<'a> Startup<'a> {
         }
         let state = &mut self.state;
         let faults = self
+            .plan
             .recovery_reasons
             .iter()
             .filter(|(cause, _)| cause.is_fault());
         let found = faults
             .map(|(_, error)| error.problem())
-            .chain(self.repaired.clone());
+            .chain(self.plan.repaired.clone());
         let found: Vec<String> = found.collect();
         if !found.is_empty() {
             state.health.add(self.settings.now, &found.join("; "));
         }
-        if self.is_forced
-            && (state.health.recovering.is_some() || !self.recovery_reasons.is_empty())
+        if self.plan.is_forced
+            && (state.health.recovering.is_some() || !self.plan.recovery_reasons.is_empty())
         {
             state.health.forced_at = Some(self.settings.now);
         }
         // The operator has accepted the loss. Zxids witnessed before it must not be used to accuse
         // other voters of having lost data.
-        if self.is_forced && state.health.recovering.take().is_some() {
+        if self.plan.is_forced && state.health.recovering.take().is_some() {
             state.is_forced = true;
             state.witnessed.clear();
         }
-        if self.is_forced {
+        if self.plan.is_forced {
             state.inherited = last;
         }
         state.predecessors = scan.predecessors.clone();
@@ -262,10 +237,9 @@ impl<'a> Startup<'a> {
             self.add_recovery_reason(Cause::Damage, self.dir.snapshots.clone(), what);
         }
         self.state.member = None;
-        self.state.ensembles = ensemble_file::Versions::default();
         self.state.witnessed.clear();
-        match self.recovery_reasons.first() {
-            Some((_, error)) if !self.is_forced => Err(error.clone()),
+        match self.plan.recovery_reasons.first() {
+            Some((_, error)) if !self.plan.is_forced => Err(error.clone()),
             _ => Ok(()),
         }
     }
@@ -274,11 +248,10 @@ impl<'a> Startup<'a> {
         let last = scan.replayed.last;
         // An old copy lacks later promises and acknowledged writes, so its vote could elect a
         // leader that lacks them too.
-        if self.is_copy && !injected_bugs::has(Bug::TrustedCopy) {
+        if self.plan.is_copy && !injected_bugs::has(Bug::TrustedCopy) {
             let what = "this is a copy of a data directory, which may be old";
             self.add_recovery_reason(Cause::Copy, self.dir.snapshots.clone(), what);
         }
-        self.check_small_files()?;
         let was_member = self.state.member.is_some();
         let mut epochs = self.epochs(last)?;
         if !self.has_state && scan.snapshot.is_none() && last == Zxid::ZERO {
@@ -302,6 +275,10 @@ impl<'a> Startup<'a> {
             };
             epochs.current = epochs.current.max(restored_epoch.min(epochs.accepted));
         }
+        if self.is_live_copy && last < self.stored_mark {
+            // The logs may have been copied before the current epoch began.
+            epochs.current = epochs.current.min(last.epoch());
+        }
         let reached = scan.loss.as_ref().map_or(last, |loss| loss.reached);
         let mut highest_known = Position {
             epoch: epochs.current,
@@ -320,10 +297,14 @@ impl<'a> Startup<'a> {
         // start; `roo.state` remembers the result.
         let has_standalone_data = last > Zxid::ZERO && epochs.accepted == 0;
         let is_empty = !was_member && epochs.current == 0 && !has_standalone_data;
-        let causes = self.recovery_reasons.iter().map(|(cause, _)| Recovering {
-            cause: *cause,
-            highest_known_position: highest_known,
-        });
+        let causes = self
+            .plan
+            .recovery_reasons
+            .iter()
+            .map(|(cause, _)| Recovering {
+                cause: *cause,
+                highest_known_position: highest_known,
+            });
         let health = &mut self.state.health;
         for recovering in causes.chain(is_empty.then_some(Recovering::EMPTY)) {
             health.recovering = Some(recovering.merged_with(health.recovering));
@@ -338,41 +319,6 @@ impl<'a> Startup<'a> {
         Ok(())
     }
 
-    /// Checks `roo.identity` and `roo.ensemble`.
-    fn check_small_files(&mut self) -> Result<(), StoreError> {
-        let (root, evidence) = (self.dir.root(), &self.settings.evidence);
-        self.recovery_reasons
-            .extend(evidence.damage.clone().map(|error| (Cause::Damage, error)));
-        // Without `roo.identity`, the server has lost its cluster id, and the check that the logs
-        // belong to the snapshots.
-        if evidence.is_missing && self.has_state && !self.is_copy {
-            self.add_recovery_reason(
-                Cause::Outdated,
-                root.join(crate::identity::FILE),
-                "the file is missing",
-            );
-        }
-        let versions = match ensemble_file::load(self.disk.as_ref(), root) {
-            Ok(ensembles) => ensembles.versions(),
-            Err(error) if error.is_damage() => {
-                self.recovery_reasons.push((Cause::Damage, error));
-                self.has_damaged_ensembles = true;
-                self.state.ensembles = ensemble_file::Versions::default();
-                return Ok(());
-            }
-            Err(error) => return Err(error),
-        };
-        // With an outdated `roo.ensemble`, the server would count quorums in a former ensemble.
-        if std::mem::replace(&mut self.state.ensembles, versions) > versions && !self.is_copy {
-            self.add_recovery_reason(
-                Cause::Outdated,
-                ensemble_file::path(root),
-                "the file is missing or old",
-            );
-        }
-        Ok(())
-    }
-
     /// Determines the epochs from `roo.state` and from the files `acceptedEpoch` and
     /// `currentEpoch`.
     fn epochs(&mut self, last: Zxid) -> Result<Epochs, StoreError> {
@@ -380,7 +326,7 @@ impl<'a> Startup<'a> {
         let Some((_, stored)) = self.state.member else {
             return match epoch_file::infer(disk, dir, last) {
                 Err(error) if error.is_damage() || matches!(error, StoreError::Layout { .. }) => {
-                    self.recovery_reasons.push((Cause::Damage, error));
+                    self.plan.recovery_reasons.push((Cause::Damage, error));
                     Ok(Epochs {
                         accepted: last.epoch(),
                         current: last.epoch(),
@@ -391,14 +337,14 @@ impl<'a> Startup<'a> {
         };
         let mut read = |file| match epoch_file::read(disk, dir, file) {
             Err(error) if error.is_damage() || matches!(error, StoreError::Layout { .. }) => {
-                self.repaired.push(error.problem());
+                self.plan.repaired.push(error.problem());
                 Ok(0)
             }
             // Epoch files have no checksum. With a damaged, huge epoch, leaders would reject this
             // server.
             Ok(Some(epoch)) if epoch.saturating_sub(stored.accepted) > MAX_FOREIGN_EPOCHS => {
                 let path = dir.join(file.name());
-                self.repaired.push(format!(
+                self.plan.repaired.push(format!(
                     "{}: the epoch {epoch} is implausible",
                     path.display()
                 ));
@@ -430,59 +376,50 @@ impl<'a> Startup<'a> {
     /// everything is synced; otherwise a power failure would look like damage.
     fn finish(self, scan: &mut Scan) -> Result<(Store, OpenReport), StoreError> {
         let (disk, dir, settings) = (self.disk.as_ref(), self.dir, self.settings);
-        let (last, is_own) = (scan.replayed.last, self.has_state && !self.is_copy);
+        let (last, is_own) = (scan.replayed.last, self.has_state && !self.plan.is_copy);
         refuse_endless_repairs(&self.state.health, dir.root(), settings.now)?;
+        self.prepare_files()?;
         let mut store = Store::new(
             self.disk,
             dir,
             settings.log,
             settings.max_payload,
             self.state,
+            self.plan.meta,
             last,
         );
-        let is_damaged =
-            scan.loss.is_some() || !scan.rejected.is_empty() || self.has_damaged_ensembles;
-        let salvage = || {
-            salvage(
-                &mut store,
-                disk,
-                dir,
-                settings,
-                scan,
-                self.has_damaged_ensembles,
-            )
-        };
-        let kept = is_damaged.then(salvage).transpose()?;
+        let is_damaged = scan.loss.is_some() || !scan.rejected.is_empty();
+        let kept = is_damaged
+            .then(|| salvage(&mut store, disk, dir, settings, scan))
+            .transpose()?;
         let snapshot = scan.snapshot.as_ref();
         let snapshot_path = snapshot.map(|file| file.path.as_path());
         let mut sync_history = || make_durable(disk, &dir.logs, snapshot_path, &scan.replayed);
-        // A process that was killed may have replaced `roo.ensemble` or `roo.identity` only in the page
-        // cache. Without a sync, a power failure could bring back the old file after the new one was used.
-        let syncs_root = !injected_bugs::has(Bug::UnsyncedEnsemble);
-        let root = syncs_root.then_some(SyncTarget::Dir(dir.root()));
-        disk.join(&mut sync_history, &mut || sync_all(disk, root))?;
         if settings.log.force_sync {
             store.state.durable_mark = last;
         }
-        let epochs = store.state.member.map(|(_, epochs)| epochs);
-        let store_epochs = |epochs| epoch_file::store_both(disk, &dir.snapshots, epochs);
-        let written = store
-            .save()
-            .and_then(|()| epochs.map_or(Ok(()), store_epochs));
-        match written {
-            // A full disk must not prevent the start: a standalone server can still serve reads,
-            // and a member waits for space.
-            Err(error) if error.is_full() && is_own => store.file.reopen(disk),
-            Err(error) if error.is_full() => {}
-            written => written.and_then(|()| remove_marker_files(disk, dir, epochs.is_some()))?,
+        let mut is_saved = false;
+        let mut save = || match save_metadata(&mut store, disk, dir, &self.plan.logs) {
+            // A full disk must not prevent the start: a standalone server can still serve reads, and a
+            // member waits for space.
+            Err(error) if error.is_full() => Ok(()),
+            saved => saved.map(|()| is_saved = true),
+        };
+        if last == self.stored_mark && !self.plan.is_copy && !is_damaged {
+            disk.join(&mut sync_history, &mut save)?;
+        } else {
+            sync_history().and_then(|()| save())?;
         }
-        if epochs.is_some() {
-            store.ensembles = ensemble_file::load(disk, dir.root())?;
+        let epochs = store.state.member.map(|(_, epochs)| epochs);
+        if is_saved {
+            remove_marker_files(disk, dir, epochs.is_some())?;
+        } else if is_own {
+            store.file.reopen(disk);
         }
         let found = list_snapshots(disk, &dir.snapshots)?.into_iter();
         let unverified = found.filter(|file| Some(file) != snapshot);
         store.unverified_snapshots = unverified.map(|file| file.path).collect();
-        let (state, recovery_reasons) = (&store.state, self.recovery_reasons.iter());
+        let (state, recovery_reasons) = (&store.state, self.plan.recovery_reasons.iter());
         let unfinished = scan.unfinished.iter().map(|file| file.path.clone());
         let opened = OpenReport {
             snapshot: snapshot.map(|file| file.zxid),
@@ -498,11 +435,56 @@ impl<'a> Startup<'a> {
             recovery_reasons: recovery_reasons
                 .map(|(cause, error)| (*cause, error.problem()))
                 .collect(),
-            repaired: self.repaired,
+            repaired: self.plan.repaired,
+            original_last: self.plan.is_copy.then_some(self.stored_mark.max(last)),
             moved_aside: kept,
         };
         Ok((store, opened))
     }
+
+    /// Makes the changes that must be durable before the metadata files are replaced.
+    fn prepare_files(&self) -> Result<(), StoreError> {
+        let (disk, dir) = (self.disk.as_ref(), self.dir);
+        for path in &self.plan.paths {
+            metadata_file::finish_replacing(disk, path)?;
+        }
+        // The dynamic configuration is only ignored while `roo.meta` has the old addresses.
+        if self.plan.forgets_dynamic_config {
+            small_file::remove(disk, &dir.root().join(FALLBACK_FILE))?;
+            small_file::remove(disk, &dir.root().join(FALLBACK_NEXT_FILE))?;
+        }
+        // If `currentEpoch` were ahead of `roo.state` after a crash, the next start would conclude that
+        // another program has used the directory, and raise the epoch again.
+        let (file, dir) = (EpochFile::Current, &dir.snapshots);
+        if let Some((_, epochs)) = self.state.member
+            && epoch_file::read(disk, dir, file).is_ok_and(|it| it > Some(epochs.current))
+        {
+            epoch_file::store(disk, dir, file, epochs.current)?;
+        }
+        Ok(())
+    }
+}
+
+/// Writes `roo.state`, `roo.meta` and the files that depend on them. After a restart, that's one sync.
+pub(super) fn save_metadata(
+    store: &mut Store,
+    disk: &dyn Disk,
+    dir: &DataDir,
+    logs: &LogLocation,
+) -> Result<(), StoreError> {
+    let (member, meta) = (store.state.member, Arc::clone(store.meta()));
+    let save: DiskTask<'_> = &mut || store.save();
+    match member {
+        Some((_, epochs)) => epoch_file::store_both_after(disk, &dir.snapshots, epochs, save)?,
+        None => save()?,
+    }
+    if *logs != LogLocation::InDataDir {
+        log_location::write_pair_id(disk, &dir.logs, meta.get().pair_id)?;
+    }
+    meta.change(|meta| (meta.has_state, meta.logs) = (true, logs.clone()));
+    meta.save()?;
+    dir.mark_as_used(disk);
+    legacy::remove(disk, dir)
 }
 
 /// Removes the operator's marker files `initialize` and `roo.recover`, which apply to one start. If
@@ -524,21 +506,9 @@ fn salvage(
     dir: &DataDir,
     settings: &Settings,
     scan: &mut Scan,
-    has_damaged_ensembles: bool,
 ) -> Result<ReplacedFiles, StoreError> {
-    // Lower `currentEpoch` first. If it were ahead of `roo.state` after a crash, the next start
-    // would conclude that another program has used the directory, and raise the epoch again.
-    if let Some((_, epochs)) = store.state.member {
-        let (file, dir) = (EpochFile::Current, &dir.snapshots);
-        if epoch_file::read(disk, dir, file).is_ok_and(|it| it > Some(epochs.current)) {
-            epoch_file::store(disk, dir, file, epochs.current)?;
-        }
-    }
     store.save()?;
     let mut replaced = ReplacedFiles::new(disk, dir, Reason::Damaged, &settings.date)?;
-    if has_damaged_ensembles {
-        crate::small_file::remove(disk, &ensemble_file::path(dir.root()))?;
-    }
     move_aside(disk, dir, settings, scan, &mut replaced)?;
     Ok(replaced)
 }

@@ -9,7 +9,6 @@ use crate::disk::OpenMode;
 use crate::encryption::tests::disks;
 use crate::error::IoContext;
 use crate::file_name::Compression;
-use crate::identity;
 use crate::log::record::RECORD_HEADER_LEN;
 use crate::replaced_files::Reason;
 use crate::retention::{Exemptions, purge};
@@ -62,9 +61,7 @@ fn any_fault_in_any_file_is_repaired_from_memory() {
     for (kind, member) in [(0, MEMBER), (1, MEMBER), (0, STANDALONE)] {
         let original = disks()[kind].clone();
         let (_, old) = Server::with_history(&original, member);
-        // The server repairs `roo.identity` itself.
-        let files = original.files().into_iter().map(|(file, _)| file);
-        for file in files.filter(|file| !file.ends_with(identity::FILE)) {
+        for (file, _) in original.files() {
             for fault in Fault::ALL.into_iter().filter(|it| *it != Fault::Unreadable) {
                 let disk = original.after_kill();
                 let mut server = Server::on(&disk, member);
@@ -108,25 +105,6 @@ fn an_unreadable_file_is_damaged() {
             damage.iter().map(StoreError::path).collect::<Vec<_>>(),
             [file]
         );
-    }
-}
-
-#[test]
-fn the_identity_is_written_again() {
-    for fault in [Fault::FlippedBit, Fault::Removed] {
-        for file in ["/d/roo.identity", "/l/version-2/roo.identity"].map(Path::new) {
-            let disk = SimDisk::new();
-            let dir = DataDir::open(&disk, Path::new("/d"), Path::new("/l"), true).unwrap();
-            let (random, now_ms) = ([1, 2], 0);
-            let own = identity::check(&disk, &dir, identity::Start { random, now_ms }).unwrap();
-            let before = disk.files();
-            fault.apply(&disk, &disk, file).unwrap();
-            let mut found = Vec::new();
-            for _ in 0..2 {
-                identity::repair(&disk, &dir, &own, &mut found).unwrap();
-                assert_eq!((found.len(), &disk.files()), (1, &before));
-            }
-        }
     }
 }
 

@@ -11,9 +11,10 @@ use crate::epoch_file::{self, EpochFile};
 use crate::error::StoreError;
 use crate::file_name::{SnapshotFile, list_logs};
 use crate::history_replacement::{move_logs, move_snapshots};
+use crate::log_location::{self, LogLocation, PAIR_FILE};
 use crate::replaced_files::ReplacedFiles;
 use crate::scrub::{Baseline, UncachedDisk};
-use crate::{ensemble_file, small_file};
+use crate::small_file;
 
 impl Store {
     /// Captures what the files must contain, for a scrub to compare them with. Returns `None` while
@@ -36,7 +37,7 @@ impl Store {
         self.revision == baseline.revision && self.health().recovering.is_none()
     }
 
-    /// Rewrites `roo.state`, `roo.ensemble` and the epochs if they aren't what this server has
+    /// Rewrites `roo.state`, `roo.meta`, `roo.pair` and the epochs if they aren't what this server has
     /// written, and describes each problem in `findings`.
     ///
     /// # Errors
@@ -52,15 +53,18 @@ impl Store {
         if small_file::needs_repair(self.file.path(), matches, findings)? {
             self.save()?;
         }
+        self.meta.repair(disk, findings)?;
+        let (meta, logs) = (self.meta.get(), &self.dir.logs);
+        if let LogLocation::At(_) = meta.logs {
+            let matches = log_location::read_pair_id(disk, logs).map(|it| it == Some(meta.pair_id));
+            if small_file::needs_repair(&logs.join(PAIR_FILE), matches, findings)? {
+                log_location::write_pair_id(disk, logs, meta.pair_id)?;
+            }
+        }
         let Some((_, epochs)) = self.state.member else {
             return Ok(());
         };
-        let (root, dir) = (self.dir.root(), &self.dir.snapshots);
-        let matches =
-            ensemble_file::load(disk, root).map(|it| it.versions() == self.state.ensembles);
-        if small_file::needs_repair(&ensemble_file::path(root), matches, findings)? {
-            ensemble_file::store(disk, root, &self.ensembles)?;
-        }
+        let dir = &self.dir.snapshots;
         for (file, epoch) in [
             (EpochFile::Accepted, epochs.accepted),
             (EpochFile::Current, epochs.current),

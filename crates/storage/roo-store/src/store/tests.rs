@@ -563,11 +563,33 @@ fn files_from_before_an_election_are_noticed_when_they_are_copied_over_the_new_o
 }
 
 #[test]
-fn a_restart_takes_three_syncs_however_many_files_there_are() {
+fn a_restart_takes_one_sync_however_many_files_there_are() {
     let disk = member_disk();
     let before = disk.sequential_syncs();
     intact(&disk);
-    assert_eq!(disk.sequential_syncs() - before, 3);
+    assert_eq!(disk.sequential_syncs() - before, 1);
+}
+
+#[test]
+fn catching_up_with_an_unknown_epoch_takes_four_syncs() {
+    let disk = member_disk();
+    let mut server = intact(&disk);
+    let before = disk.sequential_syncs();
+    server.store.persist_epoch(EpochFile::Accepted, 4).unwrap();
+    server.write(&zxids(3, 1..=5)).unwrap();
+    server.store.meta().change(|it| it.cluster.id.id = 77);
+    server.store.persist_epoch(EpochFile::Current, 4).unwrap();
+    assert_eq!(disk.sequential_syncs() - before, 4);
+}
+
+#[test]
+fn a_second_power_failure_during_the_start_loses_no_promise() {
+    let disk = member_disk();
+    intact(&disk).adopt(3).unwrap();
+    let work = |disk: &_, (): &mut ()| Server::start(disk, MEMBER).map(drop);
+    crash_at_every_step(&disk.after_crash(Crash::Lost), work, |disk, (), _| {
+        assert_eq!(intact(disk).opened.epochs.current, 3);
+    });
 }
 
 #[test]

@@ -15,9 +15,8 @@ use crate::disk::Disk;
 use crate::epoch_file::EpochFile;
 use crate::error::StoreError;
 use crate::file_name::{Compression, SnapshotFile};
-use crate::identity::{self, Evidence, Start};
 use crate::log::writer::LogOptions;
-use crate::recovery::{self, Loader, OpenReport, Settings};
+use crate::recovery::{self, Loader, OpenReport, PlanInputs, Settings, StartPlan};
 use crate::replaced_files::{Reason, ReplacedFiles};
 use crate::sim_disk::SimDisk;
 use crate::snapshot_file::{SnapshotReader, SnapshotWriter, Trailer};
@@ -53,7 +52,6 @@ pub(crate) fn settings(member: Option<ServerId>) -> Settings {
         max_payload: MAX_PAYLOAD,
         max_unapplied_bytes: 1 << 20,
         trust_empty: false,
-        evidence: Evidence::default(),
         now: NOW,
         date: "DATE".into(),
     }
@@ -133,19 +131,19 @@ impl Server {
     /// The steps of the real server's start.
     pub(crate) fn start_with(
         disk: &Arc<dyn Disk>,
-        mut settings: Settings,
+        settings: Settings,
         mut applied: ZxidLoader,
     ) -> Result<Self, StoreError> {
         let root = Path::new(ROOT);
         let dir = DataDir::open(disk.as_ref(), root, root, true)?;
-        settings.evidence = identity::evidence(disk.as_ref(), &dir, settings.member.is_some())?;
-        let (random, now_ms) = ([1, 2], settings.now.0);
-        let mut identity = identity::check(disk.as_ref(), &dir, Start { random, now_ms })?;
-        let (store, opened) = recovery::open(disk, &dir, &settings, &mut applied)?;
-        if !identity.has_state {
-            identity.has_state = true;
-            identity::write(disk.as_ref(), root, &identity)?;
-        }
+        let inputs = PlanInputs {
+            member: settings.member,
+            random: [1, 2],
+            now: settings.now,
+            is_forced: dir.has_force_mark(disk.as_ref())?,
+        };
+        let plan = StartPlan::read(disk.as_ref(), &dir, inputs)?;
+        let (store, opened) = recovery::open(disk, &dir, &settings, plan, &mut applied)?;
         let mut history = applied.zxids;
         history.extend(opened.unapplied.iter().map(|(zxid, _)| *zxid));
         let disk = Arc::clone(disk);

@@ -18,12 +18,11 @@ const FAULTS_PER_DISK: u32 = 4;
 /// The extension of the file that stalls a disk while it exists.
 const STALLED: &str = "stalled";
 
-const SMALL_FILES: [&str; 5] = [
+const SMALL_FILES: [&str; 4] = [
     "version-2/roo.state",
     "version-2/acceptedEpoch",
     "version-2/currentEpoch",
-    "roo.identity",
-    "roo.ensemble",
+    "roo.meta",
 ];
 
 /// The history of a server's disk.

@@ -180,8 +180,10 @@ fn a_clone_saves_nothing_in_the_backup_of_production() {
     let url = format!("backup.url={}", backup.display());
     let lines = [url.as_str(), "standaloneEnabled=false"];
     let mut production = production(dir.path(), 1, &lines);
-    let used = production[0].data_dir().join("roo.backup");
-    await_true("the backup has begun", || used.exists());
+    let used = production[0].data_dir().join("roo.meta");
+    await_true("the backup has begun", || {
+        fs::read_to_string(&used).unwrap().contains("\nbackup=")
+    });
     production[0].stop().unwrap();
     let before = contents(&backup);
     let mut clone = prepare(dir.path(), 1, &lines);

@@ -37,12 +37,7 @@ fn an_unmounted_log_disk_prevents_the_start_and_loses_nothing() {
     for mount in [logs.clone(), logs.join("version-2")] {
         fs::rename(&mount, &unmounted).unwrap();
         fs::create_dir(&mount).unwrap();
-        let words = [
-            "logs",
-            "are missing",
-            "is the disk mounted?",
-            "roo.identity",
-        ];
+        let words = ["logs", "are missing", "is the disk mounted?", "roo recover"];
         assert_refused(dir.path(), &words);
         fs::remove_dir_all(&mount).unwrap();
         fs::rename(&unmounted, &mount).unwrap();
@@ -55,8 +50,9 @@ fn only_logs_that_begin_with_the_first_transaction_need_no_snapshot() {
     let dir = configured("");
     create(dir.path(), "/a");
     let data = dir.path().join("data");
-    // Apache's server has no such file.
-    fs::remove_file(data.join("roo.identity")).unwrap();
+    // Apache's server has no such files.
+    fs::remove_file(data.join("version-2/roo.state")).unwrap();
+    fs::remove_file(data.join("roo.meta")).unwrap();
     let remove = |prefix: &str| {
         for entry in fs::read_dir(data.join("version-2")).unwrap() {
             let entry = entry.unwrap();
@@ -81,19 +77,19 @@ fn a_forgotten_log_directory_can_be_set_later() {
     configure(dir.path(), &logs);
     create(dir.path(), "/a");
     // Apache's server has no such files.
-    fs::remove_file(data.join("roo.identity")).unwrap();
-    fs::remove_file(dir.path().join("logs/version-2/roo.identity")).unwrap();
+    fs::remove_file(data.join("roo.meta")).unwrap();
+    fs::remove_file(dir.path().join("logs/version-2/roo.pair")).unwrap();
     fs::remove_file(data.join("version-2/roo.state")).unwrap();
     configure(dir.path(), "");
     let errors = Server::of(dir.path()).stop().err;
     let found = data.join("version-2/snapshot.0");
-    let advice = format!("all snapshots newer than {}", found.display());
+    let advice = format!("only a copy of {}", found.display());
     assert!(errors.contains(&advice), "{errors}");
 
     create(dir.path(), "/b");
     // This start writes a newer snapshot.
     create(dir.path(), "/c");
-    fs::remove_file(data.join("roo.identity")).unwrap();
+    fs::remove_file(data.join("roo.meta")).unwrap();
     for file in fs::read_dir(data.join("version-2")).unwrap() {
         let file = file.unwrap().path();
         if file != found {

@@ -94,7 +94,7 @@ fn a_standalone_server_goes_on_after_the_last_zxid_of_an_epoch() {
     fs::remove_dir_all(&files).unwrap();
     fs::create_dir(&files).unwrap();
     fs::rename(kept, files.join("snapshot.4fffffffb")).unwrap();
-    fs::remove_file(data.join("roo.identity")).unwrap();
+    fs::remove_file(data.join("roo.meta")).unwrap();
     // It was in an ensemble before.
     for name in ["acceptedEpoch", "currentEpoch"] {
         fs::write(files.join(name), "4").unwrap();

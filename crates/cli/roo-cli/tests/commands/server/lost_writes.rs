@@ -4,7 +4,7 @@ use std::fs;
 use std::path::{Path, PathBuf};
 
 use roo_store::disk::OsDisk;
-use roo_store::identity;
+use roo_store::meta;
 use roo_testkit::cluster::{Cluster, Member};
 use roo_testkit::servers::metric_of;
 use roo_testkit::session::Session;
@@ -47,8 +47,12 @@ fn diverge(dir: &Path, lines: &[&str], removed: &str, writes: usize) -> Cluster 
     let mut cluster = cluster(&dir.join("cluster"), 3, lines);
     write(&cluster[0], "old", 10);
     for member in &cluster.members {
-        let read = || identity::read(&OsDisk, member.data_dir()).unwrap().unwrap();
-        await_true("the history is settled", || read().is_settled);
+        let read = || {
+            meta::Meta::read(&OsDisk, member.data_dir())
+                .unwrap()
+                .unwrap()
+        };
+        await_true("the history is settled", || read().cluster.id.is_settled);
     }
     cluster[0].stop().unwrap();
     cluster.kill_all().unwrap();

@@ -63,7 +63,7 @@ fn a_server_with_its_own_data_does_not_adopt_that_of_an_ensemble() {
     ended.assert_code(3);
     for words in [
         "another history",
-        "version-2 and roo.identity",
+        "roo recover --rejoin",
         "start this one first",
     ] {
         ended.assert_err(words);
@@ -79,8 +79,9 @@ fn a_server_with_its_own_data_does_not_adopt_that_of_an_ensemble() {
 fn data_that_may_belong_to_the_ensemble_is_replaced_and_backed_up() {
     let dir = tempfile::tempdir().unwrap();
     let (one, list) = (own_data(dir.path()), list());
-    // Apache ZooKeeper doesn't create this file.
-    fs::remove_file(one.join("data/roo.identity")).unwrap();
+    // Apache ZooKeeper doesn't create these files.
+    fs::remove_file(one.join("data/version-2/roo.state")).unwrap();
+    fs::remove_file(one.join("data/roo.meta")).unwrap();
     let _others = new_ensemble(dir.path(), &list);
     prepare(&one, 1, &list);
     // Two more old copies than the server keeps; one of them cannot be deleted.
@@ -99,7 +100,7 @@ fn data_that_may_belong_to_the_ensemble_is_replaced_and_backed_up() {
     ended.assert_err(&removal);
     let earlier = "cannot remove files that were put aside earlier";
     ended.assert_err(earlier);
-    let identity = fs::read_to_string(one.join("data/roo.identity")).unwrap();
+    let identity = fs::read_to_string(one.join("data/roo.meta")).unwrap();
     assert!(!identity.contains("found="), "{identity}");
     let entries = fs::read_dir(one.join("data")).unwrap();
     let mut kept = entries.map(|entry| entry.unwrap().path()).filter(|path| {

@@ -81,7 +81,7 @@ fn a_standalone_server_repairs_each_kind_of_file() {
     let state = data.join("version-2/roo.state");
     Damage::FlippedBit(1050).apply(&state).unwrap();
     await_repairs(&server, 3);
-    fs::remove_file(data.join("roo.identity")).unwrap();
+    fs::remove_file(data.join("roo.meta")).unwrap();
     await_repairs(&server, 4);
     write(server.address, "c", 20);
     fs::remove_file(files_by_zxid(&data, "log").unwrap().pop().unwrap()).unwrap();

@@ -1,3 +1,4 @@
+use std::io::ErrorKind;
 use std::path::Path;
 
 use roo_proto::ids::WallTime;
@@ -5,16 +6,18 @@ use roo_proto::ids::WallTime;
 use super::*;
 use crate::data_dir::FORCE_FILE;
 use crate::disk::SECTOR;
+use crate::disk::layer::Operation;
 use crate::encryption::tests::disks;
 use crate::health::MAX_FINDINGS;
 use crate::predecessors::Predecessors;
 use crate::sim_disk::{Crash, SimDisk};
 use crate::testing::faults::{Fault, content, crash_at_every_step, edit, overwrite, used_len};
+use crate::testing::hooked_disk::hooked;
 use crate::testing::server::{
     MEMBER, NOW, ROOT, STANDALONE, Server, ZxidLoader, path, settings, whole_history, zxids,
 };
 use crate::testing::{log_writer, record};
-use crate::{identity, small_file};
+use crate::{meta, state_file};
 
 const LAST: Zxid = Zxid::new(2, 10);
 /// The length of a plain record.
@@ -286,6 +289,90 @@ fn a_copy_is_recovering_unless_it_is_standalone() {
     assert_eq!(other.cause(), Some(Cause::Copy));
 }
 
+#[test]
+fn only_a_copy_of_a_running_server_may_end_before_its_marks() {
+    for member in [MEMBER, STANDALONE] {
+        for was_running in [true, false] {
+            let disk = disk_of(member);
+            if was_running {
+                Server::on(&disk, member);
+            }
+            disk.move_to("backup");
+            edit(&disk, "log.200000006", |bytes| {
+                bytes[100 + 2 * RECORD..].fill(0)
+            });
+            let opened = Server::start(&shared(&disk), member).map(|it| it.opened);
+            let awaited = opened.ok().map(|it| {
+                assert_eq!((it.original_last, it.witnessed.len()), (Some(LAST), 0));
+                it.recovering
+                    .map_or(it.replayed.last, |it| it.highest_known_position.zxid)
+            });
+            let expected = if was_running {
+                Some(Zxid::new(2, 7))
+            } else {
+                member.and(Some(LAST))
+            };
+            assert_eq!(awaited, expected);
+        }
+    }
+}
+
+#[test]
+fn logs_and_snapshots_alone_are_a_copy() {
+    for (member, expected) in [(MEMBER, Some(Cause::Copy)), (STANDALONE, None)] {
+        let disk = disk_of(member);
+        for name in [state_file::NAME, "acceptedEpoch", "currentEpoch"] {
+            remove(&disk, name);
+        }
+        let work = |disk: &_, (): &mut ()| Server::start(disk, member).map(drop);
+        crash_at_every_step(&disk, work, |disk, (), _| {
+            let server = Server::on(disk, member);
+            assert_eq!(
+                (server.cause(), server.history),
+                (expected, whole_history())
+            );
+        });
+    }
+}
+
+#[test]
+fn either_metadata_file_restores_the_cluster_id_and_the_membership() {
+    let original = SimDisk::new();
+    let (mut server, old) = Server::with_history(&original, MEMBER);
+    server.store.meta().change(|it| it.cluster.id.id = 77);
+    server.activate(3).unwrap();
+    for file in [Path::new(ROOT).join(meta::NAME), path(state_file::NAME)] {
+        for fault in Fault::ALL {
+            let damaged = fault.apply(&original.after_kill(), &old, &file).unwrap();
+            let server = Server::start(&damaged, MEMBER).unwrap();
+            let cluster = server.store.meta().get().cluster;
+            assert_eq!(
+                (cluster.id.id, cluster.ensembles.active.unwrap().version),
+                (77, 3)
+            );
+            assert_eq!(server.cause().is_none(), file.ends_with(meta::NAME));
+        }
+    }
+}
+
+#[test]
+fn a_full_disk_does_not_end_the_start_and_the_next_one_writes_the_files() {
+    let disk = disk_of(STANDALONE);
+    make_apaches(&disk);
+    let full = hooked(&disk, |operation| match operation {
+        Operation::Sync(path) if meta::is_staged(path) => Err(ErrorKind::StorageFull.into()),
+        _ => Ok(()),
+    });
+    for (disk, has_room) in [(full, false), (shared(&disk), true)] {
+        assert_eq!(
+            Server::start(&disk, STANDALONE).unwrap().history,
+            whole_history()
+        );
+        let found = meta::Meta::read(disk.as_ref(), Path::new(ROOT)).unwrap();
+        assert_eq!(found.is_some(), has_room);
+    }
+}
+
 /// Calls `check` with each fault of each file, plain and encrypted.
 fn for_each_fault(member: Option<ServerId>, check: impl Fn(&SimDisk, &Arc<dyn Disk>)) {
     let mut cells = 0;
@@ -316,7 +403,13 @@ fn a_member_with_any_fault_in_any_file_has_everything_or_is_recovering() {
             None => {
                 assert_eq!(server.history, whole_history());
                 assert_eq!((epochs.accepted, epochs.current), (2, 2));
-                assert_eq!(server.store.ensembles.versions().active, Some(2));
+                assert_eq!(
+                    meta::read_ensembles(disk, Path::new(ROOT))
+                        .active
+                        .unwrap()
+                        .version,
+                    2
+                );
             }
             Some(Recovering {
                 highest_known_position: had,
@@ -509,9 +602,7 @@ fn a_wrong_digest_is_a_doubt_unless_another_program_wrote_it_for_a_standalone_se
 
 fn make_apaches(disk: &SimDisk) {
     remove(disk, state_file::NAME);
-    for name in [identity::FILE, ensemble_file::NAME] {
-        small_file::remove(disk, &Path::new(ROOT).join(name)).unwrap();
-    }
+    small_file::remove(disk, &Path::new(ROOT).join(meta::NAME)).unwrap();
 }
 
 #[test]
@@ -545,6 +636,7 @@ fn a_directory_of_version_0_3_0_opens_without_a_recovery() {
     let (disk, root) = (SimDisk::new(), Path::new(ROOT));
     // This leaves an empty snapshot in the format of these tests.
     drop(Server::on(&disk, MEMBER));
+    make_apaches(&disk);
     let source = Path::new(env!("CARGO_MANIFEST_DIR")).join("testdata/member-0.3.0");
     for name in [
         "roo.identity",
@@ -569,10 +661,11 @@ fn a_directory_of_version_0_3_0_opens_without_a_recovery() {
     assert_eq!((server.cause(), server.opened.epochs.current), (None, 2));
     assert_eq!(server.history, [zxids(1, 1..=3), zxids(2, 1..=3)].concat());
     assert_eq!(server.store.health().findings, []);
-    let identity = identity::read(&disk, root).unwrap().unwrap();
-    assert_eq!(identity.cluster_id, 0x2f5b_82a2_32c4_ce91);
-    let ensembles = ensemble_file::load(&disk, root).unwrap();
-    assert_eq!(ensembles.active.unwrap().members.len(), 3);
+    let cluster = meta::Meta::read(&disk, root).unwrap().unwrap().cluster;
+    assert_eq!(cluster.id.id, 0x2f5b_82a2_32c4_ce91);
+    assert_eq!(cluster.ensembles.active.unwrap().members.len(), 3);
+    let names = Vec::from_iter(disk.list(root).unwrap().into_iter().map(|it| it.name));
+    assert_eq!(names, [meta::NAME, "version-2"]);
 }
 
 #[test]

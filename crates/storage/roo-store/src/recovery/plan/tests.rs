@@ -1,22 +1,56 @@
+use std::io;
 use std::ops::RangeInclusive;
+use std::path::Path;
+use std::sync::Arc;
+
+use roo_proto::ids::Zxid;
 
 use super::*;
+use crate::log::writer::LogOptions;
+use crate::log_location::{PAIR_FILE, require_apaches_logs};
+use crate::meta::{CLOCK_SET_MS, MAX_MOVES, assign_cluster_id, has_served};
+use crate::recovery::open::save_metadata;
 use crate::sim_disk::{Crash, SimDisk};
+use crate::small_file;
+use crate::store::Store;
+use crate::testing::faults::Fault;
 use crate::testing::{data_dir, disk_with, record};
 
 const DAY_MS: i64 = 86_400_000;
 
-fn start(now_ms: i64) -> Start {
-    Start {
+fn inputs(now_ms: i64) -> PlanInputs {
+    PlanInputs {
+        member: None,
         random: [1000 + now_ms.unsigned_abs(), 2000 + now_ms.unsigned_abs()],
-        now_ms: CLOCK_SET_MS + now_ms,
+        now: WallTime(CLOCK_SET_MS + now_ms),
+        is_forced: false,
     }
 }
 
-fn open(disk: &SimDisk, data: &str, logs: &str, now_ms: i64) -> Result<Identity, StoreError> {
+/// A start that doesn't read the history, because these tests' logs and snapshots are empty files.
+fn start(disk: &SimDisk, data: &str, logs: &str, now_ms: i64) -> Result<Store, StoreError> {
     let dir = DataDir::open(disk, Path::new(data), Path::new(logs), true)?;
-    evidence(disk, &dir, false)?;
-    check(disk, &dir, start(now_ms))
+    let plan = StartPlan::read(disk, &dir, inputs(now_ms))?;
+    let (shared, state) = (Arc::new(disk.clone()) as _, StoredState::default());
+    let mut store = Store::new(
+        &shared,
+        &dir,
+        LogOptions::default(),
+        0,
+        state,
+        plan.meta,
+        Zxid::ZERO,
+    );
+    save_metadata(&mut store, disk, &dir, &plan.logs)?;
+    Ok(store)
+}
+
+fn open(disk: &SimDisk, data: &str, logs: &str, now_ms: i64) -> Result<Meta, StoreError> {
+    Ok(start(disk, data, logs, now_ms)?.meta().get())
+}
+
+fn plan(disk: &SimDisk, logs: &str) -> StartPlan {
+    StartPlan::read(disk, &data_dir(disk, logs), inputs(3)).unwrap()
 }
 
 fn put(disk: &SimDisk, path: &str) {
@@ -51,7 +85,7 @@ fn an_identity_stays_as_it_is() {
         let first = open(&disk, "/d", logs, 1).unwrap();
         assert_eq!(
             (
-                first.cluster_id,
+                first.cluster.id.id,
                 first.since_ms,
                 first.newest_inherited_file
             ),
@@ -59,9 +93,9 @@ fn an_identity_stays_as_it_is() {
         );
         put(&disk, "/d/version-2/snapshot.5");
         put(&disk, &format!("{logs}/version-2/log.6"));
-        let steps = disk.steps();
-        assert_eq!(open(&disk, "/d", logs, 7).unwrap(), first);
-        assert_eq!(disk.steps(), steps, "nothing is written");
+        let mut second = open(&disk, "/d", logs, 7).unwrap();
+        second.cluster.generation -= 1;
+        assert_eq!(second, first);
     }
 }
 
@@ -95,7 +129,7 @@ fn the_logs_of_a_member_of_apaches_ensemble_are_required() {
         );
     }
     require("/l").unwrap();
-    for ours in ["/d/roo.lock", "/d/roo.identity"] {
+    for ours in ["/d/roo.lock", "/d/roo.meta"] {
         put(&disk, ours);
         require("/d").unwrap();
         remove(&disk, ours);
@@ -107,21 +141,25 @@ fn the_logs_of_a_member_of_apaches_ensemble_are_required() {
 fn a_log_disk_that_is_not_mounted_ends_the_start() {
     let disk = split();
     remove(&disk, "/l/version-2/log.1");
-    remove(&disk, "/l/version-2/roo.identity");
+    remove(&disk, "/l/version-2/roo.pair");
     let error = refusal(&disk, "/d", "/l");
     assert!(error.starts_with("/l: the logs that belong to the snapshots in /d are missing"));
     assert!(error.contains("is the disk mounted?"), "{error}");
     // The error says how to confirm that this is intended.
-    assert!(error.contains("delete /d/roo.identity"), "{error}");
-    remove(&disk, "/d/roo.identity");
-    open(&disk, "/d", "/l", 3).unwrap();
+    assert!(error.contains("run `roo recover`"), "{error}");
+    let forced = PlanInputs {
+        is_forced: true,
+        ..inputs(3)
+    };
+    let plan = StartPlan::read(&disk, &data_dir(&disk, "/l"), forced).unwrap();
+    assert_eq!(plan.recovery_reasons[0].1.to_string(), error);
 }
 
 #[test]
 fn snapshots_that_are_missing_end_the_start() {
     let disk = split();
     remove(&disk, "/d/version-2/snapshot.0");
-    remove(&disk, "/d/roo.identity");
+    remove(&disk, "/d/roo.meta");
     let error = refusal(&disk, "/d", "/l");
     assert!(error.starts_with("/d: the snapshots that belong to the logs in /l are missing"));
     // The operator emptied the directory so that the ensemble fills it again.
@@ -169,9 +207,9 @@ fn moved(with_identity: bool) -> SimDisk {
     disk.create_dir_all(Path::new("/m/version-2")).unwrap();
     put(&disk, "/m/version-2/log.1");
     if with_identity {
-        let path = Path::new("/l/version-2/roo.identity");
-        let copy = small_file::read(&disk, path, MAX_CONTENT).unwrap().unwrap();
-        small_file::replace(&disk, Path::new("/m/version-2/roo.identity"), &copy).unwrap();
+        let path = Path::new("/l/version-2/roo.pair");
+        let copy = small_file::read(&disk, path, 100).unwrap().unwrap();
+        small_file::replace(&disk, Path::new("/m/version-2/roo.pair"), &copy).unwrap();
     }
     for _ in 0..2 {
         open(&disk, "/d", "/m", 5).unwrap();
@@ -200,8 +238,8 @@ fn a_directory_without_logs_is_refused_wherever_it_was_copied_from() {
     let disk = moved(true);
     remove(&disk, "/m/version-2/log.1");
     disk.rename(
-        Path::new("/m/version-2/roo.identity"),
-        Path::new("/l/version-2/roo.identity"),
+        Path::new("/m/version-2/roo.pair"),
+        Path::new("/l/version-2/roo.pair"),
     )
     .unwrap();
     remove(&disk, "/l/version-2/log.1");
@@ -234,7 +272,7 @@ fn a_crash_while_the_logs_move_does_not_end_the_next_start() {
     for step in 0.. {
         let disk = split();
         disk.create_dir_all(Path::new("/m/version-2")).unwrap();
-        for name in ["log.1", FILE] {
+        for name in ["log.1", PAIR_FILE] {
             let [from, to] = ["/l", "/m"].map(|dir| Path::new(dir).join("version-2").join(name));
             disk.rename(&from, &to).unwrap();
         }
@@ -269,7 +307,7 @@ fn a_copy_counts_as_new_and_a_restart_does_not() {
         (copy.since_ms, copy.newest_inherited_file),
         (CLOCK_SET_MS + 9 * DAY_MS, Some(Zxid(9)))
     );
-    assert_eq!(copy.cluster_id, restarted.cluster_id);
+    assert_eq!(copy.cluster.id.id, restarted.cluster.id.id);
 }
 
 #[test]
@@ -355,28 +393,44 @@ fn a_crash_at_any_step_of_a_first_start_does_not_end_the_next() {
 }
 
 #[test]
-fn a_full_disk_does_not_end_the_start_and_the_next_one_writes_the_file() {
-    for logs in ["/d", "/l"] {
-        let disk = disk_with(&["/d/version-2", "/l/version-2"]);
-        put(&disk, "/d/version-2/snapshot.5");
-        for step in 0..12 {
-            disk.fail_from(disk.steps() + step, io::ErrorKind::StorageFull);
-            open(&disk, "/d", logs, 1).unwrap();
+fn invalid_content_is_reported_with_the_name_of_the_file_and_replaced() {
+    for text in ["", "history=x\n", "pair=\n", "\0\0\0"] {
+        for path in ["/d/roo.meta", "/l/version-2/roo.pair"] {
+            for content in [text.into(), small_file::with_checksum(text)] {
+                let disk = split();
+                small_file::replace(&disk, Path::new(path), &content).unwrap();
+                let found = plan(&disk, "/l").repaired;
+                assert!(
+                    found[0].starts_with(&format!("{path} is damaged")),
+                    "{found:?}"
+                );
+                assert_eq!(open(&disk, "/d", "/l", 4).unwrap().cluster.id.id, 1001);
+                assert!(plan(&disk, "/l").repaired.is_empty());
+            }
         }
-        let disk = disk.after_kill();
-        let identity = open(&disk, "/d", logs, 2).unwrap();
-        assert_eq!(read(&disk, Path::new("/d")).unwrap(), Some(identity));
     }
 }
 
 #[test]
-fn invalid_content_is_refused_with_the_name_of_the_file() {
-    for text in ["", "history=x\n", "pair=\n", "\0\0\0"] {
-        for path in ["/d/roo.identity", "/l/version-2/roo.identity"] {
-            let disk = split();
-            small_file::replace(&disk, Path::new(path), text.as_bytes()).unwrap();
-            let error = refusal(&disk, "/d", "/l");
-            assert!(error.starts_with(&format!("{path} is damaged")), "{error}");
+fn a_later_format_is_refused_instead_of_being_repaired() {
+    let (disk, content) = (split(), small_file::with_checksum("format=2\n"));
+    small_file::replace(&disk, Path::new("/d/roo.meta"), &content).unwrap();
+    assert!(refusal(&disk, "/d", "/l").contains("it has format 2"));
+}
+
+#[test]
+fn a_running_server_writes_damaged_files_again() {
+    for fault in [Fault::FlippedBit, Fault::Removed] {
+        for file in ["/d/roo.meta", "/l/version-2/roo.pair"].map(Path::new) {
+            let disk = SimDisk::new();
+            let mut store = start(&disk, "/d", "/l", 1).unwrap();
+            let before = disk.files();
+            fault.apply(&disk, &disk, file).unwrap();
+            let mut found = Vec::new();
+            for _ in 0..2 {
+                store.repair_small_files(&mut found).unwrap();
+                assert_eq!((found.len(), &disk.files()), (1, &before));
+            }
         }
     }
 }
@@ -400,33 +454,17 @@ fn with_newest_log(logs: &str) -> SimDisk {
 }
 
 #[test]
-fn the_evidence_shows_a_copy() {
+fn a_copy_is_noticed_with_or_without_the_metadata_files() {
     for logs in ["/d", "/l"] {
         let disk = with_newest_log(logs);
-        let dir = data_dir(&disk, logs);
-        let found = evidence(&disk, &dir, false).unwrap();
-        assert!(!found.is_copy && !found.is_missing && !found.had_state);
+        put(&disk, "/d/version-2/snapshot.100000000");
+        assert!(!plan(&disk, logs).is_copy);
         disk.move_to("backup");
-        assert!(evidence(&disk, &dir, false).unwrap().is_copy);
-        remove(&disk, "/d/roo.identity");
-        assert!(evidence(&disk, &dir, false).unwrap().is_missing);
-    }
-}
-
-#[test]
-fn a_damaged_file_is_only_replaced_for_a_repair() {
-    for path in ["/d/roo.identity", "/l/version-2/roo.identity"].map(Path::new) {
-        let disk = split();
-        let dir = data_dir(&disk, "/l");
-        // In the comment, which only the checksum covers.
-        disk.flip(path, small_file::CHECKSUM_LEN + 5, 1);
-        let before = disk.files();
-        assert_eq!(evidence(&disk, &dir, false).unwrap_err().path(), path);
-        assert_eq!(disk.files(), before);
-        let damage = evidence(&disk, &dir, true).unwrap().damage;
-        assert_eq!(damage.unwrap().path(), path);
-        check(&disk, &dir, start(3)).unwrap();
-        open(&disk, "/d", "/l", 4).unwrap();
+        assert!(plan(&disk, logs).is_copy);
+        for file in ["/d/version-2/roo.state", "/d/roo.meta"] {
+            remove(&disk, file);
+            assert!(plan(&disk, logs).is_copy);
+        }
     }
 }
 
@@ -438,9 +476,9 @@ fn a_copy_of_the_logs_that_ends_earlier_is_refused() {
         disk.create_dir_all(&copy).unwrap();
         log(&disk, logs, 1..=4);
         log(&disk, logs, 5..=7);
-        let path = Path::new("/l/version-2/roo.identity");
-        let pair = small_file::read(&disk, path, MAX_CONTENT).unwrap().unwrap();
-        small_file::replace(&disk, &copy.join(FILE), &pair).unwrap();
+        let path = Path::new("/l/version-2/roo.pair");
+        let pair = small_file::read(&disk, path, 100).unwrap().unwrap();
+        small_file::replace(&disk, &copy.join(PAIR_FILE), &pair).unwrap();
         let error = refusal(&disk, "/d", logs);
         let expected =
             format!("{logs}: the newest logs of this server are missing; it had them in /l");
@@ -455,10 +493,13 @@ fn restored_data_starts_a_new_history_wherever_the_logs_are() {
     for logs in ["/d", "/l"] {
         let disk = disk_with(&["/d/version-2"]);
         put(&disk, "/d/version-2/snapshot.5");
-        assign_cluster_id(&disk, Path::new("/d"), Zxid(5), 77, start(1)).unwrap();
+        assign_cluster_id(&disk, Path::new("/d"), Zxid(5), 77, inputs(1).now).unwrap();
         for now_ms in [2, 3] {
             let identity = open(&disk, "/d", logs, now_ms).unwrap();
-            assert_eq!((identity.cluster_id, identity.is_settled), (77, true));
+            assert_eq!(
+                (identity.cluster.id.id, identity.cluster.id.is_settled),
+                (77, true)
+            );
         }
     }
 }
@@ -466,33 +507,35 @@ fn restored_data_starts_a_new_history_wherever_the_logs_are() {
 #[test]
 fn a_renewed_file_still_says_that_there_was_a_state_file() {
     let disk = split();
-    disk.flip(Path::new("/d/roo.identity"), 40, 1);
-    let dir = data_dir(&disk, "/l");
-    assert!(evidence(&disk, &dir, true).unwrap().damage.is_some());
-    // The start may be interrupted before or after `check`.
-    assert!(evidence(&disk, &dir, true).unwrap().damage.is_some());
-    check(&disk, &dir, start(3)).unwrap();
-    assert!(evidence(&disk, &dir, true).unwrap().had_state);
+    disk.flip(Path::new("/d/roo.meta"), 40, 1);
+    put(&disk, "/d/version-2/currentEpoch");
+    remove(&disk, "/d/version-2/roo.state");
+    // The start may be interrupted when it has written only `roo.meta`.
+    let plan = plan(&disk, "/l");
+    assert!(plan.meta.has_state && plan.has_lost_membership);
 }
 
 #[test]
 fn only_a_members_own_directory_has_served() {
-    let served = |epoch: &str, change: fn(&mut Identity)| {
+    let served = |epoch: &str, change: fn(&mut Meta)| {
         let disk = SimDisk::new();
-        let mut identity = open(&disk, "/d", "/d", 1).unwrap();
-        identity.is_settled = true;
-        change(&mut identity);
-        write(&disk, Path::new("/d"), &identity).unwrap();
+        let store = start(&disk, "/d", "/d", 1).unwrap();
+        store.meta().change(|it| it.cluster.id.is_settled = true);
+        store.meta().change(change);
+        store.meta().save().unwrap();
         let path = Path::new("/d/version-2/acceptedEpoch");
         small_file::replace(&disk, path, epoch.as_bytes()).unwrap();
         has_served(&disk, Path::new("/d"))
     };
-    let restored: fn(&mut Identity) = |it| it.newest_inherited_file = Some(Zxid::new(5, 0));
+    let restored: fn(&mut Meta) = |it| it.newest_inherited_file = Some(Zxid::new(5, 0));
     assert!(served("5", |_| {}));
     assert!(served("6", restored));
     assert!(!served("5", restored));
     assert!(!served("0", |_| {}), "standalone");
     assert!(!served("x", |_| {}), "damaged");
-    assert!(!served("5", |it| it.is_settled = false), "refused");
+    assert!(
+        !served("5", |it| it.cluster.id.is_settled = false),
+        "refused"
+    );
     assert!(!served("5", |it| it.file_id.push('0')), "copied");
 }
