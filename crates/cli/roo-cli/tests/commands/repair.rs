@@ -244,7 +244,7 @@ fn repeated_damage_is_a_failing_disk_and_ends_the_repairs() {
     let home = three.home(1);
     let damage = || {
         Damage::FlippedBit(40)
-            .apply(&home.join("data/roo.meta"))
+            .apply(&home.join("data/version-2/snapshot.0"))
             .unwrap()
     };
     three.start(1).stop();
