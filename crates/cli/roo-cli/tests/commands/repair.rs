@@ -267,8 +267,6 @@ fn repeated_damage_is_a_failing_disk_and_ends_the_repairs() {
     let output = Output::of(&mut with_config("server", &home));
     output.assert_code(3);
     output.assert_err("found damage 10 times within an hour");
-    // Even the start that failed has replaced this file.
-    damage();
     let texts = ["the server has given up", "replace the disk"];
     recover(&home, &[]).assert_all(6, &texts);
 }
