@@ -351,6 +351,7 @@ pub fn config(me: ServerId, options: &Options) -> Config {
         max_notification_ms: options.max_notification_ms,
         connect_retry_ms: options.connect_retry_ms,
         commit_log_count: options.commit_log_count,
+        max_unsynced_bytes: 64 << 20,
         commit_log_bytes: usize::MAX,
         force_snapshot_sync: options.force_snapshot_sync,
         reconfig_enabled: options.reconfigurations > 0,

@@ -113,6 +113,7 @@ fn zab(me: ServerId, listed: Option<Arc<Ensemble>>) -> Zab {
         max_notification_ms: 60_000,
         connect_retry_ms: 100,
         commit_log_count: 500,
+        max_unsynced_bytes: 64 << 20,
         commit_log_bytes: 1 << 20,
         force_snapshot_sync: false,
         reconfig_enabled: false,

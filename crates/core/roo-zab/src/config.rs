@@ -41,6 +41,8 @@ pub struct Config {
     pub commit_log_count: usize,
     /// Limit on the total size of the committed proposals in memory, in bytes.
     pub commit_log_bytes: usize,
+    /// How many bytes of records a leader's commits may be ahead of its own disk. They wait in memory.
+    pub max_unsynced_bytes: usize,
     /// Whether every learner gets a snapshot (`forceSnapshotSync`).
     pub force_snapshot_sync: bool,
     /// Whether clients can change the ensemble at run time (`reconfigEnabled`).

@@ -21,8 +21,6 @@ use crate::message::{LinkId, Proposal};
 
 /// The backlog of unsynced records is measured in chunks of this many bytes.
 const CHUNK_BYTES: usize = 8 << 20;
-/// How many chunks a leader's commits may be ahead of its own disk.
-const MAX_UNSYNCED_CHUNKS: usize = 8;
 
 /// This server's history and epochs.
 #[derive(Clone, Debug)]
@@ -163,15 +161,15 @@ impl Log {
 
     /// Whether the backlog of unsynced records is too large. If so, a leader waits for its own
     /// disk before it commits more.
-    pub(crate) fn is_backlogged(&self) -> bool {
-        self.unsynced_chunk_ends.len() >= MAX_UNSYNCED_CHUNKS
+    pub(crate) fn is_backlogged(&self, config: &Config) -> bool {
+        self.unsynced_chunk_ends.len() >= config.max_unsynced_bytes / CHUNK_BYTES
     }
 
     /// The zxid at which the records that wait for the disk reach half of the limit of
     /// [`Self::is_backlogged`]; `None` if there are fewer.
-    pub(crate) fn half_backlog_zxid(&self) -> Option<Zxid> {
+    pub(crate) fn half_backlog_zxid(&self, config: &Config) -> Option<Zxid> {
         self.unsynced_chunk_ends
-            .get(MAX_UNSYNCED_CHUNKS / 2 - 1)
+            .get((config.max_unsynced_bytes / CHUNK_BYTES / 2).saturating_sub(1))
             .copied()
     }
 

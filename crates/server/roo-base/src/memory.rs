@@ -46,6 +46,13 @@ impl Memory {
         self.limit / 4 * 3
     }
 
+    /// How many bytes of committed records may wait for a leader's disk: the quarter of the limit that
+    /// the tree can't take, but between 64 MiB and 2 GiB.
+    #[must_use]
+    pub fn max_unsynced_bytes(&self) -> usize {
+        usize::try_from((self.limit / 4).clamp(64 << 20, 2 << 30)).unwrap_or(usize::MAX)
+    }
+
     /// The size in bytes of each memory budget of the HTTP API, such as the one for request bodies:
     /// 1/16 of the limit, or 8 times `request_bytes` (the maximum size of a request) if that is
     /// more, clamped to [`limits::API_MEMORY_BYTES`].

@@ -121,7 +121,8 @@ impl Leader {
             };
             // The followers can commit without this server's disk. Without a limit, the records
             // that wait for that disk would fill the memory.
-            let must_wait = server.log.is_backlogged() && server.log.durable < proposal.zxid;
+            let must_wait =
+                server.log.is_backlogged(&server.config) && server.log.durable < proposal.zxid;
             if must_wait || !self.is_acknowledged(proposal.zxid, server) {
                 break;
             }

@@ -223,7 +223,7 @@ impl Leader {
             && self.learners.values().any(LearnerLink::awaits_log);
         let is_far_ahead = server
             .log
-            .half_backlog_zxid()
+            .half_backlog_zxid(config)
             .is_some_and(|at| learner.acked >= at);
         let min_ms = learner.election_ms().max(config.heartbeat_timeout_ms);
         learner.is_responsive(server)

@@ -250,6 +250,7 @@ pub(crate) fn config(me: ServerId) -> Config {
         max_notification_ms: 2_000,
         connect_retry_ms: 20,
         commit_log_count: 500,
+        max_unsynced_bytes: 64 << 20,
         commit_log_bytes: 1 << 20,
         force_snapshot_sync: false,
         reconfig_enabled: false,

@@ -6,6 +6,7 @@ use std::sync::Arc;
 use std::sync::mpsc::Sender;
 use std::time::Duration;
 
+use roo_base::memory::Memory;
 use roo_config::ServerConfig;
 use roo_config::ensemble::EnsembleConfig;
 use roo_node::membership::with_configured_servers;
@@ -80,6 +81,7 @@ pub fn zab_config(config: &ServerConfig, member: &EnsembleConfig) -> ZabConfig {
         connect_retry_ms: member.leader_connect_delay_during_retry_ms,
         commit_log_count: member.commit_log_count,
         commit_log_bytes: COMMIT_LOG_BYTES,
+        max_unsynced_bytes: Memory::new(config.memory_limit_bytes).max_unsynced_bytes(),
         force_snapshot_sync: member.force_snapshot_sync,
         reconfig_enabled: config.reconfig_enabled,
         last_counter: u32::MAX - member.initial_counter,

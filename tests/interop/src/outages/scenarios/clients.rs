@@ -14,7 +14,7 @@ use crate::outages::trial::{MAX_PAUSE, Trial, pipeline};
 /// The memory of a small container, and the limit that RooKeeper derives from it. Apache ZooKeeper
 /// ignores the setting.
 const CONTAINER_MB: u64 = 256;
-const SMALL_MEMORY: &[&str] = &["memoryLimitBytes=204800000"];
+pub(super) const SMALL_MEMORY: &[&str] = &["memoryLimitBytes=204800000"];
 
 /// These scenarios compete for the machine's CPUs and disk, so their pauses vary more.
 const BUSY: Scenario = Scenario {

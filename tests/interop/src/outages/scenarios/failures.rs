@@ -203,7 +203,6 @@ pub(super) const SCENARIOS: &[Scenario] = &[
         name: "catch-up-sync-1s",
         description: "the quorum needs a server that must start and catch up, and syncs take 1 s",
         script: catch_up_with_slow_syncs,
-        is_open: true,
         goals: &[NoExpiry],
         session_ms: 30_000,
         ..Scenario::DEFAULT
@@ -228,8 +227,16 @@ pub(super) const SCENARIOS: &[Scenario] = &[
     Scenario {
         name: "disk-backlog",
         description: "the leader's disk hangs while 400 MB are written",
-        script: disk_hangs,
-        is_open: true,
+        script: |trial| disk_hangs(trial, 1_000),
+        settings: &["memoryLimitBytes=4000000000"],
+        ..Scenario::HARMLESS
+    },
+    Scenario {
+        name: "backlog-full",
+        description: "the same with little memory",
+        script: |trial| disk_hangs(trial, 200),
+        settings: super::clients::SMALL_MEMORY,
+        is_in_apache: false,
         goals: &[Elections(1), SurvivorsUnaffected, NoExpiry],
         ..FAILOVER
     },
@@ -336,7 +343,7 @@ fn slow_snapshot(trial: &mut Trial) -> Result<()> {
     trial.cluster.start(LAST)
 }
 
-fn disk_hangs(trial: &mut Trial) -> Result<()> {
+fn disk_hangs(trial: &mut Trial, max_growth_mb: u64) -> Result<()> {
     let (leader, followers) = trial.begin_leader_failure()?;
     let before = trial.peak_memory(leader)?;
     trial.cluster.stall_syncs(&[leader])?;
@@ -346,7 +353,7 @@ fn disk_hangs(trial: &mut Trial) -> Result<()> {
     }
     write_megabytes(trial, followers[0], 400, Duration::from_millis(30))?;
     let growth = trial.peak_memory(leader)?.saturating_sub(before);
-    trial.require(growth <= 200, "the writes pile up");
+    trial.require(growth <= max_growth_mb, "the writes pile up");
     trial.note(format!("the leader grows by {growth} MB"));
     Ok(())
 }
