@@ -130,6 +130,8 @@ pub enum RefusalReason {
     WrongId,
     /// Both servers have the same id.
     SameId,
+    /// The other server reaches another process at this server's address.
+    IdInUse,
     /// The two servers belong to different ensembles.
     OtherEnsemble,
     /// The caller isn't in the active ensemble, and non-members aren't accepted.

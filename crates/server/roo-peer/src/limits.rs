@@ -41,6 +41,8 @@ pub(crate) const REFUSAL_LOG_INTERVAL: Duration = Duration::from_secs(60);
 pub(crate) const DUPLICATE_ID_COUNT: u32 = 4;
 /// The time window for [`DUPLICATE_ID_COUNT`].
 pub(crate) const DUPLICATE_ID_WINDOW: Duration = Duration::from_secs(15);
+/// How many refused processes to remember for each member's id.
+pub(crate) const MAX_DUPLICATES: usize = 16;
 /// How long to wait before redialling a leader that had a stale epoch or refused this server.
 pub(crate) const LEADER_REDIAL_DELAY: Duration = Duration::from_secs(1);
 /// Timeout for connecting to an election port. Short, because a firewall may silently drop packets

@@ -34,6 +34,7 @@ use crate::grpc::queries::{self, Queries};
 use crate::limits::FLUSH_TIMEOUT;
 use crate::parameters::Parameters;
 use crate::tls::PeerTls;
+use crate::transport::instances::InstanceId;
 use crate::transport::listen::Listeners;
 use crate::transport::{Shared, elections};
 
@@ -72,6 +73,8 @@ impl PeerLinks {
         tls: Option<PeerTls>,
         events: Arc<dyn PeerEvents>,
     ) -> Result<Self, StartError> {
+        let random = getrandom::u64().map_err(std::io::Error::other);
+        let instance = InstanceId(random.map_err(StartError::Random)?);
         let number = AtomicUsize::new(0);
         let cores = thread::available_parallelism().map_or(1, NonZero::get);
         let runtime = Builder::new_multi_thread()
@@ -85,7 +88,7 @@ impl PeerLinks {
             .map_err(StartError::Threads)?;
         let handshakes = tls.as_ref().map(|_| handshake_thread()).transpose()?;
         let tls = tls.zip(handshakes.as_ref().map(|thread| thread.handle().clone()));
-        let shared = Arc::new(Shared::new(parameters, ensemble, tls, events));
+        let shared = Arc::new(Shared::new(parameters, instance, ensemble, tls, events));
         runtime.block_on(ports::start_listening(&shared))?;
         let links = Self {
             shared,
@@ -150,6 +153,7 @@ impl PeerLinks {
         }
         let is_member = |id| ensemble.members.contains_key(&id);
         self.shared.unidentified.retain_members(is_member);
+        self.shared.instances.retain_members(is_member);
         self.shared.kinds.retain_members(is_member);
         self.with_runtime(|| {
             dial::dial_members(&self.shared, ensemble);

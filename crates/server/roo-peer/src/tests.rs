@@ -34,6 +34,7 @@ mod apache_logins;
 mod certificates;
 mod conformance;
 mod connections;
+mod instances;
 mod logins;
 mod outsiders;
 mod queries;

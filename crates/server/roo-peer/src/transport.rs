@@ -2,14 +2,16 @@
 //! and Apache ZooKeeper's: shared state, listening, dialling, admission and queues.
 //!
 //! In reading order: [`listen`], [`accept`] and [`dial`] open connections, and [`unidentified`]
-//! limits their number; [`admission`] decides which callers are served, and [`kinds`] remembers
-//! their protocols; [`elections`] holds the newest election votes; [`registry`] holds the
-//! leader-learner links, each with a send [`queue`] whose size is estimated by [`message_size`].
+//! limits their number; [`admission`] decides which callers are served, [`instances`] chooses
+//! between those with the same id, and [`kinds`] remembers their protocols; [`elections`] holds the
+//! newest election votes; [`registry`] holds the leader-learner links, each with a send [`queue`]
+//! whose size is estimated by [`message_size`].
 
 pub(crate) mod accept;
 pub(crate) mod admission;
 pub(crate) mod dial;
 pub(crate) mod elections;
+pub(crate) mod instances;
 pub(crate) mod kinds;
 pub(crate) mod listen;
 pub(crate) mod message_size;
@@ -33,6 +35,7 @@ use tokio_util::task::TaskTracker;
 
 use self::admission::MemberAddresses;
 use self::elections::Elections;
+use self::instances::{InstanceId, Instances};
 use self::kinds::PeerKinds;
 use self::listen::Listeners;
 use self::registry::Registry;
@@ -58,6 +61,7 @@ pub(crate) struct Shared {
     pub(crate) elections: Elections,
     /// Which protocol the members speak.
     pub(crate) kinds: PeerKinds,
+    pub(crate) instances: Instances,
     pub(crate) member_addresses: MemberAddresses,
     /// Counts this observer's searches for a follower to replicate from, to rotate among the
     /// followers.
@@ -88,6 +92,7 @@ impl Shared {
     /// Creates the state. `tls` includes the runtime for the handshakes of incoming connections.
     pub(crate) fn new(
         parameters: Parameters,
+        instance: InstanceId,
         ensemble: &Ensemble,
         tls: Option<(PeerTls, Handle)>,
         events: Arc<dyn PeerEvents>,
@@ -95,6 +100,7 @@ impl Shared {
         Self {
             local: Mutex::new(LocalServer {
                 id: parameters.id,
+                instance,
                 identity: None,
                 cluster_id: None,
                 client_ports: parameters.client_ports,
@@ -108,6 +114,7 @@ impl Shared {
             events,
             elections: Elections::default(),
             kinds: PeerKinds::default(),
+            instances: Instances::default(),
             member_addresses: MemberAddresses::default(),
             observer_master_searches: AtomicUsize::new(0),
             redial_not_before: Mutex::default(),
@@ -160,6 +167,7 @@ impl Shared {
 #[derive(Clone, Debug)]
 pub(crate) struct LocalServer {
     pub(crate) id: ServerId,
+    pub(crate) instance: InstanceId,
     /// A hash of the name of this server's ensemble, if a name is configured.
     pub(crate) identity: Option<u64>,
     pub(crate) cluster_id: Option<ClusterId>,

@@ -6,6 +6,7 @@ mod clones;
 mod container;
 mod data_directory;
 mod digests;
+mod duplicates;
 mod encryption;
 mod epochs;
 mod failing_disk;

@@ -18,7 +18,7 @@ use tokio_util::sync::CancellationToken;
 use tonic::codegen::Service;
 use tonic::{Request, Response, Status};
 
-use super::dial::{error_chain, is_other_protocol};
+use super::dial::{error_chain, is_other_protocol, probe};
 use super::gate::{Gate, GateStep};
 use super::generated as pb;
 use super::generated::frame::Kind;
@@ -37,6 +37,7 @@ use crate::secret::{self, Exchange, Nonce, Side};
 use crate::stream::{PeekedStream, PeerStream, Purpose};
 use crate::transport::accept::Inbound;
 use crate::transport::admission::{self, Caller};
+use crate::transport::instances::{Claim, Direction};
 use crate::transport::kinds::DetectedKind;
 use crate::transport::registry::ProgressReporter;
 use crate::transport::unidentified::PeerPermit;
@@ -208,8 +209,21 @@ impl Acceptor {
             is_logged_in: credentials.login.is_some(),
             ..self.caller.clone()
         };
-        match self.check(their_hello, &caller) {
-            Ok(()) => self.start_stream(their_hello, incoming, credentials),
+        let checked = self.check(their_hello, &caller);
+        match checked.map(|()| self.check_claim(their_hello)) {
+            Ok(Claim::Uncontested) => self.start_stream(their_hello, incoming, credentials),
+            // The caller retries, and by then the probe has usually settled the matter.
+            Ok(Claim::Contested) => {
+                self.ended.cancel();
+                Err(Status::unavailable(
+                    "it is still connected to another process with this server's id",
+                ))
+            }
+            Ok(Claim::Duplicate) => {
+                let local = self.shared.local.lock().clone();
+                let refused = self.refusal(RefusalReason::IdInUse, &local, their_hello);
+                Ok(self.refuse(refused, their_hello, credentials))
+            }
             Err(refused) => Ok(self.refuse(refused, their_hello, credentials)),
         }
     }
@@ -233,6 +247,30 @@ impl Acceptor {
         Ok(())
     }
 
+    /// Checks whether the caller's id belongs to another process. If it seems so, probes the
+    /// member's address, because that may have changed.
+    fn check_claim(&self, their_hello: &Hello) -> Claim {
+        // Queries change nothing. Probes use them, and must not cause further probes.
+        if their_hello.purpose == Purpose::Query {
+            return Claim::Uncontested;
+        }
+        let (member, caller) = (their_hello.from, their_hello.instance);
+        let claim = self.shared.instances.check(member, caller);
+        if claim != Claim::Uncontested {
+            probe(&self.shared, member, caller);
+        }
+        claim
+    }
+
+    /// Cancels `ended` as soon as another process answers at the caller's address.
+    fn register_instance(&self, their_hello: &Hello, ended: &CancellationToken) {
+        if self.shared.is_member(their_hello.from) {
+            let caller = (their_hello.from, their_hello.instance);
+            let instances = &self.shared.instances;
+            instances.register(caller, Direction::Accepted, ended);
+        }
+    }
+
     fn refusal(&self, reason: RefusalReason, local: &LocalServer, their_hello: &Hello) -> Refusal {
         let text = handshake::inbound_refusal_text(
             reason,
@@ -250,7 +288,15 @@ impl Acceptor {
         their_hello: &Hello,
         Credentials { proof, login }: Credentials,
     ) -> ResponseStream {
-        let (refused_peer, reason) = (RefusedPeer::Caller(their_hello.from), refused.reason);
+        let (id, reason) = (their_hello.from, refused.reason);
+        let (refused_peer, refused) = match reason {
+            // Only the caller reports `IdInUse`, which makes a server turn its clients away.
+            RefusalReason::IdInUse => (
+                RefusedPeer::DuplicateId(id),
+                Refusal::new(RefusalReason::SameId, refused.text),
+            ),
+            _ => (RefusedPeer::Caller(id), refused),
+        };
         self.shared.refusal_log.report(&refused_peer, refused);
         self.ended.cancel();
         let local = self.shared.local.lock().clone();
@@ -387,6 +433,7 @@ impl Acceptor {
         let hello = encode::hello(&our_hello);
         Ok(match their_hello.purpose {
             Purpose::Election => {
+                self.register_instance(their_hello, &self.ended);
                 let outgoing =
                     elections::accept(shared, (peer, from), hello, incoming, &self.ended);
                 Box::pin(outgoing.map(Ok))
@@ -394,6 +441,7 @@ impl Acceptor {
             Purpose::Follow => {
                 let link = shared.registry.register_accepted(peer, &shared.parameters);
                 self.reporter.attach(link.id);
+                self.register_instance(their_hello, &link.gone);
                 let frames = tokio_stream::once(hello).chain(OutgoingFrames(Arc::clone(&link)));
                 let (shared, ended) = (Arc::clone(shared), self.ended.clone());
                 self.shared.tasks.spawn(async move {

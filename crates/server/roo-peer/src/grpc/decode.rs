@@ -24,6 +24,7 @@ use super::handshake::{Hello, MAJOR};
 use crate::events::{ClientPortNumbers, ClusterId, RefusalReason};
 use crate::secret::Nonce;
 use crate::stream::Purpose;
+use crate::transport::instances::InstanceId;
 
 /// Describes invalid data from a peer.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -71,6 +72,7 @@ pub(super) fn hello(hello: &pb::Hello) -> Result<Hello> {
         minor: hello.minor,
         identity: hello.identity,
         from: ServerId(hello.from),
+        instance: InstanceId(hello.instance),
         to: ServerId(hello.to),
         purpose,
         config_version: hello.config_version,
@@ -106,6 +108,7 @@ pub(super) fn refusal(refusal: &pb::Refusal) -> RefusalReason {
     match refusal.reason() {
         pb::Reason::WrongId => RefusalReason::WrongId,
         pb::Reason::SameId => RefusalReason::SameId,
+        pb::Reason::IdInUse => RefusalReason::IdInUse,
         pb::Reason::OtherEnsemble => RefusalReason::OtherEnsemble,
         pb::Reason::NotAMember => RefusalReason::NotAMember,
         // The reason is from the peer's point of view, so swap old and new.

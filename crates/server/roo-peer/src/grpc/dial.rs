@@ -40,6 +40,7 @@ use crate::secret::{self, Exchange, Nonce, SecretPolicy, Side};
 use crate::stream::{PeerStream, Purpose};
 use crate::tls::{self, Binding, BoxError};
 use crate::transport::dial::{DialError, begin_login, connect};
+use crate::transport::instances::{Direction, InstanceId};
 use crate::transport::registry::ProgressReporter;
 use crate::transport::{Shared, admission};
 
@@ -54,6 +55,35 @@ pub(super) async fn dial(
     frames: impl Stream<Item = pb::Frame> + Send + 'static,
     ended: &CancellationToken,
 ) -> Result<Frames, DialError> {
+    let opened = open(shared, to, purpose, link, frames, ended).await;
+    opened.map(|(incoming, _)| incoming)
+}
+
+/// Finds out in the background whether `caller` is the process at a member's address.
+pub(super) fn probe(shared: &Arc<Shared>, member: ServerId, caller: InstanceId) {
+    if !shared.instances.begin_probe(member) {
+        return;
+    }
+    let shared = Arc::clone(shared);
+    shared.tasks.clone().spawn(async move {
+        let (frames, ended) = (tokio_stream::empty(), shared.stop.child_token());
+        let opened = open(&shared, member, Purpose::Query, None, frames, &ended);
+        let opened = shared.stop.run_until_cancelled(Box::pin(opened)).await;
+        let answered = opened.and_then(Result::ok).map(|(_, instance)| instance);
+        shared.instances.end_probe(member, caller, answered);
+        ended.cancel();
+    });
+}
+
+/// Like [`dial`], and also returns which process has answered.
+async fn open(
+    shared: &Arc<Shared>,
+    to: ServerId,
+    purpose: Purpose,
+    link: Option<LinkId>,
+    frames: impl Stream<Item = pb::Frame> + Send + 'static,
+    ended: &CancellationToken,
+) -> Result<(Frames, InstanceId), DialError> {
     let local = shared.local.lock().clone();
     let mut hello = local.hello(to, purpose);
     let member = local.ensemble.members.get(&to).cloned();
@@ -112,8 +142,12 @@ pub(super) async fn dial(
         Err(_) => Err(DialError::Unreachable(format!("{endpoint} did not answer"))),
     };
     match reply {
-        // Release `frames`. They are sent after the handshake frames that are already queued.
-        Ok(_) => drop(steps.try_send(GateStep::Open(Box::pin(frames)))),
+        Ok((_, instance)) => {
+            let instances = &shared.instances;
+            instances.register((to, instance), Direction::Dialled, ended);
+            // Release `frames`. They are sent after the handshake frames that are already queued.
+            drop(steps.try_send(GateStep::Open(Box::pin(frames))));
+        }
         Err(_) => ended.cancel(),
     }
     reply
@@ -317,7 +351,7 @@ fn check_reply(
         exchange,
         login,
     }: HelloReply,
-) -> Result<Frames, DialError> {
+) -> Result<(Frames, InstanceId), DialError> {
     let (their_hello, refusal) = match first.kind {
         Some(Kind::Hello(hello)) => (Some(hello), None),
         Some(Kind::Refusal(refusal)) => {
@@ -368,7 +402,7 @@ fn check_reply(
         policy.record(to, reported, local.others());
     }
     shared.refusal_log.forget(&refused_peer);
-    Ok(incoming)
+    Ok((incoming, their_hello.instance))
 }
 
 /// Checks that the peer has proved the shared secret and completed the login, if these are

@@ -38,6 +38,7 @@ fn hello_message(hello: &Hello) -> pb::Hello {
         minor: hello.minor,
         identity: hello.identity,
         from: hello.from.0,
+        instance: hello.instance.0,
         to: hello.to.0,
         purpose: purpose.into(),
         config_version: hello.config_version,
@@ -81,6 +82,7 @@ pub(super) fn refusal(reason: RefusalReason, our_hello: &Hello) -> pb::Frame {
     let reason = match reason {
         RefusalReason::WrongId => pb::Reason::WrongId,
         RefusalReason::SameId => pb::Reason::SameId,
+        RefusalReason::IdInUse => pb::Reason::IdInUse,
         RefusalReason::OtherEnsemble => pb::Reason::OtherEnsemble,
         RefusalReason::NotAMember => pb::Reason::NotAMember,
         RefusalReason::TooOld => pb::Reason::TooOld,

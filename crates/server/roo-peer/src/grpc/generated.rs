@@ -103,6 +103,9 @@ pub struct Hello {
     /// The same with TLS.
     #[prost(uint32, tag = "15")]
     pub secure_client_port: u32,
+    /// A random number that the speaker chooses at each start.
+    #[prost(fixed64, tag = "60")]
+    pub instance: u64,
 }
 /// A history, as servers know it from each other.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
@@ -685,6 +688,8 @@ pub enum Reason {
     NoLogin = 10,
     /// The caller's login has failed.
     WrongLogin = 11,
+    /// Another process answers at the address of the member that the caller claims to be.
+    IdInUse = 60,
 }
 impl Reason {
     /// String value of the enum field names used in the ProtoBuf definition.
@@ -705,6 +710,7 @@ impl Reason {
             Self::WrongCertificate => "WRONG_CERTIFICATE",
             Self::NoLogin => "NO_LOGIN",
             Self::WrongLogin => "WRONG_LOGIN",
+            Self::IdInUse => "ID_IN_USE",
         }
     }
     /// Creates an enum from field names used in the ProtoBuf definition.
@@ -722,6 +728,7 @@ impl Reason {
             "WRONG_CERTIFICATE" => Some(Self::WrongCertificate),
             "NO_LOGIN" => Some(Self::NoLogin),
             "WRONG_LOGIN" => Some(Self::WrongLogin),
+            "ID_IN_USE" => Some(Self::IdInUse),
             _ => None,
         }
     }

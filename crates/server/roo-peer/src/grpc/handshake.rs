@@ -8,6 +8,7 @@ use crate::login;
 use crate::secret::Nonce;
 use crate::stream::Purpose;
 use crate::transport::LocalServer;
+use crate::transport::instances::InstanceId;
 
 /// The protocol's major version. Servers with another one are refused.
 pub(crate) const MAJOR: u32 = 2;
@@ -22,6 +23,7 @@ pub(crate) struct Hello {
     /// A hash of the name of the sender's ensemble, if a name is configured.
     pub(crate) identity: Option<u64>,
     pub(crate) from: ServerId,
+    pub(crate) instance: InstanceId,
     pub(crate) to: ServerId,
     pub(crate) purpose: Purpose,
     pub(crate) config_version: i64,
@@ -48,6 +50,7 @@ impl LocalServer {
             minor: MINOR,
             identity: self.identity,
             from: self.id,
+            instance: self.instance,
             to,
             purpose,
             config_version: self.ensemble.version,
@@ -105,6 +108,12 @@ pub(crate) fn inbound_refusal_text(
              reconfigEnabled=true and add it with reconfig",
             theirs.from.0
         ),
+        RefusalReason::IdInUse => format!(
+            "two servers claim to be server {0}: the one at {remote} is refused, because another \
+             one has answered at the address in the server.{0} line; stop it if it's a copy, or \
+             give each server its own myid",
+            theirs.from.0
+        ),
         RefusalReason::NoSecret => format!(
             "{caller} is refused: it does not have the ensemble's shared secret; copy roo.secret \
              from this server's dataDir to its dataDir and restart it"
@@ -144,6 +153,12 @@ pub(crate) fn outbound_refusal_text(
             "server {} at {endpoint} refuses this server, which does not log in: set \
              quorum.auth.learnerRequireSasl=true on this server",
             to.0
+        ),
+        RefusalReason::IdInUse => format!(
+            "server {0} at {endpoint} refuses this server, because another server {1} has answered \
+             at the address in its server.{1} line: if this is a copy, stop it or list only the \
+             copies in its zoo.cfg; if it replaces that server, the address must lead here",
+            to.0, local.id.0
         ),
         RefusalReason::WrongLogin => login::rejected(to, endpoint).text,
         RefusalReason::WrongCertificate => format!(

@@ -58,6 +58,7 @@ fn another_major_version_is_reported_on_both_sides() {
             cluster_id: None,
             client_ports: crate::ClientPortNumbers::default(),
             ensemble: ensemble(&[(1, 1), (2, 2)]),
+            instance: crate::transport::instances::InstanceId(7),
             own_member: None,
         };
         let theirs = Hello {

@@ -343,12 +343,14 @@ impl Round<'_> {
             client.ids = Arc::clone(&conn.ids);
         }
         self.record_in_flight(conn, op_code::CREATE_SESSION, 0, 0, 0);
+        // A copy of a running member never gets newer data, so it doesn't offer read-only mode.
+        let is_copy = || self.shared.ensemble.peers.lock().is_own_id_in_use(self.now);
         let connect = Connect {
             last_zxid_seen: connect.last_zxid_seen,
             timeout_ms: connect.timeout_ms,
             session: connect.session,
             password: connect.password.map(Box::from),
-            read_only: connect.read_only,
+            read_only: connect.read_only.map(|accepts| accepts && !is_copy()),
         };
         let conn = self.key(slot, conn).conn();
         self.events

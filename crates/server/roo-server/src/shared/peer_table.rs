@@ -81,6 +81,13 @@ impl PeerTable {
         });
     }
 
+    /// Whether a peer refuses this server because its id belongs to another process.
+    pub fn is_own_id_in_use(&mut self, now: Time) -> bool {
+        self.expire_refusals(now);
+        let mut refusals = self.peers.values().filter_map(|it| it.refusal.as_ref());
+        refusals.any(|it| it.reason == RefusalReason::IdInUse)
+    }
+
     pub fn add_link(&mut self, link: LinkId, peer: ServerId) {
         self.links.insert(link, peer);
     }
