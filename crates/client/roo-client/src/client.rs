@@ -200,6 +200,10 @@ impl Client {
         let (sender, receiver) = mpsc::channel(STATES_MAX);
         let subscribers = self.0.state.subscribers.lock();
         let mut subscribers = subscribers.unwrap_or_else(PoisonError::into_inner);
+        // The list must not grow with dropped streams while the state doesn't change.
+        if subscribers.len() == subscribers.capacity() {
+            subscribers.retain(|it| !it.is_closed());
+        }
         if !self.state().is_final() {
             subscribers.push(sender);
         }

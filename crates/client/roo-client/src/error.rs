@@ -77,7 +77,8 @@ pub enum ErrorKind {
     Throttled,
     /// The server doesn't support the operation, or has it disabled.
     Unimplemented,
-    /// The server has already discarded changes that a change feed hasn't read yet.
+    /// The server has already discarded changes that a change feed hasn't read yet, or a restore
+    /// has undone changes that it has read.
     HistoryGone,
     /// A subtree changes faster than it can be read from a server without a change feed.
     TooManyChanges,
@@ -375,7 +376,7 @@ impl Error {
             ErrorKind::Unimplemented => {
                 f.write_str("the server does not support the operation, or has it disabled")
             }
-            ErrorKind::HistoryGone => f.write_str("the server's history lacks this zxid; list again"),
+            ErrorKind::HistoryGone => f.write_str("the server's history lacks this position; list again"),
             ErrorKind::TooManyChanges => f.write_str("the nodes change faster than they can be read"),
             ErrorKind::Server(code) => write!(f, "the server returned {} ({})", code.name(), code.0),
             ErrorKind::ConnectionLoss => f.write_str("the connection was lost"),

@@ -7,7 +7,7 @@
 //! loop {
 //!     let transaction = feed.next().await?;
 //!     for change in transaction.changes {
-//!         println!("{} {:?} {}", transaction.zxid, change.kind, change.path);
+//!         println!("{} {:?} {}", transaction.position, change.kind, change.path);
 //!     }
 //! }
 //! # }
@@ -31,6 +31,7 @@ use crate::event::{WatchEnd, WatchMode};
 use crate::watch::WatchStream;
 
 pub use crate::event::Change;
+pub use crate::position::Position;
 
 /// The buffer size, in events, of the watch that wakes a feed. One event is enough to wake it, so
 /// an overflow is harmless: the feed just sets a new watch.
@@ -59,19 +60,19 @@ impl RefreshTimer {
 /// Changes that were made together: by one request, one multi, or the end of one session.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Transaction {
-    /// The transaction's zxid. Pass it to [`Feed::since`] to resume after these changes.
-    pub zxid: Zxid,
+    /// The position after these changes, with their zxid. Pass it to [`Feed::since`] to resume.
+    pub position: Position,
     /// The transaction's changes within the subtree, in order.
     pub changes: Vec<Change>,
 }
 
-/// The changes in a subtree after a position, which is a zxid. The feed survives reconnects. Its
+/// The changes in a subtree after a [`Position`]. The feed survives reconnects. Its
 /// position isn't tied to a session or a server, so any other client of the ensemble can resume
 /// from it with [`Feed::since`].
 ///
 /// The feed fetches changes only on demand, so it never holds more than one reply and one
 /// transaction. A caller so slow that the server has discarded the next changes gets
-/// [`ErrorKind::HistoryGone`].
+/// [`ErrorKind::HistoryGone`], and so does one whose position a restore has undone.
 ///
 /// While the feed waits, it polls the server once a second. Polling keeps its position within the
 /// server's change buffer, and finds changes that trigger no watch. It needs the feature `driver`
@@ -82,12 +83,12 @@ pub struct Transaction {
 pub struct Feed {
     client: Client,
     path: String,
-    /// All changes up to this zxid have arrived.
-    received_upto: Zxid,
+    /// All changes up to this position have arrived.
+    received_upto: Position,
     /// Transactions that the caller hasn't taken yet, each with the position before it.
-    unread: VecDeque<(Zxid, Transaction)>,
+    unread: VecDeque<(Position, Transaction)>,
     /// The changes received so far of a transaction that spans several replies.
-    partial_changes: Vec<(Zxid, Change)>,
+    partial_changes: Vec<(Position, Change)>,
     /// The server's token for fetching the rest of a partial transaction; empty if there is none.
     resume: Bytes,
     /// Whether the last reply had all changes, and no watch event has arrived since.
@@ -97,14 +98,15 @@ pub struct Feed {
 }
 
 impl Feed {
-    /// A feed of the changes at and below `path` after the transaction `zxid`. It doesn't contact
+    /// A feed of the changes at and below `path` after `position`. It doesn't contact
     /// the server. The node doesn't have to exist.
     #[must_use]
-    pub fn since(client: &Client, path: &str, zxid: Zxid) -> Self {
+    pub fn since(client: &Client, path: &str, mut position: Position) -> Self {
+        position.zxid = position.zxid.max(Zxid::ZERO);
         Self {
             client: client.clone(),
             path: path.to_owned(),
-            received_upto: zxid.max(Zxid::ZERO),
+            received_upto: position,
             unread: VecDeque::new(),
             partial_changes: Vec::new(),
             resume: Bytes::new(),
@@ -119,13 +121,14 @@ impl Feed {
     /// # Errors
     /// [`ErrorKind::Unimplemented`] if the server has no feed.
     pub async fn from_now(client: &Client, path: &str) -> Result<Self> {
-        let page = client.feed_page(path, NOW, &[]).await?;
+        let now = Position::without_fingerprint(NOW);
+        let page = client.feed_page(path, now, &[]).await?;
         Ok(Self::since(client, path, page.position))
     }
 
-    /// The zxid up to which the feed has returned all changes.
+    /// The position up to which the feed has returned all changes.
     #[must_use]
-    pub fn position(&self) -> Zxid {
+    pub fn position(&self) -> Position {
         let next = self.unread.front();
         next.map_or(self.received_upto, |(before, _)| *before)
     }
@@ -150,9 +153,10 @@ impl Feed {
     /// # Errors
     /// Like [`Feed::refresh`].
     pub async fn read(&mut self) -> Result<Vec<Transaction>> {
-        let before = self.received_upto;
+        let before = self.received_upto.zxid;
         self.refresh().await?;
-        while self.unread.is_empty() && self.received_upto == before && !self.resume.is_empty() {
+        while self.unread.is_empty() && self.received_upto.zxid == before && !self.resume.is_empty()
+        {
             self.refresh().await?;
         }
         (self.partial_changes, self.resume) = (Vec::new(), Bytes::new());
@@ -220,7 +224,7 @@ impl Feed {
     ///
     /// # Errors
     /// [`ErrorKind::HistoryGone`] if the server no longer has all changes after the position, or if
-    /// the ensemble has never reached it; [`ErrorKind::Unimplemented`] if the server has no feed;
+    /// its history doesn't contain it; [`ErrorKind::Unimplemented`] if the server has no feed;
     /// if the session is lost. The position stays valid.
     pub async fn refresh(&mut self) -> Result<()> {
         if !self.unread.is_empty() {
@@ -250,15 +254,15 @@ impl Feed {
         self.partial_changes.extend(page.changes);
         let complete = self
             .partial_changes
-            .partition_point(|entry| entry.0 <= page.position);
-        for (zxid, change) in self.partial_changes.drain(..complete) {
+            .partition_point(|entry| entry.0.zxid <= page.position.zxid);
+        for (position, change) in self.partial_changes.drain(..complete) {
             match self.unread.back_mut() {
-                Some((_, last)) if last.zxid == zxid => last.changes.push(change),
+                Some((_, last)) if last.position == position => last.changes.push(change),
                 last => {
-                    let before = last.map_or(self.received_upto, |(_, last)| last.zxid);
+                    let before = last.map_or(self.received_upto, |(_, last)| last.position);
                     let changes = vec![change];
                     self.unread
-                        .push_back((before, Transaction { zxid, changes }));
+                        .push_back((before, Transaction { position, changes }));
                 }
             }
         }
@@ -272,7 +276,7 @@ impl Feed {
     /// Whether the feed has returned all changes up to `zxid`, which this session must already have
     /// seen.
     pub(crate) fn has_reached(&self, zxid: Zxid) -> bool {
-        self.unread.is_empty() && (self.is_current || self.received_upto >= zxid)
+        self.unread.is_empty() && (self.is_current || self.received_upto.zxid >= zxid)
     }
 }
 
@@ -288,11 +292,4 @@ pub(crate) fn is_temporary(error: &Error) -> bool {
         error.kind(),
         ErrorKind::ConnectionLoss | ErrorKind::TimedOut
     )
-}
-
-/// Parses a position as it's displayed, such as `0x100000002`.
-#[must_use]
-pub fn parse_position(text: &str) -> Option<Zxid> {
-    let zxid = i64::from_str_radix(text.strip_prefix("0x")?, 16).ok()?;
-    (zxid >= 0).then_some(Zxid(zxid))
 }

@@ -100,6 +100,7 @@ mod hub;
 mod login;
 mod multi;
 mod options;
+mod position;
 pub mod recipes;
 mod revision;
 pub mod session;

@@ -5,6 +5,9 @@
 //!
 //! - **Detection.** Servers without this extension close the connection of a client that sends this
 //!   request, so clients first read [`ANNOUNCEMENT`] on each connection.
+//! - **Restores.** Zxids repeat after a backup is restored, so each one in a reply comes with a
+//!   [`Fingerprint`]. The client sends it back, and gets [`Status::Gone`] unless the server has the
+//!   same one for that zxid.
 //! - **Waiting.** The server answers at once. A persistent recursive watch tells the client when to
 //!   ask again. Watches don't report changes of ACLs, so clients should also ask every few seconds.
 //! - **Listing.** Ask with [`NOW`], read the subtree with ordinary requests, and then apply the
@@ -34,6 +37,22 @@ pub const ANNOUNCEMENT: &str = "/keeper/rookeeper/feed";
 /// The value of [`FeedRequest::after`] that asks only for the server's current position.
 pub const NOW: Zxid = Zxid(-1);
 
+/// Tells apart histories that have reached the same zxid in different ways. It's opaque to clients:
+/// only a server can compare two of them.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Fingerprint(pub u64);
+
+impl Fingerprint {
+    fn decode(r: &mut Reader<'_>) -> Result<Self> {
+        Ok(Self(r.i64()?.cast_unsigned()))
+    }
+
+    /// Appends the fingerprint to a request or a reply.
+    pub fn encode(self, out: &mut Vec<u8>) {
+        jute::put_i64(out, self.0.cast_signed());
+    }
+}
+
 /// A request for the changes at and below a path.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct FeedRequest<'a> {
@@ -46,6 +65,9 @@ pub struct FeedRequest<'a> {
     /// The maximum size of the reply's changes in bytes, which the server caps at 512 KiB. A single
     /// larger change is still returned.
     pub max_bytes: i32,
+    /// The fingerprint of `after`. Without one, the server only checks that its history has a
+    /// transaction with that zxid.
+    pub fingerprint: Option<Fingerprint>,
 }
 
 impl<'a> FeedRequest<'a> {
@@ -57,6 +79,10 @@ impl<'a> FeedRequest<'a> {
             after: Zxid(r.i64()?),
             resume: r.buffer()?.unwrap_or_default(),
             max_bytes: r.i32()?,
+            fingerprint: match r.remaining() {
+                [] => None,
+                _ => Some(Fingerprint::decode(&mut r)?),
+            },
         })
     }
 
@@ -69,6 +95,9 @@ impl<'a> FeedRequest<'a> {
         jute::put_i64(out, self.after.0);
         jute::put_buffer(out, Some(self.resume));
         jute::put_i32(out, self.max_bytes);
+        if let Some(fingerprint) = self.fingerprint {
+            fingerprint.encode(out);
+        }
         frame::end(out, mark);
     }
 }
@@ -80,8 +109,8 @@ pub enum Status {
     Current = 0,
     /// There may be more changes: ask again at once. This reply can be empty.
     More = 1,
-    /// The server no longer has all changes after the requested zxid. The reply is empty, and the
-    /// client must read the subtree again.
+    /// The server no longer has all changes after the requested zxid, or its history doesn't
+    /// contain that transaction. The reply is empty, and the client must read the subtree again.
     Gone = 2,
     /// The server hasn't reached the requested zxid. The reply has no changes.
     Behind = 3,
@@ -117,6 +146,8 @@ pub struct FeedNode<'a> {
 pub struct FeedChange<'a> {
     /// The transaction's zxid. All changes of a multi, or of the end of a session, share it.
     pub zxid: Zxid,
+    /// The fingerprint of `zxid`. Those of all changes are encoded at the end of the reply.
+    pub fingerprint: Fingerprint,
     /// What has happened.
     pub kind: ChangeKind,
     /// The node's whole path.
@@ -148,6 +179,8 @@ pub struct FeedReply<'a> {
     pub continues: bool,
     /// The next request's `resume`; empty unless the reply ends within a transaction.
     pub resume: &'a [u8],
+    /// The fingerprint of `position`.
+    pub fingerprint: Fingerprint,
 }
 
 impl<'a> FeedReply<'a> {
@@ -158,7 +191,7 @@ impl<'a> FeedReply<'a> {
         for _ in 0..r.count(15)?.unwrap_or(0) {
             changes.push(FeedChange::decode(&mut r)?);
         }
-        Ok(Self {
+        let mut reply = Self {
             changes,
             status: match r.u8()? {
                 0 => Status::Current,
@@ -170,7 +203,12 @@ impl<'a> FeedReply<'a> {
             position: Zxid(r.i64()?),
             continues: r.bool()?,
             resume: r.buffer()?.unwrap_or_default(),
-        })
+            fingerprint: Fingerprint::decode(&mut r)?,
+        };
+        for change in &mut reply.changes {
+            change.fingerprint = Fingerprint::decode(&mut r)?;
+        }
+        Ok(reply)
     }
 }
 
@@ -178,6 +216,7 @@ impl<'a> FeedChange<'a> {
     fn decode(r: &mut Reader<'a>) -> Result<Self> {
         Ok(Self {
             zxid: Zxid(r.i64()?),
+            fingerprint: Fingerprint::default(),
             kind: match r.u8()? {
                 1 => ChangeKind::Created,
                 2 => ChangeKind::Deleted,

@@ -67,6 +67,7 @@ impl State {
             },
         };
         self.advance(header.zxid);
+        self.record_fingerprint(header.zxid, header.time);
         applied
     }
 

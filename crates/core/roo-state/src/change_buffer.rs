@@ -5,6 +5,7 @@
 //! The buffer isn't replicated: each server records what it applies. Events and the nodes' content
 //! have separate limits, so that large values don't evict the events that watches need.
 
+pub(crate) mod fingerprints;
 mod ring;
 
 use alloc::collections::{BTreeMap, VecDeque};
@@ -18,6 +19,7 @@ use roo_proto::stat::Stat;
 
 use crate::acl_table::{AclId, AclTable};
 use crate::tree::{NodeId, Tree};
+use fingerprints::Fingerprints;
 use ring::{Ring, Span};
 
 /// One buffered change. Its ACL ids refer to the change buffer's own ACL table.
@@ -88,8 +90,8 @@ const NEW_ACL_BYTES: u64 = 64;
 /// [`crate::state::State::start_change_buffer`] is called.
 #[derive(Debug, Default)]
 pub struct ChangeBuffer {
-    /// The memory limit in bytes for each of the entries, the paths and the ACLs. Node contents may
-    /// take twice as much. 0 means that the buffer is disabled.
+    /// The memory limit in bytes for each of the entries, the paths, the ACLs and the fingerprints.
+    /// Node contents may take twice as much. 0 means that the buffer is disabled.
     section_bytes: usize,
     /// A random id, so that an entry number from another server's buffer, or from before a restart,
     /// isn't mistaken for one of this buffer's.
@@ -99,6 +101,7 @@ pub struct ChangeBuffer {
     first: u64,
     paths: Ring,
     contents: Ring,
+    pub(crate) fingerprints: Fingerprints,
     pub(crate) acls: AclTable,
     /// The number of the latest entry that changed each node's ACL, by the node's czxid and path
     /// hash.
@@ -141,6 +144,7 @@ impl ChangeBuffer {
             entries: VecDeque::with_capacity(section_bytes / size_of::<Entry>()),
             paths: Ring::new(section_bytes),
             contents: Ring::new(2 * section_bytes),
+            fingerprints: Fingerprints::new(section_bytes),
             base,
             evicted_by_subtree: alloc::vec![Zxid::ZERO; DEPTHS * BUCKETS],
             ..Self::default()

@@ -100,6 +100,15 @@ const fn halves(number: i64) -> [[u8; 4]; 2] {
     ]
 }
 
+/// A hash of when a node and its list of children last changed; 0 if they never have. Unlike the
+/// digest, it may be shown to any client, because it doesn't help to guess the node's data.
+pub(crate) const fn stat_hash(stat: &StatPersisted) -> u64 {
+    const ODD: i64 = 0x2545_F491_4F6C_DD1D;
+    let hash = stat.mzxid.wrapping_mul(ODD).rotate_left(32) ^ stat.pzxid;
+    let hash = hash.wrapping_mul(ODD).rotate_left(32) ^ stat.mtime;
+    hash.wrapping_mul(ODD).cast_unsigned()
+}
+
 /// Whether a node is part of the digest. Nodes below `/zookeeper` aren't.
 pub(crate) fn includes_path(path: &str) -> bool {
     path == path::ZOOKEEPER || !path::is_under(path, path::ZOOKEEPER)

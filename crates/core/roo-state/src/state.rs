@@ -14,6 +14,7 @@ use roo_proto::stat::StatPersisted;
 
 use crate::acl_table::AclId;
 use crate::change_buffer::ChangeBuffer;
+use crate::change_buffer::fingerprints::UNKNOWN_TIME;
 use crate::quota::Quotas;
 use crate::rules::Rules;
 use crate::tree::{NewNode, ROOT, Tree};
@@ -169,6 +170,13 @@ impl State {
             after.max(self.last_zxid),
             id,
         );
+        self.record_fingerprint(self.last_zxid, UNKNOWN_TIME);
+    }
+
+    /// Records the fingerprint of the current tree, which is the result of the transaction `zxid`.
+    pub(crate) fn record_fingerprint(&mut self, zxid: Zxid, time: i64) {
+        let fingerprints = &mut self.change_buffer.fingerprints;
+        fingerprints.record(zxid, time, self.tree.stat_hash);
     }
 
     /// The latest changes.

@@ -61,6 +61,8 @@ pub struct Tree {
     pub acls: AclTable,
     rules: Rules,
     digest: u64,
+    /// The sum of [`digest::stat_hash`] over the nodes that the digest covers, even if it is off.
+    pub(crate) stat_hash: u64,
     /// The total size of all paths and data.
     bytes: u64,
     ephemerals: BTreeMap<SessionId, BTreeSet<NodeId>>,
@@ -123,6 +125,7 @@ impl Tree {
             acls: AclTable::default(),
             digest: if rules.digest { digest } else { 0 },
             rules,
+            stat_hash: 0,
             bytes: 1,
             ephemerals: BTreeMap::new(),
             ephemeral_count: 0,
@@ -504,6 +507,9 @@ impl Tree {
         let id = NodeId(self.nodes.insert(node));
         self.live += 1;
         self.digest = self.digest.wrapping_add(self.digest_of(id));
+        if is_counted {
+            self.stat_hash = self.stat_hash.wrapping_add(digest::stat_hash(&new.stat));
+        }
         self.register_kind(id, new.stat.ephemeral_owner);
         id
     }
@@ -597,6 +603,10 @@ impl Tree {
 
     /// Frees everything that belongs to a node, except its slot.
     fn clear(&mut self, id: NodeId) {
+        if !self.at(id).has(NOT_IN_DIGEST) {
+            let hash = digest::stat_hash(&self.persisted(id));
+            self.stat_hash = self.stat_hash.wrapping_sub(hash);
+        }
         self.digest = self.digest.wrapping_sub(self.digest_of(id));
         self.unregister_kind(id, self.owner(id));
         self.bytes -= (self.path_len(id) + self.at(id).data_len()) as u64;
@@ -688,6 +698,10 @@ impl Tree {
                 Some((path, data)) => digest::node_digest(digest::content_crc(path, data), &stat),
                 None => digest::after_stat_change(node.digest, &old, &stat),
             };
+        }
+        if !node.has(NOT_IN_DIGEST) {
+            let others = self.stat_hash.wrapping_sub(digest::stat_hash(&old));
+            self.stat_hash = others.wrapping_add(digest::stat_hash(&stat));
         }
         if stat != old {
             self.extras.set_stat(self.nodes.at_mut(id.0), &stat);

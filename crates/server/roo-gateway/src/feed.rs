@@ -6,9 +6,9 @@
 use std::sync::Arc;
 
 use futures_util::stream::{self, BoxStream, StreamExt as _, TryStreamExt as _};
-use roo_client::feed::{self, Feed, Transaction};
+use roo_client::feed::{Feed, Position, Transaction};
 use roo_client::subtree::{self, Size};
-use roo_client::{Client, Error, ErrorKind, HeldEvent, Node, Zxid};
+use roo_client::{Client, Error, ErrorKind, HeldEvent, Node};
 
 use crate::fair_semaphore::Permit;
 use crate::gateway::{RequestContext, ResponsePermit, ResponseSize};
@@ -27,26 +27,26 @@ const MIN_RESERVATION_BYTES: usize = 16 * 1024;
 /// A subtree to follow.
 pub(crate) struct FeedRequest {
     pub(crate) path: String,
-    /// Continues after this zxid, instead of beginning with a listing.
-    pub(crate) since: Option<Zxid>,
+    /// Continues after this position, instead of beginning with a listing.
+    pub(crate) since: Option<Position>,
 }
 
 pub(crate) enum FeedEvent {
     /// Starts the initial listing: a `Node` event follows for each node of the subtree.
     Listing,
     Node(String, Node),
-    /// All changes up to this zxid have been sent, so the client can resume from it.
-    Position(Zxid),
+    /// All changes up to this position have been sent, so the client can resume from it.
+    Position(Position),
     Transaction(Transaction),
 }
 
 /// The events of a feed, each with its memory reservation. The stream only ends after an error.
 pub(crate) type FeedEvents = BoxStream<'static, Result<(FeedEvent, Option<HeldEvent>), Problem>>;
 
-/// Parses the zxid to resume from. `name` is the parameter or header to mention in an error.
-pub(crate) fn parse_resume_zxid(name: &str, text: &str) -> Result<Zxid, Problem> {
-    feed::parse_position(text).ok_or_else(|| {
-        let why = format!("{name} must be the zxid of an earlier event, such as 0x100000002");
+/// Parses the position to resume from. `name` is the parameter or header to mention in an error.
+pub(crate) fn parse_position(name: &str, text: &str) -> Result<Position, Problem> {
+    Position::parse(text).ok_or_else(|| {
+        let why = format!("{name} must be the position of an earlier event");
         Problem::bad_request(&why)
     })
 }

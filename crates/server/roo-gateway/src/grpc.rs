@@ -146,7 +146,8 @@ async fn watch(context: RequestContext, request: Request) -> Result<Response, Re
 }
 
 async fn feed(context: RequestContext, request: Request) -> Result<Response, Response> {
-    let request = receive::<FeedRequest>(&context, request).await?.into();
+    let request = receive::<FeedRequest>(&context, request).await?;
+    let request = convert::feed_request(request).map_err(error_response)?;
     let events = context.feed_shared(request).await.map_err(error_response)?;
     let events = events.map(|next| {
         let (event, held) = next?;

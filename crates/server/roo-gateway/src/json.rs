@@ -446,6 +446,9 @@ pub(crate) struct FeedEvent {
     pub(crate) event: FeedEventKind,
     /// For `position` and `transaction`: where to continue after this event.
     #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) position: Option<String>,
+    /// The zxid of `position`.
+    #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) zxid: Option<String>,
     /// For `node`.
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -486,6 +489,7 @@ impl FeedEvent {
     const fn new(event: FeedEventKind) -> Self {
         Self {
             event,
+            position: None,
             zxid: None,
             node: None,
             changes: None,
@@ -507,12 +511,14 @@ impl From<Result<feed::FeedEvent, Problem>> for FeedEvent {
                 node: Some(Node::new(path, &node)),
                 ..Self::new(FeedEventKind::Node)
             },
-            Ok(feed::FeedEvent::Position(zxid)) => Self {
-                zxid: Some(zxid.to_string()),
+            Ok(feed::FeedEvent::Position(position)) => Self {
+                position: Some(position.to_string()),
+                zxid: Some(position.zxid.to_string()),
                 ..Self::new(FeedEventKind::Position)
             },
             Ok(feed::FeedEvent::Transaction(transaction)) => Self {
-                zxid: Some(transaction.zxid.to_string()),
+                position: Some(transaction.position.to_string()),
+                zxid: Some(transaction.position.zxid.to_string()),
                 changes: Some(transaction.changes.into_iter().map(change).collect()),
                 ..Self::new(FeedEventKind::Transaction)
             },

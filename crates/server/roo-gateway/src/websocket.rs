@@ -37,7 +37,7 @@ use tokio_tungstenite::tungstenite::{Message, Utf8Bytes};
 use utoipa::ToSchema;
 
 use crate::fair_semaphore::Permit;
-use crate::feed::{FeedRequest, parse_resume_zxid};
+use crate::feed::{FeedRequest, parse_position};
 use crate::gateway::{BUFFER_BYTES, Gateway, RequestContext, ResponsePermit};
 use crate::http::empty;
 use crate::json::{
@@ -173,7 +173,7 @@ impl JsonRequest {
             Self::Watch(watch) => return Ok(Request::Subscribe(Subscription::Watch(watch))),
             Self::Feed { path, since } => {
                 let since = since
-                    .map(|text| parse_resume_zxid("since", &text))
+                    .map(|text| parse_position("since", &text))
                     .transpose()?;
                 let feed = Subscription::Feed(FeedRequest { path, since });
                 return Ok(Request::Subscribe(feed));

@@ -32,6 +32,7 @@ fn ask_feed(session: &mut Session, after: Zxid) -> Result<Option<Vec<u8>>> {
         after,
         resume: &[],
         max_bytes: 4096,
+        fingerprint: None,
     };
     let mut frame = Vec::new();
     request.encode_frame(&mut frame, 0);

@@ -105,6 +105,7 @@ impl Subscriber {
         let request = FeedRequest {
             path: "/".into(),
             after: self.position,
+            fingerprint: None,
             resume: &self.resume,
             // Some replies end within a transaction.
             max_bytes: if self.turns.is_multiple_of(3) {

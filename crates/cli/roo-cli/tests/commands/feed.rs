@@ -24,7 +24,7 @@ fn a_feed_continues_on_other_servers_after_the_leader_is_killed() {
     let leader = ensemble.leader();
     run(all, &["create", "/a", "0"]);
     let listing = run(all, &["watch", "--json", "--list", "--count", "0", "/a"]);
-    let since = field(&listing, "zxid").remove(0);
+    let since = field(&listing, "position").remove(0);
     let watch = [
         "watch", "--json", "--value", "--count", "2", "--since", &since, "/a",
     ];

@@ -18,6 +18,7 @@ mod observe;
 mod output;
 mod quota;
 mod repair;
+mod restored_readers;
 mod security;
 mod server;
 mod shell;

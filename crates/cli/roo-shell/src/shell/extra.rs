@@ -88,13 +88,14 @@ pub enum Extra {
     /// changes may have been missed.
     ///
     /// --list and --since use RooKeeper's change feed instead, which misses nothing. To continue
-    /// later, on any server, pass the last zxid to --since. A line that ends with + is followed by
-    /// more changes of the same transaction. Exits with 1 if the server no longer has the changes.
+    /// later, on any server, pass the last position to --since. A line that ends with + is followed
+    /// by more changes of the same transaction. Exits with 1 if the server no longer has the
+    /// changes, or if a restore has undone the position.
     #[command(after_help = "Examples:
   roo watch /app
   roo watch --json --value /app/config | jq -r .text
   roo watch --list --value /app
-  roo watch --since 0x100000002 /app
+  roo watch --since 0x100000002-5c1e07a49be2d310 /app
   roo watch --count 1 /app/ready && echo ready")]
     Watch(watch::WatchArguments),
 }

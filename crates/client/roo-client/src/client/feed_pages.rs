@@ -2,13 +2,13 @@
 
 use bytes::Bytes;
 use roo_proto::feed::{ChangeKind, FeedChange, FeedReply, FeedRequest, Status};
-use roo_proto::ids::Zxid;
 use roo_proto::path;
 
 use super::operations::copy_if_small;
 use super::{Client, WatchEffects};
 use crate::error::{ErrorKind, Result};
 use crate::event::{Change, EventKind};
+use crate::position::Position;
 use crate::session::OnLoss;
 use crate::types::Node;
 
@@ -17,10 +17,10 @@ const PAGE_BYTES: i32 = 256 * 1024;
 
 /// A [`FeedReply`] that owns its data.
 pub(crate) struct FeedPage {
-    pub(crate) changes: Vec<(Zxid, Change)>,
+    pub(crate) changes: Vec<(Position, Change)>,
     pub(crate) status: Status,
-    /// The zxid up to which the feed is complete after this page.
-    pub(crate) position: Zxid,
+    /// The position up to which the feed is complete after this page.
+    pub(crate) position: Position,
     /// Whether the page continues the partial transaction at the end of the previous page.
     pub(crate) continues: bool,
     /// The server's token for fetching the rest of a partial transaction; empty if there is none.
@@ -28,18 +28,19 @@ pub(crate) struct FeedPage {
 }
 
 impl Client {
-    /// Fetches the changes at and below `path` that follow the zxid `after`. `resume` is the token
+    /// Fetches the changes at and below `path` that follow `after`. `resume` is the token
     /// from the previous page, or empty.
     pub(crate) async fn feed_page(
         &self,
         path: &str,
-        after: Zxid,
+        after: Position,
         resume: &[u8],
     ) -> Result<FeedPage> {
         let (call_info, server_path) = self.prepare_call("feed", path)?;
         let request = FeedRequest {
             path: server_path,
-            after,
+            after: after.zxid,
+            fingerprint: after.fingerprint,
             resume,
             max_bytes: PAGE_BYTES,
         };
@@ -61,10 +62,13 @@ impl Client {
         let changes = page.changes.into_iter();
         Ok(FeedPage {
             changes: changes
-                .map(|change| (change.zxid, self.to_owned_change(&body, change)))
+                .map(|change| {
+                    let position = Position::new(change.zxid, change.fingerprint);
+                    (position, self.to_owned_change(&body, change))
+                })
                 .collect(),
             status: page.status,
-            position: page.position,
+            position: Position::new(page.position, page.fingerprint),
             continues: page.continues,
             resume: Bytes::copy_from_slice(page.resume),
         })

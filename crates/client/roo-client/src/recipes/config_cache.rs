@@ -47,6 +47,8 @@ impl Default for CacheLimits {
 /// - *Disconnected*: the last tree stays available, but may be outdated. After the reconnect, the
 ///   cache gets what it has missed from the change feed. If it can't, it reads the whole subtree
 ///   again.
+/// - *Backup restored*: the cache reads the whole subtree again, unless the restore has ended its
+///   session.
 /// - *Session lost*: [`ConfigCache::changed`] fails. The last tree stays available.
 /// - *Process paused*: no effect, unless the session expires during the pause.
 /// - *Outcome unknown*: can't happen, as the cache only reads.

@@ -1,8 +1,8 @@
 //! Follows the data of a single node.
 
-use crate::{Client, ErrorKind, Node, OneWatch, Result};
+use crate::{Client, ErrorKind, Node, OneWatch, Result, SessionEvents};
 
-use super::outcome::{fail_if_session_ended, has_kind};
+use super::outcome::{await_watch_or_reconnect, has_kind, last_write};
 
 /// Follows one node. Curator: `NodeCache`. kazoo: `DataWatch`. For a subtree, use
 /// [`super::ConfigCache`].
@@ -30,10 +30,10 @@ use super::outcome::{fail_if_session_ended, has_kind};
 pub struct ConfigWatcher {
     client: Client,
     path: String,
-    /// The zxid of the last modification of the node that `next` returned last. `Some(None)` if the
+    /// The last write to the node that `next` returned last. `Some(None)` if the
     /// node didn't exist, and `None` before the first result.
-    last_returned_mzxid: Option<Option<i64>>,
-    watch: Option<OneWatch>,
+    last_returned: Option<Option<(i64, i64)>>,
+    watch: Option<(OneWatch, SessionEvents)>,
 }
 
 impl ConfigWatcher {
@@ -44,7 +44,7 @@ impl ConfigWatcher {
         Self {
             client: client.clone(),
             path: path.to_owned(),
-            last_returned_mzxid: None,
+            last_returned: None,
             watch: None,
         }
     }
@@ -56,13 +56,12 @@ impl ConfigWatcher {
     /// If the session is lost, or without permission to read the node.
     pub async fn next(&mut self) -> Result<Option<Node>> {
         loop {
-            if let Some(watch) = &mut self.watch {
-                let fired = watch.await;
+            if let Some((watch, states)) = &mut self.watch {
+                let woken = await_watch_or_reconnect(watch, states, &self.path).await;
                 self.watch = None;
-                if let Err(end) = fired {
-                    fail_if_session_ended(end, &self.path)?;
-                }
+                woken?;
             }
+            let states = self.client.session_events();
             let (node, watch) = match self.client.get_and_watch(&self.path).await {
                 Ok((node, watch)) => (Some(node), watch),
                 Err(error) if has_kind(&error, &ErrorKind::NoNode) => {
@@ -74,10 +73,10 @@ impl ConfigWatcher {
                 }
                 Err(error) => return Err(error),
             };
-            self.watch = Some(watch);
-            let latest_mzxid = node.as_ref().map(|node| node.stat.mzxid);
-            if self.last_returned_mzxid != Some(latest_mzxid) {
-                self.last_returned_mzxid = Some(latest_mzxid);
+            self.watch = Some((watch, states));
+            let latest = node.as_ref().map(last_write);
+            if self.last_returned != Some(latest) {
+                self.last_returned = Some(latest);
                 return Ok(node);
             }
         }

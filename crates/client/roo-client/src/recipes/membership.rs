@@ -10,8 +10,8 @@ use crate::{
 
 use super::names::child;
 use super::outcome::{
-    await_watch, delete_if_created_at, ensure_directory, has_kind, is_connection_loss,
-    owned_after_barrier, retry_on_disconnect, stat_if_owned, write_barrier,
+    await_watch, await_watch_or_reconnect, delete_if_created_at, ensure_directory, has_kind,
+    is_connection_loss, owned_after_barrier, retry_on_disconnect, stat_if_owned, write_barrier,
 };
 use super::wait_queue::{Lost, await_loss};
 
@@ -173,12 +173,13 @@ impl Group {
         let mut before: Vec<_> = previous.iter().map(key).collect();
         before.sort_unstable();
         loop {
-            let (members, watch) = self.members_and_watch().await?;
+            let mut states = self.client.session_events();
+            let (members, mut watch) = self.members_and_watch().await?;
             let current: Vec<_> = members.iter().map(key).collect();
             if current != before {
                 return Ok(members);
             }
-            await_watch(watch, &self.path).await?;
+            await_watch_or_reconnect(&mut watch, &mut states, &self.path).await?;
         }
     }
 

@@ -9,13 +9,14 @@
 //! might be served by a server that hasn't applied the lost write yet. `sync` isn't enough: on some
 //! servers it waits for everything proposed, on others only for what was committed.
 
-use futures_util::future::select;
+use futures_util::StreamExt;
+use futures_util::future::{Either, select};
 
 use crate::Acl;
 use crate::error::none_if_missing;
 use crate::{
-    Children, Client, CreateOptions, Error, ErrorKind, NodeKind, OneWatch, Result, Stat, Version,
-    WatchEnd, Zxid,
+    Children, Client, CreateOptions, Error, ErrorKind, Node, NodeKind, OneWatch, Result,
+    SessionEvents, Stat, Version, WatchEnd, Zxid,
 };
 
 use super::names::{child, uuid};
@@ -224,6 +225,29 @@ pub(super) async fn await_watch(watch: OneWatch, path: &str) -> Result<()> {
 pub(super) async fn await_either_watch(one: OneWatch, other: OneWatch, path: &str) -> Result<()> {
     let (first, _) = select(one, other).await.factor_first();
     first.map_or_else(|end| fail_if_session_ended(end, path), |_| Ok(()))
+}
+
+/// Like [`await_watch`], but also returns after a reconnect. The servers may have been restored
+/// from a backup meanwhile, and a watch doesn't fire for a change that was undone.
+pub(super) async fn await_watch_or_reconnect(
+    watch: &mut OneWatch,
+    states: &mut SessionEvents,
+    path: &str,
+) -> Result<()> {
+    let fired = loop {
+        match select(&mut *watch, StreamExt::next(states)).await {
+            Either::Left((fired, _)) => break fired,
+            Either::Right((Some(state), _)) if state.is_connected() => return Ok(()),
+            Either::Right((Some(_), _)) => {}
+            Either::Right((None, watch)) => break watch.await,
+        }
+    };
+    fired.map_or_else(|end| fail_if_session_ended(end, path), |_| Ok(()))
+}
+
+/// Identifies the last write to a node by its zxid and its time: zxids repeat after a restore.
+pub(super) const fn last_write(node: &Node) -> (i64, i64) {
+    (node.stat.mzxid, node.stat.mtime)
 }
 
 /// Converts the end of a watch to an error if the session has ended. Otherwise the caller has to

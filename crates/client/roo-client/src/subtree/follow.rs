@@ -139,7 +139,7 @@ impl Follower {
             }
             check(self.image.size).inspect_err(|_| self.is_loaded = false)?;
             match self.monitor.feed() {
-                Some(feed) if feed.has_reached(target_zxid) => return Ok(feed.position()),
+                Some(feed) if feed.has_reached(target_zxid) => return Ok(feed.position().zxid),
                 Some(_) => {}
                 None if self.stale.is_empty() && self.changed_again.is_empty() => {
                     return Ok(events_upto);

@@ -198,7 +198,7 @@ async fn a_waiting_feed_keeps_up_and_finds_changes_that_trigger_no_watch() {
     put(&client, "/elsewhere", "").await;
     soon(feed.wait()).await.unwrap();
     assert_eq!(feed.read().await.unwrap(), []);
-    assert!(feed.position() > before);
+    assert!(feed.position().zxid > before.zxid);
 
     let options = CreateOptions::new(NodeKind::Persistent, acls::parse("ip:10.0.0.1:r").unwrap());
     client.create("/a/secret", "x", options).await.unwrap();

@@ -3,10 +3,10 @@ use alloc::string::String;
 use alloc::vec;
 
 use roo_proto::acl::{Id, PERM_ALL};
-use roo_proto::feed::{FeedReply, FeedRequest, Status};
+use roo_proto::feed::{FeedReply, FeedRequest, NOW, Status};
 use roo_proto::reply::decode::{self, ReplyHeader};
 use roo_proto::request::SetWatches;
-use roo_proto::txn::{CreateTxn, Txn};
+use roo_proto::txn::{CreateTxn, Txn, TxnHeader};
 
 use super::*;
 use crate::read::{self, Reader, Registration};
@@ -89,7 +89,12 @@ fn ask(state: &State, ids: &[Id], after: Zxid, resume: &[u8], max_bytes: i32) ->
         after,
         resume,
         max_bytes,
+        fingerprint: None,
     };
+    serve(state, ids, &request)
+}
+
+fn serve(state: &State, ids: &[Id], request: &FeedRequest<'_>) -> Vec<u8> {
     let (mut frame, mut out) = (Vec::new(), Vec::new());
     request.encode_frame(&mut frame, 1);
     read::serve_feed(state, ids, 1, &frame[12..], &mut out);
@@ -244,12 +249,16 @@ fn large_values_end_the_feed_but_not_the_events() {
 fn a_busy_subtree_does_not_end_the_feed_of_a_quiet_one() {
     let mut state = state(4000);
     create(&mut state, node("/busy"), 0);
-    (0..1000).for_each(|_| set(&mut state, "/busy", b""));
+    (0..120).for_each(|_| set(&mut state, "/busy", b""));
     assert!(state.change_buffer.entries.len() <= 25);
     assert_eq!(status(&state, 1), Status::Current);
     assert_eq!(status(&state, 0), Status::Gone);
     assert!(!state.change_buffer.is_complete("/", Zxid(1)));
-    assert!(!state.change_buffer.is_complete("/busy", Zxid(900)));
+    assert!(!state.change_buffer.is_complete("/busy", Zxid(90)));
+    // The position lasts as long as its fingerprint.
+    (0..5).for_each(|_| set(&mut state, "/busy", b""));
+    assert!(state.change_buffer.is_complete("/a", Zxid(1)));
+    assert_eq!(status(&state, 1), Status::Gone);
 }
 
 #[test]
@@ -291,4 +300,63 @@ fn a_change_that_a_snapshot_already_had_ends_the_history() {
     create(&mut state, node("/a"), 0);
     assert_eq!(status(&state, 1), Status::Gone);
     assert_eq!(status(&state, 2), Status::Current);
+}
+
+/// A state in which `/a` was set at each of these epochs, counters and times.
+fn history(sets: &[(u32, u32, i64)]) -> State {
+    let mut state = state(4000);
+    for &(epoch, counter, time) in sets {
+        let zxid = Zxid::new(epoch, counter);
+        let header = TxnHeader {
+            zxid,
+            time,
+            ..TxnHeader::default()
+        };
+        let txn = Txn::SetData {
+            path: "/a".into(),
+            data: None,
+            version: 1,
+        };
+        state.apply(&header, txn, &mut Vec::new());
+    }
+    state
+}
+
+/// The answer of `to` for a reader that has the current position of `from`.
+fn resume(from: &State, to: &State) -> Status {
+    let body = ask(from, &[], NOW, &[], 1);
+    let now = FeedReply::decode(&body).unwrap();
+    let request = FeedRequest {
+        path: "/a".into(),
+        after: now.position,
+        resume: &[],
+        max_bytes: 1 << 20,
+        fingerprint: Some(now.fingerprint),
+    };
+    FeedReply::decode(&serve(to, &[], &request)).unwrap().status
+}
+
+#[test]
+fn a_position_is_only_valid_in_a_history_that_contains_it() {
+    let mut reader = history(&[(1, 1, 10), (1, 2, 20)]);
+    for zxid in [Zxid::new(1, 2), Zxid::new(2, 0)] {
+        reader.set_last_zxid(zxid);
+        let continued = history(&[(1, 1, 10), (1, 2, 20), (3, 1, 30)]);
+        assert_eq!(resume(&reader, &continued), Status::Current);
+        let skipped = history(&[(1, 1, 10), (2, 1, 30)]);
+        assert_eq!(resume(&reader, &skipped), Status::Gone);
+        let repeated = history(&[(1, 1, 10), (1, 2, 25), (2, 1, 30)]);
+        assert_eq!(resume(&reader, &repeated), Status::Gone);
+    }
+}
+
+#[test]
+fn a_position_at_a_snapshot_is_checked_without_its_time() {
+    let mut loaded = history(&[(0, 2, 10)]);
+    loaded.start_change_buffer(Zxid(2), 8);
+    for (time, expected) in [(10, Status::Current), (11, Status::Gone)] {
+        let other = history(&[(0, 2, time)]);
+        assert_eq!(resume(&loaded, &other), expected);
+        assert_eq!(resume(&other, &loaded), expected);
+    }
 }

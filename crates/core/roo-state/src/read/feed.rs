@@ -5,7 +5,7 @@ use alloc::vec::Vec;
 
 use roo_proto::acl::{Id, PERM_ADMIN, PERM_READ};
 use roo_proto::error_code::ErrorCode;
-use roo_proto::feed::{ChangeKind, FeedRequest, NOW, Status};
+use roo_proto::feed::{ChangeKind, FeedRequest, Fingerprint, NOW, Status};
 use roo_proto::ids::Zxid;
 use roo_proto::stat::Stat;
 use roo_proto::{jute, path, reply};
@@ -49,6 +49,7 @@ pub fn serve_feed(
         state,
         ids,
         work: 0,
+        zxids: Vec::new(),
     };
     let answer = match FeedRequest::decode(body) {
         Err(_) => Err(ErrorCode::MARSHALLING_ERROR),
@@ -70,6 +71,8 @@ struct Feed<'a> {
     state: &'a State,
     ids: &'a [Id],
     work: usize,
+    /// The zxid of each change in the reply.
+    zxids: Vec<Zxid>,
 }
 
 /// The trailer of a reply, which tells the client where to continue.
@@ -107,10 +110,12 @@ impl Feed<'_> {
             End::at(after, Status::Behind)
         } else {
             let from = resumed.unwrap_or_else(|| buffer.number_after(after));
-            let is_complete = buffer.is_complete(&request.path, after);
+            let is_complete = buffer.is_complete(&request.path, after)
+                && buffer.fingerprints.contains(after, request.fingerprint);
             let end = is_complete.then(|| self.put_changes(request, from, start, out));
             end.flatten().unwrap_or_else(|| {
                 out.truncate(start + size_of::<i32>());
+                self.zxids.clear();
                 End::at(after, Status::Gone)
             })
         };
@@ -124,6 +129,14 @@ impl Feed<'_> {
             out,
             Some(resume.as_ref().map_or(&[], |it| it.as_flattened())),
         );
+        let fingerprint = |zxid| buffer.fingerprints.get(zxid).unwrap_or_default();
+        let unchanged = request.fingerprint.filter(|_| end.position == after);
+        unchanged
+            .unwrap_or_else(|| fingerprint(end.position))
+            .encode(out);
+        for zxid in &self.zxids {
+            fingerprint(*zxid).encode(out);
+        }
         end.status
     }
 
@@ -148,7 +161,7 @@ impl Feed<'_> {
         let buffer = &self.state.change_buffer;
         let max_bytes = usize::try_from(request.max_bytes).map_or(0, |it| it.min(REPLY_BYTES));
         let mut end = End::at(self.state.last_zxid(), Status::Current);
-        let (mut number, mut count) = (from, 0);
+        let mut number = from;
         let (mut last_complete, mut current) = (request.after, None);
         while let Some(entry) = buffer.entry(number) {
             let is_same_txn = current == Some(entry.zxid);
@@ -160,8 +173,9 @@ impl Feed<'_> {
             let before = out.len();
             let is_appended = path::is_under(path, &request.path)
                 && self.put_change(request, entry, path, out)?;
+            let bytes = out.len() - start + (self.zxids.len() + 1) * size_of::<Fingerprint>();
             // The first change is always sent, even if it exceeds `max_bytes`.
-            let is_full = is_appended && count > 0 && out.len() - start > max_bytes;
+            let is_full = is_appended && !self.zxids.is_empty() && bytes > max_bytes;
             if is_full || (number > from && self.work > MAX_WORK_PER_STEP) {
                 out.truncate(before);
                 end = End::at(last_complete, Status::More);
@@ -169,10 +183,10 @@ impl Feed<'_> {
                 break;
             }
             self.work += work_of_change(path);
-            count += usize::from(is_appended);
+            self.zxids.extend(is_appended.then_some(entry.zxid));
             number += 1;
         }
-        put_count_at(out, start, count);
+        put_count_at(out, start, self.zxids.len());
         Some(end)
     }
 

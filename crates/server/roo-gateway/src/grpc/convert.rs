@@ -1,7 +1,7 @@
 //! Converts between the generated protobuf messages of the gRPC service and the gateway's
 //! protocol-independent types, such as `Operation` and `Outcome`.
 
-use roo_client::{Acl, NodeKind, OpResult, WatchEvent, Zxid, acls};
+use roo_client::{Acl, NodeKind, OpResult, WatchEvent, acls};
 
 use super::generated::change::Change as Kind;
 use super::generated::feed_event::Event as FeedKind;
@@ -194,11 +194,13 @@ pub(super) fn event(event: WatchEvent) -> Event {
     }
 }
 
-impl From<FeedRequest> for feed::FeedRequest {
-    fn from(FeedRequest { path, since }: FeedRequest) -> Self {
-        let since = since.map(Zxid);
-        Self { path, since }
-    }
+pub(super) fn feed_request(
+    FeedRequest { path, since }: FeedRequest,
+) -> Result<feed::FeedRequest, Problem> {
+    let since = since
+        .map(|text| feed::parse_position("since", &text))
+        .transpose()?;
+    Ok(feed::FeedRequest { path, since })
 }
 
 pub(super) fn feed_event(event: feed::FeedEvent) -> FeedEvent {
@@ -210,9 +212,10 @@ pub(super) fn feed_event(event: feed::FeedEvent) -> FeedEvent {
     let event = Some(match event {
         feed::FeedEvent::Listing => FeedKind::Listing(Listing {}),
         feed::FeedEvent::Node(path, listed) => FeedKind::Node(node(path, listed)),
-        feed::FeedEvent::Position(zxid) => FeedKind::Position(zxid.0),
+        feed::FeedEvent::Position(position) => FeedKind::Position(position.to_string()),
         feed::FeedEvent::Transaction(transaction) => FeedKind::Transaction(Transaction {
-            zxid: transaction.zxid.0,
+            zxid: transaction.position.zxid.0,
+            position: transaction.position.to_string(),
             changes: transaction.changes.into_iter().map(change).collect(),
         }),
     });

@@ -222,9 +222,9 @@ pub struct Event {
 pub struct FeedRequest {
     #[prost(string, tag = "1")]
     pub path: ::prost::alloc::string::String,
-    /// Send the changes after this zxid, and no listing. It may come from any server.
-    #[prost(int64, optional, tag = "2")]
-    pub since: ::core::option::Option<i64>,
+    /// Send the changes after this position, and no listing. It may come from any server.
+    #[prost(string, optional, tag = "2")]
+    pub since: ::core::option::Option<::prost::alloc::string::String>,
 }
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct Listing {}
@@ -246,6 +246,9 @@ pub struct Transaction {
     pub zxid: i64,
     #[prost(message, repeated, tag = "2")]
     pub changes: ::prost::alloc::vec::Vec<NodeChange>,
+    /// Where to continue after these changes.
+    #[prost(string, tag = "3")]
+    pub position: ::prost::alloc::string::String,
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct FeedEvent {
@@ -261,9 +264,9 @@ pub mod feed_event {
         Listing(super::Listing),
         #[prost(message, tag = "2")]
         Node(super::Node),
-        /// Everything up to this zxid has been sent.
-        #[prost(int64, tag = "3")]
-        Position(i64),
+        /// Everything up to this position has been sent.
+        #[prost(string, tag = "3")]
+        Position(::prost::alloc::string::String),
         #[prost(message, tag = "4")]
         Transaction(super::Transaction),
     }

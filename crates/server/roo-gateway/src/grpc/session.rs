@@ -76,7 +76,9 @@ impl Connection {
         match call {
             Some(Call::Close(_)) => Ok(Request::Close),
             Some(Call::Watch(watch)) => Ok(Request::Subscribe(Subscription::Watch(watch.into()))),
-            Some(Call::Feed(feed)) => Ok(Request::Subscribe(Subscription::Feed(feed.into()))),
+            Some(Call::Feed(feed)) => {
+                convert::feed_request(feed).map(|it| Request::Subscribe(Subscription::Feed(it)))
+            }
             Some(call) => {
                 let RequestContext { gateway, caller } = &self.context;
                 let items = gateway.reserve_items(caller, convert::count_items(&call))?;

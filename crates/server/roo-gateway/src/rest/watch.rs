@@ -13,7 +13,7 @@ use serde_json::{Value, json};
 use tokio::time::{Instant, MissedTickBehavior, interval_at};
 
 use super::{Call, EVENT_STREAM};
-use crate::feed::{FeedRequest, parse_resume_zxid};
+use crate::feed::{FeedRequest, parse_position};
 use crate::http::{with_body, with_guard};
 use crate::json::{Event, FeedEvent, Stat};
 use crate::operation::Watch;
@@ -60,8 +60,8 @@ pub(super) async fn watch(mut call: Call) -> Result<Response, Problem> {
 /// Follow a subtree without missing a change.
 ///
 /// The answer is a stream of server-sent events: a listing of the subtree at one zxid, then every later
-/// transaction exactly once, with the data. To continue after an event, on any server, send its zxid as
-/// `since` or `Last-Event-ID`; `EventSource` does that by itself.
+/// transaction exactly once, with the data. To continue after an event, on any server, send its
+/// `position` as `since` or `Last-Event-ID`; `EventSource` does that by itself.
 #[utoipa::path(
     get,
     operation_id = "feed",
@@ -69,12 +69,12 @@ pub(super) async fn watch(mut call: Call) -> Result<Response, Problem> {
     tag = "watches",
     params(
         ("path" = String, Path, description = "The subtree's path, without the first slash. It needn't exist"),
-        ("since" = Option<String>, Query, description = "Send the changes after this zxid, and no listing"),
+        ("since" = Option<String>, Query, description = "Send the changes after this position, and no listing"),
         ("Last-Event-ID" = Option<String>, Header, description = "Replaces `since`"),
     ),
     responses(
         (status = 200, body = FeedEvent, content_type = "text/event-stream"),
-        (status = 410, body = Problem, description = "The server no longer has these changes"),
+        (status = 410, body = Problem, description = "The server no longer has these changes, or a restore has undone the position"),
         (status = "default", body = Problem),
     )
 )]
@@ -83,12 +83,12 @@ pub(super) async fn feed(mut call: Call) -> Result<Response, Problem> {
     call.query.finish()?;
     // The header takes precedence, because EventSource reconnects with the original, stale `since`.
     let since = match call.headers.get("last-event-id") {
-        Some(id) => Some(parse_resume_zxid(
+        Some(id) => Some(parse_position(
             "Last-Event-ID",
             id.to_str().unwrap_or_default(),
         )?),
         None => since
-            .map(|text| parse_resume_zxid("since", &text))
+            .map(|text| parse_position("since", &text))
             .transpose()?,
     };
     let path = call.path;
@@ -98,7 +98,7 @@ pub(super) async fn feed(mut call: Call) -> Result<Response, Problem> {
             Ok((event, memory)) => (FeedEvent::from(Ok(event)), memory),
             Err(problem) => (FeedEvent::from(Err(problem)), None),
         };
-        with_guard(encode(&json!(event), event.zxid.as_deref()), memory)
+        with_guard(encode(&json!(event), event.position.as_deref()), memory)
     });
     Ok(respond(chunks.boxed()))
 }

@@ -428,12 +428,12 @@ fn a_feed_lists_and_continues_after_any_event() {
     let mut events = stream(server.address, "/v1/feed/a", "");
     assert_eq!(event(&mut events), json!({"event": "listing"}));
     assert_eq!(event(&mut events)["node"]["text"], "1");
-    let listed = event(&mut events)["zxid"].as_str().unwrap().to_owned();
+    let listed = event(&mut events)["position"].as_str().unwrap().to_owned();
     server.send("PUT", "/v1/nodes/a", "", b"2");
     server.request("DELETE", "/v1/nodes/a", "");
     let set = event(&mut events);
     assert_eq!(set["changes"][0]["node"]["text"], "2");
-    let header = format!("Last-Event-ID: {}\r\n", set["zxid"].as_str().unwrap());
+    let header = format!("Last-Event-ID: {}\r\n", set["position"].as_str().unwrap());
     let mut events = stream(
         server.address,
         &format!("/v1/feed/a?since={listed}"),
@@ -447,13 +447,15 @@ fn a_feed_lists_and_continues_after_any_event() {
     socket.call(&json!({}));
     let feed = |since: &str| json!({"id": 1, "op": "feed", "path": "/a", "since": since});
     assert_eq!(socket.call(&feed(&listed))["result"], json!({}));
-    assert_eq!(socket.receive()["zxid"], listed);
+    assert_eq!(socket.receive()["position"], listed);
     let again = socket.receive();
     assert_eq!(
         (&again["watch"], &again["changes"]),
         (&json!(1), &set["changes"])
     );
 
+    let undone = format!("/v1/feed/a?since={}-1", set["zxid"].as_str().unwrap());
+    assert_refused(&server.get(&undone), 410, "HISTORY_GONE");
     let unknown = server.get("/v1/feed/a?since=0x7700000000");
     assert_refused(&unknown, 410, "HISTORY_GONE");
     assert_refused(&server.get("/v1/feed/a?since=7"), 400, "BAD_ARGUMENTS");

@@ -139,10 +139,10 @@ async fn a_feed_streams_a_listing_and_changes() {
     let mut next = async || events.frame().await.unwrap().unwrap().into_data().unwrap();
     // The listing is empty, and ends with its position.
     assert_eq!(next().await[5..], *b"\x0a\x00");
-    assert_eq!(next().await[5], 0x18);
+    assert_eq!(next().await[5], 0x1a);
     server.send("PUT", "/v1/nodes/a", "", b"value");
     while !next().await.windows(5).any(|part| part == b"value") {}
-    let unknown = b"\x0a\x02/a\x10\xff\xff\xff\xff\xff\x01";
+    let unknown = b"\x0a\x02/a\x12\x0c0x7700000000";
     let (_, status) = call(&mut sender, method, unknown).await;
     assert_eq!(status["grpc-status"], "11");
     assert_eq!(status["zookeeper-error"], "HISTORY_GONE");

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use clap::Args;
 use jiff::Timestamp;
-use roo_client::feed::{self, Feed};
+use roo_client::feed::{Feed, Position};
 use roo_client::{Client, Error, ErrorKind, EventKind, Node, WatchEnd, WatchMode, Zxid, subtree};
 use serde_json::{Map, Value};
 use tokio::time::timeout;
@@ -15,8 +15,8 @@ use crate::shell::Shell;
 use crate::shell::events::kind_name;
 use crate::shell::format;
 
-/// How often an idle change feed prints the zxid that it has reached. Scripts resume from it with
-/// `--since`, which fails once the zxid has left the server's change buffer.
+/// How often an idle change feed prints its position. Scripts resume from it with
+/// `--since`, which fails once it has left the server's change buffer.
 const POSITION_INTERVAL: Duration = Duration::from_secs(15);
 
 /// Arguments of `roo watch`.
@@ -36,13 +36,14 @@ pub struct WatchArguments {
     /// First print all nodes as they are at one zxid, then every later change exactly once
     #[arg(long, conflicts_with_all = ["node", "since"])]
     list: bool,
-    /// Print every change after this zxid exactly once, also those in the past
-    #[arg(long, value_name = "ZXID", value_parser = parse_zxid, conflicts_with = "node")]
-    since: Option<Zxid>,
+    /// Print every change after this position exactly once, also those in the past
+    #[arg(long, value_name = "POSITION", value_parser = parse_position, conflicts_with = "node")]
+    since: Option<Position>,
 }
 
-fn parse_zxid(text: &str) -> Result<Zxid, &'static str> {
-    feed::parse_position(text).ok_or("write a zxid as roo prints it, such as 0x100000002")
+fn parse_position(text: &str) -> Result<Position, &'static str> {
+    Position::parse(text)
+        .ok_or("write a position as roo prints it, such as 0x100000002-5c1e07a49be2d310")
 }
 
 /// One line of output.
@@ -51,6 +52,8 @@ struct Line<'a> {
     event: &'a str,
     path: &'a str,
     zxid: Option<Zxid>,
+    /// Where a feed continues after this line. It includes the zxid.
+    position: Option<Position>,
     node: Option<&'a Node>,
     /// Whether further changes of the same transaction follow.
     has_more: bool,
@@ -98,6 +101,7 @@ pub(super) async fn run(shell: &mut Shell, arguments: &WatchArguments) -> Result
             event: kind_name(event.kind).unwrap_or("Gap"),
             path: &event.path,
             zxid: event.zxid,
+            position: None,
             node: node.as_ref(),
             has_more: false,
         };
@@ -111,7 +115,7 @@ pub(super) async fn run(shell: &mut Shell, arguments: &WatchArguments) -> Result
 async fn run_feed(shell: &mut Shell, client: &Client, arguments: &WatchArguments) -> Result<()> {
     let path = arguments.path.as_str();
     let mut feed = match arguments.since {
-        Some(zxid) => Feed::since(client, path, zxid),
+        Some(position) => Feed::since(client, path, position),
         None => print_nodes(shell, client, arguments).await?,
     };
     let mut remaining = arguments.count;
@@ -129,7 +133,8 @@ async fn run_feed(shell: &mut Shell, client: &Client, arguments: &WatchArguments
             let line = Line {
                 event: kind_name(change.kind).unwrap_or_default(),
                 path: &change.path,
-                zxid: Some(transaction.zxid),
+                zxid: Some(transaction.position.zxid),
+                position: Some(transaction.position),
                 node: change.node.as_ref().filter(|_| arguments.value),
                 has_more: index + 1 < transaction.changes.len(),
             };
@@ -166,25 +171,28 @@ fn print_position(shell: &mut Shell, path: &str, feed: &Feed) -> Result<()> {
     let line = Line {
         event: "Position",
         path,
-        zxid: Some(feed.position()),
+        zxid: Some(feed.position().zxid),
+        position: Some(feed.position()),
         ..Line::default()
     };
     line.print(shell)?;
     shell.out.flush()
 }
 
-fn feed_failed(error: &Error, position: Option<Zxid>) -> Failure {
+fn feed_failed(error: &Error, position: Option<Position>) -> Failure {
     match (error.kind(), position) {
         (ErrorKind::Unimplemented, _) => Failure::failed(
             "the server has no change feed, which --list and --since require: it's Apache \
              ZooKeeper, or changeHistoryBytes is 0",
         ),
-        (ErrorKind::HistoryGone, Some(zxid)) => Failure::failed(format!(
-            "the server's history doesn't have the changes after {zxid}; start again with --list"
+        (ErrorKind::HistoryGone, Some(position)) => Failure::failed(format!(
+            "the position {position} is gone: it's older than the server's history, or a restore \
+             has undone it; start again with --list"
         )),
-        (_, Some(zxid)) if error.session_lost() => {
-            Failure::new(Exit::Lost, format!("{error}; continue with --since {zxid}"))
-        }
+        (_, Some(position)) if error.session_lost() => Failure::new(
+            Exit::Lost,
+            format!("{error}; continue with --since {position}"),
+        ),
         _ => operation_failure(error, error.path().unwrap_or_default()),
     }
 }
@@ -201,6 +209,9 @@ impl Line<'_> {
             if let Some(zxid) = self.zxid {
                 object.insert("zxid".to_owned(), zxid.to_string().into());
             }
+            if let Some(position) = self.position {
+                object.insert("position".to_owned(), position.to_string().into());
+            }
             if self.has_more {
                 object.insert("more".to_owned(), true.into());
             }
@@ -210,11 +221,13 @@ impl Line<'_> {
             }
             return shell.out.json(&Value::Object(object));
         }
-        let zxid = self.zxid.map(|zxid| format!(" {zxid}")).unwrap_or_default();
+        let at = match (self.position, self.zxid) {
+            (Some(position), _) => format!(" {position}"),
+            (None, Some(zxid)) => format!(" {zxid}"),
+            (None, None) => String::new(),
+        };
         let more = if self.has_more { " +" } else { "" };
-        shell
-            .out
-            .line(format!("{time} {event} {path}{zxid}{more}"))?;
+        shell.out.line(format!("{time} {event} {path}{at}{more}"))?;
         match self.node {
             Some(node) => shell.out.data(&node.data),
             None => Ok(()),

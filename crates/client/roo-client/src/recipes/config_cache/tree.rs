@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 
 use bytes::Bytes;
 
+use crate::recipes::outcome::last_write;
 use crate::{Node, Zxid};
 
 /// A subtree at one moment: the nodes by their full paths.
@@ -111,7 +112,7 @@ impl Tree {
         for (path, node) in &self.nodes {
             match older.nodes.get(path) {
                 None => record(path, ChangeKind::Added),
-                Some(old) if old.stat.mzxid != node.stat.mzxid => record(path, ChangeKind::Set),
+                Some(old) if last_write(old) != last_write(node) => record(path, ChangeKind::Set),
                 Some(_) => {}
             }
         }
