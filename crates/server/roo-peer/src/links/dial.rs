@@ -89,13 +89,15 @@ async fn keep_dialling(shared: Arc<Shared>, peer: ServerId, member: Arc<MemberDi
             Ok(connected) => {
                 // Subscribe first: the event may cause a redial at once.
                 let redial = member.redial.notified();
+                // Before the event, too, or its notifications would be sent on both streams.
+                let is_grpc = matches!(connected, ElectionConnection::Grpc(_));
+                is_open.store(is_grpc, Ordering::SeqCst);
                 let took = began.elapsed();
                 shared.events.deliver(PeerEvent::Reachable { peer, took });
                 was_reachable = Some(true);
                 let connected_at = Instant::now();
                 match connected {
                     ElectionConnection::Grpc(incoming) => {
-                        is_open.store(true, Ordering::SeqCst);
                         tokio::select! {
                             () = grpc::elections::receive(&shared, peer, *incoming, &ended) => {}
                             () = redial => {}
